@@ -14,7 +14,14 @@ fn commit() -> Option<String> {
     if !Path::new(".git").exists() {
         return None;
     }
-    let paths = rev_parse(&["--git-path", "HEAD", "--git-path", "refs/heads", "--git-path", "reftable"])?;
+    let paths = rev_parse(&[
+        "--git-path",
+        "HEAD",
+        "--git-path",
+        "refs/heads",
+        "--git-path",
+        "reftable",
+    ])?;
     // Cargo treats a missing path as changed.
     for path in paths.lines().filter(|path| Path::new(path).exists()) {
         println!("cargo:rerun-if-changed={path}");
@@ -24,5 +31,8 @@ fn commit() -> Option<String> {
 
 fn rev_parse(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").arg("rev-parse").args(arguments).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    output
+        .status
+        .success()
+        .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

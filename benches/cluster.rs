@@ -208,9 +208,17 @@ fn main() -> ExitCode {
         (Some(floor::COMMAND), Some(address)) => {
             let members = arguments.next().and_then(|count| count.parse().ok());
             let members = members.expect("the parent process passes a valid count");
-            address.parse().map_err(io::Error::other).and_then(|address| floor::run(address, Path::new("."), members))
+            address
+                .parse()
+                .map_err(io::Error::other)
+                .and_then(|address| floor::run(address, Path::new("."), members))
         }
-        _ if benches::list_tests(Experiment::value_variants().iter().map(|it| format!("{it:?}").to_lowercase())) => {
+        _ if benches::list_tests(
+            Experiment::value_variants()
+                .iter()
+                .map(|it| format!("{it:?}").to_lowercase()),
+        ) =>
+        {
             Ok(())
         }
         _ => measure(&Arguments::parse()),
@@ -232,15 +240,25 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
     println!("{host}");
     if arguments.bench {
         let still = probe::stall_time(&setup.base)?;
-        println!("\nLongest stall during one second with busy CPUs and a busy disk: {} ms", still.as_millis());
+        println!(
+            "\nLongest stall during one second with busy CPUs and a busy disk: {} ms",
+            still.as_millis()
+        );
     }
     let (programs, pace_programs) = (programs(arguments, false)?, programs(arguments, true)?);
     let mut pages: Vec<Vec<Measurement>> = vec![Vec::new(); programs.len()];
     let mut pace_results = Vec::new();
     for experiment in Experiment::value_variants() {
         let is_wanted = arguments.experiments.is_empty() || arguments.experiments.contains(experiment);
-        for members in arguments.members.iter().filter(|members| is_wanted && experiment.is_for(**members)) {
-            let heading = format!("{experiment:?}, {members} member{}", if *members == 1 { "" } else { "s" });
+        for members in arguments
+            .members
+            .iter()
+            .filter(|members| is_wanted && experiment.is_for(**members))
+        {
+            let heading = format!(
+                "{experiment:?}, {members} member{}",
+                if *members == 1 { "" } else { "s" }
+            );
             if *experiment == Experiment::Pace {
                 let results = pace::run(&pace_programs, *members, &pace_setup)?;
                 println!("\n{heading}\n\n{results}");
@@ -248,7 +266,9 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
                 match pace::chart::svg(&pace_results) {
                     Some(svg) => write_chart(arguments, pace::chart::FILE, &svg)?,
                     None if arguments.charts.is_some() => {
-                        return Err(io::Error::other("the chart of pace needs Ringkeeper and zookeeper in --programs"));
+                        return Err(io::Error::other(
+                            "the chart of pace needs Ringkeeper and zookeeper in --programs",
+                        ));
                     }
                     None => {}
                 }
@@ -261,7 +281,10 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
                 write_chart(arguments, &format!("{name}.svg"), &svg)?;
             }
             for (page, program) in pages.iter_mut().zip(&programs) {
-                let named = |one: Measurement| Measurement { mix: format!("{heading}: {}", one.mix), ..one };
+                let named = |one: Measurement| Measurement {
+                    mix: format!("{heading}: {}", one.mix),
+                    ..one
+                };
                 page.extend(report.middle_rounds(program.name()).into_iter().map(named));
             }
         }
@@ -275,12 +298,17 @@ fn measure(arguments: &Arguments) -> io::Result<()> {
     });
     let runs: Vec<_> = runs.collect();
     let named: Vec<_> = programs.iter().map(Program::name).zip(&runs).collect();
-    arguments.html.as_ref().map_or(Ok(()), |path| fs::write(path, page(&named)))
+    arguments
+        .html
+        .as_ref()
+        .map_or(Ok(()), |path| fs::write(path, page(&named)))
 }
 
 /// Writes a chart into the directory of `--charts`, if that option is given.
 fn write_chart(arguments: &Arguments, file: &str, svg: &str) -> io::Result<()> {
-    let Some(directory) = &arguments.charts else { return Ok(()) };
+    let Some(directory) = &arguments.charts else {
+        return Ok(());
+    };
     fs::create_dir_all(directory)?;
     fs::write(directory.join(file), svg)
 }
@@ -292,9 +320,19 @@ fn compare(experiment: Experiment, members: usize, programs: &[Program], setup: 
         // Rotate the order. Otherwise the same program would always run after one that has used up the host's resource
         // quota.
         let first = round as usize - 1;
-        let turns = programs.iter().cycle().skip(first % programs.len()).take(programs.len());
+        let turns = programs
+            .iter()
+            .cycle()
+            .skip(first % programs.len())
+            .take(programs.len());
         for program in turns.filter(|program| experiment.accepts(program)) {
-            experiment.run(&mut Trial { program, members, round: first, setup, report: &mut report })?;
+            experiment.run(&mut Trial {
+                program,
+                members,
+                round: first,
+                setup,
+                report: &mut report,
+            })?;
         }
     }
     Ok(report)
@@ -304,7 +342,10 @@ fn setup(arguments: &Arguments, is_pace: bool) -> Setup {
     if !arguments.bench {
         let small = Setup::small();
         // `pace` takes many more measurements than the other experiments.
-        return Setup { time: if is_pace { small.time / 10 } else { small.time }, ..small };
+        return Setup {
+            time: if is_pace { small.time / 10 } else { small.time },
+            ..small
+        };
     }
     let (rounds, seconds, warm_up) = if is_pace { (10, 0.5, 30.0) } else { (5, 5.0, 12.0) };
     Setup {
@@ -348,9 +389,15 @@ fn programs(arguments: &Arguments, is_pace: bool) -> io::Result<Vec<Program>> {
         Etcd => Program::Etcd,
         ProgramName::Echo => Program::Echo,
     };
-    let mut programs: Vec<_> = names.iter().filter(|name| !is_pace || **name != Etcd).map(program).collect();
+    let mut programs: Vec<_> = names
+        .iter()
+        .filter(|name| !is_pace || **name != Etcd)
+        .map(program)
+        .collect();
     if programs.is_empty() && arguments.experiments.contains(&Experiment::Pace) {
-        return Err(io::Error::other("pace cannot measure etcd; name another program with --programs"));
+        return Err(io::Error::other(
+            "pace cannot measure etcd; name another program with --programs",
+        ));
     }
     if let Some(baseline) = &arguments.baseline {
         programs.push(Program::Baseline(absolute(baseline)?));
@@ -370,7 +417,13 @@ fn allow_descriptors(count: u64) -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     if limit.current.is_some_and(|current| current < count) {
         let maximum = limit.maximum.map(|maximum| maximum.max(count));
-        setrlimit(Resource::Nofile, Rlimit { current: Some(count), maximum })?;
+        setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: Some(count),
+                maximum,
+            },
+        )?;
     }
     Ok(())
 }

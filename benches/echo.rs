@@ -40,7 +40,10 @@ pub fn run(address: SocketAddr) -> io::Result<()> {
 async fn answer(connection: Connection, pool: Rc<Pool>) {
     let (mut inbox, mut has_session) = (ReceiveBuffer::new(&pool), false);
     let data = [b'x'; 100];
-    let response = GetDataResponse { data: Some(&data), stat: Stat::default() };
+    let response = GetDataResponse {
+        data: Some(&data),
+        stat: Stat::default(),
+    };
     while connection.receive(&mut inbox).await.is_ok_and(|count| count > 0) {
         while let Ok(Some(frame)) = inbox.next_frame(LEN_MAX_DEFAULT) {
             if !has_session {
@@ -51,8 +54,12 @@ async fn answer(connection: Connection, pool: Rc<Pool>) {
                 frame.finish();
                 continue;
             }
-            let Ok(RequestHeader { xid, .. }) = decode(frame.bytes().get(..8).unwrap_or_default()) else { return };
-            connection.outbox().reply(ReplyHeader { xid, zxid: 1, err: 0 }, &response);
+            let Ok(RequestHeader { xid, .. }) = decode(frame.bytes().get(..8).unwrap_or_default()) else {
+                return;
+            };
+            connection
+                .outbox()
+                .reply(ReplyHeader { xid, zxid: 1, err: 0 }, &response);
         }
         if let Ok(Flushed::Remainder) = connection.try_flush()
             && connection.flush().await.is_err()

@@ -54,7 +54,11 @@ pub fn run(address: SocketAddr, directory: &Path, members: usize) -> io::Result<
         thread::spawn(move || follow(to_leader, log).inspect_err(|error| eprintln!("a follower failed: {error}")));
         followers.push(to_follower);
     }
-    let leader = Leader { log: Log::create(directory)?, followers, forwarded: 0 };
+    let leader = Leader {
+        log: Log::create(directory)?,
+        followers,
+        forwarded: 0,
+    };
     serve(&TcpListener::bind(address)?, leader)
 }
 
@@ -118,15 +122,26 @@ struct Leader {
 impl Leader {
     /// Returns when `batch` is durable on the leader and on enough followers for a majority.
     fn commit(&mut self, batch: &[u8]) -> io::Result<()> {
-        self.followers.iter_mut().try_for_each(|follower| follower.write_all(batch))?;
+        self.followers
+            .iter_mut()
+            .try_for_each(|follower| follower.write_all(batch))?;
         self.forwarded += batch.len() as u64;
         self.log.append_and_sync(batch)?;
-        let mut waits: Vec<_> = self.followers.iter().map(|follower| PollFd::new(follower, PollFlags::IN)).collect();
+        let mut waits: Vec<_> = self
+            .followers
+            .iter()
+            .map(|follower| PollFd::new(follower, PollFlags::IN))
+            .collect();
         // Each follower acknowledges the end of a batch exactly once.
         let mut missing = self.followers.len().div_ceil(2);
         while missing > 0 {
             retry_on_intr(|| poll(&mut waits, None))?;
-            for (follower, _) in self.followers.iter().zip(&waits).filter(|(_, wait)| !wait.revents().is_empty()) {
+            for (follower, _) in self
+                .followers
+                .iter()
+                .zip(&waits)
+                .filter(|(_, wait)| !wait.revents().is_empty())
+            {
                 missing = missing.saturating_sub(usize::from(latest_ack(follower)? == self.forwarded));
             }
         }
@@ -141,7 +156,9 @@ fn latest_ack(mut follower: &TcpStream) -> io::Result<u64> {
     // TCP may split an acknowledgement. If the connection is closed, reading the remainder fails.
     let end = len.next_multiple_of(ACK_LEN).max(ACK_LEN);
     follower.read_exact(&mut acks[len..end])?;
-    Ok(u64::from_be_bytes(*acks[..end].last_chunk().expect("at least one was read")))
+    Ok(u64::from_be_bytes(
+        *acks[..end].last_chunk().expect("at least one was read"),
+    ))
 }
 
 /// Runs the leader's event loop.
@@ -158,9 +175,17 @@ fn serve(listener: &TcpListener, mut leader: Leader) -> io::Result<()> {
             if key == LISTENER {
                 last_session += 1;
                 let client = Client::accept(listener, last_session)?;
-                epoll::add(&poller, &client.stream, EventData::new_u64(last_session), EventFlags::IN)?;
+                epoll::add(
+                    &poller,
+                    &client.stream,
+                    EventData::new_u64(last_session),
+                    EventFlags::IN,
+                )?;
                 clients.insert(last_session, client);
-            } else if clients.get_mut(&key).is_some_and(|client| client.receive(&mut batch).is_none()) {
+            } else if clients
+                .get_mut(&key)
+                .is_some_and(|client| client.receive(&mut batch).is_none())
+            {
                 clients.remove(&key);
             }
         }
@@ -190,13 +215,23 @@ impl Client {
         let (stream, _) = listener.accept()?;
         stream.set_nodelay(true)?;
         let (new_session, received) = (Some(session.cast_signed()), vec![0; RECEIVE_LEN].into());
-        Ok(Self { stream, new_session, received, received_len: 0, replies: Vec::new() })
+        Ok(Self {
+            stream,
+            new_session,
+            received,
+            received_len: 0,
+            replies: Vec::new(),
+        })
     }
 
     /// Reads requests, queues their replies, and adds the writes to `batch`. Returns `None` if the client has closed
     /// the connection or has sent an invalid frame.
     fn receive(&mut self, batch: &mut Vec<u8>) -> Option<()> {
-        self.received_len += self.stream.read(&mut self.received[self.received_len..]).ok().filter(|len| *len > 0)?;
+        self.received_len += self
+            .stream
+            .read(&mut self.received[self.received_len..])
+            .ok()
+            .filter(|len| *len > 0)?;
         let mut rest = &self.received[..self.received_len];
         while let Split::Frame { body_len } = split(rest, RECEIVE_LEN - HEADER_LEN).ok()? {
             let frame = rest.split_off(..HEADER_LEN + body_len)?;
@@ -216,7 +251,8 @@ impl Client {
             reply.patch_i32(start, i32::try_from(reply.position() - start - HEADER_LEN).ok()?);
         }
         let rest_len = rest.len();
-        self.received.copy_within(self.received_len - rest_len..self.received_len, 0);
+        self.received
+            .copy_within(self.received_len - rest_len..self.received_len, 0);
         self.received_len = rest_len;
         Some(())
     }
@@ -230,7 +266,14 @@ impl Client {
 
 fn encode_handshake(session_id: i64, request: &ConnectRequest<'_>, out: &mut Writer<'_>) {
     let (timeout_ms, password) = (request.timeout_ms, Some(&[0; PASSWORD_LEN][..]));
-    ConnectResponse { protocol_version: 0, timeout_ms, session_id, password, read_only: Some(false) }.encode(out);
+    ConnectResponse {
+        protocol_version: 0,
+        timeout_ms,
+        session_id,
+        password,
+        read_only: Some(false),
+    }
+    .encode(out);
 }
 
 /// Encodes a successful reply. Only the requests of `pace` and of the readiness probe get a body.

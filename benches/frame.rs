@@ -37,7 +37,9 @@ fn requests(criterion: &mut Criterion) {
         let template = Template::of(operation, PARENT).expect("each is one request");
         let mut received = Vec::new();
         (0..FRAMES).for_each(|number| template.append(&mut received, number, &DATA));
-        group.bench_function(operation.name(), |bencher| bencher.iter(|| decode_all(black_box(&received))));
+        group.bench_function(operation.name(), |bencher| {
+            bencher.iter(|| decode_all(black_box(&received)))
+        });
     }
     group.finish();
 }
@@ -50,7 +52,9 @@ fn decode_all(mut received: &[u8]) -> u32 {
         let mut reader = Reader::new(&frame[HEADER_LEN..]);
         let header = RequestHeader::decode(&mut reader).expect("our own frame");
         let op = OpCode::from_wire(header.op).expect("our own frame");
-        let request = Request::decode(op, reader.rest()).expect("a client's opcode").expect("our own frame");
+        let request = Request::decode(op, reader.rest())
+            .expect("a client's opcode")
+            .expect("our own frame");
         black_box(&request);
         received = rest;
         decoded += 1;
@@ -60,7 +64,13 @@ fn decode_all(mut received: &[u8]) -> u32 {
 }
 
 fn replies(criterion: &mut Criterion) {
-    let stat = Stat { czxid: 1, mzxid: 2, version: 3, data_length: 100, ..Stat::default() };
+    let stat = Stat {
+        czxid: 1,
+        mzxid: 2,
+        version: 3,
+        data_length: 100,
+        ..Stat::default()
+    };
     let path = node_path(PARENT, 7);
     let mut group = criterion.benchmark_group("encode_reply");
     group.throughput(Throughput::Elements(FRAMES.into()));
@@ -76,9 +86,21 @@ fn replies(criterion: &mut Criterion) {
             });
         });
     };
-    bench("set", &|replies, header| replies.reply(header, &SetDataResponse { stat }));
-    bench("get", &|replies, header| replies.reply(header, &GetDataResponse { data: Some(&DATA), stat }));
-    bench("create", &|replies, header| replies.reply(header, &CreateResponse { path: Cow::from(&path) }));
+    bench("set", &|replies, header| {
+        replies.reply(header, &SetDataResponse { stat })
+    });
+    bench("get", &|replies, header| {
+        replies.reply(
+            header,
+            &GetDataResponse {
+                data: Some(&DATA),
+                stat,
+            },
+        )
+    });
+    bench("create", &|replies, header| {
+        replies.reply(header, &CreateResponse { path: Cow::from(&path) })
+    });
     bench("notification", &|replies, header| {
         replies.reply(ReplyHeader { xid: -1, ..header }, &WatcherEvent::new(3, &path));
     });

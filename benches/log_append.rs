@@ -41,8 +41,14 @@ const STRATEGIES: [NamedStrategy; 5] = [
     ("mapped", Strategy::Mapped, Wait::Async),
 ];
 
-const SMALL: Size = Size { rounds: 1, iterations: 3 };
-const FULL: Size = Size { rounds: 9, iterations: 150 };
+const SMALL: Size = Size {
+    rounds: 1,
+    iterations: 3,
+};
+const FULL: Size = Size {
+    rounds: 9,
+    iterations: 150,
+};
 
 /// Returns a segment length large enough that a round rarely needs a second segment, and small enough that creating one
 /// does not dominate the run.
@@ -62,7 +68,11 @@ fn main() {
         return;
     }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let size = if arguments.iter().any(|argument| argument == "--bench") { FULL } else { SMALL };
+    let size = if arguments.iter().any(|argument| argument == "--bench") {
+        FULL
+    } else {
+        SMALL
+    };
     let is_full = size.rounds == FULL.rounds;
     // In a test run, the argument is the test's name.
     let directory = arguments.iter().find(|argument| is_full && !argument.starts_with('-'));
@@ -94,13 +104,24 @@ fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
         }
     }
     crowd.join();
-    println!("\n{situation:?}, {batch} records per batch, {} rounds of {}, us:", size.rounds, size.iterations);
-    println!("{:>14} {:>9} {:>9} {:>9} {:>9}", "strategy", "min", "median", "max", "p99");
+    println!(
+        "\n{situation:?}, {batch} records per batch, {} rounds of {}, us:",
+        size.rounds, size.iterations
+    );
+    println!(
+        "{:>14} {:>9} {:>9} {:>9} {:>9}",
+        "strategy", "min", "median", "max", "p99"
+    );
     for (of_way, (name, ..)) in rounds.iter().zip(STRATEGIES) {
         let mut medians: Vec<u64> = of_way.iter().map(|round| quantile(round, 50)).collect();
         medians.sort_unstable();
         let all: Vec<u64> = of_way.concat();
-        let figures = [medians[0], quantile(&medians, 50), medians[medians.len() - 1], quantile(&all, 99)];
+        let figures = [
+            medians[0],
+            quantile(&medians, 50),
+            medians[medians.len() - 1],
+            quantile(&all, 99),
+        ];
         let [min, median, max, p99] = figures.map(|nanos| nanos as f64 / 1000.0);
         println!("{:>14} {min:9.1} {median:9.1} {max:9.1} {p99:9.1}", name);
     }
@@ -222,9 +243,15 @@ fn quantile(values: &[u64], percent: usize) -> u64 {
 
 fn print_host(dir: &Path) {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
-    let model = read("/proc/cpuinfo").lines().find_map(|line| line.strip_prefix("model name").map(str::to_owned));
+    let model = read("/proc/cpuinfo")
+        .lines()
+        .find_map(|line| line.strip_prefix("model name").map(str::to_owned));
     let cpus = thread::available_parallelism().map_or(0, |cpus| cpus.get());
-    println!("host    {} CPUs{}", cpus, model.map_or_else(String::new, |model| model.replace("\t:", ",")));
+    println!(
+        "host    {} CPUs{}",
+        cpus,
+        model.map_or_else(String::new, |model| model.replace("\t:", ","))
+    );
     println!("kernel  {}", read("/proc/sys/kernel/osrelease"));
     println!("load    {}", read("/proc/loadavg"));
     println!("target  {}", dir.display());

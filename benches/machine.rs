@@ -14,7 +14,11 @@ use tree::watch::Watches;
 
 /// The wall-clock time of every transaction.
 const TIME: i64 = 1_700_000_000_000;
-const OPEN: AclEntry<'static> = AclEntry { perms: 31, scheme: Some("world"), id: Some("anyone") };
+const OPEN: AclEntry<'static> = AclEntry {
+    perms: 31,
+    scheme: Some("world"),
+    id: Some("anyone"),
+};
 
 /// A tree with the state needed to run requests against it.
 #[derive(Debug)]
@@ -75,17 +79,31 @@ impl Machine {
     pub fn create(&mut self, path: &str, data: &[u8]) {
         let acl = Some(vec![OPEN]);
         let (kind, path, data) = (CreateKind::Create, Some(path), Some(data));
-        self.run(&Request::Create(Create { kind, path, data, acl, flags: 0, ttl: -1 }));
+        self.run(&Request::Create(Create {
+            kind,
+            path,
+            data,
+            acl,
+            flags: 0,
+            ttl: -1,
+        }));
     }
 
     /// Replaces a znode's data.
     pub fn set(&mut self, path: &str, data: &[u8]) {
-        self.run(&Request::SetData { path: Some(path), data: Some(data), version: -1 });
+        self.run(&Request::SetData {
+            path: Some(path),
+            data: Some(data),
+            version: -1,
+        });
     }
 
     /// Deletes a leaf.
     pub fn delete(&mut self, path: &str) {
-        self.run(&Request::Delete { path: Some(path), version: -1 });
+        self.run(&Request::Delete {
+            path: Some(path),
+            version: -1,
+        });
     }
 
     /// Returns the length of a znode's data, and reads its Stat as a reply would.

@@ -14,7 +14,8 @@ pub fn resident_bytes(process_id: u32) -> io::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{process_id}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    kib.map(|kib| kib << 10).ok_or_else(|| io::Error::other("no VmRSS in the process's status"))
+    kib.map(|kib| kib << 10)
+        .ok_or_else(|| io::Error::other("no VmRSS in the process's status"))
 }
 
 /// Returns the CPU time that the process has used.
@@ -25,6 +26,10 @@ pub fn cpu_time(process_id: u32) -> io::Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{process_id}/stat"))?;
     // The process name may contain any character. The state (field 3) follows it; utime and stime are fields 14 and 15.
     let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
-    let ticks: u64 = fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
+    let ticks: u64 = fields
+        .skip(11)
+        .take(2)
+        .filter_map(|field| field.parse::<u64>().ok())
+        .sum();
     Ok(Duration::from_millis(ticks * TICK_MS))
 }

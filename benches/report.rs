@@ -16,13 +16,20 @@ const STEAL_MAX_PERCENT: f64 = 1.0;
 
 /// Returns the rounds with little steal time. If there is none, returns all, and their steal time shows that.
 pub fn undisturbed<T: Copy>(rounds: impl Iterator<Item = T> + Clone, steal_percent: impl Fn(T) -> f64) -> Vec<T> {
-    let kept: Vec<T> = rounds.clone().filter(|round| steal_percent(*round) <= STEAL_MAX_PERCENT).collect();
+    let kept: Vec<T> = rounds
+        .clone()
+        .filter(|round| steal_percent(*round) <= STEAL_MAX_PERCENT)
+        .collect();
     if kept.is_empty() { rounds.collect() } else { kept }
 }
 
 /// Describes the steal times of the rounds that count, out of `rounds`.
 pub fn steal_note(kept: &[f64], rounds: usize) -> String {
-    let count = if kept.len() < rounds { format!(" in {} of {rounds}", kept.len()) } else { String::new() };
+    let count = if kept.len() < rounds {
+        format!(" in {} of {rounds}", kept.len())
+    } else {
+        String::new()
+    };
     format!("[steal {:.1} %{count}]", Spread::of(kept).median)
 }
 
@@ -52,7 +59,10 @@ impl Report {
         if !self.programs.contains(&program.name()) {
             self.programs.push(program.name());
         }
-        self.values.entry((row.to_owned(), program.name())).or_default().push((value, steal_percent));
+        self.values
+            .entry((row.to_owned(), program.name()))
+            .or_default()
+            .push((value, steal_percent));
     }
 
     /// Adds one round's value for a curve at `size`.
@@ -68,8 +78,19 @@ impl Report {
             sizes.iter().filter_map(median).collect()
         };
         let chart = |(curve, sizes): (&String, &BTreeSet<usize>)| {
-            let lines = self.programs.iter().map(|program| (*program, line(curve, sizes, program))).collect();
-            Chart { title: curve, lines, from: None, x_label: &decade, y_label: &decade }.svg()
+            let lines = self
+                .programs
+                .iter()
+                .map(|program| (*program, line(curve, sizes, program)))
+                .collect();
+            Chart {
+                title: curve,
+                lines,
+                from: None,
+                x_label: &decade,
+                y_label: &decade,
+            }
+            .svg()
         };
         self.curves.iter().map(|one| (one.0.as_str(), chart(one))).collect()
     }
@@ -96,19 +117,24 @@ impl Report {
     /// Returns the spread of the rounds that count, and its text.
     fn cell(&self, row: &str, program: &'static str) -> Option<(Spread, String)> {
         let rounds = self.values.get(&(row.to_owned(), program))?;
-        let (values, steals): (Vec<_>, Vec<_>) =
-            undisturbed(rounds.iter().copied(), |(_, steal)| steal.unwrap_or(0.0)).into_iter().unzip();
+        let (values, steals): (Vec<_>, Vec<_>) = undisturbed(rounds.iter().copied(), |(_, steal)| steal.unwrap_or(0.0))
+            .into_iter()
+            .unzip();
         let (spread, steals) = (Spread::of(&values), steals.into_iter().collect::<Option<Vec<_>>>());
         Some((
             spread,
-            steals.map_or(spread.to_string(), |steals| format!("{spread} {}", steal_note(&steals, rounds.len()))),
+            steals.map_or(spread.to_string(), |steals| {
+                format!("{spread} {}", steal_note(&steals, rounds.len()))
+            }),
         ))
     }
 }
 
 impl Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some((ours, others)) = self.programs.split_first() else { return Ok(()) };
+        let Some((ours, others)) = self.programs.split_first() else {
+            return Ok(());
+        };
         write!(f, "| median (min..max) | {ours} |")?;
         others.iter().try_for_each(|other| write!(f, " {other} | ratio |"))?;
         write!(f, "\n|---|---|{}", "---|---|".repeat(others.len()))?;
@@ -118,9 +144,13 @@ impl Display for Report {
             write!(f, "\n| {row} | {} |", text(&ours))?;
             for other in others {
                 let theirs = self.cell(row, other);
-                let ratio =
-                    ours.as_ref().zip(theirs.as_ref()).map(|((ours, _), (theirs, _))| ours.median / theirs.median);
-                let ratio = ratio.filter(|ratio| ratio.is_finite()).map(|ratio| format!("{ratio:.2}"));
+                let ratio = ours
+                    .as_ref()
+                    .zip(theirs.as_ref())
+                    .map(|((ours, _), (theirs, _))| ours.median / theirs.median);
+                let ratio = ratio
+                    .filter(|ratio| ratio.is_finite())
+                    .map(|ratio| format!("{ratio:.2}"));
                 write!(f, " {} | {} |", text(&theirs), ratio.unwrap_or("-".to_owned()))?;
             }
         }
@@ -161,14 +191,28 @@ impl Spread {
         sorted.sort_by(f64::total_cmp);
         let (count, middle) = (sorted.len(), sorted.len() / 2);
         assert!(count > 0, "a spread needs at least one value");
-        let median = if count % 2 == 1 { sorted[middle] } else { f64::midpoint(sorted[middle - 1], sorted[middle]) };
-        Self { median, min: sorted[0], max: sorted[count - 1] }
+        let median = if count % 2 == 1 {
+            sorted[middle]
+        } else {
+            f64::midpoint(sorted[middle - 1], sorted[middle])
+        };
+        Self {
+            median,
+            min: sorted[0],
+            max: sorted[count - 1],
+        }
     }
 }
 
 impl Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({}..{})", Rounded(self.median), Rounded(self.min), Rounded(self.max))
+        write!(
+            f,
+            "{} ({}..{})",
+            Rounded(self.median),
+            Rounded(self.min),
+            Rounded(self.max)
+        )
     }
 }
 
@@ -205,7 +249,14 @@ mod tests {
     #[test]
     fn spreads_and_numbers_are_computed_and_formatted() {
         let spread = Spread::of(&[3.0, 1.0, 2.0, 10.0]);
-        assert_eq!(spread, Spread { median: 2.5, min: 1.0, max: 10.0 });
+        assert_eq!(
+            spread,
+            Spread {
+                median: 2.5,
+                min: 1.0,
+                max: 10.0
+            }
+        );
         assert_eq!(spread.to_string(), "2.50 (1.00..10.0)");
         assert_eq!(Rounded(1_234_567.2).to_string(), "1,234,567");
     }
@@ -214,8 +265,16 @@ mod tests {
     fn disturbed_rounds_count_only_if_there_is_no_other() {
         let mut report = Report::default();
         report.add(&Program::Floor, "p99", 9.0, Some(4.0));
-        assert!(report.to_string().contains("| 9.00 (9.00..9.00) [steal 4.0 %] |"), "{report}");
+        assert!(
+            report.to_string().contains("| 9.00 (9.00..9.00) [steal 4.0 %] |"),
+            "{report}"
+        );
         report.add(&Program::Floor, "p99", 1.0, Some(0.5));
-        assert!(report.to_string().contains("| 1.00 (1.00..1.00) [steal 0.5 % in 1 of 2] |"), "{report}");
+        assert!(
+            report
+                .to_string()
+                .contains("| 1.00 (1.00..1.00) [steal 0.5 % in 1 of 2] |"),
+            "{report}"
+        );
     }
 }

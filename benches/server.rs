@@ -76,7 +76,11 @@ impl Program {
 
     /// Returns the program's share of the warm-up time. Only a JVM needs all of it.
     pub fn warm_up(&self, whole: Duration) -> Duration {
-        if matches!(self, Self::ZooKeeper395 | Self::ZooKeeper380) { whole } else { whole / 10 }
+        if matches!(self, Self::ZooKeeper395 | Self::ZooKeeper380) {
+            whole
+        } else {
+            whole / 10
+        }
     }
 }
 
@@ -118,12 +122,20 @@ impl Server {
             fs::create_dir(&data)?;
             fs::write(data.join("myid"), format!("{sid}\n"))?;
             fs::write(directory.path().join("zoo.cfg"), config(&directory, address, &lines))?;
-            let mut member = Self { program: program.clone(), directory, address, members: count, child: None };
+            let mut member = Self {
+                program: program.clone(),
+                directory,
+                address,
+                members: count,
+                child: None,
+            };
             member.spawn()?;
             members.push(member);
         }
         let begin = Instant::now();
-        members.iter_mut().try_for_each(|member| member.wait_until_answering(begin).map(|_| ()))?;
+        members
+            .iter_mut()
+            .try_for_each(|member| member.wait_until_answering(begin).map(|_| ()))?;
         Ok(members)
     }
 
@@ -140,7 +152,13 @@ impl Server {
     fn spawn(&mut self) -> io::Result<()> {
         assert!(self.child.is_none(), "a running server is not started twice");
         let log = File::create(self.directory.path().join("server.log"))?;
-        self.child = Some(self.command()?.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
+        self.child = Some(
+            self.command()?
+                .stdin(Stdio::null())
+                .stdout(log.try_clone()?)
+                .stderr(log)
+                .spawn()?,
+        );
         Ok(())
     }
 
@@ -164,7 +182,10 @@ impl Server {
     }
 
     fn is_answering(&self) -> io::Result<bool> {
-        let address = Address { host: self.address.ip().to_string().into(), port: self.address.port() };
+        let address = Address {
+            host: self.address.ip().to_string().into(),
+            port: self.address.port(),
+        };
         let client = sockets::client(vec![address], SessionConfig::with_timeout(10_000));
         let answer = async { client.exists("/", false).await.is_ok() };
         let late = async {
@@ -207,7 +228,11 @@ impl Server {
             }
             Program::Etcd => return Err(io::Error::other("etcd takes part in saturate and latency only")),
             Program::ZooKeeper395 | Program::ZooKeeper380 => {
-                let jars = if self.program == Program::ZooKeeper395 { "jars" } else { "jars-3.8.0" };
+                let jars = if self.program == Program::ZooKeeper395 {
+                    "jars"
+                } else {
+                    "jars-3.8.0"
+                };
                 let mut command = Command::new("java");
                 command.arg(HEAP).arg("-cp").arg(peers::server_class_path(jars, false));
                 // Makes Debian's logging library log only errors. The 3.9.5 jars have no logging library.

@@ -50,13 +50,21 @@ const FULL: Sizes = Sizes {
     children: 1_000_000,
     watchers: 100_000,
 };
-const SMALL: Sizes = Sizes { trees: &[(1_000, 2)], steps: 1_000, rate_steps: 1_000, children: 2_000, watchers: 1_000 };
+const SMALL: Sizes = Sizes {
+    trees: &[(1_000, 2)],
+    steps: 1_000,
+    rate_steps: 1_000,
+    children: 2_000,
+    watchers: 1_000,
+};
 
 fn main() {
     let arguments: Vec<String> = env::args().skip(1).collect();
     if let Some((ONE_SIZE, numbers)) = arguments.split_first().map(|(first, rest)| (&**first, rest)) {
-        let numbers: Vec<u32> =
-            numbers.iter().map(|number| number.parse().expect("the parent process passes valid numbers")).collect();
+        let numbers: Vec<u32> = numbers
+            .iter()
+            .map(|number| number.parse().expect("the parent process passes valid numbers"))
+            .collect();
         return one_size(numbers[0], numbers[1], numbers[2]);
     }
     let is_full = arguments.iter().any(|argument| argument == "--bench");
@@ -126,10 +134,18 @@ fn steps(criterion: &mut Criterion, count: u32) {
     let mut any = move || path(numbers.next().expect("a cycle does not end"));
     let mut group = criterion.benchmark_group("prep_and_apply");
     group.bench_function("get", |bencher| {
-        bencher.iter_batched(&mut any, |path| black_box(machine.read(&path)), criterion::BatchSize::SmallInput);
+        bencher.iter_batched(
+            &mut any,
+            |path| black_box(machine.read(&path)),
+            criterion::BatchSize::SmallInput,
+        );
     });
     group.bench_function("set", |bencher| {
-        bencher.iter_batched(&mut any, |path| machine.set(&path, &DATA), criterion::BatchSize::SmallInput);
+        bencher.iter_batched(
+            &mut any,
+            |path| machine.set(&path, &DATA),
+            criterion::BatchSize::SmallInput,
+        );
     });
     group.bench_function("create_and_delete", |bencher| {
         bencher.iter(|| {
@@ -153,7 +169,10 @@ fn by_size(sizes: &Sizes) {
             .arg(ONE_SIZE)
             .args([*count, *copies, sizes.rate_steps].map(|number| number.to_string()))
             .status();
-        assert!(status.is_ok_and(|status| status.success()), "the child process for one size failed");
+        assert!(
+            status.is_ok_and(|status| status.success()),
+            "the child process for one size failed"
+        );
     }
 }
 
@@ -165,8 +184,14 @@ fn one_size(count: u32, copies: u32, rate_steps: u32) {
     // One znode in a thousand is a parent. The parents' memory is included, and their paths are not subtracted.
     let (name, whole) = ("n00000000".len(), path(0).len());
     let beside = |path_len: usize| resident - (path_len + DATA.len()) as f64;
-    let rates = rates(&mut machines[0], count, rate_steps).map(|rate| format!("{rate:.0}")).join(" | ");
-    println!("| {count} | {:.1} | {:.1} | {rates} | {longest} |", beside(whole), beside(name));
+    let rates = rates(&mut machines[0], count, rate_steps)
+        .map(|rate| format!("{rate:.0}"))
+        .join(" | ");
+    println!(
+        "| {count} | {:.1} | {:.1} | {rates} | {longest} |",
+        beside(whole),
+        beside(name)
+    );
 }
 
 /// Returns the gets, sets, creates and deletes per second in a tree of `count` leaves.
@@ -197,13 +222,17 @@ fn million_children(count: u32) {
         let path = child(number);
         longest.see(timed(|| machine.create(&path, &DATA)));
     }
-    row(&format!("{count} children of one parent, create of each: longest, us"), &longest);
+    row(
+        &format!("{count} children of one parent, create of each: longest, us"),
+        &longest,
+    );
     let (listing, total) = machine.tree.listing_begin("/crowd").expect("it was made");
     let (mut names, mut whole, mut longest, mut is_going_on) = (0, Duration::ZERO, LongestSteps::default(), true);
     while is_going_on {
         let step = timed(|| {
-            is_going_on =
-                machine.tree.listing_step(listing, LISTING_STEP, |name| names += black_box(name).len().min(1));
+            is_going_on = machine
+                .tree
+                .listing_step(listing, LISTING_STEP, |name| names += black_box(name).len().min(1));
         });
         longest.see(step);
         whole += step;
@@ -224,15 +253,26 @@ fn many_watchers(count: u32) {
     machine.create("/watched", &[]);
     let mut longest = LongestSteps::default();
     for watcher in 0..count {
-        longest.see(timed(|| machine.watches.add(WatcherId(watcher), "/watched", Watch::Data)));
+        longest.see(timed(|| {
+            machine.watches.add(WatcherId(watcher), "/watched", Watch::Data)
+        }));
     }
-    row(&format!("{count} watchers of one node, adding each: longest, us"), &longest);
-    row("a change notifies them all: us", &us(timed(|| machine.set("/watched", &DATA))));
+    row(
+        &format!("{count} watchers of one node, adding each: longest, us"),
+        &longest,
+    );
+    row(
+        "a change notifies them all: us",
+        &us(timed(|| machine.set("/watched", &DATA))),
+    );
     assert_eq!(machine.told, u64::from(count));
     for watcher in 0..count {
         machine.watches.add(WatcherId(watcher), "/watched", Watch::Persistent);
     }
-    row("a change notifies as many persistent watchers: us", &us(timed(|| machine.set("/watched", &DATA))));
+    row(
+        "a change notifies as many persistent watchers: us",
+        &us(timed(|| machine.set("/watched", &DATA))),
+    );
     let mut longest = LongestSteps::default();
     for watcher in 0..count {
         longest.see(timed(|| machine.watches.remove_watcher(WatcherId(watcher))));
@@ -253,7 +293,10 @@ fn us(time: Duration) -> String {
 fn resident_bytes() -> usize {
     const PAGE_BYTES: usize = 4096;
     let statm = fs::read_to_string("/proc/self/statm").expect("Linux has /proc/self/statm");
-    let pages: usize =
-        statm.split(' ').nth(1).and_then(|field| field.parse().ok()).expect("the second field is the resident size");
+    let pages: usize = statm
+        .split(' ')
+        .nth(1)
+        .and_then(|field| field.parse().ok())
+        .expect("the second field is the resident size");
     pages * PAGE_BYTES
 }

@@ -71,7 +71,8 @@ impl Trial<'_> {
 
     /// Adds one round's value of a latency quantile. Those above the median are reported with the steal time.
     pub fn add_quantile(&mut self, row: &str, quantile: f64, value: f64, steal_percent: f64) {
-        self.report.add(self.program, row, value, (quantile > 0.5).then_some(steal_percent));
+        self.report
+            .add(self.program, row, value, (quantile > 0.5).then_some(steal_percent));
     }
 
     /// Adds one round's value at `size`, both as a row and as a point on the named curve.
@@ -83,9 +84,20 @@ impl Trial<'_> {
     pub fn add_latencies(&mut self, name: &str, outcome: &MixResult, quantiles: &[(&str, f64)]) {
         for (label, quantile) in quantiles {
             let latency_ms = outcome.quantile(*quantile).as_secs_f64() * 1e3;
-            self.add_quantile(&format!("{name}: {label} ms"), *quantile, latency_ms, outcome.steal_percent);
+            self.add_quantile(
+                &format!("{name}: {label} ms"),
+                *quantile,
+                latency_ms,
+                outcome.steal_percent,
+            );
         }
-        self.report.add_measurement(self.program, Measurement { mix: name.to_owned(), ..outcome.into() });
+        self.report.add_measurement(
+            self.program,
+            Measurement {
+                mix: name.to_owned(),
+                ..outcome.into()
+            },
+        );
     }
 
     /// Runs a load. `seen` is called at the start of each phase.
@@ -101,10 +113,21 @@ impl Trial<'_> {
                 seen();
             }
         };
-        let outcomes = load.run(&progress).map_err(|error| io::Error::other(error.to_string()))?;
+        let outcomes = load
+            .run(&progress)
+            .map_err(|error| io::Error::other(error.to_string()))?;
         for outcome in &outcomes {
-            let failed = outcome.count.tallies.iter().map(|tally| tally.refused + tally.lost).sum::<u64>();
-            assert!(failed == 0 || !outcome.steps.is_empty(), "{failed} requests of {} failed", outcome.mix);
+            let failed = outcome
+                .count
+                .tallies
+                .iter()
+                .map(|tally| tally.refused + tally.lost)
+                .sum::<u64>();
+            assert!(
+                failed == 0 || !outcome.steps.is_empty(),
+                "{failed} requests of {} failed",
+                outcome.mix
+            );
         }
         Ok(outcomes)
     }
@@ -115,8 +138,14 @@ impl Trial<'_> {
     /// The same as for `run`.
     pub fn run_together(&self, loads: &[Load]) -> io::Result<Vec<MixResult>> {
         thread::scope(|scope| {
-            let threads: Vec<_> = loads.iter().map(|load| scope.spawn(|| self.run(load, &|| {}))).collect();
-            threads.into_iter().map(|thread| Ok(thread.join().expect("no request fails")?.remove(0))).collect()
+            let threads: Vec<_> = loads
+                .iter()
+                .map(|load| scope.spawn(|| self.run(load, &|| {})))
+                .collect();
+            threads
+                .into_iter()
+                .map(|thread| Ok(thread.join().expect("no request fails")?.remove(0)))
+                .collect()
         })
     }
 
@@ -126,7 +155,13 @@ impl Trial<'_> {
     /// The same as for `run`.
     pub fn run_timed(&self, load: &Load, process_ids: &[u32]) -> io::Result<Vec<(MixResult, Duration)>> {
         let phases = RefCell::new(Vec::new());
-        let cpu_time = || process_ids.iter().copied().map(process::cpu_time).sum::<io::Result<Duration>>();
+        let cpu_time = || {
+            process_ids
+                .iter()
+                .copied()
+                .map(process::cpu_time)
+                .sum::<io::Result<Duration>>()
+        };
         let outcomes = self.run(load, &|| phases.borrow_mut().push(cpu_time()))?;
         phases.borrow_mut().push(cpu_time());
         // The phases are connecting and filling, then warming up and measuring for each mix.

@@ -182,7 +182,9 @@ impl Connection {
 
     /// Like [`receive`](Self::receive), but the caller must let other tasks run between calls that succeed.
     pub fn poll_receive(&self, cx: &mut Context<'_>, inbox: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
-        let Some(sealed) = self.tls.get() else { return self.poll_socket(cx, inbox) };
+        let Some(sealed) = self.tls.get() else {
+            return self.poll_socket(cx, inbox);
+        };
         let mut rest = sealed.plaintext.borrow_mut();
         let early = rest.bytes().len();
         if early == 0 {

@@ -53,7 +53,11 @@ impl From<io::Error> for LookupError {
     fn from(error: io::Error) -> LookupError {
         let detail = error.to_string().replace("failed to lookup address information: ", "");
         let is_temporary = detail.contains("emporary") || error.raw_os_error().is_some();
-        if is_temporary { LookupError::Unavailable(detail) } else { LookupError::NoSuchHost(detail) }
+        if is_temporary {
+            LookupError::Unavailable(detail)
+        } else {
+            LookupError::NoSuchHost(detail)
+        }
     }
 }
 
@@ -68,7 +72,10 @@ pub struct KnownNames {
 
 impl Default for KnownNames {
     fn default() -> KnownNames {
-        KnownNames { addresses: Lookups::new(look_up_addresses), names: Lookups::new(look_up_name) }
+        KnownNames {
+            addresses: Lookups::new(look_up_addresses),
+            names: Lookups::new(look_up_name),
+        }
     }
 }
 
@@ -130,7 +137,11 @@ impl Resolver {
 
     /// Records that one of a host's addresses has accepted a connection.
     pub fn prefer(&self, host: &str, address: IpAddr) {
-        self.known.addresses.lock().entry(host.into()).and_modify(|known| known.preferred = Some(address));
+        self.known
+            .addresses
+            .lock()
+            .entry(host.into())
+            .and_modify(|known| known.preferred = Some(address));
     }
 
     /// Starts a lookup of `host` in the background, unless one is running. Returns `false` if `host` is an IP address.
@@ -147,7 +158,12 @@ impl Resolver {
     ///
     /// The owner of an address controls its reverse record, so the record alone proves nothing.
     pub async fn confirmed_name(&self, address: IpAddr) -> Option<String> {
-        let name = self.known.names.get(&self.pool, &address.to_string(), Purpose::Check).await.ok()?;
+        let name = self
+            .known
+            .names
+            .get(&self.pool, &address.to_string(), Purpose::Check)
+            .await
+            .ok()?;
         // The resolver parses a name that looks like an address, instead of confirming it.
         (literal(&name).is_none() && self.has_address(&name, address).await).then_some(name)
     }
@@ -198,16 +214,27 @@ struct Remembered<T> {
 
 impl<T: Clone + Default + Send + 'static> Lookups<T> {
     fn new(look_up: fn(&str) -> Answer<T>) -> Arc<Lookups<T>> {
-        Arc::new(Lookups { look_up, by_name: Mutex::default() })
+        Arc::new(Lookups {
+            look_up,
+            by_name: Mutex::default(),
+        })
     }
 
     /// Looks `name` up, and falls back to its last known answer.
     async fn get(self: &Arc<Self>, pool: &ThreadPool, name: &str, purpose: Purpose) -> Answer<T> {
-        let usable = |known: Remembered<T>| known.answer.filter(|_| purpose == Purpose::Connect || !known.is_withdrawn);
+        let usable = |known: Remembered<T>| {
+            known
+                .answer
+                .filter(|_| purpose == Purpose::Connect || !known.is_withdrawn)
+        };
         let known = self.remembered(name);
         let waited = known.running_since.map_or(Duration::ZERO, runtime::since);
         let is_old = known.requested_at.is_none_or(|at| runtime::since(at) > CHECK_AGE_MAX);
-        let patience = if purpose == Purpose::Check && is_old { CHECK_PATIENCE } else { PATIENCE };
+        let patience = if purpose == Purpose::Check && is_old {
+            CHECK_PATIENCE
+        } else {
+            PATIENCE
+        };
         if usable(known).is_none() {
             return self.start(pool, name).await;
         }
@@ -237,7 +264,9 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         }
         async {
             started?;
-            answer.await.map_err(|_| LookupError::Unavailable("the call panicked".into()))?
+            answer
+                .await
+                .map_err(|_| LookupError::Unavailable("the call panicked".into()))?
         }
     }
 
@@ -274,13 +303,19 @@ fn literal(host: &str) -> Option<IpAddr> {
 }
 
 fn unbracketed(host: &str) -> &str {
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+    host.strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'))
+        .unwrap_or(host)
 }
 
 fn look_up_addresses(host: &str) -> Answer<Vec<SocketAddr>> {
     let addresses = blocking::resolve(unbracketed(host))?;
 
-    if addresses.is_empty() { Err(LookupError::NoSuchHost("it has no address".into())) } else { Ok(addresses) }
+    if addresses.is_empty() {
+        Err(LookupError::NoSuchHost("it has no address".into()))
+    } else {
+        Ok(addresses)
+    }
 }
 
 fn look_up_name(address: &str) -> Answer<String> {
@@ -294,9 +329,11 @@ mod tests {
     use runtime::Executor;
 
     fn resolved(host: &str) -> Answer<Vec<SocketAddr>> {
-        Executor::new(None)
-            .unwrap()
-            .run(async { Resolver::new(ThreadPool::serial("test"), KnownNames::default()).resolve(host, 7).await })
+        Executor::new(None).unwrap().run(async {
+            Resolver::new(ThreadPool::serial("test"), KnownNames::default())
+                .resolve(host, 7)
+                .await
+        })
     }
 
     #[test]
@@ -320,13 +357,19 @@ mod tests {
         let after = async |answer: Answer<u8>| {
             *NEXT.lock().unwrap() = Some(answer);
             drop(lookups.start(&pool, "a").await);
-            (lookups.get(&pool, "a", Purpose::Connect).await.ok(), lookups.get(&pool, "a", Purpose::Check).await.ok())
+            (
+                lookups.get(&pool, "a", Purpose::Connect).await.ok(),
+                lookups.get(&pool, "a", Purpose::Check).await.ok(),
+            )
         };
         executor.run(async {
             let is_down = || Err(io::Error::other("Temporary failure in name resolution").into());
             assert_eq!(after(Ok(1)).await, (Some(1), Some(1)));
             assert_eq!(after(is_down()).await, (Some(1), Some(1)));
-            assert_eq!(after(Err(io::Error::other("Name or service not known").into())).await, (Some(1), None));
+            assert_eq!(
+                after(Err(io::Error::other("Name or service not known").into())).await,
+                (Some(1), None)
+            );
             assert_eq!(after(is_down()).await, (Some(1), None));
             assert_eq!(after(Ok(2)).await, (Some(2), Some(2)));
         });
@@ -337,7 +380,10 @@ mod tests {
         let addresses = Lookups::new(|_| Err(LookupError::Unavailable("down".into())));
         let resolver = Resolver::new(
             ThreadPool::serial("test"),
-            KnownNames { addresses: Arc::clone(&addresses), ..KnownNames::default() },
+            KnownNames {
+                addresses: Arc::clone(&addresses),
+                ..KnownNames::default()
+            },
         );
         let [first, second] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 0)));
         Executor::new(None).unwrap().run(async {

@@ -63,7 +63,10 @@ pub struct ListenOptions {
 impl Default for ListenOptions {
     /// The backlog suits a whole fleet reconnecting at once. With ZooKeeper's 50, clients time out and retry.
     fn default() -> ListenOptions {
-        ListenOptions { backlog: 4096, connection: ConnectionOptions::default() }
+        ListenOptions {
+            backlog: 4096,
+            connection: ConnectionOptions::default(),
+        }
     }
 }
 
@@ -90,7 +93,12 @@ impl Listener {
                 listening => listening?,
             },
         };
-        Ok(Listener { inner, connection: options.connection, pool: Rc::clone(pool), attempts: Cell::new(0) })
+        Ok(Listener {
+            inner,
+            connection: options.connection,
+            pool: Rc::clone(pool),
+            attempts: Cell::new(0),
+        })
     }
 
     /// Listens on each address that a host name resolved to. Addresses that this host does not have are skipped if at
@@ -155,7 +163,12 @@ impl Listener {
                 runtime::yield_now().await;
             }
             let error = match self.inner.accept().await {
-                Ok(socket) => return Ok(Accepted { socket, connection: self.connection }),
+                Ok(socket) => {
+                    return Ok(Accepted {
+                        socket,
+                        connection: self.connection,
+                    });
+                }
                 Err(error) => error,
             };
             match error.raw_os_error().map(Errno::from_raw_os_error) {
@@ -209,11 +222,17 @@ pub fn bind_std(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 fn is_missing(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|error| ADDRESS_UNAVAILABLE.contains(&Errno::from_raw_os_error(error)))
+    error
+        .raw_os_error()
+        .is_some_and(|error| ADDRESS_UNAVAILABLE.contains(&Errno::from_raw_os_error(error)))
 }
 
 fn listen_at(address: SocketAddr, options: &ListenOptions) -> Result<OwnedFd, Errno> {
-    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
+    let family = if address.is_ipv6() {
+        AddressFamily::INET6
+    } else {
+        AddressFamily::INET
+    };
     let socket = rustix::net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, Some(ipproto::TCP))?;
     sockopt::set_socket_reuseaddr(socket.as_fd(), true)?;
     if address.is_ipv6() {

@@ -78,11 +78,18 @@ impl Session {
     /// # Errors
     /// If `settings` are inconsistent.
     pub fn client(settings: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Session, Error> {
-        Ok(Session::new(Side::Client(UnbufferedClientConnection::new(settings, name)?)))
+        Ok(Session::new(Side::Client(UnbufferedClientConnection::new(
+            settings, name,
+        )?)))
     }
 
     fn new(side: Side) -> Session {
-        Session { side, is_ended: false, held_bytes: 0, failure: None }
+        Session {
+            side,
+            is_ended: false,
+            held_bytes: 0,
+            failure: None,
+        }
     }
 
     fn state(&self) -> &CommonState {
@@ -125,7 +132,11 @@ impl Session {
             // the header.
             let record = record_len(&received[used + self.held_bytes..]);
             self.held_bytes += record.unwrap_or(0);
-            let end = if record.is_some() { used + self.held_bytes } else { received.len() };
+            let end = if record.is_some() {
+                used + self.held_bytes
+            } else {
+                received.len()
+            };
             let (count, opened) = self.process(&mut received[used..end], outgoing, take);
             used += count;
             self.held_bytes -= count;
@@ -224,7 +235,9 @@ impl Session {
 
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Session").field("version", &self.state().protocol_version()).finish_non_exhaustive()
+        f.debug_struct("Session")
+            .field("version", &self.state().protocol_version())
+            .finish_non_exhaustive()
     }
 }
 
@@ -241,7 +254,11 @@ fn write_to<Data>(
     room: usize,
     write: Write<'_>,
 ) -> Result<bool, Error> {
-    let UnbufferedStatus { state: Ok(ConnectionState::WriteTraffic(mut traffic)), .. } = status else {
+    let UnbufferedStatus {
+        state: Ok(ConnectionState::WriteTraffic(mut traffic)),
+        ..
+    } = status
+    else {
         return match handle(status, outgoing, &mut |_| {}).1? {
             Step::Again => Ok(false),
             Step::Opened(Decrypted::End) if matches!(write, Write::End) => Ok(true),

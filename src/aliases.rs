@@ -2,7 +2,11 @@
 //!
 //! Each module re-exports the crate that replaced it, and adds the old name of every item that has moved or been renamed.
 
-#![allow(missing_docs, unused_qualifications, reason = "the items are documented under their current names")]
+#![allow(
+    missing_docs,
+    unused_qualifications,
+    reason = "the items are documented under their current names"
+)]
 
 pub mod answer;
 pub mod backup;
@@ -34,5 +38,7 @@ pub fn speak(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static) {
 }
 
 pub fn connector(host: &str) -> io::Result<Option<(TlsConnector, ServerName<'static>)>> {
-    transport::settings().map(|settings| Ok((TlsConnector::from(settings), transport::server_name(host)?))).transpose()
+    transport::settings()
+        .map(|settings| Ok((TlsConnector::from(settings), transport::server_name(host)?)))
+        .transpose()
 }

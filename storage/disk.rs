@@ -41,7 +41,12 @@ pub enum Strategy {
 
 impl Strategy {
     /// All strategies, in the order used by the documentation.
-    pub const ALL: [Strategy; 4] = [Strategy::Buffered, Strategy::Direct, Strategy::DirectDsync, Strategy::Mapped];
+    pub const ALL: [Strategy; 4] = [
+        Strategy::Buffered,
+        Strategy::Direct,
+        Strategy::DirectDsync,
+        Strategy::Mapped,
+    ];
 }
 
 /// Whether a sync blocks only the task or the whole thread.
@@ -321,7 +326,13 @@ pub async fn write_zeros_while<F: DiskFile>(
 /// Treats a missing file as successfully removed. An earlier attempt may have removed it and still failed, which must
 /// not block later purges.
 pub(crate) fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    removed.or_else(|error| {
+        if error.kind() == io::ErrorKind::NotFound {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    })
 }
 
 /// Joins `dir` and `name`.
@@ -350,10 +361,16 @@ pub(crate) enum Contents {
 
 impl ScrubTarget {
     pub(crate) fn on_disk(path: &Path) -> ScrubTarget {
-        ScrubTarget { path: path.to_owned(), contents: Contents::OnDisk }
+        ScrubTarget {
+            path: path.to_owned(),
+            contents: Contents::OnDisk,
+        }
     }
 
     pub(crate) fn in_memory(path: &Path, bytes: Option<Vec<u8>>) -> ScrubTarget {
-        ScrubTarget { path: path.to_owned(), contents: bytes.map_or(Contents::Missing, Contents::InMemory) }
+        ScrubTarget {
+            path: path.to_owned(),
+            contents: bytes.map_or(Contents::Missing, Contents::InMemory),
+        }
     }
 }

@@ -103,7 +103,11 @@ pub type VisitError = Box<dyn Error + Send + Sync>;
 
 impl OpenError {
     pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
-        move |source| OpenError::Io { doing, path: path.to_owned(), source }
+        move |source| OpenError::Io {
+            doing,
+            path: path.to_owned(),
+            source,
+        }
     }
 }
 
@@ -254,8 +258,15 @@ pub enum SnapshotError {
 impl SnapshotError {
     pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
         move |source| match is_no_space(&source) {
-            true => SnapshotError::NoSpace { path: path.to_owned(), source },
-            false => SnapshotError::Io { doing, path: path.to_owned(), source },
+            true => SnapshotError::NoSpace {
+                path: path.to_owned(),
+                source,
+            },
+            false => SnapshotError::Io {
+                doing,
+                path: path.to_owned(),
+                source,
+            },
         }
     }
 }
@@ -270,14 +281,25 @@ impl fmt::Display for SnapshotError {
                 write!(f, "cannot {doing} {}: {source}{}", path.display(), io_advice(source))
             }
             SnapshotError::Damaged { path, offset, reason } => {
-                write!(f, "the snapshot {} is damaged at byte {offset}: {reason}", path.display())
+                write!(
+                    f,
+                    "the snapshot {} is damaged at byte {offset}: {reason}",
+                    path.display()
+                )
             }
             SnapshotError::Refused { path, .. } => {
-                write!(f, "the snapshot {} has valid checksums but cannot be decoded", path.display())
+                write!(
+                    f,
+                    "the snapshot {} has valid checksums but cannot be decoded",
+                    path.display()
+                )
             }
             SnapshotError::NoneReadable { dir, causes } => {
                 let (count, dir) = (causes.len(), dir.display());
-                write!(f, "none of the {count} snapshots in {dir} can be read: restore one from a backup")?;
+                write!(
+                    f,
+                    "none of the {count} snapshots in {dir} can be read: restore one from a backup"
+                )?;
                 // Include the causes in the message. The list is short, because few snapshots are kept.
                 causes.iter().try_for_each(|cause| write!(f, "; {cause}"))
             }

@@ -39,7 +39,9 @@ pub fn generation_dir(base: &Path, number: u64) -> PathBuf {
 /// If a system call fails. The call can be retried.
 pub async fn prepare_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), GenerationError> {
     remove_generation(disk, dir).await?;
-    disk.create_dir(dir).await.map_err(GenerationError::at("create the directory", dir))
+    disk.create_dir(dir)
+        .await
+        .map_err(GenerationError::at("create the directory", dir))
 }
 
 /// Removes the segments and snapshots in `dir`, and `dir` itself if it is then empty. The lock, registers and files
@@ -59,9 +61,18 @@ pub async fn remove_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), Gene
         disk.remove(&path).await.map_err(GenerationError::at("remove", &path))?;
     }
     // Sync now, because startup no longer cleans this directory once later generations exist.
-    disk.sync_dir(dir).await.map_err(GenerationError::at("sync the directory", dir))?;
+    disk.sync_dir(dir)
+        .await
+        .map_err(GenerationError::at("sync the directory", dir))?;
     match disk.remove_dir(dir).await {
-        Err(error) if matches!(error.kind(), io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::ResourceBusy) => Ok(()),
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::ResourceBusy
+            ) =>
+        {
+            Ok(())
+        }
         removed => removed.map_err(GenerationError::at("remove the directory", dir)),
     }
 }
@@ -77,14 +88,20 @@ pub async fn move_generation<D: Disk>(disk: &D, dir: &Path, to: &Path) -> Result
     };
     for entry in entries.iter().filter(|entry| is_state(&entry.name)) {
         let path = join(dir, &entry.name);
-        disk.rename(&path, &join(to, &entry.name)).await.map_err(GenerationError::at("move", &path))?;
+        disk.rename(&path, &join(to, &entry.name))
+            .await
+            .map_err(GenerationError::at("move", &path))?;
     }
-    disk.sync_dir(to).await.map_err(GenerationError::at("sync the directory", to))
+    disk.sync_dir(to)
+        .await
+        .map_err(GenerationError::at("sync the directory", to))
 }
 
 /// Returns whether a file with this name belongs to a log or its snapshots.
 fn is_state(name: &str) -> bool {
-    let is_log = segment::index_of(name).or(segment::new_number_of(name)).or(segment::spare_number_of(name));
+    let is_log = segment::index_of(name)
+        .or(segment::new_number_of(name))
+        .or(segment::spare_number_of(name));
     is_log.is_some() || snapshot::seq_of(name).is_some() || snapshot::is_left_over(name)
 }
 

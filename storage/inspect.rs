@@ -41,16 +41,28 @@ pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LogPresence::Nothing),
         entries => entries?,
     };
-    let mut indices: Vec<u64> = entries.iter().filter_map(|entry| segment::index_of(&entry.name)).collect();
+    let mut indices: Vec<u64> = entries
+        .iter()
+        .filter_map(|entry| segment::index_of(&entry.name))
+        .collect();
     indices.sort_unstable();
     if indices.is_empty() {
-        let is_begun = entries.iter().any(|entry| segment::new_number_of(&entry.name).is_some());
-        return Ok(if is_begun { LogPresence::Unfinished } else { LogPresence::Nothing });
+        let is_begun = entries
+            .iter()
+            .any(|entry| segment::new_number_of(&entry.name).is_some());
+        return Ok(if is_begun {
+            LogPresence::Unfinished
+        } else {
+            LogPresence::Nothing
+        });
     }
     // The newest segment may be prepared but unused, and then has no header yet.
     for index in indices.into_iter().rev() {
         if let HeaderStatus::Header(header) = segment::mapped_header(&disk.map(&join(dir, &segment::name(index)))?) {
-            return Ok(LogPresence::Log(Some(LogSummary { salt: header.home.salt, prev_seq: header.prev_seq })));
+            return Ok(LogPresence::Log(Some(LogSummary {
+                salt: header.home.salt,
+                prev_seq: header.prev_seq,
+            })));
         }
     }
     Ok(LogPresence::Log(None))
@@ -84,11 +96,16 @@ mod tests {
         assert_eq!(block_on(inspect(&disk, dir)).unwrap(), LogPresence::Nothing);
         let (log, ..) = open(&disk);
         write(&log, 1..=400);
-        let LogPresence::Log(Some(sign)) = block_on(inspect(&disk, dir)).unwrap() else { panic!("there is a log") };
+        let LogPresence::Log(Some(sign)) = block_on(inspect(&disk, dir)).unwrap() else {
+            panic!("there is a log")
+        };
         assert_eq!(sign.salt, options().salt);
         assert!((1..400).contains(&sign.prev_seq), "{sign:?}");
         assert_eq!(block_on(last_seq(&disk, dir, sign.prev_seq)).unwrap(), 400);
-        assert!(block_on(last_seq(&disk, dir, 401)).is_err(), "the state is newer than the log");
+        assert!(
+            block_on(last_seq(&disk, dir, 401)).is_err(),
+            "the state is newer than the log"
+        );
     }
 
     #[test]

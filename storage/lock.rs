@@ -48,7 +48,12 @@ impl DirLock {
             .map_err(fail("open the lock", &path))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => return Err(LockError::Held { pid: read_pid(&mut file), path }),
+            Err(rustix::io::Errno::WOULDBLOCK) => {
+                return Err(LockError::Held {
+                    pid: read_pid(&mut file),
+                    path,
+                });
+            }
             Err(error) => return Err(fail("lock", &path)(error.into())),
         }
         match write_pid(&mut file) {
@@ -96,7 +101,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(LOCK_NAME), "999999\n").unwrap();
         DirLock::take(dir.path()).unwrap();
-        assert_eq!(std::fs::read_to_string(dir.path().join(LOCK_NAME)).unwrap(), format!("{}\n", std::process::id()));
+        assert_eq!(
+            std::fs::read_to_string(dir.path().join(LOCK_NAME)).unwrap(),
+            format!("{}\n", std::process::id())
+        );
     }
 
     /// Regression: the sync of the new name failed, because it opens the parent for reading.

@@ -190,7 +190,11 @@ impl<D: Disk> Log<D> {
         }
         let state = &mut *self.state.borrow_mut();
         assert!(!self.truncating.get(), "nothing is appended while the log is truncated");
-        assert!(seq > state.active.cursor.last_seq, "seq {seq:#x} after {:#x}", state.active.cursor.last_seq);
+        assert!(
+            seq > state.active.cursor.last_seq,
+            "seq {seq:#x} after {:#x}",
+            state.active.cursor.last_seq
+        );
         if state.failed.is_some() {
             return Err(AppendError::Failed);
         }
@@ -237,7 +241,10 @@ impl<D: Disk> Log<D> {
     /// # Panics
     /// If a sync or a truncation is in progress.
     pub fn close_segment(&self, id: SegmentId) {
-        assert!(!self.syncing.get() && !self.truncating.get(), "a segment is closed between other operations");
+        assert!(
+            !self.syncing.get() && !self.truncating.get(),
+            "a segment is closed between other operations"
+        );
         let state = &mut *self.state.borrow_mut();
         if state.failed.is_none() && state.active.home == id && !state.roll(self.next_len.get()) {
             self.hurry();
@@ -368,7 +375,11 @@ impl<D: Disk> Log<D> {
         let Some(free) = free else { return false };
         let longest = segment_len_for(record::record_len(self.options.record_len_max));
         let for_longest = if longest > self.options.segment_len { longest } else { 0 };
-        let for_copies = if free.is_copied { self.options.pending_len_max as u64 } else { 0 };
+        let for_copies = if free.is_copied {
+            self.options.pending_len_max as u64
+        } else {
+            0
+        };
         self.free_wanted.set(for_longest + for_copies);
         self.is_low_on_space.set(free.bytes < self.free_wanted.get());
         true
@@ -399,9 +410,15 @@ impl<D: Disk> Log<D> {
             state.take(take)
         };
         let Some((chunk, len)) = taken else { return Ok(()) };
-        let done = Position { index: chunk.home.index, offset: chunk.end() };
+        let done = Position {
+            index: chunk.home.index,
+            offset: chunk.end(),
+        };
         let (last_seq, count) = (chunk.last_seq, chunk.count);
-        let written = chunk.file.write_durable(chunk.buffer, len, chunk.file_offset, wait).await;
+        let written = chunk
+            .file
+            .write_durable(chunk.buffer, len, chunk.file_offset, wait)
+            .await;
         match written {
             Ok(()) => self.state.borrow_mut().on_durable(done, last_seq, count > 0),
             Err(source) => return Err(self.fail("write and sync", done.index, source)),
@@ -414,7 +431,11 @@ impl<D: Disk> Log<D> {
 
     fn fail(&self, doing: &'static str, index: u64, source: io::Error) -> SyncError {
         let path = self.segment_path(index);
-        let error = SyncError { doing, path, source: Rc::new(source) };
+        let error = SyncError {
+            doing,
+            path,
+            source: Rc::new(source),
+        };
         self.state.borrow_mut().failed.get_or_insert_with(|| error.clone());
         error
     }
@@ -454,7 +475,8 @@ impl<D: Disk> Drop for SyncGuard<'_, D> {
     fn drop(&mut self) {
         let index = self.log.state.borrow().active.home.index;
         // After an error this has no effect, because the first error is kept.
-        self.log.fail("finish the sync of", index, io::Error::from(io::ErrorKind::Interrupted));
+        self.log
+            .fail("finish the sync of", index, io::Error::from(io::ErrorKind::Interrupted));
         self.log.syncing.set(false);
     }
 }

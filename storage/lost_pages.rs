@@ -61,12 +61,19 @@ fn lost_page_is_never_mistaken_for_the_end_of_the_log_and_is_repairable() {
             .err()
             .unwrap_or_else(|| panic!("the log opened although {place} is unreadable"))
             .to_string();
-        for part in [&*format!("{} at byte {}", path(index).display(), page * 4096), UNREADABLE, "repair the log"] {
+        for part in [
+            &*format!("{} at byte {}", path(index).display(), page * 4096),
+            UNREADABLE,
+            "repair the log",
+        ] {
             assert!(error.contains(part), "{place}: {part} in {error}");
         }
         assert!(files(&disk) == before, "{place}: nothing is changed");
         let repaired = block_on(repair(&disk, &options(), 0)).unwrap_or_else(|error| panic!("{place}: {error}"));
-        assert!(repaired.last_seq >= prev_seq(&whole, index), "{place}: only later records are removed");
+        assert!(
+            repaired.last_seq >= prev_seq(&whole, index),
+            "{place}: only later records are removed"
+        );
         let (log, _, seen) = open(&disk.crash());
         assert_eq!(seen, expected(1..=repaired.last_seq), "{place}");
         write(&log, repaired.last_seq + 1..=repaired.last_seq + 100);
@@ -81,7 +88,10 @@ fn repair_saves_the_readable_data_after_a_lost_page() {
     let repaired = block_on(repair(&disk, &options(), 0)).unwrap();
     let saved = disk.bytes(repaired.saved.last().unwrap()).unwrap();
     let behind = &whole[6 * 4096..7 * 4096];
-    assert!(saved.windows(behind.len()).any(|part| part == behind), "the following page is saved");
+    assert!(
+        saved.windows(behind.len()).any(|part| part == behind),
+        "the following page is saved"
+    );
     assert!(!saved.windows(64).any(|part| part == &whole[5 * 4096..5 * 4096 + 64]));
 }
 
@@ -94,7 +104,10 @@ fn pages_below_the_snapshot_do_not_matter() {
     assert_eq!(seen, expected(from + 2..=LAST));
     assert_eq!(block_on(log.purge_before(from + 1)).unwrap(), 2);
     write(&log, LAST + 1..=LAST + 300);
-    assert_eq!(open_from(&disk.crash(), from + 1).unwrap().2, expected(from + 2..=LAST + 300));
+    assert_eq!(
+        open_from(&disk.crash(), from + 1).unwrap().2,
+        expected(from + 2..=LAST + 300)
+    );
 }
 
 #[test]
@@ -107,7 +120,10 @@ fn an_open_log_stays_writable_and_readable_around_a_lost_page() {
     let error = loop {
         match cursor.next() {
             Ok(found) => {
-                assert_eq!(found.map(|(seq, payload)| (seq, payload.to_vec())), expected([cursor.after()]).pop())
+                assert_eq!(
+                    found.map(|(seq, payload)| (seq, payload.to_vec())),
+                    expected([cursor.after()]).pop()
+                )
             }
             Err(error) => break error,
         }
@@ -117,14 +133,27 @@ fn an_open_log_stays_writable_and_readable_around_a_lost_page() {
         "{error}"
     );
     assert!((second + 1..third).contains(&cursor.after()), "{}", cursor.after());
-    assert!(cursor.next().is_err() && cursor.confirm().is_err(), "a failed cursor keeps failing");
+    assert!(
+        cursor.next().is_err() && cursor.confirm().is_err(),
+        "a failed cursor keeps failing"
+    );
     assert!(matches!(log.locate(third - 1), Err(ReadError::Damaged { .. })));
     let cut = block_on(log.truncate_after(third - 1)).unwrap_err();
-    assert!(matches!(cut, TruncateError::Unreachable(ReadError::Damaged { .. })), "{cut}");
+    assert!(
+        matches!(cut, TruncateError::Unreachable(ReadError::Damaged { .. })),
+        "{cut}"
+    );
     write(&log, LAST + 1..=LAST + 50);
     assert_eq!(log.locate(third + 1).unwrap().at_or_below, third + 1);
     disk.lose_page(&path(3), 0);
-    assert!(matches!(log.read_after(third + 1), Err(ReadError::Damaged { offset: 0, reason: UNREADABLE, .. })));
+    assert!(matches!(
+        log.read_after(third + 1),
+        Err(ReadError::Damaged {
+            offset: 0,
+            reason: UNREADABLE,
+            ..
+        })
+    ));
 }
 
 #[test]
@@ -135,7 +164,10 @@ fn a_log_is_identified_by_its_newest_readable_header() {
     let LogPresence::Log(Some(sign)) = block_on(inspect(&disk, Path::new("/log"))).unwrap() else {
         panic!("there is a log")
     };
-    assert_eq!((sign.salt, sign.prev_seq), (options().salt, prev_seq(&disk, newest - 1)));
+    assert_eq!(
+        (sign.salt, sign.prev_seq),
+        (options().salt, prev_seq(&disk, newest - 1))
+    );
 }
 
 #[test]
@@ -160,11 +192,17 @@ fn a_snapshot_with_a_lost_page_falls_back_to_the_previous_one() {
         let loaded = load(&disk).unwrap().unwrap();
         assert_eq!((loaded.seq, loaded.state), (1, Some(vec![1; 30_000])), "byte {offset}");
         let error = loaded.unreadable[0].to_string();
-        let place = format!("{} is damaged at byte {offset}: {UNREADABLE}", snapshots.path(2).display());
+        let place = format!(
+            "{} is damaged at byte {offset}: {UNREADABLE}",
+            snapshots.path(2).display()
+        );
         assert!(error.contains(&place), "{place} in {error}");
         disk.lose_page(&snapshots.path(1), offset);
         let none = load(&disk).unwrap_err();
-        assert!(matches!(none, SnapshotError::NoneReadable { .. }) && none.to_string().contains(&place), "{none}");
+        assert!(
+            matches!(none, SnapshotError::NoneReadable { .. }) && none.to_string().contains(&place),
+            "{none}"
+        );
     }
 }
 
@@ -179,22 +217,41 @@ fn a_register_opens_unless_both_slots_are_lost() {
     for offset in [0, BLOCK as u64] {
         let disk = disk.copy();
         disk.lose_page(path, offset);
-        assert_eq!(block_on(Register::open(&disk, path)).unwrap().1.as_deref(), Some(&b"two"[..]));
+        assert_eq!(
+            block_on(Register::open(&disk, path)).unwrap().1.as_deref(),
+            Some(&b"two"[..])
+        );
         disk.lose_page(path, BLOCK as u64 - offset);
         let error = block_on(Register::open(&disk, path)).err().unwrap();
-        assert!(matches!(error, RegisterError::Damaged { unreadable: Some(0), .. }), "{error}");
+        assert!(
+            matches!(
+                error,
+                RegisterError::Damaged {
+                    unreadable: Some(0),
+                    ..
+                }
+            ),
+            "{error}"
+        );
         assert!(error.to_string().contains("/register is damaged at byte 0"), "{error}");
     }
 }
 
 /// Truncates a real segment file, as another process might.
 fn cut(dir: &Path, index: u64, len: u64) {
-    let file = OpenOptions::new().write(true).open(dir.join(segment::name(index))).unwrap();
+    let file = OpenOptions::new()
+        .write(true)
+        .open(dir.join(segment::name(index)))
+        .unwrap();
     file.set_len(len).unwrap();
 }
 
 fn on_disk(dir: &Path, strategy: Strategy) -> LogOptions {
-    LogOptions { dir: dir.to_owned(), strategy, ..options() }
+    LogOptions {
+        dir: dir.to_owned(),
+        strategy,
+        ..options()
+    }
 }
 
 #[test]
@@ -202,7 +259,9 @@ fn a_file_truncated_during_a_read_is_reported_as_damaged() {
     let dir = tempfile::tempdir().unwrap();
     Executor::new(None).unwrap().run(async {
         let options = on_disk(dir.path(), Strategy::Buffered);
-        let (log, _) = Log::open(OsDisk::new(), options.clone(), 0, |_, _| Ok(()), |_, _| ()).await.unwrap();
+        let (log, _) = Log::open(OsDisk::new(), options.clone(), 0, |_, _| Ok(()), |_, _| ())
+            .await
+            .unwrap();
         for seq in 1..=20 {
             log.append(seq, &[seq as u8; 1000]).unwrap();
             log.sync().await.unwrap();
@@ -221,10 +280,27 @@ fn a_file_truncated_during_a_read_is_reported_as_damaged() {
         };
         let opened = Log::open(OsDisk::new(), options, 0, visit, |_, _| ()).await;
         let error = opened.err().expect("the log is damaged");
-        assert!(matches!(error, OpenError::Corrupt { offset: 4096.., reason: UNREADABLE, .. }), "{error}");
-        assert_eq!((shown, lost), (3, 0), "reading stops at a record that was lost during its visit");
+        assert!(
+            matches!(
+                error,
+                OpenError::Corrupt {
+                    offset: 4096..,
+                    reason: UNREADABLE,
+                    ..
+                }
+            ),
+            "{error}"
+        );
+        assert_eq!(
+            (shown, lost),
+            (3, 0),
+            "reading stops at a record that was lost during its visit"
+        );
         cursor.confirm().unwrap();
-        assert!(matches!(cursor.next(), Err(ReadError::Damaged { reason: UNREADABLE, .. })));
+        assert!(matches!(
+            cursor.next(),
+            Err(ReadError::Damaged { reason: UNREADABLE, .. })
+        ));
     });
 }
 
@@ -233,15 +309,23 @@ fn a_record_stored_into_a_lost_page_is_not_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     Executor::new(None).unwrap().run(async {
         let options = on_disk(dir.path(), Strategy::Mapped);
-        let (log, _) = Log::open(OsDisk::new(), options, 0, |_, _| Ok(()), |_, _| ()).await.unwrap();
+        let (log, _) = Log::open(OsDisk::new(), options, 0, |_, _| Ok(()), |_, _| ())
+            .await
+            .unwrap();
         log.append(1, b"one").unwrap();
         assert_eq!(log.sync().await.unwrap(), 1);
         cut(dir.path(), 1, 4096);
         log.append(2, b"two").unwrap();
         let error = log.sync().await.unwrap_err().to_string();
-        assert!(error.contains(UNREADABLE) && error.contains("the log is closed"), "{error}");
+        assert!(
+            error.contains(UNREADABLE) && error.contains("the log is closed"),
+            "{error}"
+        );
         assert_eq!(log.durable_seq(), 1);
-        assert!(log.append(3, b"three").is_err() && log.sync().await.is_err(), "the failure is permanent");
+        assert!(
+            log.append(3, b"three").is_err() && log.sync().await.is_err(),
+            "the failure is permanent"
+        );
     });
 }
 

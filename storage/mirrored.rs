@@ -72,11 +72,24 @@ pub async fn save<D: Disk>(disk: &D, dir: &Path, name: &str, value: &[u8]) -> io
 /// If the value does not survive a round trip, which is a bug.
 pub fn fuzz_mirrored(bytes: &[u8]) {
     drop(decode(bytes));
-    assert_eq!(decode(&encode(bytes)), Contents::Value { value: bytes.to_vec(), is_redundant: true });
+    assert_eq!(
+        decode(&encode(bytes)),
+        Contents::Value {
+            value: bytes.to_vec(),
+            is_redundant: true
+        }
+    );
 }
 
 fn encode(value: &[u8]) -> Vec<u8> {
-    let mut copy = [&MAGIC[..], &VERSION.to_le_bytes(), &[0; 4], &(value.len() as u64).to_le_bytes(), value].concat();
+    let mut copy = [
+        &MAGIC[..],
+        &VERSION.to_le_bytes(),
+        &[0; 4],
+        &(value.len() as u64).to_le_bytes(),
+        value,
+    ]
+    .concat();
     let crc = crc(&copy);
     copy[12..16].copy_from_slice(&crc.to_le_bytes());
     copy.resize(copy.len().next_multiple_of(BLOCK), 0);
@@ -115,7 +128,10 @@ mod tests {
     use crate::mem::{MemDisk, block_on};
 
     fn intact(value: &[u8], is_redundant: bool) -> Contents {
-        Contents::Value { value: value.to_vec(), is_redundant }
+        Contents::Value {
+            value: value.to_vec(),
+            is_redundant,
+        }
     }
 
     #[test]
@@ -140,10 +156,16 @@ mod tests {
             let (mut zeroed, mut flipped) = (bytes.clone(), bytes.clone());
             zeroed[at..at + BLOCK].fill(0);
             flipped[at + 20] ^= 0x80;
-            assert_eq!([decode(&zeroed), decode(&flipped)], [intact(&value, false), intact(&value, false)]);
+            assert_eq!(
+                [decode(&zeroed), decode(&flipped)],
+                [intact(&value, false), intact(&value, false)]
+            );
         }
         assert_eq!(decode(&bytes[..bytes.len() / 2]), intact(&value, false));
-        assert_eq!([decode(&[]), decode(&vec![0; bytes.len()])], [Contents::Damaged, Contents::Damaged]);
+        assert_eq!(
+            [decode(&[]), decode(&vec![0; bytes.len()])],
+            [Contents::Damaged, Contents::Damaged]
+        );
     }
 
     #[test]

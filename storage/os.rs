@@ -143,7 +143,9 @@ impl Disk for OsDisk {
 
     async fn map_async(&self, path: &Path) -> io::Result<ReadMap> {
         let path = path.to_owned();
-        unblock_read(move || ReadMap::open(&path)).await.map(ReadMap::unmapped_in_background)
+        unblock_read(move || ReadMap::open(&path))
+            .await
+            .map(ReadMap::unmapped_in_background)
     }
 
     async fn unblock<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
@@ -159,7 +161,9 @@ impl Disk for OsDisk {
     }
 
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
-        fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        fs::read_dir(dir)?
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .collect()
     }
 
     fn read_text(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -187,8 +191,16 @@ impl Disk for OsDisk {
 
 fn metadata(path: &Path) -> io::Result<Metadata> {
     let found = fs::metadata(path)?;
-    let created = found.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-    Ok(Metadata { is_dir: found.is_dir(), device: found.dev(), inode: found.ino(), created })
+    let created = found
+        .created()
+        .ok()
+        .and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    Ok(Metadata {
+        is_dir: found.is_dir(),
+        device: found.dev(),
+        inode: found.ino(),
+        created,
+    })
 }
 
 /// Runs a blocking call for `path` on a file thread.
@@ -220,7 +232,10 @@ fn list_files(dir: &Path) -> io::Result<Vec<Entry>> {
             metadata => metadata?,
         };
         if let (true, Ok(name)) = (metadata.is_file(), entry.file_name().into_string()) {
-            entries.push(Entry { name, len: metadata.len() });
+            entries.push(Entry {
+                name,
+                len: metadata.len(),
+            });
         }
     }
     entries.sort();
@@ -286,7 +301,12 @@ fn sync_parent(dir: &Path) -> io::Result<()> {
 /// Opens a file for writing, and locks it if it is a segment.
 async fn open_file(path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<(fs::File, Option<SegmentLock>)> {
     let (path, is_fresh, mut options) = (path.to_owned(), open == OpenMode::Fresh, fs::OpenOptions::new());
-    options.read(true).write(true).create(is_fresh).truncate(is_fresh).mode(0o640);
+    options
+        .read(true)
+        .write(true)
+        .create(is_fresh)
+        .truncate(is_fresh)
+        .mode(0o640);
     options.custom_flags(flags(strategy).bits().cast_signed());
     unblock(move || {
         let file = options.open(&path)?;

@@ -66,14 +66,21 @@ impl<D: Disk> Log<D> {
     /// Cancel safe: the next call or the next start reuses or removes a partly prepared file.
     pub async fn prepare_next(&self) -> Result<(), PrepareError> {
         let _doing = InProgress::begin(&self.preparing, "one segment is made at a time");
-        let options = LogOptions { segment_len: self.next_len_wanted(), ..self.options.clone() };
+        let options = LogOptions {
+            segment_len: self.next_len_wanted(),
+            ..self.options.clone()
+        };
         let (index, spare) = {
             let state = &mut *self.state.borrow_mut();
             if self.has_next(state) {
                 self.is_urgent.set(false);
                 return Ok(());
             }
-            let spare = if options.segment_len == self.options.segment_len { state.spares.pop() } else { None };
+            let spare = if options.segment_len == self.options.segment_len {
+                state.spares.pop()
+            } else {
+                None
+            };
             // Discard a prepared segment that is too short. The longer one replaces its file, and after an error it is
             // unknown whether that has happened.
             state.next = None;
@@ -81,13 +88,25 @@ impl<D: Disk> Log<D> {
         };
         let made = match spare {
             Some(number) => reuse(&self.disk, &options, number, index).await,
-            None => make(&self.disk, &options, index, &[], async |filled| self.pace_filling(filled).await).await,
+            None => {
+                make(&self.disk, &options, index, &[], async |filled| {
+                    self.pace_filling(filled).await
+                })
+                .await
+            }
         };
         self.check_free_space_async().await;
         let file = made.map_err(|step| self.prepare_error(index, options.segment_len, step))?;
         let state = &mut *self.state.borrow_mut();
-        assert_eq!(state.active.home.index + 1, index, "the log cannot roll over without a next segment");
-        state.next = Some(Prepared { index, file: Rc::new(file) });
+        assert_eq!(
+            state.active.home.index + 1,
+            index,
+            "the log cannot roll over without a next segment"
+        );
+        state.next = Some(Prepared {
+            index,
+            file: Rc::new(file),
+        });
         self.next_len.set(options.segment_len);
         self.is_urgent.set(false);
         Ok(())
@@ -148,7 +167,11 @@ impl<D: Disk> Log<D> {
         let _doing = InProgress::begin(&self.purging, "one purge at a time");
         self.remove_dead().await?;
         let mut purged = 0;
-        let free_bytes = self.disk.free_async(self.dir()).await.map_or(u64::MAX, |free| free.bytes);
+        let free_bytes = self
+            .disk
+            .free_async(self.dir())
+            .await
+            .map_or(u64::MAX, |free| free.bytes);
         let spare_bytes = PURGE_SPARES_MAX_BYTES.min(free_bytes / FREE_PER_SPARE_BYTE);
         let spares_max = (spare_bytes / self.options.segment_len).clamp(1, PURGE_SPARES_MAX) as usize;
         while let Some(index) = self.purgeable(seq) {
@@ -158,7 +181,10 @@ impl<D: Disk> Log<D> {
                 move |source| PurgeError { doing, path, source }
             };
             // Remove the segment from the table before the first await, so that no new cursor can start to read it.
-            let leaving = PurgeGuard { log: self, part: self.state.borrow_mut().segments.pop_front() };
+            let leaving = PurgeGuard {
+                log: self,
+                part: self.state.borrow_mut().segments.pop_front(),
+            };
             // A cursor can keep reading a mapped file after it is unlinked, but not after it is shrunk or overwritten.
             let free = !self.state.borrow().is_pinned(index);
             let keep =
@@ -194,13 +220,25 @@ impl<D: Disk> Log<D> {
         if used > segment_len / 2 || self.is_urgent.get() || self.wanted_len.get() > self.options.segment_len {
             return false;
         }
-        self.disk.rest(if filled > 2 * used { FILL_PAUSE_AHEAD } else { FILL_PAUSE }).await;
+        self.disk
+            .rest(if filled > 2 * used {
+                FILL_PAUSE_AHEAD
+            } else {
+                FILL_PAUSE
+            })
+            .await;
         true
     }
 
     /// How many segments [`purge_before`](Log::purge_before) would remove for `seq` once everything is durable.
     pub fn segments_before(&self, seq: u64) -> usize {
-        self.state.borrow().segments.iter().skip(1).take_while(|next| next.prev_seq < seq).count()
+        self.state
+            .borrow()
+            .segments
+            .iter()
+            .skip(1)
+            .take_while(|next| next.prev_seq < seq)
+            .count()
     }
 
     /// Returns the highest seq of the oldest segment, unless that is the active one. Only a purge above it frees space.
@@ -219,15 +257,26 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether a purged segment has the configured length.
     async fn reusable(&self, path: &Path) -> bool {
-        self.disk.map_async(path).await.is_ok_and(|map| map.len() as u64 == self.options.segment_len)
+        self.disk
+            .map_async(path)
+            .await
+            .is_ok_and(|map| map.len() as u64 == self.options.segment_len)
     }
 
     fn prepare_error(&self, index: u64, wanted: u64, (doing, source): FailedStep) -> PrepareError {
         if is_no_space(&source) {
             Probe::NoSpaceForSegment.reach();
-            return PrepareError::NoSpace { dir: self.dir().to_owned(), wanted, source };
+            return PrepareError::NoSpace {
+                dir: self.dir().to_owned(),
+                wanted,
+                source,
+            };
         }
-        PrepareError::Io { doing, path: self.segment_path(index), source }
+        PrepareError::Io {
+            doing,
+            path: self.segment_path(index),
+            source,
+        }
     }
 }
 
@@ -264,7 +313,10 @@ pub(crate) async fn make<D: Disk>(
 ) -> Result<D::File, FailedStep> {
     let path = join(&options.dir, &segment::new_name(index));
     // Do not use the log's strategy, which may sync every write.
-    let file = disk.open(&path, OpenMode::Fresh, Strategy::Direct).await.map_err(|source| ("create", source))?;
+    let file = disk
+        .open(&path, OpenMode::Fresh, Strategy::Direct)
+        .await
+        .map_err(|source| ("create", source))?;
     let filled = fill(&file, options, head, goes_on).await;
     drop(file);
     if let Err(step) = filled {
@@ -281,7 +333,10 @@ async fn fill<F: DiskFile>(
     head: &[u8],
     goes_on: impl AsyncFn(u64) -> bool,
 ) -> Result<(), FailedStep> {
-    let is_reserved = file.reserve(options.segment_len).await.map_err(|source| ("allocate", source))?;
+    let is_reserved = file
+        .reserve(options.segment_len)
+        .await
+        .map_err(|source| ("allocate", source))?;
     write_padded(file, head, 0).await.map_err(|source| ("write", source))?;
     // Without a reservation, the file only grows by writing, so it must be filled to its full length.
     let goes_on = async |filled| goes_on(filled).await || !is_reserved;
@@ -296,9 +351,16 @@ async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64)
     let path = join(&options.dir, &segment::spare_name(number));
     // A crash must not bring back the file's old name next to its new one. Purging the old name would then recycle a
     // file that is in use.
-    disk.sync_dir(&options.dir).await.map_err(|source| ("sync the directory of", source))?;
-    let file = disk.open(&path, OpenMode::Existing, Strategy::Direct).await.map_err(|source| ("open", source))?;
-    write_zeros(&file, 0, BLOCK as u64).await.map_err(|source| ("wipe the header of", source))?;
+    disk.sync_dir(&options.dir)
+        .await
+        .map_err(|source| ("sync the directory of", source))?;
+    let file = disk
+        .open(&path, OpenMode::Existing, Strategy::Direct)
+        .await
+        .map_err(|source| ("open", source))?;
+    write_zeros(&file, 0, BLOCK as u64)
+        .await
+        .map_err(|source| ("wipe the header of", source))?;
     file.sync().await.map_err(|source| ("sync", source))?;
     drop(file);
     install(disk, options, &path, index).await
@@ -308,8 +370,12 @@ async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64)
 async fn install<D: Disk>(disk: &D, options: &LogOptions, from: &Path, index: u64) -> Result<D::File, FailedStep> {
     let path = join(&options.dir, &segment::name(index));
     disk.rename(from, &path).await.map_err(|source| ("rename", source))?;
-    disk.sync_dir(&options.dir).await.map_err(|source| ("sync the directory of", source))?;
-    disk.open(&path, OpenMode::Existing, options.strategy).await.map_err(|source| ("open", source))
+    disk.sync_dir(&options.dir)
+        .await
+        .map_err(|source| ("sync the directory of", source))?;
+    disk.open(&path, OpenMode::Existing, options.strategy)
+        .await
+        .map_err(|source| ("open", source))
 }
 
 #[cfg(test)]

@@ -94,8 +94,14 @@ impl Batch {
             return None;
         }
         Some(Batch {
-            home: SegmentId { salt: u64_at(bytes, 8), index: u64_at(bytes, 16) },
-            durable: Position { index: u64_at(bytes, 24), offset: u64_at(bytes, 32) },
+            home: SegmentId {
+                salt: u64_at(bytes, 8),
+                index: u64_at(bytes, 16),
+            },
+            durable: Position {
+                index: u64_at(bytes, 24),
+                offset: u64_at(bytes, 32),
+            },
             len: u32_at(bytes, 48),
             count: u32_at(bytes, 52),
             flags: u32_at(bytes, 56),
@@ -123,7 +129,11 @@ pub const fn record_len(payload_len: usize) -> usize {
 /// If the length of `out` is not [`record_len`].
 pub fn encode_record(chain: u32, seq: u64, parts: &[&[u8]], out: &mut [u8]) -> u32 {
     let payload_len: usize = parts.iter().map(|part| part.len()).sum();
-    assert_eq!(out.len(), record_len(payload_len), "the output must have the record's length");
+    assert_eq!(
+        out.len(),
+        record_len(payload_len),
+        "the output must have the record's length"
+    );
     let stored_len = u32::try_from(payload_len).expect("the log refuses longer records");
     out[0..4].copy_from_slice(&stored_len.to_le_bytes());
     out[8..16].copy_from_slice(&seq.to_le_bytes());
@@ -167,7 +177,11 @@ pub fn decode_record(chain: u32, bytes: &[u8]) -> Option<Record<'_>> {
     if crc != u32_at(header, 4) || padding.iter().any(|&byte| byte != 0) {
         return None;
     }
-    Some(Record { seq: u64_at(header, 8), payload, chain: crc })
+    Some(Record {
+        seq: u64_at(header, 8),
+        payload,
+        chain: crc,
+    })
 }
 
 /// The location of the first invalid record in a batch.
@@ -191,12 +205,19 @@ pub struct BatchEnd {
 /// # Errors
 /// The offset of the first invalid record.
 pub fn check_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<BatchEnd, BadRecord> {
-    let mut end = BatchEnd { chain: batch.chain, last_seq };
+    let mut end = BatchEnd {
+        chain: batch.chain,
+        last_seq,
+    };
     let mut at = 0;
     for _ in 0..batch.count {
         (end, at) = check_record(end, bytes, at)?;
     }
-    if at == bytes.len() && end.chain == batch.end_chain { Ok(end) } else { Err(BadRecord { offset: at }) }
+    if at == bytes.len() && end.chain == batch.end_chain {
+        Ok(end)
+    } else {
+        Err(BadRecord { offset: at })
+    }
 }
 
 /// Checks that the records that a truncation has left of a batch are intact and chained, and have increasing seqs. Only
@@ -205,7 +226,10 @@ pub fn check_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<Batch
 /// # Errors
 /// The offset of the first invalid record.
 pub fn check_first_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result<BatchEnd, BadRecord> {
-    let mut end = BatchEnd { chain: batch.chain, last_seq };
+    let mut end = BatchEnd {
+        chain: batch.chain,
+        last_seq,
+    };
     let mut at = 0;
     while at < bytes.len() {
         (end, at) = check_record(end, bytes, at)?;
@@ -219,7 +243,13 @@ fn check_record(before: BatchEnd, bytes: &[u8], at: usize) -> Result<(BatchEnd, 
     if record.seq <= before.last_seq {
         return Err(bad);
     }
-    Ok((BatchEnd { chain: record.chain, last_seq: record.seq }, at + record_len(record.payload.len())))
+    Ok((
+        BatchEnd {
+            chain: record.chain,
+            last_seq: record.seq,
+        },
+        at + record_len(record.payload.len()),
+    ))
 }
 
 /// Iterates over the records of a batch that has passed [`check_records`].
@@ -252,15 +282,29 @@ pub(crate) fn fuzz_seal(mut chain: u32, mut bytes: &mut [u8]) -> u32 {
 /// Fuzz entry point: parses arbitrary bytes as records, both unchanged and with corrected CRCs. It must terminate
 /// without panicking.
 pub fn fuzz_record(bytes: &[u8]) {
-    let Some((count, bytes)) = bytes.split_first() else { return };
+    let Some((count, bytes)) = bytes.split_first() else {
+        return;
+    };
     let mut sealed = bytes.to_vec();
     let end_chain = fuzz_seal(0, &mut sealed);
     let home = SegmentId { salt: 1, index: 1 };
     let (len, count) = (bytes.len() as u32, u32::from(*count));
-    let batch = Batch { home, durable: Position::default(), len, count, flags: 0, chain: 0, end_chain };
+    let batch = Batch {
+        home,
+        durable: Position::default(),
+        len,
+        count,
+        flags: 0,
+        chain: 0,
+        end_chain,
+    };
     let _ = check_records(&batch, bytes, 0);
     if check_records(&batch, &sealed, 0).is_ok() {
-        assert_eq!(records(&sealed).count(), count as usize, "both walks see the same records");
+        assert_eq!(
+            records(&sealed).count(),
+            count as usize,
+            "both walks see the same records"
+        );
     }
 }
 

@@ -70,7 +70,13 @@ const ENDS_BEFORE_SNAPSHOT: &str = "it ends before the newest snapshot, so its l
 impl OpenError {
     /// Returns whether the log could be read, but ends before the snapshot that it was opened for.
     pub fn ends_before_snapshot(&self) -> bool {
-        matches!(self, OpenError::Corrupt { reason: ENDS_BEFORE_SNAPSHOT, .. })
+        matches!(
+            self,
+            OpenError::Corrupt {
+                reason: ENDS_BEFORE_SNAPSHOT,
+                ..
+            }
+        )
     }
 }
 
@@ -215,7 +221,9 @@ async fn open<D: Disk>(
     read: impl FnOnce(LogReader<D::Map>) -> Result<LogScan, OpenError>,
 ) -> Result<(State<D::File>, Recovered), OpenError> {
     let dir = &options.dir;
-    disk.create_dir(dir).await.map_err(OpenError::io("create the directory", dir))?;
+    disk.create_dir(dir)
+        .await
+        .map_err(OpenError::io("create the directory", dir))?;
     let mut exam = read(find(disk, options, from_seq).await?)?;
     if exam.end.is_none() {
         create(disk, options, 1, from_seq).await?;
@@ -240,18 +248,38 @@ async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<
         if from_seq > 0 && !options.may_create_after_snapshot {
             return Err(OpenError::NoLog { dir, from_seq }.into());
         }
-        return Ok(LogReader { dir, from_seq, lower, used: Vec::new(), unused });
+        return Ok(LogReader {
+            dir,
+            from_seq,
+            lower,
+            used: Vec::new(),
+            unused,
+        });
     };
     if first.prev_seq > from_seq {
-        let error = OpenError::Gap { dir, from_seq, log_after_seq: first.prev_seq };
-        return Err(LogScanError::Damage(Damage { index: first.home.index, keep: 0, error }));
+        let error = OpenError::Gap {
+            dir,
+            from_seq,
+            log_after_seq: first.prev_seq,
+        };
+        return Err(LogScanError::Damage(Damage {
+            index: first.home.index,
+            keep: 0,
+            error,
+        }));
     }
     let map = |(file, header): (SegmentFile, Header)| match disk.map(&file.path) {
         Ok(map) => Ok(MappedSegment { file, header, map }),
         Err(source) => Err(OpenError::io("map", &file.path)(source)),
     };
     let used = used.into_iter().map(map).collect::<Result<_, OpenError>>()?;
-    Ok(LogReader { dir, from_seq, lower, used, unused })
+    Ok(LogReader {
+        dir,
+        from_seq,
+        lower,
+        used,
+        unused,
+    })
 }
 
 /// A mapped segment that must be read.
@@ -297,18 +325,46 @@ impl<M: DiskMap> LogReader<M> {
         visit: impl FnMut(u64, &[u8]) -> Result<(), VisitError>,
         progress: impl FnMut(u64, u64),
     ) -> Result<LogScan, LogScanError> {
-        let LogReader { dir, from_seq, lower, used, unused } = self;
+        let LogReader {
+            dir,
+            from_seq,
+            lower,
+            used,
+            unused,
+        } = self;
         if used.is_empty() {
-            let recovered = Recovered { last_seq: from_seq, records: 0, bytes: 0, created: false, cut: None };
-            return Ok(LogScan { recovered, end: None, segments: VecDeque::new() });
+            let recovered = Recovered {
+                last_seq: from_seq,
+                records: 0,
+                bytes: 0,
+                created: false,
+                cut: None,
+            };
+            return Ok(LogScan {
+                recovered,
+                end: None,
+                segments: VecDeque::new(),
+            });
         }
         let segments = known_segments(&lower, &used);
         let total = used.iter().map(|used| used.file.len).sum();
-        let mut walk = Walk { from_seq, visit, progress, done: 0, reported: 0, total, records: 0 };
+        let mut walk = Walk {
+            from_seq,
+            visit,
+            progress,
+            done: 0,
+            reported: 0,
+            total,
+            records: 0,
+        };
         let end = walk.segments(used)?;
         let after = unused.iter().any(|file| file.index == end.header.home.index + 1);
         let recovered = conclude(&dir, from_seq, &end, after, walk.records, total)?;
-        Ok(LogScan { recovered, segments, end: Some(end) })
+        Ok(LogScan {
+            recovered,
+            segments,
+            end: Some(end),
+        })
     }
 }
 
@@ -324,26 +380,53 @@ fn conclude(
     let index = end.header.home.index;
     let path = join(dir, &segment::name(index));
     if end.cursor.last_seq < from_seq {
-        let error = OpenError::Corrupt { path, offset: end.cursor.offset, reason: ENDS_BEFORE_SNAPSHOT };
+        let error = OpenError::Corrupt {
+            path,
+            offset: end.cursor.offset,
+            reason: ENDS_BEFORE_SNAPSHOT,
+        };
         return Err(LogScanError::Damage(Damage { index, keep: 0, error }));
     }
     if end.closed && !file_after {
-        let error = OpenError::Missing { path: join(dir, &segment::name(index + 1)) };
-        return Err(LogScanError::Damage(Damage { index: index + 1, keep: 0, error }));
+        let error = OpenError::Missing {
+            path: join(dir, &segment::name(index + 1)),
+        };
+        return Err(LogScanError::Damage(Damage {
+            index: index + 1,
+            keep: 0,
+            error,
+        }));
     }
     let offset = end.cursor.offset;
-    let cut = end.torn_end.map(|torn_end| TornTail { path, offset, len: torn_end - offset });
-    Ok(Recovered { last_seq: end.cursor.last_seq, records, bytes, created: false, cut })
+    let cut = end.torn_end.map(|torn_end| TornTail {
+        path,
+        offset,
+        len: torn_end - offset,
+    });
+    Ok(Recovered {
+        last_seq: end.cursor.last_seq,
+        records,
+        bytes,
+        created: false,
+        cut,
+    })
 }
 
 async fn list_segments<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SegmentFile>, OpenError> {
     let entries = disk.list(dir).await.map_err(OpenError::io("list", dir))?;
     let mut files = Vec::new();
     for entry in entries {
-        let Some(index) = segment::index_of(&entry.name) else { continue };
+        let Some(index) = segment::index_of(&entry.name) else {
+            continue;
+        };
         let path = join(dir, &entry.name);
         let found = segment::mapped_header(&disk.map(&path).map_err(OpenError::io("map", &path))?);
-        files.push(SegmentFile { index, path, len: entry.len, header: found });
+        files.push(SegmentFile {
+            index,
+            path,
+            len: entry.len,
+            header: found,
+        });
     }
     // Names have a fixed width, but do not rely on the order in which the disk lists them.
     files.sort_by_key(|file| file.index);
@@ -387,7 +470,11 @@ fn group_segments<D: Disk>(
         return Err(corrupt(first, 0, 0, "the segment header is missing or corrupt"));
     }
     used.reverse();
-    Ok(SegmentGroups { lower: files, used, unused })
+    Ok(SegmentGroups {
+        lower: files,
+        used,
+        unused,
+    })
 }
 
 fn missing_between(candidate: &SegmentFile, newer: &Header) -> Result<(), LogScanError> {
@@ -395,25 +482,41 @@ fn missing_between(candidate: &SegmentFile, newer: &Header) -> Result<(), LogSca
     if candidate.index == wanted {
         return Ok(());
     }
-    let error = OpenError::Missing { path: candidate.path.with_file_name(segment::name(wanted)) };
-    Err(LogScanError::Damage(Damage { index: wanted, keep: 0, error }))
+    let error = OpenError::Missing {
+        path: candidate.path.with_file_name(segment::name(wanted)),
+    };
+    Err(LogScanError::Damage(Damage {
+        index: wanted,
+        keep: 0,
+        error,
+    }))
 }
 
 /// Applies the first table to one segment. Returns its header if it is in use, or `None` if it is unused.
 fn header_if_used<D: Disk>(disk: &D, file: &SegmentFile, newer_used: bool) -> Result<Option<Header>, LogScanError> {
     match file.header {
-        HeaderStatus::Header(header) if header.home.index != file.index => {
-            Err(corrupt(file, 0, 0, "the header belongs to another segment: files were swapped or renamed"))
-        }
+        HeaderStatus::Header(header) if header.home.index != file.index => Err(corrupt(
+            file,
+            0,
+            0,
+            "the header belongs to another segment: files were swapped or renamed",
+        )),
         HeaderStatus::Header(header) if file.len < header.segment_len => {
             Err(corrupt(file, file.len, 0, "the file is shorter than expected"))
         }
         HeaderStatus::Header(header) => Ok(Some(header)),
-        HeaderStatus::Version(version) => Err(OpenError::Version { path: file.path.clone(), version }.into()),
+        HeaderStatus::Version(version) => Err(OpenError::Version {
+            path: file.path.clone(),
+            version,
+        }
+        .into()),
         HeaderStatus::Unreadable => Err(corrupt(file, 0, 0, UNREADABLE)),
         HeaderStatus::Empty | HeaderStatus::Damaged => {
             let map = disk.map(&file.path).map_err(OpenError::io("map", &file.path))?;
-            let start = Position { index: file.index, offset: 0 };
+            let start = Position {
+                index: file.index,
+                offset: 0,
+            };
             if newer_used || segment::proof_of_loss(&map, None, start).is_some() {
                 return Err(corrupt(file, 0, 0, "the segment header is missing or corrupt"));
             }
@@ -424,8 +527,16 @@ fn header_if_used<D: Disk>(disk: &D, file: &SegmentFile, newer_used: bool) -> Re
 }
 
 fn corrupt(file: &SegmentFile, offset: u64, keep: u64, reason: &'static str) -> LogScanError {
-    let error = OpenError::Corrupt { path: file.path.clone(), offset, reason };
-    LogScanError::Damage(Damage { index: file.index, keep, error })
+    let error = OpenError::Corrupt {
+        path: file.path.clone(),
+        offset,
+        reason,
+    };
+    LogScanError::Damage(Damage {
+        index: file.index,
+        keep,
+        error,
+    })
 }
 
 /// Checks that all pages of a segment accessed so far were readable. `keep` is as in [`Damage`].
@@ -494,7 +605,10 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         };
         let closed = last.1 & FLAG_CLOSES != 0;
         let ends_here = closed || cut_at == Some(cursor.offset);
-        let place = Position { index: file.index, offset: cursor.offset };
+        let place = Position {
+            index: file.index,
+            offset: cursor.offset,
+        };
         let is_loss =
             !ends_here && (newer.is_some() || segment::proof_of_loss(bytes, Some(header.home.salt), place).is_some());
         // The segment's header is written with its first batch.
@@ -507,7 +621,14 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             Probe::DamageProvenInLastSegment.reach_if(newer.is_none());
             return Err(corrupt(file, bad_offset, cursor.offset, "corrupt batch"));
         }
-        Ok(End { header: *header, cursor, last_write, closed, unproven: last.0 > 0, torn_end })
+        Ok(End {
+            header: *header,
+            cursor,
+            last_write,
+            closed,
+            unproven: last.0 > 0,
+            torn_end,
+        })
     }
 
     fn visit_records(
@@ -520,7 +641,11 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             self.records += 1;
             let visited = (self.visit)(seq, payload);
             all_read()?;
-            visited.map_err(|source| OpenError::Refused { path: file.path.clone(), seq, source })?;
+            visited.map_err(|source| OpenError::Refused {
+                path: file.path.clone(),
+                seq,
+                source,
+            })?;
         }
         // Check again, because a lost page may have ended the loop early.
         all_read()
@@ -539,9 +664,18 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
 
 /// Checks that a segment's header matches the end of the previous segment.
 fn check_link(file: &SegmentFile, header: &Header, before: &End) -> Result<(), LogScanError> {
-    let found = (before.cursor.offset, before.cursor.chain, before.cursor.last_seq, before.header.home.salt);
+    let found = (
+        before.cursor.offset,
+        before.cursor.chain,
+        before.cursor.last_seq,
+        before.header.home.salt,
+    );
     let said = (header.prev_end, header.link, header.prev_seq, header.home.salt);
-    if found == said { Ok(()) } else { Err(corrupt(file, 0, 0, "it does not follow the segment before it")) }
+    if found == said {
+        Ok(())
+    } else {
+        Err(corrupt(file, 0, 0, "it does not follow the segment before it"))
+    }
 }
 
 /// Builds the segment table. If a segment below the scanned range has an invalid header, it takes the `prev_seq` of its
@@ -550,7 +684,12 @@ fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeq
     let mut known = VecDeque::<SegmentInfo>::new();
     for (at, MappedSegment { file, header, .. }) in used.iter().enumerate() {
         let cut_at = used.get(at + 1).and_then(|newer| newer.header.cut_at());
-        known.push_back(SegmentInfo { index: file.index, prev_seq: header.prev_seq, cut_at, linked: true });
+        known.push_back(SegmentInfo {
+            index: file.index,
+            prev_seq: header.prev_seq,
+            cut_at,
+            linked: true,
+        });
     }
     let oldest = &used[0].header;
     let salt = oldest.home.salt;
@@ -560,13 +699,26 @@ fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeq
             continue; // Dropped by a truncation.
         }
         let header = match file.header {
-            HeaderStatus::Header(header) if header.home == (SegmentId { salt, index: file.index }) => Some(header),
+            HeaderStatus::Header(header)
+                if header.home
+                    == (SegmentId {
+                        salt,
+                        index: file.index,
+                    }) =>
+            {
+                Some(header)
+            }
             _ => None,
         };
         let newer = known.front_mut().expect("a segment is in use");
         newer.linked = header.is_some() && file.index == prev_index;
         prev_seq = header.map_or(prev_seq, |header| header.prev_seq);
-        known.push_front(SegmentInfo { index: file.index, prev_seq, cut_at, linked: true });
+        known.push_front(SegmentInfo {
+            index: file.index,
+            prev_seq,
+            cut_at,
+            linked: true,
+        });
         prev_index = header.map_or(file.index.saturating_sub(1), |header| header.prev_index());
         cut_at = header.and_then(|header| header.cut_at());
     }

@@ -76,11 +76,15 @@ impl<D: Disk> Register<D> {
         let holds_value = |place| matches!(decode(&map, place), SlotStatus::Slot(other) if other.value == slot.value);
         let is_redundant = holds_value(0) && holds_value(1);
         drop(map);
-        let file =
-            disk.open(path, OpenMode::Existing, Strategy::Buffered).await.map_err(RegisterError::io("open", path))?;
+        let file = disk
+            .open(path, OpenMode::Existing, Strategy::Buffered)
+            .await
+            .map_err(RegisterError::io("open", path))?;
         file.sync().await.map_err(RegisterError::io("sync", path))?;
         // The previous process may have died between its rename and the directory sync.
-        disk.sync_dir(dir_of(path)).await.map_err(RegisterError::io("sync the directory of", path))?;
+        disk.sync_dir(dir_of(path))
+            .await
+            .map_err(RegisterError::io("sync the directory of", path))?;
         let register = Register {
             file,
             path: path.to_owned(),
@@ -116,7 +120,10 @@ impl<D: Disk> Register<D> {
             let number = self.number.get() + 1;
             let mut buffer = self.file.buffer(BLOCK);
             encode(number, Some(value), &mut buffer.as_mut()[..BLOCK]);
-            let written = self.file.write_durable(buffer, BLOCK, offset_of(number), Wait::Async).await;
+            let written = self
+                .file
+                .write_durable(buffer, BLOCK, offset_of(number), Wait::Async)
+                .await;
             written.map_err(RegisterError::io("write and sync", &self.path))?;
             self.number.set(number);
         }
@@ -138,7 +145,9 @@ impl<D: Disk> Register<D> {
             }
             let (number, mut block) = (self.number.get(), vec![0; BLOCK]);
             encode(number, self.value().as_deref(), &mut block);
-            rewrite(&self.file, &block, offset_of(number)).await.map_err(RegisterError::io("rewrite", &self.path))?;
+            rewrite(&self.file, &block, offset_of(number))
+                .await
+                .map_err(RegisterError::io("rewrite", &self.path))?;
             self.is_written.set(true);
             self.closed.set(false);
         }
@@ -184,7 +193,9 @@ struct Slot {
 }
 
 fn dir_of(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent()
+        .filter(|dir| !dir.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
 }
 
 fn offset_of(number: u64) -> u64 {
@@ -196,11 +207,18 @@ async fn make<D: Disk>(disk: &D, path: &Path) -> Result<(), RegisterError> {
     let dir = dir_of(path);
     let name = path.file_name().expect("a register has a name").to_string_lossy();
     let tmp = dir.join(format!("{name}{TMP_SUFFIX}"));
-    let file = disk.open(&tmp, OpenMode::Fresh, Strategy::Buffered).await.map_err(RegisterError::io("create", &tmp))?;
+    let file = disk
+        .open(&tmp, OpenMode::Fresh, Strategy::Buffered)
+        .await
+        .map_err(RegisterError::io("create", &tmp))?;
     let mut bytes = vec![0; 2 * BLOCK];
     encode(0, None, &mut bytes[..BLOCK]);
-    file.allocate(bytes.len() as u64).await.map_err(RegisterError::io("allocate", &tmp))?;
-    write_padded(&file, &bytes, 0).await.map_err(RegisterError::io("write", &tmp))?;
+    file.allocate(bytes.len() as u64)
+        .await
+        .map_err(RegisterError::io("allocate", &tmp))?;
+    write_padded(&file, &bytes, 0)
+        .await
+        .map_err(RegisterError::io("write", &tmp))?;
     file.sync().await.map_err(RegisterError::io("sync", &tmp))?;
     drop(file);
     disk.rename(&tmp, path).await.map_err(RegisterError::io("rename", &tmp))
@@ -233,7 +251,9 @@ enum SlotStatus {
 }
 
 fn decode(bytes: &[u8], place: usize) -> SlotStatus {
-    let Some(slot) = bytes.get(place * BLOCK..place * BLOCK + SLOT_LEN) else { return SlotStatus::Nothing };
+    let Some(slot) = bytes.get(place * BLOCK..place * BLOCK + SLOT_LEN) else {
+        return SlotStatus::Nothing;
+    };
     if &slot[0..8] != MAGIC || u32_at(slot, 12) != slot_crc(slot) {
         return SlotStatus::Nothing;
     }
@@ -247,7 +267,10 @@ fn decode(bytes: &[u8], place: usize) -> SlotStatus {
     if number % 2 != place as u64 {
         return SlotStatus::Nothing;
     }
-    SlotStatus::Slot(Slot { number, value: (number > 0).then(|| value.to_vec()) })
+    SlotStatus::Slot(Slot {
+        number,
+        value: (number > 0).then(|| value.to_vec()),
+    })
 }
 
 /// Returns the valid slot with the highest number. An unreadable slot reads as zeros, which are invalid.
@@ -257,10 +280,18 @@ fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
         match slot {
             SlotStatus::Slot(slot) if best.as_ref().is_none_or(|best| slot.number > best.number) => best = Some(slot),
             SlotStatus::Slot(_) | SlotStatus::Nothing => {}
-            SlotStatus::Version(version) => return Err(RegisterError::Version { path: path.to_owned(), version }),
+            SlotStatus::Version(version) => {
+                return Err(RegisterError::Version {
+                    path: path.to_owned(),
+                    version,
+                });
+            }
         }
     }
-    best.ok_or_else(|| RegisterError::Damaged { path: path.to_owned(), unreadable: bytes.lost() })
+    best.ok_or_else(|| RegisterError::Damaged {
+        path: path.to_owned(),
+        unreadable: bytes.lost(),
+    })
 }
 
 /// Fuzz entry point: parses arbitrary bytes as a register, both unchanged and with corrected CRCs. It must terminate
@@ -275,7 +306,9 @@ pub fn fuzz_register(bytes: &[u8]) {
         let crc = slot_crc(slot);
         slot[12..16].copy_from_slice(&crc.to_le_bytes());
     }
-    let Ok(slot) = newest(&image.as_slice(), path) else { return };
+    let Ok(slot) = newest(&image.as_slice(), path) else {
+        return;
+    };
     let mut again = vec![0; 2 * BLOCK];
     let at = offset_of(slot.number) as usize;
     encode(slot.number, slot.value.as_deref(), &mut again[at..at + BLOCK]);

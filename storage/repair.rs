@@ -51,7 +51,11 @@ pub async fn repair<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> R
     let knife = Repairer { disk, options };
     let saved = knife.cut(&damage).await?;
     let last_seq = knife.finish(from_seq).await?;
-    Ok(Repaired { damage: damage.error, last_seq, saved })
+    Ok(Repaired {
+        damage: damage.error,
+        last_seq,
+        saved,
+    })
 }
 
 struct Repairer<'a, D: Disk> {
@@ -63,8 +67,10 @@ impl<D: Disk> Repairer<'_, D> {
     async fn cut(&self, damage: &Damage) -> Result<Vec<PathBuf>, RepairError> {
         let mut saved = Vec::new();
         let names = self.indices().await?;
-        for &index in
-            names.iter().rev().filter(|&&index| index > damage.index || damage.keep == 0 && index == damage.index)
+        for &index in names
+            .iter()
+            .rev()
+            .filter(|&&index| index > damage.index || damage.keep == 0 && index == damage.index)
         {
             saved.push(self.set_aside(index).await?);
         }
@@ -82,15 +88,21 @@ impl<D: Disk> Repairer<'_, D> {
                 Ok(exam) if exam.end.is_some() => return Ok(exam.recovered.last_seq),
                 Ok(_) => self.recreate_log(from_seq).await?,
                 Err(LogScanError::Other(OpenError::NoLog { .. })) => self.recreate_log(from_seq).await?,
-                Err(LogScanError::Damage(Damage { index, error: OpenError::Missing { .. }, .. })) => {
-                    self.add(index).await?
-                }
+                Err(LogScanError::Damage(Damage {
+                    index,
+                    error: OpenError::Missing { .. },
+                    ..
+                })) => self.add(index).await?,
                 Err(error) => return Err(RepairError::Hopeless(error.into())),
             }
         }
         let path = self.options.dir.clone();
         let source = std::io::Error::other("the recreated log cannot be read");
-        Err(RepairError::Io { doing: "repair", path, source })
+        Err(RepairError::Io {
+            doing: "repair",
+            path,
+            source,
+        })
     }
 
     /// Renames a whole segment out of the log.
@@ -111,9 +123,15 @@ impl<D: Disk> Repairer<'_, D> {
             // This page was readable a moment ago. The next repair finds the new damage and truncates before it.
             return Err(io("read", &path)(std::io::Error::other(UNREADABLE)));
         }
-        let copy = self.disk.open(&saved, OpenMode::Fresh, Strategy::Buffered).await.map_err(io("create", &saved))?;
+        let copy = self
+            .disk
+            .open(&saved, OpenMode::Fresh, Strategy::Buffered)
+            .await
+            .map_err(io("create", &saved))?;
         for (number, piece) in map[keep as usize..].chunks(COPY_LEN).enumerate() {
-            write_padded(&copy, piece, (number * COPY_LEN) as u64).await.map_err(io("write", &saved))?;
+            write_padded(&copy, piece, (number * COPY_LEN) as u64)
+                .await
+                .map_err(io("write", &saved))?;
         }
         if let Some(offset) = map.lost() {
             tracing::warn!(path = %path.display(), offset, "unreadable pages are saved as zeros in {}", saved.display());
@@ -121,8 +139,14 @@ impl<D: Disk> Repairer<'_, D> {
         copy.sync().await.map_err(io("sync", &saved))?;
         self.sync_dir().await?;
         drop(map);
-        let file = self.disk.open(&path, OpenMode::Existing, self.options.strategy).await.map_err(io("open", &path))?;
-        wipe(&file, &tail, keep, block_down(len)).await.map_err(io("wipe", &path))?;
+        let file = self
+            .disk
+            .open(&path, OpenMode::Existing, self.options.strategy)
+            .await
+            .map_err(io("open", &path))?;
+        wipe(&file, &tail, keep, block_down(len))
+            .await
+            .map_err(io("wipe", &path))?;
         file.sync().await.map_err(io("sync", &path))?;
         Ok(saved)
     }
@@ -130,28 +154,54 @@ impl<D: Disk> Repairer<'_, D> {
     /// Creates a new first segment. Its index is above all earlier ones, so that a saved segment cannot be mistaken for
     /// it.
     async fn recreate_log(&self, from_seq: u64) -> Result<(), RepairError> {
-        let names = self.disk.list(&self.options.dir).await.map_err(io("list", &self.options.dir))?;
-        let highest = names.iter().filter_map(|entry| saved_index(&entry.name)).max().unwrap_or(0);
-        recover::create(self.disk, self.options, highest + 1, from_seq).await.map_err(RepairError::Hopeless)
+        let names = self
+            .disk
+            .list(&self.options.dir)
+            .await
+            .map_err(io("list", &self.options.dir))?;
+        let highest = names
+            .iter()
+            .filter_map(|entry| saved_index(&entry.name))
+            .max()
+            .unwrap_or(0);
+        recover::create(self.disk, self.options, highest + 1, from_seq)
+            .await
+            .map_err(RepairError::Hopeless)
     }
 
     /// Creates the empty segment that must follow a closed one.
     async fn add(&self, index: u64) -> Result<(), RepairError> {
         let path = self.path(index);
-        let fail = |(doing, source)| RepairError::Io { doing, path: path.clone(), source };
-        prepare::make(self.disk, self.options, index, &[], async |_| true).await.map_err(fail)?;
+        let fail = |(doing, source)| RepairError::Io {
+            doing,
+            path: path.clone(),
+            source,
+        };
+        prepare::make(self.disk, self.options, index, &[], async |_| true)
+            .await
+            .map_err(fail)?;
         Ok(())
     }
 
     async fn indices(&self) -> Result<Vec<u64>, RepairError> {
-        let entries = self.disk.list(&self.options.dir).await.map_err(io("list", &self.options.dir))?;
-        let mut indices: Vec<u64> = entries.iter().filter_map(|entry| segment::index_of(&entry.name)).collect();
+        let entries = self
+            .disk
+            .list(&self.options.dir)
+            .await
+            .map_err(io("list", &self.options.dir))?;
+        let mut indices: Vec<u64> = entries
+            .iter()
+            .filter_map(|entry| segment::index_of(&entry.name))
+            .collect();
         indices.sort_unstable();
         Ok(indices)
     }
 
     async fn sync_dir(&self) -> Result<(), RepairError> {
-        self.disk.sync_dir(&self.options.dir).await.map_err(io("sync the directory", &self.options.dir))
+        self.disk
+            .sync_dir(&self.options.dir)
+            .await
+            .map_err(io("sync the directory", &self.options.dir))
     }
 
     fn path(&self, index: u64) -> PathBuf {
@@ -161,12 +211,19 @@ impl<D: Disk> Repairer<'_, D> {
     /// Returns an unused name for saved data. An existing file may be the only copy of what an interrupted repair has
     /// wiped.
     async fn saved_path(&self, index: u64, offset: u64) -> Result<PathBuf, RepairError> {
-        let names = self.disk.list(&self.options.dir).await.map_err(io("list", &self.options.dir))?;
+        let names = self
+            .disk
+            .list(&self.options.dir)
+            .await
+            .map_err(io("list", &self.options.dir))?;
         let first = format!("cut.{index:016x}.{offset:08x}");
         let others = (2..).map(|number| format!("{first}.{number}"));
         let mut all = std::iter::once(first.clone()).chain(others);
         let free = all.find(|name| names.iter().all(|entry| entry.name != *name));
-        Ok(join(&self.options.dir, &free.expect("an unbounded sequence has an unused name")))
+        Ok(join(
+            &self.options.dir,
+            &free.expect("an unbounded sequence has an unused name"),
+        ))
     }
 }
 
@@ -177,10 +234,17 @@ fn saved_index(name: &str) -> Option<u64> {
 }
 
 fn io(doing: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> RepairError {
-    move |source| RepairError::Io { doing, path: path.to_owned(), source }
+    move |source| RepairError::Io {
+        doing,
+        path: path.to_owned(),
+        source,
+    }
 }
 
-const _: () = assert!(COPY_LEN.is_multiple_of(BLOCK), "all pieces but the last must be whole blocks");
+const _: () = assert!(
+    COPY_LEN.is_multiple_of(BLOCK),
+    "all pieces but the last must be whole blocks"
+);
 
 #[cfg(test)]
 mod tests;

@@ -46,16 +46,25 @@ impl<D: Disk> Log<D> {
     pub fn durable_segments(&self) -> Vec<DurableSegment> {
         let state = self.state.borrow();
         let mut last_seqs = state.readable().skip(1).map(|next| next.prev_seq);
-        let durable = state.readable().take_while(|part| part.index <= state.durable.index).map(|part| {
-            let open_end = (part.index == state.durable.index).then_some(state.durable.offset);
-            DurableSegment {
-                path: self.segment_path(part.index),
-                id: SegmentId { index: part.index, ..state.active.home },
-                last_seq: last_seqs.next().filter(|_| open_end.is_none()).unwrap_or(state.durable_seq),
-                open_end,
-                cut_at: part.cut_at,
-            }
-        });
+        let durable = state
+            .readable()
+            .take_while(|part| part.index <= state.durable.index)
+            .map(|part| {
+                let open_end = (part.index == state.durable.index).then_some(state.durable.offset);
+                DurableSegment {
+                    path: self.segment_path(part.index),
+                    id: SegmentId {
+                        index: part.index,
+                        ..state.active.home
+                    },
+                    last_seq: last_seqs
+                        .next()
+                        .filter(|_| open_end.is_none())
+                        .unwrap_or(state.durable_seq),
+                    open_end,
+                    cut_at: part.cut_at,
+                }
+            });
         durable.collect()
     }
 }
@@ -85,8 +94,10 @@ impl DurableSegment {
         while end.is_none_or(|end| cursor.offset < end) {
             let records_at = cursor.offset + BATCH_HEADER_LEN as u64;
             let batch = Batch::decode(cursor.offset, file.read(cursor.offset..limit.min(records_at))?);
-            let batch_end =
-                records_at + batch.filter(|batch| batch.home == self.id).map_or(0, |batch| batch.len.into());
+            let batch_end = records_at
+                + batch
+                    .filter(|batch| batch.home == self.id)
+                    .map_or(0, |batch| batch.len.into());
             let bytes = file.read(cursor.offset..limit.min(batch_end))?;
             match segment::next_in(self.id, bytes, &cursor, self.cut_at) {
                 Next::Batch { batch, behind, .. } => {
@@ -100,7 +111,11 @@ impl DurableSegment {
             }
         }
         if cursor.last_seq != self.last_seq {
-            return Err(damaged(&self.path, cursor.offset, "it ends with other records than were written"));
+            return Err(damaged(
+                &self.path,
+                cursor.offset,
+                "it ends with other records than were written",
+            ));
         }
         Ok(cursor)
     }
@@ -113,7 +128,11 @@ impl DurableSegment {
         if file.file_len() < header.segment_len {
             return Err(damaged(&self.path, file.file_len(), direct::TOO_SHORT));
         }
-        let expected = Cursor { offset: header.prev_end, chain: header.link, last_seq: header.prev_seq };
+        let expected = Cursor {
+            offset: header.prev_end,
+            chain: header.link,
+            last_seq: header.prev_seq,
+        };
         if previous.is_some_and(|previous| previous != expected) {
             return Err(damaged(&self.path, 0, "it does not follow the segment before it"));
         }
@@ -138,7 +157,8 @@ pub fn verify_snapshot(target: &ScrubTarget, seq: u64, on_read: &mut dyn FnMut(u
         return Err(at(snapshot::OTHER_SEQ));
     }
     while let Some(chunk) = scan.next_range() {
-        scan.check(file.read(chunk.start as u64..chunk.end as u64)?).map_err(at)?;
+        scan.check(file.read(chunk.start as u64..chunk.end as u64)?)
+            .map_err(at)?;
     }
     Ok(())
 }

@@ -111,12 +111,18 @@ pub enum HeaderStatus {
 /// Reads the header of a segment file that is mapped.
 pub fn mapped_header(map: &impl DiskMap) -> HeaderStatus {
     let found = header(map);
-    if map.lost().is_some() { HeaderStatus::Unreadable } else { found }
+    if map.lost().is_some() {
+        HeaderStatus::Unreadable
+    } else {
+        found
+    }
 }
 
 /// Reads the header of a segment file.
 pub fn header(bytes: &[u8]) -> HeaderStatus {
-    let Some(block) = bytes.get(..BLOCK) else { return HeaderStatus::Empty };
+    let Some(block) = bytes.get(..BLOCK) else {
+        return HeaderStatus::Empty;
+    };
     if block.iter().all(|&byte| byte == 0) {
         return HeaderStatus::Empty;
     }
@@ -125,7 +131,10 @@ pub fn header(bytes: &[u8]) -> HeaderStatus {
     }
     match record::u32_at(block, 8) {
         VERSION => HeaderStatus::Header(Header {
-            home: SegmentId { salt: record::u64_at(block, 32), index: record::u64_at(block, 16) },
+            home: SegmentId {
+                salt: record::u64_at(block, 32),
+                index: record::u64_at(block, 16),
+            },
             segment_len: record::u64_at(block, 24),
             prev_seq: record::u64_at(block, 40),
             prev_end: record::u64_at(block, 48),
@@ -150,7 +159,11 @@ pub struct Cursor {
 impl Cursor {
     /// Returns the position before the first batch of the segment with this header.
     pub fn start(header: &Header) -> Cursor {
-        Cursor { offset: BATCHES_AT, chain: header.link, last_seq: header.prev_seq }
+        Cursor {
+            offset: BATCHES_AT,
+            chain: header.link,
+            last_seq: header.prev_seq,
+        }
     }
 }
 
@@ -181,7 +194,9 @@ pub enum Next<'a> {
 /// checked and returned.
 pub fn next<'a>(home: SegmentId, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
     let at = usize::try_from(cursor.offset).expect("offsets within a file that is mapped");
-    bytes.get(at..).map_or(Next::Nothing, |rest| next_in(home, rest, cursor, cut_at))
+    bytes
+        .get(at..)
+        .map_or(Next::Nothing, |rest| next_in(home, rest, cursor, cut_at))
 }
 
 /// Like [`next`], but `rest` holds only the bytes from `cursor` on.
@@ -194,10 +209,16 @@ pub(crate) fn next_in<'a>(home: SegmentId, rest: &'a [u8], cursor: &Cursor, cut_
     let whole_end = begin + u64::from(batch.len);
     let end = cut_at.map_or(whole_end, |cut_at| whole_end.min(cut_at.max(begin)));
     let Some(records) = body.get(..(end - begin) as usize) else {
-        return Next::Broken { bad_offset: begin, end: cursor.offset + rest.len() as u64 };
+        return Next::Broken {
+            bad_offset: begin,
+            end: cursor.offset + rest.len() as u64,
+        };
     };
     if batch.chain != cursor.chain {
-        return Next::Broken { bad_offset: cursor.offset, end };
+        return Next::Broken {
+            bad_offset: cursor.offset,
+            end,
+        };
     }
     let checked = match end == whole_end {
         true => record::check_records(&batch, records, cursor.last_seq),
@@ -205,10 +226,17 @@ pub(crate) fn next_in<'a>(home: SegmentId, rest: &'a [u8], cursor: &Cursor, cut_
     };
     match checked {
         Ok(last) => {
-            let behind = Cursor { offset: end, chain: last.chain, last_seq: last.last_seq };
+            let behind = Cursor {
+                offset: end,
+                chain: last.chain,
+                last_seq: last.last_seq,
+            };
             Next::Batch { batch, records, behind }
         }
-        Err(bad) => Next::Broken { bad_offset: begin + bad.offset as u64, end },
+        Err(bad) => Next::Broken {
+            bad_offset: begin + bad.offset as u64,
+            end,
+        },
     }
 }
 
@@ -221,10 +249,15 @@ pub fn proof_of_loss(bytes: &[u8], salt: Option<u64>, damage: Position) -> Optio
     let is_proof = |at: usize| {
         let batch = Batch::decode(at as u64, &bytes[at..])?;
         let ours = batch.home.index == damage.index && salt.is_none_or(|salt| salt == batch.home.salt);
-        (ours && batch.durable > damage).then_some(Position { index: damage.index, offset: at as u64 })
+        (ours && batch.durable > damage).then_some(Position {
+            index: damage.index,
+            offset: at as u64,
+        })
     };
     // Skip blocks of zeros: no header starts in one, and most of the range was never written.
-    let blocks = (from / BLOCK * BLOCK..bytes.len()).step_by(BLOCK).map(|at| at..bytes.len().min(at + BLOCK));
+    let blocks = (from / BLOCK * BLOCK..bytes.len())
+        .step_by(BLOCK)
+        .map(|at| at..bytes.len().min(at + BLOCK));
     let written = blocks.filter(|block| bytes[block.clone()] != ZEROS[..block.len()]);
     let places = written.flat_map(|block| block.step_by(record::ALIGN));
     places.filter(|&at| at >= from).find_map(is_proof)
@@ -264,7 +297,10 @@ pub fn new_number_of(name: &str) -> Option<u64> {
 /// names have the same number.
 pub(crate) fn number_after(name: &str, prefix: &str) -> Option<u64> {
     let digits = name.strip_prefix(prefix)?;
-    let plain = digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte));
+    let plain = digits.len() == 16
+        && digits
+            .bytes()
+            .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte));
     plain.then(|| u64::from_str_radix(digits, 16).ok())?
 }
 
@@ -274,16 +310,36 @@ pub fn fuzz_segment(bytes: &[u8]) {
     fuzz_walk(bytes);
     let home = SegmentId { salt: 1, index: 1 };
     let mut image = vec![0; BLOCK];
-    Header { home, segment_len: bytes.len() as u64, prev_seq: 0, prev_end: 0, link: 0, cut: 0 }.encode(&mut image);
+    Header {
+        home,
+        segment_len: bytes.len() as u64,
+        prev_seq: 0,
+        prev_end: 0,
+        link: 0,
+        cut: 0,
+    }
+    .encode(&mut image);
     image.extend_from_slice(bytes);
     let (mut at, mut chain) = (BLOCK, 0);
     while let Some(fields) = image.get(at..at + BATCH_HEADER_LEN) {
         let [len, count, flags] = [48, 52, 56].map(|field| record::u32_at(fields, field));
-        let durable = Position { index: record::u64_at(fields, 24), offset: record::u64_at(fields, 32) };
+        let durable = Position {
+            index: record::u64_at(fields, 24),
+            offset: record::u64_at(fields, 32),
+        };
         let begin = at + BATCH_HEADER_LEN;
         let end = image.len().min(begin + len as usize);
         let end_chain = record::fuzz_seal(chain, &mut image[begin..end]);
-        Batch { home, durable, len, count, flags, chain, end_chain }.encode(at as u64, &mut image[at..]);
+        Batch {
+            home,
+            durable,
+            len,
+            count,
+            flags,
+            chain,
+            end_chain,
+        }
+        .encode(at as u64, &mut image[at..]);
         (at, chain) = (end.next_multiple_of(record::ALIGN), end_chain);
     }
     fuzz_walk(&image);
@@ -318,7 +374,14 @@ fn fuzz_walk(bytes: &[u8]) {
             "the batch is truncated after its first record"
         );
     }
-    proof_of_loss(bytes, Some(head.home.salt), Position { index: head.home.index, offset: cursor.offset });
+    proof_of_loss(
+        bytes,
+        Some(head.home.salt),
+        Position {
+            index: head.home.index,
+            offset: cursor.offset,
+        },
+    );
 }
 
 #[cfg(test)]

@@ -49,7 +49,9 @@ impl Browser {
         let mut browser = peers::browser(&directory.join("profile"));
         browser.arg("--remote-debugging-pipe");
         let mut shell = Command::new("sh");
-        shell.args(["-c", r#"exec 3<"$1" 4>"$2"; shift 2; exec "$@""#, "sh"]).args(&pipes);
+        shell
+            .args(["-c", r#"exec 3<"$1" 4>"$2"; shift 2; exec "$@""#, "sh"])
+            .args(&pipes);
         shell
             .arg(browser.get_program())
             .args(browser.get_args())
@@ -58,7 +60,11 @@ impl Browser {
             .stderr(Stdio::null());
         let child = without_host_env(&mut shell).spawn().expect("there is a shell");
         // Open for reading and writing, so that the call does not block until the other end is opened.
-        let requests = File::options().read(true).write(true).open(&pipes[0]).expect("the pipe was created above");
+        let requests = File::options()
+            .read(true)
+            .write(true)
+            .open(&pipes[0])
+            .expect("the pipe was created above");
         let (sender, answers) = mpsc::channel();
         let answers_pipe = pipes[1].clone();
         thread::spawn(move || {
@@ -70,8 +76,15 @@ impl Browser {
                 }
             }
         });
-        let mut browser =
-            Browser { child, requests, answers, last: 0, session: None, is_loaded: false, errors: VecDeque::new() };
+        let mut browser = Browser {
+            child,
+            requests,
+            answers,
+            last: 0,
+            session: None,
+            is_loaded: false,
+            errors: VecDeque::new(),
+        };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))["targetId"].clone();
         let attached = browser.call("Target.attachToTarget", json!({ "targetId": target, "flatten": true }));
         browser.session = attached["sessionId"].as_str().map(str::to_owned);
@@ -87,7 +100,9 @@ impl Browser {
     }
 
     fn receive(&self, about: &str) -> Value {
-        self.answers.recv_timeout(LIMIT).unwrap_or_else(|_| panic!("timed out waiting for the browser: {about}"))
+        self.answers
+            .recv_timeout(LIMIT)
+            .unwrap_or_else(|_| panic!("timed out waiting for the browser: {about}"))
     }
 
     /// Handles an unsolicited event from the browser.
@@ -111,7 +126,9 @@ impl Browser {
         if let Some(session) = &self.session {
             request["sessionId"] = json!(session);
         }
-        self.requests.write_all(format!("{request}\0").as_bytes()).expect("the pipe is open on both sides");
+        self.requests
+            .write_all(format!("{request}\0").as_bytes())
+            .expect("the pipe is open on both sides");
         loop {
             let message = self.receive(method);
             if message["id"] == self.last {
@@ -150,7 +167,11 @@ impl Browser {
             }})"
         ));
         let is_found = !matches!(found, Value::Null | Value::Bool(false));
-        assert!(is_found, "timed out waiting for: {expression}\n{}", self.value("document.body.innerText"));
+        assert!(
+            is_found,
+            "timed out waiting for: {expression}\n{}",
+            self.value("document.body.innerText")
+        );
         found
     }
 

@@ -34,7 +34,9 @@ impl Authority {
     /// If OpenSSL or Java's keytool is missing.
     pub fn new() -> Self {
         let authority = Self(TempDir::with_prefix("ringkeeper-ca-").expect("a temporary directory can be made"));
-        authority.openssl(format!("req -x509 -newkey {EC} -nodes -keyout ca.key -out ca.pem -days 30 -subj /CN=Test"));
+        authority.openssl(format!(
+            "req -x509 -newkey {EC} -nodes -keyout ca.key -out ca.pem -days 30 -subj /CN=Test"
+        ));
         authority.trust("trust.jks", "JKS", &["ca.pem"]);
         authority
     }
@@ -57,11 +59,17 @@ impl Authority {
     /// Creates a key of the OpenSSL type `key`, and a certificate with the given `extensions` lines. Without
     /// extensions, the certificate is X.509 version 1.
     pub fn issue_with(&self, name: &str, subject: &str, extensions: &str, key: &str) {
-        self.openssl(format!("req -newkey {key} -nodes -keyout {name}.key -out {name}.csr -subj {subject}"));
+        self.openssl(format!(
+            "req -newkey {key} -nodes -keyout {name}.key -out {name}.csr -subj {subject}"
+        ));
         fs::write(self.path("extensions"), extensions).expect("the test directory is writable");
         let sign =
             format!("x509 -req -in {name}.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 30 -out {name}.crt");
-        let extended = if extensions.is_empty() { "" } else { " -extfile extensions" };
+        let extended = if extensions.is_empty() {
+            ""
+        } else {
+            " -extfile extensions"
+        };
         self.openssl(format!("{sign}{extended}"));
         self.store(name);
     }
@@ -93,9 +101,15 @@ impl Authority {
         let settings = "[ca]\ndefault_ca=own\n[own]\ndatabase=index.txt\ncertificate=ca.pem\nprivate_key=ca.key\n\
                         default_md=sha512\ndefault_crl_days=1\nunique_subject=no\n";
         fs::write(self.path("ca.cnf"), settings).expect("the test directory is writable");
-        File::options().create(true).append(true).open(self.path("index.txt")).expect("the test directory is writable");
+        File::options()
+            .create(true)
+            .append(true)
+            .open(self.path("index.txt"))
+            .expect("the test directory is writable");
         for (how, names) in [("-valid", valid), ("-revoke", revoked)] {
-            names.iter().for_each(|name| self.openssl(format!("ca -config ca.cnf {how} {name}.crt")));
+            names
+                .iter()
+                .for_each(|name| self.openssl(format!("ca -config ca.cnf {how} {name}.crt")));
         }
         self.openssl("ca -config ca.cnf -gencrl -out list.pem");
         self.openssl("crl -in list.pem -outform DER -out ca.crl");
@@ -107,7 +121,10 @@ impl Authority {
     /// If keytool fails.
     pub fn keytool(&self, arguments: impl AsRef<str>) {
         let mut command = peers::jdk_tool("keytool");
-        command.args(arguments.as_ref().split(' ')).args(["-storepass", PASSWORD]).current_dir(self.0.path());
+        command
+            .args(arguments.as_ref().split(' '))
+            .args(["-storepass", PASSWORD])
+            .current_dir(self.0.path());
         run(&mut command, LIMIT).expect_success(arguments.as_ref());
     }
 
@@ -126,7 +143,10 @@ impl Authority {
     /// Returns the settings for the key store of `name` and for the trust store. Each key starts with `prefix`.
     pub fn settings(&self, prefix: &str, name: &str) -> impl Iterator<Item = (String, String)> {
         let line = |key: &str, value: &dyn Display| (format!("{prefix}{key}"), value.to_string());
-        let stores = [("keyStore", format!("{name}.p12")), ("trustStore", "trust.jks".to_owned())];
+        let stores = [
+            ("keyStore", format!("{name}.p12")),
+            ("trustStore", "trust.jks".to_owned()),
+        ];
         let lines: Vec<_> = stores
             .into_iter()
             .flat_map(|(store, file)| {

@@ -66,7 +66,9 @@ impl Connection {
 
     /// Sets the timeout of `receive`.
     pub fn set_limit(&self, limit: Duration) {
-        self.stream.set_read_timeout(Some(limit)).expect("the timeout is not zero");
+        self.stream
+            .set_read_timeout(Some(limit))
+            .expect("the timeout is not zero");
     }
 
     /// Shuts down the sending side and waits until the server closes its side, which proves that it has noticed.
@@ -104,7 +106,10 @@ impl<S: Read + Write> Connection<S> {
             return other;
         }
         let length = u32::from_be_bytes(length) as usize;
-        assert!(length <= FRAME_LEN_MAX, "the server announced a frame of {length} bytes");
+        assert!(
+            length <= FRAME_LEN_MAX,
+            "the server announced a frame of {length} bytes"
+        );
         let mut message = vec![0; length];
         self.fill(&mut message).unwrap_or(Received::Frame(message))
     }
@@ -239,7 +244,12 @@ impl Reply {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let (xid, zxid, err) = (reader.int()?, reader.long()?, reader.int()?);
-        Some(Self { xid, zxid, err, body: reader.rest().to_vec() })
+        Some(Self {
+            xid,
+            zxid,
+            err,
+            body: reader.rest().to_vec(),
+        })
     }
 
     /// Returns the frame as a watch event, if it is one.
@@ -248,7 +258,12 @@ impl Reply {
             return None;
         }
         let mut reader = Reader::new(&self.body);
-        Some(Event { zxid: self.zxid, kind: reader.int()?, state: reader.int()?, path: reader.string()? })
+        Some(Event {
+            zxid: self.zxid,
+            kind: reader.int()?,
+            state: reader.int()?,
+            path: reader.string()?,
+        })
     }
 }
 
@@ -290,7 +305,9 @@ impl Session {
     /// # Errors
     /// See `handshake`.
     pub fn handshake_within(address: SocketAddr, handshake: &Handshake, limit: Duration) -> Result<Self, Received> {
-        let Ok(connection) = Connection::try_open_within(address, limit) else { return Err(Received::Closed) };
+        let Ok(connection) = Connection::try_open_within(address, limit) else {
+            return Err(Received::Closed);
+        };
         Self::handshake_on(connection, handshake)
     }
 
@@ -347,7 +364,8 @@ impl<S: Read + Write> Session<S> {
     /// Sends a request and returns its xid. Read the reply with `receive_reply`.
     pub fn send(&mut self, op: i32, body: &[u8]) -> i32 {
         self.xid += 1;
-        self.connection.send_frame(&Writer::new().int(self.xid).int(op).raw(body).done());
+        self.connection
+            .send_frame(&Writer::new().int(self.xid).int(op).raw(body).done());
         self.xid
     }
 
@@ -379,7 +397,11 @@ impl<S: Read + Write> Session<S> {
     pub fn try_call(&mut self, op: i32, body: &[u8]) -> Result<Reply, Received> {
         let xid = self.send(op, body);
         let reply = self.receive_reply()?;
-        assert!(op == opcode::PING || reply.xid == xid, "received a reply with xid {}, expected {xid}", reply.xid);
+        assert!(
+            op == opcode::PING || reply.xid == xid,
+            "received a reply with xid {}, expected {xid}",
+            reply.xid
+        );
         Ok(reply)
     }
 
@@ -391,7 +413,9 @@ impl<S: Read + Write> Session<S> {
     /// # Panics
     /// If the connection closes or the read times out.
     pub fn call(&mut self, op: i32, body: &[u8]) -> Answer<Vec<u8>> {
-        let reply = self.try_call(op, body).unwrap_or_else(|end| panic!("no reply to opcode {op}: {end:?}"));
+        let reply = self
+            .try_call(op, body)
+            .unwrap_or_else(|end| panic!("no reply to opcode {op}: {end:?}"));
         if reply.err == 0 { Ok(reply.body) } else { Err(reply.err) }
     }
 
@@ -400,7 +424,12 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn create(&mut self, path: &str, data: &[u8], flags: i32) -> Answer<String> {
-        let body = Writer::new().string(path).buffer(Some(data)).open_acl().int(flags).done();
+        let body = Writer::new()
+            .string(path)
+            .buffer(Some(data))
+            .open_acl()
+            .int(flags)
+            .done();
         let reply = self.call(opcode::CREATE, &body)?;
         Ok(Reader::new(&reply).string().expect("a CreateResponse"))
     }
@@ -411,8 +440,16 @@ impl<S: Read + Write> Session<S> {
     /// If the connection is lost.
     pub fn create_many(&mut self, prefix: &str, data: &[u8], count: usize) -> bool {
         const SEQUENTIAL: i32 = 2;
-        let create = Writer::new().string(prefix).buffer(Some(data)).open_acl().int(SEQUENTIAL).done();
-        let results = self.call(opcode::MULTI, &crate::wire::multi(vec![(opcode::CREATE, create); count]));
+        let create = Writer::new()
+            .string(prefix)
+            .buffer(Some(data))
+            .open_acl()
+            .int(SEQUENTIAL)
+            .done();
+        let results = self.call(
+            opcode::MULTI,
+            &crate::wire::multi(vec![(opcode::CREATE, create); count]),
+        );
         results.is_ok_and(|results| Reader::new(&results).int() == Some(opcode::CREATE))
     }
 
@@ -421,7 +458,8 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn delete(&mut self, path: &str, version: i32) -> Answer<()> {
-        self.call(opcode::DELETE, &Writer::new().string(path).int(version).done()).map(|_| ())
+        self.call(opcode::DELETE, &Writer::new().string(path).int(version).done())
+            .map(|_| ())
     }
 
     /// Sends an `exists` request.
@@ -449,7 +487,10 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn set(&mut self, path: &str, data: &[u8], version: i32) -> Answer<Stat> {
-        let reply = self.call(opcode::SET_DATA, &Writer::new().string(path).buffer(Some(data)).int(version).done())?;
+        let reply = self.call(
+            opcode::SET_DATA,
+            &Writer::new().string(path).buffer(Some(data)).int(version).done(),
+        )?;
         Ok(Stat::read(&mut Reader::new(&reply)).expect("a Stat"))
     }
 
@@ -458,15 +499,22 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn children(&mut self, path: &str, watch: bool) -> Answer<Vec<String>> {
-        let reply = self.call(opcode::GET_CHILDREN, &Writer::new().string(path).byte(watch.into()).done())?;
-        let mut names = Reader::new(&reply).vector(Reader::string).flatten().expect("a vector of names");
+        let reply = self.call(
+            opcode::GET_CHILDREN,
+            &Writer::new().string(path).byte(watch.into()).done(),
+        )?;
+        let mut names = Reader::new(&reply)
+            .vector(Reader::string)
+            .flatten()
+            .expect("a vector of names");
         names.sort();
         Ok(names)
     }
 
     /// Sends a `sync` request. Everything committed before it is visible afterwards.
     pub fn sync(&mut self) {
-        self.call(opcode::SYNC, &Writer::new().string("/").done()).expect("sync has no error on a standalone server");
+        self.call(opcode::SYNC, &Writer::new().string("/").done())
+            .expect("sync has no error on a standalone server");
     }
 
     /// Closes the session and waits for the server to close the connection.
@@ -475,6 +523,9 @@ impl<S: Read + Write> Session<S> {
     /// If the server does not close the connection.
     pub fn close(mut self) {
         self.call(opcode::CLOSE_SESSION, &[]).expect("closeSession succeeds");
-        assert!(self.connection.closes(), "the server must close the connection after closeSession");
+        assert!(
+            self.connection.closes(),
+            "the server must close the connection after closeSession"
+        );
     }
 }

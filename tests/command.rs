@@ -37,7 +37,10 @@ const HOST_ENV_VARS: [&str; 18] = [
 /// kept.
 pub fn without_host_env(command: &mut Command) -> &mut Command {
     let own: Vec<OsString> = command.get_envs().map(|(name, _)| name.to_owned()).collect();
-    for habit in HOST_ENV_VARS.iter().filter(|habit| own.iter().all(|name| name != **habit)) {
+    for habit in HOST_ENV_VARS
+        .iter()
+        .filter(|habit| own.iter().all(|name| name != **habit))
+    {
         command.env_remove(habit);
     }
     command
@@ -125,7 +128,11 @@ pub(crate) fn send_signal(child: &Child, name: &str) {
     assert!(sent.is_ok_and(|status| status.success()), "SIG{name} could not be sent");
     let deadline = Instant::now() + STOP_LIMIT;
     while name == "STOP" && !is_stopped(child.id()) {
-        assert!(Instant::now() < deadline, "process {} did not stop within {STOP_LIMIT:?}", child.id());
+        assert!(
+            Instant::now() < deadline,
+            "process {} did not stop within {STOP_LIMIT:?}",
+            child.id()
+        );
         thread::sleep(Duration::from_millis(10));
     }
 }
@@ -136,7 +143,8 @@ fn is_stopped(process_id: u32) -> bool {
     threads.flatten().all(|thread| {
         // The state follows the name, which is in parentheses and may contain any character.
         let text = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        text.rsplit_once(") ").is_some_and(|(_, behind)| behind.starts_with('T'))
+        text.rsplit_once(") ")
+            .is_some_and(|(_, behind)| behind.starts_with('T'))
     })
 }
 

@@ -61,8 +61,15 @@ pub enum FileSystem {
 
 impl FileSystem {
     /// All file systems, each with its default options.
-    pub const ALL: [Self; 7] =
-        [Self::Ext3, Self::Ext4, Self::Xfs, Self::Btrfs, Self::Tmpfs, Self::Ramfs, Self::Overlay];
+    pub const ALL: [Self; 7] = [
+        Self::Ext3,
+        Self::Ext4,
+        Self::Xfs,
+        Self::Btrfs,
+        Self::Tmpfs,
+        Self::Ramfs,
+        Self::Overlay,
+    ];
 
     /// Returns the script that mounts the file system at `$1`. `$2` is the image file, if one is needed, and `$3` is
     /// the size in MiB of an in-memory file system.
@@ -110,7 +117,13 @@ impl SmallDisk {
     /// If the mount is not permitted (it requires root), or the file system's tools are missing.
     pub fn mount_file(system: FileSystem, directory: &Path, image: &Path, len_mib: u64) -> Self {
         needs::root();
-        needs::programs(&system.script().split(' ').filter(|word| word.starts_with("mkfs.")).collect::<Vec<_>>());
+        needs::programs(
+            &system
+                .script()
+                .split(' ')
+                .filter(|word| word.starts_with("mkfs."))
+                .collect::<Vec<_>>(),
+        );
         let file = File::create_new(image).expect("the image does not exist yet and the test directory is writable");
         file.set_len(len_mib << 20).expect("a sparse file needs no space");
         if system == FileSystem::XfsLargeSectors {
@@ -125,7 +138,10 @@ impl SmallDisk {
         let len_mib = len_mib.to_string();
         let arguments = [directory.as_os_str(), image.as_os_str(), OsStr::new(&len_mib)];
         let namespace = Namespace::hold(Kind::Mount, system.script(), &arguments);
-        Self { namespace, directory: directory.to_owned() }
+        Self {
+            namespace,
+            directory: directory.to_owned(),
+        }
     }
 
     /// Fills the disk to the last block with a new file. Returns the file's path, so that the caller can remove it.
@@ -164,9 +180,18 @@ impl SmallDisk {
     /// If the script fails.
     pub fn run(&self, script: &str) {
         let mut shell = Command::new("sh");
-        shell.args([OsStr::new("-c"), OsStr::new(script), OsStr::new("sh"), self.directory.as_os_str()]);
+        shell.args([
+            OsStr::new("-c"),
+            OsStr::new(script),
+            OsStr::new("sh"),
+            self.directory.as_os_str(),
+        ]);
         let output = self.inside(&shell).output().expect("util-linux is installed");
-        assert!(output.status.success(), "`{script}`: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "`{script}`: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 
     /// Wraps `command` so that it runs in the disk's mount namespace.
@@ -176,7 +201,10 @@ impl SmallDisk {
 
     /// Converts a path inside the mount namespace to one that works outside it.
     pub fn outside(&self, path: &Path) -> PathBuf {
-        self.namespace.folder().join("root").join(path.strip_prefix("/").expect("paths of servers are absolute"))
+        self.namespace
+            .folder()
+            .join("root")
+            .join(path.strip_prefix("/").expect("paths of servers are absolute"))
     }
 
     /// Freezes the disk. When this returns, no write is in progress.
@@ -185,11 +213,23 @@ impl SmallDisk {
     /// If the file system cannot be frozen, for example because it is in memory.
     pub fn stall(&self) -> Stall {
         let mut shell = Command::new("sh");
-        shell.args([OsStr::new("-c"), OsStr::new(STALL), OsStr::new("sh"), self.directory.as_os_str()]);
+        shell.args([
+            OsStr::new("-c"),
+            OsStr::new(STALL),
+            OsStr::new("sh"),
+            self.directory.as_os_str(),
+        ]);
         let mut command = self.namespace.inside(&shell);
-        let mut freezer =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("util-linux is installed");
-        assert_eq!(first_line(&mut freezer), "stands\n", "cannot freeze the disk: this requires fsfreeze and root");
+        let mut freezer = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("util-linux is installed");
+        assert_eq!(
+            first_line(&mut freezer),
+            "stands\n",
+            "cannot freeze the disk: this requires fsfreeze and root"
+        );
         Stall(freezer)
     }
 }

@@ -36,13 +36,18 @@ impl Driver {
     /// # Panics
     /// If the variable has an unknown value.
     pub fn from_env() -> Option<Self> {
-        env::var("RINGKEEPER_DRIVER").ok().filter(|name| !name.is_empty()).map(|name| Self::named(&name))
+        env::var("RINGKEEPER_DRIVER")
+            .ok()
+            .filter(|name| !name.is_empty())
+            .map(|name| Self::named(&name))
     }
 
     /// Returns the driver of each executor whose start is in `log`.
     pub fn logged(log: &str) -> Vec<Self> {
         // The last line may be incomplete.
-        let lines = log.split_inclusive('\n').filter(|line| line.ends_with('\n') && line.contains("runtime chosen"));
+        let lines = log
+            .split_inclusive('\n')
+            .filter(|line| line.ends_with('\n') && line.contains("runtime chosen"));
         lines
             .filter_map(|line| line.split(' ').find_map(|word| word.strip_prefix("driver=")))
             .map(Self::named)

@@ -54,8 +54,13 @@ pub struct Settings {
 impl Settings {
     /// Returns the default settings, in which every member votes.
     pub fn new() -> Self {
-        let each = server::Settings::new().line("initLimit", INIT_LIMIT_TICKS).line("syncLimit", SYNC_LIMIT_TICKS);
-        Self { each, ..Self::default() }
+        let each = server::Settings::new()
+            .line("initLimit", INIT_LIMIT_TICKS)
+            .line("syncLimit", SYNC_LIMIT_TICKS);
+        Self {
+            each,
+            ..Self::default()
+        }
     }
 
     /// Adds or overrides a line of every zoo.cfg.
@@ -169,7 +174,10 @@ impl Ensemble {
 
     /// Like `start`, but does not start any process.
     pub fn prepare(kinds: &[Kind], settings: Settings) -> Self {
-        let voters = kinds.len().checked_sub(settings.observers).expect("there are no more observers than members");
+        let voters = kinds
+            .len()
+            .checked_sub(settings.observers)
+            .expect("there are no more observers than members");
         let is_observer = |index: usize| index >= voters;
         let mut each = settings.each.logged();
         let mut lines = Vec::new();
@@ -187,10 +195,17 @@ impl Ensemble {
             lines.push(format!("server.{}={value}", index + 1));
             each = each.line(&format!("server.{}", index + 1), value);
         }
-        let operators: Vec<SocketAddr> =
-            kinds.iter().filter(|_| settings.has_admin_port).map(|_| free_address()).collect();
+        let operators: Vec<SocketAddr> = kinds
+            .iter()
+            .filter(|_| settings.has_admin_port)
+            .map(|_| free_address())
+            .collect();
         let members = kinds.iter().enumerate().map(|(index, kind)| {
-            let mut own = if is_observer(index) { each.clone().line("peerType", "observer") } else { each.clone() };
+            let mut own = if is_observer(index) {
+                each.clone().line("peerType", "observer")
+            } else {
+                each.clone()
+            };
             if let Some(address) = operators.get(index) {
                 own = own.admin_port(*address);
             }
@@ -261,9 +276,13 @@ impl Ensemble {
     }
 
     fn port(&self, index: usize, field: usize) -> SocketAddr {
-        let (_, value) = self.lines[index].split_once('=').expect("a configuration line has the form key=value");
+        let (_, value) = self.lines[index]
+            .split_once('=')
+            .expect("a configuration line has the form key=value");
         let fields: Vec<&str> = value.split(':').collect();
-        format!("{}:{}", fields[0], fields[field]).parse().expect("the generated address is valid")
+        format!("{}:{}", fields[0], fields[field])
+            .parse()
+            .expect("the generated address is valid")
     }
 
     /// Returns a member's server process.
@@ -286,7 +305,11 @@ impl Ensemble {
             if let Some(status) = self.members[index].ended() {
                 return status.code();
             }
-            assert!(Instant::now() < deadline, "member {index} did not exit\n{}", self.logs());
+            assert!(
+                Instant::now() < deadline,
+                "member {index} did not exit\n{}",
+                self.logs()
+            );
             thread::sleep(POLL);
         }
     }
@@ -308,7 +331,9 @@ impl Ensemble {
         let data_dir = self.members[index].data_dir_from_here();
         fs::create_dir_all(&data_dir).expect("the member's directory is writable");
         fs::write(data_dir.join("myid"), format!("{}\n", index + 1)).expect("the member's directory is writable");
-        self.members[index].spawn().unwrap_or_else(|problem| panic!("{problem}"));
+        self.members[index]
+            .spawn()
+            .unwrap_or_else(|problem| panic!("{problem}"));
     }
 
     /// Restarts a killed member with its existing data, and waits until it serves.
@@ -352,7 +377,10 @@ impl Ensemble {
     /// # Panics
     /// If the ensemble was not configured with `disks_that_stall`.
     pub fn stall_disk(&self, index: usize) -> Stall {
-        self.members[index].disk().expect("the ensemble was configured with `disks_that_stall`").stall()
+        self.members[index]
+            .disk()
+            .expect("the ensemble was configured with `disks_that_stall`")
+            .stall()
     }
 
     /// Deletes a killed member's data, including any membership changes it has stored. It keeps its server id and
@@ -361,7 +389,10 @@ impl Ensemble {
     /// # Panics
     /// If the member is running.
     pub fn wipe(&mut self, index: usize) {
-        assert!(self.members[index].process_id().is_none(), "cannot wipe a running member");
+        assert!(
+            self.members[index].process_id().is_none(),
+            "cannot wipe a running member"
+        );
         fs::remove_dir_all(self.members[index].data_dir()).expect("a member that has run has a data directory");
         fs::remove_file(self.members[index].config_path()).expect("a member that has run has a configuration file");
     }
@@ -460,7 +491,12 @@ impl Ensemble {
     /// On timeout. The message includes the members' logs.
     pub fn wait_for<T>(&self, what: &str, mut look: impl FnMut(&Self) -> Option<T>) -> T {
         let deadline = Instant::now() + LIMIT;
-        let pause = self.members.iter().map(|member| member.kind().poll_interval()).max().unwrap_or(POLL);
+        let pause = self
+            .members
+            .iter()
+            .map(|member| member.kind().poll_interval())
+            .max()
+            .unwrap_or(POLL);
         loop {
             if let Some(seen) = look(self) {
                 return seen;
@@ -489,7 +525,11 @@ impl Ensemble {
     pub fn moved(&self, session: &Session, index: usize) -> Session {
         self.wait_for("moved session", |ensemble| {
             let moved = session.reattach(ensemble.address(index)).ok()?;
-            assert_eq!(moved.id(), session.id(), "member {index} reports that the session has expired");
+            assert_eq!(
+                moved.id(),
+                session.id(),
+                "member {index} reports that the session has expired"
+            );
             Some(moved)
         })
     }
@@ -497,7 +537,11 @@ impl Ensemble {
     /// Returns the tail of every member's log, for failure messages.
     pub fn logs(&self) -> String {
         let tail = |(index, member): (usize, &Server)| {
-            format!("--- end of the log of member {index} ({})\n{}\n", member.kind(), member.log_tail(25))
+            format!(
+                "--- end of the log of member {index} ({})\n{}\n",
+                member.kind(),
+                member.log_tail(25)
+            )
         };
         self.members.iter().enumerate().map(tail).collect()
     }

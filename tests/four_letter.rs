@@ -42,6 +42,8 @@ pub fn metric(address: SocketAddr, name: &str) -> i64 {
 /// # Panics
 /// If it has no such integer.
 pub fn value_of(report: &str, name: &str) -> i64 {
-    let value = report.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t')?.parse().ok());
+    let value = report
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix('\t')?.parse().ok());
     value.unwrap_or_else(|| panic!("no integer {name} in:\n{report}"))
 }

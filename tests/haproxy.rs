@@ -34,18 +34,29 @@ impl Haproxy {
         let directory = TempDir::with_prefix("ringkeeper-haproxy-").expect("a temporary directory can be made");
         let [file, socket, log] = ["haproxy.cfg", "socket", "log"].map(|name| directory.path().join(name));
         // HAProxy binds this listener last, so probing it shows readiness without a connection to a server.
-        let probe = format!("frontend started\n    bind unix@{}\n    timeout client 1s\n", socket.display());
+        let probe = format!(
+            "frontend started\n    bind unix@{}\n    timeout client 1s\n",
+            socket.display()
+        );
         fs::write(&file, format!("{configuration}\n{probe}")).expect("the directory is writable");
         let log = File::create(log).expect("the directory is writable");
         let mut command = needs::program(PROGRAM);
         command.args(["-db", "-f"]).arg(file).stdin(Stdio::null());
-        command.stdout(log.try_clone().expect("the descriptor can be duplicated")).stderr(log);
-        let child = command.spawn().unwrap_or_else(|error| panic!("cannot start {PROGRAM}: {error}; run tests/setup"));
+        command
+            .stdout(log.try_clone().expect("the descriptor can be duplicated"))
+            .stderr(log);
+        let child = command
+            .spawn()
+            .unwrap_or_else(|error| panic!("cannot start {PROGRAM}: {error}; run tests/setup"));
         let mut haproxy = Self { child, directory };
         let deadline = Instant::now() + START_LIMIT;
         while UnixStream::connect(&socket).is_err() {
             let status = haproxy.child.try_wait().expect("waiting for a child process succeeds");
-            assert!(status.is_none() && Instant::now() < deadline, "HAProxy did not start:\n{}", haproxy.log());
+            assert!(
+                status.is_none() && Instant::now() < deadline,
+                "HAProxy did not start:\n{}",
+                haproxy.log()
+            );
             thread::sleep(Duration::from_millis(10));
         }
         haproxy
@@ -56,8 +67,11 @@ impl Haproxy {
     /// # Panics
     /// See `start`.
     pub fn forward(listen: SocketAddr, servers: &[SocketAddr]) -> Self {
-        let servers: Vec<String> =
-            servers.iter().enumerate().map(|(index, server)| format!("    server s{index} {server}\n")).collect();
+        let servers: Vec<String> = servers
+            .iter()
+            .enumerate()
+            .map(|(index, server)| format!("    server s{index} {server}\n"))
+            .collect();
         Self::start(&format!(
             "global\n    nbthread 1\n    fd-hard-limit 50000\n\
              listen members\n    bind {listen}\n    mode tcp\n    balance leastconn\n\

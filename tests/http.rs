@@ -24,7 +24,10 @@ pub fn get(address: SocketAddr, path: &str) -> (u16, String) {
 /// If there is no response.
 pub fn get_as(address: SocketAddr, path: &str, auth: Option<&str>) -> Response {
     let auth = auth.map_or_else(String::new, |auth| format!("Authorization: {auth}\r\n"));
-    exchange(address, format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{auth}\r\n").as_bytes())
+    exchange(
+        address,
+        format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{auth}\r\n").as_bytes(),
+    )
 }
 
 /// Sends a POST request that is authorized by its IP address, and returns the status and the body.
@@ -56,10 +59,18 @@ pub fn try_exchange(address: SocketAddr, request: &[u8]) -> io::Result<Response>
     stream.set_read_timeout(Some(LIMIT))?;
     stream.write_all(request)?;
     stream.read_to_end(&mut answer)?;
-    let head_len = answer.windows(4).position(|end| end == b"\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)? + 4;
+    let head_len = answer
+        .windows(4)
+        .position(|end| end == b"\r\n\r\n")
+        .ok_or(io::ErrorKind::UnexpectedEof)?
+        + 4;
     let body = answer.split_off(head_len);
     let head = String::from_utf8_lossy(&answer).to_lowercase();
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).ok_or(io::ErrorKind::InvalidData)?;
+    let status = head
+        .split(' ')
+        .nth(1)
+        .and_then(|status| status.parse().ok())
+        .ok_or(io::ErrorKind::InvalidData)?;
     Ok((status, head, body))
 }
 

@@ -40,7 +40,9 @@ impl Realm {
     /// See `start`.
     pub fn with_tickets_for(life: &str) -> Self {
         let directory = TempDir::with_prefix("ringkeeper-realm-").expect("a temporary directory can be made");
-        let (address, path) = (free_address(), |name: &str| directory.path().join(name).display().to_string());
+        let (address, path) = (free_address(), |name: &str| {
+            directory.path().join(name).display().to_string()
+        });
         let client = format!(
             "[libdefaults]\ndefault_realm = {REALM}\nudp_preference_limit = 1\ndns_lookup_kdc = false\nrdns = false\n\
              dns_canonicalize_hostname = false\n[realms]\n{REALM} = {{\n kdc = {address}\n}}\n"
@@ -56,12 +58,22 @@ impl Realm {
         fs::write(directory.path().join("kdc.conf"), kdc).expect("the test directory is writable");
         let command = |program: &str| {
             let mut command = needs::program(format!("/usr/sbin/{program}"));
-            command.env("KRB5_CONFIG", path("krb5.conf")).env("KRB5_KDC_PROFILE", path("kdc.conf"));
+            command
+                .env("KRB5_CONFIG", path("krb5.conf"))
+                .env("KRB5_KDC_PROFILE", path("kdc.conf"));
             command
         };
         run(command("kdb5_util").args(["create", "-s", "-P", "master"]), LIMIT).expect_success("kdb5_util");
-        let kdc = command("krb5kdc").arg("-n").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        let realm = Self { directory, kdc: kdc.expect("tests/setup has installed krb5kdc") };
+        let kdc = command("krb5kdc")
+            .arg("-n")
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+        let realm = Self {
+            directory,
+            kdc: kdc.expect("tests/setup has installed krb5kdc"),
+        };
         let begun = Instant::now();
         while std::net::TcpStream::connect(address).is_err() {
             assert!(begun.elapsed() < LIMIT, "timed out waiting for the KDC to listen");
@@ -77,8 +89,13 @@ impl Realm {
 
     /// Configures `command` to use this realm, with the keytab named `user`.
     pub fn inside<'c>(&self, command: &'c mut Command, user: &str) -> &'c mut Command {
-        command.env("KRB5_CONFIG", self.path("krb5.conf")).env("KRB5_CLIENT_KTNAME", self.path(user));
-        command.env("KRB5CCNAME", format!("FILE:{}", self.path(&format!("{user}.tickets")).display()))
+        command
+            .env("KRB5_CONFIG", self.path("krb5.conf"))
+            .env("KRB5_CLIENT_KTNAME", self.path(user));
+        command.env(
+            "KRB5CCNAME",
+            format!("FILE:{}", self.path(&format!("{user}.tickets")).display()),
+        )
     }
 
     /// Obtains tickets for `principal` using `keytab`, and returns the path of the credential cache.
@@ -87,14 +104,20 @@ impl Realm {
     /// If the KDC issues no ticket.
     pub fn tickets(&self, principal: &str, keytab: &str) -> PathBuf {
         let mut command = needs::program("kinit");
-        self.inside(&mut command, keytab).arg("-kt").arg(self.path(keytab)).arg(principal);
+        self.inside(&mut command, keytab)
+            .arg("-kt")
+            .arg(self.path(keytab))
+            .arg(principal);
         run(&mut command, LIMIT).expect_success("kinit");
         self.path(&format!("{keytab}.tickets"))
     }
 
     /// Returns the number of initial authentications (`AS_REQ`) that the KDC has logged.
     pub fn logins(&self) -> usize {
-        fs::read_to_string(self.path("kdc.log")).unwrap_or_default().matches("AS_REQ").count()
+        fs::read_to_string(self.path("kdc.log"))
+            .unwrap_or_default()
+            .matches("AS_REQ")
+            .count()
     }
 
     /// Stops the KDC.
@@ -108,11 +131,14 @@ impl Realm {
 
     /// Creates a principal and writes its key to the keytab file `name`.
     pub fn keytab(&self, principal: &str, name: &str) {
-        for query in
-            [format!("addprinc -randkey {principal}"), format!("ktadd -k {} {principal}", self.path(name).display())]
-        {
+        for query in [
+            format!("addprinc -randkey {principal}"),
+            format!("ktadd -k {} {principal}", self.path(name).display()),
+        ] {
             let mut command = needs::program("/usr/sbin/kadmin.local");
-            command.env("KRB5_CONFIG", self.path("krb5.conf")).env("KRB5_KDC_PROFILE", self.path("kdc.conf"));
+            command
+                .env("KRB5_CONFIG", self.path("krb5.conf"))
+                .env("KRB5_KDC_PROFILE", self.path("kdc.conf"));
             run(command.args(["-q", &query]), LIMIT).expect_success(&query);
         }
     }

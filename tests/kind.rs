@@ -66,7 +66,10 @@ impl Kind {
     /// # Errors
     /// See `parse`.
     pub fn parse_list(names: &str, ringkeeper: &Path) -> Result<Vec<Self>, String> {
-        names.split(',').map(|name| Self::parse(name.trim(), || ringkeeper.to_owned())).collect()
+        names
+            .split(',')
+            .map(|name| Self::parse(name.trim(), || ringkeeper.to_owned()))
+            .collect()
     }
 
     /// Returns whether this is the Java ZooKeeper.
@@ -86,9 +89,14 @@ impl Kind {
             Self::Ringkeeper(binary) => {
                 let mut command = Command::new(binary);
                 // Use small segments: they are zero-filled before use, and the tests start hundreds of servers.
-                command.args(["server", "-Dringkeeper.log.segmentSizeKb=17408"]).args(properties);
+                command
+                    .args(["server", "-Dringkeeper.log.segmentSizeKb=17408"])
+                    .args(properties);
                 let define = format!("-D{}=", driver::SETTING);
-                if !command.get_args().any(|word| word.to_string_lossy().starts_with(&define)) {
+                if !command
+                    .get_args()
+                    .any(|word| word.to_string_lossy().starts_with(&define))
+                {
                     command.args(Driver::from_env().map(|driver| format!("{define}{driver}")));
                 }
                 return command;
@@ -102,7 +110,9 @@ impl Kind {
         if is_logged {
             command.args(LOGGERS.map(|setting| format!("-Dorg.slf4j.simpleLogger.{setting}")));
         }
-        command.args(properties).arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
+        command
+            .args(properties)
+            .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
         command
     }
 }
@@ -126,7 +136,14 @@ mod tests {
     fn names_round_trip() {
         let path = Path::new("here");
         let kinds = Kind::parse_list("zookeeper395, ringkeeper,zookeeper380", path).expect("known names");
-        assert_eq!(kinds, [Kind::ZooKeeper395, Kind::Ringkeeper(path.to_owned()), Kind::ZooKeeper380]);
+        assert_eq!(
+            kinds,
+            [
+                Kind::ZooKeeper395,
+                Kind::Ringkeeper(path.to_owned()),
+                Kind::ZooKeeper380
+            ]
+        );
         for kind in kinds {
             assert_eq!(Kind::parse(&kind.to_string(), || path.to_owned()), Ok(kind));
         }

@@ -53,10 +53,15 @@ impl Namespace {
         let as_user: &[&str] = if is_root { &[] } else { &["--user", "--map-root-user"] };
         // Root in a container usually lacks the capability.
         let mut probe = Command::new("unshare");
-        needs::success(probe.args(as_user).args([kind.option(), "true"]), "creating namespaces is not permitted");
+        needs::success(
+            probe.args(as_user).args([kind.option(), "true"]),
+            "creating namespaces is not permitted",
+        );
         let mut command = Command::new("unshare");
         command.args(as_user);
-        command.arg(kind.option()).args(["sh", "-c", &format!("{script} && echo held && exec cat"), "sh"]);
+        command
+            .arg(kind.option())
+            .args(["sh", "-c", &format!("{script} && echo held && exec cat"), "sh"]);
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut holder = command.spawn().expect("`unshare` from util-linux is installed");
         assert_eq!(first_line(&mut holder), "held\n", "`{script}` failed");
@@ -103,6 +108,8 @@ impl Drop for Namespace {
 pub fn first_line(child: &mut Child) -> String {
     let mut said = String::new();
     let stdout = child.stdout.take().expect("stdout is piped");
-    BufReader::new(stdout).read_line(&mut said).expect("the script's output is UTF-8");
+    BufReader::new(stdout)
+        .read_line(&mut said)
+        .expect("the script's output is UTF-8");
     said
 }

@@ -77,7 +77,10 @@ pub fn root() {
 /// Stops the test unless it runs as root and may create namespaces, which root in a container usually may not.
 pub fn namespaces() {
     root();
-    success(Command::new("unshare").args(["--mount", "true"]), "creating namespaces is not permitted");
+    success(
+        Command::new("unshare").args(["--mount", "true"]),
+        "creating namespaces is not permitted",
+    );
 }
 
 /// Stops the test unless it may serve a FUSE file system.

@@ -59,7 +59,10 @@ impl Host {
     /// Makes this host send packets for `to` to the given Ethernet address.
     fn reach(&self, to: &Host, ethernet: &str) {
         let address = to.at(0).ip();
-        ip(&self.namespace, &format!("neighbour replace {address} lladdr {ethernet} dev wire nud permanent"));
+        ip(
+            &self.namespace,
+            &format!("neighbour replace {address} lladdr {ethernet} dev wire nud permanent"),
+        );
     }
 }
 
@@ -95,7 +98,10 @@ impl Network {
             let namespace = Namespace::hold(Kind::Net, "ip link set lo up", &[]);
             Arc::new(Host { number, namespace })
         };
-        let network = Self { switch, hosts: (1..=count).map(host).collect() };
+        let network = Self {
+            switch,
+            hosts: (1..=count).map(host).collect(),
+        };
         network.hosts.iter().for_each(|host| network.connect(host));
         network.heal();
         network
@@ -173,12 +179,17 @@ mod tests {
                 String::from_utf8_lossy(&word[..len]).into_owned()
             };
             network.cut(0, 1);
-            one.send_to(b"lost", hosts[1].at(9)).expect("a cut is invisible to the sender");
+            one.send_to(b"lost", hosts[1].at(9))
+                .expect("a cut is invisible to the sender");
             other.send_to(b"back", hosts[0].at(9)).expect("the send succeeds");
             assert_eq!(heard(&one), "back");
             network.heal();
             one.send_to(b"there", hosts[1].at(9)).expect("the send succeeds");
-            assert_eq!(heard(&other), "there", "a dropped datagram must not arrive after healing");
+            assert_eq!(
+                heard(&other),
+                "there",
+                "a dropped datagram must not arrive after healing"
+            );
         });
     }
 }

@@ -18,7 +18,12 @@ use crate::command;
 use crate::needs::{self, installed};
 
 /// The options of a JVM that must start quickly, and ends before its optimizing compiler would pay off.
-const SHORT_LIVED_JVM: [&str; 4] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData"];
+const SHORT_LIVED_JVM: [&str; 4] = [
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-Xshare:auto",
+    "-XX:-UsePerfData",
+];
 
 /// Returns the directory that `tests/setup` installs into.
 pub fn directory() -> PathBuf {
@@ -61,8 +66,12 @@ pub fn server_class_path(jars: &str, is_logged: bool) -> OsString {
 
 /// Returns the JVM option that maps the parsed classes of that class path, if `tests/setup` has archived them.
 pub fn class_archive_option(jars: &str, is_logged: bool) -> Option<String> {
-    let archive = directory().join("classes").join(server_folders(jars, is_logged).join("+"));
-    archive.exists().then(|| format!("-XX:SharedArchiveFile={}", archive.display()))
+    let archive = directory()
+        .join("classes")
+        .join(server_folders(jars, is_logged).join("+"));
+    archive
+        .exists()
+        .then(|| format!("-XX:SharedArchiveFile={}", archive.display()))
 }
 
 fn server_folders(jars: &str, is_logged: bool) -> Vec<&str> {
@@ -103,9 +112,19 @@ pub fn jdk_tool(name: &str) -> Command {
 /// Returns the command for a headless Chromium that keeps its files in `profile`.
 pub fn browser(profile: &Path) -> Command {
     let mut command = needs::program("chromium");
-    command.args(["--headless", "--disable-gpu", "--no-first-run", "--window-size=1400,1000"]);
+    command.args([
+        "--headless",
+        "--disable-gpu",
+        "--no-first-run",
+        "--window-size=1400,1000",
+    ]);
     // Disable Chromium's own background network traffic.
-    command.args(["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]);
+    command.args([
+        "--disable-background-networking",
+        "--disable-component-update",
+        "--disable-sync",
+        "--disable-quic",
+    ]);
     command.arg(format!("--user-data-dir={}", profile.display()));
     if geteuid().is_root() {
         // Chromium refuses to start as root with the sandbox enabled.
@@ -123,13 +142,21 @@ pub fn compile_java(source: &str) -> PathBuf {
     command.arg("-cp").arg(class_path(None));
 
     let mut hasher = DefaultHasher::new();
-    fs::read(&file).expect("the source is in the checkout").hash(&mut hasher);
+    fs::read(&file)
+        .expect("the source is in the checkout")
+        .hash(&mut hasher);
     command.get_args().collect::<Vec<_>>().hash(&mut hasher);
     // `tests/setup` empties `classes` when the JDK or a jar changes.
-    let classes = directory().join("classes").join(format!("{source}-{:x}", hasher.finish()));
+    let classes = directory()
+        .join("classes")
+        .join(format!("{source}-{:x}", hasher.finish()));
     fs::create_dir_all(&classes).expect("the cache is writable");
 
-    let mut mark = File::options().create(true).append(true).open(classes.join("mark")).expect("the cache is writable");
+    let mut mark = File::options()
+        .create(true)
+        .append(true)
+        .open(classes.join("mark"))
+        .expect("the cache is writable");
     mark.lock().expect("the file system supports locks");
     if mark.metadata().expect("the file is open").len() == 0 {
         command.arg("-d").arg(&classes).arg(file);
@@ -145,8 +172,12 @@ pub fn compile_c(source: &str, into: &Path) -> PathBuf {
     let program = into.join(source.trim_end_matches(".c"));
     let mut command = needs::program("gcc");
     // THREADED enables the synchronous calls in the header.
-    command.args(["-std=gnu11", "-O1", "-Wall", "-Wextra", "-Werror", "-DTHREADED", "-o"]).arg(&program);
-    command.arg(sources().join(source)).args(["-lzookeeper_mt", "-lpthread"]);
+    command
+        .args(["-std=gnu11", "-O1", "-Wall", "-Wextra", "-Werror", "-DTHREADED", "-o"])
+        .arg(&program);
+    command
+        .arg(sources().join(source))
+        .args(["-lzookeeper_mt", "-lpthread"]);
     command::run(&mut command, Duration::from_secs(120)).expect_success("gcc");
     program
 }
@@ -166,10 +197,14 @@ pub fn system_python() -> Command {
     for module in ["pytest", "OpenSSL", "jks"] {
         installed(format!("/usr/lib/python3/dist-packages/{module}"));
     }
-    needs::success(Command::new(command.get_program()).args(["-c", "import kerberos"]), "python3-kerberos is missing");
-    command
-        .env("PYTHONDONTWRITEBYTECODE", "1")
-        .env("PYTHONPATH", env::join_paths(packages).expect("the paths contain no separator"));
+    needs::success(
+        Command::new(command.get_program()).args(["-c", "import kerberos"]),
+        "python3-kerberos is missing",
+    );
+    command.env("PYTHONDONTWRITEBYTECODE", "1").env(
+        "PYTHONPATH",
+        env::join_paths(packages).expect("the paths contain no separator"),
+    );
     command
 }
 

@@ -67,26 +67,43 @@ impl<S: Read + Write> Proxied<S> {
     /// member accepts that.
     pub fn is_movable_to(&self, mut connection: Connection<S>, seen: i64) -> bool {
         connection.send_frame(&hello(&self.handshake).long(seen).done());
-        let Received::Frame(frame) = connection.receive() else { panic!("the handshake was not answered") };
-        ConnectResponse::decode(&frame[..RESPONSE_LEN]).expect("a ConnectResponse").session_id != 0
+        let Received::Frame(frame) = connection.receive() else {
+            panic!("the handshake was not answered")
+        };
+        ConnectResponse::decode(&frame[..RESPONSE_LEN])
+            .expect("a ConnectResponse")
+            .session_id
+            != 0
     }
 
     fn attach(mut connection: Connection<S>, handshake: &Handshake, xid: i32) -> Self {
         connection.send_frame(&hello(handshake).done());
-        let Received::Frame(frame) = connection.receive() else { panic!("the handshake was not answered") };
+        let Received::Frame(frame) = connection.receive() else {
+            panic!("the handshake was not answered")
+        };
         let (response, extension) = frame.split_at(RESPONSE_LEN);
         let granted = ConnectResponse::decode(response).expect("a ConnectResponse");
         let mut welcome = Reader::new(extension.strip_prefix(MAGIC).expect("a ProxyWelcome"));
         let (zxid, replays_after) = (welcome.long().expect("a zxid"), welcome.long().expect("a floor"));
-        let handshake =
-            Handshake { session_id: granted.session_id, password: Some(granted.password), ..handshake.clone() };
-        Proxied { connection, zxid, replays_after, handshake, xid }
+        let handshake = Handshake {
+            session_id: granted.session_id,
+            password: Some(granted.password),
+            ..handshake.clone()
+        };
+        Proxied {
+            connection,
+            zxid,
+            replays_after,
+            handshake,
+            xid,
+        }
     }
 
     /// Sends a request and returns its xid.
     pub fn send(&mut self, op: i32, body: &[u8]) -> i32 {
         self.xid += 1;
-        self.connection.send_frame(&Writer::new().int(self.xid).int(op).raw(body).done());
+        self.connection
+            .send_frame(&Writer::new().int(self.xid).int(op).raw(body).done());
         self.xid
     }
 
@@ -119,9 +136,21 @@ impl<S: Read + Write> Proxied<S> {
 
     /// Sets the watches with ordinary requests, and returns the zxid after which changes fire them.
     pub fn watch(&mut self, watches: Watches<'_>) -> i64 {
-        let Watches { data, exist, child, persistent, recursive } = watches;
-        for (op, paths) in [(opcode::GET_DATA, data), (opcode::EXISTS, exist), (opcode::GET_CHILDREN, child)] {
-            paths.iter().for_each(|path| _ = self.call(op, &Writer::new().string(path).byte(1).done()));
+        let Watches {
+            data,
+            exist,
+            child,
+            persistent,
+            recursive,
+        } = watches;
+        for (op, paths) in [
+            (opcode::GET_DATA, data),
+            (opcode::EXISTS, exist),
+            (opcode::GET_CHILDREN, child),
+        ] {
+            paths
+                .iter()
+                .for_each(|path| _ = self.call(op, &Writer::new().string(path).byte(1).done()));
         }
         for (mode, paths) in [(0, persistent), (1, recursive)] {
             paths
@@ -134,8 +163,16 @@ impl<S: Read + Write> Proxied<S> {
     /// Sends one ResumeRequest.
     pub fn send_resume(&mut self, after: i64, watches: Watches<'_>, write_xids: &[i32], is_last: bool) {
         let mut request = Writer::new().int(RESUME_XID).int(RESUME_OP).long(after);
-        for paths in [watches.data, watches.exist, watches.child, watches.persistent, watches.recursive] {
-            request = paths.iter().fold(request.int(length(paths.len())), |request, path| request.string(path));
+        for paths in [
+            watches.data,
+            watches.exist,
+            watches.child,
+            watches.persistent,
+            watches.recursive,
+        ] {
+            request = paths
+                .iter()
+                .fold(request.int(length(paths.len())), |request, path| request.string(path));
         }
         request = request.long(after).int(length(write_xids.len()));
         request = write_xids.iter().fold(request, |request, xid| request.int(*xid));
@@ -149,7 +186,11 @@ impl<S: Read + Write> Proxied<S> {
     pub fn resume(&mut self, after: i64, watches: Watches<'_>, write_xids: &[i32]) -> Result<Vec<Reply>, i32> {
         self.send_resume(after, watches, write_xids, true);
         let (frames, reply) = self.until(RESUME_XID);
-        if reply.err == code::OK { Ok(frames) } else { Err(reply.err) }
+        if reply.err == code::OK {
+            Ok(frames)
+        } else {
+            Err(reply.err)
+        }
     }
 }
 

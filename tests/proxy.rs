@@ -33,8 +33,10 @@ impl Proxy {
     /// each of them.
     pub fn start(binary: impl AsRef<Path>, members: &[SocketAddr], arguments: &[&str]) -> Self {
         let members: Vec<String> = members.iter().map(SocketAddr::to_string).collect();
-        let proxy =
-            Self::spawn(Command::new(binary.as_ref()), &[&["--server", &members.join(",")], arguments].concat());
+        let proxy = Self::spawn(
+            Command::new(binary.as_ref()),
+            &[&["--server", &members.join(",")], arguments].concat(),
+        );
         proxy.wait_until_ready();
         proxy
     }
@@ -53,17 +55,40 @@ impl Proxy {
     ) -> Self {
         let directory = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let log = File::create(directory.path().join("proxy.log")).expect("the test directory is writable");
-        command.args(["proxy", &format!("--listen={address}"), &format!("--metrics-listen={metrics_address}")]);
+        command.args([
+            "proxy",
+            &format!("--listen={address}"),
+            &format!("--metrics-listen={metrics_address}"),
+        ]);
         if let Some(driver) = Driver::from_env().filter(|_| !arguments.contains(&"--runtime")) {
             command.arg(format!("--runtime={driver}"));
         }
-        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        let child = without_host_env(&mut command).spawn().expect("the proxy can be started");
-        let mut proxy = Self { child, address, metrics_address, directory };
+        command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log);
+        let child = without_host_env(&mut command)
+            .spawn()
+            .expect("the proxy can be started");
+        let mut proxy = Self {
+            child,
+            address,
+            metrics_address,
+            directory,
+        };
         let deadline = Instant::now() + WAIT_LIMIT;
         while proxy.try_get("/live").is_none() {
-            let has_exited = proxy.child.try_wait().expect("waiting for a child process succeeds").is_some();
-            assert!(!has_exited && Instant::now() < deadline, "the proxy did not start\n{}", proxy.log());
+            let has_exited = proxy
+                .child
+                .try_wait()
+                .expect("waiting for a child process succeeds")
+                .is_some();
+            assert!(
+                !has_exited && Instant::now() < deadline,
+                "the proxy did not start\n{}",
+                proxy.log()
+            );
             thread::sleep(Duration::from_millis(5));
         }
         proxy
@@ -71,7 +96,9 @@ impl Proxy {
 
     /// Waits until `/ready` succeeds, and every member has been checked.
     pub fn wait_until_ready(&self) {
-        self.wait_for("readiness", |proxy| proxy.get("/ready").0 == 200 && proxy.sum("member_status", "unknown") == 0);
+        self.wait_for("readiness", |proxy| {
+            proxy.get("/ready").0 == 200 && proxy.sum("member_status", "unknown") == 0
+        });
     }
 
     /// Returns the address for clients.
@@ -91,7 +118,8 @@ impl Proxy {
 
     /// Requests a path from the metrics port, and returns the status and the body.
     pub fn get(&self, path: &str) -> (u16, String) {
-        self.try_get(path).unwrap_or_else(|| panic!("the proxy did not answer {path}\n{}", self.log()))
+        self.try_get(path)
+            .unwrap_or_else(|| panic!("the proxy did not answer {path}\n{}", self.log()))
     }
 
     fn try_get(&self, path: &str) -> Option<(u16, String)> {
@@ -103,10 +131,17 @@ impl Proxy {
     /// Returns the labels and the value of each sample of a metric, which is named without `ringkeeper_proxy_`.
     pub fn samples(&self, name: &str) -> Vec<(String, u64)> {
         let (text, name) = (self.get("/metrics").1, format!("ringkeeper_proxy_{name}"));
-        assert!(text.contains(&format!("# TYPE {name} ")), "{name} is missing in\n{text}");
-        let samples = text.lines().filter_map(|line| line.strip_prefix(&name)?.rsplit_once(' '));
+        assert!(
+            text.contains(&format!("# TYPE {name} ")),
+            "{name} is missing in\n{text}"
+        );
+        let samples = text
+            .lines()
+            .filter_map(|line| line.strip_prefix(&name)?.rsplit_once(' '));
         let samples = samples.filter(|(labels, _)| labels.is_empty() || labels.starts_with('{'));
-        samples.map(|(labels, value)| (labels.to_owned(), value.parse().expect("a whole number"))).collect()
+        samples
+            .map(|(labels, value)| (labels.to_owned(), value.parse().expect("a whole number")))
+            .collect()
     }
 
     /// Returns the sum of all samples of a metric.
@@ -117,14 +152,23 @@ impl Proxy {
     /// Returns the sum of those samples of a metric that have a label with this value.
     pub fn sum(&self, name: &str, label_value: impl ToString) -> u64 {
         let quoted = format!("\"{}\"", label_value.to_string());
-        self.samples(name).iter().filter(|(labels, _)| labels.contains(&quoted)).map(|(_, value)| value).sum()
+        self.samples(name)
+            .iter()
+            .filter(|(labels, _)| labels.contains(&quoted))
+            .map(|(_, value)| value)
+            .sum()
     }
 
     /// Waits until a condition holds. On timeout, the panic message has the metrics and the log.
     pub fn wait_for(&self, what: &str, mut is_done: impl FnMut(&Self) -> bool) {
         let deadline = Instant::now() + WAIT_LIMIT;
         while !is_done(self) {
-            assert!(Instant::now() < deadline, "timed out: {what}\n{}\n{}", self.get("/metrics").1, self.log());
+            assert!(
+                Instant::now() < deadline,
+                "timed out: {what}\n{}\n{}",
+                self.get("/metrics").1,
+                self.log()
+            );
             thread::sleep(Duration::from_millis(10));
         }
     }

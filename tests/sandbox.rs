@@ -50,11 +50,18 @@ impl Sandbox {
     pub fn new(io_uring: IoUring) -> Self {
         needs::root();
         if matches!(io_uring, IoUring::Allowed) {
-            needs::success(peers::python().args(["-c", SET_UP_RING]), "io_uring is blocked outside the sandbox");
+            needs::success(
+                peers::python().args(["-c", SET_UP_RING]),
+                "io_uring is blocked outside the sandbox",
+            );
         }
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed) % UIDS_PER_PROCESS;
-        Self { io_uring, memlock_kib: MEMLOCK_KIB, uid: UID_FIRST + process::id() * UIDS_PER_PROCESS + number }
+        Self {
+            io_uring,
+            memlock_kib: MEMLOCK_KIB,
+            uid: UID_FIRST + process::id() * UIDS_PER_PROCESS + number,
+        }
     }
 
     /// Changes the soft and the hard limit on locked memory.
@@ -78,7 +85,9 @@ impl Sandbox {
             IoUring::Kills => "kill",
         };
         let mut inside = peers::python();
-        inside.arg(peers::sources().join("confined.py")).args(["--open-first", "--io-uring", io_uring]);
+        inside
+            .arg(peers::sources().join("confined.py"))
+            .args(["--open-first", "--io-uring", io_uring]);
         inside.args(["--memlock-kib", &self.memlock_kib.to_string(), "/", &uid]);
         inside.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tuning/package/seccomp.json"));
         inside.arg(command.get_program()).args(command.get_args());

@@ -60,7 +60,11 @@ struct Witness(Child);
 impl Witness {
     fn start(run: &Run, ensemble: &Ensemble) -> Option<Self> {
         let mut command = run.witness?(&ensemble.addresses());
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the witness starts");
+        let child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("the witness starts");
         let mut witness = Self(child);
         witness.expect_line("ready");
         Some(witness)
@@ -72,7 +76,9 @@ impl Witness {
         // Read one byte at a time, so that later lines remain for the next call.
         while !line.ends_with('\n') {
             let mut byte = [0];
-            stdout.read_exact(&mut byte).expect("the witness exited early; see its output above");
+            stdout
+                .read_exact(&mut byte)
+                .expect("the witness exited early; see its output above");
             line.push(byte[0].into());
         }
         assert!(line.starts_with(expected), "unexpected output from the witness: {line}");
@@ -103,9 +109,18 @@ impl Run {
     }
 
     fn start(&self, settings: Settings) -> Ensemble {
-        let settings = self.lines.iter().fold(settings, |settings, (key, value)| settings.line(key, value));
-        let settings = self.properties.iter().fold(settings, |settings, (key, value)| settings.property(key, value));
-        let settings = self.observer_master_port.into_iter().fold(settings, Settings::observer_master_port);
+        let settings = self
+            .lines
+            .iter()
+            .fold(settings, |settings, (key, value)| settings.line(key, value));
+        let settings = self
+            .properties
+            .iter()
+            .fold(settings, |settings, (key, value)| settings.property(key, value));
+        let settings = self
+            .observer_master_port
+            .into_iter()
+            .fold(settings, Settings::observer_master_port);
         Ensemble::start(&self.kinds, settings.observers(self.observers).drivers(&self.drivers))
     }
 }
@@ -161,12 +176,24 @@ fn conclude(ensemble: &mut Ensemble, load: Load, promises: Guarantees) {
         ensemble.logs()
     );
     let has_java = (0..ensemble.size()).any(|index| ensemble.member(index).kind().is_java());
-    assert_consistent(&history, &end, Guarantees { sync_is_strict: promises.sync_is_strict && !has_java });
+    assert_consistent(
+        &history,
+        &end,
+        Guarantees {
+            sync_is_strict: promises.sync_is_strict && !has_java,
+        },
+    );
     sessions.close(ensemble.address(0));
     let left = ensemble.check_equal().owned();
-    assert!(left.is_empty(), "ephemerals remain after their sessions were closed: {left:?}");
+    assert!(
+        left.is_empty(),
+        "ephemerals remain after their sessions were closed: {left:?}"
+    );
     let (calls, writes) = (history.calls.len(), history.acknowledged());
-    println!("  {calls} calls, {writes} writes acknowledged, {} znodes at the end", end.nodes.len());
+    println!(
+        "  {calls} calls, {writes} writes acknowledged, {} znodes at the end",
+        end.nodes.len()
+    );
 }
 
 /// Prints how long a step took when dropped, to show the progress of these long runs.

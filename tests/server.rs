@@ -87,19 +87,27 @@ impl Settings {
     #[must_use]
     pub fn admin_port(self, address: SocketAddr) -> Self {
         let settings = self.property("zookeeper.admin.serverAddress", address.ip());
-        settings.line("admin.enableServer", true).line("admin.serverPort", address.port())
+        settings
+            .line("admin.enableServer", true)
+            .line("admin.serverPort", address.port())
     }
 
     /// Enables the PROXY protocol port, and trusts 127.0.0.1 as a sender unless a line lists other senders.
     #[must_use]
     pub fn proxy_protocol_port(self) -> Self {
-        Self { has_proxy_protocol_port: true, ..self }
+        Self {
+            has_proxy_protocol_port: true,
+            ..self
+        }
     }
 
     /// Leaves out `clientPort`. The harness cannot probe such a server, so start it with [`Server::spawn`].
     #[must_use]
     pub fn without_plain_port(self) -> Self {
-        Self { lacks_plain_port: true, ..self }
+        Self {
+            lacks_plain_port: true,
+            ..self
+        }
     }
 
     /// Removes a line that was added earlier.
@@ -155,13 +163,19 @@ impl Settings {
     #[must_use]
     pub fn driver(self, driver: Driver) -> Self {
         driver.require();
-        Self { driver: Some(driver), ..self.property(driver::SETTING, driver) }
+        Self {
+            driver: Some(driver),
+            ..self.property(driver::SETTING, driver)
+        }
     }
 
     /// Runs Ringkeeper in a sandbox.
     #[must_use]
     pub fn sandbox(self, sandbox: Sandbox) -> Self {
-        Self { sandbox: Some(sandbox), ..self }
+        Self {
+            sandbox: Some(sandbox),
+            ..self
+        }
     }
 
     /// Enables logging for a Java server. Ringkeeper always logs.
@@ -207,11 +221,17 @@ impl Server {
         let disk = match settings.disk {
             DiskKind::Shared => None,
             DiskKind::Memory(len_mib) => Some(SmallDisk::mount(&data_dir, len_mib)),
-            DiskKind::File(system, len_mib) => {
-                Some(SmallDisk::mount_file(system, &data_dir, &directory.path().join("disk.image"), len_mib))
-            }
+            DiskKind::File(system, len_mib) => Some(SmallDisk::mount_file(
+                system,
+                &data_dir,
+                &directory.path().join("disk.image"),
+                len_mib,
+            )),
         };
-        let address = settings.host.as_ref().map_or_else(free_address, |host| host.at(HOST_PORT));
+        let address = settings
+            .host
+            .as_ref()
+            .map_or_else(free_address, |host| host.at(HOST_PORT));
         Self {
             kind: kind.clone(),
             settings,
@@ -274,8 +294,11 @@ impl Server {
         if self.kind.is_java() {
             self.remove_empty_java_logs();
         }
-        let log =
-            File::options().create(true).append(true).open(self.log_path()).expect("the test directory is writable");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.log_path())
+            .expect("the test directory is writable");
         self.log_len_at_spawn = self.log().len();
         let mut command = self.command();
         command
@@ -283,8 +306,9 @@ impl Server {
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the descriptor can be duplicated"))
             .stderr(log);
-        let child =
-            without_host_env(&mut command).spawn().map_err(|error| format!("cannot start {command:?}: {error}"))?;
+        let child = without_host_env(&mut command)
+            .spawn()
+            .map_err(|error| format!("cannot start {command:?}: {error}"))?;
         self.child = Some(child);
         Ok(())
     }
@@ -292,7 +316,11 @@ impl Server {
     /// A ZooKeeper server that is killed between creating a log file and writing its header leaves the file empty. Older
     /// versions then refuse to start until it is removed (ZOOKEEPER-2332).
     fn remove_empty_java_logs(&self) {
-        for entry in fs::read_dir(self.data_dir().join("version-2")).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(self.data_dir().join("version-2"))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
             let is_log = entry.file_name().to_string_lossy().starts_with("log.");
             if is_log && entry.metadata().is_ok_and(|file| file.len() == 0) {
                 fs::remove_file(entry.path()).expect("the test directory is writable");
@@ -301,7 +329,11 @@ impl Server {
     }
 
     fn command(&self) -> Command {
-        let properties = self.settings.properties.iter().map(|(key, value)| format!("-D{key}={value}"));
+        let properties = self
+            .settings
+            .properties
+            .iter()
+            .map(|(key, value)| format!("-D{key}={value}"));
         let mut command = self.kind.command(properties, self.settings.is_logged);
         command.arg(self.config_path());
         if let Some(sandbox) = &self.settings.sandbox {
@@ -326,11 +358,17 @@ impl Server {
     fn write_config(&self) {
         let mut text = format!("dataDir={}\n", self.data_dir().display());
         if !self.settings.lacks_plain_port {
-            text.push_str(&format!("clientPort={}\nclientPortAddress={}\n", self.address.port(), self.address.ip()));
+            text.push_str(&format!(
+                "clientPort={}\nclientPortAddress={}\n",
+                self.address.port(),
+                self.address.ip()
+            ));
         }
         if self.settings.has_proxy_protocol_port {
             let port = self.proxy_protocol_address().port();
-            text.push_str(&format!("ringkeeper.proxyProtocolPort={port}\nringkeeper.proxyProtocolSenders=127.0.0.1\n"));
+            text.push_str(&format!(
+                "ringkeeper.proxyProtocolPort={port}\nringkeeper.proxyProtocolSenders=127.0.0.1\n"
+            ));
         }
         // Short ticks make expiry quick to test; the wide bounds let a test choose its session timeout.
         text.push_str("tickTime=500\nminSessionTimeout=500\nmaxSessionTimeout=120000\n");
@@ -372,7 +410,10 @@ impl Server {
     fn check_driver(&self) {
         if let Some(expected) = self.settings.driver.filter(|_| !self.kind.is_java()) {
             let found = self.drivers();
-            assert!(found.iter().all(|driver| *driver == expected), "expected {expected}, found {found:?}");
+            assert!(
+                found.iter().all(|driver| *driver == expected),
+                "expected {expected}, found {found:?}"
+            );
         }
     }
 
@@ -388,14 +429,22 @@ impl Server {
             if !drivers.is_empty() {
                 return drivers;
             }
-            assert!(Instant::now() < deadline, "the server did not log its driver\n{}", self.log_tail(60));
+            assert!(
+                Instant::now() < deadline,
+                "the server did not log its driver\n{}",
+                self.log_tail(60)
+            );
             thread::sleep(Duration::from_millis(10));
         }
     }
 
     /// Returns the exit status if the server has exited by itself. From then on it is treated as not running.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        let status = self.child.as_mut()?.try_wait().expect("waiting for a child process succeeds")?;
+        let status = self
+            .child
+            .as_mut()?
+            .try_wait()
+            .expect("waiting for a child process succeeds")?;
         self.child = None;
         Some(status)
     }
@@ -453,7 +502,9 @@ impl Server {
 
     /// Returns the address of the port that [`Settings::proxy_protocol_port`] enables.
     pub fn proxy_protocol_address(&self) -> SocketAddr {
-        *self.proxy_protocol_address.get_or_init(|| SocketAddr::new(self.address.ip(), free_address().port()))
+        *self
+            .proxy_protocol_address
+            .get_or_init(|| SocketAddr::new(self.address.ip(), free_address().port()))
     }
 
     /// Returns the client address as a connect string.
@@ -478,7 +529,9 @@ impl Server {
 
     /// Returns the data directory as the test process sees it. This differs if the server has a private disk.
     pub fn data_dir_from_here(&self) -> PathBuf {
-        self.disk.as_ref().map_or_else(|| self.data_dir(), |disk| disk.outside(&self.data_dir()))
+        self.disk
+            .as_ref()
+            .map_or_else(|| self.data_dir(), |disk| disk.outside(&self.data_dir()))
     }
 
     /// Returns the server's private disk, if it has one.
@@ -516,7 +569,11 @@ impl Server {
             if log.contains(text) {
                 return log;
             }
-            assert!(Instant::now() < deadline, "the server did not log {text:?}\n{}", self.log_tail(60));
+            assert!(
+                Instant::now() < deadline,
+                "the server did not log {text:?}\n{}",
+                self.log_tail(60)
+            );
             thread::sleep(Duration::from_millis(10));
         }
     }
@@ -536,7 +593,11 @@ impl Drop for Server {
         self.kill();
         if !thread::panicking() {
             let log = self.log();
-            let report: Vec<&str> = log.lines().skip_while(|line| !line.contains(" panicked at ")).take(40).collect();
+            let report: Vec<&str> = log
+                .lines()
+                .skip_while(|line| !line.contains(" panicked at "))
+                .take(40)
+                .collect();
             assert!(report.is_empty(), "the server panicked:\n{}", report.join("\n"));
         }
     }
@@ -553,7 +614,9 @@ fn data_dir(directory: &Path) -> PathBuf {
 pub fn free_address() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let number = |name| env::var(name).ok()?.parse::<u32>().ok();
-    let (part, parts) = number("NEXTEST_TEST_GLOBAL_SLOT").zip(number("NEXTEST_TEST_THREADS")).unwrap_or((0, 1));
+    let (part, parts) = number("NEXTEST_TEST_GLOBAL_SLOT")
+        .zip(number("NEXTEST_TEST_THREADS"))
+        .unwrap_or((0, 1));
     let span = (PORT_END - PORT_FIRST) / parts;
     // Fibonacci hashing spreads neighbouring process ids over the range.
     let start = process::id().wrapping_mul(0x9e37_79b1) % span;

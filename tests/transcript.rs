@@ -31,7 +31,13 @@ use crate::ensemble::Ensemble;
 const LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
 /// The host names of members in the docs, in the order of their server ids.
-const HOSTS: [&str; 5] = ["one.example", "two.example", "three.example", "four.example", "five.example"];
+const HOSTS: [&str; 5] = [
+    "one.example",
+    "two.example",
+    "three.example",
+    "four.example",
+    "five.example",
+];
 /// The default server of a command, unless the test sets one. The name never resolves.
 const NO_SERVER: &str = "unset.invalid:2181";
 
@@ -63,8 +69,13 @@ impl Transcript {
     /// If the section is missing or has no command.
     pub fn section(binary: impl Into<PathBuf>, page: &str, heading: &str) -> Transcript {
         let text = read(page);
-        let section = text.split("\n## ").find(|section| section.lines().next() == Some(heading));
-        Transcript::parse(binary.into(), section.unwrap_or_else(|| panic!("{page} has no section {heading:?}")))
+        let section = text
+            .split("\n## ")
+            .find(|section| section.lines().next() == Some(heading));
+        Transcript::parse(
+            binary.into(),
+            section.unwrap_or_else(|| panic!("{page} has no section {heading:?}")),
+        )
     }
 
     fn parse(binary: PathBuf, text: &str) -> Transcript {
@@ -82,13 +93,23 @@ impl Transcript {
         }
         assert!(!examples.is_empty(), "there is no command to run in\n{text}");
         let directory = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-        Transcript { examples, binary, directory, server: NO_SERVER.into(), aliases: Vec::new(), varying: Vec::new() }
+        Transcript {
+            examples,
+            binary,
+            directory,
+            server: NO_SERVER.into(),
+            aliases: Vec::new(),
+            varying: Vec::new(),
+        }
     }
 
     /// Sets `RINGKEEPER_CONNECT`, for commands without `--server`.
     #[must_use]
     pub fn server(self, connect_string: impl ToString) -> Transcript {
-        Transcript { server: connect_string.to_string(), ..self }
+        Transcript {
+            server: connect_string.to_string(),
+            ..self
+        }
     }
 
     /// Runs the commands against `ensemble`. Member 1 is `one.example`, with ZooKeeper's usual ports 2181, 2888:3888
@@ -96,7 +117,11 @@ impl Transcript {
     #[must_use]
     pub fn on(mut self, ensemble: &Ensemble) -> Transcript {
         for (index, host) in HOSTS.iter().enumerate().take(ensemble.size()) {
-            let peer = format!("{}:{}", ensemble.quorum_address(index), ensemble.election_address(index).port());
+            let peer = format!(
+                "{}:{}",
+                ensemble.quorum_address(index),
+                ensemble.election_address(index).port()
+            );
             self = self.alias(&format!("{host}:2181"), ensemble.address(index));
             self = self.alias(&format!("{host}:2888:3888"), peer);
             if ensemble.has_admin_port() {
@@ -152,7 +177,11 @@ impl Transcript {
     pub fn check_next(&mut self, command: &str, output: &str) {
         let (documented, expected) = self.examples.pop_front().expect("the page has another command");
         assert_eq!(documented, command);
-        assert_eq!(self.comparable(&self.as_documented(output)), self.comparable(&expected), "$ {command}\n{output}");
+        assert_eq!(
+            self.comparable(&self.as_documented(output)),
+            self.comparable(&expected),
+            "$ {command}\n{output}"
+        );
     }
 
     /// Runs each of the remaining commands once.
@@ -177,25 +206,44 @@ impl Transcript {
     }
 
     fn output(&self, command: &str) -> String {
-        let command = self.aliases.iter().fold(command.to_owned(), |text, (alias, real)| text.replace(alias, real));
+        let command = self
+            .aliases
+            .iter()
+            .fold(command.to_owned(), |text, (alias, real)| text.replace(alias, real));
         let folder = self.binary.parent().expect("the binary is in a directory").display();
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("exec 2>&1; {command}")]).current_dir(self.directory());
+        shell
+            .args(["-c", &format!("exec 2>&1; {command}")])
+            .current_dir(self.directory());
         shell.env("PATH", format!("{folder}:{}", env::var("PATH").expect("PATH is set")));
         // Logging is off, because log lines contain timestamps.
-        run(shell.env("RINGKEEPER_CONNECT", &self.server).env("RINGKEEPER_LOG", "off"), LIMIT).stdout
+        run(
+            shell
+                .env("RINGKEEPER_CONNECT", &self.server)
+                .env("RINGKEEPER_LOG", "off"),
+            LIMIT,
+        )
+        .stdout
     }
 
     fn as_documented(&self, output: &str) -> String {
-        self.aliases.iter().fold(output.to_owned(), |text, (alias, real)| text.replace(real, alias))
+        self.aliases
+            .iter()
+            .fold(output.to_owned(), |text, (alias, real)| text.replace(real, alias))
     }
 
     fn comparable(&self, text: &str) -> String {
         if self.aliases.is_empty() && self.varying.is_empty() {
             return text.trim_end().to_owned();
         }
-        let text = self.varying.iter().fold(text.to_owned(), |text, pattern| pattern.replace_all(&text, "*").into());
-        let lines = text.trim_end().lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
+        let text = self
+            .varying
+            .iter()
+            .fold(text.to_owned(), |text, pattern| pattern.replace_all(&text, "*").into());
+        let lines = text
+            .trim_end()
+            .lines()
+            .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
         lines.collect::<Vec<_>>().join("\n")
     }
 }

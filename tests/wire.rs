@@ -185,7 +185,9 @@ pub fn frame(message: &[u8]) -> Vec<u8> {
 
 /// Encodes the request of a multi or a multiRead, from the opcode and the record of each operation.
 pub fn multi(ops: impl IntoIterator<Item = (i32, Vec<u8>)>) -> Vec<u8> {
-    let all = ops.into_iter().fold(Writer::new(), |all, (op, record)| all.int(op).byte(0).int(-1).raw(&record));
+    let all = ops.into_iter().fold(Writer::new(), |all, (op, record)| {
+        all.int(op).byte(0).int(-1).raw(&record)
+    });
     all.int(-1).byte(1).int(-1).done()
 }
 
@@ -217,12 +219,14 @@ impl<'a> Reader<'a> {
 
     /// Reads a 32-bit integer.
     pub fn int(&mut self) -> Option<i32> {
-        self.take(4).map(|bytes| i32::from_be_bytes(bytes.try_into().expect("four were taken")))
+        self.take(4)
+            .map(|bytes| i32::from_be_bytes(bytes.try_into().expect("four were taken")))
     }
 
     /// Reads a 64-bit integer.
     pub fn long(&mut self) -> Option<i64> {
-        self.take(8).map(|bytes| i64::from_be_bytes(bytes.try_into().expect("eight were taken")))
+        self.take(8)
+            .map(|bytes| i64::from_be_bytes(bytes.try_into().expect("eight were taken")))
     }
 
     /// Reads a buffer or string. The inner `None` is null.

@@ -29,10 +29,20 @@ fn memory_limit() -> io::Result<u64> {
     let mut lowest = u64::MAX;
     for folder in folders(&try_read_text(Path::new(GROUPS))?, "memory") {
         let read = |file| try_read_text(&folder.join(file));
-        let (max, high, v1) = (read("memory.max")?, read("memory.high")?, read("memory.limit_in_bytes")?);
+        let (max, high, v1) = (
+            read("memory.max")?,
+            read("memory.high")?,
+            read("memory.limit_in_bytes")?,
+        );
         // Only v1 has this line. It includes the groups that a container cannot see.
-        let stat = if max.is_empty() { read("memory.stat")? } else { String::new() };
-        let inherited = stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+        let stat = if max.is_empty() {
+            read("memory.stat")?
+        } else {
+            String::new()
+        };
+        let inherited = stat
+            .lines()
+            .find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
         let limits = [&*max, &*high, &*v1].into_iter().chain(inherited);
         lowest = limits.filter_map(|text| text.parse().ok()).fold(lowest, u64::min);
     }
@@ -56,7 +66,10 @@ fn folders(groups: &str, controller: &str) -> Vec<PathBuf> {
         Some(group) => (mount.join(controller), group),
         None => (mount.to_owned(), our_group(groups, "").unwrap_or("/")),
     };
-    Path::new(group.trim_start_matches('/')).ancestors().map(|group| root.join(group)).collect()
+    Path::new(group.trim_start_matches('/'))
+        .ancestors()
+        .map(|group| root.join(group))
+        .collect()
 }
 
 /// Returns this process's group for `controller` from /proc/self/cgroup. The unified hierarchy has an empty controller
@@ -77,7 +90,12 @@ pub(crate) fn read_text(path: &Path) -> String {
 fn try_read_text(path: &Path) -> io::Result<String> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(text.trim().to_owned()),
-        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) => {
+        Err(error)
+            if matches!(
+                Errno::from_io_error(&error),
+                Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
+            ) =>
+        {
             Err(error)
         }
         Err(_) => Ok(String::new()),
@@ -91,8 +109,14 @@ mod tests {
     #[test]
     fn our_control_group_is_found_in_both_hierarchies() {
         let older = "9:name=systemd:/init\n3:cpuset:/sets\n2:cpuacct,cpu:/quotas/ours\n0::/\n";
-        assert_eq!((our_group(older, "cpu"), our_group(older, "")), (Some("/quotas/ours"), Some("/")));
-        assert_eq!((our_group("0::/a.slice", "cpu"), our_group("0::/a.slice", "")), (None, Some("/a.slice")));
+        assert_eq!(
+            (our_group(older, "cpu"), our_group(older, "")),
+            (Some("/quotas/ours"), Some("/"))
+        );
+        assert_eq!(
+            (our_group("0::/a.slice", "cpu"), our_group("0::/a.slice", "")),
+            (None, Some("/a.slice"))
+        );
     }
 
     #[test]

@@ -52,7 +52,11 @@ impl Claims {
 /// Returns whether this process could see the claims of the host's other servers. The claims themselves are not read,
 /// so a plan made from the result is that of the first server to start.
 pub fn neighbors(machine: &Machine) -> Neighbors {
-    if Path::new(HOST_NAMESPACE_MARK).exists() { Neighbors::default() } else { hidden(machine) }
+    if Path::new(HOST_NAMESPACE_MARK).exists() {
+        Neighbors::default()
+    } else {
+        hidden(machine)
+    }
 }
 
 /// Computes a plan that avoids the cores of other servers, and claims its cores. Hold the claims while the plan runs.
@@ -60,12 +64,18 @@ pub fn neighbors(machine: &Machine) -> Neighbors {
 /// # Errors
 /// Those of [`plan`]. Other servers' claims never cause an error.
 pub fn plan_and_claim(machine: &Machine, options: &PlanOptions) -> Result<(Plan, Claims), PlanError> {
-    Registry { prefix: PREFIX, lock_wait: LOCK_WAIT_MAX }.plan_and_claim(machine, options)
+    Registry {
+        prefix: PREFIX,
+        lock_wait: LOCK_WAIT_MAX,
+    }
+    .plan_and_claim(machine, options)
 }
 
 fn hidden(machine: &Machine) -> Neighbors {
     let online = parse_cpu_list(&fs::read_to_string("/sys/devices/system/cpu/online").unwrap_or_default());
-    Neighbors::Hidden { has_cpu_set: machine.cpus().len() < online.len() }
+    Neighbors::Hidden {
+        has_cpu_set: machine.cpus().len() < online.len(),
+    }
 }
 
 /// The socket names that a group of servers shares.
@@ -83,14 +93,32 @@ impl Registry<'_> {
         if pinned_cpus(&alone).next().is_none() || (is_auto && alone.is_single()) {
             return Ok((alone, Claims::default()));
         }
-        let Neighbors::Visible { claimed_cores } = &options.neighbors else { return Ok((alone, Claims::default())) };
-        let with = |neighbors| plan(machine, &PlanOptions { neighbors, ..options.clone() });
+        let Neighbors::Visible { claimed_cores } = &options.neighbors else {
+            return Ok((alone, Claims::default()));
+        };
+        let with = |neighbors| {
+            plan(
+                machine,
+                &PlanOptions {
+                    neighbors,
+                    ..options.clone()
+                },
+            )
+        };
         let _lock = self.lock();
         let mut claimed_cores = claimed_cores.clone();
-        claimed_cores.extend(machine.cpus().iter().map(|cpu| cpu.core).filter(|&core| self.is_claimed(core)));
+        claimed_cores.extend(
+            machine
+                .cpus()
+                .iter()
+                .map(|cpu| cpu.core)
+                .filter(|&core| self.is_claimed(core)),
+        );
         // Without the lock, another server may be faster. Each round excludes at least one more core, so this ends.
         loop {
-            let plan = with(Neighbors::Visible { claimed_cores: claimed_cores.clone() })?;
+            let plan = with(Neighbors::Visible {
+                claimed_cores: claimed_cores.clone(),
+            })?;
             match self.claim(machine, &plan) {
                 Ok(claims) if claims.contested_cpus.is_empty() || !is_auto => return Ok((plan, claims)),
                 Ok(claims) => claimed_cores.extend(claims.contested_cpus.iter().map(|&cpu| core_of(machine, cpu))),

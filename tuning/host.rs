@@ -164,10 +164,22 @@ pub fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Finding> {
 fn raise(resource: Resource, wanted: u64) {
     let now = getrlimit(resource);
     if now.current != now.maximum {
-        let _ = setrlimit(resource, Rlimit { current: now.maximum, maximum: now.maximum });
+        let _ = setrlimit(
+            resource,
+            Rlimit {
+                current: now.maximum,
+                maximum: now.maximum,
+            },
+        );
     }
     if now.maximum.is_some_and(|maximum| maximum < wanted) {
-        let _ = setrlimit(resource, Rlimit { current: Some(wanted), maximum: Some(wanted) });
+        let _ = setrlimit(
+            resource,
+            Rlimit {
+                current: Some(wanted),
+                maximum: Some(wanted),
+            },
+        );
     }
 }
 
@@ -188,7 +200,11 @@ fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Findi
     }
     let reserved = descriptors_reserved(needs);
     let connections = allowed.saturating_sub(reserved);
-    let severity = if connections < CONNECTIONS_MIN { Severity::Stops } else { Severity::Warns };
+    let severity = if connections < CONNECTIONS_MIN {
+        Severity::Stops
+    } else {
+        Severity::Warns
+    };
     let expected = wanted - reserved;
     Some(Finding {
         severity,
@@ -206,7 +222,12 @@ fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Findi
 
 fn check_directory((directory, fault): &(Directory, Option<DirectoryProblem>)) -> Option<Finding> {
     let (wrong, mend) = fault.as_ref()?.explain(directory);
-    Some(Finding { severity: Severity::Stops, subject: FindingSubject::Directory, wrong, mend })
+    Some(Finding {
+        severity: Severity::Stops,
+        subject: FindingSubject::Directory,
+        wrong,
+        mend,
+    })
 }
 
 impl HostFacts {
@@ -214,7 +235,10 @@ impl HostFacts {
     pub fn read(needs: &HostRequirements) -> HostFacts {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let seccomp = text("/proc/self/status");
-        let seccomp = seccomp.lines().find_map(|line| line.strip_prefix("Seccomp:")).unwrap_or("0");
+        let seccomp = seccomp
+            .lines()
+            .find_map(|line| line.strip_prefix("Seccomp:"))
+            .unwrap_or("0");
         let directories = needs.directories.iter();
         let directories = directories.map(|place| (place.clone(), place.problem(needs.create_directories)));
         HostFacts {

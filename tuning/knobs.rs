@@ -77,25 +77,47 @@ pub enum ProbeMetric {
 
 impl Knob {
     fn right(name: &'static str, found: impl Into<String>) -> Knob {
-        Knob { name, found: found.into(), verdict: KnobStatus::Right }
+        Knob {
+            name,
+            found: found.into(),
+            verdict: KnobStatus::Right,
+        }
     }
 
     fn unknown(name: &'static str, found: impl Into<String>) -> Knob {
-        Knob { name, found: found.into(), verdict: KnobStatus::Unknown }
+        Knob {
+            name,
+            found: found.into(),
+            verdict: KnobStatus::Unknown,
+        }
     }
 
     fn wrong(name: &'static str, found: impl Into<String>, fault: KnobProblem) -> Knob {
-        Knob { name, found: found.into(), verdict: KnobStatus::Wrong(fault) }
+        Knob {
+            name,
+            found: found.into(),
+            verdict: KnobStatus::Wrong(fault),
+        }
     }
 }
 
 impl KnobProblem {
     fn of_data(why: &str, mend: impl Into<String>) -> KnobProblem {
-        KnobProblem { risk: Risk::Data, why: why.to_owned(), shows_in: None, mend: mend.into() }
+        KnobProblem {
+            risk: Risk::Data,
+            why: why.to_owned(),
+            shows_in: None,
+            mend: mend.into(),
+        }
     }
 
     fn of_latency(why: &str, shows_in: impl Into<Option<ProbeMetric>>, mend: impl Into<String>) -> KnobProblem {
-        KnobProblem { risk: Risk::Latency, why: why.to_owned(), shows_in: shows_in.into(), mend: mend.into() }
+        KnobProblem {
+            risk: Risk::Latency,
+            why: why.to_owned(),
+            shows_in: shows_in.into(),
+            mend: mend.into(),
+        }
     }
 }
 

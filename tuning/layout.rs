@@ -43,7 +43,11 @@ impl FromStr for Layout {
             "auto" => Ok(Layout::Auto),
             "single" => Ok(Layout::Single),
             "dedicated" => Ok(Layout::Dedicated),
-            _ => text.split('/').map(parse_group).collect::<Result<_, _>>().map(Layout::Explicit),
+            _ => text
+                .split('/')
+                .map(parse_group)
+                .collect::<Result<_, _>>()
+                .map(Layout::Explicit),
         }
     }
 }
@@ -57,7 +61,12 @@ impl fmt::Display for Layout {
             Layout::Explicit(groups) => {
                 for (index, group) in groups.iter().enumerate() {
                     let separator = if index == 0 { "" } else { "/" };
-                    write!(f, "{separator}{}={}", joined(&group.roles, "+"), joined(&group.cpus, ","))?;
+                    write!(
+                        f,
+                        "{separator}{}={}",
+                        joined(&group.roles, "+"),
+                        joined(&group.cpus, ",")
+                    )?;
                 }
                 Ok(())
             }
@@ -68,7 +77,9 @@ impl fmt::Display for Layout {
 fn parse_group(text: &str) -> Result<Group, LayoutParseError> {
     let (roles, cpus) = text.split_once('=').ok_or(LayoutParseError)?;
     let roles = roles.split('+').map(parse_role).collect::<Result<Vec<_>, _>>()?;
-    let well_formed = cpus.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-' || byte == b',');
+    let well_formed = cpus
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'-' || byte == b',');
     let cpus = parse_cpu_list(cpus);
     if !well_formed || cpus.is_empty() {
         return Err(LayoutParseError);
@@ -77,7 +88,10 @@ fn parse_group(text: &str) -> Result<Group, LayoutParseError> {
 }
 
 fn parse_role(text: &str) -> Result<Role, LayoutParseError> {
-    Role::ALL.into_iter().find(|role| role.name() == text.trim()).ok_or(LayoutParseError)
+    Role::ALL
+        .into_iter()
+        .find(|role| role.name() == text.trim())
+        .ok_or(LayoutParseError)
 }
 
 /// Joins items with a separator.
@@ -94,7 +108,16 @@ mod tests {
         for text in ["auto", "single", "dedicated", "replica+log=2/link=3/serve=4,5,6"] {
             assert_eq!(text.parse::<Layout>().unwrap().to_string(), text);
         }
-        for text in ["", "both", "replica", "replica=", "replica=x", "replica=1,x", "boss=1", "replica=1//log=2"] {
+        for text in [
+            "",
+            "both",
+            "replica",
+            "replica=",
+            "replica=x",
+            "replica=1,x",
+            "boss=1",
+            "replica=1//log=2",
+        ] {
             assert_eq!(text.parse::<Layout>(), Err(LayoutParseError), "{text:?}");
         }
     }

@@ -58,7 +58,9 @@ pub enum Neighbors {
 impl Default for Neighbors {
     /// No other server has claimed a core.
     fn default() -> Neighbors {
-        Neighbors::Visible { claimed_cores: Vec::new() }
+        Neighbors::Visible {
+            claimed_cores: Vec::new(),
+        }
     }
 }
 
@@ -109,7 +111,11 @@ impl Plan {
 
     /// Indices of the executors that hold `role`.
     pub fn holders(&self, role: Role) -> impl Iterator<Item = usize> + '_ {
-        self.executors.iter().enumerate().filter(move |(_, executor)| executor.holds(role)).map(|(index, _)| index)
+        self.executors
+            .iter()
+            .enumerate()
+            .filter(move |(_, executor)| executor.holds(role))
+            .map(|(index, _)| index)
     }
 
     /// Returns the CPUs on which a pinned executor polls, in ascending order, with one entry per executor.
@@ -136,19 +142,35 @@ impl Plan {
         for role in [Role::Replica, Role::Log] {
             assert_eq!(self.holders(role).count(), 1, "{role} lives on exactly one executor");
         }
-        assert_eq!(self.holders(Role::Link).count(), usize::from(has_peers), "only an ensemble member has a link");
-        assert!(self.executors.iter().all(|executor| !executor.roles.is_empty()), "every executor has a role");
+        assert_eq!(
+            self.holders(Role::Link).count(),
+            usize::from(has_peers),
+            "only an ensemble member has a link"
+        );
+        assert!(
+            self.executors.iter().all(|executor| !executor.roles.is_empty()),
+            "every executor has a role"
+        );
         assert!(self.holders(Role::Serve).count() >= 1, "at least one executor serves");
         let mut pinned = self.executors.iter().filter_map(Executor::own_cpu);
-        assert!(pinned.all(|cpu| machine.cpu(cpu).is_some()), "pinned to a CPU that is not allowed");
-        assert!(self.polling_cpus().windows(2).all(|pair| pair[0] != pair[1]), "two executors poll on one CPU");
+        assert!(
+            pinned.all(|cpu| machine.cpu(cpu).is_some()),
+            "pinned to a CPU that is not allowed"
+        );
+        assert!(
+            self.polling_cpus().windows(2).all(|pair| pair[0] != pair[1]),
+            "two executors poll on one CPU"
+        );
     }
 
     /// Disables polling for executors that share a CPU, because they would take each other's time.
     fn disable_polling_on_shared_cpus(&mut self) {
         let cpus: Vec<usize> = self.executors.iter().filter_map(Executor::own_cpu).collect();
         for executor in &mut self.executors {
-            if executor.own_cpu().is_some_and(|cpu| cpus.iter().filter(|&&other| other == cpu).count() > 1) {
+            if executor
+                .own_cpu()
+                .is_some_and(|cpu| cpus.iter().filter(|&&other| other == cpu).count() > 1)
+            {
                 executor.spin_us = 0;
             }
         }
@@ -247,12 +269,20 @@ pub fn plan(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> 
 
 fn plan_within_quota(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
     let usable = machine.usable_cpus();
-    let limit = if machine.limited_by_quota() { "allowed by the control group's quota" } else { "allowed" };
+    let limit = if machine.limited_by_quota() {
+        "allowed by the control group's quota"
+    } else {
+        "allowed"
+    };
     let counted = format!("{usable} CPU{} {limit}", if usable == 1 { "" } else { "s" });
     let as_configured = format!("as configured; {counted}");
     let layout = &wishes.layout;
     if *layout == Layout::Dedicated && usable < DEDICATED_CPUS_MIN {
-        return Err(PlanError::TooFewCpus { layout: layout.clone(), needed: DEDICATED_CPUS_MIN, usable });
+        return Err(PlanError::TooFewCpus {
+            layout: layout.clone(),
+            needed: DEDICATED_CPUS_MIN,
+            usable,
+        });
     }
     check_serving_cores(machine, wishes)?;
     let mut plan = match layout {
@@ -267,7 +297,9 @@ fn plan_within_quota(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, Pl
         Layout::Explicit(groups) => explicit(machine, wishes, groups, as_configured)?,
     };
     if let Some(spin_us) = wishes.spin_us {
-        plan.executors.iter_mut().for_each(|executor| executor.spin_us = spin_us);
+        plan.executors
+            .iter_mut()
+            .for_each(|executor| executor.spin_us = spin_us);
     }
     plan.disable_polling_on_shared_cpus();
     plan.check(machine, wishes.has_peers);
@@ -281,35 +313,53 @@ pub fn serving_cores_max(machine: &Machine, options: &PlanOptions) -> usize {
             dedicated::serving_cores_max(machine, options)
         }
         Layout::Auto | Layout::Dedicated | Layout::Single => 1,
-        Layout::Explicit(groups) => {
-            groups.iter().filter(|group| group.roles.contains(&Role::Serve)).map(|group| group.cpus.len()).sum()
-        }
+        Layout::Explicit(groups) => groups
+            .iter()
+            .filter(|group| group.roles.contains(&Role::Serve))
+            .map(|group| group.cpus.len())
+            .sum(),
     }
 }
 
 fn check_serving_cores(machine: &Machine, options: &PlanOptions) -> Result<(), PlanError> {
-    let Some(asked) = options.serving_cores else { return Ok(()) };
+    let Some(asked) = options.serving_cores else {
+        return Ok(());
+    };
     let max = serving_cores_max(machine, options);
     match &options.layout {
-        layout @ (Layout::Single | Layout::Explicit(_)) if asked != max => {
-            Err(PlanError::ServingCoresConflict { asked, layout: layout.clone(), placed: max })
-        }
-        _ if !(1..=max).contains(&asked) => {
-            Err(PlanError::ServingCoresOutOfRange { asked, max, usable: machine.usable_cpus() })
-        }
+        layout @ (Layout::Single | Layout::Explicit(_)) if asked != max => Err(PlanError::ServingCoresConflict {
+            asked,
+            layout: layout.clone(),
+            placed: max,
+        }),
+        _ if !(1..=max).contains(&asked) => Err(PlanError::ServingCoresOutOfRange {
+            asked,
+            max,
+            usable: machine.usable_cpus(),
+        }),
         _ => Ok(()),
     }
 }
 
 /// Returns the roles that the server needs.
 fn roles(wishes: &PlanOptions) -> Vec<Role> {
-    Role::ALL.into_iter().filter(|&role| role != Role::Link || wishes.has_peers).collect()
+    Role::ALL
+        .into_iter()
+        .filter(|&role| role != Role::Link || wishes.has_peers)
+        .collect()
 }
 
 /// Plans one unpinned executor, since it may share its few CPUs with other servers. By default it sleeps as soon as it
 /// is idle, because polling would take a core from clients on the same host.
 fn single(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
-    Plan { executors: vec![Executor { roles: roles(wishes), pin: floating(machine, wishes), spin_us: 0 }], reason }
+    Plan {
+        executors: vec![Executor {
+            roles: roles(wishes),
+            pin: floating(machine, wishes),
+            spin_us: 0,
+        }],
+        reason,
+    }
 }
 
 /// Returns the placement of an executor that may run on any CPU. It is bound to all of them if it has to poll.
@@ -323,11 +373,18 @@ fn floating(machine: &Machine, wishes: &PlanOptions) -> Pin {
 /// Plans one executor, pinned to a CPU other than CPU 0 if possible. The scheduler then puts other processes, such as a
 /// local client, on the remaining CPUs.
 fn bound(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
-    Plan { executors: vec![pinned(roles(wishes), dedicated::by_preference(machine)[0].id, 0)], reason }
+    Plan {
+        executors: vec![pinned(roles(wishes), dedicated::by_preference(machine)[0].id, 0)],
+        reason,
+    }
 }
 
 fn pinned(roles: Vec<Role>, cpu: usize, spin_us: u32) -> Executor {
-    Executor { roles, pin: Pin::To(cpu), spin_us }
+    Executor {
+        roles,
+        pin: Pin::To(cpu),
+        spin_us,
+    }
 }
 
 fn explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group], reason: String) -> Result<Plan, PlanError> {
@@ -337,8 +394,12 @@ fn explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group], reason: S
         if !serve_alone && group.cpus.len() > 1 {
             return Err(PlanError::GroupTooWide { cpus: group.cpus.len() });
         }
-        let mut roles: Vec<Role> =
-            group.roles.iter().copied().filter(|&role| role != Role::Link || wishes.has_peers).collect();
+        let mut roles: Vec<Role> = group
+            .roles
+            .iter()
+            .copied()
+            .filter(|&role| role != Role::Link || wishes.has_peers)
+            .collect();
         roles.sort_unstable();
         if roles.is_empty() {
             continue;
@@ -357,7 +418,11 @@ fn check_explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group]) -> 
         return Err(PlanError::CpuNotAllowed { cpu });
     }
     for role in Role::ALL {
-        let found = groups.iter().flat_map(|group| &group.roles).filter(|&&placed| placed == role).count();
+        let found = groups
+            .iter()
+            .flat_map(|group| &group.roles)
+            .filter(|&&placed| placed == role)
+            .count();
         let may_miss = role == Role::Link && !wishes.has_peers;
         if (found == 0 && !may_miss) || (role != Role::Serve && found > 1) {
             return Err(PlanError::RoleCount { role, found });
@@ -369,10 +434,17 @@ fn check_explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group]) -> 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = self.executors.len();
-        write!(f, "{count} executor{} ({})", if count == 1 { "" } else { "s" }, self.reason)?;
+        write!(
+            f,
+            "{count} executor{} ({})",
+            if count == 1 { "" } else { "s" },
+            self.reason
+        )?;
         let mut rest = self.executors.as_slice();
         while let Some(first) = rest.first() {
-            let same = rest.iter().take_while(|other| other.roles == first.roles && other.spin_us == first.spin_us);
+            let same = rest
+                .iter()
+                .take_while(|other| other.roles == first.roles && other.spin_us == first.spin_us);
             let (run, after) = rest.split_at(same.count());
             write!(f, "\n  {}: {}, {}", joined(&first.roles, "+"), place(run), idle(first))?;
             rest = after;
@@ -388,7 +460,10 @@ fn place(run: &[Executor]) -> String {
         Pin::Among(cpus) if run.len() > 1 => format!("{} executors on any of CPUs {}", run.len(), joined(cpus, ",")),
         Pin::Among(cpus) => format!("any of CPUs {}", joined(cpus, ",")),
         Pin::To(cpu) if run.len() == 1 => format!("CPU {cpu}"),
-        Pin::To(_) => format!("CPUs {}", joined(&run.iter().filter_map(Executor::own_cpu).collect::<Vec<_>>(), ",")),
+        Pin::To(_) => format!(
+            "CPUs {}",
+            joined(&run.iter().filter_map(Executor::own_cpu).collect::<Vec<_>>(), ",")
+        ),
     }
 }
 

@@ -56,13 +56,19 @@ impl Percentiles {
     pub fn of(mut times: Vec<Duration>) -> Percentiles {
         times.sort_unstable();
         let last = times.len().checked_sub(1).expect("something was timed");
-        Percentiles { p50: times[last / 2], p99: times[last * 99 / 100] }
+        Percentiles {
+            p50: times[last / 2],
+            p99: times[last * 99 / 100],
+        }
     }
 }
 
 /// Returns the number of samples to take with a pause of `rest` before each, at most `count`.
 fn paced(count: usize, rest: Duration) -> usize {
-    let in_time = PACED_TIME.as_nanos().checked_div(rest.as_nanos()).map_or(count, |times| times as usize);
+    let in_time = PACED_TIME
+        .as_nanos()
+        .checked_div(rest.as_nanos())
+        .map_or(count, |times| times as usize);
     in_time.max(PACED_MIN).min(count)
 }
 
@@ -76,9 +82,13 @@ fn paced(count: usize, rest: Duration) -> usize {
 pub fn sync(directory: &Path, files: usize, rest: Duration) -> io::Result<Percentiles> {
     let (together, rest) = (Barrier::new(files), rest.min(REST_MAX));
     thread::scope(|scope| {
-        let others: Vec<_> = (1..files).map(|_| scope.spawn(|| sync_one(directory, &together, rest))).collect();
+        let others: Vec<_> = (1..files)
+            .map(|_| scope.spawn(|| sync_one(directory, &together, rest)))
+            .collect();
         let timed = sync_one(directory, &together, rest);
-        others.into_iter().try_for_each(|other| other.join().expect("it does not panic").map(drop))?;
+        others
+            .into_iter()
+            .try_for_each(|other| other.join().expect("it does not panic").map(drop))?;
         timed
     })
 }
@@ -129,7 +139,11 @@ pub fn round_trip(rest: Duration) -> io::Result<Percentiles> {
     // The thread ends when `near` is closed.
     let echo = thread::spawn(move || {
         let mut message = [0; MESSAGE_BYTES];
-        while far.read_exact(&mut message).and_then(|()| far.write_all(&message)).is_ok() {}
+        while far
+            .read_exact(&mut message)
+            .and_then(|()| far.write_all(&message))
+            .is_ok()
+        {}
     });
     let mut message = [0; MESSAGE_BYTES];
     let times = (0..paced(ROUND_TRIPS, rest)).map(|_| {
@@ -163,7 +177,9 @@ pub fn fan_out(sockets: usize) -> io::Result<Percentiles> {
     let mut connections = (0..sockets).map(connect).collect::<io::Result<Vec<_>>>()?;
     let times = (0..FAN_OUTS).map(|_| {
         let begin = Instant::now();
-        connections.iter_mut().try_for_each(|(near, _)| near.write_all(&[0; MESSAGE_BYTES]))?;
+        connections
+            .iter_mut()
+            .try_for_each(|(near, _)| near.write_all(&[0; MESSAGE_BYTES]))?;
         Ok(begin.elapsed())
     });
     times.collect::<io::Result<Vec<_>>>().map(Percentiles::of)
@@ -186,12 +202,17 @@ pub fn wake_ups() -> WakeUps {
         let begin = Instant::now();
         thread::sleep(SLEEP);
         let late = begin.elapsed().saturating_sub(SLEEP);
-        sender.send(Instant::now()).expect("the receiver runs until the sender is dropped");
+        sender
+            .send(Instant::now())
+            .expect("the receiver runs until the sender is dropped");
         late
     });
     let sleep_late = Percentiles::of(late.collect());
     drop(sender);
-    WakeUps { sleep_late, thread: Percentiles::of(other.join().expect("it does not panic")) }
+    WakeUps {
+        sleep_late,
+        thread: Percentiles::of(other.join().expect("it does not panic")),
+    }
 }
 
 /// Measures how long the whole machine is paused during one second in which all CPUs and the disk of `directory` are
@@ -216,7 +237,9 @@ pub fn stall_time(directory: &Path) -> io::Result<Duration> {
             file.sync_data()?;
         }
         // Take the minimum, because a single thread may just have been preempted by another process.
-        let seen = watchers.into_iter().map(|watcher| watcher.join().expect("it does not panic"));
+        let seen = watchers
+            .into_iter()
+            .map(|watcher| watcher.join().expect("it does not panic"));
         Ok(seen.min().unwrap_or_default())
     })
 }
@@ -248,7 +271,10 @@ mod tests {
         let times = (1..=100).rev().map(Duration::from_millis).collect();
         assert_eq!(
             Percentiles::of(times),
-            Percentiles { p50: Duration::from_millis(50), p99: Duration::from_millis(99) }
+            Percentiles {
+                p50: Duration::from_millis(50),
+                p99: Duration::from_millis(99)
+            }
         );
     }
 

@@ -66,7 +66,10 @@ pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [ProfileFil
         ProfileFile {
             name: "90-ringkeeper.rules",
             folder: "/etc/udev/rules.d",
-            text: filled(include_str!("profiles/ringkeeper.rules"), &[("@disks@", disk_rules(setup))]),
+            text: filled(
+                include_str!("profiles/ringkeeper.rules"),
+                &[("@disks@", disk_rules(setup))],
+            ),
             activation: "udevadm control --reload && sudo udevadm trigger",
         },
         ProfileFile {
@@ -109,30 +112,56 @@ pub fn packaged(accept_queue: u32) -> [ProfileFile; 2] {
 
 fn sysctl(accept_queue: u32, setup: &Setup) -> String {
     let at_least = |limit: Option<u32>| limit.unwrap_or(0).max(accept_queue).to_string();
-    let values = [("@accept_queue@", at_least(setup.accept_queue_max)), ("@syn_queue@", at_least(setup.syn_queue_max))];
+    let values = [
+        ("@accept_queue@", at_least(setup.accept_queue_max)),
+        ("@syn_queue@", at_least(setup.syn_queue_max)),
+    ];
     filled(include_str!("profiles/ringkeeper.conf"), &values)
 }
 
 fn unit(service: &Service, affinity: &str) -> String {
     let list = |paths: &mut dyn Iterator<Item = String>| paths.collect::<Vec<_>>().join(" ");
-    let beside =
-        service.configuration.iter().filter_map(|file| file.parent()).filter(|folder| *folder != Path::new("/"));
+    let beside = service
+        .configuration
+        .iter()
+        .filter_map(|file| file.parent())
+        .filter(|folder| *folder != Path::new("/"));
     let mut writable: Vec<&Path> = service.directories.iter().map(PathBuf::as_path).chain(beside).collect();
     writable.dedup();
     let uses = |places: &[&str]| {
-        let mut paths = writable.iter().copied().chain([service.program.as_path(), &service.folder]);
+        let mut paths = writable
+            .iter()
+            .copied()
+            .chain([service.program.as_path(), &service.folder]);
         paths.any(|path| places.iter().any(|place| path.starts_with(place)))
     };
     let values = [
-        ("@directories@", list(&mut service.directories.iter().map(|path| systemd::path(path)))),
+        (
+            "@directories@",
+            list(&mut service.directories.iter().map(|path| systemd::path(path))),
+        ),
         ("@folder@", systemd::folder(&service.folder)),
         ("@command@", systemd::command(&service.program, &service.arguments)),
         ("@reload@", reload(service)),
         ("@descriptors@", service.descriptors.to_string()),
         ("@affinity@", affinity.to_owned()),
-        ("@writable@", list(&mut writable.iter().map(|path| systemd::optional_path(path)))),
-        ("@home@", if uses(&["/home", "/root", "/run/user"]) { "read-only" } else { "yes" }.to_owned()),
-        ("@tmp@", if uses(&["/tmp", "/var/tmp"]) { "no" } else { "yes" }.to_owned()),
+        (
+            "@writable@",
+            list(&mut writable.iter().map(|path| systemd::optional_path(path))),
+        ),
+        (
+            "@home@",
+            if uses(&["/home", "/root", "/run/user"]) {
+                "read-only"
+            } else {
+                "yes"
+            }
+            .to_owned(),
+        ),
+        (
+            "@tmp@",
+            if uses(&["/tmp", "/var/tmp"]) { "no" } else { "yes" }.to_owned(),
+        ),
     ];
     filled(include_str!("profiles/ringkeeper.service"), &values)
 }
@@ -144,11 +173,17 @@ fn reload(service: &Service) -> String {
     }
     let mut arguments = vec!["check-config".to_owned()];
     arguments.extend(service.arguments.iter().skip(1).cloned());
-    format!("ExecReload={} --reload $MAINPID", systemd::command(&service.program, &arguments))
+    format!(
+        "ExecReload={} --reload $MAINPID",
+        systemd::command(&service.program, &arguments)
+    )
 }
 
 fn affinity(cpus: &[usize]) -> String {
-    format!("# A service runs on isolated CPUs only if they are listed here.\nCPUAffinity={}\n", joined(cpus, " "))
+    format!(
+        "# A service runs on isolated CPUs only if they are listed here.\nCPUAffinity={}\n",
+        joined(cpus, " ")
+    )
 }
 
 /// Replaces the placeholders in `template`.
@@ -157,13 +192,23 @@ fn affinity(cpus: &[usize]) -> String {
 /// If a placeholder has no value.
 fn filled(template: &str, values: &[(&str, String)]) -> String {
     for place in template.split_whitespace().filter(|word| word.ends_with('@')) {
-        assert!(values.iter().any(|(name, _)| place.ends_with(name)), "no value for {place}");
+        assert!(
+            values.iter().any(|(name, _)| place.ends_with(name)),
+            "no value for {place}"
+        );
     }
-    values.iter().fold(template.to_owned(), |text, (name, value)| text.replace(name, value))
+    values
+        .iter()
+        .fold(template.to_owned(), |text, (name, value)| text.replace(name, value))
 }
 
 fn disk_rules(setup: &Setup) -> String {
-    let mut rules: Vec<String> = setup.volumes.iter().flat_map(|volume| &volume.disks).filter_map(disk_rule).collect();
+    let mut rules: Vec<String> = setup
+        .volumes
+        .iter()
+        .flat_map(|volume| &volume.disks)
+        .filter_map(disk_rule)
+        .collect();
     rules.sort();
     rules.dedup();
     if rules.is_empty() {
@@ -203,13 +248,23 @@ mod tests {
     }
 
     fn disk(name: &str, scheduler: &str) -> Disk {
-        let scheduler = Choice { chosen: scheduler.to_owned(), offered: vec!["none".to_owned(), scheduler.to_owned()] };
-        Disk { name: name.to_owned(), scheduler: Some(scheduler), ..Disk::default() }
+        let scheduler = Choice {
+            chosen: scheduler.to_owned(),
+            offered: vec!["none".to_owned(), scheduler.to_owned()],
+        };
+        Disk {
+            name: name.to_owned(),
+            scheduler: Some(scheduler),
+            ..Disk::default()
+        }
     }
 
     #[test]
     fn the_unit_starts_this_server_on_its_cpus_isolated_ones_too() {
-        let setup = Setup { isolated: Some(vec![2, 3]), ..Setup::default() };
+        let setup = Setup {
+            isolated: Some(vec![2, 3]),
+            ..Setup::default()
+        };
         let [.., unit] = files(&service(), &setup, &Machine::uniform(2));
         for line in [
             "ExecStart=\"/opt/ring $keeper\" server -Da=50%%$$x /etc/zoo.cfg",
@@ -225,23 +280,39 @@ mod tests {
 
     #[test]
     fn home_and_temporary_directories_stay_accessible_if_used() {
-        let service =
-            Service { program: PathBuf::from("/run/user/1/ringkeeper"), folder: PathBuf::from("/tmp"), ..service() };
+        let service = Service {
+            program: PathBuf::from("/run/user/1/ringkeeper"),
+            folder: PathBuf::from("/tmp"),
+            ..service()
+        };
         let [.., unit] = files(&service, &Setup::default(), &Machine::uniform(2));
-        assert!(unit.text.contains("\nProtectHome=read-only\nPrivateTmp=no\n"), "{}", unit.text);
+        assert!(
+            unit.text.contains("\nProtectHome=read-only\nPrivateTmp=no\n"),
+            "{}",
+            unit.text
+        );
     }
 
     #[test]
     fn packaged_files_are_host_independent() {
         let [sysctl, unit] = packaged(4096);
         assert!(sysctl.text.contains("somaxconn = 4096\n"), "{}", sysctl.text);
-        assert!(unit.text.contains("ExecStart=/usr/bin/ringkeeper server /etc/ringkeeper/zoo.cfg\n"), "{}", unit.text);
+        assert!(
+            unit.text
+                .contains("ExecStart=/usr/bin/ringkeeper server /etc/ringkeeper/zoo.cfg\n"),
+            "{}",
+            unit.text
+        );
         assert!(!unit.text.contains("CPUAffinity"), "{}", unit.text);
     }
 
     #[test]
     fn limits_are_raised_and_never_lowered() {
-        let setup = Setup { accept_queue_max: Some(128), syn_queue_max: Some(65_536), ..Setup::default() };
+        let setup = Setup {
+            accept_queue_max: Some(128),
+            syn_queue_max: Some(65_536),
+            ..Setup::default()
+        };
         let [sysctl, ..] = files(&service(), &setup, &Machine::uniform(2));
         assert!(sysctl.text.contains("somaxconn = 4096\n"), "{}", sysctl.text);
         assert!(sysctl.text.contains("tcp_max_syn_backlog = 65536\n"), "{}", sysctl.text);
@@ -250,12 +321,30 @@ mod tests {
     #[test]
     fn each_disk_has_a_rule() {
         let disks = vec![disk("sda", "bfq"), disk("sdb", "mq-deadline"), Disk::default()];
-        let volume = Volume { disks, ..Volume::default() };
-        let setup = Setup { volumes: vec![volume.clone(), volume], ..Setup::default() };
+        let volume = Volume {
+            disks,
+            ..Volume::default()
+        };
+        let setup = Setup {
+            volumes: vec![volume.clone(), volume],
+            ..Setup::default()
+        };
         let [_, rules, _] = files(&service(), &setup, &Machine::uniform(2));
-        let of_disks: Vec<&str> = rules.text.lines().filter(|line| line.contains("queue/scheduler")).collect();
+        let of_disks: Vec<&str> = rules
+            .text
+            .lines()
+            .filter(|line| line.contains("queue/scheduler"))
+            .collect();
         assert_eq!(of_disks.len(), 2, "{of_disks:?}");
-        assert!(of_disks[0].contains("\"sda\"") && of_disks[0].ends_with("=\"none\""), "{}", of_disks[0]);
-        assert!(of_disks[1].contains("\"sdb\"") && of_disks[1].ends_with("=\"mq-deadline\""), "{}", of_disks[1]);
+        assert!(
+            of_disks[0].contains("\"sda\"") && of_disks[0].ends_with("=\"none\""),
+            "{}",
+            of_disks[0]
+        );
+        assert!(
+            of_disks[1].contains("\"sdb\"") && of_disks[1].ends_with("=\"mq-deadline\""),
+            "{}",
+            of_disks[1]
+        );
     }
 }

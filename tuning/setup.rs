@@ -66,9 +66,15 @@ impl Choice {
     /// current value.
     fn parse(text: &str) -> Option<Choice> {
         let bare = |word: &str| word.trim_matches(['[', ']']).to_owned();
-        let chosen = text.split_whitespace().find(|word| word.starts_with('[')).or(Some(text.trim()))?;
+        let chosen = text
+            .split_whitespace()
+            .find(|word| word.starts_with('['))
+            .or(Some(text.trim()))?;
         let offered: Vec<String> = text.split_whitespace().map(bare).collect();
-        offered.contains(&bare(chosen)).then(|| Choice { chosen: bare(chosen), offered })
+        offered.contains(&bare(chosen)).then(|| Choice {
+            chosen: bare(chosen),
+            offered,
+        })
     }
 }
 
@@ -95,7 +101,10 @@ impl Setup {
             swaps: text("/proc/swaps").map(|text| parse_swaps(&text)),
             clock: text(clocks.join("current_clocksource")).map(|chosen| {
                 let offered = text(clocks.join("available_clocksource")).unwrap_or_default();
-                Choice { chosen, offered: offered.split_whitespace().map(str::to_owned).collect() }
+                Choice {
+                    chosen,
+                    offered: offered.split_whitespace().map(str::to_owned).collect(),
+                }
             }),
             accept_queue_max: number("/proc/sys/net/core/somaxconn"),
             syn_queue_max: number("/proc/sys/net/ipv4/tcp_max_syn_backlog"),
@@ -122,8 +131,16 @@ fn read_cpus(path: &Path) -> Option<Vec<usize>> {
 /// Computes the stolen share from the first line of /proc/stat. Its fields are user, nice, system, idle, iowait, irq,
 /// softirq, steal, and guest time, which is already included in user.
 fn parse_stolen(text: &str) -> Option<u32> {
-    let ticks: Vec<u64> = text.strip_prefix("cpu ")?.lines().next()?.split_whitespace().flat_map(str::parse).collect();
-    let [user, nice, system, _, _, irq, softirq, stolen, ..] = ticks[..] else { return None };
+    let ticks: Vec<u64> = text
+        .strip_prefix("cpu ")?
+        .lines()
+        .next()?
+        .split_whitespace()
+        .flat_map(str::parse)
+        .collect();
+    let [user, nice, system, _, _, irq, softirq, stolen, ..] = ticks[..] else {
+        return None;
+    };
     let busy = user + nice + system + irq + softirq + stolen;
     u32::try_from(1_000 * stolen / busy.max(1)).ok()
 }
@@ -136,13 +153,20 @@ fn runs_under_hypervisor(info: &str) -> Option<bool> {
 
 /// Returns the names in /proc/swaps, skipping the header line.
 fn parse_swaps(text: &str) -> Vec<String> {
-    text.lines().skip(1).filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
+    text.lines()
+        .skip(1)
+        .filter_map(|line| line.split_whitespace().next())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Whether /proc/self/status reports that huge pages are disabled for the process. Kernels before 5.0 do not report
 /// this.
 fn declines_huge_pages(status: &str) -> bool {
-    status.lines().filter_map(|line| line.strip_prefix("THP_enabled:")).any(|value| value.trim() == "0")
+    status
+        .lines()
+        .filter_map(|line| line.strip_prefix("THP_enabled:"))
+        .any(|value| value.trim() == "0")
 }
 
 #[cfg(test)]
@@ -152,11 +176,26 @@ mod tests {
     #[test]
     fn choices_are_read_with_and_without_brackets() {
         let offered = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect::<Vec<_>>();
-        let choice = |chosen: &str, words: &[&str]| Some(Choice { chosen: chosen.into(), offered: offered(words) });
+        let choice = |chosen: &str, words: &[&str]| {
+            Some(Choice {
+                chosen: chosen.into(),
+                offered: offered(words),
+            })
+        };
         let schedulers = ["none", "mq-deadline", "kyber"];
-        assert_eq!(Choice::parse("none [mq-deadline] kyber \n"), choice("mq-deadline", &schedulers));
-        assert_eq!(Choice::parse("always [madvise] never"), choice("madvise", &["always", "madvise", "never"]));
-        assert_eq!(Choice::parse("none\n"), choice("none", &["none"]), "a device without a scheduler");
+        assert_eq!(
+            Choice::parse("none [mq-deadline] kyber \n"),
+            choice("mq-deadline", &schedulers)
+        );
+        assert_eq!(
+            Choice::parse("always [madvise] never"),
+            choice("madvise", &["always", "madvise", "never"])
+        );
+        assert_eq!(
+            Choice::parse("none\n"),
+            choice("none", &["none"]),
+            "a device without a scheduler"
+        );
         assert_eq!(Choice::parse(""), None);
     }
 
@@ -196,6 +235,11 @@ mod tests {
         let missing = std::env::temp_dir().join("ringkeeper-not-there/data");
         let setup = Setup::read(&[missing.clone(), missing.clone()]);
         assert!(!setup.online.is_empty() && !missing.exists());
-        assert_eq!(setup.volumes.len(), 1, "one file system, one volume: {:?}", setup.volumes);
+        assert_eq!(
+            setup.volumes.len(),
+            1,
+            "one file system, one volume: {:?}",
+            setup.volumes
+        );
     }
 }

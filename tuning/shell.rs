@@ -10,9 +10,17 @@ use shlex::Quoter;
 /// Returns `path` as one shell word, quoted if necessary.
 pub fn quoted(path: impl AsRef<Path>) -> String {
     let path = path.as_ref().to_string_lossy();
-    let path = if path.starts_with('-') { Cow::Owned(format!("./{path}")) } else { path };
+    let path = if path.starts_with('-') {
+        Cow::Owned(format!("./{path}"))
+    } else {
+        path
+    };
     // A valid path has no NUL byte. If there is one, let the kernel reject it.
-    Quoter::new().allow_nul(true).quote(&path).expect("only a zero byte is refused").into_owned()
+    Quoter::new()
+        .allow_nul(true)
+        .quote(&path)
+        .expect("only a zero byte is refused")
+        .into_owned()
 }
 
 #[cfg(test)]
@@ -39,10 +47,14 @@ mod tests {
     /// Regression test: quoting does not protect a leading dash, so the command still parsed `'-rf'` as options.
     #[test]
     fn a_shell_reads_the_path_that_was_meant() {
-        let names =
-            ["it's", "a b", "$HOME", "`id`", "\"", "\\", "a\nb", "~", "*", "#", "!!", "^a'", "&", "é", "-rf", "% ="];
+        let names = [
+            "it's", "a b", "$HOME", "`id`", "\"", "\\", "a\nb", "~", "*", "#", "!!", "^a'", "&", "é", "-rf", "% =",
+        ];
         for name in names {
-            let told = Command::new("sh").args(["-c", &format!("printf %s {}", quoted(name))]).output().unwrap();
+            let told = Command::new("sh")
+                .args(["-c", &format!("printf %s {}", quoted(name))])
+                .output()
+                .unwrap();
             let told = Path::new(OsStr::from_bytes(&told.stdout));
             assert_eq!(told.strip_prefix(".").unwrap_or(told), Path::new(name));
         }

@@ -34,8 +34,14 @@ pub fn optional_path(path: &Path) -> String {
 pub fn command(program: &Path, arguments: &[String]) -> String {
     let name = program.to_string_lossy();
     let is_refused = name.contains(|letter: char| letter.is_control() || "'\"\\".contains(letter));
-    let start = if is_refused { format!("{SHELL} {}", argument(&name)) } else { word(&name) };
-    let words: Vec<String> = std::iter::once(start).chain(arguments.iter().map(|text| argument(text))).collect();
+    let start = if is_refused {
+        format!("{SHELL} {}", argument(&name))
+    } else {
+        word(&name)
+    };
+    let words: Vec<String> = std::iter::once(start)
+        .chain(arguments.iter().map(|text| argument(text)))
+        .collect();
     words.join(" ")
 }
 
@@ -47,7 +53,11 @@ fn argument(text: &str) -> String {
 /// whitespace, which would be trimmed, and after a trailing backslash, which would continue the line.
 pub fn folder(path: &Path) -> String {
     let escaped = path.to_string_lossy().replace('%', "%%");
-    if escaped.ends_with(|last: char| last == '\\' || last.is_whitespace()) { format!("{escaped}/") } else { escaped }
+    if escaped.ends_with(|last: char| last == '\\' || last.is_whitespace()) {
+        format!("{escaped}/")
+    } else {
+        escaped
+    }
 }
 
 fn word(text: &str) -> String {
@@ -71,7 +81,10 @@ mod tests {
         assert_eq!(folder(nasty), "/it's 50%%/$HOME\\\"");
         assert_eq!(folder(Path::new("/a ")), "/a /");
         assert_eq!(folder(Path::new("/a\\")), "/a\\/");
-        assert_eq!((path(Path::new("/srv/zk-1")), argument("")), ("/srv/zk-1".to_owned(), "\"\"".to_owned()));
+        assert_eq!(
+            (path(Path::new("/srv/zk-1")), argument("")),
+            ("/srv/zk-1".to_owned(), "\"\"".to_owned())
+        );
         assert!(!fits("/a\nExecStartPre=/bin/true") && fits("/a b"));
     }
 
@@ -80,6 +93,9 @@ mod tests {
     fn a_program_is_started_whatever_it_is_called() {
         let arguments = ["-Da=$b".to_owned()];
         assert_eq!(command(Path::new("/a $b/c"), &arguments), r#""/a $b/c" -Da=$$b"#);
-        assert_eq!(command(Path::new("/it's $b"), &arguments), format!(r#"{SHELL} "/it's $$b" -Da=$$b"#));
+        assert_eq!(
+            command(Path::new("/it's $b"), &arguments),
+            format!(r#"{SHELL} "/it's $$b" -Da=$$b"#)
+        );
     }
 }

@@ -59,7 +59,10 @@ impl Machine {
     /// Reads the topology of the current machine.
     pub fn read() -> Machine {
         let parent_quota_cpus = read_quotas().iter().skip(1).filter_map(|text| parse_quota(text)).min();
-        Machine { parent_quota_cpus, ..Machine::from_facts(&TopologyFiles::read()) }
+        Machine {
+            parent_quota_cpus,
+            ..Machine::from_facts(&TopologyFiles::read())
+        }
     }
 
     /// Parses the kernel's files. Missing or invalid data falls back to the simplest topology: one core per CPU, one
@@ -90,12 +93,26 @@ impl Machine {
         assert!(!cpus.is_empty(), "a machine without a CPU");
         cpus.sort_by_key(|cpu| cpu.id);
         cpus.dedup_by_key(|cpu| cpu.id);
-        Machine { cpus, quota_cpus, parent_quota_cpus: None }
+        Machine {
+            cpus,
+            quota_cpus,
+            parent_quota_cpus: None,
+        }
     }
 
     /// Creates a machine with `count` single-threaded cores, one cache and one node.
     pub fn uniform(count: usize) -> Machine {
-        Machine::new((0..count).map(|id| Cpu { id, core: id, cache: 0, node: 0 }).collect(), None)
+        Machine::new(
+            (0..count)
+                .map(|id| Cpu {
+                    id,
+                    core: id,
+                    cache: 0,
+                    node: 0,
+                })
+                .collect(),
+            None,
+        )
     }
 
     /// Returns the allowed CPUs in ascending order.
@@ -108,12 +125,19 @@ impl Machine {
     /// Polling uses up the quota just as work does. An exhausted quota pauses every thread until the next period (100
     /// ms), so a layout for more CPUs than the quota would stall.
     pub fn usable_cpus(&self) -> usize {
-        [self.quota_cpus, self.parent_quota_cpus].into_iter().flatten().fold(self.cpus.len(), usize::min).max(1)
+        [self.quota_cpus, self.parent_quota_cpus]
+            .into_iter()
+            .flatten()
+            .fold(self.cpus.len(), usize::min)
+            .max(1)
     }
 
     /// Returns this machine with only the quota of its own cgroup.
     pub(crate) fn without_parent_quota(&self) -> Machine {
-        Machine { parent_quota_cpus: None, ..self.clone() }
+        Machine {
+            parent_quota_cpus: None,
+            ..self.clone()
+        }
     }
 
     /// Whether the cgroup's quota is lower than the number of allowed CPUs.
@@ -132,7 +156,12 @@ impl TopologyFiles {
     pub fn read() -> TopologyFiles {
         let allowed = allowed_cpus();
         let cpus = allowed.iter().map(|&id| CpuFiles::read(id)).collect();
-        TopologyFiles { cpus, nodes: read_nodes(), cpu_max: read_cpu_max(), allowed }
+        TopologyFiles {
+            cpus,
+            nodes: read_nodes(),
+            cpu_max: read_cpu_max(),
+            allowed,
+        }
     }
 }
 
@@ -149,13 +178,17 @@ impl CpuFiles {
 /// Returns the CPUs of the main thread, so that the result is the same on an executor's pinned thread.
 fn allowed_cpus() -> Vec<usize> {
     match rustix::thread::sched_getaffinity(Some(rustix::process::getpid())) {
-        Ok(set) => (0..rustix::thread::CpuSet::MAX_CPU).filter(|&cpu| set.is_set(cpu)).collect(),
+        Ok(set) => (0..rustix::thread::CpuSet::MAX_CPU)
+            .filter(|&cpu| set.is_set(cpu))
+            .collect(),
         Err(_) => Vec::new(),
     }
 }
 
 fn read_nodes() -> Vec<(usize, String)> {
-    let Ok(entries) = fs::read_dir("/sys/devices/system/node") else { return Vec::new() };
+    let Ok(entries) = fs::read_dir("/sys/devices/system/node") else {
+        return Vec::new();
+    };
     let numbered = entries.flatten().filter_map(|entry| {
         let number = entry.file_name().to_str()?.strip_prefix("node")?.parse().ok()?;
         Some((number, read_text(&entry.path().join("cpulist"))))
@@ -168,7 +201,12 @@ fn read_nodes() -> Vec<(usize, String)> {
 /// Reads the quota of this process's own cgroup. A container may see that group only as the root.
 fn read_cpu_max() -> String {
     let quotas = read_quotas();
-    quotas.first().filter(|own| !own.trim().is_empty()).or(quotas.last()).cloned().unwrap_or_default()
+    quotas
+        .first()
+        .filter(|own| !own.trim().is_empty())
+        .or(quotas.last())
+        .cloned()
+        .unwrap_or_default()
 }
 
 /// Parses the kernel's CPU list format, such as `0-3,8`. Skips invalid parts, and numbers too large for a CPU set.
@@ -176,7 +214,9 @@ pub(crate) fn parse_cpu_list(text: &str) -> Vec<usize> {
     let mut cpus = Vec::new();
     for part in text.trim().split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (Ok(first), Ok(last)) = (first.trim().parse::<usize>(), last.trim().parse::<usize>()) else { continue };
+        let (Ok(first), Ok(last)) = (first.trim().parse::<usize>(), last.trim().parse::<usize>()) else {
+            continue;
+        };
         if last < rustix::thread::CpuSet::MAX_CPU {
             cpus.extend(first..=last);
         }
@@ -226,7 +266,10 @@ mod tests {
 
     #[test]
     fn texts_become_cores_caches_and_nodes() {
-        let cpu = |siblings: &str, cache: &str| CpuFiles { siblings: siblings.into(), last_cache: cache.into() };
+        let cpu = |siblings: &str, cache: &str| CpuFiles {
+            siblings: siblings.into(),
+            last_cache: cache.into(),
+        };
         let machine = Machine::from_facts(&TopologyFiles {
             allowed: vec![1, 3, 5],
             cpus: vec![cpu("1,5", "0-3"), cpu("3,7", "0-3"), cpu("1,5", "4-7")],
@@ -236,9 +279,24 @@ mod tests {
         assert_eq!(
             machine.cpus(),
             [
-                Cpu { id: 1, core: 1, cache: 0, node: 0 },
-                Cpu { id: 3, core: 3, cache: 0, node: 0 },
-                Cpu { id: 5, core: 1, cache: 4, node: 1 },
+                Cpu {
+                    id: 1,
+                    core: 1,
+                    cache: 0,
+                    node: 0
+                },
+                Cpu {
+                    id: 3,
+                    core: 3,
+                    cache: 0,
+                    node: 0
+                },
+                Cpu {
+                    id: 5,
+                    core: 1,
+                    cache: 4,
+                    node: 1
+                },
             ]
         );
         assert_eq!(machine.usable_cpus(), 2);
@@ -248,18 +306,41 @@ mod tests {
     #[test]
     fn a_parents_quota_shrinks_the_default_layout_but_refuses_no_configured_one() {
         use crate::{PlanOptions, plan};
-        let machine = Machine { parent_quota_cpus: Some(2), ..Machine::uniform(8) };
+        let machine = Machine {
+            parent_quota_cpus: Some(2),
+            ..Machine::uniform(8)
+        };
         let executors = plan(&machine, &PlanOptions::default()).unwrap().executors;
         assert_eq!((executors.len(), executors[0].spin_us), (1, 0));
-        let options = PlanOptions { serving_cores: Some(3), ..PlanOptions::default() };
+        let options = PlanOptions {
+            serving_cores: Some(3),
+            ..PlanOptions::default()
+        };
         assert!(plan(&machine, &options).is_ok());
-        assert!(plan(&Machine { quota_cpus: Some(2), ..machine }, &options).is_err());
+        assert!(
+            plan(
+                &Machine {
+                    quota_cpus: Some(2),
+                    ..machine
+                },
+                &options
+            )
+            .is_err()
+        );
     }
 
     #[test]
     fn missing_topology_files_give_one_cpu() {
         let machine = Machine::from_facts(&TopologyFiles::default());
-        assert_eq!(machine.cpus(), [Cpu { id: 0, core: 0, cache: 0, node: 0 }]);
+        assert_eq!(
+            machine.cpus(),
+            [Cpu {
+                id: 0,
+                core: 0,
+                cache: 0,
+                node: 0
+            }]
+        );
     }
 
     #[test]

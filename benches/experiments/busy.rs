@@ -30,7 +30,10 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 
 fn overload(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
     let outstanding = trial.setup.outstanding * OVERLOAD_FACTOR;
-    let load = Load { pace: Pace::Outstanding(outstanding), ..trial.load(servers, "set") };
+    let load = Load {
+        pace: Pace::Outstanding(outstanding),
+        ..trial.load(servers, "set")
+    };
     let outcome = trial.run(&load, &|| {})?.remove(0);
     let name = format!("{} sets in flight", load.sessions * outstanding);
     trial.add(&format!("{name}: 1/s"), saturate::rate(&outcome));
@@ -43,10 +46,23 @@ fn overload(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
 fn writer_beside_readers(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
     // With few znodes, both loads start together. The readers end last.
     let warm_up = trial.program.warm_up(trial.setup.warm_up) / 2;
-    let load = |mix| Load { nodes: 100, warm_up, ..trial.load(servers, mix) };
-    let writer = Load { sessions: 1, pace: Pace::Outstanding(1), time: trial.setup.time * 3 / 4, ..load("set") };
+    let load = |mix| Load {
+        nodes: 100,
+        warm_up,
+        ..trial.load(servers, mix)
+    };
+    let writer = Load {
+        sessions: 1,
+        pace: Pace::Outstanding(1),
+        time: trial.setup.time * 3 / 4,
+        ..load("set")
+    };
     let outcomes = trial.run_together(&[writer, load("get")])?;
-    trial.add_latencies("one writer beside readers", &outcomes[0], &[("p50", 0.5), ("p99", 0.99)]);
+    trial.add_latencies(
+        "one writer beside readers",
+        &outcomes[0],
+        &[("p50", 0.5), ("p99", 0.99)],
+    );
     trial.add("those readers: 1/s", saturate::rate(&outcomes[1]));
     Ok(())
 }

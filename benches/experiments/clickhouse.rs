@@ -23,7 +23,9 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let members = trial.start("")?;
     let follower = members[find(&members, "follower")?].address().to_string();
     let mut script = Command::new(needs::installed(peers::directory().join("clickhouse/bin/python")));
-    script.arg(peers::sources().join("clickhouse.py")).args([&follower, "keeper_map", "s3_queue"]);
+    script
+        .arg(peers::sources().join("clickhouse.py"))
+        .args([&follower, "keeper_map", "s3_queue"]);
     let mut run_script = || command::run(&mut script, LIMIT).expect_success("clickhouse.py").stdout;
     let begin = Instant::now();
     while begin.elapsed() < trial.program.warm_up(trial.setup.warm_up) {
@@ -34,7 +36,10 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     for (column, unit) in ["requests", "ms"].into_iter().enumerate() {
         let mut total = 0.0;
         for [statement, figures] in lines.as_chunks().0 {
-            let value = figures.split(' ').nth(column).and_then(|figure| figure.parse::<f64>().ok());
+            let value = figures
+                .split(' ')
+                .nth(column)
+                .and_then(|figure| figure.parse::<f64>().ok());
             let value = value.ok_or_else(|| io::Error::other(format!("{statement}: no {unit} in {figures:?}")))?;
             trial.add(&format!("{statement}: {unit}"), value);
             total += value;

@@ -42,7 +42,11 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     for mix in ["get", "set"] {
         let [switches, calls, freed] = costs(trial, &servers, mix)?;
-        let rows = [("context switches", switches), ("system calls", calls), ("allocations", freed)];
+        let rows = [
+            ("context switches", switches),
+            ("system calls", calls),
+            ("allocations", freed),
+        ];
         for (row, count) in rows.into_iter().filter_map(|(row, count)| Some((row, count?))) {
             trial.add(&format!("{mix}: {row}"), count);
         }
@@ -61,7 +65,12 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<[Option<f64>; 3]> {
     let server = &servers[0];
     // Each load keeps its znodes, because deleting them would be counted too.
-    let load = || Load { sessions: 1, pace: Pace::Outstanding(1), keep: true, ..trial.load(servers, mix) };
+    let load = || Load {
+        sessions: 1,
+        pace: Pace::Outstanding(1),
+        keep: true,
+        ..trial.load(servers, mix)
+    };
     let (outcome, switches) = counted(trial, &load(), || switches(server))?;
     let calls = events(trial, &load(), servers, SYSTEM_CALL)?;
     let probe = Probe::set(server);
@@ -94,7 +103,9 @@ fn switches(server: &Server) -> io::Result<f64> {
     for task in fs::read_dir(format!("/proc/{}/task", server.process_id()))? {
         let status = fs::read_to_string(task?.path().join("status"))?;
         let lines = status.lines().filter_map(|line| line.split_once("ctxt_switches:"));
-        count += lines.filter_map(|(_, number)| number.trim().parse::<f64>().ok()).sum::<f64>();
+        count += lines
+            .filter_map(|(_, number)| number.trim().parse::<f64>().ok())
+            .sum::<f64>();
     }
     Ok(count)
 }
@@ -121,8 +132,22 @@ impl Counter {
     fn start(servers: &[Server], event: &str) -> Option<Counter> {
         let processes: Vec<_> = servers.iter().map(|server| server.process_id().to_string()).collect();
         let mut command = Command::new("perf");
-        command.args(["stat", "-x,", "--delay=-1", "--control=fd:0,1", "-e", event, "-p", &processes.join(",")]);
-        let mut perf = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().ok()?;
+        command.args([
+            "stat",
+            "-x,",
+            "--delay=-1",
+            "--control=fd:0,1",
+            "-e",
+            event,
+            "-p",
+            &processes.join(","),
+        ]);
+        let mut perf = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .ok()?;
         let mut reply = String::new();
         let sent = perf.stdin.as_mut()?.write_all(b"enable\n");
         if sent.is_ok() && BufReader::new(perf.stdout.as_mut()?).read_line(&mut reply).is_ok() && reply == "ack\n" {
@@ -137,7 +162,9 @@ impl Counter {
     fn stop(self) -> Option<f64> {
         kill_process(Pid::from_child(&self.0), Signal::INT).ok()?;
         let output = self.0.wait_with_output().ok()?.stderr;
-        String::from_utf8_lossy(&output).lines().find_map(|line| line.split(',').next()?.parse().ok())
+        String::from_utf8_lossy(&output)
+            .lines()
+            .find_map(|line| line.split(',').next()?.parse().ok())
     }
 }
 
@@ -165,7 +192,12 @@ impl Drop for Probe {
 
 fn perf_probe(arguments: &[&str]) -> bool {
     let mut command = Command::new("perf");
-    command.arg("probe").arg("-q").args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+        .arg("probe")
+        .arg("-q")
+        .args(arguments)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
 
@@ -174,13 +206,17 @@ fn perf_probe(arguments: &[&str]) -> bool {
 fn instructions(operation: &str, steps: u32) -> io::Result<Option<f64>> {
     let program = std::env::current_exe()?;
     let collected = |count: u32| collected(&program, operation, count);
-    let (Some(once), Some(twice)) = (collected(steps)?, collected(steps * 2)?) else { return Ok(None) };
+    let (Some(once), Some(twice)) = (collected(steps)?, collected(steps * 2)?) else {
+        return Ok(None);
+    };
     Ok(Some((twice - once) / f64::from(steps)))
 }
 
 fn collected(program: &Path, operation: &str, count: u32) -> io::Result<Option<f64>> {
     let mut command = Command::new("valgrind");
-    command.args(["--tool=callgrind", "--callgrind-out-file=/dev/null"]).arg(program);
+    command
+        .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
+        .arg(program);
     let output = match command.args([STEPS, operation, &count.to_string()]).output() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         output => output?,

@@ -58,7 +58,12 @@ pub fn latency(trial: &mut Trial<'_>) -> io::Result<()> {
             let steal = StealTimer::start();
             let [_, latencies @ ..] = load(trial, &endpoints, operation, clients, 1)?;
             for ((label, quantile), latency) in ALL.iter().zip(latencies) {
-                trial.add_quantile(&format!("{operation}, {name}: {label} ms"), *quantile, latency, steal.percent());
+                trial.add_quantile(
+                    &format!("{operation}, {name}: {label} ms"),
+                    *quantile,
+                    latency,
+                    steal.percent(),
+                );
             }
         }
     }
@@ -71,19 +76,34 @@ fn start(trial: &Trial<'_>) -> io::Result<(Vec<Member>, String)> {
     for _ in 0..trial.members {
         places.push((url(), url()));
     }
-    let cluster: Vec<String> = (0..).zip(&places).map(|(at, (_, peers))| format!("m{at}={peers}")).collect();
+    let cluster: Vec<String> = (0..)
+        .zip(&places)
+        .map(|(at, (_, peers))| format!("m{at}={peers}"))
+        .collect();
     let mut members = Vec::new();
     for (at, (clients, peers)) in places.iter().enumerate() {
         let directory = TempDir::with_prefix_in("ringkeeper-bench-", &trial.setup.base)?;
         let mut command = Command::new("etcd");
-        command.args(["--name", &format!("m{at}"), "--log-level", "error", "--data-dir"]).arg(directory.path());
+        command
+            .args(["--name", &format!("m{at}"), "--log-level", "error", "--data-dir"])
+            .arg(directory.path());
         command.args(["--listen-client-urls", clients, "--advertise-client-urls", clients]);
         command.args(["--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers]);
         command.args(["--initial-cluster", &cluster.join(",")]);
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        members.push(Member { child, _directory: directory });
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        members.push(Member {
+            child,
+            _directory: directory,
+        });
     }
-    let endpoints: Vec<&str> = places.iter().map(|(clients, _)| clients.trim_start_matches("http://")).collect();
+    let endpoints: Vec<&str> = places
+        .iter()
+        .map(|(clients, _)| clients.trim_start_matches("http://"))
+        .collect();
     Ok((members, endpoints.join(",")))
 }
 
@@ -97,17 +117,34 @@ fn load(
     outstanding: usize,
 ) -> io::Result<[f64; 5]> {
     let missing = || {
-        io::Error::other(format!("{LOAD} is not set; run benches/compare, which builds the load generator for etcd"))
+        io::Error::other(format!(
+            "{LOAD} is not set; run benches/compare, which builds the load generator for etcd"
+        ))
     };
     let program: OsString = env::var_os(LOAD).ok_or_else(missing)?;
     let time = |time: Duration| format!("{}ms", time.as_millis());
     let output = Command::new(program)
         .args(["-endpoints", endpoints, "-operation", operation])
-        .args(["-connections", &clients.to_string(), "-outstanding", &outstanding.to_string()])
-        .args(["-warm-up", &time(trial.setup.warm_up / 4), "-time", &time(trial.setup.time)])
+        .args([
+            "-connections",
+            &clients.to_string(),
+            "-outstanding",
+            &outstanding.to_string(),
+        ])
+        .args([
+            "-warm-up",
+            &time(trial.setup.warm_up / 4),
+            "-time",
+            &time(trial.setup.time),
+        ])
         .stderr(Stdio::inherit())
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
-    let figures: Vec<f64> = text.split_whitespace().filter_map(|figure| figure.parse().ok()).collect();
-    figures.try_into().map_err(|_| io::Error::other(format!("unexpected output from etcd's load generator: {text:?}")))
+    let figures: Vec<f64> = text
+        .split_whitespace()
+        .filter_map(|figure| figure.parse().ok())
+        .collect();
+    figures
+        .try_into()
+        .map_err(|_| io::Error::other(format!("unexpected output from etcd's load generator: {text:?}")))
 }

@@ -55,13 +55,32 @@ pub(super) fn find(members: &[Server], role: &str) -> io::Result<usize> {
 fn measure_all_clients(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     let leader = find(&servers, "leader")?;
-    let kill = Fault { at: trial.setup.time / 2, command: format!("kill -9 {}", servers[leader].process_id()) };
+    let kill = Fault {
+        at: trial.setup.time / 2,
+        command: format!("kill -9 {}", servers[leader].process_id()),
+    };
     let load = trial.load(&servers, "set");
-    let load = Load { sessions: SESSIONS, pace: Pace::Outstanding(1), faults: vec![kill], ..load };
+    let load = Load {
+        sessions: SESSIONS,
+        pace: Pace::Outstanding(1),
+        faults: vec![kill],
+        ..load
+    };
     let outcome = trial.run(&load, &|| {})?.remove(0);
-    let longest = outcome.sessions.iter().map(|one| one.gap.longest).max().expect("there are sessions");
-    trial.add("leader killed: longest gap across all sessions, ms", outcome.count.gap.longest.as_secs_f64() * 1e3);
-    trial.add("leader killed: longest gap of one session, ms", longest.as_secs_f64() * 1e3);
+    let longest = outcome
+        .sessions
+        .iter()
+        .map(|one| one.gap.longest)
+        .max()
+        .expect("there are sessions");
+    trial.add(
+        "leader killed: longest gap across all sessions, ms",
+        outcome.count.gap.longest.as_secs_f64() * 1e3,
+    );
+    trial.add(
+        "leader killed: longest gap of one session, ms",
+        longest.as_secs_f64() * 1e3,
+    );
     trial.add_latencies("set while the leader is killed", &outcome, &[("max", 1.0)]);
     Ok(())
 }
@@ -73,11 +92,28 @@ fn measure_clients_of_survivors(trial: &mut Trial<'_>) -> io::Result<()> {
         // After the first kill, only the restarted member is cold.
         let warm_up = trial.program.warm_up(trial.setup.warm_up) / if kill == 0 { 1 } else { KILLS };
         let (pace, load) = (Pace::Outstanding(1), trial.load(&members, "set"));
-        let load = Load { sessions: SESSIONS, pace, nodes: NODES, warm_up, time: LIMIT, ..load };
+        let load = Load {
+            sessions: SESSIONS,
+            pace,
+            nodes: NODES,
+            warm_up,
+            time: LIMIT,
+            ..load
+        };
         let outcome = run_through_kill(&load, &mut leader, &members)?;
-        let pause = outcome.sessions.iter().map(|one| one.gap.longest).max().expect("there are sessions");
+        let pause = outcome
+            .sessions
+            .iter()
+            .map(|one| one.gap.longest)
+            .max()
+            .expect("there are sessions");
         let disconnects: u32 = outcome.sessions.iter().map(|one| one.losses).sum();
-        let failed: u64 = outcome.count.tallies.iter().map(|tally| tally.refused + tally.lost).sum();
+        let failed: u64 = outcome
+            .count
+            .tallies
+            .iter()
+            .map(|tally| tally.refused + tally.lost)
+            .sum();
         let failed = u32::try_from(failed).map_err(io::Error::other)?;
         trial.add("clients of surviving members: pause, ms", pause.as_secs_f64() * 1e3);
         trial.add("clients of surviving members: disconnects", disconnects.into());
@@ -108,7 +144,9 @@ fn run_through_kill(load: &Load, leader: &mut Server, survivors: &[Server]) -> i
             wait_for_leader(survivors)
         });
         load.stop.store(true, Ordering::Relaxed);
-        let mut outcomes = loading.join().expect("the thread returns errors instead of panicking")?;
+        let mut outcomes = loading
+            .join()
+            .expect("the thread returns errors instead of panicking")?;
         replaced.map(|_| outcomes.remove(0))
     })
 }

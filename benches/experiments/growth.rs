@@ -25,10 +25,20 @@ const LONG: u32 = 10_000;
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let most = trial.setup.million.saturating_mul(10);
-    for sessions in [1, 10, 100, 1_000, 10_000].into_iter().filter(|sessions| *sessions <= trial.setup.idle) {
-        grow(trial, "sessions", sessions, |load| Load { sessions, pace: WINDOW, ..load })?;
+    for sessions in [1, 10, 100, 1_000, 10_000]
+        .into_iter()
+        .filter(|sessions| *sessions <= trial.setup.idle)
+    {
+        grow(trial, "sessions", sessions, |load| Load {
+            sessions,
+            pace: WINDOW,
+            ..load
+        })?;
     }
-    for nodes in [1_000, 10_000, 100_000, 1_000_000, 10_000_000].into_iter().filter(|nodes| *nodes <= most) {
+    for nodes in [1_000, 10_000, 100_000, 1_000_000, 10_000_000]
+        .into_iter()
+        .filter(|nodes| *nodes <= most)
+    {
         grow(trial, "nodes", nodes as usize, |load| Load { nodes, ..load })?;
     }
     for len in [10, 100, 1_000, 10_000, 100_000, 1_000_000] {
@@ -36,7 +46,12 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         let nodes = if len > LONG { 100 } else { 1_000 };
         // Long values get one outstanding request per session, to limit the bytes in flight.
         let pace = Pace::Outstanding(if len > LONG { 1 } else { trial.setup.outstanding });
-        grow(trial, "bytes", len as usize, |load| Load { values, nodes, pace, ..load })?;
+        grow(trial, "bytes", len as usize, |load| Load {
+            values,
+            nodes,
+            pace,
+            ..load
+        })?;
     }
     Ok(())
 }
@@ -45,12 +60,30 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 fn grow(trial: &mut Trial<'_>, what: &'static str, size: usize, change: impl FnOnce(Load) -> Load) -> io::Result<()> {
     let servers = trial.start("")?;
     // There is no need to delete the znodes, because the server is discarded.
-    let load = Load { keep: true, ..change(trial.load(&servers, "get;set")) };
-    for outcome in trial.run(&Load { warm_up: load.warm_up.max(Duration::from_millis(100)), ..load }, &|| {})? {
+    let load = Load {
+        keep: true,
+        ..change(trial.load(&servers, "get;set"))
+    };
+    for outcome in trial.run(
+        &Load {
+            warm_up: load.warm_up.max(Duration::from_millis(100)),
+            ..load
+        },
+        &|| {},
+    )? {
         let (mix, seconds) = (outcome.mix.to_string(), outcome.elapsed().as_secs_f64());
         let p99 = outcome.quantile(0.99).as_secs_f64() * 1e3;
-        trial.add_point(&format!("{mix} by {what}, 1/s"), size, count(outcome.answered()) / seconds);
-        trial.add_quantile(&format!("{mix} by {what}, p99 ms, {size}"), 0.99, p99, outcome.steal_percent);
+        trial.add_point(
+            &format!("{mix} by {what}, 1/s"),
+            size,
+            count(outcome.answered()) / seconds,
+        );
+        trial.add_quantile(
+            &format!("{mix} by {what}, p99 ms, {size}"),
+            0.99,
+            p99,
+            outcome.steal_percent,
+        );
     }
     Ok(())
 }

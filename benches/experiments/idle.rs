@@ -21,15 +21,22 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     let load = |trial: &Trial<'_>, idle, mixes| {
         let load = trial.load(&servers, mixes);
-        Load { sessions: 1, idle, pace: Pace::Outstanding(1), nodes: 1, ..load }
+        Load {
+            sessions: 1,
+            idle,
+            pace: Pace::Outstanding(1),
+            nodes: 1,
+            ..load
+        }
     };
     let idle = trial.setup.idle;
     let alone = trial.run(&load(trial, 0, "get"), &|| {})?;
     trial.add_latencies("get without idle sessions", &alone[0], &[("p99", 0.99)]);
     let before = servers[0].resident_bytes()?;
     let after = Cell::new(0);
-    let crowded =
-        trial.run(&load(trial, idle, "get"), &|| after.set(servers[0].resident_bytes().unwrap_or_default()))?;
+    let crowded = trial.run(&load(trial, idle, "get"), &|| {
+        after.set(servers[0].resident_bytes().unwrap_or_default())
+    })?;
     trial.add_latencies("get beside idle sessions", &crowded[0], &[("p99", 0.99)]);
     trial.add("RSS before, MiB", mebibytes(before));
     trial.add("RSS with idle sessions, MiB", mebibytes(after.get()));
@@ -46,7 +53,10 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     // Each socket pair needs two descriptors.
     let sockets = idle / 2;
     let floor = probe::fan_out(sockets)?;
-    trial.add(&format!("{sockets} sockets written to by a bare loop: p50 ms"), floor.p50.as_secs_f64() * 1e3);
+    trial.add(
+        &format!("{sockets} sockets written to by a bare loop: p50 ms"),
+        floor.p50.as_secs_f64() * 1e3,
+    );
     Ok(())
 }
 

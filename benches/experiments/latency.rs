@@ -32,7 +32,13 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     }
     let servers = trial.start("")?;
     let warm_up = trial.load(&servers, "set;get;create;get=3,set=1");
-    trial.run(&Load { time: Duration::from_millis(1), ..warm_up }, &|| {})?;
+    trial.run(
+        &Load {
+            time: Duration::from_millis(1),
+            ..warm_up
+        },
+        &|| {},
+    )?;
     thread::sleep(REST.min(trial.setup.warm_up));
     let rate = trial.setup.rate;
     let loads = [
@@ -42,7 +48,12 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     ];
     for (name, sessions, pace, mixes) in loads {
         let warm_up = trial.setup.warm_up / 10;
-        let load = Load { sessions, pace, warm_up, ..trial.load(&servers, mixes) };
+        let load = Load {
+            sessions,
+            pace,
+            warm_up,
+            ..trial.load(&servers, mixes)
+        };
         for outcome in trial.run(&load, &|| {})? {
             trial.add_latencies(&format!("{}, {name}", outcome.mix), &outcome, ALL);
         }
@@ -52,7 +63,12 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 
 fn gets_during_sets(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
     let (pace, warm_up) = (Pace::Even(MIXED_RATE), trial.setup.warm_up / 10);
-    let load = Load { sessions: MIXED_SESSIONS, pace, warm_up, ..trial.load(servers, "get=9,set=1") };
+    let load = Load {
+        sessions: MIXED_SESSIONS,
+        pace,
+        warm_up,
+        ..trial.load(servers, "get=9,set=1")
+    };
     let outcome = trial.run(&load, &|| {})?.remove(0);
     for (name, operation) in [("get during sets", Operation::Get), ("set during gets", Operation::Set)] {
         for (label, quantile) in [("p50", 0.5), ("p99", 0.99)] {

@@ -26,11 +26,28 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     for (name, lines) in layouts {
         let servers = trial.start(&lines)?;
         for mix in ["get", "set"] {
-            let load = || Load { warm_up: trial.setup.time / 4, keep: true, ..trial.load(&servers, mix) };
-            let alone = trial.run(&Load { sessions: 1, pace: Pace::Outstanding(1), ..load() }, &|| {})?;
+            let load = || Load {
+                warm_up: trial.setup.time / 4,
+                keep: true,
+                ..trial.load(&servers, mix)
+            };
+            let alone = trial.run(
+                &Load {
+                    sessions: 1,
+                    pace: Pace::Outstanding(1),
+                    ..load()
+                },
+                &|| {},
+            )?;
             let saturated = trial.run_together(&Vec::from_iter((0..cpus.len().div_ceil(3)).map(|_| load())))?;
-            trial.add(&format!("{name}: {mix}, one client, p50 us"), alone[0].quantile(0.5).as_secs_f64() * 1e6);
-            trial.add(&format!("{name}: {mix}, 1/s"), saturated.iter().map(saturate::rate).sum());
+            trial.add(
+                &format!("{name}: {mix}, one client, p50 us"),
+                alone[0].quantile(0.5).as_secs_f64() * 1e6,
+            );
+            trial.add(
+                &format!("{name}: {mix}, 1/s"),
+                saturated.iter().map(saturate::rate).sum(),
+            );
         }
     }
     Ok(())
@@ -44,10 +61,16 @@ fn layouts(cpus: &[usize]) -> Vec<(String, String)> {
     // By default, only the executors that poll use glommio.
     for (driver, setting) in [("glommio", "auto"), ("uring", "uring")] {
         let mut add = |name: &str, lines| {
-            layouts.push((format!("{name}, {driver}"), format!("{lines}\nringkeeper.runtime={setting}")))
+            layouts.push((
+                format!("{name}, {driver}"),
+                format!("{lines}\nringkeeper.runtime={setting}"),
+            ))
         };
         add("one executor, polling", format!("{one}\nringkeeper.spin=100"));
-        add("two executors", format!("ringkeeper.layout=replica+log={last}/serve={first}"));
+        add(
+            "two executors",
+            format!("ringkeeper.layout=replica+log={last}/serve={first}"),
+        );
         for cores in [1, 2, 4, 8, 16].into_iter().filter(|cores| 4 * cores <= cpus.len()) {
             add(
                 &format!("dedicated, {cores} serving"),

@@ -27,17 +27,42 @@ const SNAPSHOT_SETS: f64 = 105_000.0;
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let mut servers = trial.start("")?;
     let nodes = trial.setup.million;
-    let fill = Load { nodes, keep: true, time: Duration::from_millis(1), ..trial.load(&servers, "set") };
+    let fill = Load {
+        nodes,
+        keep: true,
+        time: Duration::from_millis(1),
+        ..trial.load(&servers, "set")
+    };
     trial.run(&fill, &|| {})?;
     trial.add("RSS after filling, MiB", mebibytes(servers[0].resident_bytes()?));
     thread::sleep(REST.min(trial.setup.warm_up * 4));
-    let steady = Load { sessions: 16, pace: Pace::Random(SETS_PER_SECOND), ..trial.load(&servers, "set") };
+    let steady = Load {
+        sessions: 16,
+        pace: Pace::Random(SETS_PER_SECOND),
+        ..trial.load(&servers, "set")
+    };
     let until_snapshot = Duration::from_secs_f64(SNAPSHOT_SETS.min(f64::from(nodes)) / SETS_PER_SECOND);
-    for (name, time) in [("set without a snapshot", trial.setup.time), ("set during a snapshot", until_snapshot)] {
+    for (name, time) in [
+        ("set without a snapshot", trial.setup.time),
+        ("set during a snapshot", until_snapshot),
+    ] {
         let before = snapshots(&servers)?;
-        let outcome = trial.run(&Load { time, warm_up: trial.setup.warm_up / 10, ..steady.clone() }, &|| {})?;
-        let new = snapshots(&servers)?.iter().filter(|name| !before.contains(name)).count();
-        trial.add(&format!("{name}: snapshots begun"), f64::from(u32::try_from(new).expect("few")));
+        let outcome = trial.run(
+            &Load {
+                time,
+                warm_up: trial.setup.warm_up / 10,
+                ..steady.clone()
+            },
+            &|| {},
+        )?;
+        let new = snapshots(&servers)?
+            .iter()
+            .filter(|name| !before.contains(name))
+            .count();
+        trial.add(
+            &format!("{name}: snapshots begun"),
+            f64::from(u32::try_from(new).expect("few")),
+        );
         trial.add_latencies(name, &outcome[0], ALL);
     }
     for server in &mut servers {

@@ -39,7 +39,9 @@ const REST: Duration = Duration::from_secs(3);
 /// Returns I/O errors and error codes from the servers.
 pub fn run(programs: &[Program], members: usize, setup: &Setup) -> io::Result<Results> {
     let programs = iter::once(&Program::Floor).chain(programs);
-    let running = programs.map(|program| Running::start(program, members, setup)).collect::<io::Result<Vec<_>>>()?;
+    let running = programs
+        .map(|program| Running::start(program, members, setup))
+        .collect::<io::Result<Vec<_>>>()?;
     running.iter().try_for_each(Running::warm_up)?;
     thread::sleep(REST.min(setup.warm_up));
     let mut rows: Vec<_> = running.iter().map(|one| Row::new(one.program.clone())).collect();
@@ -77,7 +79,11 @@ struct Running<'r> {
 
 impl<'r> Running<'r> {
     fn start(program: &'r Program, members: usize, setup: &'r Setup) -> io::Result<Self> {
-        Ok(Self { program, setup, servers: Server::start_members(program, &setup.base, members, "")? })
+        Ok(Self {
+            program,
+            setup,
+            servers: Server::start_members(program, &setup.base, members, "")?,
+        })
     }
 
     /// Saturates the servers for half of the time, and then runs every load, so that a JVM compiles all their paths.
@@ -87,16 +93,33 @@ impl<'r> Running<'r> {
         let saturated = (self.setup.sessions, Pace::Outstanding(self.setup.outstanding));
         eprintln!("warming up {}", self.program.name());
         for (shape, time) in iter::once((saturated, half)).chain(COLUMNS.map(|column| (shape(column), each))) {
-            self.with_load(shape, time, |trial, load| trial.run(&Load { warm_up: Duration::ZERO, ..load }, &|| {}))?;
+            self.with_load(shape, time, |trial, load| {
+                trial.run(
+                    &Load {
+                        warm_up: Duration::ZERO,
+                        ..load
+                    },
+                    &|| {},
+                )
+            })?;
         }
         Ok(())
     }
 
     fn measure(&self, column: Column, time: Duration) -> io::Result<Sample> {
-        let outcome = self.with_load(shape(column), time, |trial, load| trial.run(&load, &|| {}))?.remove(0);
+        let outcome = self
+            .with_load(shape(column), time, |trial, load| trial.run(&load, &|| {}))?
+            .remove(0);
         let [p50_us, p99_us] = [0.5, 0.99].map(|quantile| outcome.quantile(quantile).as_secs_f64() * 1e6);
-        eprintln!("  {:15} {column}: p50 {p50_us:.0} us, p99 {p99_us:.0} us", self.program.name());
-        Ok(Sample { p50_us, p99_us, steal_percent: outcome.steal_percent })
+        eprintln!(
+            "  {:15} {column}: p50 {p50_us:.0} us, p99 {p99_us:.0} us",
+            self.program.name()
+        );
+        Ok(Sample {
+            p50_us,
+            p99_us,
+            steal_percent: outcome.steal_percent,
+        })
     }
 
     /// Returns the system calls of all members for each set of one client, or `None` if they cannot be counted.
@@ -114,12 +137,33 @@ impl<'r> Running<'r> {
         run: impl FnOnce(&Trial<'_>, Load) -> io::Result<T>,
     ) -> io::Result<T> {
         let has_roles = self.servers.len() > 1 && *self.program != Program::Echo;
-        let leader = if has_roles { failover::find(&self.servers, "leader")? } else { 0 };
+        let leader = if has_roles {
+            failover::find(&self.servers, "leader")?
+        } else {
+            0
+        };
         let (program, setup, members) = (self.program, self.setup, self.servers.len());
-        let trial = Trial { program, members, round: 0, setup, report: &mut Report::default() };
+        let trial = Trial {
+            program,
+            members,
+            round: 0,
+            setup,
+            report: &mut Report::default(),
+        };
         let load = trial.load(&self.servers[leader..=leader], "set");
         // The znodes are kept, because the floor cannot list them.
-        run(&trial, Load { sessions, pace, time, warm_up: time / SETTLE_PART, nodes: NODES, keep: true, ..load })
+        run(
+            &trial,
+            Load {
+                sessions,
+                pace,
+                time,
+                warm_up: time / SETTLE_PART,
+                nodes: NODES,
+                keep: true,
+                ..load
+            },
+        )
     }
 }
 
@@ -138,6 +182,17 @@ mod tests {
     #[test]
     fn rounds_alternate_in_direction_and_rotate() {
         let orders: Vec<_> = (0..7).map(|round| order(round, 3)).collect();
-        assert_eq!(orders, [[0, 1, 2], [2, 1, 0], [1, 2, 0], [0, 2, 1], [2, 0, 1], [1, 0, 2], [0, 1, 2]]);
+        assert_eq!(
+            orders,
+            [
+                [0, 1, 2],
+                [2, 1, 0],
+                [1, 2, 0],
+                [0, 2, 1],
+                [2, 0, 1],
+                [1, 0, 2],
+                [0, 1, 2]
+            ]
+        );
     }
 }

@@ -47,32 +47,62 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let haproxy = Haproxy::forward(listen, &[server]);
     let (_default, default) = start_proxy("proxy", &binary, server, &[]);
     let (_pipelining, pipelining) = start_proxy("proxy --pipeline-writes", &binary, server, &["--pipeline-writes"]);
-    let direct = Route { name: "direct", address: server, process_id: None };
-    let haproxy = Route { name: "HAProxy", address: listen, process_id: Some(haproxy.process_id()) };
+    let direct = Route {
+        name: "direct",
+        address: server,
+        process_id: None,
+    };
+    let haproxy = Route {
+        name: "HAProxy",
+        address: listen,
+        process_id: Some(haproxy.process_id()),
+    };
 
     // Memory comes first, because the idle sessions would reuse what the other loads have freed.
     for route in [haproxy, default] {
         idle_memory(trial, &servers, route)?;
     }
-    trial.run(&Load { time: Duration::from_millis(1), ..trial.load(&servers, "get;set") }, &|| {})?;
+    trial.run(
+        &Load {
+            time: Duration::from_millis(1),
+            ..trial.load(&servers, "get;set")
+        },
+        &|| {},
+    )?;
     for mix in ["get", "set", MIX] {
-        let routes = [direct, haproxy, default].into_iter().chain((mix == MIX).then_some(pipelining));
+        let routes = [direct, haproxy, default]
+            .into_iter()
+            .chain((mix == MIX).then_some(pipelining));
         for route in in_turn(routes.collect(), trial.round) {
             throughput(trial, &servers, route, mix)?;
         }
     }
     for route in in_turn(vec![direct, haproxy, default], trial.round) {
-        let load = Load { sessions: 1, pace: Pace::Outstanding(1), ..load(trial, &servers, route, "get") };
+        let load = Load {
+            sessions: 1,
+            pace: Pace::Outstanding(1),
+            ..load(trial, &servers, route, "get")
+        };
         let p50 = trial.run(&load, &|| {})?[0].quantile(0.5);
-        trial.add(&format!("get, one client, {}: p50 us", route.name), p50.as_secs_f64() * 1e6);
+        trial.add(
+            &format!("get, one client, {}: p50 us", route.name),
+            p50.as_secs_f64() * 1e6,
+        );
     }
-    trial.add("bare loopback round trip: p50 us", probe::round_trip(Duration::ZERO)?.p50.as_secs_f64() * 1e6);
+    trial.add(
+        "bare loopback round trip: p50 us",
+        probe::round_trip(Duration::ZERO)?.p50.as_secs_f64() * 1e6,
+    );
     Ok(())
 }
 
 fn start_proxy(name: &'static str, binary: &Path, server: SocketAddr, options: &[&str]) -> (Proxy, Route) {
     let proxy = Proxy::start(binary, &[server], &[&["--threads", "1"], options].concat());
-    let route = Route { name, address: proxy.address(), process_id: Some(proxy.process_id()) };
+    let route = Route {
+        name,
+        address: proxy.address(),
+        process_id: Some(proxy.process_id()),
+    };
     (proxy, route)
 }
 
@@ -84,12 +114,18 @@ fn in_turn(mut routes: Vec<Route>, round: usize) -> Vec<Route> {
 }
 
 fn load(trial: &Trial<'_>, servers: &[Server], route: Route, mix: &str) -> Load {
-    Load { servers: vec![route.address], warm_up: trial.setup.warm_up / 10, ..trial.load(servers, mix) }
+    Load {
+        servers: vec![route.address],
+        warm_up: trial.setup.warm_up / 10,
+        ..trial.load(servers, mix)
+    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
 fn throughput(trial: &mut Trial<'_>, servers: &[Server], route: Route, mix: &str) -> io::Result<()> {
-    let (outcome, cpu) = trial.run_timed(&load(trial, servers, route, mix), route.process_id.as_slice())?.remove(0);
+    let (outcome, cpu) = trial
+        .run_timed(&load(trial, servers, route, mix), route.process_id.as_slice())?
+        .remove(0);
     let (name, answered) = (format!("{mix}, {}", route.name), outcome.answered() as f64);
     trial.add(&format!("{name}: 1/s"), answered / outcome.elapsed().as_secs_f64());
     if route.process_id.is_some() {
@@ -103,7 +139,13 @@ fn idle_memory(trial: &mut Trial<'_>, servers: &[Server], route: Route) -> io::R
     let process_id = route.process_id.expect("the route has a proxy");
     let resident_with = |idle| {
         let (pace, resident) = (Pace::Outstanding(1), Cell::new(Ok(0)));
-        let load = Load { sessions: 1, idle, pace, nodes: 1, ..load(trial, servers, route, "get") };
+        let load = Load {
+            sessions: 1,
+            idle,
+            pace,
+            nodes: 1,
+            ..load(trial, servers, route, "get")
+        };
         trial.run(&load, &|| resident.set(resident_bytes(process_id)))?;
         resident.into_inner()
     };

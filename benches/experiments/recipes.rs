@@ -48,7 +48,8 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
                 ("kazoo", kazoo.rate(used, time)?),
             ];
             if time == trial.setup.time {
-                done.iter().for_each(|(library, rate)| trial.add(&format!("{used}: {library}, 1/s"), *rate));
+                done.iter()
+                    .for_each(|(library, rate)| trial.add(&format!("{used}: {library}, 1/s"), *rate));
             }
         }
     }
@@ -58,7 +59,10 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
 fn ours(server: &Server, used: &str, time: Duration) -> io::Result<f64> {
     let address = server.address();
-    let address = Address { host: address.ip().to_string().into(), port: address.port() };
+    let address = Address {
+        host: address.ip().to_string().into(),
+        port: address.port(),
+    };
     let client = sockets::client(vec![address], SessionConfig::with_timeout(SESSION_MS));
     let (begin, path) = (Instant::now(), format!("/bench/ours/{used}"));
     let count = sockets::run(&client, async {
@@ -97,16 +101,28 @@ struct Peer(Child);
 
 impl Peer {
     fn start(mut command: Command, server: &Server) -> io::Result<Peer> {
-        command.arg(server.address().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map(Peer)
+        command
+            .arg(server.address().to_string())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .map(Peer)
     }
 
     fn rate(&mut self, used: &str, time: Duration) -> io::Result<f64> {
         let request = format!("rate /bench/{}/{used} {used} {}\n", self.0.id(), time.as_millis());
-        self.0.stdin.as_mut().expect("it is a pipe").write_all(request.as_bytes())?;
+        self.0
+            .stdin
+            .as_mut()
+            .expect("it is a pipe")
+            .write_all(request.as_bytes())?;
         let mut answer = String::new();
         // The process writes one line per request, so dropping the buffer loses nothing.
         BufReader::new(self.0.stdout.as_mut().expect("it is a pipe")).read_line(&mut answer)?;
-        answer.trim().parse().map_err(|_| io::Error::other(format!("{used}: {answer:?} is not a rate")))
+        answer
+            .trim()
+            .parse()
+            .map_err(|_| io::Error::other(format!("{used}: {answer:?} is not a rate")))
     }
 }
 

@@ -31,11 +31,21 @@ const QUANTILES: &[(&str, f64)] = &[("p50", 0.5), ("p99", 0.99), ("max", 1.0)];
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let mut members = trial.start("")?;
     let nodes = trial.setup.million;
-    let fill = Load { nodes, keep: true, time: Duration::from_millis(1), ..trial.load(&members, "set") };
+    let fill = Load {
+        nodes,
+        keep: true,
+        time: Duration::from_millis(1),
+        ..trial.load(&members, "set")
+    };
     trial.run(&fill, &|| {})?;
     let mut away = members.swap_remove(find(&members, "follower")?);
     let pace = Pace::Random(trial.setup.rate * RATE_SHARE);
-    let feel = Load { sessions: PROBE_SESSIONS, pace, warm_up: Duration::ZERO, ..trial.load(&members, "set") };
+    let feel = Load {
+        sessions: PROBE_SESSIONS,
+        pace,
+        warm_up: Duration::ZERO,
+        ..trial.load(&members, "set")
+    };
     let quiet = trial.run(&feel, &|| {})?.remove(0);
     trial.add_latencies("others' set, all members up", &quiet, QUANTILES);
     for name in ["behind", "wiped"] {
@@ -44,18 +54,29 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
             away.wipe()?;
         } else {
             // Each znode is created and deleted, which makes two transactions.
-            let miss = Load { nodes: nodes / 2, time: Duration::from_millis(1), ..trial.load(&members, "set") };
+            let miss = Load {
+                nodes: nodes / 2,
+                time: Duration::from_millis(1),
+                ..trial.load(&members, "set")
+            };
             trial.run(&miss, &|| {})?;
         }
         let stop = Arc::new(AtomicBool::new(false));
-        let feel = Load { time: LIMIT, stop: Arc::clone(&stop), ..feel.clone() };
+        let feel = Load {
+            time: LIMIT,
+            stop: Arc::clone(&stop),
+            ..feel.clone()
+        };
         let (outcomes, took) = thread::scope(|scope| {
             let coming = scope.spawn(|| {
                 let took = away.restart();
                 stop.store(true, Ordering::Relaxed);
                 took
             });
-            (trial.run(&feel, &|| {}), coming.join().expect("the thread returns errors instead of panicking"))
+            (
+                trial.run(&feel, &|| {}),
+                coming.join().expect("the thread returns errors instead of panicking"),
+            )
         });
         trial.add(&format!("{name}: time to catch up, s"), took?.as_secs_f64());
         if let Some(outcome) = outcomes?.first() {

@@ -24,9 +24,16 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let process_ids: Vec<u32> = servers.iter().map(Server::process_id).collect();
     let small = trial.load(&servers, "get;set;get=3,set=1");
     // The servers are discarded, and deleting the new znodes would take longer than creating them.
-    let creates = Load { keep: true, warm_up: small.warm_up, ..trial.load(&servers, "create") };
-    let large =
-        Load { values: "1024".parse().expect("a length"), warm_up: small.warm_up, ..trial.load(&servers, "set") };
+    let creates = Load {
+        keep: true,
+        warm_up: small.warm_up,
+        ..trial.load(&servers, "create")
+    };
+    let large = Load {
+        values: "1024".parse().expect("a length"),
+        warm_up: small.warm_up,
+        ..trial.load(&servers, "set")
+    };
     for (load, bytes) in [(small, "100 B"), (large, "1 KiB"), (creates, "100 B")] {
         for (outcome, cpu) in trial.run_timed(&load, &process_ids)? {
             add(trial, &format!("{}, {bytes}", outcome.mix), &outcome, cpu);
@@ -41,7 +48,10 @@ pub(super) fn add(trial: &mut Trial<'_>, name: &str, outcome: &MixResult, cpu: D
     let (answered, elapsed) = (outcome.answered() as f64, outcome.elapsed().as_secs_f64());
     trial.add(&format!("{name}: 1/s"), rate(outcome));
     trial.add_latencies(name, outcome, &[("p99", 0.99)]);
-    trial.add(&format!("{name}: servers' CPU us each"), cpu.as_secs_f64() * 1e6 / answered);
+    trial.add(
+        &format!("{name}: servers' CPU us each"),
+        cpu.as_secs_f64() * 1e6 / answered,
+    );
     trial.add(&format!("{name}: servers' CPUs"), cpu.as_secs_f64() / elapsed);
     trial.add(&format!("{name}: generator's CPU"), outcome.generator_share);
 }

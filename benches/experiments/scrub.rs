@@ -40,7 +40,12 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     };
     for (label, quantile) in QUANTILES {
         let ratio = on.quantile(*quantile).div_duration_f64(off.quantile(*quantile));
-        trial.add_quantile(&format!("on / off: {label}"), *quantile, ratio, on.steal_percent.max(off.steal_percent));
+        trial.add_quantile(
+            &format!("on / off: {label}"),
+            *quantile,
+            ratio,
+            on.steal_percent.max(off.steal_percent),
+        );
     }
     Ok(())
 }
@@ -57,14 +62,28 @@ fn measure(trial: &mut Trial<'_>, is_on: bool) -> io::Result<MixResult> {
         }
         std::thread::sleep(Duration::from_millis(10));
     }
-    let load = Load { sessions: SESSIONS, pace: Pace::Random(RATE), keep: true, ..trial.load(&servers, "set") };
+    let load = Load {
+        sessions: SESSIONS,
+        pace: Pace::Random(RATE),
+        keep: true,
+        ..trial.load(&servers, "set")
+    };
     // The last phase is the measurement, because the znodes are kept.
     let before = RefCell::new((Instant::now(), Ok(Vec::new())));
-    let outcome = trial.run(&load, &|| _ = before.replace((Instant::now(), bytes_read(&servers))))?.remove(0);
+    let outcome = trial
+        .run(&load, &|| _ = before.replace((Instant::now(), bytes_read(&servers))))?
+        .remove(0);
     let (after, (began, before)) = (bytes_read(&servers)?, before.into_inner());
-    let least = after.iter().zip(before?).map(|(after, before)| after - before).fold(f64::INFINITY, f64::min);
+    let least = after
+        .iter()
+        .zip(before?)
+        .map(|(after, before)| after - before)
+        .fold(f64::INFINITY, f64::min);
     trial.add_latencies(name, &outcome, QUANTILES);
-    trial.add(&format!("{name}: KiB/s read"), least / 1024.0 / began.elapsed().as_secs_f64());
+    trial.add(
+        &format!("{name}: KiB/s read"),
+        least / 1024.0 / began.elapsed().as_secs_f64(),
+    );
     Ok(outcome)
 }
 
@@ -72,7 +91,9 @@ fn fill_segment(server: &Server) -> io::Result<()> {
     let (mut session, value) = (Session::open(server.address()), vec![7; FILL_LEN]);
     let refused = |code| io::Error::other(format!("cannot fill a log segment: error {code:?}"));
     session.create("/fill", b"", 0).map_err(refused)?;
-    (0..FILL_COUNT).try_for_each(|_| session.set("/fill", &value, -1).map(drop)).map_err(refused)?;
+    (0..FILL_COUNT)
+        .try_for_each(|_| session.set("/fill", &value, -1).map(drop))
+        .map_err(refused)?;
     session.close();
     Ok(())
 }
@@ -81,7 +102,9 @@ fn fill_segment(server: &Server) -> io::Result<()> {
 fn bytes_read(servers: &[Server]) -> io::Result<Vec<f64>> {
     let of = |server: &Server| {
         let report = four_letter::ask(server.address(), "mntr")?;
-        let count = report.lines().find_map(|line| line.strip_prefix("zk_scrub_bytes_count\t")?.parse().ok());
+        let count = report
+            .lines()
+            .find_map(|line| line.strip_prefix("zk_scrub_bytes_count\t")?.parse().ok());
         count.ok_or_else(|| io::Error::other(format!("{} reports no scrubber metrics", server.address())))
     };
     servers.iter().map(of).collect()

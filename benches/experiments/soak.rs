@@ -11,8 +11,10 @@ use crate::server::Server;
 use crate::trial::Trial;
 
 /// The `mntr` counters and their row names. ZooKeeper does not have the second counter.
-const COUNTS: [(&str, &str); 2] =
-    [("zk_looking_count", "elections begun"), ("zk_suspicions_count", "members suspected")];
+const COUNTS: [(&str, &str); 2] = [
+    ("zk_looking_count", "elections begun"),
+    ("zk_suspicions_count", "members suspected"),
+];
 
 /// Runs one round for one program.
 ///
@@ -38,7 +40,9 @@ fn sum(members: &[Server], counter: &str) -> io::Result<Option<f64>> {
     for member in members {
         let answer = four_letter::ask(member.address(), "mntr")?;
         let line = answer.lines().find_map(|line| line.strip_prefix(counter));
-        let Some(value) = line.and_then(|line| line.trim().parse::<f64>().ok()) else { return Ok(None) };
+        let Some(value) = line.and_then(|line| line.trim().parse::<f64>().ok()) else {
+            return Ok(None);
+        };
         sum += value;
     }
     Ok(Some(sum))

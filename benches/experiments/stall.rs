@@ -27,17 +27,41 @@ const RATE: f64 = 1_000.0;
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
-    let load = |trial: &Trial<'_>, mixes| Load { sessions: 1, nodes: 1, ..trial.load(&servers, mixes) };
-    let getting = Load { pace: Pace::Even(RATE), ..load(trial, "get") };
+    let load = |trial: &Trial<'_>, mixes| Load {
+        sessions: 1,
+        nodes: 1,
+        ..trial.load(&servers, mixes)
+    };
+    let getting = Load {
+        pace: Pace::Even(RATE),
+        ..load(trial, "get")
+    };
     let quiet = trial.run(&getting, &|| {})?.remove(0);
     trial.add_latencies("get without other load", &quiet, &[("p99", 0.99), ("max", 1.0)]);
     let million = trial.setup.million;
     let disturbances = [
-        ("listing", Load { pace: Pace::Outstanding(1), nodes: million, ..load(trial, "children") }),
-        ("watchers", Load { pace: Pace::Outstanding(1), idle: trial.setup.idle, ..load(trial, "notify") }),
+        (
+            "listing",
+            Load {
+                pace: Pace::Outstanding(1),
+                nodes: million,
+                ..load(trial, "children")
+            },
+        ),
+        (
+            "watchers",
+            Load {
+                pace: Pace::Outstanding(1),
+                idle: trial.setup.idle,
+                ..load(trial, "notify")
+            },
+        ),
     ];
     for (name, disturbance) in disturbances {
-        let disturbance = Load { keep: true, ..disturbance };
+        let disturbance = Load {
+            keep: true,
+            ..disturbance
+        };
         let outcome = get_beside(trial, &getting, &disturbance)?;
         trial.add_latencies(&format!("get beside {name}"), &outcome, &[("p99", 0.99), ("max", 1.0)]);
     }
@@ -47,7 +71,12 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 /// Runs the `getting` load during the measuring phase of `disturbance`.
 fn get_beside(trial: &Trial<'_>, getting: &Load, disturbance: &Load) -> io::Result<MixResult> {
     let stop = Arc::new(AtomicBool::new(false));
-    let getting = Load { time: LIMIT, warm_up: Duration::ZERO, stop: Arc::clone(&stop), ..getting.clone() };
+    let getting = Load {
+        time: LIMIT,
+        warm_up: Duration::ZERO,
+        stop: Arc::clone(&stop),
+        ..getting.clone()
+    };
     let (begun, begins) = channel();
     thread::scope(|scope| {
         let disturbing = scope.spawn(move || {
@@ -67,6 +96,7 @@ fn get_beside(trial: &Trial<'_>, getting: &Load, disturbance: &Load) -> io::Resu
             .join()
             .expect("the thread returns errors instead of panicking")
             .map_err(|error| io::Error::other(error.to_string()))?;
-        got?.pop().ok_or_else(|| io::Error::other("the disturbance ended before any get was measured"))
+        got?.pop()
+            .ok_or_else(|| io::Error::other("the disturbance ended before any get was measured"))
     })
 }

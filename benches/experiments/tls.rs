@@ -33,7 +33,9 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     authority.issue("server", "/CN=localhost", LOOPBACK);
     authority.issue("client", "/CN=client", "basicConstraints=CA:FALSE");
     let port = free_address().port();
-    let stores = authority.settings("ssl.", "server").map(|(key, value)| format!("{key}={value}\n"));
+    let stores = authority
+        .settings("ssl.", "server")
+        .map(|(key, value)| format!("{key}={value}\n"));
     let lines = format!(
         "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nsecureClientPort={port}\n{}",
         stores.collect::<String>()
@@ -43,18 +45,34 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         identities: identities(read("client.pem")?).map_err(io::Error::other)?,
         trusted: read("ca.pem")?.trusted,
     };
-    let rules = TlsRules { versions: [true, true], ciphers: Vec::new(), client_auth: ClientAuth::None };
+    let rules = TlsRules {
+        versions: [true, true],
+        ciphers: Vec::new(),
+        client_auth: ClientAuth::None,
+    };
     let settings = Arc::new(client(&contents, &rules, false).map_err(io::Error::other)?);
 
     let mut servers = trial.start(&lines)?;
     let mut secure = servers[0].address();
     secure.set_port(port);
-    let by_tls = |load: Load| Load { servers: vec![secure], tls: Some(Arc::clone(&settings)), ..load };
+    let by_tls = |load: Load| Load {
+        servers: vec![secure],
+        tls: Some(Arc::clone(&settings)),
+        ..load
+    };
     for (name, sessions, pace) in [
-        ("saturated", trial.setup.sessions, Pace::Outstanding(trial.setup.outstanding)),
+        (
+            "saturated",
+            trial.setup.sessions,
+            Pace::Outstanding(trial.setup.outstanding),
+        ),
         ("one client", 1, Pace::Outstanding(1)),
     ] {
-        let plain = Load { sessions, pace, ..trial.load(&servers, "get;set") };
+        let plain = Load {
+            sessions,
+            pace,
+            ..trial.load(&servers, "get;set")
+        };
         for (port, load) in [("plain", plain.clone()), ("TLS", by_tls(plain))] {
             for outcome in trial.run(&load, &|| {})? {
                 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
@@ -77,7 +95,11 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
             ..trial.load(&servers, "get")
         };
         let load = if port == "TLS" { by_tls(load) } else { load };
-        let (stop, address, before) = (Arc::clone(&load.stop), servers[0].address(), servers[0].resident_bytes()?);
+        let (stop, address, before) = (
+            Arc::clone(&load.stop),
+            servers[0].address(),
+            servers[0].resident_bytes()?,
+        );
         let measures = Arc::new(AtomicBool::new(false));
         let measuring = Arc::clone(&measures);
         let generator = thread::spawn(move || {
@@ -98,7 +120,10 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         generator.join().expect("it does not panic").map_err(io::Error::other)?;
         #[expect(clippy::cast_precision_loss, reason = "sessions are thousands")]
         trial.add(&format!("RSS per idle session, {port}: KiB"), held / idle as f64);
-        trial.add(&format!("{idle} sessions back after a restart, {port}: s"), took.as_secs_f64());
+        trial.add(
+            &format!("{idle} sessions back after a restart, {port}: s"),
+            took.as_secs_f64(),
+        );
         servers[0].stop()?;
     }
     Ok(())
@@ -108,7 +133,10 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 fn sessions(address: SocketAddr) -> usize {
     // A connection without a session is listed too, with sid=0x0 or without a sid.
     let listed = four_letter::ask(address, "cons").unwrap_or_default();
-    listed.lines().filter(|line| line.contains("sid=0x") && !line.contains("sid=0x0,")).count()
+    listed
+        .lines()
+        .filter(|line| line.contains("sid=0x") && !line.contains("sid=0x0,"))
+        .count()
 }
 
 /// Waits until the condition holds and returns the time taken. Fails if the generator stops or the timeout expires

@@ -12,7 +12,10 @@ use proto::record::{Request, SetDataRequest};
 use super::*;
 
 fn working_log() -> Log {
-    Log { file: tempfile::tempfile().unwrap(), offset: 0 }
+    Log {
+        file: tempfile::tempfile().unwrap(),
+        offset: 0,
+    }
 }
 
 /// Returns a log that accepts every write and fails every sync.
@@ -32,7 +35,16 @@ fn start_follower(log: Log) -> TcpStream {
 fn start_leader(log: Log, followers: Vec<TcpStream>) -> TcpStream {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-    thread::spawn(move || serve(&listener, Leader { log, followers, forwarded: 0 }));
+    thread::spawn(move || {
+        serve(
+            &listener,
+            Leader {
+                log,
+                followers,
+                forwarded: 0,
+            },
+        )
+    });
     let request = encode(&ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: 0,
@@ -41,13 +53,22 @@ fn start_leader(log: Log, followers: Vec<TcpStream>) -> TcpStream {
         password: Some(&[0; PASSWORD_LEN]),
         read_only: Some(false),
     });
-    client.write_all(&[&u32::try_from(request.len()).unwrap().to_be_bytes(), &request[..]].concat()).unwrap();
+    client
+        .write_all(&[&u32::try_from(request.len()).unwrap().to_be_bytes(), &request[..]].concat())
+        .unwrap();
     read_frame(&mut client).unwrap();
     client
 }
 
 fn set(xid: i32) -> Vec<u8> {
-    framed(xid, &Request::SetData(SetDataRequest { path: Some("/a".into()), data: Some(b"value"), version: -1 }))
+    framed(
+        xid,
+        &Request::SetData(SetDataRequest {
+            path: Some("/a".into()),
+            data: Some(b"value"),
+            version: -1,
+        }),
+    )
 }
 
 fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
@@ -130,13 +151,18 @@ fn a_request_that_arrives_in_two_parts_is_logged_whole() {
 #[test]
 fn a_request_larger_than_the_receive_buffer_closes_the_connection() {
     let mut client = start_leader(working_log(), Vec::new());
-    client.write_all(&u32::try_from(RECEIVE_LEN - HEADER_LEN + 1).unwrap().to_be_bytes()).unwrap();
+    client
+        .write_all(&u32::try_from(RECEIVE_LEN - HEADER_LEN + 1).unwrap().to_be_bytes())
+        .unwrap();
     assert_eq!(next_reply(&mut client), None);
 }
 
 #[test]
 fn a_full_log_wraps_around_and_does_not_grow() {
-    let mut log = Log { offset: LOG_LEN - 1, ..Log::create(&env::temp_dir()).unwrap() };
+    let mut log = Log {
+        offset: LOG_LEN - 1,
+        ..Log::create(&env::temp_dir()).unwrap()
+    };
     log.append_and_sync(b"ab").unwrap();
     assert_eq!((log.offset, log.file.metadata().unwrap().len()), (2, LOG_LEN));
 }

@@ -6,13 +6,22 @@ use ringkeeper_recipe::{Lock, Mode};
 
 pub async fn bill_customers(servers: &str) -> Result<(), ClientError> {
     let client = Client::connect(Config::new(servers)?).await?;
-    let guard = Lock::new(&client, "/billing/lock", Mode::Exclusive, "billing on host-1").lock().await?;
+    let guard = Lock::new(&client, "/billing/lock", Mode::Exclusive, "billing on host-1")
+        .lock()
+        .await?;
 
     let work = async {
-        println!("send the fencing token {} with each write to the database", guard.token());
+        println!(
+            "send the fencing token {} with each write to the database",
+            guard.token()
+        );
         // The check makes this transaction fail if the lock has passed to another client.
         let transaction = client.transaction().check(guard.znode(), None);
-        transaction.create("/billing/run-", b"done", CreateMode::PersistentSequential).commit().await.map(drop)
+        transaction
+            .create("/billing/run-", b"done", CreateMode::PersistentSequential)
+            .commit()
+            .await
+            .map(drop)
     };
     let lost = async {
         guard.lost().await;

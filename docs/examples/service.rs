@@ -11,7 +11,11 @@ use ringkeeper_recipe::{Cache, Election, Lock, Mode, services};
 /// Runs one instance. `publish` writes a price to the database, together with a fencing token.
 pub async fn serve(client: &Client, host: &str, publish: impl AsyncFn(&[u8], i64)) -> Result<Infallible, ClientError> {
     let settings = Cache::start(client, "/config/shop", Depth::All).await?;
-    let instance = Instance { address: Some(host.to_owned()), port: Some(8080), ..Instance::new("shop", host) };
+    let instance = Instance {
+        address: Some(host.to_owned()),
+        port: Some(8080),
+        ..Instance::new("shop", host)
+    };
     let registration = services::register(client, "/services/shop", &instance).await?;
     let election = Election::join(client, "/shop/leader", host)?;
     // Maintenance scripts take this lock too, with `ringkeeper lock`.

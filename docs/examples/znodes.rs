@@ -10,7 +10,9 @@ pub async fn znodes(servers: &str) -> Result<(), ClientError> {
     client.ensure("/orders", CreateMode::Persistent).await?;
     let mut watcher = client.watch("/orders", WatchScope::Subtree).await?;
 
-    let order = client.create_znode("/orders/order-", b"new", CreateMode::PersistentSequential).await?;
+    let order = client
+        .create_znode("/orders/order-", b"new", CreateMode::PersistentSequential)
+        .await?;
     match watcher.next().await? {
         WatchEvent::Changed(event) => assert_eq!(*event.path, order),
         WatchEvent::Resync => println!("events were missed, so read /orders again"),
@@ -22,7 +24,12 @@ pub async fn znodes(servers: &str) -> Result<(), ClientError> {
     let outdated = client.set_data(&order, b"cancelled", version).await;
     assert!(outdated.is_err_and(|error| error.is(Code::BadVersion)));
 
-    client.transaction().delete(&order, None).create("/orders/shipped", b"1", CreateMode::Persistent).commit().await?;
+    client
+        .transaction()
+        .delete(&order, None)
+        .create("/orders/shipped", b"1", CreateMode::Persistent)
+        .commit()
+        .await?;
     client.close().await;
     Ok(())
 }

@@ -41,7 +41,10 @@ impl Blocks {
         len_max_bytes: usize,
         receive: impl FnOnce(&mut [u8]) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<(Bytes, bool)>> {
-        assert!(len_max_bytes > 0, "a zero-length receive is indistinguishable from the end of the stream");
+        assert!(
+            len_max_bytes > 0,
+            "a zero-length receive is indistinguishable from the end of the stream"
+        );
         let mut block = self.0.borrow_mut();
         if block.len() < ROOM_MIN_BYTES.min(len_max_bytes) {
             *block = BytesMut::zeroed(BLOCK_BYTES);
@@ -80,7 +83,10 @@ mod tests {
         for (with, slice) in slices.iter().enumerate() {
             assert_eq!(slice.as_ref(), [with as u8; 100], "slice {with}");
         }
-        let ends: usize = slices.windows(2).filter(|pair| pair[0].as_ptr_range().end != pair[1].as_ptr()).count();
+        let ends: usize = slices
+            .windows(2)
+            .filter(|pair| pair[0].as_ptr_range().end != pair[1].as_ptr())
+            .count();
         assert_eq!(ends, 0, "all 25 KB come from one block");
     }
 
@@ -91,7 +97,11 @@ mod tests {
         assert_eq!(take(&blocks, 1 << 20, 2, RECEIVE_MAX_BYTES).1, RECEIVE_MAX_BYTES);
         let rest = BLOCK_BYTES - RECEIVE_MAX_BYTES - 10;
         assert_eq!(take(&blocks, 1 << 20, 3, rest - 100).1, rest, "the rest of the block");
-        assert_eq!(take(&blocks, 100, 4, 100).1, 100, "a little room is enough when little is wanted");
+        assert_eq!(
+            take(&blocks, 100, 4, 100).1,
+            100,
+            "a little room is enough when little is wanted"
+        );
         assert_eq!(take(&blocks, 1 << 20, 5, 1).1, RECEIVE_MAX_BYTES, "a new block");
     }
 

@@ -33,7 +33,11 @@ impl Pool {
 
     /// Like `new`, with receive blocks of `len_bytes`. Suits a client that receives a lot of data on few connections.
     pub fn receiving(len_bytes: usize) -> Rc<Pool> {
-        Rc::new(Pool { receive_len_bytes: len_bytes, receive: RefCell::default(), reply: RefCell::default() })
+        Rc::new(Pool {
+            receive_len_bytes: len_bytes,
+            receive: RefCell::default(),
+            reply: RefCell::default(),
+        })
     }
 
     /// Returns the length of a receive block.

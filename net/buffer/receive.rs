@@ -49,7 +49,12 @@ pub struct ReceiveBuffer {
 impl ReceiveBuffer {
     /// Creates an empty buffer. It takes memory on the first receive.
     pub fn new(pool: &Rc<Pool>) -> ReceiveBuffer {
-        ReceiveBuffer { pool: Rc::clone(pool), block: Vec::new(), head: 0, tail: 0 }
+        ReceiveBuffer {
+            pool: Rc::clone(pool),
+            block: Vec::new(),
+            head: 0,
+            tail: 0,
+        }
     }
 
     /// Returns the unhandled bytes.
@@ -112,7 +117,11 @@ impl ReceiveBuffer {
     /// # Panics
     /// If fewer bytes are buffered.
     pub fn skip(&mut self, count_bytes: usize) {
-        assert!(count_bytes <= self.bytes().len(), "skipping {count_bytes} bytes of {}", self.bytes().len());
+        assert!(
+            count_bytes <= self.bytes().len(),
+            "skipping {count_bytes} bytes of {}",
+            self.bytes().len()
+        );
         self.head += count_bytes;
     }
 
@@ -127,7 +136,10 @@ impl ReceiveBuffer {
                 let body_at = self.head + HEADER_LEN;
                 self.head = body_at + body_len;
                 assert!(self.head <= self.tail, "a frame ends within the received bytes");
-                Ok(Some(Frame { with_rest: &self.block[body_at..self.tail], len: body_len }))
+                Ok(Some(Frame {
+                    with_rest: &self.block[body_at..self.tail],
+                    len: body_len,
+                }))
             }
         }
     }
@@ -187,7 +199,10 @@ impl ReceiveBuffer {
     /// # Panics
     /// If that is more than `space` holds.
     pub fn received(&mut self, count_bytes: usize) {
-        assert!(count_bytes <= self.block.len() - self.tail, "received more than there was space for");
+        assert!(
+            count_bytes <= self.block.len() - self.tail,
+            "received more than there was space for"
+        );
         self.tail += count_bytes;
     }
 
@@ -252,7 +267,11 @@ mod tests {
         buffer.append(&[0, 0x0f, 0xff, 0xff, 1]);
         assert_eq!(buffer.next_frame(frame::LEN_MAX_DEFAULT), Ok(None));
         buffer.release_idle_memory();
-        assert!(buffer.block.capacity() < 64, "{} bytes held for 5", buffer.block.capacity());
+        assert!(
+            buffer.block.capacity() < 64,
+            "{} bytes held for 5",
+            buffer.block.capacity()
+        );
         buffer.append(&vec![0; 40_000]);
         assert!(buffer.block.len() <= 2 * 40_005);
     }

@@ -67,7 +67,9 @@ impl ReplyBuffer {
     /// Returns the end address and the length of each shared value. The end address identifies a value even when it is
     /// partly sent.
     pub fn shared_values(&self) -> impl Iterator<Item = (usize, usize)> {
-        self.shared.iter().map(|SharedValue { bytes, .. }| (bytes.as_ptr_range().end as usize, bytes.len()))
+        self.shared
+            .iter()
+            .map(|SharedValue { bytes, .. }| (bytes.as_ptr_range().end as usize, bytes.len()))
     }
 
     /// Discards all unsent bytes.
@@ -86,7 +88,13 @@ impl ReplyBuffer {
         let start = self.small.len();
         self.small.extend_from_slice(&[0; HEADER_LEN]);
         let (shared_before, shared_bytes_before) = (self.shared.len(), self.shared_bytes);
-        ReplyFrame { buffer: self, start, shared_before, shared_bytes_before, is_finished: false }
+        ReplyFrame {
+            buffer: self,
+            start,
+            shared_before,
+            shared_bytes_before,
+            is_finished: false,
+        }
     }
 
     /// Appends a reply that has only a header: an error, or a success without a record.
@@ -126,7 +134,10 @@ impl ReplyBuffer {
             return self.raw(&bytes);
         }
         self.shared_bytes += bytes.len();
-        self.shared.push_back(SharedValue { small_end: self.small.len(), bytes });
+        self.shared.push_back(SharedValue {
+            small_end: self.small.len(),
+            bytes,
+        });
     }
 
     fn take_block(&mut self) {
@@ -190,7 +201,9 @@ impl ReplyBuffer {
             self.shared = VecDeque::new();
         } else if self.small_sent >= COMPACT_MIN_BYTES && self.small_sent >= self.small.len() / 2 {
             self.small.drain(..self.small_sent);
-            self.shared.iter_mut().for_each(|shared| shared.small_end -= self.small_sent);
+            self.shared
+                .iter_mut()
+                .for_each(|shared| shared.small_end -= self.small_sent);
             self.small_sent = 0;
         }
     }
@@ -322,7 +335,11 @@ mod tests {
                 expected.extend_from_slice(&piece);
                 buffer.raw_shared(Bytes::from(piece));
             }
-            assert_eq!((buffer.small.len(), buffer.shared.len()), (17, 3), "small pieces are stored contiguously");
+            assert_eq!(
+                (buffer.small.len(), buffer.shared.len()),
+                (17, 3),
+                "small pieces are stored contiguously"
+            );
             assert!(drain(&mut buffer, step) == expected, "in steps of {step}");
         }
     }
@@ -331,12 +348,21 @@ mod tests {
     fn small_and_large_values_are_sent_in_order() {
         for step in [1, 7, 4096, 5000, 1 << 20] {
             let (mut buffer, mut expected) = (ReplyBuffer::new(&Pool::new()), Vec::new());
-            for values in [&[10, 9000, SHARED_MIN_BYTES][..], &[], &[SHARED_MIN_BYTES - 1], &[9000, 9000]] {
+            for values in [
+                &[10, 9000, SHARED_MIN_BYTES][..],
+                &[],
+                &[SHARED_MIN_BYTES - 1],
+                &[9000, 9000],
+            ] {
                 fill(&mut buffer, &mut expected, values);
             }
             assert_eq!(buffer.pending_bytes(), expected.len());
             assert!(drain(&mut buffer, step) == expected, "in steps of {step}");
-            assert_eq!((buffer.small.capacity(), buffer.shared.capacity()), (0, 0), "an idle buffer holds no memory");
+            assert_eq!(
+                (buffer.small.capacity(), buffer.shared.capacity()),
+                (0, 0),
+                "an idle buffer holds no memory"
+            );
         }
     }
 
@@ -373,7 +399,11 @@ mod tests {
             buffer.raw(&[1; 1000]);
             buffer.advance(1000);
         }
-        assert!(buffer.small.len() < 2 * COMPACT_MIN_BYTES + 2000, "{} bytes kept for 1000", buffer.small.len());
+        assert!(
+            buffer.small.len() < 2 * COMPACT_MIN_BYTES + 2000,
+            "{} bytes kept for 1000",
+            buffer.small.len()
+        );
     }
 
     #[test]
@@ -394,7 +424,14 @@ mod tests {
     #[test]
     fn a_header_alone_is_a_frame_of_16_bytes() {
         let mut buffer = ReplyBuffer::new(&Pool::new());
-        buffer.reply_header(ReplyHeader { xid: -2, zxid: 5, err: 0 });
-        assert_eq!(drain(&mut buffer, 100), [0, 0, 0, 16, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0]);
+        buffer.reply_header(ReplyHeader {
+            xid: -2,
+            zxid: 5,
+            err: 0,
+        });
+        assert_eq!(
+            drain(&mut buffer, 100),
+            [0, 0, 0, 16, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0]
+        );
     }
 }

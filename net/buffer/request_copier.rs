@@ -36,7 +36,10 @@ impl RequestCopier {
             return Bytes::copy_from_slice(body);
         }
         let from_here = &frame.with_rest()[from..];
-        let at = self.distance_to_end.checked_sub(from_here.len()).filter(|at| at + body.len() <= self.copy.len());
+        let at = self
+            .distance_to_end
+            .checked_sub(from_here.len())
+            .filter(|at| at + body.len() <= self.copy.len());
         let at = at.unwrap_or_else(|| {
             self.copy = Bytes::copy_from_slice(&from_here[..from_here.len().min(SHARED_COPY_MAX_BYTES)]);
             self.distance_to_end = from_here.len();

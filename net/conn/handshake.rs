@@ -60,7 +60,11 @@ impl Handshakes {
         let plain = loop {
             received.extend_from_slice(first.bytes());
             first.skip(first.bytes().len());
-            let stage = self.0.run(move || advance(session, received)).await.map_err(io::Error::other)?;
+            let stage = self
+                .0
+                .run(move || advance(session, received))
+                .await
+                .map_err(io::Error::other)?;
             session = stage.session;
             received = stage.received;
             if !stage.outgoing.is_empty() {
@@ -88,7 +92,10 @@ impl Handshakes {
         };
         first.append(&received);
         let sealed = TlsStream::new(session, first, &plain);
-        assert!(connection.tls.set(Box::new(sealed)).is_ok(), "a connection has one handshake");
+        assert!(
+            connection.tls.set(Box::new(sealed)).is_ok(),
+            "a connection has one handshake"
+        );
         Ok(())
     }
 }
@@ -96,7 +103,15 @@ impl Handshakes {
 /// Feeds received bytes to the handshake. Runs on the pool's thread, because signatures take up to a millisecond.
 fn advance(mut session: Session, mut received: Vec<u8>) -> HandshakeOutput {
     let (mut outgoing, mut plain) = (Vec::new(), Vec::new());
-    let (used, result) = session.decrypt(&mut received, &mut outgoing, &mut |bytes| plain.extend_from_slice(bytes));
+    let (used, result) = session.decrypt(&mut received, &mut outgoing, &mut |bytes| {
+        plain.extend_from_slice(bytes)
+    });
     received.drain(..used);
-    HandshakeOutput { session, received, outgoing, plain, result }
+    HandshakeOutput {
+        session,
+        received,
+        outgoing,
+        plain,
+        result,
+    }
 }

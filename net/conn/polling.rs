@@ -12,7 +12,11 @@ impl Connection {
     /// # Errors
     /// If the connection is broken or closed.
     pub fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.pending_bytes() == 0 { Poll::Ready(Ok(())) } else { self.poll_until_writable(cx) }
+        if self.pending_bytes() == 0 {
+            Poll::Ready(Ok(()))
+        } else {
+            self.poll_until_writable(cx)
+        }
     }
 
     /// Returns whether the peer has closed or reset the connection, even if some of its bytes are still unread.

@@ -34,7 +34,10 @@ where
             let connection = Rc::new(listener.accept().await.unwrap());
             server(connection, ReceiveBuffer::new(&pool)).await;
             // Keep the executor running, because it closes a dropped socket only when it next polls.
-            runtime::file::unblock(move || Ok(client.join())).await.unwrap().unwrap()
+            runtime::file::unblock(move || Ok(client.join()))
+                .await
+                .unwrap()
+                .unwrap()
         })
     });
     assert!(others.iter().all(|other| *other == first), "the drivers differ");
@@ -109,7 +112,10 @@ fn a_slow_reader_gets_everything_in_order() {
         assert_eq!(connection.try_flush().unwrap(), Flushed::Underway);
         MAY_READ.wait();
         flushing.await;
-        assert_eq!((connection.pending_bytes(), connection.try_flush().unwrap()), (0, Flushed::All));
+        assert_eq!(
+            (connection.pending_bytes(), connection.try_flush().unwrap()),
+            (0, Flushed::All)
+        );
     });
     let mut inbox = proto::jute::Reader::new(&answers);
     for nr in 0..VALUES {
@@ -220,7 +226,11 @@ fn the_last_reply_arrives_despite_unread_input() {
     };
     let answer = with_peer(client, |connection, mut inbox| async move {
         connection.receive(&mut inbox).await.unwrap();
-        connection.outbox().reply_header(ReplyHeader { xid: 1, zxid: 2, err: 0 });
+        connection.outbox().reply_header(ReplyHeader {
+            xid: 1,
+            zxid: 2,
+            err: 0,
+        });
         connection.finish(&mut inbox, Duration::from_secs(5)).await;
     });
     assert_eq!(answer.len(), 20);
@@ -236,7 +246,11 @@ fn finish_times_out_if_the_peer_does_not_close() {
         read.unwrap();
     };
     with_peer(client, |connection, mut inbox| async move {
-        connection.outbox().reply_header(ReplyHeader { xid: 1, zxid: 2, err: 0 });
+        connection.outbox().reply_header(ReplyHeader {
+            xid: 1,
+            zxid: 2,
+            err: 0,
+        });
         connection.finish(&mut inbox, Duration::from_millis(20)).await;
         assert!(connection.is_closed());
         MAY_CLOSE.wait();

@@ -45,7 +45,12 @@ impl TlsStream {
         let (outbox, mut rest) = (ReplyBuffer::new(pool), ReceiveBuffer::new(pool));
         rest.append(plain);
         let session = RefCell::new(session);
-        TlsStream { session, inbox: RefCell::new(inbox), outbox: RefCell::new(outbox), plaintext: RefCell::new(rest) }
+        TlsStream {
+            session,
+            inbox: RefCell::new(inbox),
+            outbox: RefCell::new(outbox),
+            plaintext: RefCell::new(rest),
+        }
     }
 
     pub(super) fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
@@ -98,7 +103,10 @@ impl TlsStream {
     pub(super) fn end(&self) {
         let (mut session, mut inbox) = (self.session.borrow_mut(), self.inbox.borrow_mut());
         // This fails if the keys are exhausted. The peer then sees the socket close instead.
-        let _ = self.outbox.borrow_mut().append(|outgoing| session.send_close_notify(inbox.bytes_mut(), outgoing));
+        let _ = self
+            .outbox
+            .borrow_mut()
+            .append(|outgoing| session.send_close_notify(inbox.bytes_mut(), outgoing));
     }
 
     pub(super) fn unsent_bytes(&self) -> usize {

@@ -40,7 +40,9 @@ fn a_taken_port_is_an_error() {
     run(async || {
         let pool = Pool::new();
         let first = Listener::bind(ANY, &ListenOptions::default(), &pool).unwrap();
-        let same = ListenAddress::Any { port: first.local_addr().unwrap().port() };
+        let same = ListenAddress::Any {
+            port: first.local_addr().unwrap().port(),
+        };
         let error = Listener::bind(same, &ListenOptions::default(), &pool).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
     });
@@ -60,7 +62,10 @@ fn bind_each_skips_addresses_that_the_host_lacks() {
         assert_eq!(bind(&[missing]).unwrap_err().kind(), io::ErrorKind::AddrNotAvailable);
         let taken = bind(&["127.0.0.1:0"]).unwrap();
         let taken = taken[0].local_addr().unwrap().to_string();
-        assert_eq!(bind(&["127.0.0.2:0", &taken]).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(
+            bind(&["127.0.0.2:0", &taken]).unwrap_err().kind(),
+            io::ErrorKind::AddrInUse
+        );
     });
 }
 
@@ -75,7 +80,10 @@ fn accepting_survives_exhausted_descriptors() {
         return;
     }
     let name = thread::current().name().unwrap().to_owned();
-    let child = Command::new(std::env::current_exe().unwrap()).args(["--exact", &name]).env(CHILD_MARK, "1").output();
+    let child = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", &name])
+        .env(CHILD_MARK, "1")
+        .output();
     let child = child.unwrap();
     assert!(child.status.success(), "{}", String::from_utf8_lossy(&child.stdout));
     assert!(String::from_utf8_lossy(&child.stdout).contains("1 passed"));
@@ -86,7 +94,9 @@ fn a_backlog_of_connections_does_not_starve_other_tasks() {
     run(async || {
         let listener = Listener::bind(ANY, &ListenOptions::default(), &Pool::new()).unwrap();
         let target = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), listener.local_addr().unwrap().port());
-        let _clients: Vec<_> = (0..=2 * ATTEMPTS_PER_YIELD).map(|_| Peer::connect(target).unwrap()).collect();
+        let _clients: Vec<_> = (0..=2 * ATTEMPTS_PER_YIELD)
+            .map(|_| Peer::connect(target).unwrap())
+            .collect();
         listener.accept_any().await.unwrap();
         let has_run = Rc::new(Cell::new(false));
         let flag = Rc::clone(&has_run);
@@ -108,7 +118,14 @@ async fn accept_without_descriptors() {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let mut spare = vec![client.try_clone().unwrap()];
     let used = u64::try_from(std::os::fd::AsRawFd::as_raw_fd(&spare[0])).unwrap();
-    rustix::process::setrlimit(Resource::Nofile, Rlimit { current: Some(used + 8), ..limit }).unwrap();
+    rustix::process::setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: Some(used + 8),
+            ..limit
+        },
+    )
+    .unwrap();
     while let Ok(another) = client.try_clone() {
         spare.push(another);
     }
@@ -116,7 +133,10 @@ async fn accept_without_descriptors() {
         runtime::sleep(EXHAUSTED_PAUSE * 2).await;
         drop(spare);
     });
-    assert_eq!(listener.accept().await.unwrap().peer_addr(), client.local_addr().unwrap());
+    assert_eq!(
+        listener.accept().await.unwrap().peer_addr(),
+        client.local_addr().unwrap()
+    );
     freeing.await;
     rustix::process::setrlimit(Resource::Nofile, limit).unwrap();
 }

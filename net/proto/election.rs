@@ -100,23 +100,44 @@ pub enum Initial {
 /// If the bytes cannot be the start of a valid initial message.
 pub fn split_initial(received: &[u8]) -> Result<Initial, InitialError> {
     let mut reader = Reader::new(received);
-    let Ok(first) = reader.i64() else { return Ok(Initial::Partial { total_len: 8 }) };
+    let Ok(first) = reader.i64() else {
+        return Ok(Initial::Partial { total_len: 8 });
+    };
     if first >= 0 {
-        return Ok(Initial::Whole { message: InitialMessage { sid: first, addresses: Vec::new() }, len: 8 });
+        return Ok(Initial::Whole {
+            message: InitialMessage {
+                sid: first,
+                addresses: Vec::new(),
+            },
+            len: 8,
+        });
     }
     if !matches!(first, VERSION_ONE | VERSION_MANY) {
         return Err(InitialError::Version(first));
     }
     let (Ok(sid), Ok(raw)) = (reader.i64(), reader.i32()) else {
-        return Ok(Initial::Partial { total_len: INITIAL_HEADER_LEN });
+        return Ok(Initial::Partial {
+            total_len: INITIAL_HEADER_LEN,
+        });
     };
-    let text_len = usize::try_from(raw).ok().filter(|len| (1..=ADDRESSES_LEN_MAX).contains(len));
+    let text_len = usize::try_from(raw)
+        .ok()
+        .filter(|len| (1..=ADDRESSES_LEN_MAX).contains(len));
     let text_len = text_len.ok_or(InitialError::AddressesLen(raw))?;
     let len = INITIAL_HEADER_LEN + text_len;
-    let Ok(text) = reader.take(text_len) else { return Ok(Initial::Partial { total_len: len }) };
+    let Ok(text) = reader.take(text_len) else {
+        return Ok(Initial::Partial { total_len: len });
+    };
     let text = str::from_utf8(text).map_err(|_| InitialError::Address)?;
-    let addresses = text.split('|').map(address).collect::<Option<_>>().ok_or(InitialError::Address)?;
-    Ok(Initial::Whole { message: InitialMessage { sid, addresses }, len })
+    let addresses = text
+        .split('|')
+        .map(address)
+        .collect::<Option<_>>()
+        .ok_or(InitialError::Address)?;
+    Ok(Initial::Whole {
+        message: InitialMessage { sid, addresses },
+        len,
+    })
 }
 
 /// Parses `host:port`, or `[host]:port` if the host contains colons.
@@ -127,7 +148,10 @@ fn address(text: &str) -> Option<ElectionAddress> {
     };
     let is_number = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     let port = port.parse().ok().filter(|_| is_number)?;
-    (!host.is_empty()).then(|| ElectionAddress { host: host.into(), port })
+    (!host.is_empty()).then(|| ElectionAddress {
+        host: host.into(),
+        port,
+    })
 }
 
 /// Appends an initial message. `has_many` means that multi-address is enabled, so there may be several addresses. The
@@ -142,7 +166,11 @@ pub fn encode_initial(message: &InitialMessage, has_many: bool, out: &mut Vec<u8
         let (open, close) = if host.contains(':') { ("[", "]") } else { ("", "") };
         text.push_str(&format!("{separator}{open}{host}{close}:{port}"));
     }
-    assert!((1..=ADDRESSES_LEN_MAX).contains(&text.len()), "{} bytes of addresses", text.len());
+    assert!(
+        (1..=ADDRESSES_LEN_MAX).contains(&text.len()),
+        "{} bytes of addresses",
+        text.len()
+    );
     let mut writer = Writer::new(out);
     writer.i64(if has_many { VERSION_MANY } else { VERSION_ONE });
     writer.i64(message.sid);
@@ -179,7 +207,10 @@ pub struct Notification<'a> {
 /// If the length is invalid for a notification. The connection must then be closed.
 pub fn split_notification(received: &[u8]) -> Result<Split, FrameError> {
     match frame::split(received, NOTIFICATION_LEN_MAX)? {
-        Split::Frame { body_len: 0 } => Err(FrameError { raw: 0, len_max_bytes: NOTIFICATION_LEN_MAX }),
+        Split::Frame { body_len: 0 } => Err(FrameError {
+            raw: 0,
+            len_max_bytes: NOTIFICATION_LEN_MAX,
+        }),
         split => Ok(split),
     }
 }
@@ -192,7 +223,11 @@ pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError>
     let mut reader = Reader::new(body);
     let (state, leader, zxid, round) = (reader.i32()?, reader.i64()?, reader.i64()?, reader.i64()?);
     // The oldest servers send no epoch, so take it from the zxid.
-    let epoch = if body.len() == LEN_WITHOUT_EPOCH { zxid >> 32 } else { reader.i64()? };
+    let epoch = if body.len() == LEN_WITHOUT_EPOCH {
+        zxid >> 32
+    } else {
+        reader.i64()?
+    };
     let has_version = !matches!(body.len(), LEN_WITHOUT_EPOCH | LEN_WITHOUT_VERSION);
     let version = if has_version { reader.i32()? } else { 0 };
     let (mut config, mut capabilities, mut ensemble) = (None, None, None);
@@ -204,7 +239,17 @@ pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError>
         let is_named = capabilities.is_some_and(|capabilities| capabilities & NAMES_ENSEMBLE != 0);
         ensemble = reader.i64().ok().filter(|_| is_named);
     }
-    Ok(Notification { state, leader, zxid, round, epoch, version, config, capabilities, ensemble })
+    Ok(Notification {
+        state,
+        leader,
+        zxid,
+        round,
+        epoch,
+        version,
+        config,
+        capabilities,
+        ensemble,
+    })
 }
 
 /// Reads the capabilities that a Ringkeeper server sends after the configuration. Other trailing bytes are ignored, as
@@ -254,11 +299,19 @@ pub fn encode_notification(notification: &Notification<'_>, out: &mut Vec<u8>) {
 /// If a decoded value does not survive a round trip, which is a bug.
 pub fn fuzz_election(bytes: &[u8]) {
     fuzz_body(bytes);
-    let Ok(Initial::Whole { message, len }) = split_initial(bytes) else { return };
+    let Ok(Initial::Whole { message, len }) = split_initial(bytes) else {
+        return;
+    };
     if !message.addresses.is_empty() {
         let mut again = Vec::new();
         encode_initial(&message, true, &mut again);
-        assert_eq!(split_initial(&again), Ok(Initial::Whole { message, len: again.len() }));
+        assert_eq!(
+            split_initial(&again),
+            Ok(Initial::Whole {
+                message,
+                len: again.len()
+            })
+        );
     }
     let mut rest = &bytes[len..];
     while let Ok(Split::Frame { body_len }) = split_notification(rest) {
@@ -270,13 +323,24 @@ pub fn fuzz_election(bytes: &[u8]) {
 
 fn fuzz_body(body: &[u8]) {
     // Invalid UTF-8 grows when it is replaced, so only re-encode bodies that are well below the limit.
-    let Some(notification) = decode_notification(body).ok().filter(|_| body.len() < NOTIFICATION_LEN_MAX / 4) else {
+    let Some(notification) = decode_notification(body)
+        .ok()
+        .filter(|_| body.len() < NOTIFICATION_LEN_MAX / 4)
+    else {
         return;
     };
     let mut again = Vec::new();
     encode_notification(&notification, &mut again);
-    assert_eq!(split_notification(&again), Ok(Split::Frame { body_len: again.len() - frame::HEADER_LEN }));
-    assert_eq!(decode_notification(&again[frame::HEADER_LEN..]).as_ref(), Ok(&notification));
+    assert_eq!(
+        split_notification(&again),
+        Ok(Split::Frame {
+            body_len: again.len() - frame::HEADER_LEN
+        })
+    );
+    assert_eq!(
+        decode_notification(&again[frame::HEADER_LEN..]).as_ref(),
+        Ok(&notification)
+    );
 }
 
 #[cfg(test)]
@@ -293,15 +357,24 @@ mod tests {
 
     fn bytes(hex: &str) -> Vec<u8> {
         let digits = hex.trim().as_bytes();
-        digits.chunks(2).map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+        digits
+            .chunks(2)
+            .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
+            .collect()
     }
 
     fn at(host: &str, port: u16) -> ElectionAddress {
-        ElectionAddress { host: host.into(), port }
+        ElectionAddress {
+            host: host.into(),
+            port,
+        }
     }
 
     fn initial(sid: i64, addresses: &[ElectionAddress]) -> InitialMessage {
-        InitialMessage { sid, addresses: addresses.to_vec() }
+        InitialMessage {
+            sid,
+            addresses: addresses.to_vec(),
+        }
     }
 
     fn encoded_initial(message: &InitialMessage, has_many: bool) -> Vec<u8> {
@@ -360,7 +433,10 @@ mod tests {
         ] {
             assert_eq!(encoded_initial(&message, has_many), bytes);
             let len = bytes.len();
-            assert_eq!(split_initial(&[&bytes[..], b"more"].concat()), Ok(Initial::Whole { message, len }));
+            assert_eq!(
+                split_initial(&[&bytes[..], b"more"].concat()),
+                Ok(Initial::Whole { message, len })
+            );
             for cut in 0..len {
                 let Ok(Initial::Partial { total_len }) = split_initial(&bytes[..cut]) else {
                     panic!("truncated at {cut}")
@@ -393,7 +469,10 @@ mod tests {
             config: Some(config_of_six().into()),
             ..looking.clone()
         };
-        let leading = Notification { state: 2, ..following.clone() };
+        let leading = Notification {
+            state: 2,
+            ..following.clone()
+        };
         for (bytes, expected) in [
             (captured!("e03_notification_looking_from_observer"), looking),
             (captured!("e04_notification_following_reply"), following),
@@ -409,7 +488,13 @@ mod tests {
     #[test]
     fn a_first_number_that_is_not_negative_is_the_sid_of_an_old_server() {
         let bytes = [&7i64.to_be_bytes()[..], &[0; 4]].concat();
-        assert_eq!(split_initial(&bytes), Ok(Initial::Whole { message: initial(7, &[]), len: 8 }));
+        assert_eq!(
+            split_initial(&bytes),
+            Ok(Initial::Whole {
+                message: initial(7, &[]),
+                len: 8
+            })
+        );
     }
 
     #[test]
@@ -420,39 +505,81 @@ mod tests {
         };
         assert_eq!(split_initial(&(-1i64).to_be_bytes()), Err(InitialError::Version(-1)));
         for len in [i32::MIN, -1, 0, 2049, i32::MAX] {
-            assert_eq!(with(len, b""), Err(InitialError::AddressesLen(len)), "rejected before the addresses arrive");
+            assert_eq!(
+                with(len, b""),
+                Err(InitialError::AddressesLen(len)),
+                "rejected before the addresses arrive"
+            );
         }
-        for text in ["a", "a:", ":1", "a:x", "a:1:2", "a:65536", "a:+1", "[::1]", "[::1:1", "a:1|", "\u{0}"] {
-            assert_eq!(with(text.len() as i32, text.as_bytes()), Err(InitialError::Address), "{text}");
+        for text in [
+            "a", "a:", ":1", "a:x", "a:1:2", "a:65536", "a:+1", "[::1]", "[::1:1", "a:1|", "\u{0}",
+        ] {
+            assert_eq!(
+                with(text.len() as i32, text.as_bytes()),
+                Err(InitialError::Address),
+                "{text}"
+            );
         }
         assert_eq!(with(3, b"\xff:1"), Err(InitialError::Address));
         let addresses = [at("::1", 5), at("b", 6)];
-        assert_eq!(with(11, b"[::1]:5|b:6"), Ok(Initial::Whole { message: initial(1, &addresses), len: 31 }));
+        assert_eq!(
+            with(11, b"[::1]:5|b:6"),
+            Ok(Initial::Whole {
+                message: initial(1, &addresses),
+                len: 31
+            })
+        );
         assert!(encoded_initial(&initial(1, &addresses), true).ends_with(b"[::1]:5|b:6"));
     }
 
     #[test]
     fn every_length_is_treated_as_java_does() {
         let new = notification();
-        let old = Notification { version: 1, config: None, ..new.clone() };
+        let old = Notification {
+            version: 1,
+            config: None,
+            ..new.clone()
+        };
         for len in 0..28 {
             assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
         }
-        let bare = Notification { version: 0, config: None, ..new.clone() };
-        assert_eq!(decode_notification(&resized(&new, 28)).unwrap(), bare, "the epoch comes from the zxid");
+        let bare = Notification {
+            version: 0,
+            config: None,
+            ..new.clone()
+        };
+        assert_eq!(
+            decode_notification(&resized(&new, 28)).unwrap(),
+            bare,
+            "the epoch comes from the zxid"
+        );
         for len in 29..40 {
             assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
         }
-        assert_eq!(decode_notification(&resized(&new, 40)).unwrap(), bare, "the version is ignored");
+        assert_eq!(
+            decode_notification(&resized(&new, 40)).unwrap(),
+            bare,
+            "the version is ignored"
+        );
         for len in 41..44 {
             assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
             assert_eq!(decode_notification(&resized(&old, len)).unwrap(), old, "{len}");
         }
-        let empty = Notification { config: Some("".into()), ..new.clone() };
+        let empty = Notification {
+            config: Some("".into()),
+            ..new.clone()
+        };
         assert_eq!(decode_notification(&resized(&empty, 44)).unwrap(), empty);
-        assert!(decode_notification(&resized(&new, 44)).is_err(), "the configuration is truncated");
+        assert!(
+            decode_notification(&resized(&new, 44)).is_err(),
+            "the configuration is truncated"
+        );
         assert_eq!(decode_notification(&resized(&old, 99)).unwrap(), old);
-        assert_eq!(decode_notification(&resized(&new, 99)).unwrap(), new, "what follows is ignored");
+        assert_eq!(
+            decode_notification(&resized(&new, 99)).unwrap(),
+            new,
+            "what follows is ignored"
+        );
     }
 
     #[test]
@@ -466,15 +593,25 @@ mod tests {
 
     #[test]
     fn later_versions_decode_like_version_2() {
-        let later = Notification { version: 9, ..notification() };
+        let later = Notification {
+            version: 9,
+            ..notification()
+        };
         assert_eq!(decode_notification(&resized(&later, 53)).unwrap(), later);
     }
 
     #[test]
     fn capabilities_are_sent_in_a_trailer_that_java_ignores() {
-        let named = Notification { capabilities: Some(3), ensemble: Some(-7), ..notification() };
+        let named = Notification {
+            capabilities: Some(3),
+            ensemble: Some(-7),
+            ..notification()
+        };
         assert_eq!(decode_notification(&encoded(&named)[4..]).unwrap(), named);
-        let ours = Notification { capabilities: Some(1), ..notification() };
+        let ours = Notification {
+            capabilities: Some(1),
+            ..notification()
+        };
         let bytes = encoded(&ours);
         assert_eq!(decode_notification(&bytes[4..]).unwrap(), ours);
         assert_eq!(bytes.len(), encoded(&notification()).len() + 8);

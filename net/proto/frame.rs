@@ -50,7 +50,9 @@ pub fn split(received: &[u8], len_max_bytes: usize) -> Result<Split, FrameError>
     let body_len = usize::try_from(raw).ok().filter(|len| *len <= len_max_bytes);
     match body_len {
         None => Err(FrameError { raw, len_max_bytes }),
-        Some(body_len) if rest.len() < body_len => Ok(Split::Partial { total_len: HEADER_LEN + body_len }),
+        Some(body_len) if rest.len() < body_len => Ok(Split::Partial {
+            total_len: HEADER_LEN + body_len,
+        }),
         Some(body_len) => Ok(Split::Frame { body_len }),
     }
 }
@@ -59,7 +61,9 @@ pub fn split(received: &[u8], len_max_bytes: usize) -> Result<Split, FrameError>
 /// letters or digits. The server decides which commands exist.
 pub fn command_word(received: &[u8]) -> Option<[u8; 4]> {
     let word = *received.first_chunk::<4>()?;
-    word.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit()).then_some(word)
+    word.iter()
+        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+        .then_some(word)
 }
 
 /// Fuzz target: splits `bytes` into frames, as a connection would.
@@ -84,7 +88,13 @@ mod tests {
     fn the_limit_itself_is_allowed() {
         let at = |len: i32| split(&len.to_be_bytes(), LEN_MAX_DEFAULT);
         assert_eq!(at(1_048_575), Ok(Split::Partial { total_len: 1_048_579 }));
-        assert_eq!(at(1_048_576), Err(FrameError { raw: 1_048_576, len_max_bytes: LEN_MAX_DEFAULT }));
+        assert_eq!(
+            at(1_048_576),
+            Err(FrameError {
+                raw: 1_048_576,
+                len_max_bytes: LEN_MAX_DEFAULT
+            })
+        );
         assert!(at(-1).is_err());
     }
 

@@ -69,7 +69,10 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(taken)
             }
-            None => Err(DecodeError::Short { needed_bytes: count_bytes, left_bytes: self.rest.len() }),
+            None => Err(DecodeError::Short {
+                needed_bytes: count_bytes,
+                left_bytes: self.rest.len(),
+            }),
         }
     }
 
@@ -79,7 +82,10 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(*taken)
             }
-            None => Err(DecodeError::Short { needed_bytes: N, left_bytes: self.rest.len() }),
+            None => Err(DecodeError::Short {
+                needed_bytes: N,
+                left_bytes: self.rest.len(),
+            }),
         }
     }
 
@@ -222,7 +228,9 @@ impl<'o> Writer<'o> {
     /// If `count` exceeds `i32::MAX`. Nothing that arrived in a frame or fits in a reply is that large.
     #[inline]
     pub fn count(&mut self, count: Option<usize>) {
-        self.i32(count.map_or(-1, |count| i32::try_from(count).expect("a length on the wire is below 2 GiB")));
+        self.i32(count.map_or(-1, |count| {
+            i32::try_from(count).expect("a length on the wire is below 2 GiB")
+        }));
     }
 
     /// Writes a `buffer`.
@@ -408,7 +416,10 @@ mod tests {
 
     #[test]
     fn a_length_below_null_is_refused() {
-        assert_eq!(decode::<Option<&[u8]>>(&(-2i32).to_be_bytes()), Err(DecodeError::Length(-2)));
+        assert_eq!(
+            decode::<Option<&[u8]>>(&(-2i32).to_be_bytes()),
+            Err(DecodeError::Length(-2))
+        );
     }
 
     #[test]
@@ -420,19 +431,31 @@ mod tests {
     #[test]
     fn a_length_beyond_the_bytes_is_short() {
         let bytes = [0, 0, 0, 9, b'a'];
-        assert_eq!(decode::<Cow<'_, str>>(&bytes), Err(DecodeError::Short { needed_bytes: 9, left_bytes: 1 }));
+        assert_eq!(
+            decode::<Cow<'_, str>>(&bytes),
+            Err(DecodeError::Short {
+                needed_bytes: 9,
+                left_bytes: 1
+            })
+        );
     }
 
     #[test]
     fn a_huge_count_reserves_only_what_the_bytes_can_hold() {
         let mut bytes = i32::MAX.to_be_bytes().to_vec();
         bytes.extend_from_slice(&[0; 64]);
-        assert!(matches!(decode::<Vec<Cow<'_, str>>>(&bytes), Err(DecodeError::Short { .. })));
+        assert!(matches!(
+            decode::<Vec<Cow<'_, str>>>(&bytes),
+            Err(DecodeError::Short { .. })
+        ));
     }
 
     #[test]
     fn strings_borrow_unless_they_are_broken() {
-        assert!(matches!(decode::<Cow<'_, str>>(&[0, 0, 0, 2, b'/', b'a']), Ok(Cow::Borrowed("/a"))));
+        assert!(matches!(
+            decode::<Cow<'_, str>>(&[0, 0, 0, 2, b'/', b'a']),
+            Ok(Cow::Borrowed("/a"))
+        ));
         assert_eq!(decode::<Cow<'_, str>>(&[0, 0, 0, 2, b'/', 0xff]).unwrap(), "/\u{fffd}");
     }
 
@@ -443,7 +466,10 @@ mod tests {
             (b"\xed\xa0\x80b", "\u{fffd}b"),
             (b"\xed\xbf\x7f", "\u{fffd}\x7f"),
             (b"\xed\xa0\xed\xa0", "\u{fffd}\u{fffd}"),
-            (b"\xc3\xa9\xed\xa0\xbd\xed\xb8\x80\xf0\x9f\x98", "\u{e9}\u{fffd}\u{fffd}\u{fffd}"),
+            (
+                b"\xc3\xa9\xed\xa0\xbd\xed\xb8\x80\xf0\x9f\x98",
+                "\u{e9}\u{fffd}\u{fffd}\u{fffd}",
+            ),
         ] {
             assert_eq!(decode_lossy_like_java(bytes), text, "{bytes:x?}");
         }

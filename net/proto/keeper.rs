@@ -89,14 +89,21 @@ impl Extensions {
 
     /// Returns the part of these extensions that the znode at `path` announces, and its data.
     pub fn announcement(self, path: &str) -> Option<(Extensions, &'static [u8])> {
-        let found = ANNOUNCEMENTS.into_iter().find(|(at, announced, _)| *announced <= self && *at == path);
+        let found = ANNOUNCEMENTS
+            .into_iter()
+            .find(|(at, announced, _)| *announced <= self && *at == path);
         found.map(|(_, announced, data)| (announced, data))
     }
 
     /// Returns what the reply to a discovery announces. An ordinary znode, which has a czxid, announces nothing.
     pub fn announced_by(record: &[u8]) -> Extensions {
-        let data = decode::<GetDataResponse<'_>>(record).ok().filter(|it| it.stat.czxid == 0).and_then(|it| it.data);
-        let found = ANNOUNCEMENTS.into_iter().find(|(_, _, announcement)| Some(*announcement) == data);
+        let data = decode::<GetDataResponse<'_>>(record)
+            .ok()
+            .filter(|it| it.stat.czxid == 0)
+            .and_then(|it| it.data);
+        let found = ANNOUNCEMENTS
+            .into_iter()
+            .find(|(_, _, announcement)| Some(*announcement) == data);
         found.map_or(Extensions::Off, |(_, announced, _)| announced)
     }
 
@@ -105,7 +112,11 @@ impl Extensions {
     pub fn frame_len_max(self, received: &[u8], usual: usize) -> usize {
         let header = || decode::<RequestHeader>(received.get(HEADER_LEN..)?).ok();
         let may_be_long = self != Extensions::Off && header().is_none_or(|it| it.op == OpCode::MultiRead.to_wire());
-        if may_be_long { usual.max(MULTI_READ_LEN_MAX) } else { usual }
+        if may_be_long {
+            usual.max(MULTI_READ_LEN_MAX)
+        } else {
+            usual
+        }
     }
 }
 
@@ -117,11 +128,19 @@ impl KeeperOp {
 
     /// Returns the write that a learner forwards with this opcode.
     pub fn forwarded(raw: i32) -> Option<KeeperOp> {
-        if raw == KeeperOp::Multi.to_wire() { Some(KeeperOp::Multi) } else { KeeperOp::single_write(raw) }
+        if raw == KeeperOp::Multi.to_wire() {
+            Some(KeeperOp::Multi)
+        } else {
+            KeeperOp::single_write(raw)
+        }
     }
 
     fn single_write(raw: i32) -> Option<KeeperOp> {
-        let writes = [KeeperOp::CheckNotExists, KeeperOp::CreateIfNotExists, KeeperOp::RemoveRecursive];
+        let writes = [
+            KeeperOp::CheckNotExists,
+            KeeperOp::CreateIfNotExists,
+            KeeperOp::RemoveRecursive,
+        ];
         writes.into_iter().find(|op| op.to_wire() == raw)
     }
 }
@@ -146,8 +165,16 @@ pub fn fuzz_keeper(bytes: &[u8]) {
     _ = (ProxyExtensions::of_client(bytes), ProxyExtensions::of_member(bytes));
     let mut reader = Reader::new(bytes);
     while let Ok(Some(_)) = ReadOp::next(&mut reader, Extensions::All) {}
-    _ = (Extensions::announced_by(bytes), FirstRequest::new(1, Some(OpCode::GetData), bytes));
-    for op in [KeeperOp::CheckNotExists, KeeperOp::CreateIfNotExists, KeeperOp::RemoveRecursive, KeeperOp::Multi] {
+    _ = (
+        Extensions::announced_by(bytes),
+        FirstRequest::new(1, Some(OpCode::GetData), bytes),
+    );
+    for op in [
+        KeeperOp::CheckNotExists,
+        KeeperOp::CreateIfNotExists,
+        KeeperOp::RemoveRecursive,
+        KeeperOp::Multi,
+    ] {
         _ = translate_reply(op, bytes, &bytes[bytes.len() / 2..]);
     }
 }

@@ -14,5 +14,8 @@ pub mod quorum;
 pub mod record;
 
 /// The server version in the form that tools parse. It starts with the ZooKeeper release that we are compatible with.
-pub const VERSION_TEXT: &str =
-    concat!("3.9.5-ringkeeper-", env!("CARGO_PKG_VERSION"), ", built on 2026-11-20 00:00 UTC");
+pub const VERSION_TEXT: &str = concat!(
+    "3.9.5-ringkeeper-",
+    env!("CARGO_PKG_VERSION"),
+    ", built on 2026-11-20 00:00 UTC"
+);

@@ -62,15 +62,25 @@ impl Header {
         if !received.iter().zip(SIGNATURE).all(|(byte, expected)| byte == expected) {
             return Err(HeaderError::Signature);
         }
-        let Some(&[.., command, family, high, low]) = received.first_chunk::<FIXED_LEN>() else { return Ok(None) };
+        let Some(&[.., command, family, high, low]) = received.first_chunk::<FIXED_LEN>() else {
+            return Ok(None);
+        };
         let is_known = matches!(family, FAMILY_UNKNOWN | FAMILY_TCP4 | FAMILY_TCP6);
         if command != COMMAND_LOCAL && !(command == COMMAND_PROXY && is_known) {
             return Err(HeaderError::Unsupported(command, family));
         }
         let len = FIXED_LEN + usize::from(u16::from_be_bytes([high, low]));
-        let Some(body) = received.get(FIXED_LEN..len) else { return Ok(None) };
+        let Some(body) = received.get(FIXED_LEN..len) else {
+            return Ok(None);
+        };
         if command == COMMAND_LOCAL || family == FAMILY_UNKNOWN {
-            return Ok(Some((Header { addresses: None, subject: None }, len)));
+            return Ok(Some((
+                Header {
+                    addresses: None,
+                    subject: None,
+                },
+                len,
+            )));
         }
         let header = decode_body(family, &mut Reader::new(body)).ok_or(HeaderError::Malformed)?;
         Ok(Some((header, len)))
@@ -86,7 +96,10 @@ impl Header {
         };
         let (family, mut body) = match (client.ip(), server.ip()) {
             (IpAddr::V4(client), IpAddr::V4(server)) => (FAMILY_TCP4, [client.octets(), server.octets()].concat()),
-            (client, server) => (FAMILY_TCP6, [as_ipv6(client).octets(), as_ipv6(server).octets()].concat()),
+            (client, server) => (
+                FAMILY_TCP6,
+                [as_ipv6(client).octets(), as_ipv6(server).octets()].concat(),
+            ),
         };
         body.extend([client.port(), server.port()].into_iter().flat_map(u16::to_be_bytes));
         if let Some(subject) = &self.subject {
@@ -110,11 +123,22 @@ fn decode_body(family: u8, reader: &mut Reader<'_>) -> Option<Header> {
     while let Ok(field_type) = reader.u8() {
         let len = u16::from_be_bytes(array(reader)?);
         let value = reader.take(len.into()).ok()?;
-        if let Some(text) = value.strip_prefix(SUBJECT_MARKER).filter(|_| field_type == SUBJECT_TYPE) {
-            subject = Some(str::from_utf8(text).ok().filter(|text| text.len() <= SUBJECT_LEN_MAX)?.to_owned());
+        if let Some(text) = value
+            .strip_prefix(SUBJECT_MARKER)
+            .filter(|_| field_type == SUBJECT_TYPE)
+        {
+            subject = Some(
+                str::from_utf8(text)
+                    .ok()
+                    .filter(|text| text.len() <= SUBJECT_LEN_MAX)?
+                    .to_owned(),
+            );
         }
     }
-    Some(Header { addresses: Some((client, server)), subject })
+    Some(Header {
+        addresses: Some((client, server)),
+        subject,
+    })
 }
 
 fn array<const N: usize>(reader: &mut Reader<'_>) -> Option<[u8; N]> {
@@ -122,7 +146,13 @@ fn array<const N: usize>(reader: &mut Reader<'_>) -> Option<[u8; N]> {
 }
 
 fn with_length(bytes: &[u8]) -> Vec<u8> {
-    [&u16::try_from(bytes.len()).expect("the subject's length is bounded").to_be_bytes(), bytes].concat()
+    [
+        &u16::try_from(bytes.len())
+            .expect("the subject's length is bounded")
+            .to_be_bytes(),
+        bytes,
+    ]
+    .concat()
 }
 
 fn as_ipv6(address: IpAddr) -> Ipv6Addr {
@@ -137,7 +167,9 @@ fn as_ipv6(address: IpAddr) -> Ipv6Addr {
 /// # Panics
 /// If a check fails, which is a bug.
 pub fn fuzz_proxy_protocol(bytes: &[u8]) {
-    let Ok(Some((header, len))) = Header::decode(bytes) else { return };
+    let Ok(Some((header, len))) = Header::decode(bytes) else {
+        return;
+    };
     assert!((0..len).all(|len| Header::decode(&bytes[..len]) == Ok(None)));
     let again = header.encode();
     assert_eq!(Header::decode(&again), Ok(Some((header, again.len()))));
@@ -149,12 +181,19 @@ mod tests {
 
     fn header(client: &str, server: &str, subject: Option<&str>) -> Header {
         let addresses = Some((client.parse().expect("an address"), server.parse().expect("an address")));
-        Header { addresses, subject: subject.map(str::to_owned) }
+        Header {
+            addresses,
+            subject: subject.map(str::to_owned),
+        }
     }
 
     #[test]
     fn an_ipv4_header_has_the_specified_layout() {
-        let bytes = [SIGNATURE, &[0x21, 0x11, 0, 12, 10, 0, 0, 1, 10, 0, 0, 2, 0x12, 0x34, 0x08, 0x85][..]].concat();
+        let bytes = [
+            SIGNATURE,
+            &[0x21, 0x11, 0, 12, 10, 0, 0, 1, 10, 0, 0, 2, 0x12, 0x34, 0x08, 0x85][..],
+        ]
+        .concat();
         assert_eq!(header("10.0.0.1:4660", "10.0.0.2:2181", None).encode(), bytes);
     }
 
@@ -163,7 +202,10 @@ mod tests {
         for header in [
             header("10.0.0.1:1", "[::1]:2", Some("CN=alice")),
             header("[2001:db8::1]:1", "[::1]:2", Some("")),
-            Header { addresses: None, subject: None },
+            Header {
+                addresses: None,
+                subject: None,
+            },
         ] {
             let bytes = [header.encode(), b"ruok".to_vec()].concat();
             assert_eq!(Header::decode(&bytes), Ok(Some((header, bytes.len() - 4))));

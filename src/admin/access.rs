@@ -108,7 +108,12 @@ pub(super) async fn authorize(
     attempt: &AccessRequest<'_>,
     access: Access,
 ) -> Result<(), Denied> {
-    let AccessRequest { peer, caller, headers, is_ruok } = *attempt;
+    let AccessRequest {
+        peer,
+        caller,
+        headers,
+        is_ruok,
+    } = *attempt;
     let is_restricted = config.local.operators.is_loopback_only && !is_loopback(peer.address);
     match (access, caller.header) {
         (Access::Public, _) => return Ok(()),
@@ -121,7 +126,9 @@ pub(super) async fn authorize(
         return Err(Denied::NoAdminCertificate);
     }
     if access >= Access::Change
-        && headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none")
+        && headers
+            .get("sec-fetch-site")
+            .is_some_and(|site| site != "same-origin" && site != "none")
     {
         return Err(Denied::CrossSite);
     }
@@ -138,17 +145,26 @@ pub(super) async fn authorize(
     if access != Access::Root && (admitted.is_ok() || !caller.has("digest")) {
         return admitted;
     }
-    let root_acl = query_status(admin, FourLetterCommand::Ruok).await.ok_or(Denied::Unavailable)?.root_acl;
+    let root_acl = query_status(admin, FourLetterCommand::Ruok)
+        .await
+        .ok_or(Denied::Unavailable)?
+        .root_acl;
     if grants_all_by_password(&root_acl, &caller.identities) {
         return Ok(());
     }
     admitted?;
-    if grants_all(&schemes(config), &root_acl, &caller.identities) { Ok(()) } else { Err(Denied::NoRootPermission) }
+    if grants_all(&schemes(config), &root_acl, &caller.identities) {
+        Ok(())
+    } else {
+        Err(Denied::NoRootPermission)
+    }
 }
 
 /// Checks the `Host` header, which browsers always send.
 fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
-    let Some(host) = headers.get(HOST).map(|host| host.to_str().unwrap_or_default()) else { return true };
+    let Some(host) = headers.get(HOST).map(|host| host.to_str().unwrap_or_default()) else {
+        return true;
+    };
     // Container health checks use the service name, a single label. No internet site can have such a name.
     host_name::is_known(host, config) || access == Access::Status && host_name::is_single_label(host)
 }
@@ -156,7 +172,9 @@ fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
 /// Logs a warning if callers on other hosts can download or change the data because of the root's ACL.
 pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
     let operators = &admin.config.local.operators;
-    let Some(address) = operators.admin.filter(|address| !is_loopback(address.ip())) else { return };
+    let Some(address) = operators.admin.filter(|address| !is_loopback(address.ip())) else {
+        return;
+    };
     let has_data_routes = operators.snapshot_enabled || operators.restore_enabled || operators.is_page_writable;
     if !(has_data_routes || operators.balance_enabled) || operators.needs_certificate || operators.is_loopback_only {
         return;
@@ -196,7 +214,11 @@ fn needs_client_certificate(local: &LocalSettings, address: IpAddr) -> bool {
     let addresses = &local.client_addresses;
     let is_local_only = !addresses.is_empty() && addresses.iter().copied().all(is_loopback);
     let reaches_plain_port = local.client_port != 0 && (!is_local_only || is_loopback(address));
-    !reaches_plain_port && local.tls.as_ref().is_some_and(|tls| tls.stores.rules.client_auth == ClientAuth::Need)
+    !reaches_plain_port
+        && local
+            .tls
+            .as_ref()
+            .is_some_and(|tls| tls.stores.rules.client_auth == ClientAuth::Need)
 }
 
 fn is_loopback(address: IpAddr) -> bool {
@@ -211,9 +233,16 @@ fn grants_all(schemes: &Schemes, acl: &AclList, identities: &[Identity]) -> bool
 /// Whether the entries with the hash of the caller's password grant every permission.
 fn grants_all_by_password(acl: &AclList, identities: &[Identity]) -> bool {
     let is_callers = |entry: &&Acl| {
-        &*entry.scheme == "digest" && identities.iter().any(|own| own.scheme == entry.scheme && own.id == entry.id)
+        &*entry.scheme == "digest"
+            && identities
+                .iter()
+                .any(|own| own.scheme == entry.scheme && own.id == entry.id)
     };
-    acl.iter().filter(is_callers).fold(0, |granted, entry| granted | entry.perms) & perms::ALL == perms::ALL
+    acl.iter()
+        .filter(is_callers)
+        .fold(0, |granted, entry| granted | entry.perms)
+        & perms::ALL
+        == perms::ALL
 }
 
 #[cfg(test)]
@@ -227,6 +256,9 @@ mod tests {
         let bob = [Identity::new("digest", "bob:x")];
         assert!(grants_all(&Schemes::default(), &list("bob:x"), &bob));
         assert!(!grants_all(&Schemes::default(), &list("eve:x"), &bob));
-        assert!(!grants_all_by_password(&list("bob:x"), &bob), "reading and writing are granted to the world");
+        assert!(
+            !grants_all_by_password(&list("bob:x"), &bob),
+            "reading and writing are granted to the world"
+        );
     }
 }

@@ -75,12 +75,18 @@ pub(super) struct Failure {
 
 impl Failure {
     fn bad_request(reason: impl Into<String>) -> Failure {
-        Failure { status: StatusCode::BAD_REQUEST, reason: reason.into() }
+        Failure {
+            status: StatusCode::BAD_REQUEST,
+            reason: reason.into(),
+        }
     }
 
     fn not_responding() -> Failure {
         let reason = "the server is not responding: it is starting, stopping or overloaded".to_owned();
-        Failure { status: StatusCode::SERVICE_UNAVAILABLE, reason }
+        Failure {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            reason,
+        }
     }
 }
 
@@ -88,7 +94,10 @@ impl Failure {
 pub(super) async fn run(admin: &AdminState, route: BalanceRoute, body: Incoming) -> Result<Value, Failure> {
     if !admin.config.local.operators.balance_enabled && route != BalanceRoute::DrainStatus {
         let reason = "this command is disabled; set ringkeeper.admin.balance.enabled=true".to_owned();
-        return Err(Failure { status: StatusCode::FORBIDDEN, reason });
+        return Err(Failure {
+            status: StatusCode::FORBIDDEN,
+            reason,
+        });
     }
     Ok(match route {
         BalanceRoute::Shed => shed(admin, &read(body).await?).await?,
@@ -101,36 +110,54 @@ pub(super) async fn run(admin: &AdminState, route: BalanceRoute, body: Incoming)
 
 /// Parses arbitrary bytes as each request body, and as the identity that the commands read, for the fuzzer.
 pub(super) fn fuzz(bytes: &[u8]) {
-    drop((parse::<DrainRequest>(bytes), parse::<RebalanceRequest>(bytes), parse::<Identity>(bytes)));
+    drop((
+        parse::<DrainRequest>(bytes),
+        parse::<RebalanceRequest>(bytes),
+        parse::<Identity>(bytes),
+    ));
     assert!(percentage(bytes).unwrap_or(0) <= 100);
 }
 
 async fn shed(admin: &AdminState, body: &[u8]) -> Result<Value, Failure> {
     if own_status(admin).await?.mode == Mode::Idle {
         // ZooKeeper returns this error with status 200.
-        return Err(Failure { status: StatusCode::OK, reason: NOT_SERVING.to_owned() });
+        return Err(Failure {
+            status: StatusCode::OK,
+            reason: NOT_SERVING.to_owned(),
+        });
     }
     let percentage = percentage(body)?;
-    let closed = Closer::new(admin).close_any(Group::Percentage(percentage), usize::MAX).await?.closed;
+    let closed = Closer::new(admin)
+        .close_any(Group::Percentage(percentage), usize::MAX)
+        .await?
+        .closed;
     tracing::info!(closed, percentage, "connections shed on request");
     Ok(json!({ "connections_shed": closed, "percentage_requested": percentage }))
 }
 
 /// Parses the body of `shed_connections`, with ZooKeeper's conversions and error texts.
 fn percentage(body: &[u8]) -> Result<u8, Failure> {
-    let request = if body.trim_ascii().is_empty() { Value::Null } else { parse(body)? };
+    let request = if body.trim_ascii().is_empty() {
+        Value::Null
+    } else {
+        parse(body)?
+    };
     let number = match request.get("percentage") {
         None => return Err(Failure::bad_request("Missing required field: percentage")),
         Some(Value::String(text)) => text.trim().parse().ok(),
         Some(Value::Bool(is_true)) => Some(f64::from(*is_true)),
         Some(other) => other.as_f64(),
     };
-    let whole = u8::try_from(number.unwrap_or(0.0) as i64).ok().filter(|whole| *whole <= 100);
+    let whole = u8::try_from(number.unwrap_or(0.0) as i64)
+        .ok()
+        .filter(|whole| *whole <= 100);
     whole.ok_or_else(|| Failure::bad_request("Percentage must be between 0 and 100"))
 }
 
 async fn read(body: Incoming) -> Result<Vec<u8>, Failure> {
-    let body = timeout(QUERY_TIMEOUT, Limited::new(body, BODY_LEN_MAX).collect()).await.map_err(unreadable)?;
+    let body = timeout(QUERY_TIMEOUT, Limited::new(body, BODY_LEN_MAX).collect())
+        .await
+        .map_err(unreadable)?;
     Ok(body.map_err(unreadable)?.to_bytes().into())
 }
 
@@ -143,10 +170,16 @@ fn unreadable(error: impl std::fmt::Display) -> Failure {
 }
 
 async fn own_status(admin: &AdminState) -> Result<StatusReport, Failure> {
-    query_status(admin, FourLetterCommand::Ruok).await.ok_or_else(Failure::not_responding)
+    query_status(admin, FourLetterCommand::Ruok)
+        .await
+        .ok_or_else(Failure::not_responding)
 }
 
 /// Returns this member's server id, or 0 on a standalone server.
 fn own_id(admin: &AdminState) -> u64 {
-    admin.config.membership.as_ref().map_or(0, |membership| membership.my_id.to_u64())
+    admin
+        .config
+        .membership
+        .as_ref()
+        .map_or(0, |membership| membership.my_id.to_u64())
 }

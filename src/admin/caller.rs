@@ -51,16 +51,26 @@ pub(super) struct Caller {
 impl Caller {
     /// Authenticates a request. Wrong credentials give no identity.
     pub(super) fn new(peer: &Peer, headers: &HeaderMap, auth: &Auth) -> Caller {
-        let mut caller =
-            Caller { address: peer.address, header: Header::Missing, identities: Vec::new(), password: None };
+        let mut caller = Caller {
+            address: peer.address,
+            header: Header::Missing,
+            identities: Vec::new(),
+            password: None,
+        };
         if let Certificate::Identity(subject) = &peer.certificate {
             caller.identities.push(Identity::new("x509", subject));
             caller
                 .identities
                 .extend((auth.x509_super.as_deref() == Some(&**subject)).then(|| Identity::new("super", "")));
         }
-        let forwarded = headers.get_all("x-forwarded-for").iter().next_back().filter(|_| auth.uses_forwarded_for);
-        let address = forwarded.map_or(Ok(peer.address), |value| last_forwarded(value.as_bytes())).ok();
+        let forwarded = headers
+            .get_all("x-forwarded-for")
+            .iter()
+            .next_back()
+            .filter(|_| auth.uses_forwarded_for);
+        let address = forwarded
+            .map_or(Ok(peer.address), |value| last_forwarded(value.as_bytes()))
+            .ok();
         caller.address = address.unwrap_or(peer.address);
         if let Some(value) = headers.get(AUTHORIZATION) {
             let value = String::from_utf8_lossy(value.as_bytes());
@@ -78,17 +88,22 @@ impl Caller {
     ///
     /// Each name is prefixed with its scheme, because any caller can choose a `digest` name such as `super`.
     pub(super) fn names(&self, with_digest_users: bool) -> String {
-        let names = self.identities.iter().filter_map(|Identity { scheme, id }| match &**scheme {
-            "digest" => with_digest_users.then(|| format!("digest:{}", id.split(':').next().unwrap_or_default())),
-            "super" => Some("super".to_owned()),
-            "ip" => None,
-            _ => Some(format!("{scheme}:{id}")),
-        });
+        let names = self
+            .identities
+            .iter()
+            .filter_map(|Identity { scheme, id }| match &**scheme {
+                "digest" => with_digest_users.then(|| format!("digest:{}", id.split(':').next().unwrap_or_default())),
+                "super" => Some("super".to_owned()),
+                "ip" => None,
+                _ => Some(format!("{scheme}:{id}")),
+            });
         names.chain([java_address(self.address)]).collect::<Vec<_>>().join(",")
     }
 
     fn add_credentials(&mut self, value: &str, address: Option<IpAddr>, auth: &Auth) -> Option<Header> {
-        let (scheme, credentials) = value.split_once(' ').map_or((value, None), |(scheme, rest)| (scheme, Some(rest)));
+        let (scheme, credentials) = value
+            .split_once(' ')
+            .map_or((value, None), |(scheme, rest)| (scheme, Some(rest)));
         match (scheme, credentials) {
             ("x509", _) if self.has("x509") => {}
             ("ip", None) => self.identities.push(Identity::new("ip", &java_address(address?))),
@@ -96,7 +111,8 @@ impl Caller {
             ("digest", Some(password)) => self.add_digest(auth, password)?,
             (scheme, Some(encoded)) if scheme.eq_ignore_ascii_case("basic") => {
                 let password = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
-                self.identities.extend(sasl_identities(auth, &password).unwrap_or_default());
+                self.identities
+                    .extend(sasl_identities(auth, &password).unwrap_or_default());
                 // The digest scheme may be disabled.
                 let _ = self.add_digest(auth, &password);
                 return Some(Header::Basic);
@@ -129,7 +145,12 @@ fn sasl_identities(auth: &Auth, credentials: &str) -> Option<Vec<Identity>> {
 
 /// Returns the address that the nearest proxy added. The client can forge the ones before it.
 fn last_forwarded(header: &[u8]) -> Result<IpAddr, AddrParseError> {
-    String::from_utf8_lossy(header).rsplit(',').next().unwrap_or_default().trim().parse()
+    String::from_utf8_lossy(header)
+        .rsplit(',')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .parse()
 }
 
 /// Authenticates arbitrary header values, for the fuzzer.
@@ -137,11 +158,17 @@ fn last_forwarded(header: &[u8]) -> Result<IpAddr, AddrParseError> {
 /// # Panics
 /// If they make the caller a super user, or give it a certificate's identity.
 pub(super) fn fuzz(bytes: &[u8], auth: &Auth) {
-    let Ok(value) = hyper::header::HeaderValue::from_bytes(bytes) else { return };
+    let Ok(value) = hyper::header::HeaderValue::from_bytes(bytes) else {
+        return;
+    };
     let mut headers = HeaderMap::new();
     headers.insert("x-forwarded-for", value.clone());
     headers.insert(AUTHORIZATION, value);
-    let peer = Peer { address: IpAddr::from([127, 0, 0, 1]), is_tls: false, certificate: Certificate::None };
+    let peer = Peer {
+        address: IpAddr::from([127, 0, 0, 1]),
+        is_tls: false,
+        certificate: Certificate::None,
+    };
     let caller = Caller::new(&peer, &headers, auth);
     assert!(!caller.has("super") && !caller.has("x509"), "{}", caller.names(true));
 }
@@ -152,7 +179,11 @@ mod tests {
 
     #[test]
     fn only_the_nearest_proxy_is_trusted() {
-        let last = |header: &str| last_forwarded(header.as_bytes()).map(|address| address.to_string()).ok();
+        let last = |header: &str| {
+            last_forwarded(header.as_bytes())
+                .map(|address| address.to_string())
+                .ok()
+        };
         assert_eq!(last("10.0.0.1, 10.0.0.2").as_deref(), Some("10.0.0.2"));
         assert_eq!(last("::1").as_deref(), Some("::1"));
         assert_eq!((last("10.0.0.1, unknown"), last("")), (None, None));

@@ -23,7 +23,11 @@ pub(super) struct Command {
 }
 
 const fn command(names: &'static [&'static str], access: Access, make: Handler) -> Command {
-    Command { names, access, handler: make }
+    Command {
+        names,
+        access,
+        handler: make,
+    }
 }
 
 enum Handler {
@@ -38,39 +42,111 @@ enum Handler {
 const NO_FIELDS: fn(&AdminState, &StatusReport) -> Fields = |_, _| Ok(json!({}));
 
 pub(super) static ALL: &[Command] = &[
-    command(&["configuration", "conf", "config"], Status, Query(FourLetterCommand::Ruok, answer::configuration)),
-    command(&["connection_stat_reset", "crst"], Change, Query(FourLetterCommand::Crst, NO_FIELDS)),
-    command(&["connections", "cons"], Data, Query(FourLetterCommand::Cons, answer::connections)),
+    command(
+        &["configuration", "conf", "config"],
+        Status,
+        Query(FourLetterCommand::Ruok, answer::configuration),
+    ),
+    command(
+        &["connection_stat_reset", "crst"],
+        Change,
+        Query(FourLetterCommand::Crst, NO_FIELDS),
+    ),
+    command(
+        &["connections", "cons"],
+        Data,
+        Query(FourLetterCommand::Cons, answer::connections),
+    ),
     command(&["dirs"], Status, Query(FourLetterCommand::Ruok, answer::dirs)),
     command(&["dump"], Data, Query(FourLetterCommand::Dump, answer::dump)),
     command(&["environment", "env", "envi"], Data, Here(answer::environment)),
     command(&["get_trace_mask", "gtmk"], Status, Here(answer::trace_mask)),
     command(&["hash"], Status, Query(FourLetterCommand::Hash, answer::hash)),
-    command(&["initial_configuration", "icfg"], Data, Query(FourLetterCommand::Ruok, answer::initial_configuration)),
-    command(&["is_read_only", "isro"], Status, Query(FourLetterCommand::Ruok, answer::is_read_only)),
-    command(&["last_snapshot", "lsnp"], Status, Query(FourLetterCommand::Ruok, answer::last_snapshot)),
-    command(&["leader", "lead"], Status, Query(FourLetterCommand::Mntr, answer::leader)),
-    command(&["monitor", "mntr"], Status, Query(FourLetterCommand::Mntr, answer::monitor)),
-    command(&["observer_connection_stat_reset", "orst"], Change, Query(FourLetterCommand::Ruok, NO_FIELDS)),
-    command(&["observers", "obsr"], Status, Query(FourLetterCommand::Mntr, answer::observers)),
+    command(
+        &["initial_configuration", "icfg"],
+        Data,
+        Query(FourLetterCommand::Ruok, answer::initial_configuration),
+    ),
+    command(
+        &["is_read_only", "isro"],
+        Status,
+        Query(FourLetterCommand::Ruok, answer::is_read_only),
+    ),
+    command(
+        &["last_snapshot", "lsnp"],
+        Status,
+        Query(FourLetterCommand::Ruok, answer::last_snapshot),
+    ),
+    command(
+        &["leader", "lead"],
+        Status,
+        Query(FourLetterCommand::Mntr, answer::leader),
+    ),
+    command(
+        &["monitor", "mntr"],
+        Status,
+        Query(FourLetterCommand::Mntr, answer::monitor),
+    ),
+    command(
+        &["observer_connection_stat_reset", "orst"],
+        Change,
+        Query(FourLetterCommand::Ruok, NO_FIELDS),
+    ),
+    command(
+        &["observers", "obsr"],
+        Status,
+        Query(FourLetterCommand::Mntr, answer::observers),
+    ),
     command(&["ruok"], Status, Query(FourLetterCommand::Ruok, NO_FIELDS)),
-    command(&["server_stats", "srvr"], Status, Query(FourLetterCommand::Srvr, answer::server_stats)),
+    command(
+        &["server_stats", "srvr"],
+        Status,
+        Query(FourLetterCommand::Srvr, answer::server_stats),
+    ),
     command(&["set_trace_mask", "stmk"], Change, Here(answer::set_trace_mask)),
-    command(&["stat_reset", "srst"], Change, Query(FourLetterCommand::Srst, NO_FIELDS)),
+    command(
+        &["stat_reset", "srst"],
+        Change,
+        Query(FourLetterCommand::Srst, NO_FIELDS),
+    ),
     command(&["stats", "stat"], Data, Query(FourLetterCommand::Stat, answer::stats)),
     command(&["system_properties", "sysp"], Data, Here(answer::system_properties)),
-    command(&["voting_view"], Status, Query(FourLetterCommand::Ruok, answer::voting_view)),
-    command(&["watch_summary", "wchs"], Status, Query(FourLetterCommand::Wchs, answer::watch_summary)),
-    command(&["watches", "wchc"], Data, Query(FourLetterCommand::Wchc, answer::watches)),
-    command(&["watches_by_path", "wchp"], Data, Query(FourLetterCommand::Wchp, answer::watches_by_path)),
-    command(&["zabstate"], Status, QueryAlways(FourLetterCommand::Mntr, answer::zab_state)),
+    command(
+        &["voting_view"],
+        Status,
+        Query(FourLetterCommand::Ruok, answer::voting_view),
+    ),
+    command(
+        &["watch_summary", "wchs"],
+        Status,
+        Query(FourLetterCommand::Wchs, answer::watch_summary),
+    ),
+    command(
+        &["watches", "wchc"],
+        Data,
+        Query(FourLetterCommand::Wchc, answer::watches),
+    ),
+    command(
+        &["watches_by_path", "wchp"],
+        Data,
+        Query(FourLetterCommand::Wchp, answer::watches_by_path),
+    ),
+    command(
+        &["zabstate"],
+        Status,
+        QueryAlways(FourLetterCommand::Mntr, answer::zab_state),
+    ),
 ];
 
 pub(super) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 /// Returns the HTML page that lists all commands.
 pub(super) fn list(url: &str) -> String {
-    let mut names: Vec<&str> = ALL.iter().map(|command| command.names[0]).chain(["restore", "snapshot"]).collect();
+    let mut names: Vec<&str> = ALL
+        .iter()
+        .map(|command| command.names[0])
+        .chain(["restore", "snapshot"])
+        .collect();
     names.sort_unstable();
     names.into_iter().fold(String::new(), |mut page, name| {
         // Writing into a String cannot fail.
@@ -110,5 +186,9 @@ pub(super) fn success(name: &str, mut fields: Value) -> AdminResponse {
 
 /// The response of a command that failed.
 pub(super) fn failure(name: &str, status: StatusCode, error: &str) -> AdminResponse {
-    AdminResponse::new(status, JSON, format!("{:#}\n", json!({ "command": name, "error": error })))
+    AdminResponse::new(
+        status,
+        JSON,
+        format!("{:#}\n", json!({ "command": name, "error": error })),
+    )
 }

@@ -32,14 +32,23 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(port: HttpPort, peer: Peer) -> Connection {
-        Connection { port, peer, logged: Mutex::default(), pending_reply: Mutex::default() }
+        Connection {
+            port,
+            peer,
+            logged: Mutex::default(),
+            pending_reply: Mutex::default(),
+        }
     }
 
     /// Handles one request.
     pub(super) async fn answer(&self, admin: &AdminState, request: Request<Incoming>) -> AdminResponse {
         let reloaded = admin.reloads.latest();
         let config = reloaded.as_deref().unwrap_or(&admin.config);
-        let found = route::resolve(request.method(), request.uri().path(), &config.local.operators.command_url);
+        let found = route::resolve(
+            request.method(),
+            request.uri().path(),
+            &config.local.operators.command_url,
+        );
         let Some((route, access)) =
             found.filter(|(_, access)| self.port == HttpPort::Admin || *access == Access::Public)
         else {
@@ -47,7 +56,12 @@ impl Connection {
         };
         let caller = Caller::new(&self.peer, request.headers(), &config.local.auth);
         let is_ruok = name(route) == "ruok";
-        let attempt = AccessRequest { peer: &self.peer, caller: &caller, headers: request.headers(), is_ruok };
+        let attempt = AccessRequest {
+            peer: &self.peer,
+            caller: &caller,
+            headers: request.headers(),
+            is_ruok,
+        };
         match authorize(admin, config, &attempt, access).await {
             Ok(()) => self.run(admin, config, route, &caller, request).await,
             Err(denied) => reject(config, (route, access), &caller, &denied),
@@ -87,7 +101,10 @@ impl Connection {
                 Entry::new(name(route), caller, config).failed(reason);
                 commands::failure(name(route), StatusCode::SERVICE_UNAVAILABLE, reason)
             }
-            Route::Snapshot => logged(&Entry::new("snapshot", caller, config), snapshot::answer(admin, query).await),
+            Route::Snapshot => logged(
+                &Entry::new("snapshot", caller, config),
+                snapshot::answer(admin, query).await,
+            ),
             Route::Log => self.logged_once(Entry::new("log", caller, config), log::answer(admin, query).await),
             Route::RestoreWithoutBody => commands::failure(
                 "restore",
@@ -99,7 +116,13 @@ impl Connection {
                 restore::answer(admin, entry, request.into_body(), &self.pending_reply).await
             }
             Route::Balance(route) => {
-                self.balance(admin, route, Entry::new(route.name(), caller, config), request.into_body()).await
+                self.balance(
+                    admin,
+                    route,
+                    Entry::new(route.name(), caller, config),
+                    request.into_body(),
+                )
+                .await
             }
         }
     }
@@ -172,7 +195,10 @@ async fn ready(admin: &AdminState) -> AdminResponse {
         let reason = "this member's data is damaged, and it waits for a leader's state";
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason);
     }
-    match query_status(admin, FourLetterCommand::Ruok).await.map(|report| report.mode) {
+    match query_status(admin, FourLetterCommand::Ruok)
+        .await
+        .map(|report| report.mode)
+    {
         Some(Mode::Idle | Mode::ReadOnly) => {
             AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this member has no leader")
         }

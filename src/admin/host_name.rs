@@ -13,7 +13,11 @@ pub(super) fn is_known(host: &str, config: &Config) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     let uname = rustix::system::uname();
     let own = ["localhost"].into_iter().chain(uname.nodename().to_str());
-    let members = config.membership.iter().flat_map(|membership| &membership.members).map(|member| &*member.host);
+    let members = config
+        .membership
+        .iter()
+        .flat_map(|membership| &membership.members)
+        .map(|member| &*member.host);
     let mut configured = config.local.operators.host_names.iter().map(|name| &**name);
     name.parse::<IpAddr>().is_ok()
         || own.chain(members).any(|known| known.eq_ignore_ascii_case(name))
@@ -52,11 +56,24 @@ mod tests {
     fn only_addresses_and_configured_names_are_known() {
         let names = Define::parse("ringkeeper.admin.hostNames=zk.example, *.svc.example");
         let config = config::load(None, &[names]).unwrap().config;
-        for host in ["127.0.0.1:8080", "[::1]:8080", "LocalHost.:8080", "10.0.0.7", "ZK.example:80", "a.b.svc.example"]
-        {
+        for host in [
+            "127.0.0.1:8080",
+            "[::1]:8080",
+            "LocalHost.:8080",
+            "10.0.0.7",
+            "ZK.example:80",
+            "a.b.svc.example",
+        ] {
             assert!(is_known(host, &config), "{host}");
         }
-        for host in ["rebound.example:8080", "127.0.0.1.example", "", "[::1", "localhost.example", "xsvc.example"] {
+        for host in [
+            "rebound.example:8080",
+            "127.0.0.1.example",
+            "",
+            "[::1",
+            "localhost.example",
+            "xsvc.example",
+        ] {
             assert!(!is_known(host, &config), "{host}");
         }
     }

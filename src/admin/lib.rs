@@ -126,8 +126,15 @@ struct AdminResponse {
 
 impl AdminResponse {
     fn new(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> AdminResponse {
-        let body = Full::new(body.into()).map_err(|never: Infallible| match never {}).boxed_unsync();
-        AdminResponse { status, kind, headers: Vec::new(), body }
+        let body = Full::new(body.into())
+            .map_err(|never: Infallible| match never {})
+            .boxed_unsync();
+        AdminResponse {
+            status,
+            kind,
+            headers: Vec::new(),
+            body,
+        }
     }
 
     fn text(status: StatusCode, body: &str) -> AdminResponse {
@@ -145,10 +152,16 @@ impl AdminResponse {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(self.kind));
         if has_tls {
-            headers.insert(STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=86400; includeSubDomains"));
+            headers.insert(
+                STRICT_TRANSPORT_SECURITY,
+                HeaderValue::from_static("max-age=86400; includeSubDomains"),
+            );
         }
         for (name, value) in self.headers {
-            headers.insert(name, value.parse().expect("header values are made of constants and numbers"));
+            headers.insert(
+                name,
+                value.parse().expect("header values are made of constants and numbers"),
+            );
         }
         response
     }
@@ -157,19 +170,35 @@ impl AdminResponse {
 /// Returns the address at which this server can connect to itself as a client. This is the TLS port if there is no
 /// plaintext port.
 pub fn own_address(local: &LocalSettings) -> Address {
-    let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref()).filter(|_| local.client_port == 0);
-    let (addresses, port) =
-        secure.map_or((&local.client_addresses, local.client_port), |(addresses, port)| (addresses, *port));
-    let host = addresses.first().map_or_else(|| "localhost".to_owned(), IpAddr::to_string);
-    Address { host: host.into(), port }
+    let secure = local
+        .tls
+        .as_ref()
+        .and_then(|tls| tls.port.as_ref())
+        .filter(|_| local.client_port == 0);
+    let (addresses, port) = secure.map_or((&local.client_addresses, local.client_port), |(addresses, port)| {
+        (addresses, *port)
+    });
+    let host = addresses
+        .first()
+        .map_or_else(|| "localhost".to_owned(), IpAddr::to_string);
+    Address {
+        host: host.into(),
+        port,
+    }
 }
 
 /// Listens on the configured ports. If a port cannot be bound, the server continues without it.
 pub fn start(admin: AdminState) {
     let operators = &admin.config.local.operators;
-    let configured = [(HttpPort::Admin, operators.admin), (HttpPort::Metrics, operators.metrics)];
+    let configured = [
+        (HttpPort::Admin, operators.admin),
+        (HttpPort::Metrics, operators.metrics),
+    ];
     let mut listeners = Vec::new();
-    for (port, address) in configured.into_iter().filter_map(|(port, address)| Some((port, address?))) {
+    for (port, address) in configured
+        .into_iter()
+        .filter_map(|(port, address)| Some((port, address?)))
+    {
         match net::listener::bind_std(address) {
             Ok(listener) => listeners.push((port, listener)),
             Err(error) => tracing::warn!(
@@ -181,7 +210,9 @@ pub fn start(admin: AdminState) {
     if listeners.is_empty() && rebalance_rate(&admin.config).is_none() {
         return;
     }
-    let started = thread::Builder::new().name("http".to_owned()).spawn(|| run(Arc::new(admin), listeners));
+    let started = thread::Builder::new()
+        .name("http".to_owned())
+        .spawn(|| run(Arc::new(admin), listeners));
     if let Err(error) = started {
         tracing::warn!("cannot start the HTTP thread: {error}");
     }
@@ -248,15 +279,39 @@ async fn handshake(
 
 async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::TcpStream, address: IpAddr) {
     let idle = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
-    let limit = if port == HttpPort::Admin && admin.secure.is_some() { tls::HANDSHAKE_TIMEOUT } else { idle };
-    let Ok(has_header) = http_server::skip_proxy_header(&mut stream, limit).await else { return };
+    let limit = if port == HttpPort::Admin && admin.secure.is_some() {
+        tls::HANDSHAKE_TIMEOUT
+    } else {
+        idle
+    };
+    let Ok(has_header) = http_server::skip_proxy_header(&mut stream, limit).await else {
+        return;
+    };
     // A failed handshake is the client's problem, and not worth a log line.
-    let Ok((stream, certificate)) = handshake(&admin, port, stream).await else { return };
+    let Ok((stream, certificate)) = handshake(&admin, port, stream).await else {
+        return;
+    };
     // A load balancer's callers must not get the rights of its address.
     let port = if has_header { HttpPort::Metrics } else { port };
-    let requests = Connection::new(port, Peer { address, is_tls: matches!(stream, Stream::Tls(_)), certificate });
-    let answer = |request| async { requests.answer(&admin, request).await.into_response(admin.secure.is_some()) };
-    let lifetime = if port == HttpPort::Admin { ADMIN_CONNECTION_LIFETIME_MAX } else { http_server::METRICS_LIFETIME };
+    let requests = Connection::new(
+        port,
+        Peer {
+            address,
+            is_tls: matches!(stream, Stream::Tls(_)),
+            certificate,
+        },
+    );
+    let answer = |request| async {
+        requests
+            .answer(&admin, request)
+            .await
+            .into_response(admin.secure.is_some())
+    };
+    let lifetime = if port == HttpPort::Admin {
+        ADMIN_CONNECTION_LIFETIME_MAX
+    } else {
+        http_server::METRICS_LIFETIME
+    };
     match stream {
         Stream::Plain(stream) => http_server::serve(stream, idle, lifetime, answer).await,
         Stream::Tls(stream) => http_server::serve(stream, idle, lifetime, answer).await,
@@ -271,7 +326,11 @@ fn not_responding() -> AdminResponse {
 }
 
 async fn query_status(admin: &AdminState, word: FourLetterCommand) -> Option<StatusReport> {
-    let limit = if word.scans_clients() { SCAN_TIMEOUT } else { QUERY_TIMEOUT };
+    let limit = if word.scans_clients() {
+        SCAN_TIMEOUT
+    } else {
+        QUERY_TIMEOUT
+    };
     let report = timeout(limit, admin.status_queries.request(word)).await.ok().flatten();
     report.filter(|report| report.is_complete || !word.scans_clients())
 }

@@ -39,39 +39,84 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
 
 async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, AdminResponse> {
     let parameter = |prefix| query.split('&').find_map(|pair| pair.strip_prefix(prefix));
-    let after = parameter("after=0x").and_then(|zxid| u64::from_str_radix(zxid, 16).ok()).map(Zxid::from_u64);
+    let after = parameter("after=0x")
+        .and_then(|zxid| u64::from_str_radix(zxid, 16).ok())
+        .map(Zxid::from_u64);
     let usage = "the parameter after must be a zxid, as in /log?after=0x5";
     let after = after.ok_or_else(|| AdminResponse::text(StatusCode::BAD_REQUEST, usage))?;
     let synced_at = (parameter("sync=") == Some("true")).then(|| Now::read().wall.to_i64());
-    let upto = if synced_at.is_some() { sync(admin).await? } else { last_applied(admin).await? };
+    let upto = if synced_at.is_some() {
+        sync(admin).await?
+    } else {
+        last_applied(admin).await?
+    };
     let backup = parameter("backup=").and_then(|id| id.parse().ok()).unwrap_or(0);
     let read = async {
-        admin.backups.positions.request(BackupPosition { backup, after: after.min(upto) }).await?;
-        if after < upto { admin.backups.log.request(LogRange { after, upto }).await } else { Some(Some(Vec::new())) }
+        admin
+            .backups
+            .positions
+            .request(BackupPosition {
+                backup,
+                after: after.min(upto),
+            })
+            .await?;
+        if after < upto {
+            admin.backups.log.request(LogRange { after, upto }).await
+        } else {
+            Some(Some(Vec::new()))
+        }
     };
-    let entries = timeout(READ_TIMEOUT, read).await.ok().flatten().ok_or_else(not_responding)?;
+    let entries = timeout(READ_TIMEOUT, read)
+        .await
+        .ok()
+        .flatten()
+        .ok_or_else(not_responding)?;
     let entries = entries.ok_or_else(|| {
-        AdminResponse::text(StatusCode::GONE, "the log no longer contains the transactions after this zxid")
+        AdminResponse::text(
+            StatusCode::GONE,
+            "the log no longer contains the transactions after this zxid",
+        )
     })?;
     let mut body = log_header().to_vec();
     entries.iter().for_each(|(_, entry)| push_log_entry(entry, &mut body));
     let mut headers = vec![("last_zxid", format!("0x{:x}", upto.to_u64()))];
     headers.extend(synced_at.map(|time| ("synced_at", time.to_string())));
     if after > upto {
-        let report = query_status(admin, FourLetterCommand::Mntr).await.ok_or_else(not_responding)?;
-        headers.extend(report.replica.ensemble.as_ref().map(|ensemble| ("epoch", ensemble.epoch.to_string())));
+        let report = query_status(admin, FourLetterCommand::Mntr)
+            .await
+            .ok_or_else(not_responding)?;
+        headers.extend(
+            report
+                .replica
+                .ensemble
+                .as_ref()
+                .map(|ensemble| ("epoch", ensemble.epoch.to_string())),
+        );
     }
-    Ok(AdminResponse { headers, ..AdminResponse::new(StatusCode::OK, BYTES, body) })
+    Ok(AdminResponse {
+        headers,
+        ..AdminResponse::new(StatusCode::OK, BYTES, body)
+    })
 }
 
 async fn last_applied(admin: &AdminState) -> Result<Zxid, AdminResponse> {
-    let report = query_status(admin, FourLetterCommand::Srvr).await.ok_or_else(not_responding)?;
-    if matches!(report.mode, Mode::Idle | Mode::ReadOnly) { Err(no_quorum()) } else { Ok(report.summary.zxid) }
+    let report = query_status(admin, FourLetterCommand::Srvr)
+        .await
+        .ok_or_else(not_responding)?;
+    if matches!(report.mode, Mode::Idle | Mode::ReadOnly) {
+        Err(no_quorum())
+    } else {
+        Ok(report.summary.zxid)
+    }
 }
 
 async fn sync(admin: &AdminState) -> Result<Zxid, AdminResponse> {
     let limit = SYNC_TIMEOUT_MIN.max(Duration::from_millis(admin.config.ensemble.tick_time_ms.into()));
-    timeout(limit, admin.backups.barriers.request(())).await.ok().flatten().ok_or_else(no_quorum)
+    timeout(limit, admin.backups.barriers.request(()))
+        .await
+        .ok()
+        .flatten()
+        .ok_or_else(no_quorum)
 }
 
 fn no_quorum() -> AdminResponse {

@@ -76,7 +76,10 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
         hash(&style)
     );
     let html = MARKUP.replacen("</style>", &format!("{style}</style>"), 1);
-    Page { html: html.replacen("</script>", &format!("{script}</script>"), 1), policy }
+    Page {
+        html: html.replacen("</script>", &format!("{script}</script>"), 1),
+        policy,
+    }
 });
 
 /// The page, or one of the requests of its script.
@@ -99,7 +102,9 @@ pub(super) async fn answer(
     caller: &Caller,
     request: Request<Incoming>,
 ) -> AdminResponse {
-    let answer = run(admin, route, caller, request).await.unwrap_or_else(|refusal| refusal);
+    let answer = run(admin, route, caller, request)
+        .await
+        .unwrap_or_else(|refusal| refusal);
     answer
         .with_header("content-security-policy", &PAGE.policy)
         .with_header("cache-control", "no-store")
@@ -116,13 +121,18 @@ async fn run(
     let value = match route {
         PageRoute::Html => return Ok(AdminResponse::new(StatusCode::OK, HTML, PAGE.html.as_str())),
         PageRoute::Now => {
-            let since = request.uri().query().and_then(|query| query.strip_prefix("since=")?.parse().ok());
+            let since = request
+                .uri()
+                .query()
+                .and_then(|query| query.strip_prefix("since=")?.parse().ok());
             admin.record.since(&admin.config, since.unwrap_or(0)).await
         }
         PageRoute::Heaviest => admin.record.heaviest(),
-        PageRoute::Connections => {
-            connections::list(&query_status(admin, FourLetterCommand::Cons).await.ok_or_else(not_responding)?)
-        }
+        PageRoute::Connections => connections::list(
+            &query_status(admin, FourLetterCommand::Cons)
+                .await
+                .ok_or_else(not_responding)?,
+        ),
         PageRoute::Warnings => warnings(),
         PageRoute::Settings => settings(admin),
         PageRoute::Node => node::get(admin, caller, parse_request(request).await?).await,
@@ -152,7 +162,10 @@ async fn parse_request<Q: DeserializeOwned>(request: Request<Incoming>) -> Resul
             "this endpoint is for the web page only: it requires a JSON body and the ringkeeper-page header",
         ));
     }
-    let body = timeout(QUERY_TIMEOUT, Limited::new(request.into_body(), REQUEST_BODY_LEN_MAX).collect());
+    let body = timeout(
+        QUERY_TIMEOUT,
+        Limited::new(request.into_body(), REQUEST_BODY_LEN_MAX).collect(),
+    );
     let body = body
         .await
         .map_err(|_| wrong("the request body did not arrive in time"))?
@@ -181,7 +194,10 @@ pub fn fuzz_page(bytes: &[u8]) {
     drop(serde_json::from_slice::<node::NodeRequest>(bytes));
     drop(serde_json::from_slice::<change::Change>(bytes));
     let host = String::from_utf8_lossy(bytes);
-    assert!(host.contains(host_name::without_port(&host)), "the host name is a substring of the header");
+    assert!(
+        host.contains(host_name::without_port(&host)),
+        "the host name is a substring of the header"
+    );
     node::data(bytes);
     balance::fuzz(bytes);
     caller::fuzz(bytes, &CONFIG.local.auth);
@@ -196,9 +212,15 @@ mod tests {
         let html = &PAGE.html;
         assert!(html.contains(STYLE) && SCRIPTS.iter().all(|script| html.contains(script)));
         // A closing tag inside the style or script would turn the rest into text.
-        assert_eq!((html.matches("</style").count(), html.matches("</script").count()), (1, 1));
+        assert_eq!(
+            (html.matches("</style").count(), html.matches("</script").count()),
+            (1, 1)
+        );
         for word in ["http:", "https:", "//cdn", "innerHTML", "url("] {
-            assert!(!html.replace("http://www.w3.org/2000/svg", "").contains(word), "the page must not contain {word}");
+            assert!(
+                !html.replace("http://www.w3.org/2000/svg", "").contains(word),
+                "the page must not contain {word}"
+            );
         }
     }
 }

@@ -39,23 +39,35 @@ pub(super) fn ensemble(config: &Config, report: &StatusReport) -> Option<Ensembl
 }
 
 pub(super) fn members(config: &Config, report: &StatusReport) -> BTreeMap<Sid, MemberSpec> {
-    ensemble(config, report).map(|ensemble| ensemble.members().clone()).unwrap_or_default()
+    ensemble(config, report)
+        .map(|ensemble| ensemble.members().clone())
+        .unwrap_or_default()
 }
 
 /// Returns the client addresses of the other members. A member with the same address as ours is omitted, because the
 /// configuration does not reveal its real address.
 pub(super) fn addresses(config: &Config, report: &StatusReport) -> Vec<(Sid, Address)> {
-    let Some(me) = config.membership.as_ref().map(|membership| membership.my_id) else { return Vec::new() };
-    let known = Address { host: "localhost".into(), port: own_address(&config.local).port };
+    let Some(me) = config.membership.as_ref().map(|membership| membership.my_id) else {
+        return Vec::new();
+    };
+    let known = Address {
+        host: "localhost".into(),
+        port: own_address(&config.local).port,
+    };
     let members = members(config, report);
     let own = members.get(&me).map(|spec| client_address(spec, &known));
-    let others = members.iter().filter(|(sid, _)| **sid != me).map(|(sid, spec)| (*sid, client_address(spec, &known)));
+    let others = members
+        .iter()
+        .filter(|(sid, _)| **sid != me)
+        .map(|(sid, spec)| (*sid, client_address(spec, &known)));
     others.filter(|(_, address)| Some(address) != own.as_ref()).collect()
 }
 
 /// Queries all members concurrently.
 pub(super) async fn ask(members: Vec<(Sid, Address)>) -> Vec<(Sid, io::Result<ServerStats>)> {
-    let tasks = members.into_iter().map(|(sid, address)| (sid, tokio::spawn(async move { srvr(&address).await })));
+    let tasks = members
+        .into_iter()
+        .map(|(sid, address)| (sid, tokio::spawn(async move { srvr(&address).await })));
     let mut answers = Vec::new();
     for (sid, task) in tasks.collect::<Vec<_>>() {
         answers.push((sid, task.await.unwrap_or_else(|error| Err(io::Error::other(error)))));
@@ -76,11 +88,17 @@ pub(super) async fn mntr(address: &Address) -> io::Result<String> {
 async fn query(address: &Address, command: &str, len_max: u64) -> io::Result<String> {
     let answer = async {
         let stream = TcpStream::connect((&*address.host, address.port)).await?;
-        let Some(settings) = transport::settings() else { return send(stream, command, len_max).await };
-        let stream = TlsConnector::from(settings).connect(transport::server_name(&address.host)?, stream).await?;
+        let Some(settings) = transport::settings() else {
+            return send(stream, command, len_max).await;
+        };
+        let stream = TlsConnector::from(settings)
+            .connect(transport::server_name(&address.host)?, stream)
+            .await?;
         send(stream, command, len_max).await
     };
-    timeout(POLL_TIMEOUT, answer).await.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
+    timeout(POLL_TIMEOUT, answer)
+        .await
+        .unwrap_or(Err(io::ErrorKind::TimedOut.into()))
 }
 
 async fn send(mut stream: impl AsyncRead + AsyncWrite + Unpin, command: &str, len_max: u64) -> io::Result<String> {

@@ -26,8 +26,17 @@ pub(super) struct Entry {
 
 impl Entry {
     pub(super) fn new(operation: &'static str, caller: &Caller, config: &Config) -> Entry {
-        let audit = config.local.audit.as_ref().map(|audit| (audit.clone(), caller.names(audit.lists_digests)));
-        Entry { operation, address: java_address(caller.address), user: caller.names(true), audit }
+        let audit = config
+            .local
+            .audit
+            .as_ref()
+            .map(|audit| (audit.clone(), caller.names(audit.lists_digests)));
+        Entry {
+            operation,
+            address: java_address(caller.address),
+            user: caller.names(true),
+            audit,
+        }
     }
 
     pub(super) fn succeeded(&self) {
@@ -45,8 +54,16 @@ impl Entry {
     fn audit(&self, outcome: AuditOutcome) {
         let Some((settings, user)) = &self.audit else { return };
         let (operation, ip) = (self.operation, Some(&*self.address));
-        let event =
-            AuditEvent { session: None, user, ip, operation, znode: None, znode_type: None, acl: None, outcome };
+        let event = AuditEvent {
+            session: None,
+            user,
+            ip,
+            operation,
+            znode: None,
+            znode_type: None,
+            acl: None,
+            outcome,
+        };
         let mut batch = AuditBatch::default();
         batch.add(settings, &event);
         batch.write();
@@ -62,5 +79,8 @@ pub(super) fn rejected(caller: &Caller, denied: &Denied) {
 }
 
 fn is_due(address: &str, reason: &str) -> bool {
-    THROTTLE.lock().unwrap_or_else(PoisonError::into_inner).on_failed(address, reason, Now::read().monotonic)
+    THROTTLE
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .on_failed(address, reason, Now::read().monotonic)
 }

@@ -112,8 +112,11 @@ pub(super) fn dump(_: &AdminState, report: &StatusReport) -> Fields {
         (due.to_i64().to_string(), ids.into())
     };
     let expiries: Map<String, Value> = report.replica.expiries.iter().flatten().map(by_time).collect();
-    let ephemerals: Map<String, Value> =
-        report.ephemerals.iter().map(|(session, paths)| (session.to_i64().to_string(), json!(paths))).collect();
+    let ephemerals: Map<String, Value> = report
+        .ephemerals
+        .iter()
+        .map(|(session, paths)| (session.to_i64().to_string(), json!(paths)))
+        .collect();
     Ok(json!({ "expiry_time_to_session_ids": expiries, "session_id_to_ephemeral_paths": ephemerals }))
 }
 
@@ -156,24 +159,35 @@ pub(super) fn is_read_only(_: &AdminState, report: &StatusReport) -> Fields {
 
 pub(super) fn last_snapshot(admin: &AdminState, _: &StatusReport) -> Fields {
     // Search all subdirectories. One holds the snapshots; the others hold logs or are about to be deleted.
-    let dirs = fs::read_dir(DataPaths::new(&admin.config).base).into_iter().flatten().flatten();
+    let dirs = fs::read_dir(DataPaths::new(&admin.config).base)
+        .into_iter()
+        .flatten()
+        .flatten();
     let files = dirs.flat_map(|dir| fs::read_dir(dir.path()).into_iter().flatten().flatten());
     let found = files.filter_map(|file| Some((storage::snapshot::seq_of(file.file_name().to_str()?)?, file.path())));
-    let Some((zxid, path)) = found.max() else { return Ok(json!({ "zxid": "ffffffffffffffff", "timestamp": -1 })) };
-    let written = fs::metadata(path).and_then(|file| file.modified()).unwrap_or(time::UNIX_EPOCH);
+    let Some((zxid, path)) = found.max() else {
+        return Ok(json!({ "zxid": "ffffffffffffffff", "timestamp": -1 }));
+    };
+    let written = fs::metadata(path)
+        .and_then(|file| file.modified())
+        .unwrap_or(time::UNIX_EPOCH);
     let seconds = written.duration_since(time::UNIX_EPOCH).unwrap_or_default().as_secs();
     Ok(json!({ "zxid": format!("{zxid:x}"), "timestamp": seconds }))
 }
 
 fn members(report: &StatusReport) -> BTreeMap<Sid, MemberSpec> {
     let text = String::from_utf8_lossy(&report.membership);
-    EnsembleConfig::parse(&text).map(|config| config.members().clone()).unwrap_or_default()
+    EnsembleConfig::parse(&text)
+        .map(|config| config.members().clone())
+        .unwrap_or_default()
 }
 
 pub(super) fn leader(_: &AdminState, report: &StatusReport) -> Fields {
     let ensemble = report.replica.ensemble.as_ref().ok_or("server is not initialized")?;
     let members = members(report);
-    let host = ensemble.leader.and_then(|leader| Some(members.get(&leader)?.addresses.first()?.host.to_string()));
+    let host = ensemble
+        .leader
+        .and_then(|leader| Some(members.get(&leader)?.addresses.first()?.host.to_string()));
     Ok(json!({
         "is_leader": report.mode == Mode::Leader,
         "leader_id": ensemble.leader.map_or(-1, |leader| leader.to_u64().cast_signed()),
@@ -182,8 +196,14 @@ pub(super) fn leader(_: &AdminState, report: &StatusReport) -> Fields {
 }
 
 pub(super) fn monitor(admin: &AdminState, report: &StatusReport) -> Fields {
-    let text = mntr::text(&report.gauges, &report.metrics, admin.config.local.operators.metrics.is_some());
-    let pairs = text.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
+    let text = mntr::text(
+        &report.gauges,
+        &report.metrics,
+        admin.config.local.operators.metrics.is_some(),
+    );
+    let pairs = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
     let value =
         |text: &str| serde_json::from_str::<serde_json::Number>(text).map_or_else(|_| text.into(), Value::Number);
     Ok(pairs.map(|(name, text)| (name.to_owned(), value(text))).collect())
@@ -191,8 +211,9 @@ pub(super) fn monitor(admin: &AdminState, report: &StatusReport) -> Fields {
 
 pub(super) fn observers(_: &AdminState, report: &StatusReport) -> Fields {
     let all = report.replica.ensemble.iter().flat_map(|ensemble| &ensemble.members);
-    let observers: Vec<&LearnerStatus> =
-        all.filter(|member| member.is_observer && member.state != MemberState::Down).collect();
+    let observers: Vec<&LearnerStatus> = all
+        .filter(|member| member.is_observer && member.state != MemberState::Down)
+        .collect();
     let one = |member: &&LearnerStatus| json!({ "sid": member.sid.to_u64(), "last_zxid": member.last.to_wire() });
     Ok(json!({
         "synced_observers": observers.iter().filter(|member| member.is_serving).count(),
@@ -265,7 +286,11 @@ pub(super) fn voting_view(_: &AdminState, report: &StatusReport) -> Fields {
     let address = |host: &str, port: u16| format!("{host}:{port}");
     let one = |(sid, member): (Sid, MemberSpec)| {
         let all = |port: fn(&MemberAddress) -> u16| -> Vec<String> {
-            member.addresses.iter().map(|each| address(&each.host, port(each))).collect()
+            member
+                .addresses
+                .iter()
+                .map(|each| address(&each.host, port(each)))
+                .collect()
         };
         let fields = json!({
             "server_addresses": all(|each| each.quorum_port),
@@ -286,21 +311,29 @@ pub(super) fn watch_summary(_: &AdminState, report: &StatusReport) -> Fields {
 
 pub(super) fn watches(_: &AdminState, report: &StatusReport) -> Fields {
     let all = report.frontends.iter().flat_map(|frontend| &frontend.by_session);
-    let all: Map<String, Value> = all.map(|(session, paths)| (session.to_i64().to_string(), json!(paths))).collect();
+    let all: Map<String, Value> = all
+        .map(|(session, paths)| (session.to_i64().to_string(), json!(paths)))
+        .collect();
     Ok(json!({ "session_id_to_watched_paths": all }))
 }
 
 pub(super) fn watches_by_path(_: &AdminState, report: &StatusReport) -> Fields {
     let mut all: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
     for (path, sessions) in report.frontends.iter().flat_map(|frontend| &frontend.by_path) {
-        all.entry(path).or_default().extend(sessions.iter().map(|session| session.to_i64()));
+        all.entry(path)
+            .or_default()
+            .extend(sessions.iter().map(|session| session.to_i64()));
     }
     Ok(json!({ "path_to_session_ids": all }))
 }
 
 /// Formats the addresses as Java serializes `MultipleAddresses`. Reachability is not checked.
 fn addresses(member: &MemberSpec, port: fn(&MemberAddress) -> u16) -> Value {
-    let all: Vec<String> = member.addresses.iter().map(|each| format!("{}:{}", each.host, port(each))).collect();
+    let all: Vec<String> = member
+        .addresses
+        .iter()
+        .map(|each| format!("{}:{}", each.host, port(each)))
+        .collect();
     let (one, ports) = (all.first(), member.addresses.iter().map(port));
     json!({
         "empty": false,
@@ -317,7 +350,9 @@ fn addresses(member: &MemberSpec, port: fn(&MemberAddress) -> u16) -> Value {
 }
 
 pub(super) fn zab_state(admin: &AdminState, report: &StatusReport) -> Fields {
-    let Some(me) = my_id(admin) else { return Ok(json!({ "voting": false, "zabstate": "" })) };
+    let Some(me) = my_id(admin) else {
+        return Ok(json!({ "voting": false, "zabstate": "" }));
+    };
     let members = members(report);
     let spec = members.get(&me);
     let last = report.summary.zxid;

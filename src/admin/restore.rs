@@ -100,7 +100,9 @@ pub(super) async fn answer(
                 }
                 RestoreError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, Some(Counter::RestoreErrors)),
             };
-            counter.into_iter().for_each(|counter| admin.shared.count_admin(counter));
+            counter
+                .into_iter()
+                .for_each(|counter| admin.shared.count_admin(counter));
             entry.failed(&error.to_string());
             commands::failure(COMMAND, status, &error.to_string())
         }
@@ -108,11 +110,19 @@ pub(super) async fn answer(
 }
 
 async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zxid, RestoreError> {
-    let upload = Upload { _running: admit(admin)?, path: version_dir(&admin.config.local.data_dir).join(UPLOAD_NAME) };
+    let upload = Upload {
+        _running: admit(admin)?,
+        path: version_dir(&admin.config.local.data_dir).join(UPLOAD_NAME),
+    };
     let idle_max = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
-    receive(&upload.path, body, idle_max).await.map_err(RestoreError::Failed)?;
+    receive(&upload.path, body, idle_max)
+        .await
+        .map_err(RestoreError::Failed)?;
     let report = query_status(admin, FourLetterCommand::Srvr).await;
-    let reached = report.ok_or_else(|| RestoreError::Failed("the server is not responding".to_owned()))?.summary.zxid;
+    let reached = report
+        .ok_or_else(|| RestoreError::Failed("the server is not responding".to_owned()))?
+        .summary
+        .zxid;
     let (config, stop, entry) = (admin.config.clone(), admin.stop.clone(), entry.clone());
     let (sender, result) = oneshot::channel();
     // A large tree takes a while. Unlike this future, the thread is not cancelled when the caller disconnects.
@@ -128,8 +138,13 @@ async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zx
         drop(upload);
         drop(sender.send(saved));
     };
-    ThreadPool::serial("restore").spawn(work).map_err(|error| RestoreError::Failed(error.to_string()))?;
-    result.await.unwrap_or_else(|_| Err("the restore thread failed".to_owned())).map_err(RestoreError::Failed)
+    ThreadPool::serial("restore")
+        .spawn(work)
+        .map_err(|error| RestoreError::Failed(error.to_string()))?;
+    result
+        .await
+        .unwrap_or_else(|_| Err("the restore thread failed".to_owned()))
+        .map_err(RestoreError::Failed)
 }
 
 /// Checks that a restore may begin, and takes the lock that excludes other restores.
@@ -141,13 +156,17 @@ fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
     if admin.config.membership.is_some() {
         return Err(RestoreError::Member);
     }
-    let running =
-        Arc::clone(&admin.restore_gate.running).try_lock_owned().ok().filter(|_| admin.stop.reason().is_none());
+    let running = Arc::clone(&admin.restore_gate.running)
+        .try_lock_owned()
+        .ok()
+        .filter(|_| admin.stop.reason().is_none());
     let running = running.ok_or(RestoreError::Busy)?;
     let mut last = admin.last_restore.lock().unwrap_or_else(PoisonError::into_inner);
     let pause = Duration::from_millis(operators.copy_pause.into());
     if let Some(wait) = last.and_then(|last| pause.checked_sub(last.elapsed())) {
-        return Err(RestoreError::Limited { wait_s: wait.as_secs() + 1 });
+        return Err(RestoreError::Limited {
+            wait_s: wait.as_secs() + 1,
+        });
     }
     *last = Some(Instant::now());
     Ok(running)
@@ -181,7 +200,11 @@ async fn receive(path: &Path, mut body: Incoming, idle_max: Duration) -> Result<
 
 /// Saves the snapshot as the state for the next start, and returns its zxid.
 fn save(config: &Config, snapshot: &Path, reached: Zxid) -> Result<Zxid, String> {
-    let saved = runtime::run_with_files(restored::restore(config, |options| read_one(snapshot, options, reached)));
-    let found = saved.map_err(|error| with_cause(&error))?.map_err(|error| with_cause(&error))?;
+    let saved = runtime::run_with_files(restored::restore(config, |options| {
+        read_one(snapshot, options, reached)
+    }));
+    let found = saved
+        .map_err(|error| with_cause(&error))?
+        .map_err(|error| with_cause(&error))?;
     Ok(found.tree.last_zxid())
 }

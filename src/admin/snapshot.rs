@@ -44,9 +44,17 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
     match opened {
         Ok(copy) => {
             let (zxid, len) = (format!("0x{:x}", copy.reader.seq()), copy.len.to_string());
-            let answer = match query.split('&').any(|pair| pair.eq_ignore_ascii_case("streaming=false")) {
+            let answer = match query
+                .split('&')
+                .any(|pair| pair.eq_ignore_ascii_case("streaming=false"))
+            {
                 true => commands::success(COMMAND, json!({})),
-                false => AdminResponse { status: StatusCode::OK, kind: BYTES, headers: Vec::new(), body: copy.body() },
+                false => AdminResponse {
+                    status: StatusCode::OK,
+                    kind: BYTES,
+                    headers: Vec::new(),
+                    body: copy.body(),
+                },
             };
             answer.with_header("last_zxid", zxid).with_header("snapshot_size", len)
         }
@@ -97,7 +105,10 @@ impl SnapshotDownload {
                     written?;
                     (std::mem::take(file.target()), Some(file))
                 }
-                None => (file.finish_with_zxid(copy.noted, Zxid::from_u64(copy.reader.seq()))?, None),
+                None => (
+                    file.finish_with_zxid(copy.noted, Zxid::from_u64(copy.reader.seq()))?,
+                    None,
+                ),
             };
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Some((Frame::data(Bytes::from(bytes)), (copy, file))))
         });

@@ -61,7 +61,9 @@ impl AdminTls {
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
         let mut first = [0; HELLO_LEN_MAX];
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let len = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await.map_err(late)??;
+        let len = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first))
+            .await
+            .map_err(late)??;
         if len == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -73,7 +75,9 @@ impl AdminTls {
             };
         }
         let acceptor = TlsAcceptor::from(self.certificates.server(&first[..len]));
-        let sealed = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.map_err(late)??;
+        let sealed = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream))
+            .await
+            .map_err(late)??;
         let chain = sealed.get_ref().1.peer_certificates().map(<[_]>::to_vec);
         self.certificates.check(chain).await.map_err(io::Error::other)?;
         Ok(Stream::Tls(Box::new(sealed)))
@@ -81,12 +85,18 @@ impl AdminTls {
 
     /// Returns what the client certificate of a connection proves.
     pub(super) async fn certificate(&self, stream: &Stream) -> Certificate {
-        let Stream::Tls(stream) = stream else { return Certificate::None };
-        let Some(chain @ [own, ..]) = stream.get_ref().1.peer_certificates() else { return Certificate::None };
+        let Stream::Tls(stream) = stream else {
+            return Certificate::None;
+        };
+        let Some(chain @ [own, ..]) = stream.get_ref().1.peer_certificates() else {
+            return Certificate::None;
+        };
         let is_client = match &self.client_port {
             Some(certificates) => certificates.verify_client(chain.to_vec()).await.is_ok(),
             None => true,
         };
-        name::of(own).filter(|_| is_client).map_or(Certificate::AdminPortOnly, Certificate::Identity)
+        name::of(own)
+            .filter(|_| is_client)
+            .map_or(Certificate::AdminPortOnly, Certificate::Identity)
     }
 }

@@ -66,13 +66,19 @@ impl AdminClient {
     /// Calls `locator` before each new connection, because the server may have restarted or moved.
     #[must_use]
     pub fn with_locator(self, locator: Locator) -> AdminClient {
-        AdminClient { locator: Some(locator), ..self }
+        AdminClient {
+            locator: Some(locator),
+            ..self
+        }
     }
 
     /// Sets the `Authorization` header: a scheme, a space and the credentials.
     #[must_use]
     pub fn with_authorization(self, proof: HeaderValue) -> AdminClient {
-        AdminClient { authorization: Some(proof), ..self }
+        AdminClient {
+            authorization: Some(proof),
+            ..self
+        }
     }
 
     /// Returns whether the connection of the last response is still open.
@@ -101,28 +107,43 @@ impl AdminClient {
     /// Connects to the port that the locator finds, if it finds one.
     async fn open_located(&mut self) -> Result<Option<Connection>, String> {
         self.host.clone_from(&self.address);
-        let Some(locator) = self.locator.clone() else { return Ok(None) };
-        let located = spawn_blocking(move || locator()).await.map_err(|error| error.to_string())?;
+        let Some(locator) = self.locator.clone() else {
+            return Ok(None);
+        };
+        let located = spawn_blocking(move || locator())
+            .await
+            .map_err(|error| error.to_string())?;
         let Some(location) = located? else { return Ok(None) };
         let opened = timeout(CONNECT_TIMEOUT, self.open_verified(&location)).await;
-        opened.unwrap_or_else(|late| Err(late.to_string())).map(Some).map_err(|cause| {
-            format!(
-                "cannot use its admin port at {}: {cause}. Run the command on that server's host, check its \
+        opened
+            .unwrap_or_else(|late| Err(late.to_string()))
+            .map(Some)
+            .map_err(|cause| {
+                format!(
+                    "cannot use its admin port at {}: {cause}. Run the command on that server's host, check its \
                  admin.serverAddress and admin.serverPort, or pass an admin address that leads to it",
-                location.address
-            )
-        })
+                    location.address
+                )
+            })
     }
 
     /// Connects, and checks that the right server responds. Another server receives no credentials and no command.
     async fn open_verified(&mut self, location: &Location) -> Result<Connection, String> {
-        let Location { address, host, marker: (header, value) } = location;
-        let stream = TcpStream::connect((&*address.host, address.port)).await.map_err(|error| with_cause(&error))?;
+        let Location {
+            address,
+            host,
+            marker: (header, value),
+        } = location;
+        let stream = TcpStream::connect((&*address.host, address.port))
+            .await
+            .map_err(|error| with_cause(&error))?;
         // The server rejects host names that it does not know, but no IP address.
         self.host = stream.peer_addr().map_err(|error| with_cause(&error))?.to_string();
         let exchange = async {
             let mut sender = AdminClient::open(stream, host).await?;
-            let response = sender.send(Request::get("/live").header(HOST, &self.host), Bytes::new()).await?;
+            let response = sender
+                .send(Request::get("/live").header(HOST, &self.host), Bytes::new())
+                .await?;
             Ok((sender, response))
         };
         match exchange.await {
@@ -136,10 +157,17 @@ impl AdminClient {
 
     /// Starts TLS, if it is enabled, and HTTP.
     async fn open(stream: TcpStream, host: &str) -> Result<Connection, String> {
-        let Some(settings) = transport::settings() else { return Connection::open(stream).await };
+        let Some(settings) = transport::settings() else {
+            return Connection::open(stream).await;
+        };
         let name = transport::server_name(host.trim_matches(['[', ']'])).map_err(|error| error.to_string())?;
         let sealed = timeout(CONNECT_TIMEOUT, TlsConnector::from(settings).connect(name, stream)).await;
-        Connection::open(sealed.map_err(|late| late.to_string())?.map_err(|error| with_cause(&error))?).await
+        Connection::open(
+            sealed
+                .map_err(|late| late.to_string())?
+                .map_err(|error| with_cause(&error))?,
+        )
+        .await
     }
 
     /// Sends a GET request and returns the response as soon as its headers arrive.
@@ -160,7 +188,9 @@ impl AdminClient {
     }
 
     async fn send(&mut self, request: Builder, body: Bytes, silence: Duration) -> Result<Response<Incoming>, String> {
-        let is_command = request.uri_ref().is_some_and(|uri| uri.path().starts_with("/commands/"));
+        let is_command = request
+            .uri_ref()
+            .is_some_and(|uri| uri.path().starts_with("/commands/"));
         let answer = self.send_unchecked(request, body, silence).await?;
         let is_unknown = matches!(answer.status(), StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED);
         let is_page = answer.status() == StatusCode::OK && has_type(&answer, "text/");
@@ -182,7 +212,9 @@ impl AdminClient {
             locator: self.locator.clone(),
             ..AdminClient::new(&self.address)
         };
-        let answer = other.send_unchecked(Request::get("/commands/ruok"), Bytes::new(), CONNECT_TIMEOUT).await;
+        let answer = other
+            .send_unchecked(Request::get("/commands/ruok"), Bytes::new(), CONNECT_TIMEOUT)
+            .await;
         answer.is_ok_and(|answer| !has_type(&answer, JSON))
     }
 
@@ -197,7 +229,11 @@ impl AdminClient {
             Some(sender) => return self.send_on(sender, request, body, silence).await,
             None => {}
         }
-        if let Some(sender) = self.open_located().await.map_err(|error| format!("{}: {error}", self.address))? {
+        if let Some(sender) = self
+            .open_located()
+            .await
+            .map_err(|error| format!("{}: {error}", self.address))?
+        {
             return self.send_on(sender, request, body, silence).await;
         }
         let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
@@ -206,7 +242,11 @@ impl AdminClient {
             Err(error) => Err(error),
         };
         match answer {
-            Err(error) => Err(format!("{}: {}", self.address, AdminClient::explain(&self.address, error).await)),
+            Err(error) => Err(format!(
+                "{}: {}",
+                self.address,
+                AdminClient::explain(&self.address, error).await
+            )),
             answer => answer,
         }
     }
@@ -222,7 +262,9 @@ impl AdminClient {
         if let Some(proof) = &self.authorization {
             request = request.header(AUTHORIZATION, proof);
         }
-        let answer = timeout(silence, sender.send(request, body)).await.map_err(|late| late.to_string())??;
+        let answer = timeout(silence, sender.send(request, body))
+            .await
+            .map_err(|late| late.to_string())??;
         self.sender = Some(sender);
         Ok(answer)
     }
@@ -237,7 +279,10 @@ impl AdminClient {
             _ if error.contains("peer certificate") => {
                 error + "; check that --tls has the server's CA, and that its certificate names this host"
             }
-            _ if ["fatal alert", "handshake", "reset"].iter().any(|text| error.contains(text)) => {
+            _ if ["fatal alert", "handshake", "reset"]
+                .iter()
+                .any(|text| error.contains(text)) =>
+            {
                 error + "; pass a client certificate that the server trusts with --tls-key"
             }
             _ => error,
@@ -246,7 +291,10 @@ impl AdminClient {
 }
 
 fn has_type(answer: &Response<Incoming>, prefix: &str) -> bool {
-    answer.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(prefix.as_bytes()))
+    answer
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|value| value.as_bytes().starts_with(prefix.as_bytes()))
 }
 
 /// Reads the whole body of a response.
@@ -254,5 +302,7 @@ fn has_type(answer: &Response<Incoming>, prefix: &str) -> bool {
 /// # Errors
 /// If the body is truncated, is too long, or times out.
 pub async fn read_body(answer: Response<Incoming>) -> Result<Bytes, String> {
-    timeout(RESPONSE_TIMEOUT, http_client::read_body(answer, BODY_LEN_MAX)).await.map_err(|late| late.to_string())?
+    timeout(RESPONSE_TIMEOUT, http_client::read_body(answer, BODY_LEN_MAX))
+        .await
+        .map_err(|late| late.to_string())?
 }

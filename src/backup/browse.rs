@@ -63,7 +63,9 @@ impl BackupBrowser {
     /// # Errors
     /// The kernel provides no random numbers.
     pub fn new() -> io::Result<BackupBrowser> {
-        Ok(BackupBrowser { secret: random::nonce()? })
+        Ok(BackupBrowser {
+            secret: random::nonce()?,
+        })
     }
 
     /// Returns the secret that clients must present with [`SCHEME`].
@@ -76,7 +78,10 @@ impl BackupBrowser {
     /// # Errors
     /// See [`BrowseError`].
     pub fn open(&self, backups: &Path, moment: PointInTime) -> Result<SocketAddr, BrowseError> {
-        let owners = OwnerRules { extended_types: true, ..OwnerRules::default() };
+        let owners = OwnerRules {
+            extended_types: true,
+            ..OwnerRules::default()
+        };
         let found = state::load(backups, moment, TreeOptions { owners, digest: true }).map_err(BrowseError::Find)?;
         found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let tree = Arc::new(found.tree);
@@ -87,12 +92,23 @@ impl BackupBrowser {
             for stream in listener.incoming().flatten() {
                 let (tree, secret) = (Arc::clone(&tree), Arc::clone(&secret));
                 // Errors are ignored: it is normal for a client to disconnect.
-                let serve =
-                    move || drop(Connection { tree: &tree, secret: &secret, is_authenticated: false }.serve(stream));
+                let serve = move || {
+                    drop(
+                        Connection {
+                            tree: &tree,
+                            secret: &secret,
+                            is_authenticated: false,
+                        }
+                        .serve(stream),
+                    )
+                };
                 drop(thread::Builder::new().name("past".to_owned()).spawn(serve));
             }
         };
-        thread::Builder::new().name("past".to_owned()).spawn(accept).map_err(BrowseError::Io)?;
+        thread::Builder::new()
+            .name("past".to_owned())
+            .spawn(accept)
+            .map_err(BrowseError::Io)?;
         Ok(address)
     }
 }
@@ -151,7 +167,12 @@ impl Connection<'_> {
             };
             let err = answer.err().map_or(0, Code::to_i32);
             send(&mut stream, |writer| {
-                ReplyHeader { xid: header.xid, zxid: self.tree.last_zxid().to_wire(), err }.encode(writer);
+                ReplyHeader {
+                    xid: header.xid,
+                    zxid: self.tree.last_zxid().to_wire(),
+                    err,
+                }
+                .encode(writer);
                 writer.raw(if err == 0 { &body } else { &[] });
             })?;
             if header.op == OpCode::CloseSession.to_wire() || err == Code::AuthFailed.to_i32() {
@@ -161,14 +182,24 @@ impl Connection<'_> {
     }
 
     fn answer(&mut self, request: &Request<'_>, writer: &mut Writer<'_>) -> Result<(), Code> {
-        let (schemes, who) = (Schemes { skip_acl: true, ..Schemes::default() }, [Identity::new("super", "")]);
+        let (schemes, who) = (
+            Schemes {
+                skip_acl: true,
+                ..Schemes::default()
+            },
+            [Identity::new("super", "")],
+        );
         let node = |path: &str| self.tree.readable(path, &who, &schemes);
         let op = request.op();
         match request {
             Request::Auth(packet) => {
                 self.is_authenticated |=
                     packet.scheme.as_deref() == Some(SCHEME) && packet.auth == Some(self.secret.as_bytes());
-                return if self.is_authenticated { Ok(()) } else { Err(Code::AuthFailed) };
+                return if self.is_authenticated {
+                    Ok(())
+                } else {
+                    Err(Code::AuthFailed)
+                };
             }
             _ if !self.is_authenticated => return Err(Code::AuthFailed),
             Request::Ping => {}
@@ -195,7 +226,10 @@ impl Connection<'_> {
             }
             Request::GetAllChildrenNumber(request) => {
                 let count = node(&request.path)?.descendant_count();
-                GetAllChildrenNumberResponse { total_number: i32::try_from(count).unwrap_or(i32::MAX) }.encode(writer);
+                GetAllChildrenNumberResponse {
+                    total_number: i32::try_from(count).unwrap_or(i32::MAX),
+                }
+                .encode(writer);
             }
             _ if op.is_write() => return Err(Code::NotReadOnly),
             _ => return Err(Code::Unimplemented),

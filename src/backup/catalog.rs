@@ -55,8 +55,14 @@ impl Catalog {
         let resolved = path.canonicalize().ok().filter(|_| is_unnamed);
         let path = resolved.as_deref().unwrap_or(path);
         let name = file_name(path);
-        let Some(parent) = path.parent().filter(|_| is_timeline(path)) else { return Catalog::read_all(path) };
-        let mut catalog = Catalog::read_all(if parent == Path::new("") { Path::new(".") } else { parent })?;
+        let Some(parent) = path.parent().filter(|_| is_timeline(path)) else {
+            return Catalog::read_all(path);
+        };
+        let mut catalog = Catalog::read_all(if parent == Path::new("") {
+            Path::new(".")
+        } else {
+            parent
+        })?;
         catalog.timelines.retain(|listing| listing.name == name);
         Ok(catalog)
     }
@@ -79,15 +85,29 @@ impl Catalog {
             manifest_problem = Some("the manifest is missing".to_owned());
         }
         let mut records: BTreeMap<_, _> = on_disk.iter().map(|known| (file_name(&known.dir), None)).collect();
-        records.extend(manifest.unwrap_or_default().0.into_iter().map(|(name, record)| (name, Some(record))));
-        let timelines = records.into_iter().map(|(name, record)| TimelineFiles::read(&dir.join(name), record));
-        Ok(Catalog { dir: dir.to_owned(), timelines: timelines.collect::<Result<_, _>>()?, manifest_problem })
+        records.extend(
+            manifest
+                .unwrap_or_default()
+                .0
+                .into_iter()
+                .map(|(name, record)| (name, Some(record))),
+        );
+        let timelines = records
+            .into_iter()
+            .map(|(name, record)| TimelineFiles::read(&dir.join(name), record));
+        Ok(Catalog {
+            dir: dir.to_owned(),
+            timelines: timelines.collect::<Result<_, _>>()?,
+            manifest_problem,
+        })
     }
 
     /// Fails if the manifest is missing or damaged, because files missing at the end of the backup are then
     /// undetectable.
     pub fn check_manifest(&self) -> Result<(), DamagedFile> {
-        let Some(problem) = &self.manifest_problem else { return Ok(()) };
+        let Some(problem) = &self.manifest_problem else {
+            return Ok(());
+        };
         let problem = format!("{problem}, so it is unknown whether the backup is complete");
         Err(DamagedFile::new(&self.dir.join(manifest::FILE), problem))
     }
@@ -95,10 +115,17 @@ impl Catalog {
     /// Fails unless the manifest reliably records where the backup ends.
     pub fn check_extent(&self) -> Result<(), DamagedFile> {
         self.check_manifest()?;
-        let is_unconfirmed =
-            self.timelines.iter().flat_map(|listing| &listing.record).any(|record| record.is_unconfirmed);
+        let is_unconfirmed = self
+            .timelines
+            .iter()
+            .flat_map(|listing| &listing.record)
+            .any(|record| record.is_unconfirmed);
         let problem = "the manifest was rebuilt and no backup has succeeded since, so it is unknown whether the backup is complete";
-        if is_unconfirmed { Err(DamagedFile::new(&self.dir.join(manifest::FILE), problem)) } else { Ok(()) }
+        if is_unconfirmed {
+            Err(DamagedFile::new(&self.dir.join(manifest::FILE), problem))
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns a manifest with the records of all timelines that have one.
@@ -151,13 +178,18 @@ impl TimelineFiles {
         for dir in [&self.dir, &files] {
             fs::metadata(dir).map_err(|error| DamagedFile::io(dir, &error))?;
         }
-        self.snapshots.first().ok_or_else(|| DamagedFile::new(&files, "its snapshot is missing"))
+        self.snapshots
+            .first()
+            .ok_or_else(|| DamagedFile::new(&files, "its snapshot is missing"))
     }
 
     /// Returns the newest zxid according to the manifest and the snapshot names. Unrecorded logs may contain later
     /// ones.
     pub fn recorded_end(&self) -> Zxid {
-        let recorded = self.record.as_ref().map_or(Zxid::ZERO, |record| Zxid::from_u64(record.last_zxid));
+        let recorded = self
+            .record
+            .as_ref()
+            .map_or(Zxid::ZERO, |record| Zxid::from_u64(record.last_zxid));
         recorded.max(self.last_snapshot())
     }
 
@@ -168,7 +200,10 @@ impl TimelineFiles {
 
     /// Returns the paths of the timeline's snapshots and logs.
     pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        self.snapshots.iter().map(|file| &file.path).chain(self.logs.iter().map(|file| &file.path))
+        self.snapshots
+            .iter()
+            .map(|file| &file.path)
+            .chain(self.logs.iter().map(|file| &file.path))
     }
 
     pub fn last_snapshot(&self) -> Zxid {
@@ -184,9 +219,16 @@ impl BackupFile<SnapshotRecord> {
         };
         let found = self.measure().map_err(|error| DamagedFile::io(&self.path, &error))?;
         if found.len != record.len {
-            return Err(DamagedFile::new(&self.path, format!("it has {} bytes instead of {}", found.len, record.len)));
+            return Err(DamagedFile::new(
+                &self.path,
+                format!("it has {} bytes instead of {}", found.len, record.len),
+            ));
         }
-        if found.crc32 == record.crc32 { Ok(()) } else { Err(DamagedFile::new(&self.path, "its checksum is wrong")) }
+        if found.crc32 == record.crc32 {
+            Ok(())
+        } else {
+            Err(DamagedFile::new(&self.path, "its checksum is wrong"))
+        }
     }
 
     /// Reads the file and computes a manifest record for it.
@@ -198,13 +240,21 @@ impl BackupFile<SnapshotRecord> {
             file.consume(chunk_len);
             len += chunk_len as u64;
         }
-        Ok(SnapshotRecord { len, crc32: hasher.finalize(), taken_ms: modified_ms(file.get_ref())? })
+        Ok(SnapshotRecord {
+            len,
+            crc32: hasher.finalize(),
+            taken_ms: modified_ms(file.get_ref())?,
+        })
     }
 
     /// Returns when the snapshot was taken, in ms since 1970. Without a record, this is the file's modification time,
     /// which copying can only have made later.
     pub fn taken_ms(&self) -> i64 {
-        let modified = || File::open(&self.path).and_then(|file| modified_ms(&file)).unwrap_or(i64::MAX);
+        let modified = || {
+            File::open(&self.path)
+                .and_then(|file| modified_ms(&file))
+                .unwrap_or(i64::MAX)
+        };
         self.record.map_or_else(modified, |record| record.taken_ms)
     }
 }
@@ -224,9 +274,19 @@ fn merge<R>(
     };
     let mut all: BTreeMap<_, _> = on_disk.into_iter().map(|file| (file, None)).collect();
     for (name, record) in recorded {
-        all.insert((manifest::zxid_of(&name).unwrap_or_default(), dir.join(name)), Some(record));
+        all.insert(
+            (manifest::zxid_of(&name).unwrap_or_default(), dir.join(name)),
+            Some(record),
+        );
     }
-    Ok(all.into_iter().map(|((zxid, path), record)| BackupFile { zxid: Zxid::from_u64(zxid), path, record }).collect())
+    Ok(all
+        .into_iter()
+        .map(|((zxid, path), record)| BackupFile {
+            zxid: Zxid::from_u64(zxid),
+            path,
+            record,
+        })
+        .collect())
 }
 
 pub fn file_name(path: &Path) -> String {
@@ -272,11 +332,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let files = dir.path().join("20261221T142233Z").join(VERSION_DIR);
         fs::create_dir_all(&files).unwrap();
-        ["log.1", "log.5", "snapshot.5"].iter().for_each(|name| fs::write(files.join(name), "").unwrap());
+        ["log.1", "log.5", "snapshot.5"]
+            .iter()
+            .for_each(|name| fs::write(files.join(name), "").unwrap());
         let read = |catalog: &Catalog| {
             _ = fs::remove_file(files.join("log.1"));
             let path = &catalog.timelines[0].logs[0].path;
-            fs::metadata(path).map(|_| file_name(path)).map_err(|error| DamagedFile::io(path, &error))
+            fs::metadata(path)
+                .map(|_| file_name(path))
+                .map_err(|error| DamagedFile::io(path, &error))
         };
         assert_eq!(read_consistently(dir.path(), read).unwrap(), "log.5");
     }

@@ -18,7 +18,10 @@ pub struct DamagedFile {
 
 impl DamagedFile {
     pub(super) fn new(path: &Path, problem: impl ToString) -> DamagedFile {
-        DamagedFile { path: path.to_owned(), problem: problem.to_string() }
+        DamagedFile {
+            path: path.to_owned(),
+            problem: problem.to_string(),
+        }
     }
 
     pub(super) fn io(path: &Path, error: &io::Error) -> DamagedFile {
@@ -30,7 +33,10 @@ impl DamagedFile {
 
     /// Appends a sentence to the message.
     pub(super) fn with_note(self, sentence: &str) -> DamagedFile {
-        DamagedFile { problem: format!("{}. {sentence}", self.problem), ..self }
+        DamagedFile {
+            problem: format!("{}. {sentence}", self.problem),
+            ..self
+        }
     }
 
     /// Appends the next steps for a restore. `intact` is the last state of `timeline` before the damage.
@@ -39,7 +45,9 @@ impl DamagedFile {
             Some(zxid) => format!("the last intact state: {}", restore_command(timeline, zxid)),
             None => "a state that does not need it (`ringkeeper verify` lists the intact timelines)".to_owned(),
         };
-        self.with_note(&format!("Replace it from another copy of the backup, or restore {otherwise}"))
+        self.with_note(&format!(
+            "Replace it from another copy of the backup, or restore {otherwise}"
+        ))
     }
 }
 

@@ -27,8 +27,13 @@ struct Creation {
 /// Returns the value of `TimelineRecord::history` for a timeline, and logs a warning if it starts a new history.
 /// `earlier` is sorted oldest first.
 pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
-    let Some(previous) = earlier.last() else { return String::new() };
-    let oldest = listing.snapshots.first().and_then(|snapshot| oldest_node(&snapshot.path).ok()?);
+    let Some(previous) = earlier.last() else {
+        return String::new();
+    };
+    let oldest = listing
+        .snapshots
+        .first()
+        .and_then(|snapshot| oldest_node(&snapshot.path).ok()?);
     let parent = oldest.and_then(|oldest| earlier.iter().rfind(|other| contains(other, oldest)));
     if let Some(parent) = parent.or_else(|| is_empty(previous).then_some(previous)) {
         return parent.history().to_owned();
@@ -53,12 +58,24 @@ fn contains(listing: &TimelineFiles, wanted: Creation) -> bool {
         let mut reader = LogReader::at_file(listing, index);
         let mut txns = std::iter::from_fn(|| reader.next_txn().ok()?);
         let txn = txns.find(|txn| txn.zxid.to_wire() >= wanted.zxid);
-        txn.is_some_and(|txn| Creation { zxid: txn.zxid.to_wire(), time: txn.time } == wanted)
+        txn.is_some_and(|txn| {
+            Creation {
+                zxid: txn.zxid.to_wire(),
+                time: txn.time,
+            } == wanted
+        })
     };
     // A znode that outlived the timeline is in the first snapshot after its creation.
-    let snapshot = listing.snapshots.iter().find(|snapshot| snapshot.zxid.to_wire() >= wanted.zxid);
+    let snapshot = listing
+        .snapshots
+        .iter()
+        .find(|snapshot| snapshot.zxid.to_wire() >= wanted.zxid);
     snapshot.is_some_and(|snapshot| in_snapshot(&snapshot.path))
-        || listing.logs.iter().rposition(|log| log.zxid.to_wire() <= wanted.zxid).is_some_and(in_log)
+        || listing
+            .logs
+            .iter()
+            .rposition(|log| log.zxid.to_wire() <= wanted.zxid)
+            .is_some_and(in_log)
 }
 
 /// Returns whether a timeline is known to end without any persistent znode.
@@ -71,25 +88,36 @@ fn is_empty(listing: &TimelineFiles) -> bool {
             Ok(None) => break,
         }
     }
-    listing.snapshots.last().is_some_and(|snapshot| matches!(oldest_node(&snapshot.path), Ok(None)))
+    listing
+        .snapshots
+        .last()
+        .is_some_and(|snapshot| matches!(oldest_node(&snapshot.path), Ok(None)))
 }
 
 fn oldest_node(snapshot: &Path) -> Result<Option<Creation>, FileError> {
     let mut oldest: Option<Creation> = None;
-    visit_nodes(snapshot, |creation| oldest = Some(oldest.map_or(creation, |known| known.min(creation))))?;
+    visit_nodes(snapshot, |creation| {
+        oldest = Some(oldest.map_or(creation, |known| known.min(creation)))
+    })?;
     Ok(oldest)
 }
 
 /// Visits the znodes of a snapshot, except ephemeral ones and those that every server starts with.
 fn visit_nodes(snapshot: &Path, mut visit: impl FnMut(Creation)) -> Result<(), FileError> {
-    let ending = snapshot.extension().map(|ending| format!(".{}", ending.display())).unwrap_or_default();
+    let ending = snapshot
+        .extension()
+        .map(|ending| format!(".{}", ending.display()))
+        .unwrap_or_default();
     read_snapshot(open(snapshot, &ending)?, |item| {
         // Containers and TTL nodes have a negative owner.
         if let Item::Node { stat, .. } = item
             && stat.czxid > 0
             && stat.ephemeral_owner <= 0
         {
-            visit(Creation { zxid: stat.czxid, time: stat.ctime });
+            visit(Creation {
+                zxid: stat.czxid,
+                time: stat.ctime,
+            });
         }
         Ok(())
     })

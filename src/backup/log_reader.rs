@@ -46,13 +46,24 @@ struct OpenLog {
 impl<'l> LogReader<'l> {
     /// Reads the transactions after `base`, starting with the file that holds the first of them.
     pub fn after(listing: &'l TimelineFiles, base: Zxid) -> LogReader<'l> {
-        let index = listing.logs.iter().rposition(|log| log.zxid.to_u64() <= base.to_u64().saturating_add(1));
+        let index = listing
+            .logs
+            .iter()
+            .rposition(|log| log.zxid.to_u64() <= base.to_u64().saturating_add(1));
         LogReader::from_file(listing, index.unwrap_or(0), base)
     }
 
     /// Reads the transactions after `base`, starting with the file at `index`.
     pub fn from_file(listing: &'l TimelineFiles, index: usize, base: Zxid) -> LogReader<'l> {
-        LogReader { listing, index, file: None, base, last: base, intact_len: 0, is_torn: false }
+        LogReader {
+            listing,
+            index,
+            file: None,
+            base,
+            last: base,
+            intact_len: 0,
+            is_torn: false,
+        }
     }
 
     /// Reads all transactions from the file at `index` on.
@@ -83,7 +94,11 @@ impl<'l> LogReader<'l> {
             }
         }
         let (reached, recorded) = (self.last.max(self.listing.last_snapshot()), self.listing.recorded_end());
-        if reached < recorded { Err(self.incomplete(recorded)) } else { Ok(None) }
+        if reached < recorded {
+            Err(self.incomplete(recorded))
+        } else {
+            Ok(None)
+        }
     }
 
     /// Reads to the end.
@@ -113,8 +128,15 @@ impl<'l> LogReader<'l> {
             return self.check_end(log, end, len, last).map(|()| None);
         };
         let txn = txn::decode(bytes, None).map_err(|error| broken(error.into()))?;
-        if txn.zxid <= file.last.max(if self.last > self.base { self.last } else { Zxid::ZERO }) {
-            return Err(DamagedFile::new(&log.path, format!("transaction {} is out of order", txn.zxid)));
+        if txn.zxid
+            <= file
+                .last
+                .max(if self.last > self.base { self.last } else { Zxid::ZERO })
+        {
+            return Err(DamagedFile::new(
+                &log.path,
+                format!("transaction {} is out of order", txn.zxid),
+            ));
         }
         file.last = txn.zxid;
         let end = file.entries.end();
@@ -132,9 +154,10 @@ impl<'l> LogReader<'l> {
         match log.record {
             Some(record) if len < record.len => broken(format!("it has {len} bytes instead of {}", record.len)),
             Some(record) if end < record.len => damaged(),
-            Some(record) if last.to_u64() < record.last_zxid => {
-                broken(format!("it ends with {last} instead of {}", Zxid::from_u64(record.last_zxid)))
-            }
+            Some(record) if last.to_u64() < record.last_zxid => broken(format!(
+                "it ends with {last} instead of {}",
+                Zxid::from_u64(record.last_zxid)
+            )),
             _ if end == len => Ok(()),
             record => {
                 let is_torn = is_torn_write(&log.path, end, len, record.is_none());
@@ -174,21 +197,32 @@ impl OpenLog {
     fn open(path: &Path) -> Result<OpenLog, FileError> {
         let file = buffered(path)?;
         let len = file.get_ref().metadata()?.len();
-        Ok(OpenLog { entries: LogFile::open(file.take(len))?, len, last: Zxid::ZERO })
+        Ok(OpenLog {
+            entries: LogFile::open(file.take(len))?,
+            len,
+            last: Zxid::ZERO,
+        })
     }
 }
 
 /// Returns the newest zxid of a timeline. Damage is not reported here, but when that state is read.
 pub fn end_of(listing: &TimelineFiles) -> Zxid {
     let is_recorded = |log: &BackupFile<LogRecord>| {
-        log.record.is_some_and(|record| fs::metadata(&log.path).map_or(true, |file| file.len() <= record.len))
+        log.record
+            .is_some_and(|record| fs::metadata(&log.path).map_or(true, |file| file.len() <= record.len))
     };
-    let unrecorded = (0..listing.logs.len()).rev().take_while(|&index| !is_recorded(&listing.logs[index]));
+    let unrecorded = (0..listing.logs.len())
+        .rev()
+        .take_while(|&index| !is_recorded(&listing.logs[index]));
     let last_of = |index| {
         let mut reader = LogReader::at_file(listing, index);
         let has_entries = matches!(reader.next_txn(), Ok(Some(_)));
         _ = reader.finish();
         has_entries.then(|| reader.last())
     };
-    unrecorded.into_iter().find_map(last_of).unwrap_or_default().max(listing.recorded_end())
+    unrecorded
+        .into_iter()
+        .find_map(last_of)
+        .unwrap_or_default()
+        .max(listing.recorded_end())
 }

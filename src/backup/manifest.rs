@@ -116,9 +116,17 @@ impl Manifest {
         // Validate the names, because they are used as paths that pruning deletes.
         let is_valid = |(name, record): (&String, &TimelineRecord)| {
             begun_ms(name).is_some()
-                && record.snapshots.keys().chain(record.logs.keys()).all(|file| zxid_of(file).is_some())
+                && record
+                    .snapshots
+                    .keys()
+                    .chain(record.logs.keys())
+                    .all(|file| zxid_of(file).is_some())
         };
-        if manifest.0.iter().all(is_valid) { Ok(manifest) } else { Err(damaged("it lists an invalid name")) }
+        if manifest.0.iter().all(is_valid) {
+            Ok(manifest)
+        } else {
+            Err(damaged("it lists an invalid name"))
+        }
     }
 }
 
@@ -126,7 +134,10 @@ impl TimelineRecord {
     /// Returns the newest zxid in the recorded files. It is below `last_zxid` after a damaged file has been set aside.
     pub fn last_in_files(&self) -> u64 {
         let snapshots = self.snapshots.keys().filter_map(|name| zxid_of(name));
-        snapshots.chain(self.logs.values().map(|log| log.last_zxid)).max().unwrap_or(0)
+        snapshots
+            .chain(self.logs.values().map(|log| log.last_zxid))
+            .max()
+            .unwrap_or(0)
     }
 
     /// Lowers `last_zxid` to the end of the recorded files, accepting the loss of any later transactions.
@@ -152,7 +163,10 @@ fn checksum(version: u32, body: &str) -> u32 {
 
 /// Returns when the timeline with this name began, or `None` if `name` is not a timeline name.
 pub(super) fn begun_ms(name: &str) -> Option<i64> {
-    let begun = DateTime::strptime(TIMELINE_NAME, name).ok()?.to_zoned(TimeZone::UTC).ok()?;
+    let begun = DateTime::strptime(TIMELINE_NAME, name)
+        .ok()?
+        .to_zoned(TimeZone::UTC)
+        .ok()?;
     Some(begun.timestamp().as_millisecond())
 }
 
@@ -181,8 +195,15 @@ mod tests {
     fn with_log(name: &str) -> Manifest {
         let logs = [(name.to_owned(), LogRecord { len: 100, last_zxid: 9 })].into();
         Manifest(
-            [("20261221T142233Z".to_owned(), TimelineRecord { last_zxid: 9, logs, ..TimelineRecord::default() })]
-                .into(),
+            [(
+                "20261221T142233Z".to_owned(),
+                TimelineRecord {
+                    last_zxid: 9,
+                    logs,
+                    ..TimelineRecord::default()
+                },
+            )]
+            .into(),
         )
     }
 
@@ -204,7 +225,10 @@ mod tests {
     #[test]
     fn newer_formats_and_paths_outside_the_backup_are_refused() {
         let newer = format!("{MAGIC} 2 {:08x}\n{{}}", checksum(2, "{}"));
-        assert!(matches!(Manifest::decode(newer.as_bytes()), Err(ManifestError::Unsupported(2))));
+        assert!(matches!(
+            Manifest::decode(newer.as_bytes()),
+            Err(ManifestError::Unsupported(2))
+        ));
         assert!(Manifest::decode(with_log("log.5./../../x").encode().as_bytes()).is_err());
     }
 }

@@ -59,7 +59,10 @@ fn time(text: &str) -> Option<Timestamp> {
 /// Returns the current time minus `age`, or `None` if `age` is negative or out of range.
 pub fn time_ago(age: Span) -> Option<Timestamp> {
     let is_past = !age.is_negative();
-    is_past.then(|| Zoned::now().checked_sub(age).ok()).flatten().map(|time| time.timestamp())
+    is_past
+        .then(|| Zoned::now().checked_sub(age).ok())
+        .flatten()
+        .map(|time| time.timestamp())
 }
 
 /// Formats a time in the local time zone.
@@ -124,10 +127,16 @@ pub fn find(backups: &Path, moment: PointInTime) -> Result<StateLocation, FindEr
         let (listing, upto) = locate(catalog, moment)?;
         let upto = upto.min(end_of(listing));
         if !matches!(moment, PointInTime::Zxid(_)) {
-            catalog.check_extent().map_err(|broken| broken.with_advice(&listing.dir, Some(upto)))?;
+            catalog
+                .check_extent()
+                .map_err(|broken| broken.with_advice(&listing.dir, Some(upto)))?;
         }
         let last = catalog.timelines.iter().map(end_of).max().unwrap_or(upto);
-        Ok(StateLocation { dir: listing.dir.clone(), upto, last })
+        Ok(StateLocation {
+            dir: listing.dir.clone(),
+            upto,
+            last,
+        })
     })
 }
 
@@ -135,7 +144,9 @@ pub fn find(backups: &Path, moment: PointInTime) -> Result<StateLocation, FindEr
 /// newest state.
 pub(super) fn locate(catalog: &Catalog, moment: PointInTime) -> Result<(&TimelineFiles, Zxid), FindError> {
     let Some(newest) = catalog.timelines.last() else {
-        catalog.check_manifest().map_err(|broken| broken.with_advice(&catalog.dir, None))?;
+        catalog
+            .check_manifest()
+            .map_err(|broken| broken.with_advice(&catalog.dir, None))?;
         return Err(FindError::Nothing(catalog.dir.clone()));
     };
     match moment {
@@ -148,7 +159,12 @@ pub(super) fn locate(catalog: &Catalog, moment: PointInTime) -> Result<(&Timelin
 fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles, FindError> {
     let first = |listing: &TimelineFiles| listing.snapshots.first().map_or(Zxid::MAX, |snapshot| snapshot.zxid);
     let (mut earlier, mut spanning) = (Vec::new(), Vec::new());
-    for (index, listing) in timelines.iter().enumerate().rev().filter(|(_, listing)| first(listing) <= zxid) {
+    for (index, listing) in timelines
+        .iter()
+        .enumerate()
+        .rev()
+        .filter(|(_, listing)| first(listing) <= zxid)
+    {
         let end = end_of(listing);
         if zxid <= end {
             spanning.push(listing);
@@ -162,7 +178,9 @@ fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles
         [newest, ..] => return Ok(choose_timeline(&spanning, zxid).unwrap_or(newest)),
     }
     match earlier.into_iter().max() {
-        None => Err(FindError::Before(timelines.iter().map(first).min().unwrap_or_default().to_string())),
+        None => Err(FindError::Before(
+            timelines.iter().map(first).min().unwrap_or_default().to_string(),
+        )),
         Some((end, index)) if index + 1 == timelines.len() => Err(FindError::Behind(end)),
         Some((_, index)) => Err(uncovered(timelines, index, &zxid.to_string())),
     }
@@ -202,7 +220,11 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
     // snapshot can be older than its timeline.
     let candidates = [begun.checked_sub(1), begun.checked_sub(2), Some(begun)];
     let mut damage = None;
-    for listing in candidates.into_iter().flatten().filter_map(|index| timelines.get(index)) {
+    for listing in candidates
+        .into_iter()
+        .flatten()
+        .filter_map(|index| timelines.get(index))
+    {
         match state_at(listing, time) {
             Ok(Some(upto)) => return Ok((listing, upto)),
             Ok(None) => {}
@@ -229,8 +251,9 @@ fn uncovered(timelines: &[TimelineFiles], index: usize, moment: &str) -> FindErr
         Some(next) => format!("in a gap of the backup, before the timeline {}", next.name),
         None => "after the end of the backup".to_owned(),
     };
-    let until =
-        complete_until(listing).map(|time| format!(", current at {}", format_time_exact(time))).unwrap_or_default();
+    let until = complete_until(listing)
+        .map(|time| format!(", current at {}", format_time_exact(time)))
+        .unwrap_or_default();
     FindError::Uncovered(format!(
         "{moment} is {place}. The last state before it is {end}{until}. To use that state, name its zxid: {}",
         restore_command(&listing.dir, end)
@@ -260,7 +283,9 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
             (upto, known_until) = (Some(txn.zxid), Some(txn.time));
         }
     }
-    let is_covered = known_until.max(complete_until(listing)).is_some_and(|until| time <= until);
+    let is_covered = known_until
+        .max(complete_until(listing))
+        .is_some_and(|until| time <= until);
     Ok(upto.filter(|upto| is_covered && *upto >= listing.recorded_end()))
 }
 
@@ -271,11 +296,19 @@ mod tests {
     #[test]
     fn a_point_in_time_parses_from_a_zxid_a_time_or_an_age() {
         assert_eq!("newest".parse(), Ok(PointInTime::Newest));
-        assert_eq!("0x500000001".parse(), Ok(PointInTime::Zxid(Zxid::from_u64(0x5_0000_0001))));
+        assert_eq!(
+            "0x500000001".parse(),
+            Ok(PointInTime::Zxid(Zxid::from_u64(0x5_0000_0001)))
+        );
         assert_eq!("2026-12-21T13:00Z".parse(), Ok(PointInTime::Time(1_797_858_000_000)));
-        assert_eq!("2026-12-21T14:00:00+01:00".parse(), Ok(PointInTime::Time(1_797_858_000_000)));
+        assert_eq!(
+            "2026-12-21T14:00:00+01:00".parse(),
+            Ok(PointInTime::Time(1_797_858_000_000))
+        );
         assert!(matches!("2026-12-21 14:00".parse(), Ok(PointInTime::Time(_))));
-        let Ok(PointInTime::Time(time)) = "90m".parse() else { panic!("90m should parse as a time") };
+        let Ok(PointInTime::Time(time)) = "90m".parse() else {
+            panic!("90m should parse as a time")
+        };
         let age = Timestamp::now().as_millisecond() - time;
         assert!((5_400_000..5_460_000).contains(&age), "{age}");
         for text in ["", "0xg", "yesterday", "-5m", "12"] {

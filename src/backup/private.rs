@@ -7,7 +7,12 @@ use std::path::Path;
 
 /// Creates a file, or truncates an existing one.
 pub fn create_file(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+    OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)
 }
 
 /// Creates a directory and its missing parents.
@@ -17,11 +22,16 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
 
 /// Removes the permissions of group and others. Failure is only logged, because some network file systems have no modes.
 pub fn restrict(path: &Path) {
-    let Ok(mode) = fs::metadata(path).map(|metadata| metadata.permissions().mode()) else { return };
+    let Ok(mode) = fs::metadata(path).map(|metadata| metadata.permissions().mode()) else {
+        return;
+    };
     if mode & 0o077 != 0
         && let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & !0o077))
     {
-        tracing::warn!("other users may be able to read {}: cannot change its mode: {error}", path.display());
+        tracing::warn!(
+            "other users may be able to read {}: cannot change its mode: {error}",
+            path.display()
+        );
     }
 }
 

@@ -17,11 +17,16 @@ pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     catalog.check_manifest().map_err(invalid)?;
     // The history of a timeline is unknown until it is recorded.
     let is_classified = |newest: &&TimelineFiles| newest.record.is_some() || catalog.timelines.len() == 1;
-    let Some(newest) = catalog.timelines.last().filter(is_classified) else { return Ok(Vec::new()) };
+    let Some(newest) = catalog.timelines.last().filter(is_classified) else {
+        return Ok(Vec::new());
+    };
     let mut manifest = catalog.manifest();
     // A timeline expires only when the next one began before the horizon. Until then, its last state is the latest
     // known one.
-    let expired = catalog.timelines.partition_point(|listing| listing.begun_ms <= horizon_ms).saturating_sub(1);
+    let expired = catalog
+        .timelines
+        .partition_point(|listing| listing.begun_ms <= horizon_ms)
+        .saturating_sub(1);
     let (timelines, kept) = catalog.timelines.split_at(expired);
     // If the histories differ or zxids went backwards, the newer timeline may come from a server that lost its data.
     let is_replaced =
@@ -32,7 +37,9 @@ pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
         return Ok(files);
     }
     check_last_state(newest).map_err(|broken| invalid(broken.with_note("No older files were removed")))?;
-    timelines.iter().for_each(|listing| _ = manifest.0.remove(&listing.name));
+    timelines
+        .iter()
+        .for_each(|listing| _ = manifest.0.remove(&listing.name));
     if let Some(record) = manifest.0.get_mut(&kept[0].name) {
         for name in files.iter().map(|path| file_name(path)) {
             record.snapshots.remove(&name);
@@ -40,7 +47,11 @@ pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
         }
     }
     // An interrupted prune leaves unlisted files, which the next run records and prunes again.
-    let written = if manifest == catalog.manifest() { Ok(()) } else { manifest.write(root) };
+    let written = if manifest == catalog.manifest() {
+        Ok(())
+    } else {
+        manifest.write(root)
+    };
     // On a full disk, the files must be deleted first. If that is interrupted, they are reported as missing until the
     // next prune.
     let is_deferred = written.as_ref().is_err_and(is_full);
@@ -52,11 +63,18 @@ pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
         fs::rename(&listing.dir, clear_receiving(root)?)?;
         clear_receiving(root)?;
     }
-    files.iter().filter(|path| path.exists()).try_for_each(fs::remove_file)?;
+    files
+        .iter()
+        .filter(|path| path.exists())
+        .try_for_each(fs::remove_file)?;
     if is_deferred {
         manifest.write(root)?;
     }
-    Ok(timelines.iter().map(|listing| listing.dir.clone()).chain(files).collect())
+    Ok(timelines
+        .iter()
+        .map(|listing| listing.dir.clone())
+        .chain(files)
+        .collect())
 }
 
 /// Returns whether a write failed for lack of space.
@@ -72,8 +90,19 @@ fn expired_files(listing: &TimelineFiles, horizon_ms: i64) -> Vec<PathBuf> {
         snapshot.taken_ms() <= horizon_ms && snapshot.check().is_ok()
     };
     let base = (1..listing.snapshots.len()).rfind(is_base).unwrap_or(0);
-    let Some(begins) = listing.snapshots.get(base).map(|snapshot| snapshot.zxid) else { return Vec::new() };
+    let Some(begins) = listing.snapshots.get(base).map(|snapshot| snapshot.zxid) else {
+        return Vec::new();
+    };
     // All transactions of a log precede the first transaction of the next log.
-    let logs = listing.logs.windows(2).filter(|pair| pair[1].zxid <= begins).map(|pair| &pair[0].path);
-    listing.snapshots[..base].iter().map(|snapshot| &snapshot.path).chain(logs).cloned().collect()
+    let logs = listing
+        .logs
+        .windows(2)
+        .filter(|pair| pair[1].zxid <= begins)
+        .map(|pair| &pair[0].path);
+    listing.snapshots[..base]
+        .iter()
+        .map(|snapshot| &snapshot.path)
+        .chain(logs)
+        .cloned()
+        .collect()
 }

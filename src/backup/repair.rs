@@ -43,7 +43,11 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
         }
         found.push(broken.with_note("A new manifest was written from the files that exist"));
     }
-    let unrecorded: Vec<bool> = catalog.timelines.iter().map(|listing| listing.record.is_none()).collect();
+    let unrecorded: Vec<bool> = catalog
+        .timelines
+        .iter()
+        .map(|listing| listing.record.is_none())
+        .collect();
     let mut tip = BackupEnd::default();
     if let Some(newest) = catalog.timelines.last_mut() {
         let snapshots = newest.snapshots.len();
@@ -63,7 +67,12 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
         catalog.timelines[index].record = Some(record);
     }
     let mut manifest = catalog.manifest();
-    manifest.0.values_mut().rev().skip(1).for_each(TimelineRecord::end_at_last_file);
+    manifest
+        .0
+        .values_mut()
+        .rev()
+        .skip(1)
+        .for_each(TimelineRecord::end_at_last_file);
     if let Some(newest) = manifest.0.values_mut().next_back() {
         newest.is_unconfirmed |= catalog.manifest_problem.is_some();
     }
@@ -82,12 +91,22 @@ pub fn check_last_state(listing: &TimelineFiles) -> Result<(), DamagedFile> {
 /// Sets aside the damaged files of the timeline's last state. Returns whether the timeline can be continued.
 fn repair(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<bool> {
     let mut damaged: Vec<DamagedFile> = listing.first_snapshot().err().into_iter().collect();
-    let snapshots = if damaged.is_empty() { &listing.snapshots[..] } else { &[] };
-    let intact = snapshots.iter().rposition(|snapshot| snapshot.check().map_err(|broken| damaged.push(broken)).is_ok());
+    let snapshots = if damaged.is_empty() {
+        &listing.snapshots[..]
+    } else {
+        &[]
+    };
+    let intact = snapshots
+        .iter()
+        .rposition(|snapshot| snapshot.check().map_err(|broken| damaged.push(broken)).is_ok());
     // A file that cannot be opened may be intact.
     damaged.iter().try_for_each(|broken| check_access(&broken.path))?;
     let Some(intact) = intact else {
-        found.extend(damaged.into_iter().map(|broken| broken.with_note("The timeline cannot be continued")));
+        found.extend(
+            damaged
+                .into_iter()
+                .map(|broken| broken.with_note("The timeline cannot be continued")),
+        );
         return Ok(false);
     };
     for broken in damaged {
@@ -102,7 +121,10 @@ fn repair(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFi
             check_access(&listing.logs[index].path)?;
             // The end of an unrecorded timeline is unknown, but the timeline must not look complete without the damaged
             // part.
-            listing.record.get_or_insert_with(|| TimelineRecord { last_zxid: first_lost, ..TimelineRecord::default() });
+            listing.record.get_or_insert_with(|| TimelineRecord {
+                last_zxid: first_lost,
+                ..TimelineRecord::default()
+            });
             found.push(truncate_log_at(backups, listing, index, intact_len, broken)?);
         }
         // The log was set aside by an earlier run.
@@ -139,7 +161,10 @@ fn truncate_log_at(
     intact_len: u64,
     broken: DamagedFile,
 ) -> io::Result<DamagedFile> {
-    let (path, copy) = (listing.logs[index].path.clone(), listing.dir.join(VERSION_DIR).join(RECEIVING));
+    let (path, copy) = (
+        listing.logs[index].path.clone(),
+        listing.dir.join(VERSION_DIR).join(RECEIVING),
+    );
     if intact_len > 0 {
         let mut file = private::create_file(&copy)?;
         io::copy(&mut File::open(&path)?.take(intact_len), &mut file)?;
@@ -153,7 +178,10 @@ fn truncate_log_at(
         fs::rename(copy, &path)?;
         private::sync_dir(&listing.dir.join(VERSION_DIR))?;
     }
-    Ok(DamagedFile { path: broken.path, ..moved })
+    Ok(DamagedFile {
+        path: broken.path,
+        ..moved
+    })
 }
 
 /// Sets aside the file named in `broken`. Returns the error with the file's new path appended.
@@ -184,7 +212,10 @@ pub fn give_up_file(backups: &Path, listing: &mut TimelineFiles, name: &str) -> 
     if reader.finish().is_err() || reader.last() < end_of(listing) {
         return Err(io::Error::other(needed));
     }
-    files.iter().filter_map(|path| set_aside_and_unrecord(backups, listing, path).transpose()).collect()
+    files
+        .iter()
+        .filter_map(|path| set_aside_and_unrecord(backups, listing, path).transpose())
+        .collect()
 }
 
 /// Returns whether readers report this log as missing although it is not listed, because it was lost before a manifest
@@ -200,16 +231,34 @@ fn is_missing_log(listing: &TimelineFiles, name: &str) -> bool {
 
 /// Returns a file and the older files that are useless without it, or `None` if no snapshot follows them.
 fn lost_with(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
-    let from = match listing.snapshots.iter().position(|snapshot| file_name(&snapshot.path) == name) {
+    let from = match listing
+        .snapshots
+        .iter()
+        .position(|snapshot| file_name(&snapshot.path) == name)
+    {
         // Only this snapshot is lost: the log still connects the snapshots before and after it.
         Some(index @ 1..) => return Some(vec![listing.snapshots[index].path.clone()]),
         Some(0) => zxid.saturating_add(1),
-        None => listing.logs.iter().map(|log| log.zxid.to_u64()).find(|first| *first > zxid)? - 1,
+        None => {
+            listing
+                .logs
+                .iter()
+                .map(|log| log.zxid.to_u64())
+                .find(|first| *first > zxid)?
+                - 1
+        }
     };
-    let base = listing.snapshots.iter().position(|snapshot| snapshot.zxid.to_u64() >= from)?;
+    let base = listing
+        .snapshots
+        .iter()
+        .position(|snapshot| snapshot.zxid.to_u64() >= from)?;
     let (first_log, _) = LogReader::after(listing, listing.snapshots[base].zxid).position();
     let snapshots = listing.snapshots[..base].iter().map(|snapshot| snapshot.path.clone());
-    Some(snapshots.chain(listing.logs[..first_log].iter().map(|log| log.path.clone())).collect())
+    Some(
+        snapshots
+            .chain(listing.logs[..first_log].iter().map(|log| log.path.clone()))
+            .collect(),
+    )
 }
 
 /// Moves a file aside and removes it from the record.
@@ -228,7 +277,10 @@ pub fn move_aside(backups: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
     }
     let target = path_in_damaged_dir(backups, path)?;
     fs::rename(path, &target)?;
-    [&target, path].into_iter().filter_map(Path::parent).try_for_each(private::sync_dir)?;
+    [&target, path]
+        .into_iter()
+        .filter_map(Path::parent)
+        .try_for_each(private::sync_dir)?;
     Ok(Some(target))
 }
 
@@ -238,9 +290,22 @@ fn path_in_damaged_dir(backups: &Path, path: &Path) -> io::Result<PathBuf> {
     let dir = backups.join(DAMAGED);
     private::create_dir(&dir)?;
     private::sync_dir(backups)?;
-    let name = path.strip_prefix(backups).unwrap_or(path).to_string_lossy().replace(&format!("/{VERSION_DIR}/"), "-");
-    let numbered = (0..).map(|number| dir.join(if number == 0 { name.clone() } else { format!("{name}~{number}") }));
-    Ok(numbered.into_iter().find(|path| !path.exists()).expect("the range is unbounded"))
+    let name = path
+        .strip_prefix(backups)
+        .unwrap_or(path)
+        .to_string_lossy()
+        .replace(&format!("/{VERSION_DIR}/"), "-");
+    let numbered = (0..).map(|number| {
+        dir.join(if number == 0 {
+            name.clone()
+        } else {
+            format!("{name}~{number}")
+        })
+    });
+    Ok(numbered
+        .into_iter()
+        .find(|path| !path.exists())
+        .expect("the range is unbounded"))
 }
 
 /// Returns the timeline's record, updated with the files that are new or have grown. The record never shrinks, so that
@@ -255,7 +320,10 @@ pub fn extended_record(listing: &TimelineFiles, open_log: Option<(&Path, LogReco
         let measured = match open_log {
             Some((path, known)) if path == log.path => known,
             _ if log.record.is_some_and(|record| len <= record.len) => continue,
-            _ => LogRecord { len, last_zxid: last_zxid(&log.path)?.max(log.record.map_or(0, |log| log.last_zxid)) },
+            _ => LogRecord {
+                len,
+                last_zxid: last_zxid(&log.path)?.max(log.record.map_or(0, |log| log.last_zxid)),
+            },
         };
         record.logs.insert(file_name(&log.path), measured);
     }
@@ -281,7 +349,10 @@ pub fn mark_recorded(listing: &TimelineFiles) -> io::Result<()> {
     if marker.exists() || !listing.dir.exists() {
         return Ok(());
     }
-    listing.files().chain([&listing.dir.join(VERSION_DIR), &listing.dir]).for_each(|path| private::restrict(path));
+    listing
+        .files()
+        .chain([&listing.dir.join(VERSION_DIR), &listing.dir])
+        .for_each(|path| private::restrict(path));
     private::create_file(&marker)?;
     private::sync_dir(&listing.dir)
 }

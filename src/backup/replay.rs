@@ -53,14 +53,20 @@ impl<'l> Replay<'l> {
         if record.is_some() {
             snapshot.check()?;
         }
-        let options = TreeOptions { digest: true, ..options };
+        let options = TreeOptions {
+            digest: true,
+            ..options
+        };
         let (tree, noted) = load(path, *zxid, options).map_err(|error| DamagedFile::new(path, error))?;
         let is_exact = |noted: &RecordedDigest| noted.zxid == *zxid && noted.digest == tree.digest();
         let fuzzy_until = noted.filter(|noted| !is_exact(noted)).map(|noted| noted.zxid);
         // Only Ringkeeper provides a log, and its snapshots are exact. A ZooKeeper snapshot can contain part of one
         // more transaction.
         if fuzzy_until == Some(*zxid) && !listing.logs.is_empty() {
-            return Err(DamagedFile::new(path, "its tree does not have the digest that the server recorded"));
+            return Err(DamagedFile::new(
+                path,
+                "its tree does not have the digest that the server recorded",
+            ));
         }
         Ok(Replay {
             snapshot: path.clone(),
@@ -114,7 +120,10 @@ impl<'l> Replay<'l> {
                 txn.zxid,
                 quoted(&self.listing.dir)
             );
-            return Err(DamagedFile::new(&self.listing.logs[self.reader.position().0].path, problem));
+            return Err(DamagedFile::new(
+                &self.listing.logs[self.reader.position().0].path,
+                problem,
+            ));
         }
         self.compared += u64::from(txn.digest.is_some() && self.fuzzy_until.is_none());
         (self.reached, self.txns, self.last_time) = (txn.zxid, self.txns + 1, Some(txn.time));
@@ -153,8 +162,17 @@ impl<'l> Replay<'l> {
         let known: HashSet<SessionId> = self.tree.sessions().map(|(session, _)| session).collect();
         let owners = self.tree.ephemeral_owners().map(|(session, _)| session);
         for session in owners.filter(|session| !known.contains(session)).collect::<Vec<_>>() {
-            let op = TxnOp::CreateSession { timeout_ms: UNKNOWN_SESSION_TIMEOUT_MS };
-            let txn = Txn { session, cxid: Xid::new(0), zxid: self.reached, time: 0, op, digest: None };
+            let op = TxnOp::CreateSession {
+                timeout_ms: UNKNOWN_SESSION_TIMEOUT_MS,
+            };
+            let txn = Txn {
+                session,
+                cxid: Xid::new(0),
+                zxid: self.reached,
+                time: 0,
+                op,
+                digest: None,
+            };
             self.tree.apply(&txn, &mut Effects::without_changes());
         }
     }
@@ -175,7 +193,16 @@ mod tests {
     fn an_ephemeral_node_of_a_fuzzy_snapshot_gets_a_session_that_can_expire() {
         let mut body = Encoder::new(0);
         body.node("", None, -1, &StatPersisted::default());
-        body.node("/lock", None, -1, &StatPersisted { czxid: 7, ephemeral_owner: 0x1234, ..StatPersisted::default() });
+        body.node(
+            "/lock",
+            None,
+            -1,
+            &StatPersisted {
+                czxid: 7,
+                ephemeral_owner: 0x1234,
+                ..StatPersisted::default()
+            },
+        );
         body.end();
         let mut file = SnapshotFile::begin(Vec::new()).unwrap();
         file.write(body.bytes()).unwrap();
@@ -185,10 +212,19 @@ mod tests {
         fs::write(dir.path().join("version-2/snapshot.5"), bytes).unwrap();
 
         let listing = TimelineFiles::read(dir.path(), None).unwrap();
-        let options = TreeOptions { owners: OwnerRules::default(), digest: true };
+        let options = TreeOptions {
+            owners: OwnerRules::default(),
+            digest: true,
+        };
         let mut replay = Replay::load(&listing, &listing.snapshots[0], options).unwrap();
         replay.add_missing_sessions();
-        assert_eq!(replay.tree.sessions().collect::<Vec<_>>(), [(SessionId::new(0x1234), UNKNOWN_SESSION_TIMEOUT_MS)]);
-        assert_eq!((replay.tree.last_zxid(), replay.warnings().len()), (Zxid::from_u64(5), 1));
+        assert_eq!(
+            replay.tree.sessions().collect::<Vec<_>>(),
+            [(SessionId::new(0x1234), UNKNOWN_SESSION_TIMEOUT_MS)]
+        );
+        assert_eq!(
+            (replay.tree.last_zxid(), replay.warnings().len()),
+            (Zxid::from_u64(5), 1)
+        );
     }
 }

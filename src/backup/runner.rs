@@ -55,7 +55,11 @@ pub enum BackupRoundError {
 }
 
 fn list(failures: &[(String, SourceError)]) -> String {
-    failures.iter().map(|(address, error)| format!("{address}: {error}")).collect::<Vec<_>>().join("; ")
+    failures
+        .iter()
+        .map(|(address, error)| format!("{address}: {error}"))
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 /// The result of a round.
@@ -118,7 +122,9 @@ impl BackupRunner {
         // The id is the same for every run of one backup job, and differs between jobs.
         let dir = self.store.dir().canonicalize().unwrap_or_default();
         let host = rustix::system::uname();
-        source.set_backup_id(crc32fast::hash(&[host.nodename().to_bytes(), dir.as_os_str().as_bytes()].concat()));
+        source.set_backup_id(crc32fast::hash(
+            &[host.nodename().to_bytes(), dir.as_os_str().as_bytes()].concat(),
+        ));
         self.sources.push(source);
     }
 
@@ -164,7 +170,10 @@ impl BackupRunner {
     }
 
     async fn check_and_fetch(&mut self) -> Result<BackupRound, BackupRoundError> {
-        let known = self.tip.take().filter(|tip| tip.timeline.as_ref().is_none_or(Timeline::is_in_place));
+        let known = self
+            .tip
+            .take()
+            .filter(|tip| tip.timeline.as_ref().is_none_or(Timeline::is_in_place));
         let mut tip = match known {
             Some(tip) => tip,
             None => {
@@ -196,13 +205,19 @@ impl BackupRunner {
                 Err(error) => failures.push(self.drop_source(index, error)?),
             }
         }
-        Err(if failures.len() == 1 { failures.remove(0).1.into() } else { BackupRoundError::AllSources(failures) })
+        Err(if failures.len() == 1 {
+            failures.remove(0).1.into()
+        } else {
+            BackupRoundError::AllSources(failures)
+        })
     }
 
     /// Makes the server of a successful round the first choice.
     fn keep_using(&mut self, index: usize, round: BackupRound, failures: &[(String, SourceError)]) -> BackupRound {
         if index > 0 {
-            failures.iter().for_each(|(address, error)| tracing::warn!("cannot use {address}: {error}"));
+            failures
+                .iter()
+                .for_each(|(address, error)| tracing::warn!("cannot use {address}: {error}"));
             tracing::warn!("switched to the server {}", self.sources[index].address());
         }
         self.sources.rotate_left(index);
@@ -229,15 +244,24 @@ impl BackupRunner {
     /// Continues the last timeline. Returns `None` if there is none, or if the server works but cannot continue it.
     async fn resume(&mut self, index: usize, tip: &mut BackupEnd) -> Result<Option<BackupRound>, BackupRoundError> {
         let (source, is_matched) = (&mut self.sources[index], std::mem::take(&mut self.is_matched));
-        let Some(timeline) = &mut tip.timeline else { return Ok(None) };
+        let Some(timeline) = &mut tip.timeline else {
+            return Ok(None);
+        };
         let due = time_ago(self.snapshot_every).map(SystemTime::from);
-        let is_due = timeline.snapshot_written()?.zip(due).is_some_and(|(written, due)| written <= due);
+        let is_due = timeline
+            .snapshot_written()?
+            .zip(due)
+            .is_some_and(|(written, due)| written <= due);
         // A new connection may lead to a different server, so check again.
         if !(is_matched && source.is_connected()) {
             match can_continue(source, timeline).await {
                 Ok(true) => {}
                 Err(BackupRoundError::Source(SourceError::NoLog)) if self.is_snapshot_only && !is_due => {
-                    return Ok(Some(BackupRound { last: timeline.end(), has_no_log: true, ..BackupRound::default() }));
+                    return Ok(Some(BackupRound {
+                        last: timeline.end(),
+                        has_no_log: true,
+                        ..BackupRound::default()
+                    }));
                 }
                 Ok(false) | Err(BackupRoundError::Source(SourceError::Gone | SourceError::NoLog)) => return Ok(None),
                 Err(error) => return Err(error),
@@ -263,7 +287,11 @@ impl BackupRunner {
             return Err(io::Error::new(error.kind(), format!("a snapshot cannot be stored: {error}")).into());
         }
         match catch_up(source, timeline, &self.store).await {
-            Ok(txns) => Ok(Some(BackupRound { txns, last: timeline.end(), ..round })),
+            Ok(txns) => Ok(Some(BackupRound {
+                txns,
+                last: timeline.end(),
+                ..round
+            })),
             Err(BackupRoundError::Source(SourceError::Gone)) => Ok(None),
             Err(error) => Err(error),
         }
@@ -291,7 +319,9 @@ impl BackupRunner {
         last.map(check).transpose()?;
         let fetch = async |file: &mut File| Ok::<_, BackupRoundError>(check(source.snapshot(file).await?)?);
         let timeline = Timeline::begin(&received, fetch).await?;
-        let timeline = tip.timeline.insert(timeline.moved(&self.store.rename_received(&received)?));
+        let timeline = tip
+            .timeline
+            .insert(timeline.moved(&self.store.rename_received(&received)?));
         self.store.record(timeline, None)?;
         if let Some(name) = tip.unusable.take()
             && let Some(moved) = self.store.set_aside(name.as_ref())?.first()
@@ -300,18 +330,27 @@ impl BackupRunner {
         }
         tip.needs_snapshot = false;
         let is_new_timeline = end.is_some();
-        let mut round = BackupRound { snapshot: Some(timeline.snapshot()), is_new_timeline, ..BackupRound::default() };
+        let mut round = BackupRound {
+            snapshot: Some(timeline.snapshot()),
+            is_new_timeline,
+            ..BackupRound::default()
+        };
         match catch_up(source, timeline, &self.store).await {
             Ok(txns) => round.txns = txns,
             Err(BackupRoundError::Source(SourceError::NoLog)) => round.has_no_log = true,
             Err(error) => return Err(error),
         }
-        Ok(BackupRound { last: timeline.end(), ..round })
+        Ok(BackupRound {
+            last: timeline.end(),
+            ..round
+        })
     }
 
     fn prune(&mut self) -> io::Result<usize> {
         let started = Instant::now();
-        let Some(horizon) = self.keep.and_then(time_ago).filter(|_| started >= self.prune_at) else { return Ok(0) };
+        let Some(horizon) = self.keep.and_then(time_ago).filter(|_| started >= self.prune_at) else {
+            return Ok(0);
+        };
         let pruned = self.store.prune(horizon.into());
         self.prune_at = Instant::now() + started.elapsed() * PRUNE_PAUSE_FACTOR;
         Ok(pruned?.len())

@@ -167,8 +167,9 @@ impl SourceServer {
         let zxid = zxid(&answer, "last_zxid")?;
         let mut body = answer.into_body();
         loop {
-            let frame =
-                timeout(RESPONSE_TIMEOUT, body.frame()).await.map_err(|late| SourceError::Away(late.to_string()))?;
+            let frame = timeout(RESPONSE_TIMEOUT, body.frame())
+                .await
+                .map_err(|late| SourceError::Away(late.to_string()))?;
             let Some(frame) = frame else { return Ok(zxid) };
             let frame = frame.map_err(|error| SourceError::Away(with_cause(&error)))?;
             if let Some(bytes) = frame.data_ref() {
@@ -197,20 +198,40 @@ impl SourceServer {
 
     async fn request_log(&mut self, after: Zxid, sync: bool) -> Result<(LogChunk, Option<i64>), SourceError> {
         self.epoch = None;
-        let answer =
-            self.get(&format!("/log?after={after}&sync={sync}&backup={}", self.backup_id), LOG_TIMEOUT).await?;
+        let answer = self
+            .get(
+                &format!("/log?after={after}&sync={sync}&backup={}", self.backup_id),
+                LOG_TIMEOUT,
+            )
+            .await?;
         let last = zxid(&answer, "last_zxid")?;
-        self.epoch = answer.headers().get("epoch").and_then(|epoch| epoch.to_str().ok()?.parse().ok());
-        let synced_at = answer.headers().get("synced_at").and_then(|time| time.to_str().ok()?.parse().ok());
-        Ok((LogChunk { last, file: read_body(answer).await.map_err(SourceError::Away)? }, synced_at))
+        self.epoch = answer
+            .headers()
+            .get("epoch")
+            .and_then(|epoch| epoch.to_str().ok()?.parse().ok());
+        let synced_at = answer
+            .headers()
+            .get("synced_at")
+            .and_then(|time| time.to_str().ok()?.parse().ok());
+        Ok((
+            LogChunk {
+                last,
+                file: read_body(answer).await.map_err(SourceError::Away)?,
+            },
+            synced_at,
+        ))
     }
 
     /// Fails if the server reports that it has no leader. This weaker check is for servers that cannot sync on request.
     async fn check_serving(&mut self) -> Result<(), SourceError> {
-        let body = read_body(self.get("/commands/isro", LOG_TIMEOUT).await?).await.map_err(SourceError::Away)?;
+        let body = read_body(self.get("/commands/isro", LOG_TIMEOUT).await?)
+            .await
+            .map_err(SourceError::Away)?;
         let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
         if fields["read_only"] == true || fields["error"].is_string() {
-            return Err(SourceError::Refused("this member has no leader: use another member".to_owned()));
+            return Err(SourceError::Refused(
+                "this member has no leader: use another member".to_owned(),
+            ));
         }
         Ok(())
     }
@@ -218,8 +239,13 @@ impl SourceServer {
 
 /// Reads a zxid from a header.
 fn zxid(answer: &Response<Incoming>, name: &str) -> Result<Zxid, SourceError> {
-    let text = answer.headers().get(name).and_then(|value| value.to_str().ok()?.strip_prefix("0x"));
-    let found = text.and_then(|text| u64::from_str_radix(text, 16).ok()).map(Zxid::from_u64);
+    let text = answer
+        .headers()
+        .get(name)
+        .and_then(|value| value.to_str().ok()?.strip_prefix("0x"));
+    let found = text
+        .and_then(|text| u64::from_str_radix(text, 16).ok())
+        .map(Zxid::from_u64);
     found.ok_or_else(|| {
         SourceError::Refused(format!(
             "the response has no {name} header, so this is another service; use the admin port"
@@ -229,10 +255,18 @@ fn zxid(answer: &Response<Incoming>, name: &str) -> Result<Zxid, SourceError> {
 
 /// Extracts the error text of a response: the `error` field of a JSON body, a plain first line, or else the status.
 fn reason(body: &[u8], status: StatusCode) -> String {
-    let (fields, text) = (serde_json::from_slice::<Value>(body).unwrap_or_default(), String::from_utf8_lossy(body));
+    let (fields, text) = (
+        serde_json::from_slice::<Value>(body).unwrap_or_default(),
+        String::from_utf8_lossy(body),
+    );
     let plain = text.lines().next().filter(|line| line.starts_with(char::is_alphabetic));
     match fields["error"].as_str().or(plain) {
-        Some(text) => text.trim_end_matches('.').chars().filter(|c| !c.is_control()).take(REASON_LEN_MAX).collect(),
+        Some(text) => text
+            .trim_end_matches('.')
+            .chars()
+            .filter(|c| !c.is_control())
+            .take(REASON_LEN_MAX)
+            .collect(),
         None => status.to_string(),
     }
 }

@@ -51,10 +51,17 @@ fn load_from(catalog: &Catalog, moment: PointInTime, options: TreeOptions) -> Re
     if moment == PointInTime::Newest && listing.record.is_none() {
         warnings.push(unrecorded(listing));
     }
-    let further = catalog.timelines.iter().map(|listing| (end_of(listing), listing)).max_by_key(|(end, _)| *end);
+    let further = catalog
+        .timelines
+        .iter()
+        .map(|listing| (end_of(listing), listing))
+        .max_by_key(|(end, _)| *end);
     // Consider only timelines from before this history began. Restoring the lost data returns to their history, which
     // ends the warning.
-    let unrelated = catalog.timelines.iter().rfind(|other| other.name.as_str() < listing.history());
+    let unrelated = catalog
+        .timelines
+        .iter()
+        .rfind(|other| other.name.as_str() < listing.history());
     if let Some(other) = unrelated.filter(|_| !matches!(moment, PointInTime::Zxid(_))) {
         warnings.push(format!(
             "this state shares no node with the timeline {}. If the server had lost its data, restore that one instead: {}",
@@ -71,13 +78,30 @@ fn load_from(catalog: &Catalog, moment: PointInTime, options: TreeOptions) -> Re
         ));
     }
     replay.add_missing_sessions();
-    let Replay { tree, snapshot, reached, txns, compared, fuzzy_until, .. } = replay;
+    let Replay {
+        tree,
+        snapshot,
+        reached,
+        txns,
+        compared,
+        fuzzy_until,
+        ..
+    } = replay;
     let furthest = furthest_point(catalog);
     let went_on = furthest.map(|(end, _)| end).max(fuzzy_until);
     let went_on_at_ms = furthest.map(|(_, at_ms)| at_ms);
     let is_digest_right = (compared > 0).then_some(true);
     let epochs = [reached.epoch(); 2];
-    Ok(ImportedState { tree, snapshot, txns, is_digest_right, warnings, epochs, went_on, went_on_at_ms })
+    Ok(ImportedState {
+        tree,
+        snapshot,
+        txns,
+        is_digest_right,
+        warnings,
+        epochs,
+        went_on,
+        went_on_at_ms,
+    })
 }
 
 /// Returns the highest zxid in the whole backup directory, even if `catalog` lists only one of its timelines, and the last
@@ -88,7 +112,12 @@ fn furthest_point(catalog: &Catalog) -> Option<(Zxid, i64)> {
         let complete_until_ms = listing.record.as_ref().and_then(|record| record.complete_until_ms);
         (end_of(listing), complete_until_ms.unwrap_or(listing.begun_ms))
     };
-    whole.iter().chain([catalog]).flat_map(|catalog| &catalog.timelines).map(point).max()
+    whole
+        .iter()
+        .chain([catalog])
+        .flat_map(|catalog| &catalog.timelines)
+        .map(point)
+        .max()
 }
 
 /// Loads the newest snapshot up to `upto`. If it is damaged, an older one is used, provided that the log connects the
@@ -99,7 +128,9 @@ fn newest_snapshot<'l>(
     options: TreeOptions,
     warnings: &mut Vec<String>,
 ) -> Result<Replay<'l>, DamagedFile> {
-    let first = listing.first_snapshot().map_err(|broken| broken.with_advice(&listing.dir, None))?;
+    let first = listing
+        .first_snapshot()
+        .map_err(|broken| broken.with_advice(&listing.dir, None))?;
     let mut damaged: Option<(Zxid, DamagedFile)> = None;
     for snapshot in listing.snapshots.iter().rev().filter(|snapshot| snapshot.zxid <= upto) {
         let mut replay = match Replay::load(listing, snapshot, options) {
@@ -117,8 +148,10 @@ fn newest_snapshot<'l>(
         }
         return Ok(replay);
     }
-    let broken = damaged
-        .map_or_else(|| DamagedFile::new(&first.path, "it is newer than the requested state"), |(_, broken)| broken);
+    let broken = damaged.map_or_else(
+        || DamagedFile::new(&first.path, "it is newer than the requested state"),
+        |(_, broken)| broken,
+    );
     Err(broken.with_advice(&listing.dir, None))
 }
 

@@ -36,7 +36,10 @@ impl BackupStore {
         _ = private::create_dir(dir);
         let lock = DirLock::take(dir)?;
         private::restrict(&dir.join("lock"));
-        Ok(BackupStore { dir: dir.to_owned(), _lock: lock })
+        Ok(BackupStore {
+            dir: dir.to_owned(),
+            _lock: lock,
+        })
     }
 
     /// Returns the temporary path for a new timeline, after removing anything that an interrupted run left there.
@@ -54,7 +57,11 @@ impl BackupStore {
     pub fn rename_received(&self, received: &Path) -> io::Result<PathBuf> {
         let recorded = Manifest::read(&self.dir).map_err(io::Error::other)?.unwrap_or_default();
         let recorded = recorded.0.keys().next_back().and_then(|name| manifest::begun_ms(name));
-        let newest = self.newest()?.map(|known| known.begun_ms).max(recorded).unwrap_or(i64::MIN);
+        let newest = self
+            .newest()?
+            .map(|known| known.begun_ms)
+            .max(recorded)
+            .unwrap_or(i64::MIN);
         let mut begun = Timestamp::now();
         // Names must increase even if the clock is set back.
         if begun.as_millisecond() < newest.saturating_add(1000) {
@@ -80,7 +87,10 @@ impl BackupStore {
     /// # Errors
     /// The files of the newest state are damaged, in which case nothing is removed, or a file cannot be removed.
     pub fn prune(&self, horizon: SystemTime) -> io::Result<Vec<PathBuf>> {
-        prune::prune(&self.dir, Timestamp::try_from(horizon).map_or(i64::MIN, Timestamp::as_millisecond))
+        prune::prune(
+            &self.dir,
+            Timestamp::try_from(horizon).map_or(i64::MIN, Timestamp::as_millisecond),
+        )
     }
 
     /// Moves a timeline, or one of its files, to `damaged/` and removes it from the manifest. Older files that are
@@ -92,8 +102,13 @@ impl BackupStore {
     /// There is no such timeline or file, the timeline's last state needs the file, or it cannot be moved.
     pub fn set_aside(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
         let mut catalog = self.catalog()?;
-        catalog.check_manifest().map_err(|broken| invalid(broken.with_note("Run `ringkeeper backup` first")))?;
-        let of_file = path.parent().filter(|parent| parent.ends_with(VERSION_DIR)).and_then(Path::parent);
+        catalog
+            .check_manifest()
+            .map_err(|broken| invalid(broken.with_note("Run `ringkeeper backup` first")))?;
+        let of_file = path
+            .parent()
+            .filter(|parent| parent.ends_with(VERSION_DIR))
+            .and_then(Path::parent);
         let timeline = of_file.unwrap_or(path);
         let (name, prefix) = (file_name(timeline), timeline.parent().unwrap_or(timeline));
         if prefix != Path::new("") && prefix.canonicalize().ok() != Some(self.dir.canonicalize()?) {
@@ -103,11 +118,16 @@ impl BackupStore {
             return Err(io::Error::other(text));
         }
         let Some(index) = catalog.timelines.iter().position(|listing| listing.name == name) else {
-            return Err(io::Error::other(format!("{} has no timeline {name:?}", self.dir.display())));
+            return Err(io::Error::other(format!(
+                "{} has no timeline {name:?}",
+                self.dir.display()
+            )));
         };
         let moved = match of_file {
             Some(_) => repair::give_up_file(&self.dir, &mut catalog.timelines[index], &file_name(path))?,
-            None => repair::move_aside(&self.dir, &catalog.timelines.remove(index).dir)?.into_iter().collect(),
+            None => repair::move_aside(&self.dir, &catalog.timelines.remove(index).dir)?
+                .into_iter()
+                .collect(),
         };
         catalog.manifest().write(&self.dir)?;
         Ok(moved)
@@ -132,8 +152,15 @@ impl BackupStore {
     /// Records in the manifest what has been written to a timeline. `synced_at` is a time at which the timeline
     /// contained every acknowledged write.
     pub(super) fn record(&self, timeline: &Timeline, synced_at: Option<i64>) -> io::Result<()> {
-        let missing = || invalid(DamagedFile::new(&self.dir.join(manifest::FILE), "the manifest is missing"));
-        let mut manifest = Manifest::read(&self.dir).map_err(io::Error::other)?.ok_or_else(missing)?;
+        let missing = || {
+            invalid(DamagedFile::new(
+                &self.dir.join(manifest::FILE),
+                "the manifest is missing",
+            ))
+        };
+        let mut manifest = Manifest::read(&self.dir)
+            .map_err(io::Error::other)?
+            .ok_or_else(missing)?;
         let name = file_name(timeline.root());
         let listing = TimelineFiles::read(timeline.root(), manifest.0.remove(&name)).map_err(invalid)?;
         let mut record = repair::extended_record(&listing, timeline.open_log())?;

@@ -78,7 +78,11 @@ pub fn entries(source: impl Read, mut visit: impl FnMut(TimelineEntry) -> io::Re
             ));
         }
         before = txn.zxid;
-        visit(TimelineEntry { zxid: txn.zxid, time: txn.time, bytes: bytes.to_vec() })?;
+        visit(TimelineEntry {
+            zxid: txn.zxid,
+            time: txn.time,
+            bytes: bytes.to_vec(),
+        })?;
     }
     Ok((log.end(), log.is_torn))
 }
@@ -109,7 +113,10 @@ pub fn buffered(path: &Path) -> io::Result<BufReader<File>> {
 
 /// Reads the snapshot at `path` to verify its embedded checksums. The extension of `name` determines the compression.
 pub(super) fn verify_snapshot(path: &Path, name: &Path) -> Result<(), FileError> {
-    let ending = name.extension().map(|ending| format!(".{}", ending.display())).unwrap_or_default();
+    let ending = name
+        .extension()
+        .map(|ending| format!(".{}", ending.display()))
+        .unwrap_or_default();
     read_snapshot(open(path, &ending)?, |_| Ok(())).map(drop)
 }
 
@@ -126,7 +133,12 @@ impl Timeline {
         private::create_dir(&version_dir)?;
         let snapshot = receive(&version_dir, fetch).await?;
         sync_dir(dir)?;
-        Ok(Timeline { dir: version_dir, snapshot, tail: None, needs_new_log: true })
+        Ok(Timeline {
+            dir: version_dir,
+            snapshot,
+            tail: None,
+            needs_new_log: true,
+        })
     }
 
     /// Opens an existing timeline to continue it.
@@ -136,8 +148,15 @@ impl Timeline {
     pub fn open(dir: &Path) -> io::Result<Timeline> {
         let dir = dir.join(VERSION_DIR);
         let _ = fs::remove_file(dir.join(RECEIVING));
-        let snapshot = snapshots(&dir)?.last().map_or(Zxid::ZERO, |(zxid, _)| Zxid::from_u64(*zxid));
-        let mut timeline = Timeline { dir, snapshot, tail: None, needs_new_log: false };
+        let snapshot = snapshots(&dir)?
+            .last()
+            .map_or(Zxid::ZERO, |(zxid, _)| Zxid::from_u64(*zxid));
+        let mut timeline = Timeline {
+            dir,
+            snapshot,
+            tail: None,
+            needs_new_log: false,
+        };
         for (_, path) in logs(&timeline.dir)?.iter().rev() {
             timeline.tail = open_tail(path)?;
             if timeline.tail.is_some() {
@@ -154,7 +173,10 @@ impl Timeline {
     /// Updates the timeline's path after its directory was renamed to `dir`.
     #[must_use]
     pub fn moved(self, dir: &Path) -> Timeline {
-        Timeline { dir: dir.join(VERSION_DIR), ..self }
+        Timeline {
+            dir: dir.join(VERSION_DIR),
+            ..self
+        }
     }
 
     /// Returns the last transaction in the log.
@@ -170,7 +192,13 @@ impl Timeline {
     /// Returns the log file that is being appended to, with its durable length and last zxid.
     pub(super) fn open_log(&self) -> Option<(&Path, LogRecord)> {
         let tail = self.tail.as_ref()?;
-        Some((&tail.path, LogRecord { len: tail.len, last_zxid: tail.last.zxid.to_u64() }))
+        Some((
+            &tail.path,
+            LogRecord {
+                len: tail.len,
+                last_zxid: tail.last.zxid.to_u64(),
+            },
+        ))
     }
 
     /// Returns whether the last snapshot still exists and the open log still has the length that was written.
@@ -197,7 +225,10 @@ impl Timeline {
     /// # Errors
     /// The directory cannot be read.
     pub fn snapshot_written(&self) -> io::Result<Option<SystemTime>> {
-        snapshots(&self.dir)?.pop().map(|(_, path)| fs::metadata(path)?.modified()).transpose()
+        snapshots(&self.dir)?
+            .pop()
+            .map(|(_, path)| fs::metadata(path)?.modified())
+            .transpose()
     }
 
     /// Adds a snapshot. The next append starts a new log file, so that the earlier ones can be pruned.
@@ -231,9 +262,14 @@ impl Timeline {
             Ok(())
         })?;
         if is_torn || end != file.len() as u64 {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a chunk of the log arrived incomplete"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a chunk of the log arrived incomplete",
+            ));
         }
-        let Some((first, newest)) = first.zip(newest) else { return Ok(0) };
+        let Some((first, newest)) = first.zip(newest) else {
+            return Ok(0);
+        };
         let new = &file[old_len as usize..];
         match self.tail.as_mut().filter(|_| !self.needs_new_log) {
             Some(tail) => tail.add(new, newest)?,
@@ -273,7 +309,12 @@ fn begin_tail(path: &Path, header: &[u8], bytes: &[u8], last: TimelineEntry) -> 
     file.write_all(header)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    Ok(Tail { path: path.to_owned(), file, len: (header.len() + bytes.len()) as u64, last })
+    Ok(Tail {
+        path: path.to_owned(),
+        file,
+        len: (header.len() + bytes.len()) as u64,
+        last,
+    })
 }
 
 /// Opens a log for appending, and truncates a torn write. Returns `None` if the log has no transaction.
@@ -285,14 +326,22 @@ fn open_tail(path: &Path) -> io::Result<Option<Tail>> {
     })
     .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
     if !is_torn_write(path, end, fs::metadata(path)?.len(), false)? && end > 0 {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged at byte {end}", path.display())));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{} is damaged at byte {end}", path.display()),
+        ));
     }
     let Some(last) = last else { return Ok(None) };
     let mut file = OpenOptions::new().write(true).open(path)?;
     file.set_len(end)?;
     file.sync_all()?;
     file.seek(SeekFrom::End(0))?;
-    Ok(Some(Tail { path: path.to_owned(), file, len: end, last }))
+    Ok(Some(Tail {
+        path: path.to_owned(),
+        file,
+        len: end,
+        last,
+    }))
 }
 
 /// Fetches a snapshot, checks it, and renames it to its final name.
@@ -304,7 +353,11 @@ async fn receive<E: From<io::Error>>(
     let mut file = private::create_file(&path)?;
     let fetched = fetch(&mut file).await;
     let finished = match fetched {
-        Ok(zxid) => file.sync_all().and_then(|()| finish(dir, &path, zxid)).map(|()| zxid).map_err(E::from),
+        Ok(zxid) => file
+            .sync_all()
+            .and_then(|()| finish(dir, &path, zxid))
+            .map(|()| zxid)
+            .map_err(E::from),
         Err(error) => Err(error),
     };
     if finished.is_err() {
@@ -327,7 +380,10 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     // Nothing has changed since the last snapshot. The manifest has that file's checksum, so keep the file and only
     // update its modification time.
     if let Some((_, same)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
-        OpenOptions::new().write(true).open(same)?.set_modified(SystemTime::now())?;
+        OpenOptions::new()
+            .write(true)
+            .open(same)?
+            .set_modified(SystemTime::now())?;
         return fs::remove_file(path);
     }
     fs::rename(path, name)?;

@@ -47,7 +47,10 @@ struct VerifyReport {
 
 impl From<DamagedFile> for VerifyReport {
     fn from(broken: DamagedFile) -> VerifyReport {
-        VerifyReport { broken: vec![broken], ..VerifyReport::default() }
+        VerifyReport {
+            broken: vec![broken],
+            ..VerifyReport::default()
+        }
     }
 }
 
@@ -67,25 +70,53 @@ pub fn verify(backups: &Path, options: TreeOptions, tell: impl FnMut(VerifiedRan
 fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<VerifyReport, VerifyReport> {
     let mut report = VerifyReport::default();
     for listing in &catalog.timelines {
-        let mut check = TimelineCheck { listing, options, report: VerifyReport::default() };
+        let mut check = TimelineCheck {
+            listing,
+            options,
+            report: VerifyReport::default(),
+        };
         let is_end_intact = check.run();
-        let VerifyReport { proven, warnings, broken } = check.report;
+        let VerifyReport {
+            proven,
+            warnings,
+            broken,
+        } = check.report;
         let intact = proven.last().map(|proven| proven.last);
-        report.broken.extend(broken.into_iter().map(|broken| advise(broken, catalog, listing, intact, is_end_intact)));
+        report.broken.extend(
+            broken
+                .into_iter()
+                .map(|broken| advise(broken, catalog, listing, intact, is_end_intact)),
+        );
         report.proven.extend(proven);
         report.warnings.extend(warnings);
     }
     if let Err(broken) = catalog.check_extent() {
-        let newest = report.proven.last().map_or((&catalog.dir, None), |proven| (&proven.dir, Some(proven.last)));
-        let broken =
-            broken.with_advice(newest.0, newest.1).with_note("A successful `ringkeeper backup` repairs the manifest");
+        let newest = report
+            .proven
+            .last()
+            .map_or((&catalog.dir, None), |proven| (&proven.dir, Some(proven.last)));
+        let broken = broken
+            .with_advice(newest.0, newest.1)
+            .with_note("A successful `ringkeeper backup` repairs the manifest");
         report.broken.push(broken);
     } else if catalog.timelines.is_empty() {
-        report.broken.push(DamagedFile::new(&catalog.dir, "there is no backup here"));
+        report
+            .broken
+            .push(DamagedFile::new(&catalog.dir, "there is no backup here"));
     } else {
-        report.warnings.extend(catalog.timelines.iter().rfind(|listing| listing.record.is_none()).map(unrecorded));
+        report.warnings.extend(
+            catalog
+                .timelines
+                .iter()
+                .rfind(|listing| listing.record.is_none())
+                .map(unrecorded),
+        );
     }
-    if report.broken.is_empty() { Ok(report) } else { Err(report) }
+    if report.broken.is_empty() {
+        Ok(report)
+    } else {
+        Err(report)
+    }
 }
 
 /// Appends recovery advice to an error. `intact` is the last state of the timeline that passed the check.
@@ -96,7 +127,13 @@ fn advise(
     intact: Option<Zxid>,
     is_end_intact: bool,
 ) -> DamagedFile {
-    let set_aside = |path: &Path| format!("`ringkeeper backup --set-aside {} {}`", quoted(path), quoted(&catalog.dir));
+    let set_aside = |path: &Path| {
+        format!(
+            "`ringkeeper backup --set-aside {} {}`",
+            quoted(path),
+            quoted(&catalog.dir)
+        )
+    };
     if is_end_intact {
         let advice = format!(
             "The last state of this timeline is intact. Replace it from another copy of the backup, or give up the states that need \
@@ -105,7 +142,10 @@ fn advise(
         );
         return broken.with_note(&advice);
     }
-    let is_newest = catalog.timelines.last().is_some_and(|newest| newest.name == listing.name);
+    let is_newest = catalog
+        .timelines
+        .last()
+        .is_some_and(|newest| newest.name == listing.name);
     let advice = match is_newest {
         true => "To fetch the data again, run `ringkeeper backup`, or restart it if it runs with --follow".to_owned(),
         false => format!("To give up this timeline, run {}", set_aside(Path::new(&listing.name))),
@@ -139,7 +179,10 @@ impl<'l> TimelineCheck<'l> {
             };
             match &mut range {
                 Some((replay, _)) if replay.tree.digest() != loaded.tree.digest() => {
-                    self.fail(DamagedFile::new(&snapshot.path, "it does not hold the tree that the log produces"));
+                    self.fail(DamagedFile::new(
+                        &snapshot.path,
+                        "it does not hold the tree that the log produces",
+                    ));
                 }
                 Some((_, proven)) => (proven.snapshots, proven.compared) = (proven.snapshots + 1, proven.compared + 1),
                 None => {
@@ -149,13 +192,24 @@ impl<'l> TimelineCheck<'l> {
                     let dir = self.listing.dir.clone();
                     range = Some((
                         loaded,
-                        VerifiedRange { dir, first: snapshot.zxid, snapshots: 1, ..VerifiedRange::default() },
+                        VerifiedRange {
+                            dir,
+                            first: snapshot.zxid,
+                            snapshots: 1,
+                            ..VerifiedRange::default()
+                        },
                     ));
                 }
             }
         }
-        let Some((replay, proven)) = range.and_then(|range| self.advance(range, Zxid::MAX)) else { return false };
-        self.end_range(&replay, proven, self.listing.record.as_ref().and_then(|record| record.complete_until_ms));
+        let Some((replay, proven)) = range.and_then(|range| self.advance(range, Zxid::MAX)) else {
+            return false;
+        };
+        self.end_range(
+            &replay,
+            proven,
+            self.listing.record.as_ref().and_then(|record| record.complete_until_ms),
+        );
         true
     }
 

@@ -15,7 +15,14 @@ use crate::walk::WalkDetail;
 
 pub(super) async fn get_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
-    let reply = cli.read(&Request::GetAcl(GetAclRequest { path: cli.path(shown)?.into() }), shown).await?;
+    let reply = cli
+        .read(
+            &Request::GetAcl(GetAclRequest {
+                path: cli.path(shown)?.into(),
+            }),
+            shown,
+        )
+        .await?;
     let response: GetAclResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
     if cli.as_json {
         let list: Vec<String> = response.acl.iter().map(acl_text).collect();
@@ -23,7 +30,10 @@ pub(super) async fn get_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErro
         return Ok(());
     }
     for acl in &response.acl {
-        let (scheme, id) = (acl.id.scheme.as_deref().unwrap_or_default(), acl.id.id.as_deref().unwrap_or_default());
+        let (scheme, id) = (
+            acl.id.scheme.as_deref().unwrap_or_default(),
+            acl.id.id.as_deref().unwrap_or_default(),
+        );
         outln!("'{scheme},'{id}\n: {}", letters(acl.perms));
     }
     if given.has("s") {
@@ -36,11 +46,17 @@ pub(super) async fn set_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErro
     let (shown, acl) = (&given.words[0], parse_acl(&given.words[1])?);
     let version = given.number("v")?.unwrap_or(-1);
     let request = |path: &str| {
-        Request::SetAcl(SetAclRequest { path: Some(path.to_owned().into()), acl: Some(acl.clone()), version })
+        Request::SetAcl(SetAclRequest {
+            path: Some(path.to_owned().into()),
+            acl: Some(acl.clone()),
+            version,
+        })
     };
     let place = cli.local_location(&cli.path(shown)?, shown);
     let set = async |relative: &str| -> Result<(), CliError> {
-        let reply = cli.request(&request(&place.absolute(relative)), &place.name(relative)).await?;
+        let reply = cli
+            .request(&request(&place.absolute(relative)), &place.name(relative))
+            .await?;
         if relative.is_empty() && given.has("s") {
             let response: SetAclResponse = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
             show_stat(cli, &response.stat);
@@ -68,7 +84,9 @@ pub(super) async fn set_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErro
 pub(super) fn add_auth(cli: &mut Cli, given: &ParsedArgs) {
     let proof = given.words.get(1).map_or(&[][..], |proof| proof.as_bytes());
     // Sessions that are opened later, with other ensembles, use the same credentials.
-    cli.wishes.identities.push((given.words[0].as_str().into(), proof.into()));
+    cli.wishes
+        .identities
+        .push((given.words[0].as_str().into(), proof.into()));
     cli.client.authenticate(&given.words[0], proof);
 }
 
@@ -80,7 +98,10 @@ pub(super) async fn who_am_i(cli: &Cli) -> Result<(), CliError> {
     }
     for info in &response.client_info {
         let (scheme, user) = (&info.auth_scheme, &info.user);
-        cli.print(format_args!("{scheme}: {user}"), || json!({ "scheme": scheme, "user": user }));
+        cli.print(
+            format_args!("{scheme}: {user}"),
+            || json!({ "scheme": scheme, "user": user }),
+        );
     }
     Ok(())
 }

@@ -28,7 +28,11 @@ impl Job<'_> {
         timeout_s: Option<u32>,
         work: impl AsyncFnOnce(&mut Job<'_>) -> Result<u8, CommandError>,
     ) -> ExitCode {
-        Self::execute(arguments, timeout_s.map(|seconds| Duration::from_secs(seconds.into())), work)
+        Self::execute(
+            arguments,
+            timeout_s.map(|seconds| Duration::from_secs(seconds.into())),
+            work,
+        )
     }
 }
 

@@ -31,16 +31,21 @@ pub(super) async fn close_session(cli: &Cli, given: &ParsedArgs) -> Result<(), C
         let (address, member) = connection.unzip();
         (result["address"], result["member"]) = (json!(address), json!(member.flatten()));
     } else {
-        let is_closed = control::wait_for_status(&cli.client, session, |status| !status.has_session).await.is_some();
+        let is_closed = control::wait_for_status(&cli.client, session, |status| !status.has_session)
+            .await
+            .is_some();
         if !is_closed {
             let limit_s = EFFECT_TIMEOUT_MS / 1000;
             return Err(
-                format!("session {name} was not seen to close within {limit_s} s; run the command again").into()
+                format!("session {name} was not seen to close within {limit_s} s; run the command again").into(),
             );
         }
         lines.push(format!("Closed session {name}"));
     }
-    lines.push(format!("Ephemeral znodes {}: {count}", if is_dry_run { "to delete" } else { "deleted" }));
+    lines.push(format!(
+        "Ephemeral znodes {}: {count}",
+        if is_dry_run { "to delete" } else { "deleted" }
+    ));
     lines.extend(paths.iter().map(|path| format!("  {path}")));
     let unlisted = count.saturating_sub(paths.len() as i64);
     if unlisted > 0 {
@@ -52,7 +57,10 @@ pub(super) async fn close_session(cli: &Cli, given: &ParsedArgs) -> Result<(), C
 
 /// Parses a session id as `top`, `stat` and the logs print it.
 fn session_id(text: &str) -> Result<i64, String> {
-    let id = text.strip_prefix("0x").and_then(|digits| u64::from_str_radix(digits, 16).ok()).filter(|id| *id != 0);
+    let id = text
+        .strip_prefix("0x")
+        .and_then(|digits| u64::from_str_radix(digits, 16).ok())
+        .filter(|id| *id != 0);
     id.map(u64::cast_signed)
         .ok_or_else(|| format!("expected a session id as top prints it, such as 0x1000038a5f40000; found {text:?}"))
 }
@@ -62,7 +70,10 @@ async fn request(client: &Client, session: i64, is_dry_run: bool) -> Result<(i64
     // The member must know every session that was created before this command.
     client.sync("/").await?;
     match control::send(client, &ControlRequest::CloseSession { session, is_dry_run }).await? {
-        ControlReply::CloseSession { ephemeral_count, ephemerals } => Ok((ephemeral_count, ephemerals)),
+        ControlReply::CloseSession {
+            ephemeral_count,
+            ephemerals,
+        } => Ok((ephemeral_count, ephemerals)),
         _ => Err(ControlError::WrongReply),
     }
 }
@@ -73,11 +84,17 @@ async fn find_connection(cli: &Cli, session: i64) -> Option<(String, Option<i64>
     let reports = query.ask(session).await;
     query.close().await;
     let found = reports.iter().find_map(|report| {
-        let client = report.clients.iter().find(|client| client.session == session.cast_unsigned())?;
+        let client = report
+            .clients
+            .iter()
+            .find(|client| client.session == session.cast_unsigned())?;
         Some((client.address.clone(), report.id))
     });
     if found.is_none() {
-        reports.iter().filter_map(MemberReport::complaint).for_each(|complaint| errln!("warning: {complaint}"));
+        reports
+            .iter()
+            .filter_map(MemberReport::complaint)
+            .for_each(|complaint| errln!("warning: {complaint}"));
     }
     found
 }

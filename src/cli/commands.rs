@@ -34,7 +34,13 @@ const fn command(
     options: &'static [OptionSpec],
     args: RangeInclusive<usize>,
 ) -> CommandSpec {
-    CommandSpec { name, usage, about, options, args }
+    CommandSpec {
+        name,
+        usage,
+        about,
+        options,
+        args,
+    }
 }
 
 const S: OptionSpec = ("s", false);
@@ -54,7 +60,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         &[("m", true)],
         1..=1,
     ),
-    command("addauth", "scheme auth", "add credentials to the session, as in addauth digest user:password", &[], 1..=2),
+    command(
+        "addauth",
+        "scheme auth",
+        "add credentials to the session, as in addauth digest user:password",
+        &[],
+        1..=2,
+    ),
     command("close", "", "close the session", &[], 0..=0),
     command(
         "config",
@@ -78,7 +90,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         &[V],
         1..=1,
     ),
-    command("deleteall", "path [-b batch size]", "delete a znode and all its descendants", &[("b", true)], 1..=1),
+    command(
+        "deleteall",
+        "path [-b batch size]",
+        "delete a znode and all its descendants",
+        &[("b", true)],
+        1..=1,
+    ),
     command(
         "delquota",
         "[-n|-b|-N|-B] path",
@@ -93,11 +111,35 @@ pub const COMMANDS: &[CommandSpec] = &[
         &[S, W, ("b", false), ("x", false), ("n", false)],
         1..=2,
     ),
-    command("getAcl", "[-s] path", "print a znode's ACL; -s adds the stat", &[S], 1..=1),
-    command("getAllChildrenNumber", "path", "count a znode's descendants", &[], 1..=1),
-    command("getEphemerals", "[path]", "list the ephemeral znodes of this session", &[], 0..=1),
+    command(
+        "getAcl",
+        "[-s] path",
+        "print a znode's ACL; -s adds the stat",
+        &[S],
+        1..=1,
+    ),
+    command(
+        "getAllChildrenNumber",
+        "path",
+        "count a znode's descendants",
+        &[],
+        1..=1,
+    ),
+    command(
+        "getEphemerals",
+        "[path]",
+        "list the ephemeral znodes of this session",
+        &[],
+        0..=1,
+    ),
     command("history", "", "list the most recent commands", &[], 0..=0),
-    command("listquota", "path", "show a quota's limits and current usage", &[], 1..=1),
+    command(
+        "listquota",
+        "path",
+        "show a quota's limits and current usage",
+        &[],
+        1..=1,
+    ),
     command(
         "ls",
         "[-s] [-w] [-R] path",
@@ -105,7 +147,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         &[S, W, ("R", false)],
         1..=2,
     ),
-    command("printwatches", "on|off", "turn the printing of watch events on or off", &[], 0..=1),
+    command(
+        "printwatches",
+        "on|off",
+        "turn the printing of watch events on or off",
+        &[],
+        0..=1,
+    ),
     command("quit", "", "exit the shell", &[], 0..=0),
     command(
         "reconfig",
@@ -114,12 +162,25 @@ pub const COMMANDS: &[CommandSpec] = &[
         &[S, V, FILE, ("members", true), ("add", true), ("remove", true)],
         0..=0,
     ),
-    command("redo", "number", "repeat the command with this number in the history", &[], 1..=1),
+    command(
+        "redo",
+        "number",
+        "repeat the command with this number in the history",
+        &[],
+        1..=1,
+    ),
     command(
         "removewatches",
         "path [-c|-d|-p|-r|-a] [-l]",
         "remove watches; -c child, -d data, -p persistent, -r recursive, -a all (the default)",
-        &[("c", false), ("d", false), ("p", false), ("r", false), ("a", false), ("l", false)],
+        &[
+            ("c", false),
+            ("d", false),
+            ("p", false),
+            ("r", false),
+            ("a", false),
+            ("l", false),
+        ],
         1..=1,
     ),
     command(
@@ -143,10 +204,28 @@ pub const COMMANDS: &[CommandSpec] = &[
         &[("n", true), ("b", true), ("N", true), ("B", true)],
         1..=1,
     ),
-    command("stat", "[-w] path", "print a znode's metadata; -w sets a watch", &[W], 1..=2),
-    command("sync", "path", "wait until the server has caught up with the leader", &[], 1..=1),
+    command(
+        "stat",
+        "[-w] path",
+        "print a znode's metadata; -w sets a watch",
+        &[W],
+        1..=2,
+    ),
+    command(
+        "sync",
+        "path",
+        "wait until the server has caught up with the leader",
+        &[],
+        1..=1,
+    ),
     command("version", "", "print the client version", &[], 0..=0),
-    command("whoami", "", "list the identities that this session is authenticated as", &[], 0..=0),
+    command(
+        "whoami",
+        "",
+        "list the identities that this session is authenticated as",
+        &[],
+        0..=0,
+    ),
     command(
         "close-session",
         "[--dry-run] id",
@@ -196,7 +275,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         &[("i", false), ("l", false)],
         1..=2,
     ),
-    command("help", "[command]", "list the commands, or show the usage of one", &[], 0..=1),
+    command(
+        "help",
+        "[command]",
+        "list the commands, or show the usage of one",
+        &[],
+        0..=1,
+    ),
     command(
         "import",
         "[-f] file path",
@@ -218,7 +303,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         &[("r", false), ("f", false), ("n", false), V],
         1..=usize::MAX,
     ),
-    command("sessions", "", "list the client sessions on the servers in the connect string", &[], 0..=0),
+    command(
+        "sessions",
+        "",
+        "list the client sessions on the servers in the connect string",
+        &[],
+        0..=0,
+    ),
     command(
         "top",
         "[-d interval] [-n rounds] [-p]",
@@ -233,7 +324,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         &[("d", true), ("a", false)],
         0..=1,
     ),
-    command("watch", "[path]", "print every change in a subtree until interrupted", &[], 0..=1),
+    command(
+        "watch",
+        "[path]",
+        "print every change in a subtree until interrupted",
+        &[],
+        0..=1,
+    ),
 ];
 
 /// Runs one command. `history`, `redo` and `quit` are handled by the shell instead.
@@ -242,13 +339,17 @@ pub const COMMANDS: &[CommandSpec] = &[
 /// The command is unknown, its arguments are invalid, or it failed.
 pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
     let mut acls = StagedAcls::default();
-    let Err(error) = dispatch(cli, words, &mut acls).await else { return Ok(()) };
+    let Err(error) = dispatch(cli, words, &mut acls).await else {
+        return Ok(());
+    };
     Err(acls.abandon(error).await)
 }
 
 /// Like [`execute`], for a caller that may drop the future. It must abandon `acls` unless the command succeeds.
 pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedAcls) -> Result<(), CliError> {
-    let Some((name, rest)) = words.split_first() else { return Ok(()) };
+    let Some((name, rest)) = words.split_first() else {
+        return Ok(());
+    };
     let command = find(name)?;
     let mut given = command.parse(rest)?;
     // Not for `set`, where a final number may be part of an unquoted value.
@@ -291,7 +392,9 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
 
 /// Returns whether `words` is a command that ends with an option whose value is still to come.
 pub fn expects_value(words: &[String]) -> bool {
-    let Some((name, rest)) = words.split_first() else { return false };
+    let Some((name, rest)) = words.split_first() else {
+        return false;
+    };
     let completed = [rest, &[String::new()]].concat();
     find(name).is_ok_and(|command| command.parse(rest).is_err() && command.parse(&completed).is_ok())
 }
@@ -350,14 +453,20 @@ async fn execute_remote(cli: &Cli, name: &str, given: &ParsedArgs, acls: &mut St
 
 fn find(name: &str) -> Result<&'static CommandSpec, CliError> {
     let name = if name == "exit" { "quit" } else { name };
-    COMMANDS.iter().find(|command| command.name == name).ok_or_else(|| CliError::unknown(name))
+    COMMANDS
+        .iter()
+        .find(|command| command.name == name)
+        .ok_or_else(|| CliError::unknown(name))
 }
 
 fn print_watches(cli: &mut Cli, word: Option<&String>) -> Result<(), CliError> {
     match word.map(String::as_str) {
         None => {
             let state = if cli.prints_watches { "on" } else { "off" };
-            cli.print(format_args!("printwatches is {state}"), || json!({ "printwatches": state }));
+            cli.print(
+                format_args!("printwatches is {state}"),
+                || json!({ "printwatches": state }),
+            );
         }
         Some(word @ ("on" | "off")) => cli.prints_watches = word == "on",
         Some(word) => return Err(format!("printwatches: expected on or off, found {word:?}").into()),
@@ -369,7 +478,10 @@ fn help(cli: &Cli, name: Option<&String>) -> Result<(), CliError> {
     let json = |command: &CommandSpec| json!({ "name": command.name, "usage": command.usage, "about": command.about });
     if let Some(name) = name {
         let command = find(name)?;
-        cli.print(format_args!("{} {}\n    {}", command.name, command.usage, command.about), || json(command));
+        cli.print(
+            format_args!("{} {}\n    {}", command.name, command.usage, command.about),
+            || json(command),
+        );
         return Ok(());
     }
     for command in COMMANDS {
@@ -388,7 +500,11 @@ mod tests {
     #[test]
     fn command_names_are_unique_and_usage_lists_every_option() {
         for (at, command) in COMMANDS.iter().enumerate() {
-            assert!(COMMANDS[..at].iter().all(|other| other.name != command.name), "{}", command.name);
+            assert!(
+                COMMANDS[..at].iter().all(|other| other.name != command.name),
+                "{}",
+                command.name
+            );
             for (option, _) in command.options {
                 let is_alias = matches!((command.name, *option), ("mv", "r") | ("create" | "set", "file"));
                 let is_told = command.usage.contains(&format!("-{option}")) || is_alias;

@@ -56,13 +56,13 @@ pub(crate) async fn send(client: &Client, request: &ControlRequest) -> Result<Co
     match with_timeout(client, client.control(request)).await {
         Ok(ControlReply::Refused { reason } | ControlReply::Unknown { reason }) => Err(ControlError::Refused(reason)),
         Err(ControlError::Client(error)) if error.is(Code::Unimplemented) => Err(ControlError::Unsupported),
-        Err(ControlError::Client(error)) if error.is(Code::NoAuth) => {
-            Err(ControlError::NoPermission(if matches!(request, ControlRequest::Status { .. }) {
+        Err(ControlError::Client(error)) if error.is(Code::NoAuth) => Err(ControlError::NoPermission(
+            if matches!(request, ControlRequest::Status { .. }) {
                 "read"
             } else {
                 "write"
-            }))
-        }
+            },
+        )),
         result => result,
     }
 }
@@ -82,8 +82,20 @@ pub(crate) async fn status(client: &Client, member: i64, session: i64) -> Result
     else {
         return Err(ControlError::WrongReply);
     };
-    let (stats, clients) = (ServerStats::read(&summary, "", ""), ClientConnectionStats::read_all(&connections));
-    Ok(MemberStatus { id, leader, epoch, has_session, stats, clients, average_rates, unlisted_count })
+    let (stats, clients) = (
+        ServerStats::read(&summary, "", ""),
+        ClientConnectionStats::read_all(&connections),
+    );
+    Ok(MemberStatus {
+        id,
+        leader,
+        epoch,
+        has_session,
+        stats,
+        clients,
+        average_rates,
+        unlisted_count,
+    })
 }
 
 /// Polls the client's member until its status satisfies `is_done`. Returns `None` after [`EFFECT_TIMEOUT_MS`].
@@ -109,7 +121,9 @@ pub(crate) async fn with_timeout<T>(
     client: &Client,
     request: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ControlError> {
-    Ok(within(client, REPLY_TIMEOUT_MS, request).await.ok_or(ControlError::TimedOut)??)
+    Ok(within(client, REPLY_TIMEOUT_MS, request)
+        .await
+        .ok_or(ControlError::TimedOut)??)
 }
 
 async fn within<T>(client: &Client, limit_ms: i64, work: impl Future<Output = T>) -> Option<T> {

@@ -30,7 +30,10 @@ pub(super) fn progress(what: &'static str) -> ProgressBar {
 pub(super) async fn create_ancestors(client: &Client, path: &str) -> Result<(), CliError> {
     match parent(path) {
         "" => Ok(()),
-        above => client.ensure(above, CreateMode::Persistent).await.map_err(|error| CliError::about(error, above)),
+        above => client
+            .ensure(above, CreateMode::Persistent)
+            .await
+            .map_err(|error| CliError::about(error, above)),
     }
 }
 
@@ -54,7 +57,17 @@ impl<'p> Copier<'p> {
     /// Prepares a copy. If it does not finish, the owner of `acls` must [abandon](StagedAcls::abandon) them.
     pub fn new(cli: &'p Cli, to: &'p ZnodeLocation, force: bool, acls: &'p mut StagedAcls) -> Copier<'p> {
         let (written, bar) = (WriteCounts::default(), progress("copied"));
-        Copier { cli, to, force, batch: Vec::new(), counters: Vec::new(), gap: None, acls, written, bar }
+        Copier {
+            cli,
+            to,
+            force,
+            batch: Vec::new(),
+            counters: Vec::new(),
+            gap: None,
+            acls,
+            written,
+            bar,
+        }
     }
 
     /// Creates the target's missing ancestors.
@@ -64,7 +77,11 @@ impl<'p> Copier<'p> {
 
     /// Adds a znode. Parents must come before their children.
     pub async fn push(&mut self, znode: CopiedZnode) -> Result<(), CliError> {
-        let CopiedZnode { mut record, next_sequence, children } = znode;
+        let CopiedZnode {
+            mut record,
+            next_sequence,
+            children,
+        } = znode;
         // Advancing a counter needs room for one znode, which a quota may leave only before the first child.
         if let Some((path, gap)) = self.gap.take().filter(|(path, _)| path == parent(&record.path)) {
             self.flush().await?;
@@ -85,7 +102,11 @@ impl<'p> Copier<'p> {
                 .filter(|(_, gap)| *gap > 0 && record.kind == ZnodeKind::Persistent);
         }
         self.batch.push(record);
-        if self.batch.len() == BATCH { self.flush().await } else { Ok(()) }
+        if self.batch.len() == BATCH {
+            self.flush().await
+        } else {
+            Ok(())
+        }
     }
 
     /// Completes the copy, and returns the totals.
@@ -109,7 +130,9 @@ impl<'p> Copier<'p> {
 
     async fn flush(&mut self) -> Result<(), CliError> {
         let to = self.target();
-        let written = to.while_responsive(write(&to.client, &to.path, &self.batch, self.force)).await?;
+        let written = to
+            .while_responsive(write(&to.client, &to.path, &self.batch, self.force))
+            .await?;
         self.written.add(written);
         self.bar.inc(self.batch.len() as u64);
         self.batch.clear();

@@ -13,7 +13,12 @@ use crate::walk::WalkDetail;
 
 pub(super) async fn cp(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     let (from, to) = (cli.locate(&given.words[0]).await?, cli.locate(&given.words[1]).await?);
-    let copied = Box::pin(copy(&from, &to, given.has("r"), Copier::new(cli, &to, given.has("f"), acls)));
+    let copied = Box::pin(copy(
+        &from,
+        &to,
+        given.has("r"),
+        Copier::new(cli, &to, given.has("f"), acls),
+    ));
     let written = from.while_responsive(to.while_responsive(copied)).await?;
     cli.report(written, || written.to_json());
     Ok(())
@@ -27,7 +32,11 @@ async fn copy(
 ) -> Result<WriteCounts, CliError> {
     let (source, target) = (from.name(""), to.name(""));
     let overwrites_source = |path: &str| -> CliError {
-        format!("the copy of {} would overwrite the source {source}: choose another target", from.name(path)).into()
+        format!(
+            "the copy of {} would overwrite the source {source}: choose another target",
+            from.name(path)
+        )
+        .into()
     };
     // The copy of a node at this relative path would land on the source itself.
     let forbidden = match overlap(from, to).await? {
@@ -40,7 +49,11 @@ async fn copy(
     };
     from.sync().await?;
     let mut walk = from.walk(WalkDetail::All).await?;
-    let root = walk.next_node().await.map_err(|error| from.map_error(error))?.ok_or_else(|| from.missing())?;
+    let root = walk
+        .next_node()
+        .await
+        .map_err(|error| from.map_error(error))?
+        .ok_or_else(|| from.missing())?;
     if !is_recursive && !root.children.is_empty() {
         return Err(format!("{source} has children: use -r to copy them too").into());
     }

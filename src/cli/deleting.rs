@@ -22,13 +22,20 @@ pub(super) async fn rm(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     if given.has("v") && (given.has("r") || given.words.len() > 1) {
         return Err("-v checks the version of a single node, and cannot be combined with -r or several paths".into());
     }
-    let paths = given.words.iter().map(|shown| cli.path(shown)).collect::<Result<Vec<_>, _>>()?;
+    let paths = given
+        .words
+        .iter()
+        .map(|shown| cli.path(shown))
+        .collect::<Result<Vec<_>, _>>()?;
     let mut failed: Option<CliError> = None;
     for (path, shown) in paths.iter().zip(&given.words) {
         let place = cli.local_location(path, shown);
         match remove(cli, given, &place).await {
             Err(error) if given.has("f") && error == place.missing() => {}
-            Err(error) => failed.replace(error).into_iter().for_each(|earlier| errln!("{}", earlier.text)),
+            Err(error) => failed
+                .replace(error)
+                .into_iter()
+                .for_each(|earlier| errln!("{}", earlier.text)),
             Ok(()) => {}
         }
     }
@@ -42,7 +49,10 @@ async fn remove(cli: &Cli, given: &ParsedArgs, place: &ZnodeLocation) -> Result<
         errln!("{count} nodes would be deleted");
     } else if given.has("r") {
         let count = delete_all(place, BATCH).await?;
-        cli.report(format_args!("{count} nodes deleted"), || json!({ "path": place.name(""), "deleted": count }));
+        cli.report(
+            format_args!("{count} nodes deleted"),
+            || json!({ "path": place.name(""), "deleted": count }),
+        );
     } else {
         crate::nodes::delete(cli, &place.name(""), given).await?;
     }
@@ -52,14 +62,18 @@ async fn remove(cli: &Cli, given: &ParsedArgs, place: &ZnodeLocation) -> Result<
 pub(super) async fn deleteall(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
     let batch_len = given.number("b")?.unwrap_or(BATCH).clamp(1, BATCH_MAX);
-    delete_all(&cli.local_location(&cli.path(shown)?, shown), batch_len).await.map(drop)
+    delete_all(&cli.local_location(&cli.path(shown)?, shown), batch_len)
+        .await
+        .map(drop)
 }
 
 /// Checks that the whole subtree can be listed, passes each path to `each`, and returns the number of znodes.
 async fn check_deletable(place: &ZnodeLocation, is_recursive: bool, each: impl Fn(&str)) -> Result<u64, CliError> {
     if is_reserved(&place.absolute("")) {
         let name = place.name("");
-        return Err(format!("cannot delete {name}: the servers need it. Nothing was deleted; name its children").into());
+        return Err(
+            format!("cannot delete {name}: the servers need it. Nothing was deleted; name its children").into(),
+        );
     }
     let (mut walk, mut count) = (place.walk(WalkDetail::Names).await?, 0);
     while let Some(visit) = walk.next_node().await.map_err(|error| place.map_error(error))? {
@@ -76,12 +90,18 @@ async fn check_deletable(place: &ZnodeLocation, is_recursive: bool, each: impl F
 async fn delete_all(place: &ZnodeLocation, batch_len: usize) -> Result<u64, CliError> {
     check_deletable(place, true, |_| {}).await?;
     let bar = progress("deleted");
-    let deleted = place.client.delete_in_batches(&place.path, batch_len, |count| bar.set_position(count)).await;
+    let deleted = place
+        .client
+        .delete_in_batches(&place.path, batch_len, |count| bar.set_position(count))
+        .await;
     bar.finish_and_clear();
     deleted.map_err(|error| match error {
         ClientError::Refused { .. } => {
             let hint = Some("check the ACLs with getAcl, and stop the clients that write to the subtree");
-            CliError { hint, .."Failed to delete some node(s) in the subtree!".into() }
+            CliError {
+                hint,
+                .."Failed to delete some node(s) in the subtree!".into()
+            }
         }
         error => place.map_error(error),
     })

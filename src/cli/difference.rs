@@ -20,13 +20,21 @@ struct DiffSide<'p> {
 
 impl<'p> DiffSide<'p> {
     async fn new(place: &'p ZnodeLocation) -> Result<DiffSide<'p>, CliError> {
-        let mut side = DiffSide { walk: place.walk(WalkDetail::All).await?, place, next: None };
+        let mut side = DiffSide {
+            walk: place.walk(WalkDetail::All).await?,
+            place,
+            next: None,
+        };
         side.step().await?;
         Ok(side)
     }
 
     async fn step(&mut self) -> Result<(), CliError> {
-        self.next = self.walk.next_node().await.map_err(|error| self.place.map_error(error))?;
+        self.next = self
+            .walk
+            .next_node()
+            .await
+            .map_err(|error| self.place.map_error(error))?;
         Ok(())
     }
 }
@@ -35,12 +43,16 @@ impl<'p> DiffSide<'p> {
 /// second, and `~` for a znode that differs, followed by what differs.
 pub(super) async fn diff(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let (one, other) = (cli.locate(&given.words[0]).await?, cli.locate(&given.words[1]).await?);
-    one.while_responsive(other.while_responsive(Box::pin(print_differences(cli, &one, &other)))).await
+    one.while_responsive(other.while_responsive(Box::pin(print_differences(cli, &one, &other))))
+        .await
 }
 
 async fn print_differences(cli: &Cli, one: &ZnodeLocation, other: &ZnodeLocation) -> Result<(), CliError> {
     let (mut one, mut other) = (DiffSide::new(one).await?, DiffSide::new(other).await?);
-    let missing = [&one, &other].into_iter().find(|side| side.next.is_none()).map(|side| side.place.missing());
+    let missing = [&one, &other]
+        .into_iter()
+        .find(|side| side.next.is_none())
+        .map(|side| side.place.missing());
     let mut count = 0u64;
     loop {
         let way = match (&one.next, &other.next) {
@@ -61,14 +73,26 @@ async fn print_differences(cli: &Cli, one: &ZnodeLocation, other: &ZnodeLocation
         };
         count += u64::from(differs);
     }
-    missing.or_else(|| (count > 0).then(|| format!("{count} differences").into())).map_or(Ok(()), Err)
+    missing
+        .or_else(|| (count > 0).then(|| format!("{count} differences").into()))
+        .map_or(Ok(()), Err)
 }
 
 async fn print_one_sided(cli: &Cli, sign: &str, side: &mut DiffSide<'_>) -> Result<(), CliError> {
     let visit = side.next.take().expect("the caller checked that this side has a znode");
-    let (path, below) = (display_path(&visit.path), if visit.children.is_empty() { "" } else { "/…" });
-    let below = if path == "/" { below.trim_start_matches('/') } else { below };
-    cli.print(format_args!("{sign} {path}{below}"), || json!({ "change": sign, "path": path }));
+    let (path, below) = (
+        display_path(&visit.path),
+        if visit.children.is_empty() { "" } else { "/…" },
+    );
+    let below = if path == "/" {
+        below.trim_start_matches('/')
+    } else {
+        below
+    };
+    cli.print(
+        format_args!("{sign} {path}{below}"),
+        || json!({ "change": sign, "path": path }),
+    );
     side.walk.skip();
     side.step().await
 }
@@ -80,11 +104,17 @@ fn display_path(path: &str) -> &str {
 /// Returns whether the znodes differ.
 fn print_if_different(cli: &Cli, a: &Visit, b: &Visit) -> bool {
     let differs = [
-        ("data", a.data.as_deref().unwrap_or_default() != b.data.as_deref().unwrap_or_default()),
+        (
+            "data",
+            a.data.as_deref().unwrap_or_default() != b.data.as_deref().unwrap_or_default(),
+        ),
         ("acl", !a.acl.iter().map(acl_text).eq(b.acl.iter().map(acl_text))),
         ("owner", a.stat.ephemeral_owner != b.stat.ephemeral_owner),
     ];
-    let what: Vec<&str> = differs.into_iter().filter_map(|(what, differs)| differs.then_some(what)).collect();
+    let what: Vec<&str> = differs
+        .into_iter()
+        .filter_map(|(what, differs)| differs.then_some(what))
+        .collect();
     if !what.is_empty() {
         let path = display_path(&a.path);
         let json = || json!({ "change": "~", "path": path, "differs": what });

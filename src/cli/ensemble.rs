@@ -17,11 +17,18 @@ use crate::reading::read_file;
 use crate::session::Cli;
 
 pub(super) async fn config(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let request = Request::GetData(GetDataRequest { path: CONFIG.into(), watch: given.has("w") });
+    let request = Request::GetData(GetDataRequest {
+        path: CONFIG.into(),
+        watch: given.has("w"),
+    });
     let reply = cli.read(&request, CONFIG).await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, CONFIG).map_err(|error| cli.map_error(error))?;
     let text = String::from_utf8_lossy(response.data.unwrap_or_default());
-    let text = if given.has("c") { connect_string(&text) } else { text.into_owned() };
+    let text = if given.has("c") {
+        connect_string(&text)
+    } else {
+        text.into_owned()
+    };
     cli.print(&text, || json!({ "config": text }));
     if given.has("s") {
         show_stat(cli, &response.stat);
@@ -32,7 +39,9 @@ pub(super) async fn config(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
 /// Returns the configuration's version, followed by the client addresses of its members.
 fn connect_string(text: &str) -> String {
     // A standalone server has neither a version nor members.
-    let Some(config) = EnsembleConfig::parse(text).ok().filter(|_| !text.is_empty()) else { return " ".to_owned() };
+    let Some(config) = EnsembleConfig::parse(text).ok().filter(|_| !text.is_empty()) else {
+        return " ".to_owned();
+    };
     let addresses = config.members().values().filter_map(|spec| spec.client.as_ref());
     let addresses: Vec<String> = addresses.map(|(host, port)| format!("{host}:{port}")).collect();
     format!("{:x} {}", config.version(), addresses.join(","))
@@ -50,10 +59,14 @@ pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErr
     let (joining, leaving) = (given.joined("add"), given.joined("remove"));
     if members.is_some() == (joining.is_some() || leaving.is_some()) {
         return Err(
-            "use either -file or -members with the full member list, or -add and -remove with the changes".into()
+            "use either -file or -members with the full member list, or -add and -remove with the changes".into(),
         );
     }
-    let change = MembershipChange { joining: joining.as_deref(), leaving: leaving.as_deref(), members: None };
+    let change = MembershipChange {
+        joining: joining.as_deref(),
+        leaving: leaving.as_deref(),
+        members: None,
+    };
     // Scripts for zkCli may rely on its success.
     if let Err(problem) = member_list::check_removals(&cli.client, &change).await {
         errln!("warning: {problem}");
@@ -63,12 +76,17 @@ pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErr
         joining_servers: joining.map(Into::into),
         leaving_servers: leaving.map(Into::into),
         new_members: members.map(Into::into),
-        cur_config_id: version.map_err(|_| "-v: expected a version in hex, as printed by config")?.unwrap_or(-1),
+        cur_config_id: version
+            .map_err(|_| "-v: expected a version in hex, as printed by config")?
+            .unwrap_or(-1),
     };
     let reply = cli.request(&Request::Reconfig(request), "").await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.map_error(error))?;
     let text = String::from_utf8_lossy(response.data.unwrap_or_default());
-    cli.print(format_args!("Committed new configuration:\n{text}"), || json!({ "config": text }));
+    cli.print(
+        format_args!("Committed new configuration:\n{text}"),
+        || json!({ "config": text }),
+    );
     if given.has("s") {
         show_stat(cli, &response.stat);
     }
@@ -76,5 +94,8 @@ pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErr
 }
 
 pub(super) fn version(cli: &Cli) {
-    cli.print(format_args!("ZooKeeper CLI version: {VERSION_TEXT}"), || json!({ "version": VERSION_TEXT }));
+    cli.print(
+        format_args!("ZooKeeper CLI version: {VERSION_TEXT}"),
+        || json!({ "version": VERSION_TEXT }),
+    );
 }

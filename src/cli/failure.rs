@@ -27,7 +27,11 @@ const LARGE_VALUE_BYTES: usize = 4 << 10;
 
 impl From<String> for CliError {
     fn from(text: String) -> CliError {
-        CliError { code: 1, text, hint: None }
+        CliError {
+            code: 1,
+            text,
+            hint: None,
+        }
     }
 }
 
@@ -62,7 +66,10 @@ const JAVA_ERROR_NAMES: [(Code, &str); 10] = [
     (Code::NoWatcher, "No such watcher"),
     (Code::ReconfigDisabled, "Reconfig is disabled"),
     (Code::ThrottledOp, "Op throttled due to high load"),
-    (Code::SessionClosedRequireSaslAuth, "Session closed because client failed to authenticate"),
+    (
+        Code::SessionClosedRequireSaslAuth,
+        "Session closed because client failed to authenticate",
+    ),
 ];
 
 const HINTS: [(Code, &str); 9] = [
@@ -70,18 +77,35 @@ const HINTS: [(Code, &str); 9] = [
         Code::SystemError,
         "the disk is full, or the data has reached ringkeeper.dataMemoryMb; ringkeeper status names the cause",
     ),
-    (Code::MarshallingError, "the reply may be too long for ringkeeper.connectionMemoryMb; see the server's log"),
+    (
+        Code::MarshallingError,
+        "the reply may be too long for ringkeeper.connectionMemoryMb; see the server's log",
+    ),
     (Code::NotEmpty, "use deleteall to delete the znode with its descendants"),
-    (Code::NoAuth, "check the user and password in --auth or addauth; getAcl shows the znode's permissions"),
+    (
+        Code::NoAuth,
+        "check the user and password in --auth or addauth; getAcl shows the znode's permissions",
+    ),
     (Code::BadVersion, "use stat to see the current version"),
-    (Code::SessionClosedRequireSaslAuth, "authenticate with --auth sasl:user:password"),
-    (Code::QuotaExceeded, "use listquota to see the limits; for an ephemeral znode, also see the server's log"),
+    (
+        Code::SessionClosedRequireSaslAuth,
+        "authenticate with --auth sasl:user:password",
+    ),
+    (
+        Code::QuotaExceeded,
+        "use listquota to see the limits; for an ephemeral znode, also see the server's log",
+    ),
     (Code::ReconfigDisabled, "the servers need reconfigEnabled=true"),
-    (Code::Unimplemented, "the server does not support this operation, or it is disabled"),
+    (
+        Code::Unimplemented,
+        "the server does not support this operation, or it is disabled",
+    ),
 ];
 
 fn lookup(code: i32, list: &[(Code, &'static str)]) -> Option<&'static str> {
-    list.iter().find(|(known, _)| known.to_i32() == code).map(|(_, text)| *text)
+    list.iter()
+        .find(|(known, _)| known.to_i32() == code)
+        .map(|(_, text)| *text)
 }
 
 impl CliError {
@@ -94,7 +118,11 @@ impl CliError {
             (None, None) if path.is_empty() => describe_code(code),
             (None, None) => format!("{path}: {}", describe_code(code)),
         };
-        CliError { code: 1, text, hint: lookup(code, &HINTS) }
+        CliError {
+            code: 1,
+            text,
+            hint: lookup(code, &HINTS),
+        }
     }
 
     /// Creates the error for a request that failed, or whose outcome is unknown.
@@ -113,7 +141,9 @@ impl CliError {
         if failure != Failure::ConnectionLoss || bytes < LARGE_VALUE_BYTES {
             return error;
         }
-        error.followed_by(&format!("Check that the {bytes} bytes for {path} fit the servers' jute.maxbuffer"))
+        error.followed_by(&format!(
+            "Check that the {bytes} bytes for {path} fit the servers' jute.maxbuffer"
+        ))
     }
 
     /// Converts a client error. `path` is the path as the user typed it.
@@ -126,12 +156,19 @@ impl CliError {
 
     /// Appends a line that describes the state after the failure, and the next step.
     pub(super) fn followed_by(self, outcome: &str) -> CliError {
-        CliError { text: format!("{}\n{outcome}", self.text), ..self }
+        CliError {
+            text: format!("{}\n{outcome}", self.text),
+            ..self
+        }
     }
 
     /// Creates the error for an unknown command.
     pub fn unknown(name: &str) -> CliError {
         let text = format!("Command not found: Command not found {name}");
-        CliError { code: NOT_FOUND, text, hint: Some("run help to list the commands") }
+        CliError {
+            code: NOT_FOUND,
+            text,
+            hint: Some("run help to list the commands"),
+        }
     }
 }

@@ -19,7 +19,12 @@ const GLOB_LEN_MAX: usize = 1_000;
 
 /// Returns the name of a znode's kind.
 fn kind(visit: &Visit) -> &'static str {
-    match (OwnerRules { extended_types: true, emulate_353: false }).classify(visit.stat.ephemeral_owner) {
+    match (OwnerRules {
+        extended_types: true,
+        emulate_353: false,
+    })
+    .classify(visit.stat.ephemeral_owner)
+    {
         Owner::None => "persistent",
         Owner::Session(_) => "ephemeral",
         Owner::Container => "container",
@@ -42,7 +47,11 @@ fn name(path: &str) -> &str {
 pub(super) async fn tree(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = given.words.first().map_or("/", String::as_str);
     let max: usize = given.number("d")?.unwrap_or(usize::MAX);
-    let most = if cli.is_terminal && !given.has("a") { SCREEN_CHILDREN } else { usize::MAX };
+    let most = if cli.is_terminal && !given.has("a") {
+        SCREEN_CHILDREN
+    } else {
+        usize::MAX
+    };
     let place = cli.existing(shown).await?;
     let mut walk = place.walk(WalkDetail::Stat).await?.at_most(most);
     let mut left_out = Vec::new();
@@ -51,7 +60,11 @@ pub(super) async fn tree(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
             WalkStep::Enter(visit) => {
                 let (depth, stat) = (depth(&visit.path), &visit.stat);
                 let name = if depth == 0 { shown } else { name(&visit.path) };
-                let data = if stat.data_length > 0 { format!("  {} B", stat.data_length) } else { String::new() };
+                let data = if stat.data_length > 0 {
+                    format!("  {} B", stat.data_length)
+                } else {
+                    String::new()
+                };
                 let label = match kind(&visit) {
                     "persistent" => String::new(),
                     kind => format!("  {kind}"),
@@ -122,7 +135,9 @@ fn glob(pattern: &str) -> Result<Regex, String> {
 /// Parses a size filter: `+100` (more than), `-100` (less than) or `100` (exactly).
 fn size(text: &str) -> Result<impl Fn(i64) -> bool, String> {
     let number = text.trim_start_matches(['+', '-']);
-    let number: i64 = number.parse().map_err(|_| format!("-size: expected +N, -N or N, found {text:?}"))?;
+    let number: i64 = number
+        .parse()
+        .map_err(|_| format!("-size: expected +N, -N or N, found {text:?}"))?;
     let first = text.chars().next();
     Ok(move |len: i64| match first {
         Some('+') => len > number,
@@ -153,7 +168,9 @@ pub(super) async fn find(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
 
 pub(super) async fn grep(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = given.words.get(1).map_or("/", String::as_str);
-    let pattern = RegexBuilder::new(&given.words[0]).case_insensitive(given.has("i")).build();
+    let pattern = RegexBuilder::new(&given.words[0])
+        .case_insensitive(given.has("i"))
+        .build();
     let pattern = pattern.map_err(|error| error.to_string())?;
     let place = cli.existing(shown).await?;
     let mut walk = place.walk(WalkDetail::Data).await?;
@@ -167,9 +184,10 @@ pub(super) async fn grep(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
         let full = place.name(&visit.path);
         match std::str::from_utf8(data) {
             _ if given.has("l") => cli.print(&full, || json!({ "path": full })),
-            Err(_) => {
-                cli.print(format_args!("{full}: binary data matches"), || json!({ "path": full, "binary": true }))
-            }
+            Err(_) => cli.print(
+                format_args!("{full}: binary data matches"),
+                || json!({ "path": full, "binary": true }),
+            ),
             Ok(text) => {
                 for line in text.lines().filter(|line| pattern.is_match(line.as_bytes())) {
                     let json = || json!({ "path": full, "line": line });
@@ -179,7 +197,15 @@ pub(super) async fn grep(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
         }
     }
     // Like grep(1), exit with 1 and no message if nothing matches.
-    if has_found { Ok(()) } else { Err(CliError { code: 1, text: String::new(), hint: None }) }
+    if has_found {
+        Ok(())
+    } else {
+        Err(CliError {
+            code: 1,
+            text: String::new(),
+            hint: None,
+        })
+    }
 }
 
 /// Truncates a long line when the output is a terminal.

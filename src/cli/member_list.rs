@@ -25,12 +25,19 @@ pub(crate) fn from_file(bytes: &[u8]) -> Result<String, String> {
 
 /// Fails if one of `wanted` is not in `members`.
 pub(crate) fn check_ids(mut wanted: impl Iterator<Item = u64>, members: &[u64]) -> Result<(), String> {
-    let Some(id) = wanted.find(|id| !members.contains(id)) else { return Ok(()) };
+    let Some(id) = wanted.find(|id| !members.contains(id)) else {
+        return Ok(());
+    };
     if members.is_empty() {
-        return Err(format!("there is no member {id}: the server is standalone, not part of an ensemble"));
+        return Err(format!(
+            "there is no member {id}: the server is standalone, not part of an ensemble"
+        ));
     }
     let members: Vec<String> = members.iter().map(u64::to_string).collect();
-    Err(format!("there is no member {id}; the members are {}", members.join(", ")))
+    Err(format!(
+        "there is no member {id}; the members are {}",
+        members.join(", ")
+    ))
 }
 
 /// Fails if `change` removes a member that does not exist, which a leader accepts. All other errors are left to the leader.
@@ -41,11 +48,18 @@ pub(crate) async fn check_removals(client: &Client, change: &MembershipChange<'_
         client.sync("/").await?;
         members::current(client).await
     };
-    let Ok(now) = control::with_timeout(client, read).await else { return Ok(()) };
-    let Ok(next) = change.apply(&now, now.version(), 1) else { return Ok(()) };
+    let Ok(now) = control::with_timeout(client, read).await else {
+        return Ok(());
+    };
+    let Ok(next) = change.apply(&now, now.version(), 1) else {
+        return Ok(());
+    };
     let ids = |list: &EnsembleConfig| list.members().keys().map(|id| id.to_u64()).collect::<Vec<_>>();
     // Removing and adding the same id replaces the member, whether or not it exists.
     let remaining = ids(&next);
-    let removed = leaving.split(',').filter_map(|id| id.trim().parse().ok()).filter(|id| !remaining.contains(id));
+    let removed = leaving
+        .split(',')
+        .filter_map(|id| id.trim().parse().ok())
+        .filter(|id| !remaining.contains(id));
     check_ids(removed, &ids(&now))
 }

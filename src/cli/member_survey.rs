@@ -66,8 +66,12 @@ impl MemberReport {
 
     /// Returns the problem as a sentence that names the server.
     pub fn complaint(&self) -> Option<String> {
-        let server = self.id.map_or_else(|| self.name.clone(), |id| format!("member {id} ({})", self.name));
-        self.problem.as_ref().map(|problem| format!("cannot ask {server}: {problem}"))
+        let server = self
+            .id
+            .map_or_else(|| self.name.clone(), |id| format!("member {id} ({})", self.name));
+        self.problem
+            .as_ref()
+            .map(|problem| format!("cannot ask {server}: {problem}"))
     }
 
     fn fill(&mut self, status: MemberStatus) {
@@ -100,9 +104,16 @@ impl MemberSurvey {
                 client = sockets::client(vec![address.clone()], cli.wishes.clone());
                 cli.sessions.add(&client);
             }
-            Seed { address: address.clone(), client, is_unsupported: false }
+            Seed {
+                address: address.clone(),
+                client,
+                is_unsupported: false,
+            }
         };
-        MemberSurvey { seeds: cli.target.servers.iter().map(seed).collect(), owns_sessions }
+        MemberSurvey {
+            seeds: cli.target.servers.iter().map(seed).collect(),
+            owns_sessions,
+        }
     }
 
     /// Asks every member for its busiest clients, or for the client of `session` unless that is 0. A report may list
@@ -111,7 +122,10 @@ impl MemberSurvey {
         let addresses: Vec<Address> = self.seeds.iter().map(|seed| seed.address.clone()).collect();
         let (mut reports, mut config, mut relay) = (Vec::<MemberReport>::new(), None, None);
         for (seed, stats) in self.seeds.iter_mut().zip(survey(&addresses, server_stats).await) {
-            let mut report = MemberReport { name: seed.address.to_string(), ..MemberReport::default() };
+            let mut report = MemberReport {
+                name: seed.address.to_string(),
+                ..MemberReport::default()
+            };
             match stats {
                 Err(error) => report.problem = Some(error.to_string()),
                 Ok(stats) if matches!(&*stats.mode, "" | "read-only") => {
@@ -138,8 +152,13 @@ impl MemberSurvey {
             }
             None => {
                 let is_member = |stats: &ServerStats| stats.mode != "standalone";
-                for report in reports.iter_mut().filter(|report| report.stats.as_ref().is_some_and(is_member)) {
-                    report.problem.get_or_insert_with(|| "its member list cannot be read".to_owned());
+                for report in reports
+                    .iter_mut()
+                    .filter(|report| report.stats.as_ref().is_some_and(is_member))
+                {
+                    report
+                        .problem
+                        .get_or_insert_with(|| "its member list cannot be read".to_owned());
                 }
             }
         }
@@ -148,7 +167,11 @@ impl MemberSurvey {
 
     /// Closes the survey's own sessions.
     pub async fn close(self) {
-        for seed in self.seeds.iter().filter(|seed| self.owns_sessions && seed.client.session().is_some()) {
+        for seed in self
+            .seeds
+            .iter()
+            .filter(|seed| self.owns_sessions && seed.client.session().is_some())
+        {
             seed.client.close().await;
         }
     }
@@ -157,7 +180,10 @@ impl MemberSurvey {
 impl Drop for MemberSurvey {
     /// Leaves the survey's own sessions to expire if the command is interrupted.
     fn drop(&mut self) {
-        self.seeds.iter().filter(|_| self.owns_sessions).for_each(|seed| seed.client.end());
+        self.seeds
+            .iter()
+            .filter(|_| self.owns_sessions)
+            .for_each(|seed| seed.client.end());
     }
 }
 
@@ -170,7 +196,9 @@ impl Seed {
         config: &mut Option<EnsembleConfig>,
     ) -> Result<(), String> {
         if let Some(refusal) = report.stats.as_ref().and_then(|stats| stats.refusal.as_ref()) {
-            return Err(format!("it accepts no sessions ({refusal}), so pass another member with --server"));
+            return Err(format!(
+                "it accepts no sessions ({refusal}), so pass another member with --server"
+            ));
         }
         if config.as_ref().is_none_or(|config| config.members().is_empty()) {
             let read = control::with_timeout(&self.client, members::current(&self.client)).await;
@@ -179,12 +207,19 @@ impl Seed {
         if !self.is_unsupported {
             match control::status(&self.client, NO_MEMBER, session).await {
                 Err(ControlError::Unsupported) => self.is_unsupported = true,
-                result => return result.map(|status| report.fill(status)).map_err(|error| error.to_string()),
+                result => {
+                    return result
+                        .map(|status| report.fill(status))
+                        .map_err(|error| error.to_string());
+                }
             }
         }
         // The top byte of a session id is the id of the member that created it.
         let creator = self.client.session().map(|own| own.to_be_bytes()[0]);
-        let mut ids = config.iter().flat_map(|config| config.members().keys()).map(|sid| sid.to_u64());
+        let mut ids = config
+            .iter()
+            .flat_map(|config| config.members().keys())
+            .map(|sid| sid.to_u64());
         report.id = ids.find(|id| Some(*id as u8) == creator).map(u64::cast_signed);
         Err(ControlError::Unsupported.to_string())
     }
@@ -194,7 +229,9 @@ impl Seed {
 fn mark_non_members(config: &EnsembleConfig, reports: &mut [MemberReport]) {
     let is_outsider = |id: i64| config.member(Sid::new(id.cast_unsigned())).is_none() && !config.members().is_empty();
     let outsiders = reports.iter_mut().filter(|report| report.id.is_some_and(is_outsider));
-    outsiders.filter_map(|report| report.stats.as_mut()).for_each(|stats| NON_MEMBER.clone_into(&mut stats.mode));
+    outsiders
+        .filter_map(|report| report.stats.as_mut())
+        .for_each(|stats| NON_MEMBER.clone_into(&mut stats.mode));
 }
 
 /// Adds the reports of the members that have not been asked as servers of the connect string.
@@ -211,14 +248,26 @@ async fn ask_others(
             continue;
         }
         let address = client_address(config, spec, known);
-        let host = || spec.addresses.first().map_or_else(String::new, |address| address.host.to_string());
+        let host = || {
+            spec.addresses
+                .first()
+                .map_or_else(String::new, |address| address.host.to_string())
+        };
         let name = address.as_ref().map_or_else(host, Address::to_string);
-        let listed = reports.iter().position(|report| report.id.is_none() && report.name == name);
-        let mut report =
-            MemberReport { name, lacks_address: address.is_none(), id: Some(id), ..MemberReport::default() };
+        let listed = reports
+            .iter()
+            .position(|report| report.id.is_none() && report.name == name);
+        let mut report = MemberReport {
+            name,
+            lacks_address: address.is_none(),
+            id: Some(id),
+            ..MemberReport::default()
+        };
         let relayed = match relay {
             Some(client) => control::status(client, id, session).await,
-            None => Err(ControlError::Refused("no server in --server can relay the request".to_owned())),
+            None => Err(ControlError::Refused(
+                "no server in --server can relay the request".to_owned(),
+            )),
         };
         match (relayed, address) {
             (Ok(status), _) => report.fill(status),
@@ -249,6 +298,12 @@ fn client_address(config: &EnsembleConfig, spec: &MemberSpec, known: &Address) -
     if spec.client.is_some() && transport::settings().is_none() {
         return Some(address);
     }
-    let on_host = config.members().values().filter(|other| members::client_address(other, known).host == address.host);
-    (on_host.count() == 1).then_some(Address { port: known.port, ..address })
+    let on_host = config
+        .members()
+        .values()
+        .filter(|other| members::client_address(other, known).host == address.host);
+    (on_host.count() == 1).then_some(Address {
+        port: known.port,
+        ..address
+    })
 }

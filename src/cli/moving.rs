@@ -50,7 +50,8 @@ struct MoveSource<'p> {
 pub(super) async fn mv(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     let (from, to) = (cli.locate(&given.words[0]).await?, cli.locate(&given.words[1]).await?);
     let copier = Copier::new(cli, &to, given.has("f"), acls);
-    from.while_responsive(to.while_responsive(Box::pin(move_subtree(&from, &to, copier)))).await
+    from.while_responsive(to.while_responsive(Box::pin(move_subtree(&from, &to, copier))))
+        .await
 }
 
 async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, mut copier: Copier<'_>) -> Result<(), CliError> {
@@ -75,10 +76,15 @@ async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, mut copier: Copi
         check_unchanged(from, &source.originals).await
     };
     let retry = "After fixing the cause, run mv again with -f";
-    let outcome = format!("Nothing was deleted, and {} may hold an incomplete copy. {retry}", to.name(""));
+    let outcome = format!(
+        "Nothing was deleted, and {} may hold an incomplete copy. {retry}",
+        to.name("")
+    );
     copied.await.map_err(|error| error.followed_by(&outcome))?;
     let outcome = format!("The nodes that were not moved remain in {}. {retry}", from.name(""));
-    delete_copied(from, &source.originals).await.map_err(|error| error.followed_by(&outcome))
+    delete_copied(from, &source.originals)
+        .await
+        .map_err(|error| error.followed_by(&outcome))
 }
 
 async fn check_movable(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<(), CliError> {
@@ -98,13 +104,24 @@ impl<'p> MoveSource<'p> {
     async fn open(place: &'p ZnodeLocation) -> Result<MoveSource<'p>, CliError> {
         place.sync().await?;
         let walk = place.walk(WalkDetail::All).await?;
-        Ok(MoveSource { place, walk, originals: Vec::new() })
+        Ok(MoveSource {
+            place,
+            walk,
+            originals: Vec::new(),
+        })
     }
 
     async fn next(&mut self) -> Result<Option<CopiedZnode>, CliError> {
-        let visit = self.walk.next_node().await.map_err(|error| self.place.map_error(error))?;
+        let visit = self
+            .walk
+            .next_node()
+            .await
+            .map_err(|error| self.place.map_error(error))?;
         let Some(visit) = visit else { return Ok(None) };
-        let original = Original { path: visit.path.clone(), stat: visit.stat };
+        let original = Original {
+            path: visit.path.clone(),
+            stat: visit.stat,
+        };
         let Some(record) = CopiedZnode::from_visit(self.place, visit)? else {
             let name = self.place.name(&original.path);
             return Err(format!("{name} is ephemeral and cannot be moved: stop the client that owns it first").into());
@@ -135,7 +152,10 @@ impl<'p> MoveSource<'p> {
 impl Original {
     fn delete(&self, from: &ZnodeLocation) -> MultiOp<'static> {
         let path = Some(format!("{}{}", from.path, self.path).into());
-        MultiOp::Delete(DeleteRequest { path, version: self.stat.version })
+        MultiOp::Delete(DeleteRequest {
+            path,
+            version: self.stat.version,
+        })
     }
 
     /// Returns whether `now` describes the same znode, with the same data and ACL.
@@ -144,13 +164,23 @@ impl Original {
     }
 
     fn changed(&self, from: &ZnodeLocation) -> CliError {
-        format!("another client changed {} or its children during the move", from.name(&self.path)).into()
+        format!(
+            "another client changed {} or its children during the move",
+            from.name(&self.path)
+        )
+        .into()
     }
 
     /// Returns the error for a delete of this znode that the server rejected.
     fn refused(&self, from: &ZnodeLocation, code: i32) -> CliError {
-        let is_conflict = [Code::BadVersion, Code::NotEmpty, Code::NoNode].iter().any(|known| known.to_i32() == code);
-        if is_conflict { self.changed(from) } else { CliError::refused(code, &from.name(&self.path)) }
+        let is_conflict = [Code::BadVersion, Code::NotEmpty, Code::NoNode]
+            .iter()
+            .any(|known| known.to_i32() == code);
+        if is_conflict {
+            self.changed(from)
+        } else {
+            CliError::refused(code, &from.name(&self.path))
+        }
     }
 }
 
@@ -162,8 +192,12 @@ async fn move_atomically(
 ) -> Result<(), CliError> {
     let outcome = "Nothing was moved";
     let ancestors = missing_ancestors(to).await?;
-    check_unchanged(from, originals).await.map_err(|error| error.followed_by(outcome))?;
-    let creates = ancestors.iter().map(|path| to.client.create_op(*path, &[], CreateMode::Persistent));
+    check_unchanged(from, originals)
+        .await
+        .map_err(|error| error.followed_by(outcome))?;
+    let creates = ancestors
+        .iter()
+        .map(|path| to.client.create_op(*path, &[], CreateMode::Persistent));
     let creates = creates.chain(records.iter().map(|znode| znode.record.op(&to.path)));
     let deletes = originals.iter().rev().map(|original| original.delete(from));
     match from.client.multi(creates.chain(deletes).collect()).await {
@@ -172,9 +206,15 @@ async fn move_atomically(
             let Some(op) = op.checked_sub(ancestors.len()) else {
                 return Err(CliError::refused(code, ancestors[op]).followed_by(outcome));
             };
-            match op.checked_sub(records.len()).and_then(|op| originals.iter().rev().nth(op)) {
+            match op
+                .checked_sub(records.len())
+                .and_then(|op| originals.iter().rev().nth(op))
+            {
                 Some(original) => Err(original.refused(from, code).followed_by(outcome)),
-                None => Err(CliError::refused(code, &to.name(records.get(op).map_or("", |znode| &znode.record.path)))),
+                None => Err(CliError::refused(
+                    code,
+                    &to.name(records.get(op).map_or("", |znode| &znode.record.path)),
+                )),
             }
         }
         Err(MultiError::ConnectionLoss | MultiError::SessionLost) => Err(format!(
@@ -236,7 +276,11 @@ async fn delete_batch(from: &ZnodeLocation, batch: &[Original]) -> Result<(), Cl
         if present.is_empty() {
             return Ok(());
         }
-        match from.client.multi(present.iter().map(|original| original.delete(from)).collect()).await {
+        match from
+            .client
+            .multi(present.iter().map(|original| original.delete(from)).collect())
+            .await
+        {
             Ok(_) => return Ok(()),
             Err(MultiError::Refused { op, code }) if code != Code::NoNode.to_i32() => {
                 return Err(present.get(op).unwrap_or(&present[0]).refused(from, code));
@@ -249,11 +293,21 @@ async fn delete_batch(from: &ZnodeLocation, batch: &[Original]) -> Result<(), Cl
 
 async fn current_stats(from: &ZnodeLocation, batch: &[Original]) -> Result<Vec<Option<Stat>>, CliError> {
     from.sync().await?;
-    let paths: Vec<String> = batch.iter().map(|original| format!("{}{}", from.path, original.path)).collect();
-    let exists = paths.iter().map(|path| Request::Exists(ExistsRequest { path: path.into(), watch: false }));
+    let paths: Vec<String> = batch
+        .iter()
+        .map(|original| format!("{}{}", from.path, original.path))
+        .collect();
+    let exists = paths.iter().map(|path| {
+        Request::Exists(ExistsRequest {
+            path: path.into(),
+            watch: false,
+        })
+    });
     let replies = from.client.read_all(&exists.collect::<Vec<_>>(), &paths).await;
     let stats = replies.into_iter().zip(&paths).map(|(reply, path)| {
-        reply?.map(|reply| decoded::<ExistsResponse>(&reply.record, path).map(|response| response.stat)).transpose()
+        reply?
+            .map(|reply| decoded::<ExistsResponse>(&reply.record, path).map(|response| response.stat))
+            .transpose()
     });
     stats.collect::<Result<_, _>>().map_err(|error| from.map_error(error))
 }

@@ -30,17 +30,27 @@ const DATA_TWICE: &str = "too many arguments: give the data either as an argumen
 impl Cli {
     /// Sends a request once. Errors name `shown`, the path as the user typed it.
     pub(super) async fn request(&self, request: &Request<'_>, shown: &str) -> Result<Reply, CliError> {
-        self.client.request(request).await.map_err(|failure| CliError::failed(failure, shown))
+        self.client
+            .request(request)
+            .await
+            .map_err(|failure| CliError::failed(failure, shown))
     }
 
     /// Like [`request`](Cli::request), for a write of `bytes` bytes.
     async fn write(&self, request: &Request<'_>, shown: &str, bytes: usize) -> Result<Reply, CliError> {
-        self.client.request(request).await.map_err(|failure| CliError::failed_write(failure, shown, bytes))
+        self.client
+            .request(request)
+            .await
+            .map_err(|failure| CliError::failed_write(failure, shown, bytes))
     }
 
     /// Sends a read request, and retries it until there is a response.
     pub(super) async fn read(&self, request: &Request<'_>, shown: &str) -> Result<Reply, CliError> {
-        let reply = self.client.read(request, shown).await.map_err(|error| self.map_error(error))?;
+        let reply = self
+            .client
+            .read(request, shown)
+            .await
+            .map_err(|error| self.map_error(error))?;
         reply.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), shown))
     }
 }
@@ -81,9 +91,20 @@ pub(super) async fn create(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
     let request = match ttl_ms {
         Some(ttl_ms) => {
             let flags = if sequential { TTL_FLAGS.1 } else { TTL_FLAGS.0 };
-            Request::CreateTtl(CreateTtlRequest { path, data, acl, flags, ttl_ms })
+            Request::CreateTtl(CreateTtlRequest {
+                path,
+                data,
+                acl,
+                flags,
+                ttl_ms,
+            })
         }
-        None if container => Request::CreateContainer(CreateRequest { path, data, acl, flags: 4 }),
+        None if container => Request::CreateContainer(CreateRequest {
+            path,
+            data,
+            acl,
+            flags: 4,
+        }),
         None => Request::Create(CreateRequest { path, data, acl, flags }),
     };
     let has_stat = !matches!(request, Request::Create(_));
@@ -113,12 +134,18 @@ pub(super) async fn get(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     if given.has("n") && given.has("s") {
         return Err("-n prints only the data, and cannot be combined with -s".into());
     }
-    let request = Request::GetData(GetDataRequest { path: cli.path(shown)?.into(), watch });
+    let request = Request::GetData(GetDataRequest {
+        path: cli.path(shown)?.into(),
+        watch,
+    });
     let reply = cli.read(&request, shown).await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
     if cli.as_json {
         let (key, data) = data_json(response.data);
-        outln!("{}", json!({ "path": shown, key: data, "stat": stat_json(&response.stat) }));
+        outln!(
+            "{}",
+            json!({ "path": shown, key: data, "stat": stat_json(&response.stat) })
+        );
         return Ok(());
     }
     // Like zkCli, print `null` for a znode without data.
@@ -150,32 +177,63 @@ pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     if given.has("b") {
         // base64(1) wraps its output.
         data.retain(|byte| !byte.is_ascii_whitespace());
-        data = str::from_utf8(&data).ok().and_then(from_base64).ok_or("the data is not valid base64")?;
+        data = str::from_utf8(&data)
+            .ok()
+            .and_then(from_base64)
+            .ok_or("the data is not valid base64")?;
     }
-    let request = Request::SetData(SetDataRequest { path, data: Some(&data), version });
+    let request = Request::SetData(SetDataRequest {
+        path,
+        data: Some(&data),
+        version,
+    });
     let reply = cli.write(&request, shown, data.len()).await?;
     if given.has("s") || cli.as_json {
-        show_stat(cli, &decoded::<SetDataResponse>(&reply.record, shown).map_err(|error| cli.map_error(error))?.stat);
+        show_stat(
+            cli,
+            &decoded::<SetDataResponse>(&reply.record, shown)
+                .map_err(|error| cli.map_error(error))?
+                .stat,
+        );
     }
     Ok(())
 }
 
 pub(super) async fn delete(cli: &Cli, shown: &str, given: &ParsedArgs) -> Result<(), CliError> {
     let version = given.number("v")?.unwrap_or(-1);
-    cli.request(&Request::Delete(DeleteRequest { path: Some(cli.path(shown)?.into()), version }), shown).await.map(drop)
+    cli.request(
+        &Request::Delete(DeleteRequest {
+            path: Some(cli.path(shown)?.into()),
+            version,
+        }),
+        shown,
+    )
+    .await
+    .map(drop)
 }
 
 pub(super) async fn stat(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
-    let stat = cli.client.exists(&cli.path(shown)?, wants_watch(given)?).await.map_err(|error| cli.map_error(error))?;
-    show_stat(cli, &stat.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), shown))?);
+    let stat = cli
+        .client
+        .exists(&cli.path(shown)?, wants_watch(given)?)
+        .await
+        .map_err(|error| cli.map_error(error))?;
+    show_stat(
+        cli,
+        &stat.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), shown))?,
+    );
     Ok(())
 }
 
 pub(super) async fn ls(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let (shown, watch) = (&given.words[0], wants_watch(given)?);
     let path = cli.path(shown)?;
-    let found = cli.client.page_after(&path, "", watch).await.map_err(|error| cli.map_error(error))?;
+    let found = cli
+        .client
+        .page_after(&path, "", watch)
+        .await
+        .map_err(|error| cli.map_error(error))?;
     let (page, stat) = found.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), shown))?;
     if given.has("R") {
         drop(page);
@@ -183,7 +241,11 @@ pub(super) async fn ls(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     } else if page.next_after.is_some() && (cli.as_json || !cli.is_terminal) {
         show_pages(cli, &path, page).await?;
     } else {
-        show_names(cli, &page.names, page.names.len().max(stat.num_children.unsigned_abs() as usize));
+        show_names(
+            cli,
+            &page.names,
+            page.names.len().max(stat.num_children.unsigned_abs() as usize),
+        );
     }
     if given.has("s") {
         show_stat(cli, &stat);
@@ -193,7 +255,11 @@ pub(super) async fn ls(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
 
 /// Prints the first of `count` names in brackets, as Java prints a list. On a terminal, a long list is truncated.
 fn show_names(cli: &Cli, names: &[String], count: usize) {
-    let seen = if cli.is_terminal { names.len().min(SCREEN_NAMES) } else { names.len() };
+    let seen = if cli.is_terminal {
+        names.len().min(SCREEN_NAMES)
+    } else {
+        names.len()
+    };
     cli.print(format_args!("[{}]", names[..seen].join(", ")), || json!(names));
     if cli.is_terminal && seen < count {
         errln!("… {count} in total; pipe the output to a pager or a file to see them all");
@@ -211,7 +277,11 @@ async fn show_pages(cli: &Cli, path: &str, mut page: Page) -> Result<(), CliErro
         drop(names);
         before = separator;
         let Some(after) = page.next_after else { break };
-        page = cli.client.next_page(path, &after).await.map_err(|error| cli.map_error(error))?;
+        page = cli
+            .client
+            .next_page(path, &after)
+            .await
+            .map_err(|error| cli.map_error(error))?;
     }
     outln!("]");
     Ok(())
@@ -227,15 +297,21 @@ async fn ls_all(cli: &Cli, shown: &str, watch: bool) -> Result<(), CliError> {
     let print = |path: &str| cli.print(path, || json!({ "path": path }));
     print(shown);
     while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
-        let mut page = Page { next_after: visit.next_after(), names: visit.children };
+        let mut page = Page {
+            next_after: visit.next_after(),
+            names: visit.children,
+        };
         let parent = visit.path;
         loop {
             for name in page.names {
                 print(&place.name(&format!("{parent}/{name}")));
             }
             let Some(after) = page.next_after else { break };
-            page =
-                cli.client.next_page(&place.absolute(&parent), &after).await.map_err(|error| cli.map_error(error))?;
+            page = cli
+                .client
+                .next_page(&place.absolute(&parent), &after)
+                .await
+                .map_err(|error| cli.map_error(error))?;
         }
     }
     Ok(())
@@ -243,7 +319,9 @@ async fn ls_all(cli: &Cli, shown: &str, watch: bool) -> Result<(), CliError> {
 
 pub(super) async fn all_children_number(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
-    let request = Request::GetAllChildrenNumber(GetAllChildrenNumberRequest { path: cli.path(shown)?.into() });
+    let request = Request::GetAllChildrenNumber(GetAllChildrenNumberRequest {
+        path: cli.path(shown)?.into(),
+    });
     let reply = cli.read(&request, shown).await?;
     let response: GetAllChildrenNumberResponse = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
     outln!("{}", response.total_number);
@@ -252,10 +330,16 @@ pub(super) async fn all_children_number(cli: &Cli, given: &ParsedArgs) -> Result
 
 pub(super) async fn ephemerals(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = given.words.first().map_or("/", String::as_str);
-    let request = Request::GetEphemerals(GetEphemeralsRequest { prefix_path: Some(cli.path(shown)?.into()) });
+    let request = Request::GetEphemerals(GetEphemeralsRequest {
+        prefix_path: Some(cli.path(shown)?.into()),
+    });
     let reply = cli.read(&request, shown).await?;
     let response: GetEphemeralsResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
-    let mut names: Vec<String> = response.ephemerals.iter().map(|path| cli.strip_chroot(path).into()).collect();
+    let mut names: Vec<String> = response
+        .ephemerals
+        .iter()
+        .map(|path| cli.strip_chroot(path).into())
+        .collect();
     names.sort_unstable();
     show_names(cli, &names, names.len());
     Ok(())
@@ -263,7 +347,10 @@ pub(super) async fn ephemerals(cli: &Cli, given: &ParsedArgs) -> Result<(), CliE
 
 pub(super) async fn sync(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
-    cli.client.sync(&cli.path(shown)?).await.map_err(|error| cli.map_error(error))?;
+    cli.client
+        .sync(&cli.path(shown)?)
+        .await
+        .map_err(|error| cli.map_error(error))?;
     cli.print("Sync is OK", || json!({ "synced": shown }));
     Ok(())
 }

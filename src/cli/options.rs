@@ -36,14 +36,16 @@ impl ParsedArgs {
             while !name.is_empty() {
                 let whole = known.iter().find(|(one, _)| *one == name);
                 let first = || known.iter().find(|(one, _)| one.len() == 1 && name.starts_with(one));
-                let (option, takes_value) =
-                    *whole.or_else(first).ok_or_else(|| format!("Unrecognized option: {word}"))?;
+                let (option, takes_value) = *whole
+                    .or_else(first)
+                    .ok_or_else(|| format!("Unrecognized option: {word}"))?;
                 name = &name[option.len()..];
                 let value = match (takes_value, name) {
                     (false, _) => String::new(),
-                    (true, "") => {
-                        words.next().cloned().ok_or_else(|| format!("Missing argument for option: {option}"))?
-                    }
+                    (true, "") => words
+                        .next()
+                        .cloned()
+                        .ok_or_else(|| format!("Missing argument for option: {option}"))?,
                     // Otherwise a value such as `-fast` would name a file.
                     (true, _) if option == "f" => return Err(format!("Unrecognized option: {word}")),
                     (true, value) => std::mem::take(&mut name).strip_prefix('=').unwrap_or(value).to_owned(),
@@ -61,7 +63,11 @@ impl ParsedArgs {
 
     /// Returns an option's value. If the option was repeated, the last value is used.
     pub fn value(&self, name: &str) -> Option<&str> {
-        self.options.iter().rev().find(|(option, _)| *option == name).map(|(_, value)| value.as_str())
+        self.options
+            .iter()
+            .rev()
+            .find(|(option, _)| *option == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// Treats a final number as the value of `-v`, as in zkCli's old form `delete /a 3`.
@@ -75,7 +81,11 @@ impl ParsedArgs {
 
     /// Returns all values of a repeated option, separated by commas.
     pub(super) fn joined(&self, name: &str) -> Option<String> {
-        let values = self.options.iter().filter(|(option, _)| *option == name).map(|(_, value)| value.clone());
+        let values = self
+            .options
+            .iter()
+            .filter(|(option, _)| *option == name)
+            .map(|(_, value)| value.clone());
         values.reduce(|all, next| format!("{all},{next}"))
     }
 
@@ -85,7 +95,11 @@ impl ParsedArgs {
         name: &str,
         parse: fn(&str) -> Result<Duration, String>,
     ) -> Result<Option<i64>, String> {
-        let parse = |value| parse(value).map(to_millis).map_err(|error| format!("-{name}: {error}; found {value:?}"));
+        let parse = |value| {
+            parse(value)
+                .map(to_millis)
+                .map_err(|error| format!("-{name}: {error}; found {value:?}"))
+        };
         self.value(name).map(parse).transpose()
     }
 
@@ -94,7 +108,11 @@ impl ParsedArgs {
     /// # Errors
     /// The value is not a valid number.
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
-        let parse = |value: &str| value.parse().map_err(|_| format!("-{name}: expected a number, found {value:?}"));
+        let parse = |value: &str| {
+            value
+                .parse()
+                .map_err(|_| format!("-{name}: expected a number, found {value:?}"))
+        };
         self.value(name).map(parse).transpose()
     }
 }

@@ -30,7 +30,8 @@ pub(super) async fn overlap<'p>(from: &'p ZnodeLocation, to: &ZnodeLocation) -> 
 
 /// Returns `path` relative to `root`, if it is `root` or one of its descendants.
 pub(super) fn relative<'p>(path: &'p str, root: &str) -> Option<&'p str> {
-    path.strip_prefix(root).filter(|rest| rest.is_empty() || rest.starts_with('/'))
+    path.strip_prefix(root)
+        .filter(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Returns whether two sessions are on the same ensemble. In case of doubt it returns true, which only makes the
@@ -40,7 +41,9 @@ async fn is_same_ensemble(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<bo
         return Ok(true);
     }
     let path = if from.path.is_empty() { "/" } else { &from.path };
-    let Some(created) = creation(from, path).await? else { return Err(from.missing()) };
+    let Some(created) = creation(from, path).await? else {
+        return Err(from.missing());
+    };
     if creation(to, path).await? != Some(created) {
         // The source may have been replaced between the two reads.
         return Ok(creation(from, path).await? != Some(created));
@@ -48,14 +51,24 @@ async fn is_same_ensemble(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<bo
     // On a single ensemble, these zxids increase. With two transactions in the middle, an idle copy cannot match by
     // being one ahead.
     let before = newest_zxid(from, path).await?;
-    let (Some(first), Some(second)) = (next_zxid(to, path).await, next_zxid(to, path).await) else { return Ok(true) };
+    let (Some(first), Some(second)) = (next_zxid(to, path).await, next_zxid(to, path).await) else {
+        return Ok(true);
+    };
     Ok(before < first && second <= newest_zxid(from, path).await?)
 }
 
 /// Returns the zxid and the time at which a node was created, as the ensemble of `place` reports them.
 async fn creation(place: &ZnodeLocation, path: &str) -> Result<Option<(i64, i64)>, CliError> {
-    place.client.sync(path).await.map_err(|error| CliError::about(error, path))?;
-    let stat = place.client.exists(path, false).await.map_err(|error| CliError::about(error, path))?;
+    place
+        .client
+        .sync(path)
+        .await
+        .map_err(|error| CliError::about(error, path))?;
+    let stat = place
+        .client
+        .exists(path, false)
+        .await
+        .map_err(|error| CliError::about(error, path))?;
     Ok(stat.map(|stat| (stat.czxid, stat.ctime)))
 }
 
@@ -65,12 +78,26 @@ async fn newest_zxid(place: &ZnodeLocation, path: &str) -> Result<i64, CliError>
     if let Some(zxid) = next_zxid(place, path).await {
         return Ok(zxid);
     }
-    let reply = place.client.read(&Request::Sync(SyncRequest { path: Some(path.into()) }), path).await;
-    Ok(reply.map_err(|error| place.map_error(error))?.ok_or_else(|| place.missing())?.zxid)
+    let reply = place
+        .client
+        .read(
+            &Request::Sync(SyncRequest {
+                path: Some(path.into()),
+            }),
+            path,
+        )
+        .await;
+    Ok(reply
+        .map_err(|error| place.map_error(error))?
+        .ok_or_else(|| place.missing())?
+        .zxid)
 }
 
 /// Commits a transaction that changes nothing, and returns its zxid.
 async fn next_zxid(place: &ZnodeLocation, path: &str) -> Option<i64> {
-    let check = MultiOp::Check(CheckVersionRequest { path: Some(path.into()), version: -1 });
+    let check = MultiOp::Check(CheckVersionRequest {
+        path: Some(path.into()),
+        version: -1,
+    });
     place.client.multi(vec![check]).await.ok().map(|(_, zxid)| zxid)
 }

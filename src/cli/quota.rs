@@ -19,7 +19,12 @@ const KINDS: [&str; 4] = ["n", "b", "N", "B"];
 /// Parses the four limits, in the order of [`KINDS`]. A limit that is not set is -1.
 fn limits(data: &[u8]) -> [i64; 4] {
     let text = QuotaText::parse(data).unwrap_or_default();
-    [text.count(), text.bytes(), text.count_hard_limit(), text.byte_hard_limit()]
+    [
+        text.count(),
+        text.bytes(),
+        text.count_hard_limit(),
+        text.byte_hard_limit(),
+    ]
 }
 
 fn text([count, bytes, count_hard, bytes_hard]: [i64; 4]) -> String {
@@ -39,13 +44,24 @@ pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     if path.starts_with(ROOT) {
         return Err(format!("cannot set a quota under the path: {ROOT}").into());
     }
-    if cli.client.exists(&path, false).await.map_err(|error| cli.map_error(error))?.is_none() {
+    if cli
+        .client
+        .exists(&path, false)
+        .await
+        .map_err(|error| cli.map_error(error))?
+        .is_none()
+    {
         return Err(format!("{shown} does not exist.").into());
     }
     check_not_nested(cli, &path, shown).await?;
     let node = format!("{ROOT}{path}");
     let (limit_path, stat_path) = (format!("{node}/{LIMITS}"), format!("{node}/{STATS}"));
-    let kept = match cli.client.get(&limit_path, false).await.map_err(|error| cli.map_error(error))? {
+    let kept = match cli
+        .client
+        .get(&limit_path, false)
+        .await
+        .map_err(|error| cli.map_error(error))?
+    {
         Some(kept) => limits(&kept.data),
         None => {
             for (end, _) in node.match_indices('/').skip(3).chain([(node.len(), "")]) {
@@ -60,13 +76,22 @@ pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
 }
 
 async fn put(cli: &Cli, path: &str, text: &str) -> Result<(), CliError> {
-    cli.client.set(path, text.as_bytes(), -1).await.map(drop).map_err(|failure| CliError::failed(failure, path))
+    cli.client
+        .set(path, text.as_bytes(), -1)
+        .await
+        .map(drop)
+        .map_err(|failure| CliError::failed(failure, path))
 }
 
 /// Creates a znode unless it already exists.
 async fn create_if_missing(cli: &Cli, path: &str, text: Option<&str>) -> Result<(), CliError> {
     let acl = Some(vec![proto::record::Acl::open()]);
-    let request = CreateRequest { path: Some(path.into()), data: text.map(str::as_bytes), acl, flags: 0 };
+    let request = CreateRequest {
+        path: Some(path.into()),
+        data: text.map(str::as_bytes),
+        acl,
+        flags: 0,
+    };
     match cli.client.request(&Request::Create(request)).await {
         Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => Ok(()),
         done => done.map(drop).map_err(|failure| CliError::failed(failure, path)),
@@ -130,9 +155,17 @@ pub(super) async fn delete(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
     let shown = &given.words[0];
     let node = format!("{ROOT}{}", cli.path(shown)?.trim_end_matches('/'));
     let limit_path = format!("{node}/{LIMITS}");
-    let Some(found) = cli.client.get(&limit_path, false).await.map_err(|error| cli.map_error(error))? else {
+    let Some(found) = cli
+        .client
+        .get(&limit_path, false)
+        .await
+        .map_err(|error| cli.map_error(error))?
+    else {
         cli.existing(shown).await?;
-        cli.print(format_args!("Quota does not exist for {shown}"), || json!({ "path": shown, "quota": null }));
+        cli.print(
+            format_args!("Quota does not exist for {shown}"),
+            || json!({ "path": shown, "quota": null }),
+        );
         return Ok(());
     };
     if KINDS.iter().any(|kind| given.has(kind)) {
@@ -140,12 +173,17 @@ pub(super) async fn delete(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
         return put(
             cli,
             &limit_path,
-            &text(std::array::from_fn(|at| if given.has(KINDS[at]) { -1 } else { kept[at] })),
+            &text(std::array::from_fn(
+                |at| if given.has(KINDS[at]) { -1 } else { kept[at] },
+            )),
         )
         .await;
     }
     for name in [LIMITS, STATS] {
-        cli.client.remove(&format!("{node}/{name}")).await.map_err(|error| cli.map_error(error))?;
+        cli.client
+            .remove(&format!("{node}/{name}"))
+            .await
+            .map_err(|error| cli.map_error(error))?;
     }
     // Also remove the ancestors in the quota tree that are now empty.
     let mut above = node.as_str();

@@ -24,18 +24,26 @@ pub(super) struct TextLines<R> {
 
 impl<R: Read> TextLines<R> {
     pub fn new(from: R) -> TextLines<R> {
-        TextLines { reader: BufReader::new(from), number: 0 }
+        TextLines {
+            reader: BufReader::new(from),
+            number: 0,
+        }
     }
 
     /// Returns the next line with its line ending. An error starts with the line's number.
     pub fn next(&mut self) -> Result<Option<String>, String> {
         self.number += 1;
-        self.read().map_err(|problem| format!("line {}: {problem}", self.number))
+        self.read()
+            .map_err(|problem| format!("line {}: {problem}", self.number))
     }
 
     fn read(&mut self) -> Result<Option<String>, String> {
         let mut line = Vec::new();
-        let read = self.reader.by_ref().take(INPUT_LEN_MAX + 1).read_until(b'\n', &mut line);
+        let read = self
+            .reader
+            .by_ref()
+            .take(INPUT_LEN_MAX + 1)
+            .read_until(b'\n', &mut line);
         read.map_err(|error| error.to_string())?;
         check_len(&line)?;
         if self.number == 1 && user_file::utf16_unit(&line).is_some() {
@@ -43,12 +51,21 @@ impl<R: Read> TextLines<R> {
         }
         // A comment may have any encoding. In a script, a carriage return ends it.
         let start = if line.starts_with("\u{feff}".as_bytes()) { 3 } else { 0 };
-        for part in line[start..].split_mut(|byte| *byte == b'\r').filter(|part| part.trim_ascii().starts_with(b"#")) {
-            part.iter_mut().filter(|byte| !byte.is_ascii()).for_each(|byte| *byte = b'?');
+        for part in line[start..]
+            .split_mut(|byte| *byte == b'\r')
+            .filter(|part| part.trim_ascii().starts_with(b"#"))
+        {
+            part.iter_mut()
+                .filter(|byte| !byte.is_ascii())
+                .for_each(|byte| *byte = b'?');
         }
         let line = String::from_utf8(line).map_err(|error| {
             let at = error.utf8_error().valid_up_to();
-            format!("byte {} ({:#04x}) is not valid UTF-8; save the file as UTF-8", at + 1, error.as_bytes()[at])
+            format!(
+                "byte {} ({:#04x}) is not valid UTF-8; save the file as UTF-8",
+                at + 1,
+                error.as_bytes()[at]
+            )
         })?;
         Ok((!line.is_empty()).then(|| line.trim_start_matches('\u{feff}').to_owned()))
     }
@@ -88,14 +105,18 @@ pub(super) async fn in_background<T: Send + 'static>(
 ) -> Result<T, String> {
     let (sender, result) = oneshot::channel();
     // The receiver is gone if the command was interrupted.
-    let started = thread::Builder::new().name("input".to_owned()).spawn(move || drop(sender.send(work())));
+    let started = thread::Builder::new()
+        .name("input".to_owned())
+        .spawn(move || drop(sender.send(work())));
     started.map_err(|error| format!("cannot start a thread: {error}"))?;
     result.await.expect("the thread sends its result")
 }
 
 fn read_all(from: impl Read) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    from.take(INPUT_LEN_MAX + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    from.take(INPUT_LEN_MAX + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| error.to_string())?;
     check_len(&bytes).map(|()| bytes)
 }
 

@@ -78,7 +78,11 @@ impl CopiedZnode {
     /// See [`ZnodeRecord::from_visit`]. `from` is the root of the walk.
     pub fn from_visit(from: &ZnodeLocation, visit: Visit) -> Result<Option<CopiedZnode>, CliError> {
         let (next_sequence, children) = (next_sequence(from, &visit), visit.child_count());
-        Ok(ZnodeRecord::from_visit(visit)?.map(|record| CopiedZnode { record, next_sequence, children }))
+        Ok(ZnodeRecord::from_visit(visit)?.map(|record| CopiedZnode {
+            record,
+            next_sequence,
+            children,
+        }))
     }
 
     /// Returns the znode as a line of an exported file.
@@ -93,14 +97,25 @@ impl CopiedZnode {
     /// See [`ZnodeRecord::from_json`].
     pub fn from_json(line: &str) -> Result<CopiedZnode, String> {
         let mut parser = serde_json::Deserializer::from_str(line);
-        let fields = parser.deserialize_map(KnownKeys).and_then(|fields| parser.end().map(|()| fields));
+        let fields = parser
+            .deserialize_map(KnownKeys)
+            .and_then(|fields| parser.end().map(|()| fields));
         let fields = fields.map_err(|error| error.to_string().replace(" at line 1 column ", " at column "))?;
         let number = |next: &Value| {
             let number = next.as_u64().and_then(|next| u32::try_from(next).ok());
-            number.ok_or_else(|| format!("\"next_sequence\" must be a number from 0 to {}, found {next}", u32::MAX))
+            number.ok_or_else(|| {
+                format!(
+                    "\"next_sequence\" must be a number from 0 to {}, found {next}",
+                    u32::MAX
+                )
+            })
         };
         let next_sequence = fields.get("next_sequence").map(number).transpose()?;
-        Ok(CopiedZnode { record: ZnodeRecord::from_fields(&fields)?, next_sequence, children: 0 })
+        Ok(CopiedZnode {
+            record: ZnodeRecord::from_fields(&fields)?,
+            next_sequence,
+            children: 0,
+        })
     }
 }
 
@@ -110,7 +125,10 @@ impl ZnodeRecord {
     /// # Errors
     /// The server has masked part of the ACL.
     pub fn from_visit(mut visit: Visit) -> Result<Option<ZnodeRecord>, CliError> {
-        let rules = OwnerRules { extended_types: true, emulate_353: false };
+        let rules = OwnerRules {
+            extended_types: true,
+            emulate_353: false,
+        };
         let kind = match rules.classify(visit.stat.ephemeral_owner) {
             Owner::None => ZnodeKind::Persistent,
             Owner::Container => ZnodeKind::Container,
@@ -119,15 +137,26 @@ impl ZnodeRecord {
         };
         visit.acl.retain(|entry| !is_staged(entry));
         if visit.acl.iter().any(is_hidden) {
-            let path = if visit.path.is_empty() { "the top node" } else { &visit.path };
+            let path = if visit.path.is_empty() {
+                "the top node"
+            } else {
+                &visit.path
+            };
             return Err(format!("the ACL of {path} is hidden: authenticate as a user with admin permission").into());
         }
-        Ok(Some(ZnodeRecord { path: visit.path, data: visit.data, acl: visit.acl, kind }))
+        Ok(Some(ZnodeRecord {
+            path: visit.path,
+            data: visit.data,
+            acl: visit.acl,
+            kind,
+        }))
     }
 
     /// Returns whether the ACL gives these permissions to all clients.
     pub(super) fn grants_anyone(&self, perms: i32) -> bool {
-        self.acl.iter().any(|entry| entry.id == Acl::open().id && entry.perms & perms == perms)
+        self.acl
+            .iter()
+            .any(|entry| entry.id == Acl::open().id && entry.perms & perms == perms)
     }
 
     /// Returns the record as a line of an exported file.
@@ -153,14 +182,23 @@ impl ZnodeRecord {
     }
 
     fn from_fields(fields: &Map<String, Value>) -> Result<ZnodeRecord, String> {
-        let path = fields.get("path").and_then(Value::as_str).ok_or("\"path\" must be present, as a string")?;
+        let path = fields
+            .get("path")
+            .and_then(Value::as_str)
+            .ok_or("\"path\" must be present, as a string")?;
         if !path.is_empty() && tree::path::validate(path).is_err() || path == "/" {
-            return Err(format!("\"path\" must be \"\" for the top node or like \"/a/b\", found {path:?}"));
+            return Err(format!(
+                "\"path\" must be \"\" for the top node or like \"/a/b\", found {path:?}"
+            ));
         }
         let data = match (fields.get("data"), fields.get("base64")) {
             (Some(Value::String(text)), None) => Some(text.clone().into_bytes()),
             (None | Some(Value::Null), None) => None,
-            (None, Some(text)) => Some(text.as_str().and_then(from_base64).ok_or("\"base64\" is not valid base64")?),
+            (None, Some(text)) => Some(
+                text.as_str()
+                    .and_then(from_base64)
+                    .ok_or("\"base64\" is not valid base64")?,
+            ),
             (Some(_), None) => return Err("\"data\" must be a string or null".to_owned()),
             (Some(_), Some(_)) => return Err("\"data\" and \"base64\" cannot be combined".to_owned()),
         };
@@ -171,23 +209,44 @@ impl ZnodeRecord {
             (Some(kind), None) => return Err(format!("\"kind\" must be \"container\", found {kind}")),
             (None, Some(ttl)) => match ttl.as_i64() {
                 Some(ttl_ms @ 1..=TTL_MAX_MS) => ZnodeKind::Ttl(ttl_ms),
-                _ => return Err(format!("\"ttl_ms\" must be a number from 1 to {TTL_MAX_MS}, found {ttl}")),
+                _ => {
+                    return Err(format!(
+                        "\"ttl_ms\" must be a number from 1 to {TTL_MAX_MS}, found {ttl}"
+                    ));
+                }
             },
             (Some(_), Some(_)) => return Err("\"kind\" and \"ttl_ms\" cannot be combined".to_owned()),
         };
-        Ok(ZnodeRecord { path: path.to_owned(), data, acl, kind })
+        Ok(ZnodeRecord {
+            path: path.to_owned(),
+            data,
+            acl,
+            kind,
+        })
     }
 
     fn create(&self, path: String) -> MultiOp<'_> {
         let (path, data, acl) = (Some(path.into()), self.data.as_deref(), Some(self.acl.clone()));
         match self.kind {
-            ZnodeKind::Persistent => {
-                MultiOp::Create(CreateRequest { path, data, acl, flags: CreateMode::Persistent as i32 })
-            }
-            ZnodeKind::Container => {
-                MultiOp::CreateContainer(CreateRequest { path, data, acl, flags: CreateMode::Container as i32 })
-            }
-            ZnodeKind::Ttl(ttl_ms) => MultiOp::CreateTtl(CreateTtlRequest { path, data, acl, flags: 5, ttl_ms }),
+            ZnodeKind::Persistent => MultiOp::Create(CreateRequest {
+                path,
+                data,
+                acl,
+                flags: CreateMode::Persistent as i32,
+            }),
+            ZnodeKind::Container => MultiOp::CreateContainer(CreateRequest {
+                path,
+                data,
+                acl,
+                flags: CreateMode::Container as i32,
+            }),
+            ZnodeKind::Ttl(ttl_ms) => MultiOp::CreateTtl(CreateTtlRequest {
+                path,
+                data,
+                acl,
+                flags: 5,
+                ttl_ms,
+            }),
         }
     }
 
@@ -211,7 +270,10 @@ impl<'de> Visitor<'de> for KnownKeys {
         let mut fields = Map::new();
         while let Some(key) = map.next_key::<String>()? {
             if !KEYS.contains(&key.as_str()) {
-                return Err(serde::de::Error::custom(format!("unknown key {key:?} (allowed: {})", KEYS.join(", "))));
+                return Err(serde::de::Error::custom(format!(
+                    "unknown key {key:?} (allowed: {})",
+                    KEYS.join(", ")
+                )));
             }
             if fields.contains_key(&key) {
                 return Err(serde::de::Error::custom(format!("duplicate key {key:?}")));
@@ -229,7 +291,12 @@ fn acl_from_json(list: &Value) -> Result<Vec<Acl<'static>>, String> {
         let text = entry.as_str().ok_or_else(invalid)?;
         // A comma separates entries, or is part of an id such as `CN=alice,O=Example`.
         let entries = parse_acl(text).or_else(|_| parse_acl_entry(text).map(|entry| vec![entry]));
-        acl.extend(entries.map_err(|problem| format!("\"acl\": {problem}"))?.into_iter().map(owned_acl));
+        acl.extend(
+            entries
+                .map_err(|problem| format!("\"acl\": {problem}"))?
+                .into_iter()
+                .map(owned_acl),
+        );
     }
     Ok(acl)
 }
@@ -245,7 +312,12 @@ pub(super) fn is_hidden(entry: &Acl<'_>) -> bool {
 }
 
 fn digest_id<'a>(entry: &'a Acl<'_>) -> Option<(&'a str, &'a str)> {
-    entry.id.id.as_deref().filter(|_| entry.id.scheme.as_deref() == Some("digest"))?.rsplit_once(':')
+    entry
+        .id
+        .id
+        .as_deref()
+        .filter(|_| entry.id.scheme.as_deref() == Some("digest"))?
+        .rsplit_once(':')
 }
 
 fn request(op: MultiOp<'_>) -> Request<'_> {
@@ -312,11 +384,19 @@ async fn recover(
             Failure::Code(code) if code == Code::NoNode.to_i32() => return Err(CliError::refused(code, parent(&path))),
             Failure::Code(code) => return Err(CliError::refused(code, &path)),
             Failure::ConnectionLoss | Failure::SessionLost => {
-                client.connected().await.map_err(|error| CliError::about(error, &path))?;
+                client
+                    .connected()
+                    .await
+                    .map_err(|error| CliError::about(error, &path))?;
             }
         }
         match client.request(&request(record.op(root))).await {
-            Ok(_) => return Ok(WriteCounts { created: 1, ..WriteCounts::default() }),
+            Ok(_) => {
+                return Ok(WriteCounts {
+                    created: 1,
+                    ..WriteCounts::default()
+                });
+            }
             Err(next) => failure = next,
         }
     }
@@ -326,13 +406,21 @@ async fn recover(
 
 impl fmt::Display for WriteCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} created, {} replaced, {} unchanged", self.created, self.replaced, self.same)
+        write!(
+            f,
+            "{} created, {} replaced, {} unchanged",
+            self.created, self.replaced, self.same
+        )
     }
 }
 
 impl WriteCounts {
     fn existing(is_replaced: bool) -> WriteCounts {
-        WriteCounts { created: 0, replaced: is_replaced.into(), same: (!is_replaced).into() }
+        WriteCounts {
+            created: 0,
+            replaced: is_replaced.into(),
+            same: (!is_replaced).into(),
+        }
     }
 
     pub(super) fn to_json(self) -> Value {
@@ -350,27 +438,49 @@ impl WriteCounts {
 /// Makes an existing node equal to the record. Returns whether it differed, or `None` if it does not exist.
 async fn replace(client: &Client, path: &str, record: &ZnodeRecord, force: bool) -> Result<Option<bool>, CliError> {
     let about = |error: ClientError| CliError::about(error, path);
-    let Some(node) = client.get(path, false).await.map_err(about)? else { return Ok(None) };
+    let Some(node) = client.get(path, false).await.map_err(about)? else {
+        return Ok(None);
+    };
     if node.stat.ephemeral_owner != 0 {
         return Err(format!("{path} already exists as an ephemeral node, which would vanish with its session").into());
     }
     let get_acl = Request::GetAcl(GetAclRequest { path: path.into() });
-    let Some(reply) = client.read(&get_acl, path).await.map_err(about)? else { return Ok(None) };
+    let Some(reply) = client.read(&get_acl, path).await.map_err(about)? else {
+        return Ok(None);
+    };
     let acl: GetAclResponse<'_> = decoded(&reply.record, path).map_err(about)?;
     let is_same_data = node.data == record.data.as_deref().unwrap_or_default();
-    let final_acl = |acl: &[Acl<'_>]| acl.iter().filter(|entry| !is_staged(entry)).map(acl_text).collect::<Vec<_>>();
+    let final_acl = |acl: &[Acl<'_>]| {
+        acl.iter()
+            .filter(|entry| !is_staged(entry))
+            .map(acl_text)
+            .collect::<Vec<_>>()
+    };
     let is_same_list = final_acl(&acl.acl) == final_acl(&record.acl);
     let differs = !(is_same_data && is_same_list);
     if differs && !force {
-        let what = if is_same_data { "a different ACL" } else { "different data" };
+        let what = if is_same_data {
+            "a different ACL"
+        } else {
+            "different data"
+        };
         return Err(format!("{path} already exists with {what}; -f overwrites it").into());
     }
     let set_data = async || {
         let data = record.data.as_deref().unwrap_or_default();
-        client.set(path, data, -1).await.map_err(|failure| CliError::failed_write(failure, path, data.len()))
+        client
+            .set(path, data, -1)
+            .await
+            .map_err(|failure| CliError::failed_write(failure, path, data.len()))
     };
     let set_acl = async |acl: Vec<Acl<'_>>| {
-        client.request(&Request::SetAcl(SetAclRequest { path: Some(path.into()), acl: Some(acl), version: -1 })).await
+        client
+            .request(&Request::SetAcl(SetAclRequest {
+                path: Some(path.into()),
+                acl: Some(acl),
+                version: -1,
+            }))
+            .await
     };
     let failed = |failure| CliError::failed(failure, path);
     let is_secret = !record.grants_anyone(perms::READ);
@@ -378,20 +488,31 @@ async fn replace(client: &Client, path: &str, record: &ZnodeRecord, force: bool)
         set_data().await?;
     } else if !is_same_data && !is_same_list {
         // Neither value may be readable under the other's ACL, so only this command can read while they are exchanged.
-        let unreadable = acl.acl.iter().map(|entry| Acl { perms: entry.perms & !perms::READ, ..entry.clone() });
+        let unreadable = acl.acl.iter().map(|entry| Acl {
+            perms: entry.perms & !perms::READ,
+            ..entry.clone()
+        });
         let staged = record.acl.iter().filter(|entry| is_staged(entry)).cloned();
         set_acl(unreadable.chain(staged).collect()).await.map_err(failed)?;
         if let Err(error) = set_data().await {
             // After a lost connection, the znode may have the new value, and must stay unreadable.
             if client.sync(path).await.is_ok()
-                && client.get(path, false).await.is_ok_and(|now| now.is_some_and(|now| now.data == node.data))
+                && client
+                    .get(path, false)
+                    .await
+                    .is_ok_and(|now| now.is_some_and(|now| now.data == node.data))
             {
                 set_acl(acl.acl).await.map_err(failed)?;
             }
             return Err(error);
         }
     }
-    if !is_same_list || record.acl.iter().any(|entry| is_staged(entry) && !acl.acl.contains(entry)) {
+    if !is_same_list
+        || record
+            .acl
+            .iter()
+            .any(|entry| is_staged(entry) && !acl.acl.contains(entry))
+    {
         match set_acl(record.acl.clone()).await {
             // Staging needs admin permission. Without it, the children may already exist, or the ACL may allow them.
             Err(Failure::Code(code)) if is_same_list && code == Code::NoAuth.to_i32() => {}
@@ -425,13 +546,26 @@ mod tests {
         let plain = ZnodeRecord {
             path: "/a".to_owned(),
             data: Some(b"text".to_vec()),
-            acl: vec![Acl::open(), Acl::new(1, "digest", "bob:hash="), Acl::new(3, "x509", "CN=a,O=b")],
+            acl: vec![
+                Acl::open(),
+                Acl::new(1, "digest", "bob:hash="),
+                Acl::new(3, "x509", "CN=a,O=b"),
+            ],
             kind: ZnodeKind::Persistent,
         };
         let others = [
             plain.clone(),
-            ZnodeRecord { data: None, kind: ZnodeKind::Container, ..plain.clone() },
-            ZnodeRecord { data: Some(vec![0, 255]), kind: ZnodeKind::Ttl(7), path: String::new(), ..plain },
+            ZnodeRecord {
+                data: None,
+                kind: ZnodeKind::Container,
+                ..plain.clone()
+            },
+            ZnodeRecord {
+                data: Some(vec![0, 255]),
+                kind: ZnodeKind::Ttl(7),
+                path: String::new(),
+                ..plain
+            },
         ];
         for record in others {
             assert_eq!(ZnodeRecord::from_json(&record.to_json().to_string()), Ok(record));

@@ -22,14 +22,20 @@ pub(super) fn next_sequence(from: &ZnodeLocation, visit: &Visit) -> Option<u32> 
         Some(last) => u32::try_from(counter.max(last + 1)).ok(),
         // A later page may have sequential children.
         None if visit.next_after().is_some() => u32::try_from(counter).ok(),
-        None => u32::try_from(counter).ok().filter(|counter| *counter > 0 && is_topic_log(&from.absolute(&visit.path))),
+        None => u32::try_from(counter)
+            .ok()
+            .filter(|counter| *counter > 0 && is_topic_log(&from.absolute(&visit.path))),
     }
 }
 
 /// Advances the counter of the znode at this relative path to `next`.
 pub(super) async fn advance(to: &ZnodeLocation, relative: &str, next: u32) -> Result<(), CliError> {
     let path = to.absolute(relative);
-    let stat = to.client.exists(&path, false).await.map_err(|error| to.map_error(error))?;
+    let stat = to
+        .client
+        .exists(&path, false)
+        .await
+        .map_err(|error| to.map_error(error))?;
     // If no child was copied, they were ephemeral, as in a lock. No number can then be used twice.
     if stat.is_some_and(|stat| stat.num_children == 0) && !is_topic_log(&path) {
         return Ok(());

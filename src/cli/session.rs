@@ -73,7 +73,9 @@ impl ZnodeLocation {
 
     /// Starts a walk of the subtree. It is empty if the node does not exist.
     pub(super) async fn walk(&self, want: WalkDetail) -> Result<Walk, CliError> {
-        Walk::new(&self.client, &self.path, want).await.map_err(|error| self.map_error(error))
+        Walk::new(&self.client, &self.path, want)
+            .await
+            .map_err(|error| self.map_error(error))
     }
 
     /// Returns the error for a node that does not exist.
@@ -112,23 +114,43 @@ impl Cli {
         let client = sockets::client(target.servers.clone(), wishes.clone());
         sessions.add(&client);
         let is_terminal = io::stdout().is_terminal() && !as_json;
-        Cli { sessions, client, target, wishes, prints_watches: true, as_json, is_terminal }
+        Cli {
+            sessions,
+            client,
+            target,
+            wishes,
+            prints_watches: true,
+            as_json,
+            is_terminal,
+        }
     }
 
     /// Prints a result: as one line of JSON with `--json`, and as `text` otherwise.
     pub(super) fn print(&self, text: impl Display, json: impl FnOnce() -> Value) {
-        if self.as_json { outln!("{}", json()) } else { outln!("{text}") }
+        if self.as_json {
+            outln!("{}", json())
+        } else {
+            outln!("{text}")
+        }
     }
 
     /// Like [`print`](Cli::print), for a command that changes znodes. Its text goes to stderr, as in zkCli.
     pub(super) fn report(&self, text: impl Display, json: impl FnOnce() -> Value) {
-        if self.as_json { outln!("{}", json()) } else { errln!("{text}") }
+        if self.as_json {
+            outln!("{}", json())
+        } else {
+            errln!("{text}")
+        }
     }
 
     /// Returns the location of a path that the user typed. Fails if the znode does not exist.
     pub(super) async fn existing(&self, text: &str) -> Result<ZnodeLocation, CliError> {
         let place = self.local_location(&self.path(text)?, text);
-        if place.exists("").await? { Ok(place) } else { Err(place.missing()) }
+        if place.exists("").await? {
+            Ok(place)
+        } else {
+            Err(place.missing())
+        }
     }
 
     /// Converts a path that the user typed to an absolute path, by prepending the chroot.
@@ -174,11 +196,16 @@ impl Cli {
         if text.starts_with('/') {
             return Ok(self.local_location(&self.path(text)?, text));
         }
-        let target: ConnectString =
-            text.parse().map_err(|error| format!("{error}; a path such as /a/b is also accepted"))?;
+        let target: ConnectString = text
+            .parse()
+            .map_err(|error| format!("{error}; a path such as /a/b is also accepted"))?;
         let client = sockets::client(target.servers, self.wishes.clone());
         self.sessions.add(&client);
-        let place = ZnodeLocation { client, path: target.chroot.into(), text: text.to_owned() };
+        let place = ZnodeLocation {
+            client,
+            path: target.chroot.into(),
+            text: text.to_owned(),
+        };
         place
             .while_responsive(async { place.client.connected().await.map_err(|error| place.map_error(error)) })
             .await?;
@@ -188,7 +215,11 @@ impl Cli {
     /// Returns the location of an absolute path on the current ensemble. `text` is how the user typed it.
     pub fn local_location(&self, path: &str, text: &str) -> ZnodeLocation {
         let path = path.trim_end_matches('/').to_owned();
-        ZnodeLocation { client: self.client.clone(), path, text: text.trim_end_matches('/').to_owned() }
+        ZnodeLocation {
+            client: self.client.clone(),
+            path,
+            text: text.trim_end_matches('/').to_owned(),
+        }
     }
 
     /// Closes the session, and opens one with another ensemble.

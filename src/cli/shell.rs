@@ -66,7 +66,14 @@ impl Shell {
     /// Creates a shell for a session.
     pub fn new(cli: Cli, signals: mpsc::UnboundedReceiver<i32>) -> Shell {
         let events = cli.client.events();
-        Shell { cli, events, history: History::default(), code: 0, stops_on_error: false, signals }
+        Shell {
+            cli,
+            events,
+            history: History::default(),
+            code: 0,
+            stops_on_error: false,
+            signals,
+        }
     }
 
     /// Sets whether a script ends at the first command that fails, with that command's exit code.
@@ -163,7 +170,10 @@ impl Shell {
                     let path = self.cli.path(&parent).unwrap_or_default();
                     let names = async { self.cli.client.children(&path, false).await.ok().flatten() };
                     let late = async {
-                        self.cli.client.sleep_until(self.cli.client.now().plus(editor::COMPLETION_MS)).await;
+                        self.cli
+                            .client
+                            .sleep_until(self.cli.client.now().plus(editor::COMPLETION_MS))
+                            .await;
                         None
                     };
                     // The editor may have timed out and dropped the receiver.
@@ -183,8 +193,9 @@ impl Shell {
         let mut line = line.to_owned();
         if words[0] == "redo" {
             let number = words.get(1).and_then(|number| number.parse::<usize>().ok());
-            let Some(before) =
-                number.and_then(|number| self.history.get(number)).filter(|line| !line.starts_with("redo"))
+            let Some(before) = number
+                .and_then(|number| self.history.get(number))
+                .filter(|line| !line.starts_with("redo"))
             else {
                 self.fail(&"redo: expected a command number from history".into());
                 return Next::Line;
@@ -197,7 +208,10 @@ impl Shell {
             "quit" | "exit" => return Next::End,
             "history" => {
                 for (at, line) in self.history.recent() {
-                    self.cli.print(format_args!("{at} - {line}"), || json!({ "number": at, "command": line }));
+                    self.cli.print(
+                        format_args!("{at} - {line}"),
+                        || json!({ "number": at, "command": line }),
+                    );
                 }
                 Next::Line
             }
@@ -205,7 +219,8 @@ impl Shell {
         };
         while let Some(event) = self.events.take() {
             if self.cli.prints_watches {
-                self.cli.print(event_text(&self.cli, &event), || event_json(&self.cli, &event));
+                self.cli
+                    .print(event_text(&self.cli, &event), || event_json(&self.cli, &event));
             }
         }
         next
@@ -266,5 +281,9 @@ async fn next_signal(signals: &mut mpsc::UnboundedReceiver<i32>) -> i32 {
 }
 
 fn interrupted() -> CliError {
-    CliError { code: INTERRUPTED, text: "interrupted".to_owned(), hint: None }
+    CliError {
+        code: INTERRUPTED,
+        text: "interrupted".to_owned(),
+        hint: None,
+    }
 }

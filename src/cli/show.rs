@@ -34,11 +34,22 @@ pub fn format_for_terminal(data: &[u8]) -> String {
         None if begin.len() < data.len() => Ok(std::str::from_utf8(&begin[..error.valid_up_to()]).unwrap_or_default()),
         _ => Err(error),
     });
-    let is_plain = |text: &&str| !text.chars().any(|one| one.is_control() && !matches!(one, '\n' | '\t' | '\r'));
-    let mut shown = text.ok().filter(is_plain).map_or_else(|| hex_dump(begin), str::to_owned);
+    let is_plain = |text: &&str| {
+        !text
+            .chars()
+            .any(|one| one.is_control() && !matches!(one, '\n' | '\t' | '\r'))
+    };
+    let mut shown = text
+        .ok()
+        .filter(is_plain)
+        .map_or_else(|| hex_dump(begin), str::to_owned);
     if begin.len() < data.len() {
-        write!(shown, "\n… {} bytes in total; pipe the output to a pager or a file to see the rest", data.len())
-            .expect("writing to a String cannot fail");
+        write!(
+            shown,
+            "\n… {} bytes in total; pipe the output to a pager or a file to see the rest",
+            data.len()
+        )
+        .expect("writing to a String cannot fail");
     }
     shown
 }
@@ -51,7 +62,13 @@ pub fn hex_dump(data: &[u8]) -> String {
     write!(out, " |\n{rule}").expect("writing to a String cannot fail");
     for (line, bytes) in data.chunks(DUMP_WIDTH).enumerate() {
         let hex: String = bytes.iter().map(|byte| format!(" {byte:02x}")).collect();
-        let letter = |byte: &u8| if (0x20..0x7f).contains(byte) { *byte as char } else { '.' };
+        let letter = |byte: &u8| {
+            if (0x20..0x7f).contains(byte) {
+                *byte as char
+            } else {
+                '.'
+            }
+        };
         let letters: String = bytes.iter().map(letter).collect();
         write!(out, "\n|{:08x}|{hex:<48} |{letters:<16}|", line * DUMP_WIDTH).expect("writing to a String cannot fail");
     }
@@ -117,17 +134,22 @@ pub fn parse_acl(text: &str) -> Result<Vec<Acl<'_>>, String> {
 
 fn ends_with_perms(text: &str) -> bool {
     let is_perm = |letter| perms::LETTERS.iter().any(|(_, known)| *known == letter);
-    text.rsplit_once(':').is_some_and(|(_, letters)| letters.chars().all(is_perm))
+    text.rsplit_once(':')
+        .is_some_and(|(_, letters)| letters.chars().all(is_perm))
 }
 
 /// Parses one `scheme:id:perms`, whose id may contain colons and commas.
 pub(super) fn parse_acl_entry(text: &str) -> Result<Acl<'_>, String> {
-    let parts = text.split_once(':').and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once(':')?)));
+    let parts = text
+        .split_once(':')
+        .and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once(':')?)));
     let (scheme, (id, rights)) = parts.ok_or_else(|| format!("{text} does not have the form scheme:id:perm"))?;
     let mut perms = 0;
     for letter in rights.chars() {
         let known = perms::LETTERS.iter().find(|(_, one)| *one == letter);
-        perms |= known.ok_or_else(|| format!("Unknown perm type: {letter}; expected c, d, r, w or a"))?.0;
+        perms |= known
+            .ok_or_else(|| format!("Unknown perm type: {letter}; expected c, d, r, w or a"))?
+            .0;
     }
     Ok(Acl::new(perms, scheme, id))
 }
@@ -150,6 +172,10 @@ mod tests {
         assert_eq!(format_for_terminal(b"one\ntwo"), "one\ntwo");
         assert!(format_for_terminal(b"\x1b[2J").contains("|00000000| 1b 5b 32 4a"));
         let long = format_for_terminal("é".repeat(100_000).as_bytes());
-        assert!(long.len() < 2 * SCREEN_BYTES && long.contains("200000 bytes in total"), "{}", long.len());
+        assert!(
+            long.len() < 2 * SCREEN_BYTES && long.contains("200000 bytes in total"),
+            "{}",
+            long.len()
+        );
     }
 }

@@ -47,7 +47,11 @@ impl StagedAcls {
         record: &mut ZnodeRecord,
         needs_access: bool,
     ) -> Result<(), CliError> {
-        if record.acl.iter().any(|entry| entry.id.scheme.as_deref() == Some("auth")) {
+        if record
+            .acl
+            .iter()
+            .any(|entry| entry.id.scheme.as_deref() == Some("auth"))
+        {
             if cli.wishes.identities.iter().all(|(scheme, _)| &**scheme == "ip")
                 && is_anonymous(to).await.map_err(|error| to.map_error(error))?
             {
@@ -78,7 +82,9 @@ impl StagedAcls {
 
     /// Restores the ACLs after a command has failed or was interrupted, and adds the outcome to its error.
     pub async fn abandon(mut self, error: CliError) -> CliError {
-        let Some(client) = self.target.as_ref().map(|to| to.client.clone()) else { return error };
+        let Some(client) = self.target.as_ref().map(|to| to.client.clone()) else {
+            return error;
+        };
         let late = async {
             if error.code != INTERRUPTED {
                 return future::pending().await;
@@ -108,7 +114,11 @@ impl StagedAcls {
         let ensemble = to.text.parse().ok().filter(|_| !to.client.is_same(&cli.client));
         let client = sockets::client(ensemble.unwrap_or_else(|| cli.target.clone()).servers, config);
         cli.sessions.add(&client);
-        let target = self.target.insert(ZnodeLocation { client, path: to.path.clone(), text: to.text.clone() });
+        let target = self.target.insert(ZnodeLocation {
+            client,
+            path: to.path.clone(),
+            text: to.text.clone(),
+        });
         if target.while_responsive(target.sync()).await.is_err() {
             self.close().await;
             return Vec::new();
@@ -120,7 +130,15 @@ impl StagedAcls {
             &sha2::Sha384::digest(&secret),
             &sha2::Sha512::digest(&secret),
         ];
-        hashes.map(|hash| owned_acl(Acl::new(perms::ALL, "digest", &format!("{STAGING_USER}:{}", base64(hash))))).into()
+        hashes
+            .map(|hash| {
+                owned_acl(Acl::new(
+                    perms::ALL,
+                    "digest",
+                    &format!("{STAGING_USER}:{}", base64(hash)),
+                ))
+            })
+            .into()
     }
 
     async fn close(&mut self) {
@@ -131,8 +149,13 @@ impl StagedAcls {
 }
 
 async fn is_anonymous(to: &ZnodeLocation) -> Result<bool, ClientError> {
-    let Some(reply) = to.client.read(&Request::WhoAmI, "").await? else { return Ok(true) };
-    Ok(decoded::<WhoAmIResponse<'_>>(&reply.record, "")?.client_info.iter().all(|info| info.auth_scheme == "ip"))
+    let Some(reply) = to.client.read(&Request::WhoAmI, "").await? else {
+        return Ok(true);
+    };
+    Ok(decoded::<WhoAmIResponse<'_>>(&reply.record, "")?
+        .client_info
+        .iter()
+        .all(|info| info.auth_scheme == "ip"))
 }
 
 async fn restore_batch(to: &ZnodeLocation, paths: &[String]) -> Result<bool, CliError> {
@@ -147,7 +170,10 @@ async fn restore_batch(to: &ZnodeLocation, paths: &[String]) -> Result<bool, Cli
 
 /// Returns the requests that remove the staged entries, from those znodes whose ACL this session may set.
 async fn removals<'p>(to: &ZnodeLocation, paths: &'p [String]) -> Result<Vec<Request<'p>>, ClientError> {
-    let reads: Vec<_> = paths.iter().map(|path| Request::GetAcl(GetAclRequest { path: path.into() })).collect();
+    let reads: Vec<_> = paths
+        .iter()
+        .map(|path| Request::GetAcl(GetAclRequest { path: path.into() }))
+        .collect();
     let mut requests = Vec::new();
     for (path, reply) in paths.iter().zip(to.client.read_all(&reads, paths).await) {
         let reply = reply.or_else(|error| if error.is(Code::NoAuth) { Ok(None) } else { Err(error) })?;
@@ -156,7 +182,11 @@ async fn removals<'p>(to: &ZnodeLocation, paths: &'p [String]) -> Result<Vec<Req
         let (staged, acl): (Vec<_>, Vec<_>) = acl.into_iter().map(owned_acl).partition(is_staged);
         if staged.iter().any(|entry| !is_hidden(entry)) {
             let version = stat.aversion;
-            requests.push(Request::SetAcl(SetAclRequest { path: Some(path.into()), acl: Some(acl), version }));
+            requests.push(Request::SetAcl(SetAclRequest {
+                path: Some(path.into()),
+                acl: Some(acl),
+                version,
+            }));
         }
     }
     Ok(requests)

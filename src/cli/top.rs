@@ -54,7 +54,11 @@ pub fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_header(head).add_rows(rows);
     for (at, column) in table.column_iter_mut().enumerate() {
-        let alignment = if at == 0 { CellAlignment::Left } else { CellAlignment::Right };
+        let alignment = if at == 0 {
+            CellAlignment::Left
+        } else {
+            CellAlignment::Right
+        };
         column.set_padding((0, 2)).set_cell_alignment(alignment);
     }
     table.trim_fmt()
@@ -65,7 +69,10 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let pause_ms = given.duration_ms("d", seconds)?.unwrap_or(PAUSE_MS).max(PAUSE_MIN_MS);
     let events = cli.client.events();
     if given.has("p") {
-        let request = AddWatchRequest { path: Some("/".into()), mode: RECURSIVE };
+        let request = AddWatchRequest {
+            path: Some("/".into()),
+            mode: RECURSIVE,
+        };
         cli.request(&Request::AddWatch(request), "/").await?;
     }
     let (mut members, mut rates) = (MemberSurvey::new(cli), Rates::default());
@@ -77,7 +84,11 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         }
         reports = members.ask(0).await;
         while let Some(event) = events.take() {
-            let end = event.path.match_indices('/').nth(2).map_or(event.path.len(), |(at, _)| at);
+            let end = event
+                .path
+                .match_indices('/')
+                .nth(2)
+                .map_or(event.path.len(), |(at, _)| at);
             *paths.entry(event.path[..end].to_owned()).or_default() += 1;
         }
         let mut changed: Vec<(&String, &u64)> = paths.iter().collect();
@@ -88,7 +99,10 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         }
         rates.begin_round(cli.client.now());
         print_round(cli, &reports, &mut rates, given.has("p").then_some(&changed));
-        reports.iter().filter_map(MemberReport::complaint).for_each(|complaint| errln!("warning: {complaint}"));
+        reports
+            .iter()
+            .filter_map(MemberReport::complaint)
+            .for_each(|complaint| errln!("warning: {complaint}"));
     }
     members.close().await;
     if !reports.is_empty() && reports.iter().all(|report| report.stats.is_none()) {
@@ -103,7 +117,9 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
 impl Rates {
     fn begin_round(&mut self, now: Millis) {
         self.before = mem::take(&mut self.current);
-        self.elapsed_ms = (now.to_i64() - mem::replace(&mut self.began, now).to_i64()).max(1).unsigned_abs();
+        self.elapsed_ms = (now.to_i64() - mem::replace(&mut self.began, now).to_i64())
+            .max(1)
+            .unsigned_abs();
     }
 
     /// Records the request count of a server or a client address. Returns its rate, if the previous round had it too.
@@ -122,14 +138,18 @@ fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<Cl
     for member in reports {
         for (at, client) in member.clients.iter().enumerate() {
             let average = member.average_rates.get(at).map(|rate| rate.unsigned_abs());
-            let rate = rates.per_second((&member.name, &client.address), client.received).or(average);
+            let rate = rates
+                .per_second((&member.name, &client.address), client.received)
+                .or(average);
             all.push(ClientLoad { member, client, rate });
         }
     }
     all.sort_unstable_by_key(|load| Reverse((load.rate.unwrap_or(0), load.client.received)));
     if is_first_round {
         let by_total = |load: &ClientLoad<'_>| Reverse(load.client.received);
-        all.get_mut(LINES / 2..).unwrap_or_default().sort_unstable_by_key(by_total);
+        all.get_mut(LINES / 2..)
+            .unwrap_or_default()
+            .sort_unstable_by_key(by_total);
         all.truncate(LINES);
         all.sort_unstable_by_key(by_total);
         all.iter_mut().for_each(|load| load.rate = None);
@@ -142,7 +162,10 @@ fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<Cl
 fn omissions(reports: &[MemberReport], busiest: &[ClientLoad<'_>]) -> Vec<String> {
     let cut = reports.iter().filter(|report| report.unlisted_count > 0).map(|report| {
         let (listed, unlisted) = (report.clients.len(), report.unlisted_count);
-        format!("{} reported its {listed} busiest connections, and left out {unlisted}.", report.name)
+        format!(
+            "{} reported its {listed} busiest connections, and left out {unlisted}.",
+            report.name
+        )
     });
     let is_hidden = busiest.iter().any(|load| load.client.session == 0);
     let hidden = "Session ids are hidden without write permission on /zookeeper/config: the credentials are \
@@ -152,25 +175,50 @@ fn omissions(reports: &[MemberReport], busiest: &[ClientLoad<'_>]) -> Vec<String
 
 fn print_round(cli: &Cli, reports: &[MemberReport], rates: &mut Rates, paths: Option<&[(&String, &u64)]>) {
     let servers = reports.iter().map(|report| {
-        (report, report.stats.as_ref().and_then(|stats| rates.per_second((&report.name, ""), stats.received)))
+        (
+            report,
+            report
+                .stats
+                .as_ref()
+                .and_then(|stats| rates.per_second((&report.name, ""), stats.received)),
+        )
     });
     let servers: Vec<(&MemberReport, Option<u64>)> = servers.collect();
     let busiest = busiest_clients(reports, rates);
-    let head = ["server", "mode", "requests/s", "latency ms", "outstanding", "connections", "nodes", "zxid", "member"];
-    let mut tables = vec![table(&head, servers.iter().map(|(report, rate)| server_row(report, *rate)).collect())];
-    let rows =
-        busiest.iter().map(|load| [client_row(load.client), vec![load.member.label(), cell(load.rate)]].concat());
+    let head = [
+        "server",
+        "mode",
+        "requests/s",
+        "latency ms",
+        "outstanding",
+        "connections",
+        "nodes",
+        "zxid",
+        "member",
+    ];
+    let mut tables = vec![table(
+        &head,
+        servers.iter().map(|(report, rate)| server_row(report, *rate)).collect(),
+    )];
+    let rows = busiest
+        .iter()
+        .map(|load| [client_row(load.client), vec![load.member.label(), cell(load.rate)]].concat());
     tables.push(match &busiest[..] {
         [] => "no clients reported".to_owned(),
         _ => table(&[&CLIENT_HEAD[..], &["member", "requests/s"]].concat(), rows.collect()),
     });
     tables.extend(Some(omissions(reports, &busiest).join("\n")).filter(|text| !text.is_empty()));
     if let Some(paths) = paths {
-        let rows = paths.iter().map(|(path, count)| vec![(*path).clone(), count.to_string()]);
+        let rows = paths
+            .iter()
+            .map(|(path, count)| vec![(*path).clone(), count.to_string()]);
         tables.push(table(&["path", "changes"], rows.collect()));
     }
     cli.print(tables.join("\n\n"), || {
-        let paths = paths.into_iter().flatten().map(|(path, count)| json!({ "path": path, "changes": count }));
+        let paths = paths
+            .into_iter()
+            .flatten()
+            .map(|(path, count)| json!({ "path": path, "changes": count }));
         let clients = busiest.iter().map(|ClientLoad { member, client, rate }| {
             let mut client = client_json(client);
             (client["server"], client["member"]) = (json!(member.name), json!(member.id));
@@ -192,12 +240,20 @@ fn cell(value: Option<impl ToString>) -> String {
 
 fn server_row(report: &MemberReport, rate: Option<u64>) -> Vec<String> {
     let Some(server) = &report.stats else {
-        let mode = if report.lacks_address { "unknown" } else { "not responding" };
+        let mode = if report.lacks_address {
+            "unknown"
+        } else {
+            "not responding"
+        };
         let mut row = vec![report.name.clone(), mode.to_owned()];
         row.extend([""; 6].map(str::to_owned).into_iter().chain([cell(report.id)]));
         return row;
     };
-    let mode = if server.mode.is_empty() { "not serving" } else { &server.mode };
+    let mode = if server.mode.is_empty() {
+        "not serving"
+    } else {
+        &server.mode
+    };
     let (average, longest) = server.latency_ms;
     vec![
         report.name.clone(),
@@ -235,7 +291,15 @@ fn session_text(session: u64) -> Option<String> {
 }
 
 fn client_json(client: &ClientConnectionStats) -> Value {
-    let ClientConnectionStats { address, session, received, queued, timeout_ms, last_op, latency_max_ms } = client;
+    let ClientConnectionStats {
+        address,
+        session,
+        received,
+        queued,
+        timeout_ms,
+        last_op,
+        latency_max_ms,
+    } = client;
     json!({
         "session": session_text(*session), "address": address, "received": received, "queued": queued,
         "timeout_ms": timeout_ms, "last_op": last_op, "latency_max_ms": latency_max_ms,
@@ -256,7 +320,12 @@ fn client_row(client: &ClientConnectionStats) -> Vec<String> {
 /// Lists the client sessions on all servers in the connect string.
 pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
     let mut all = Vec::new();
-    for (server, answer) in cli.target.servers.iter().zip(survey(&cli.target.servers, clients).await) {
+    for (server, answer) in cli
+        .target
+        .servers
+        .iter()
+        .zip(survey(&cli.target.servers, clients).await)
+    {
         let told = answer.map_err(|error| format!("{server}: {error}"))?;
         all.extend(told.into_iter().filter(|client| client.session != 0));
     }

@@ -39,7 +39,12 @@ pub(super) async fn export(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
     }
     let place = cli.local_location(&cli.path(shown)?, shown);
     let mut walk = place.walk(WalkDetail::All).await?;
-    let mut root = Some(walk.next_node().await.map_err(|error| cli.map_error(error))?.ok_or_else(|| place.missing())?);
+    let mut root = Some(
+        walk.next_node()
+            .await
+            .map_err(|error| cli.map_error(error))?
+            .ok_or_else(|| place.missing())?,
+    );
     let mut file = match given.words.get(1) {
         None => None,
         Some(name) => Some(open(name, given.has("c")).map_err(|problem| format!("{name}: {problem}"))?),
@@ -92,7 +97,13 @@ fn open(name: &str, goes_on: bool) -> Result<(File, Option<String>), String> {
             _ => error.to_string(),
         });
     }
-    let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(name).map_err(say)?;
+    let mut file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(name)
+        .map_err(say)?;
     let mut last = None;
     // An incomplete last line, which can end within a character, is discarded and written again.
     let complete = complete_len(&file).map_err(say)?;
@@ -101,7 +112,10 @@ fn open(name: &str, goes_on: bool) -> Result<(File, Option<String>), String> {
         last = Some(znode.record.path);
     }
     let mut tail = Vec::new();
-    (&file).take(LINE_START.len() as u64).read_to_end(&mut tail).map_err(say)?;
+    (&file)
+        .take(LINE_START.len() as u64)
+        .read_to_end(&mut tail)
+        .map_err(say)?;
     if !LINE_START.starts_with(&tail) {
         return Err("the last line is not from an interrupted export; name another file".to_owned());
     }
@@ -133,11 +147,18 @@ struct Records<'n, R> {
 
 impl<'n, R: Read> Records<'n, R> {
     fn new(name: &'n str, from: R) -> Records<'n, R> {
-        Records { name, lines: TextLines::new(from) }
+        Records {
+            name,
+            lines: TextLines::new(from),
+        }
     }
 
     fn next(&mut self) -> Result<Option<CopiedZnode>, String> {
-        while let Some(line) = self.lines.next().map_err(|problem| format!("{}, {problem}", self.name))? {
+        while let Some(line) = self
+            .lines
+            .next()
+            .map_err(|problem| format!("{}, {problem}", self.name))?
+        {
             if !line.trim().is_empty() {
                 let located = |problem| format!("{}, line {}: {problem}", self.name, self.lines.number);
                 return CopiedZnode::from_json(line.trim()).map(Some).map_err(located);
@@ -159,9 +180,17 @@ struct Parents {
 pub(super) async fn import(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     let (name, shown) = (&given.words[0], &given.words[1]);
     let to = cli.local_location(&cli.path(shown)?, shown);
-    let (file, parents) = check(name, &to).await.map_err(|error| error.followed_by("Nothing was imported"))?;
+    let (file, parents) = check(name, &to)
+        .await
+        .map_err(|error| error.followed_by("Nothing was imported"))?;
     let outcome = "Earlier lines may have been imported. After fixing the cause, run import again";
-    let written = write_all(Records::new(name, file), &parents, &to, Copier::new(cli, &to, given.has("f"), acls)).await;
+    let written = write_all(
+        Records::new(name, file),
+        &parents,
+        &to,
+        Copier::new(cli, &to, given.has("f"), acls),
+    )
+    .await;
     let written = written.map_err(|error| error.followed_by(outcome))?;
     cli.report(written, || written.to_json());
     Ok(())
@@ -192,7 +221,10 @@ async fn write_all(
     while let Some(znode) = records.next()? {
         // A file without a line for the top node gets an empty one.
         if !std::mem::replace(&mut has_top, true) && !znode.record.path.is_empty() {
-            to.client.ensure(&to.path, CreateMode::Persistent).await.map_err(|error| to.map_error(error))?;
+            to.client
+                .ensure(&to.path, CreateMode::Persistent)
+                .await
+                .map_err(|error| to.map_error(error))?;
         }
         let children = parents.children.get(&znode.record.path).copied().unwrap_or(0);
         copier.push(CopiedZnode { children, ..znode }).await?;
@@ -218,7 +250,9 @@ fn validate(name: &str) -> Result<(File, Parents), String> {
 fn spool(name: &str, input: impl Read) -> Result<(File, Parents), String> {
     let failed = |error| format!("cannot buffer {name} in a temporary file: {error}. Set TMPDIR to another directory");
     let mut copy = BufWriter::new(tempfile::tempfile().map_err(failed)?);
-    let parents = for_each_record(name, input, |record| writeln!(copy, "{}", record.to_json()).map_err(failed))?;
+    let parents = for_each_record(name, input, |record| {
+        writeln!(copy, "{}", record.to_json()).map_err(failed)
+    })?;
     let mut file = copy.into_inner().map_err(|error| failed(error.into_error()))?;
     file.rewind().map_err(failed)?;
     Ok((file, parents))
@@ -248,7 +282,11 @@ fn for_each_record(
         take(&znode)?;
         seen.insert(znode.record.path);
     }
-    if seen.is_empty() { Err(format!("{name} contains no nodes")) } else { Ok(parents) }
+    if seen.is_empty() {
+        Err(format!("{name} contains no nodes"))
+    } else {
+        Ok(parents)
+    }
 }
 
 #[cfg(test)]

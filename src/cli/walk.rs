@@ -68,7 +68,11 @@ impl Visit {
     /// Returns the number of children. For a list of several pages, this needs the stat.
     pub(crate) fn child_count(&self) -> usize {
         let counted = self.stat.num_children.unsigned_abs() as usize;
-        if self.has_more_children { counted.max(self.children.len()) } else { self.children.len() }
+        if self.has_more_children {
+            counted.max(self.children.len())
+        } else {
+            self.children.len()
+        }
     }
 }
 
@@ -116,7 +120,10 @@ impl Walk {
             children_max: usize::MAX,
         };
         let root = walk.read(vec![String::new()]).await?;
-        walk.levels.push(Level { ready: root, ..Level::default() });
+        walk.levels.push(Level {
+            ready: root,
+            ..Level::default()
+        });
         Ok(walk)
     }
 
@@ -140,12 +147,17 @@ impl Walk {
     /// The server rejects a request.
     pub async fn next(&mut self) -> Result<Option<WalkStep>, ClientError> {
         loop {
-            let Some(level) = self.levels.last_mut() else { return Ok(None) };
+            let Some(level) = self.levels.last_mut() else {
+                return Ok(None);
+            };
             if let Some(visit) = level.ready.pop_front() {
                 return self.enter(visit).await.map(|visit| Some(WalkStep::Enter(visit)));
             }
             if let Some(after) = level.next_after.take_if(|_| level.names.len() == 0) {
-                let page = self.client.next_page(&absolute(&self.root, &level.parent), &after).await?;
+                let page = self
+                    .client
+                    .next_page(&absolute(&self.root, &level.parent), &after)
+                    .await?;
                 level.names = page.names.into_iter();
                 level.next_after = page.next_after;
             }
@@ -193,19 +205,30 @@ impl Walk {
         }
         // The page that was read ahead is a short one.
         if let Some(after) = visit.next_after() {
-            let page = self.client.next_page(&absolute(&self.root, &visit.path), &after).await?;
+            let page = self
+                .client
+                .next_page(&absolute(&self.root, &visit.path), &after)
+                .await?;
             visit.children.extend(page.names);
             visit.has_more_children = page.next_after.is_some();
         }
         let names: Vec<String> = visit.children.iter().take(self.children_max).cloned().collect();
         let next_after = visit.next_after().filter(|_| names.len() < self.children_max);
         let parent = visit.path.clone();
-        self.levels.push(Level { parent, names: names.into_iter(), next_after, ready: VecDeque::new() });
+        self.levels.push(Level {
+            parent,
+            names: names.into_iter(),
+            next_after,
+            ready: VecDeque::new(),
+        });
         Ok(visit)
     }
 
     async fn read(&self, paths: Vec<String>) -> Result<VecDeque<Visit>, ClientError> {
-        let visit = |path| Visit { path, ..Visit::default() };
+        let visit = |path| Visit {
+            path,
+            ..Visit::default()
+        };
         let mut visits: Vec<Visit> = paths.into_iter().map(visit).collect();
         match self.want {
             WalkDetail::Names => {}
@@ -232,7 +255,11 @@ impl Walk {
                 &mut visits,
                 |path| Request::GetAcl(GetAclRequest { path }),
                 |visit, record, path| {
-                    visit.acl = decoded::<GetAclResponse<'_>>(record, path)?.acl.into_iter().map(owned_acl).collect();
+                    visit.acl = decoded::<GetAclResponse<'_>>(record, path)?
+                        .acl
+                        .into_iter()
+                        .map(owned_acl)
+                        .collect();
                     Ok(())
                 },
             )
@@ -241,7 +268,10 @@ impl Walk {
         let may_have_children = |visit: &Visit| self.want == WalkDetail::Names || visit.stat.num_children > 0;
         let (parents, mut all): (Vec<Visit>, Vec<Visit>) = visits.into_iter().partition(may_have_children);
         let paths: Vec<String> = parents.iter().map(|visit| absolute(&self.root, &visit.path)).collect();
-        for (mut visit, page) in parents.into_iter().zip(self.client.first_pages(&paths, self.watches).await) {
+        for (mut visit, page) in parents
+            .into_iter()
+            .zip(self.client.first_pages(&paths, self.watches).await)
+        {
             match page {
                 Ok(Some(page)) => {
                     visit.has_more_children = page.next_after.is_some();
@@ -291,5 +321,11 @@ fn absolute(root: &str, relative: &str) -> String {
 /// Converts an ACL entry to one that owns its strings.
 pub fn owned_acl(acl: Acl<'_>) -> Acl<'static> {
     let own = |text: Option<Cow<'_, str>>| text.map(|text| Cow::Owned(text.into_owned()));
-    Acl { perms: acl.perms, id: Id { scheme: own(acl.id.scheme), id: own(acl.id.id) } }
+    Acl {
+        perms: acl.perms,
+        id: Id {
+            scheme: own(acl.id.scheme),
+            id: own(acl.id.id),
+        },
+    }
 }

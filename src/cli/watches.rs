@@ -31,7 +31,10 @@ fn name(change: Change) -> &'static str {
 /// Formats a watch event as zkCli prints it between commands.
 pub(super) fn event_text(cli: &Cli, event: &Event) -> String {
     let (kind, path) = (name(event.change), cli.strip_chroot(&event.path));
-    format!("\nWATCHER::\n\nWatchedEvent state:SyncConnected type:{kind} path:{path} zxid: {}", event.zxid)
+    format!(
+        "\nWATCHER::\n\nWatchedEvent state:SyncConnected type:{kind} path:{path} zxid: {}",
+        event.zxid
+    )
 }
 
 /// Formats a watch event for `--json`.
@@ -42,18 +45,30 @@ pub(super) fn event_json(cli: &Cli, event: &Event) -> Value {
 
 pub(super) async fn add(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let mode = given.value("m").unwrap_or(MODES[1].0);
-    let known = MODES.iter().find(|(name, _)| name.eq_ignore_ascii_case(mode)).map(|(_, number)| *number);
+    let known = MODES
+        .iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case(mode))
+        .map(|(_, number)| *number);
     let mode = known.ok_or_else(|| format!("unknown mode {mode}: expected {} or {}", MODES[0].0, MODES[1].0))?;
     let shown = &given.words[0];
-    let request = AddWatchRequest { path: Some(cli.path(shown)?.into()), mode };
+    let request = AddWatchRequest {
+        path: Some(cli.path(shown)?.into()),
+        mode,
+    };
     cli.request(&Request::AddWatch(request), shown).await.map(drop)
 }
 
 pub(super) async fn remove(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
     let has_kind = KINDS.iter().any(|(name, _)| given.has(name));
-    for (_, kind) in KINDS.iter().filter(|(name, _)| if has_kind { given.has(name) } else { *name == "a" }) {
-        let request = RemoveWatchesRequest { path: Some(cli.path(shown)?.into()), watcher_type: *kind };
+    for (_, kind) in KINDS
+        .iter()
+        .filter(|(name, _)| if has_kind { given.has(name) } else { *name == "a" })
+    {
+        let request = RemoveWatchesRequest {
+            path: Some(cli.path(shown)?.into()),
+            watcher_type: *kind,
+        };
         cli.request(&Request::RemoveWatches(request), shown).await?;
     }
     Ok(())
@@ -82,13 +97,20 @@ pub(super) async fn follow(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
         let connected = cli.client.connected().await.map_err(|error| cli.map_error(error))?;
         // Watches end with their session, so a new session needs a new watch.
         if session.replace(connected) != Some(connected) {
-            let request = AddWatchRequest { path: Some(root.clone().into()), mode: MODES[1].1 };
+            let request = AddWatchRequest {
+                path: Some(root.clone().into()),
+                mode: MODES[1].1,
+            };
             cli.request(&Request::AddWatch(request), shown).await?;
         }
         let happened = cli.client.change_count();
         while let Some(event) = events.take() {
             // The session may also have watches on other paths.
-            if event.path.strip_prefix(base).is_some_and(|below| below.is_empty() || below.starts_with('/')) {
+            if event
+                .path
+                .strip_prefix(base)
+                .is_some_and(|below| below.is_empty() || below.starts_with('/'))
+            {
                 show_change(cli, &event);
             }
         }
@@ -109,6 +131,8 @@ fn show_change(cli: &Cli, event: &Event) {
 }
 
 fn now_ms() -> i64 {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let now = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap_or_default();
     i64::try_from(now.as_millis()).unwrap_or_default()
 }

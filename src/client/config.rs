@@ -57,18 +57,27 @@ impl Config {
     /// still keeps trying to reconnect. With `None`, operations wait indefinitely. The default is 15 s.
     /// Long-running tasks follow the [retry policy](Config::retry_policy) instead.
     pub fn connect_timeout(self, timeout: impl Into<Option<Duration>>) -> Config {
-        Config { connect_timeout: timeout.into(), ..self }
+        Config {
+            connect_timeout: timeout.into(),
+            ..self
+        }
     }
 
     /// Sets how long-running tasks handle an outage. By default they wait until it ends, and then recover.
     pub fn retry_policy(self, policy: RetryPolicy) -> Config {
-        Config { retry_policy: policy, ..self }
+        Config {
+            retry_policy: policy,
+            ..self
+        }
     }
 
     /// Connects with TLS. This needs the crate's `tls` feature.
     #[cfg(feature = "tls")]
     pub fn tls(self, tls: impl Into<Tls>) -> Config {
-        Config { tls: Some(tls.into()), ..self }
+        Config {
+            tls: Some(tls.into()),
+            ..self
+        }
     }
 
     /// Adds credentials. The schemes `digest` and `sasl` take `user:password`. `sasl` does not send the password.
@@ -80,13 +89,19 @@ impl Config {
     /// Authenticates with the ticket from `kinit`. `principal` is the servers', usually `zookeeper/_HOST`. This needs
     /// the crate's `kerberos` feature.
     pub fn kerberos(mut self, principal: &str) -> Config {
-        self.session.service = Some(Service { principal: principal.into(), is_canonical: true });
+        self.session.service = Some(Service {
+            principal: principal.into(),
+            is_canonical: true,
+        });
         self
     }
 
     /// Sets the ACL of the znodes that the client and its recipes create. The default allows everything to everyone.
     pub fn default_acl(self, acl: impl Into<Vec<Acl<'static>>>) -> Config {
-        Config { default_acl: acl.into(), ..self }
+        Config {
+            default_acl: acl.into(),
+            ..self
+        }
     }
 
     /// Allows connecting to a read-only server that has lost its quorum.
@@ -98,7 +113,10 @@ impl Config {
     /// Keeps the server list equal to the ensemble's member list. The client may then change servers to balance the
     /// load, which fails a write in flight with [`ClientError::ConnectionLoss`].
     pub fn follow_members(self) -> Config {
-        Config { follows_members: true, ..self }
+        Config {
+            follows_members: true,
+            ..self
+        }
     }
 
     /// For drivers: returns the part of the configuration that the session needs.
@@ -139,7 +157,9 @@ impl From<ConnectString> for Config {
 /// Leaves out the credentials.
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config").field("servers", &self.target.to_string()).finish_non_exhaustive()
+        f.debug_struct("Config")
+            .field("servers", &self.target.to_string())
+            .finish_non_exhaustive()
     }
 }
 
@@ -169,7 +189,9 @@ impl Client {
             driven.end();
         };
         let spawned = thread::Builder::new().name("ringkeeper".to_owned()).spawn(drive);
-        spawned.map_err(|error| ClientError::Unreachable { cause: Some(error.to_string().into()) })?;
+        spawned.map_err(|error| ClientError::Unreachable {
+            cause: Some(error.to_string().into()),
+        })?;
         client.connected().await?;
         Ok(client)
     }

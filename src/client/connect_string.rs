@@ -36,7 +36,10 @@ pub struct ConnectStringError {
 }
 
 fn invalid(found: &str, expected: &'static str) -> ConnectStringError {
-    ConnectStringError { found: found.into(), expected }
+    ConnectStringError {
+        found: found.into(),
+        expected,
+    }
 }
 
 impl FromStr for Address {
@@ -46,14 +49,24 @@ impl FromStr for Address {
         const EXPECTED: &str = "a server as host:port, or [address]:port for IPv6";
         let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((host, "")) => (host, None),
-            Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or_else(|| invalid(text, EXPECTED))?)),
+            Some((host, port)) => (
+                host,
+                Some(port.strip_prefix(':').ok_or_else(|| invalid(text, EXPECTED))?),
+            ),
             // Text with several colons and no brackets is an IPv6 address without a port.
             None if text.matches(':').count() > 1 => (text, None),
-            None => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
+            None => text
+                .split_once(':')
+                .map_or((text, None), |(host, port)| (host, Some(port))),
         };
         let port = port.map_or(Ok(PORT), str::parse).map_err(|_| invalid(text, EXPECTED))?;
         let is_name = !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "[]/,".contains(c));
-        is_name.then(|| Address { host: host.into(), port }).ok_or_else(|| invalid(text, EXPECTED))
+        is_name
+            .then(|| Address {
+                host: host.into(),
+                port,
+            })
+            .ok_or_else(|| invalid(text, EXPECTED))
     }
 }
 
@@ -82,7 +95,10 @@ impl FromStr for ConnectString {
         if servers.is_empty() {
             return Err(invalid(text, "at least one server, as host:port"));
         }
-        Ok(ConnectString { servers, chroot: chroot.into() })
+        Ok(ConnectString {
+            servers,
+            chroot: chroot.into(),
+        })
     }
 }
 
@@ -130,7 +146,18 @@ mod tests {
 
     #[test]
     fn an_invalid_connect_string_reports_the_expected_form() {
-        for text in ["", ",", "/a", "one:", "one:70000", "one:1:2]", "[::1]7", "one/a/", "one//a", "one two"] {
+        for text in [
+            "",
+            ",",
+            "/a",
+            "one:",
+            "one:70000",
+            "one:1:2]",
+            "[::1]7",
+            "one/a/",
+            "one//a",
+            "one two",
+        ] {
             let error = text.parse::<ConnectString>().expect_err(text).to_string();
             assert!(error.contains("expected"), "{error}");
         }

@@ -186,8 +186,14 @@ impl Core {
 
     /// Returns whether `path` has a watch of a kind that is not in `kinds`, or a pending request may set one.
     pub(crate) fn has_other_watch(&self, kinds: &[WatchKind], path: &str) -> bool {
-        let pending = self.sent.iter().map(|(.., entry)| entry).chain(self.unsent.iter().map(|(_, entry)| entry));
-        let mut effects = pending.filter_map(|entry| entry.watch.as_deref()).filter(|(_, other)| **other == *path);
+        let pending = self
+            .sent
+            .iter()
+            .map(|(.., entry)| entry)
+            .chain(self.unsent.iter().map(|(_, entry)| entry));
+        let mut effects = pending
+            .filter_map(|entry| entry.watch.as_deref())
+            .filter(|(_, other)| **other == *path);
         self.watches.has_other(kinds, path)
             || effects.any(|(effect, _)| matches!(effect, WatchEffect::Sets(kind) if !kinds.contains(kind)))
     }
@@ -267,7 +273,10 @@ impl Core {
     /// # Panics
     /// Like `submit`, and if the session has ended.
     pub fn submit_frame(&mut self, frame: &mut [u8], now: Millis) -> (RequestId, bool) {
-        assert!(self.phase != Phase::Ended, "a frame was submitted after the session ended");
+        assert!(
+            self.phase != Phase::Ended,
+            "a frame was submitted after the session ended"
+        );
         let request_id = self.next_request_id();
         let entry = PendingRequest {
             id: Some(request_id),
@@ -291,7 +300,10 @@ impl Core {
     }
 
     fn next_request_id(&mut self) -> RequestId {
-        assert!(self.has_room(), "the caller must check has_room before it submits a request");
+        assert!(
+            self.has_room(),
+            "the caller must check has_room before it submits a request"
+        );
         self.last_request_id += 1;
         RequestId(self.last_request_id)
     }
@@ -304,7 +316,11 @@ impl Core {
 
     /// Replaces the server list. Reconnects to another server if that is needed to keep clients evenly distributed.
     pub fn replace_servers(&mut self, servers: Vec<Address>, now: Millis, out: &mut Vec<Action>) {
-        let present = if let Phase::Serving(server) = &self.phase { Some(server) } else { None };
+        let present = if let Phase::Serving(server) = &self.phase {
+            Some(server)
+        } else {
+            None
+        };
         if self.servers.replace(servers, present) {
             self.disconnect(now, out);
         }
@@ -346,7 +362,8 @@ impl Core {
 
     /// Called when the connection is lost or the connection attempt fails.
     pub fn on_closed(&mut self, now: Millis, out: &mut Vec<Action>) {
-        self.size_limit.on_loss(self.sent.iter().map(|(_, _, entry)| entry.len).max().unwrap_or(0));
+        self.size_limit
+            .on_loss(self.sent.iter().map(|(_, _, entry)| entry.len).max().unwrap_or(0));
         self.reconnect(now, out);
     }
 
@@ -359,7 +376,10 @@ impl Core {
             out.push(Action::Become(State::Suspended));
         }
         let sent = std::mem::take(&mut self.sent);
-        out.extend(sent.into_iter().filter_map(|(_, _, entry)| entry.end(Err(Failure::ConnectionLoss))));
+        out.extend(
+            sent.into_iter()
+                .filter_map(|(_, _, entry)| entry.end(Err(Failure::ConnectionLoss))),
+        );
         (self.pinged, self.writable_probe) = (None, None);
         let mut rest_ms = 0;
         if self.servers.is_round_over() {
@@ -396,7 +416,11 @@ impl Core {
             xid::NOTIFICATION => {
                 let event: WatcherEvent<'_> = decode(record).ok()?;
                 if let Some(change) = self.watches.on_event(&event) {
-                    out.push(Action::Event(Event { change, path: event.path.into(), zxid: header.zxid }));
+                    out.push(Action::Event(Event {
+                        change,
+                        path: event.path.into(),
+                        zxid: header.zxid,
+                    }));
                 }
             }
             xid::PING => {
@@ -434,8 +458,15 @@ impl Core {
             _ => {}
         }
         let record = if entry.is_record_wanted { record } else { &[] };
-        let reply = || Reply { zxid: header.zxid, record: record.to_vec() };
-        let outcome = if header.err == 0 { Ok(reply()) } else { Err(Failure::Code(header.err)) };
+        let reply = || Reply {
+            zxid: header.zxid,
+            record: record.to_vec(),
+        };
+        let outcome = if header.err == 0 {
+            Ok(reply())
+        } else {
+            Err(Failure::Code(header.err))
+        };
         let is_last = entry.closes_session;
         out.extend(entry.end(outcome));
         if is_last {
@@ -478,9 +509,14 @@ impl Core {
         }
         self.watches.clear();
         // A server that was set up again would refuse this zxid in every new session.
-        self.zxid_floor.on_session_lost(std::mem::take(&mut self.last_zxid_seen));
+        self.zxid_floor
+            .on_session_lost(std::mem::take(&mut self.last_zxid_seen));
         let unsent = std::mem::take(&mut self.unsent);
-        out.extend(unsent.into_iter().filter_map(|(_, entry)| entry.end(Err(Failure::SessionLost))));
+        out.extend(
+            unsent
+                .into_iter()
+                .filter_map(|(_, entry)| entry.end(Err(Failure::SessionLost))),
+        );
     }
 
     fn end(&mut self, state: State, out: &mut Vec<Action>) {
@@ -489,7 +525,10 @@ impl Core {
         let sent = std::mem::take(&mut self.sent).into_iter().map(|(_, _, entry)| entry);
         let unsent = std::mem::take(&mut self.unsent).into_iter().map(|(_, entry)| entry);
         let left: Vec<PendingRequest> = sent.chain(unsent).collect();
-        out.extend(left.into_iter().filter_map(|entry| entry.end(Err(Failure::SessionLost))));
+        out.extend(
+            left.into_iter()
+                .filter_map(|entry| entry.end(Err(Failure::SessionLost))),
+        );
         out.push(Action::Become(state));
     }
 
@@ -543,7 +582,8 @@ impl Core {
 
     fn silent_at(&self) -> Millis {
         let timeout_ms = self.established.map_or(0, |granted| granted.timeout_ms);
-        self.last_received.plus(self.silence.limit_ms(timeout_ms, self.awaits_page()))
+        self.last_received
+            .plus(self.silence.limit_ms(timeout_ms, self.awaits_page()))
     }
 
     fn awaits_page(&self) -> bool {
@@ -559,8 +599,15 @@ impl Core {
             | Phase::Authenticating(_, until, ..) => *until,
             Phase::Serving(_) => {
                 let silence = self.silent_at();
-                let ping = self.pinged.is_none().then(|| self.last_sent.plus(self.lease.ping_interval_ms()));
-                return ping.into_iter().chain(self.writable_probe.map(|(at, _)| at)).chain([silence]).min();
+                let ping = self
+                    .pinged
+                    .is_none()
+                    .then(|| self.last_sent.plus(self.lease.ping_interval_ms()));
+                return ping
+                    .into_iter()
+                    .chain(self.writable_probe.map(|(at, _)| at))
+                    .chain([silence])
+                    .min();
             }
             Phase::Ended => return None,
         };
@@ -573,13 +620,23 @@ impl Core {
 /// # Panics
 /// If the client reaches an inconsistent state, which is a bug.
 pub fn fuzz_answers(bytes: &[u8]) {
-    let server = Address { host: "a".into(), port: 1 };
+    let server = Address {
+        host: "a".into(),
+        port: 1,
+    };
     let servers = Servers::new(vec![server], Policy::Random, 0);
     let config = SessionConfig::with_timeout(10_000);
     let (now, mut out) = (Millis::new(0), Vec::new());
     let mut core = Core::new(servers, config, now);
     for path in ["/a", "/b"] {
-        core.submit(&Request::Exists(ExistsRequest { path: path.into(), watch: true }), now, &mut out);
+        core.submit(
+            &Request::Exists(ExistsRequest {
+                path: path.into(),
+                watch: true,
+            }),
+            now,
+            &mut out,
+        );
     }
     core.on_time(now, &mut out);
     core.on_connected(now, &mut out);

@@ -69,7 +69,10 @@ const CODE_DESCRIPTIONS: [(Code, &str); 18] = [
     (Code::NotEmpty, "the znode has children"),
     (Code::NoAuth, "permission denied by the ACL; check the credentials"),
     (Code::BadVersion, "the znode's version does not match"),
-    (Code::NoChildrenForEphemerals, "the parent is ephemeral and cannot have children"),
+    (
+        Code::NoChildrenForEphemerals,
+        "the parent is ephemeral and cannot have children",
+    ),
     (
         Code::InvalidAcl,
         "invalid ACL: the server does not know its scheme or identity; the auth scheme requires credentials",
@@ -79,14 +82,23 @@ const CODE_DESCRIPTIONS: [(Code, &str); 18] = [
         Code::MarshallingError,
         "the reply is too long for the server's ringkeeper.connectionMemoryMb, or a message cannot be decoded",
     ),
-    (Code::Unimplemented, "the operation is not supported or not enabled on the server"),
+    (
+        Code::Unimplemented,
+        "the operation is not supported or not enabled on the server",
+    ),
     (Code::NotReadOnly, "the server has lost its quorum and is read-only"),
-    (Code::QuotaExceeded, "quota exceeded, or the session has too many ephemeral znodes"),
+    (
+        Code::QuotaExceeded,
+        "quota exceeded, or the session has too many ephemeral znodes",
+    ),
     (Code::NoWatcher, "no such watch"),
     (Code::ThrottledOp, "the server is overloaded; try again later"),
     (Code::ReconfigDisabled, "the servers have reconfigEnabled=false"),
     (Code::SessionClosedRequireSaslAuth, "the server requires authentication"),
-    (Code::EphemeralOnLocalSession, "a local session cannot create ephemeral znodes"),
+    (
+        Code::EphemeralOnLocalSession,
+        "a local session cannot create ephemeral znodes",
+    ),
 ];
 
 /// Returns a user-facing description of a ZooKeeper error code.
@@ -100,7 +112,10 @@ pub fn describe_code(code: i32) -> String {
         return "the reply exceeds the client's limit of 64 MiB; give the znode fewer children or less data".to_owned();
     }
     let known = CODE_DESCRIPTIONS.iter().find(|(known, _)| known.to_i32() == code);
-    known.map_or_else(|| format!("the server returned error code {code}"), |(_, meaning)| (*meaning).to_owned())
+    known.map_or_else(
+        || format!("the server returned error code {code}"),
+        |(_, meaning)| (*meaning).to_owned(),
+    )
 }
 
 /// Describes why a client has no connection. `location` follows the summary.
@@ -115,17 +130,25 @@ pub(crate) fn describe_outage(location: &str, cause: Option<&str>) -> String {
 impl ClientError {
     /// Creates the error for an operation on `path` that the server rejected.
     pub fn refused(code: i32, path: &str) -> ClientError {
-        ClientError::Refused { code, path: path.into() }
+        ClientError::Refused {
+            code,
+            path: path.into(),
+        }
     }
 
     /// Creates the error for unexpected data in the znode at `path`.
     pub fn invalid_data(path: &str, problem: impl Into<Box<str>>) -> ClientError {
-        ClientError::Nonsense { path: path.into(), problem: problem.into() }
+        ClientError::Nonsense {
+            path: path.into(),
+            problem: problem.into(),
+        }
     }
 
     /// Returns the path and the problem, if this is an error for [unexpected data](ClientError::invalid_data).
     pub fn as_invalid_data(&self) -> Option<(&str, &str)> {
-        let ClientError::Nonsense { path, problem } = self else { return None };
+        let ClientError::Nonsense { path, problem } = self else {
+            return None;
+        };
         Some((path, problem))
     }
 
@@ -179,7 +202,10 @@ impl fmt::Display for ClientError {
             ClientError::Unreachable { cause } => f.write_str(&describe_outage("", cause.as_deref())),
             ClientError::InvalidConnectString(error) => write!(f, "invalid connect string: {error}"),
             ClientError::LockLost { path } => {
-                write!(f, "{path}: the lock was lost before it was released; check the work that was done under it")
+                write!(
+                    f,
+                    "{path}: the lock was lost before it was released; check the work that was done under it"
+                )
             }
         }
     }

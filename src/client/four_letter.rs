@@ -28,7 +28,11 @@ pub fn send_command(server: &Address, command: &str) -> io::Result<Option<String
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 match diagnosis.insert(diagnose(server, Port::Client, tls)) {
                     Some(problem) if problem.is_certain => Err(error),
-                    Some(_) => read(&mut stream, &mut answer, TIMEOUT.saturating_sub(began.elapsed()).max(PATIENCE)),
+                    Some(_) => read(
+                        &mut stream,
+                        &mut answer,
+                        TIMEOUT.saturating_sub(began.elapsed()).max(PATIENCE),
+                    ),
                     None => read(&mut stream, &mut answer, TIMEOUT),
                 }
             }
@@ -37,7 +41,10 @@ pub fn send_command(server: &Address, command: &str) -> io::Result<Option<String
     });
     let is_odd = ended.is_err() || answer.is_empty() || (command == "srvr" && !is_srvr_response(&answer));
     if is_odd && let Some(problem) = diagnosis.unwrap_or_else(|| diagnose(server, Port::Client, tls)) {
-        return Err(io::Error::new(ended.err().map_or(ErrorKind::Other, |error| error.kind()), problem));
+        return Err(io::Error::new(
+            ended.err().map_or(ErrorKind::Other, |error| error.kind()),
+            problem,
+        ));
     }
     ended
         .map(|()| unless_denied(&answer))
@@ -55,7 +62,10 @@ pub(crate) fn send_command_with(server: &Address, command: &str, tls: Option<&Tl
 /// Appends the rest of the response to `answer`.
 fn read(stream: &mut Stream, answer: &mut Vec<u8>, timeout: Duration) -> io::Result<()> {
     stream.socket().set_read_timeout(Some(timeout))?;
-    stream.take(ANSWER_LEN_MAX - answer.len() as u64).read_to_end(answer).map(drop)
+    stream
+        .take(ANSWER_LEN_MAX - answer.len() as u64)
+        .read_to_end(answer)
+        .map(drop)
 }
 
 fn unless_denied(answer: &[u8]) -> Option<String> {

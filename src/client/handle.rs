@@ -89,7 +89,10 @@ impl Client {
     pub fn chroot(&self, path: &str) -> Result<Client, ClientError> {
         path::validate(path)?;
         let root: Box<str> = self.chroot.absolute(path).trim_end_matches('/').into();
-        Ok(Client { chroot: root.into(), ..self.clone() })
+        Ok(Client {
+            chroot: root.into(),
+            ..self.clone()
+        })
     }
 
     /// Closes the session for all its handles, which deletes its ephemeral znodes. If no server replies within a
@@ -118,8 +121,15 @@ impl Client {
     /// Returns why the last connection attempt failed.
     pub fn connect_error(&self) -> Option<Box<str>> {
         let session = self.shared.lock();
-        let refusal = session.refusal.as_ref().filter(|(_, until)| session.now < *until).map(|(cause, _)| cause);
-        refusal.or(session.wrong_port.as_ref()).or(session.connect_error.as_ref()).cloned()
+        let refusal = session
+            .refusal
+            .as_ref()
+            .filter(|(_, until)| session.now < *until)
+            .map(|(cause, _)| cause);
+        refusal
+            .or(session.wrong_port.as_ref())
+            .or(session.connect_error.as_ref())
+            .cloned()
     }
 
     /// Adds credentials that apply to all later requests. If the server rejects them, the session ends.
@@ -160,7 +170,12 @@ impl Client {
     }
 
     pub(crate) fn with_options(core: Core, now: Millis, seed: u64, options: ClientOptions) -> Client {
-        let ClientOptions { chroot, connect_timeout_ms, tls, clock } = options;
+        let ClientOptions {
+            chroot,
+            connect_timeout_ms,
+            tls,
+            clock,
+        } = options;
         Client {
             shared: Arc::new(Shared::new(core, now, seed, tls, clock)),
             chroot,
@@ -175,19 +190,32 @@ impl Client {
     /// Returns this handle, and a receiver that is cancelled when the handle and all its clones are dropped.
     pub(crate) fn track_handles(self) -> (Client, oneshot::Receiver<()>) {
         let (in_use, unused) = oneshot::channel();
-        (Client { _in_use: Some(Arc::new(in_use)), ..self }, unused)
+        (
+            Client {
+                _in_use: Some(Arc::new(in_use)),
+                ..self
+            },
+            unused,
+        )
     }
 
     /// Returns a handle for a [background task](Client::spawn). It does not keep the session open, and its operations
     /// wait for a connection indefinitely.
     pub fn for_background(&self) -> Client {
-        Client { _in_use: None, connect_timeout_ms: None, ..self.clone() }
+        Client {
+            _in_use: None,
+            connect_timeout_ms: None,
+            ..self.clone()
+        }
     }
 
     /// Returns a handle whose requests fail with [`Failure::SessionLost`] in any session other than `session`. Checking
     /// the session before a request is not enough, because the driver may replace it in between.
     pub fn bound_to(&self, session: i64) -> Client {
-        Client { bound_session: Some(session), ..self.clone() }
+        Client {
+            bound_session: Some(session),
+            ..self.clone()
+        }
     }
 
     /// Returns the message for a command that gets no connection to `servers`.
@@ -197,7 +225,10 @@ impl Client {
 
     /// Returns a handle whose paths are absolute.
     pub(crate) fn without_chroot(&self) -> Client {
-        Client { chroot: Chroot::default(), ..self.clone() }
+        Client {
+            chroot: Chroot::default(),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn root(&self) -> &Chroot {
@@ -232,8 +263,17 @@ impl Client {
     /// `NoAuth` without the permission, and `Unimplemented` from a server without the extension, which then closes the
     /// connection.
     pub async fn control(&self, request: &ControlRequest) -> Result<ControlReply, ClientError> {
-        let submitted = Ok(self.shared.when_there_is_room(|session| session.try_submit_control(request)).await);
-        let reply = PendingReply { client: self, submitted }.wait().await.map_err(|failure| self.error(failure, ""))?;
+        let submitted = Ok(self
+            .shared
+            .when_there_is_room(|session| session.try_submit_control(request))
+            .await);
+        let reply = PendingReply {
+            client: self,
+            submitted,
+        }
+        .wait()
+        .await
+        .map_err(|failure| self.error(failure, ""))?;
         proto::jute::decode(&reply.record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), ""))
     }
 
@@ -268,7 +308,10 @@ impl Client {
 
     async fn submit(&self, request: &Request<'_>, suffix: &[u8]) -> PendingReply<'_> {
         if path::is_invalid_in(request) {
-            return PendingReply { client: self, submitted: Err(Failure::Code(Code::BadArguments.to_i32())) };
+            return PendingReply {
+                client: self,
+                submitted: Err(Failure::Code(Code::BadArguments.to_i32())),
+            };
         }
         let request = self.chroot.apply(request);
         let submitted = self.shared.when_there_is_room(|session| match self.bound_session {
@@ -280,7 +323,10 @@ impl Client {
             self.until_unreachable().await;
             Err(Failure::ConnectionLoss)
         };
-        PendingReply { client: self, submitted: future::or(submitted, unreachable).await }
+        PendingReply {
+            client: self,
+            submitted: future::or(submitted, unreachable).await,
+        }
     }
 
     /// Sends a request that extends the lease, and drops its reply. See [`Core::probe`].
@@ -312,7 +358,10 @@ impl Client {
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("session", &self.session()).field("state", &self.state()).finish_non_exhaustive()
+        f.debug_struct("Client")
+            .field("session", &self.session())
+            .field("state", &self.state())
+            .finish_non_exhaustive()
     }
 }
 

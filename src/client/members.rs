@@ -127,7 +127,10 @@ pub async fn change(
         new_members: change.members.map(Into::into),
         cur_config_id: version.map_or(ANY_VERSION, u64::cast_signed),
     };
-    let reply = client.request(&Request::Reconfig(request)).await.map_err(|failure| client.error(failure, ""))?;
+    let reply = client
+        .request(&Request::Reconfig(request))
+        .await
+        .map_err(|failure| client.error(failure, ""))?;
     let response: GetDataResponse<'_> = decoded(&reply.record, CONFIG)?;
     parse(response.data.unwrap_or_default())
 }
@@ -145,7 +148,10 @@ pub async fn preflight(
     if_version: Option<u64>,
 ) -> Result<PreflightErrors, ClientError> {
     if now.members().is_empty() {
-        return Ok(PreflightErrors { first: Some(Code::Unimplemented.to_i32()), last: None });
+        return Ok(PreflightErrors {
+            first: Some(Code::Unimplemented.to_i32()),
+            last: None,
+        });
     }
     let is_outdated = if_version.is_some_and(|version| version != now.version());
     let first = match change(client, requested, Some(NO_VERSION)).await {
@@ -158,7 +164,10 @@ pub async fn preflight(
         Err(Failure::Code(code)) => unexpected_error(code),
         Err(_) => return Err(ClientError::ConnectionLoss),
     };
-    Ok(PreflightErrors { first: first.or(is_outdated.then(|| Code::BadVersion.to_i32())), last })
+    Ok(PreflightErrors {
+        first: first.or(is_outdated.then(|| Code::BadVersion.to_i32())),
+        last,
+    })
 }
 
 /// Returns the minimum number of voters that the leader requires of `requested`: 2, or 1 with `standaloneEnabled=false`.
@@ -176,10 +185,16 @@ pub async fn voters_min(
     if now.voters().len() == 1 {
         return Ok(1);
     }
-    if !matches!(requested.apply(now, now.version(), 2), Err(ChangeError::Voters { found: 1, .. })) {
+    if !matches!(
+        requested.apply(now, now.version(), 2),
+        Err(ChangeError::Voters { found: 1, .. })
+    ) {
         return Ok(2);
     }
-    let probe = MembershipChange { members: Some(ABSENT_VOTER), ..MembershipChange::default() };
+    let probe = MembershipChange {
+        members: Some(ABSENT_VOTER),
+        ..MembershipChange::default()
+    };
     match change(client, &probe, Some(now.version())).await {
         Err(ClientError::Refused { code, .. }) if code == Code::NewConfigNoQuorum.to_i32() => Ok(1),
         Ok(_) | Err(ClientError::Refused { .. }) => Ok(2),
@@ -194,7 +209,10 @@ fn unexpected_error(code: i32) -> Option<i32> {
 
 /// Descriptions of the error codes that a reconfig can return.
 const ERROR_DESCRIPTIONS: [(Code, &str); 7] = [
-    (Code::BadArguments, "the resulting member list is invalid; use --dry-run or see the leader's log for the reason"),
+    (
+        Code::BadArguments,
+        "the resulting member list is invalid; use --dry-run or see the leader's log for the reason",
+    ),
     (
         Code::NewConfigNoQuorum,
         "the new configuration has no quorum of connected, synced members; start the missing members first",
@@ -205,7 +223,10 @@ const ERROR_DESCRIPTIONS: [(Code, &str); 7] = [
         "no permission to write /zookeeper/config: the credentials are missing, wrong or insufficient; check --auth",
     ),
     (Code::BadVersion, "the configuration version does not match"),
-    (Code::ReconfigDisabled, "the servers have reconfigEnabled=false; set it to true, and restart them one at a time"),
+    (
+        Code::ReconfigDisabled,
+        "the servers have reconfigEnabled=false; set it to true, and restart them one at a time",
+    ),
     (
         Code::Unimplemented,
         "the server is standalone, not part of an ensemble; first restart it as an ensemble of one, with a myid file, its \
@@ -216,7 +237,10 @@ const ERROR_DESCRIPTIONS: [(Code, &str); 7] = [
 /// Returns a user-facing description of a reconfig error code.
 pub fn explain(code: i32) -> String {
     let known = ERROR_DESCRIPTIONS.iter().find(|(known, _)| known.to_i32() == code);
-    known.map_or_else(|| format!("the server returned error code {code}"), |(_, why)| (*why).to_owned())
+    known.map_or_else(
+        || format!("the server returned error code {code}"),
+        |(_, why)| (*why).to_owned(),
+    )
 }
 
 /// Keeps the client's server list in sync with the ensemble's configuration, for as long as the future is polled.
@@ -233,10 +257,12 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
         if session.is_some() && (has_changed || seen != session) {
             // A client that may not read the configuration keeps its current list.
             let node = client.get(CONFIG, true).await.ok().flatten();
-            let members = node.and_then(|node| parse(&node.data).ok()).map_or(Vec::new(), |config| {
-                let specs = config.members().values().filter(|spec| spec.client.is_some());
-                specs.map(|spec| client_address(spec, &known[0])).collect()
-            });
+            let members = node
+                .and_then(|node| parse(&node.data).ok())
+                .map_or(Vec::new(), |config| {
+                    let specs = config.members().values().filter(|spec| spec.client.is_some());
+                    specs.map(|spec| client_address(spec, &known[0])).collect()
+                });
             if members != known && members.iter().any(|member| known.contains(member)) {
                 client.replace_servers(members.clone());
                 known = members;
@@ -256,7 +282,10 @@ pub fn client_address(spec: &MemberSpec, known: &Address) -> Address {
         Some((host, port)) if matches!(&**host, "0.0.0.0" | "::") => (peer, *port),
         Some((host, port)) => (&**host, *port),
     };
-    Address { host: host.into(), port }
+    Address {
+        host: host.into(),
+        port,
+    }
 }
 
 /// Finds the leader among `servers` and the members' client addresses, and returns its report.
@@ -264,24 +293,45 @@ pub fn query_leader(servers: &[Address], now: &EnsembleConfig) -> Option<LeaderR
     let known = servers.first()?;
     let clients = now.members().values().map(|spec| client_address(spec, known));
     let addresses = servers.iter().cloned().chain(clients);
-    addresses.into_iter().find_map(|address| parse_leader_report(&send_command(&address, "mntr").ok()??))
+    addresses
+        .into_iter()
+        .find_map(|address| parse_leader_report(&send_command(&address, "mntr").ok()??))
 }
 
 /// Parses the members' status from a leader's `mntr` output. Returns `None` if the server is not a leader.
 fn parse_leader_report(text: &str) -> Option<LeaderReport> {
     let mut values = text.lines().filter_map(|line| line.split_once('\t'));
     let metrics: BTreeMap<&str, &str> = values.by_ref().collect();
-    let leader = metrics.get("zk_leader_id").filter(|_| metrics.get("zk_server_state") == Some(&"leader"))?;
+    let leader = metrics
+        .get("zk_leader_id")
+        .filter(|_| metrics.get("zk_server_state") == Some(&"leader"))?;
     let mut others = BTreeMap::new();
     for (key, state) in &metrics {
-        let id = key.strip_prefix("zk_member_").and_then(|rest| rest.strip_suffix("_state"));
-        let Some(id) = id.and_then(|id| id.parse().ok()) else { continue };
-        let lag = metrics.get(&*format!("zk_member_{id}_lag_zxids")).and_then(|lag| lag.parse().ok());
-        others.insert(Sid::new(id), ReportedMember { state: (*state).into(), lag_zxids: lag.unwrap_or(u64::MAX) });
+        let id = key
+            .strip_prefix("zk_member_")
+            .and_then(|rest| rest.strip_suffix("_state"));
+        let Some(id) = id.and_then(|id| id.parse().ok()) else {
+            continue;
+        };
+        let lag = metrics
+            .get(&*format!("zk_member_{id}_lag_zxids"))
+            .and_then(|lag| lag.parse().ok());
+        others.insert(
+            Sid::new(id),
+            ReportedMember {
+                state: (*state).into(),
+                lag_zxids: lag.unwrap_or(u64::MAX),
+            },
+        );
     }
     // A Java leader does not report on other members.
-    let is_ringkeeper = metrics.get("zk_version").is_some_and(|version| version.contains("ringkeeper"));
-    (is_ringkeeper || !others.is_empty()).then_some(LeaderReport { leader: Sid::new(leader.parse().ok()?), others })
+    let is_ringkeeper = metrics
+        .get("zk_version")
+        .is_some_and(|version| version.contains("ringkeeper"));
+    (is_ringkeeper || !others.is_empty()).then_some(LeaderReport {
+        leader: Sid::new(leader.parse().ok()?),
+        others,
+    })
 }
 
 impl ReconfigPreview {
@@ -293,8 +343,15 @@ impl ReconfigPreview {
         leader_report: Option<LeaderReport>,
         preflight_errors: PreflightErrors,
     ) -> ReconfigPreview {
-        let next = change.apply(&now, now.version(), voters_min).map(|next| EnsembleConfig::clone(&next));
-        ReconfigPreview { now, next, leader_report, preflight_errors }
+        let next = change
+            .apply(&now, now.version(), voters_min)
+            .map(|next| EnsembleConfig::clone(&next));
+        ReconfigPreview {
+            now,
+            next,
+            leader_report,
+            preflight_errors,
+        }
     }
 
     /// Predicts the result of the change, as far as it can be known.
@@ -329,8 +386,14 @@ impl ReconfigPreview {
         let leader_report = self.leader_report.as_ref()?;
         let observes = |sid| self.now.member(sid).is_some_and(|spec| spec.is_observer);
         let is_quorum = |states: &[&str]| {
-            let is_seen = |sid| leader_report.others.get(&sid).is_some_and(|seen| states.contains(&&*seen.state));
-            next.verifier().is_quorum(|sid| sid == leader_report.leader || !observes(sid) && is_seen(sid))
+            let is_seen = |sid| {
+                leader_report
+                    .others
+                    .get(&sid)
+                    .is_some_and(|seen| states.contains(&&*seen.state))
+            };
+            next.verifier()
+                .is_quorum(|sid| sid == leader_report.leader || !observes(sid) && is_seen(sid))
         };
         match (is_quorum(&["up"]), is_quorum(&["up", "lagging"])) {
             (true, _) => Some(true),
@@ -351,14 +414,25 @@ impl ReconfigPreview {
             (Some(before), Some(after)) if before != after => "changes its address".to_owned(),
             (_, spec) => format!("stays and {}", spec.map_or("is removed", role)),
         };
-        let state = self.leader_report.as_ref().map(|leader_report| match leader_report.others.get(&sid) {
-            _ if sid == leader_report.leader => "is the current leader".to_owned(),
-            Some(seen) if &*seen.state == "down" => "is not connected".to_owned(),
-            Some(seen) if seen.is_caught_up() => format!("is synced, {} transactions behind", seen.lag_zxids),
-            Some(seen) => format!("has not caught up: {}, {} transactions behind", seen.state, seen.lag_zxids),
-            None => "is not connected: start it first".to_owned(),
-        });
-        writeln!(f, "  server.{}  {what}{}", sid.to_u64(), state.map_or(String::new(), |state| format!("; {state}")))
+        let state = self
+            .leader_report
+            .as_ref()
+            .map(|leader_report| match leader_report.others.get(&sid) {
+                _ if sid == leader_report.leader => "is the current leader".to_owned(),
+                Some(seen) if &*seen.state == "down" => "is not connected".to_owned(),
+                Some(seen) if seen.is_caught_up() => format!("is synced, {} transactions behind", seen.lag_zxids),
+                Some(seen) => format!(
+                    "has not caught up: {}, {} transactions behind",
+                    seen.state, seen.lag_zxids
+                ),
+                None => "is not connected: start it first".to_owned(),
+            });
+        writeln!(
+            f,
+            "  server.{}  {what}{}",
+            sid.to_u64(),
+            state.map_or(String::new(), |state| format!("; {state}"))
+        )
     }
 }
 
@@ -382,8 +456,19 @@ impl fmt::Display for ReconfigPreview {
 
 impl ReconfigPreview {
     fn write_members(&self, f: &mut fmt::Formatter<'_>, next: &EnsembleConfig) -> fmt::Result {
-        writeln!(f, "{} voters instead of {}:", next.voters().len(), self.now.voters().len())?;
-        let mut sids: Vec<Sid> = self.now.members().keys().chain(next.members().keys()).copied().collect();
+        writeln!(
+            f,
+            "{} voters instead of {}:",
+            next.voters().len(),
+            self.now.voters().len()
+        )?;
+        let mut sids: Vec<Sid> = self
+            .now
+            .members()
+            .keys()
+            .chain(next.members().keys())
+            .copied()
+            .collect();
         sids.sort_unstable();
         sids.dedup();
         for sid in sids {
@@ -397,7 +482,11 @@ impl ReconfigPreview {
                 tolerated_failures(&self.now)
             )?;
         }
-        if self.leader_report.as_ref().is_some_and(|leader_report| !next.voters().contains(&leader_report.leader)) {
+        if self
+            .leader_report
+            .as_ref()
+            .is_some_and(|leader_report| !next.voters().contains(&leader_report.leader))
+        {
             writeln!(f, "The leader would hand over to another member.")?;
         }
         Ok(())
@@ -443,24 +532,49 @@ mod tests {
     #[test]
     fn a_lagging_joiner_is_reported() {
         let joining = Some("server.4=d:1:2;3");
-        let text = |mntr| outlook(MembershipChange { joining, ..MembershipChange::default() }, mntr).to_string();
+        let text = |mntr| {
+            outlook(
+                MembershipChange {
+                    joining,
+                    ..MembershipChange::default()
+                },
+                mntr,
+            )
+            .to_string()
+        };
         let absent = text(TWO_UP);
-        assert!(absent.contains("server.4  joins and votes; is not connected: start it first"), "{absent}");
+        assert!(
+            absent.contains("server.4  joins and votes; is not connected: start it first"),
+            "{absent}"
+        );
         assert!(
             absent.ends_with("The leader would accept the change."),
             "three of four voters are connected: {absent}"
         );
-        let far = text(&format!("{TWO_UP}zk_member_4_state\tlagging\nzk_member_4_lag_zxids\t70000"));
-        assert!(far.contains("has not caught up: lagging, 70000 transactions behind"), "{far}");
+        let far = text(&format!(
+            "{TWO_UP}zk_member_4_state\tlagging\nzk_member_4_lag_zxids\t70000"
+        ));
+        assert!(
+            far.contains("has not caught up: lagging, 70000 transactions behind"),
+            "{far}"
+        );
     }
 
     #[test]
     fn a_rejected_change_reports_the_reason() {
-        let leaving =
-            |leaving, mntr| outlook(MembershipChange { leaving: Some(leaving), ..MembershipChange::default() }, mntr);
+        let leaving = |leaving, mntr| {
+            outlook(
+                MembershipChange {
+                    leaving: Some(leaving),
+                    ..MembershipChange::default()
+                },
+                mntr,
+            )
+        };
         let few = leaving("1,2", TWO_UP);
         assert!(
-            few.to_string().contains("too few voters: the new configuration has 1, but needs at least 2")
+            few.to_string()
+                .contains("too few voters: the new configuration has 1, but needs at least 2")
                 && is_refused(&few),
             "{few}"
         );
@@ -474,15 +588,31 @@ mod tests {
     }
     #[test]
     fn the_error_that_the_leader_checks_first_is_reported() {
-        let change = MembershipChange { leaving: Some("1"), ..MembershipChange::default() };
-        let preflight_errors =
-            PreflightErrors { first: Some(Code::ReconfigDisabled.to_i32()), last: Some(Code::NoAuth.to_i32()) };
+        let change = MembershipChange {
+            leaving: Some("1"),
+            ..MembershipChange::default()
+        };
+        let preflight_errors = PreflightErrors {
+            first: Some(Code::ReconfigDisabled.to_i32()),
+            last: Some(Code::NoAuth.to_i32()),
+        };
         let text = |outlook: ReconfigPreview| outlook.to_string();
-        let with = |preflight_errors, change| text(ReconfigPreview { preflight_errors, ..outlook(change, TWO_UP) });
+        let with = |preflight_errors, change| {
+            text(ReconfigPreview {
+                preflight_errors,
+                ..outlook(change, TWO_UP)
+            })
+        };
         assert!(with(preflight_errors, change).contains("change: the servers have reconfigEnabled=false;"));
-        let preflight_errors = PreflightErrors { first: None, ..preflight_errors };
+        let preflight_errors = PreflightErrors {
+            first: None,
+            ..preflight_errors
+        };
         assert!(with(preflight_errors, change).contains("change: no permission to write /zookeeper/config"));
-        let few = MembershipChange { leaving: Some("1,2"), ..MembershipChange::default() };
+        let few = MembershipChange {
+            leaving: Some("1,2"),
+            ..MembershipChange::default()
+        };
         assert!(
             with(preflight_errors, few)
                 .contains("change: too few voters: the new configuration has 1, but needs at least 2"),
@@ -493,12 +623,20 @@ mod tests {
     #[test]
     fn lagging_members_and_observers_do_not_guarantee_a_quorum() {
         let behind = "zk_member_1_state\tlagging\nzk_member_2_state\tdown\n";
-        let three =
-            outlook(MembershipChange { joining: Some("server.1=a:1:2;4"), ..MembershipChange::default() }, behind);
+        let three = outlook(
+            MembershipChange {
+                joining: Some("server.1=a:1:2;4"),
+                ..MembershipChange::default()
+            },
+            behind,
+        );
         assert!(matches!(three.predict(), ReconfigPrediction::Unknown(_)), "{three}");
         let now = EnsembleConfig::parse(&format!("{NOW}\nserver.4=d:1:2:observer;3")).unwrap();
-        let requested =
-            MembershipChange { joining: Some("server.4=d:1:2;3"), leaving: Some("1,2"), ..MembershipChange::default() };
+        let requested = MembershipChange {
+            joining: Some("server.4=d:1:2;3"),
+            leaving: Some("1,2"),
+            ..MembershipChange::default()
+        };
         let outlook = ReconfigPreview::new(
             now,
             &requested,

@@ -29,7 +29,11 @@ pub struct Page {
 impl Page {
     /// Builds the page after the name `after` from a reply's names, and the bytes that follow its record.
     fn new(names: Vec<Cow<'_, str>>, after: &str, rest: &[u8]) -> Page {
-        let mut names: Vec<String> = names.into_iter().filter(|name| **name > *after).map(Cow::into_owned).collect();
+        let mut names: Vec<String> = names
+            .into_iter()
+            .filter(|name| **name > *after)
+            .map(Cow::into_owned)
+            .collect();
         names.sort_unstable();
         let has_more = Reader::new(rest).bool().unwrap_or(false);
         let next_after = names.last().filter(|_| has_more).cloned();
@@ -44,9 +48,17 @@ impl Client {
     /// # Errors
     /// A result is an error if the server rejects that request.
     pub async fn first_pages(&self, paths: &[String], watch: bool) -> Vec<Result<Option<Page>, ClientError>> {
-        let request = |path| Request::GetChildren(GetChildrenRequest { path: Cow::Borrowed(path), watch });
+        let request = |path| {
+            Request::GetChildren(GetChildrenRequest {
+                path: Cow::Borrowed(path),
+                watch,
+            })
+        };
         let requests: Vec<Request<'_>> = paths.iter().map(String::as_str).map(request).collect();
-        let suffix = encode(&ChildPage { after: "".into(), len_max: SHORT_PAGE_BYTES });
+        let suffix = encode(&ChildPage {
+            after: "".into(),
+            len_max: SHORT_PAGE_BYTES,
+        });
         let replies = self.read_all_with(&requests, &suffix, paths).await;
         let pages = replies.into_iter().zip(paths).map(|(reply, path)| {
             let Some(reply) = reply? else { return Ok(None) };
@@ -62,9 +74,17 @@ impl Client {
     /// # Errors
     /// If the server rejects the request, or no server responds.
     pub async fn page_after(&self, path: &str, after: &str, watch: bool) -> Result<Option<(Page, Stat)>, ClientError> {
-        let request = Request::GetChildren2(GetChildrenRequest { path: path.into(), watch });
-        let suffix = encode(&ChildPage { after: after.into(), len_max: PAGE_BYTES });
-        let Some(reply) = self.read_with(&request, &suffix, path).await? else { return Ok(None) };
+        let request = Request::GetChildren2(GetChildrenRequest {
+            path: path.into(),
+            watch,
+        });
+        let suffix = encode(&ChildPage {
+            after: after.into(),
+            len_max: PAGE_BYTES,
+        });
+        let Some(reply) = self.read_with(&request, &suffix, path).await? else {
+            return Ok(None);
+        };
         let (response, rest) = decode_start::<GetChildren2Response<'_>>(&reply.record, path)?;
         Ok(Some((Page::new(response.children, after, rest), response.stat)))
     }
@@ -93,8 +113,18 @@ mod tests {
     #[test]
     fn a_whole_list_continues_the_pages_of_another_server() {
         let names = || vec!["c".into(), "a".into(), "d".into(), "b".into()];
-        assert_eq!(Page::new(names(), "b", &[]), Page { names: vec!["c".into(), "d".into()], next_after: None });
+        assert_eq!(
+            Page::new(names(), "b", &[]),
+            Page {
+                names: vec!["c".into(), "d".into()],
+                next_after: None
+            }
+        );
         assert_eq!(Page::new(names(), "", &[1]).next_after.as_deref(), Some("d"));
-        assert_eq!(Page::new(names(), "d", &[1]), Page::default(), "a page without progress ends the list");
+        assert_eq!(
+            Page::new(names(), "d", &[1]),
+            Page::default(),
+            "a page without progress ends the list"
+        );
     }
 }

@@ -40,7 +40,11 @@ pub fn is_reserved(absolute: &str) -> bool {
 
 /// Returns a path like the one that a create with `flags` produces. A sequence number may complete an invalid path.
 pub(crate) fn as_created(path: &str, flags: i32) -> Cow<'_, str> {
-    if SEQUENTIAL_FLAGS.contains(&flags) { format!("{path}0").into() } else { path.into() }
+    if SEQUENTIAL_FLAGS.contains(&flags) {
+        format!("{path}0").into()
+    } else {
+        path.into()
+    }
 }
 
 /// Returns whether a request for a single znode has an invalid path.

@@ -53,8 +53,12 @@ impl Client {
         }
         let mut count = 0;
         for _ in 0..PASSES_MAX {
-            let mut pass =
-                Pass { client: self, unlisted: vec![path.to_owned()], listed: Vec::new(), is_complete: true };
+            let mut pass = Pass {
+                client: self,
+                unlisted: vec![path.to_owned()],
+                listed: Vec::new(),
+                is_complete: true,
+            };
             while let Some(batch) = pass.next_batch(batch_len.max(1)).await? {
                 count += pass.delete_batch(&batch).await?;
                 progress(count);
@@ -84,7 +88,9 @@ impl Pass<'_> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while batch.len() < len_max && bytes < BATCH_BYTES {
             self.list().await?;
-            let Some((path, mut page)) = self.listed.pop() else { break };
+            let Some((path, mut page)) = self.listed.pop() else {
+                break;
+            };
             if !page.names.is_empty() {
                 let first = page.names.len().saturating_sub(LISTS_MAX);
                 self.unlisted = page.names.drain(first..).map(|name| join(&path, &name)).collect();
@@ -131,8 +137,15 @@ impl Pass<'_> {
 
     /// Deletes the znodes separately, so that a concurrent change affects only one of them.
     async fn delete_each(&mut self, batch: &[String]) -> Result<u64, ClientError> {
-        let requests: Vec<_> =
-            batch.iter().map(|path| Request::Delete(DeleteRequest { path: Some(path.into()), version: -1 })).collect();
+        let requests: Vec<_> = batch
+            .iter()
+            .map(|path| {
+                Request::Delete(DeleteRequest {
+                    path: Some(path.into()),
+                    version: -1,
+                })
+            })
+            .collect();
         let mut count = 0;
         for reply in self.client.read_all(&requests, batch).await {
             match reply {

@@ -22,7 +22,11 @@ pub struct RetryPolicy {
 
 impl Default for RetryPolicy {
     fn default() -> RetryPolicy {
-        RetryPolicy { initial: BACKOFF_INITIAL, max: BACKOFF_MAX, limit: None }
+        RetryPolicy {
+            initial: BACKOFF_INITIAL,
+            max: BACKOFF_MAX,
+            limit: None,
+        }
     }
 }
 
@@ -30,12 +34,19 @@ impl RetryPolicy {
     /// Sets the pause after a failure. It starts at `initial`, and doubles with each further failure up to `max`. Each
     /// pause is shortened at random by up to half. The defaults are 100 ms and 5 s.
     pub fn backoff(self, initial: Duration, max: Duration) -> RetryPolicy {
-        RetryPolicy { initial: initial.max(BACKOFF_MIN), max: max.max(BACKOFF_MIN), ..self }
+        RetryPolicy {
+            initial: initial.max(BACKOFF_MIN),
+            max: max.max(BACKOFF_MIN),
+            ..self
+        }
     }
 
     /// Makes a task fail once an outage, or a series of failures, has lasted for `limit`. The default is `None`.
     pub fn give_up_after(self, limit: impl Into<Option<Duration>>) -> RetryPolicy {
-        RetryPolicy { limit: limit.into(), ..self }
+        RetryPolicy {
+            limit: limit.into(),
+            ..self
+        }
     }
 
     pub(crate) fn limit(&self) -> Option<Duration> {
@@ -44,7 +55,9 @@ impl RetryPolicy {
 
     /// Returns the longest pause after `retry_count` earlier retries.
     pub(crate) fn pause(&self, retry_count: u32) -> Duration {
-        self.initial.saturating_mul(2u32.saturating_pow(retry_count)).min(self.max)
+        self.initial
+            .saturating_mul(2u32.saturating_pow(retry_count))
+            .min(self.max)
     }
 }
 
@@ -56,7 +69,13 @@ mod tests {
     fn the_pause_doubles_within_its_bounds() {
         let pauses = [0, 1, 5, 6, u32::MAX].map(|count| RetryPolicy::default().pause(count).as_millis());
         assert_eq!(pauses, [100, 200, 3_200, 5_000, 5_000]);
-        assert_eq!(RetryPolicy::default().backoff(Duration::ZERO, Duration::ZERO).pause(3), BACKOFF_MIN);
-        assert_eq!(RetryPolicy::default().backoff(Duration::MAX, Duration::MAX).pause(3), Duration::MAX);
+        assert_eq!(
+            RetryPolicy::default().backoff(Duration::ZERO, Duration::ZERO).pause(3),
+            BACKOFF_MIN
+        );
+        assert_eq!(
+            RetryPolicy::default().backoff(Duration::MAX, Duration::MAX).pause(3),
+            Duration::MAX
+        );
     }
 }

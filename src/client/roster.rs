@@ -33,7 +33,11 @@ pub struct Roster {
 impl Roster {
     /// Asks `servers`, unless they were asked before.
     pub async fn ask(&mut self, servers: &[Address]) {
-        let new: Vec<Address> = servers.iter().filter(|server| !self.ids.contains_key(server)).cloned().collect();
+        let new: Vec<Address> = servers
+            .iter()
+            .filter(|server| !self.ids.contains_key(server))
+            .cloned()
+            .collect();
         let responses = survey(&new, ask_one).await;
         for (server, response) in new.into_iter().zip(responses) {
             let (id, list) = response.ok().flatten().unzip();
@@ -47,7 +51,8 @@ impl Roster {
     /// Returns whether `server` has reported an id that is not in the member list.
     pub fn is_outsider(&self, server: &Address) -> bool {
         let id = self.ids.get(server).copied().flatten();
-        id.zip(self.list.as_ref()).is_some_and(|(id, list)| list.member(id).is_none())
+        id.zip(self.list.as_ref())
+            .is_some_and(|(id, list)| list.member(id).is_none())
     }
 
     /// Asks the listed members too, and returns the client address of each, or `None` if it is unknown. `named` are the
@@ -67,7 +72,10 @@ impl Roster {
         let mut spare: Vec<&Address> = named.iter().filter(|address| id_at(address).is_none()).collect();
         spare.retain(|address| listed.iter().all(|(_, other)| other != *address));
         let locate = |(index, (id, address)): (usize, &(Sid, Address))| {
-            let confirmed = [address].into_iter().chain(named).find(|address| id_at(address) == Some(*id));
+            let confirmed = [address]
+                .into_iter()
+                .chain(named)
+                .find(|address| id_at(address) == Some(*id));
             // Members on one host can have the same assumed address, which belongs to at most one of them.
             let is_free = id_at(address).is_none() && listed[..index].iter().all(|(_, other)| other != address);
             let on_host = || spare.iter().copied().find(|other| other.host == address.host);
@@ -79,16 +87,26 @@ impl Roster {
     }
 
     fn listed(&self, named: &[Address]) -> Vec<(Sid, Address)> {
-        let (Some(list), Some(known)) = (&self.list, named.first()) else { return Vec::new() };
+        let (Some(list), Some(known)) = (&self.list, named.first()) else {
+            return Vec::new();
+        };
         // The list has only plaintext ports.
         let tls_port = transport::process_wide().map(|_| known.port);
-        let with_port = |address: Address| Address { port: tls_port.unwrap_or(address.port), ..address };
-        list.members().iter().map(|(id, spec)| (*id, with_port(client_address(spec, known)))).collect()
+        let with_port = |address: Address| Address {
+            port: tls_port.unwrap_or(address.port),
+            ..address
+        };
+        list.members()
+            .iter()
+            .map(|(id, spec)| (*id, with_port(client_address(spec, known))))
+            .collect()
     }
 }
 
 fn ask_one(server: &Address) -> io::Result<Option<(Sid, EnsembleConfig)>> {
-    Ok(send_command_with(server, COMMAND, transport::process_wide())?.as_deref().and_then(parse_member_list))
+    Ok(send_command_with(server, COMMAND, transport::process_wide())?
+        .as_deref()
+        .and_then(parse_member_list))
 }
 
 #[cfg(test)]
@@ -97,13 +115,26 @@ mod tests {
 
     #[test]
     fn members_without_ids_on_one_host_get_the_named_ports_once() {
-        let at = |host: &str, port| Address { host: host.into(), port };
+        let at = |host: &str, port| Address {
+            host: host.into(),
+            port,
+        };
         let listed = [1, 2, 3].map(|id| (Sid::new(id), at("one", 2181)));
         let ports = |named: &[Address]| -> Vec<Option<u16>> {
-            Roster::default().assign(&listed, named).into_iter().map(|(_, address)| Some(address?.port)).collect()
+            Roster::default()
+                .assign(&listed, named)
+                .into_iter()
+                .map(|(_, address)| Some(address?.port))
+                .collect()
         };
-        assert_eq!(ports(&[at("one", 2181), at("one", 2182), at("one", 2183)]), [Some(2181), Some(2182), Some(2183)]);
-        assert_eq!(ports(&[at("one", 2181), at("one", 2182), at("one", 2182)]), [Some(2181), Some(2182), None]);
+        assert_eq!(
+            ports(&[at("one", 2181), at("one", 2182), at("one", 2183)]),
+            [Some(2181), Some(2182), Some(2183)]
+        );
+        assert_eq!(
+            ports(&[at("one", 2181), at("one", 2182), at("one", 2182)]),
+            [Some(2181), Some(2182), None]
+        );
         assert_eq!(ports(&[at("one", 2181), at("alias", 2181)]), [Some(2181), None, None]);
     }
 }

@@ -49,7 +49,15 @@ impl Servers {
         let names: Vec<String> = servers.iter().map(Address::to_string).collect();
         balancer.replace(&names.iter().map(|name| (name.as_str(), 1)).collect::<Vec<_>>());
         let random = SmallRng::seed_from_u64(seed);
-        Servers { all: servers, policy, balancer, seed, random, first: Vec::new(), tries: 0 }
+        Servers {
+            all: servers,
+            policy,
+            balancer,
+            seed,
+            random,
+            first: Vec::new(),
+            tries: 0,
+        }
     }
 
     /// Returns the number of servers.
@@ -69,13 +77,18 @@ impl Servers {
     }
 
     fn pick(&mut self) -> Option<Address> {
-        let name = self.balancer.pick(&self.seed.to_le_bytes(), FIXED_TIME, &mut self.random)?.to_owned();
+        let name = self
+            .balancer
+            .pick(&self.seed.to_le_bytes(), FIXED_TIME, &mut self.random)?
+            .to_owned();
         self.balancer.release(&name);
         self.all.iter().find(|server| server.to_string() == name).cloned()
     }
 
     fn begin_round(&mut self) {
-        self.all.iter().for_each(|server| self.balancer.mark(&server.to_string(), true, FIXED_TIME));
+        self.all
+            .iter()
+            .for_each(|server| self.balancer.mark(&server.to_string(), true, FIXED_TIME));
     }
 
     /// Returns a random server other than `last`, for a probe. Returns `None` if there is no other server.
@@ -134,9 +147,10 @@ impl Servers {
             (false, true) => (false, false),
             (true, false) => (true, true),
             // The removed server was in the old list, so `staying < was` and the divisor is not zero.
-            (false, false) => {
-                (true, !random.random_bool((staying * (was - is) / (is * (was - staying))).clamp(0.0, 1.0)))
-            }
+            (false, false) => (
+                true,
+                !random.random_bool((staying * (was - is) / (is * (was - staying))).clamp(0.0, 1.0)),
+            ),
         };
         if leaves {
             let (then, first) = if to_new { (stay, come) } else { (come, stay) };
@@ -188,8 +202,12 @@ mod tests {
 
     #[test]
     fn after_a_change_every_server_has_its_share() {
-        for (before, after, moving) in [(0..3, 0..5, 8_000), (0..5, 0..3, 8_000), (0..3, 1..4, 6_667), (0..4, 0..4, 0)]
-        {
+        for (before, after, moving) in [
+            (0..3, 0..5, 8_000),
+            (0..5, 0..3, 8_000),
+            (0..3, 1..4, 6_667),
+            (0..4, 0..4, 0),
+        ] {
             let (clients, moved) = spread(before.clone(), after.clone());
             let share = 20_000 / after.len() as u32;
             assert_eq!(clients.len(), after.len());

@@ -68,7 +68,11 @@ struct DrivenSession {
 enum ConnectionState {
     None,
     Connecting(Dial),
-    Open { server: Address, stream: Stream, unsent: Vec<u8> },
+    Open {
+        server: Address,
+        stream: Stream,
+        unsent: Vec<u8>,
+    },
 }
 
 /// Returns the current time on a monotonic clock that includes suspend.
@@ -82,12 +86,27 @@ pub fn now() -> Millis {
 /// # Panics
 /// If `servers` is empty.
 pub fn client(servers: Vec<Address>, config: SessionConfig) -> Client {
-    client_with(servers, config, ClientOptions { tls: transport::process_wide().cloned(), ..ClientOptions::default() })
+    client_with(
+        servers,
+        config,
+        ClientOptions {
+            tls: transport::process_wide().cloned(),
+            ..ClientOptions::default()
+        },
+    )
 }
 
 pub(crate) fn client_with(servers: Vec<Address>, config: SessionConfig, options: ClientOptions) -> Client {
     let core = Core::new(Servers::new(servers, Policy::Random, random::bits()), config, now());
-    Client::with_options(core, now(), random::bits(), ClientOptions { clock: Some(now), ..options })
+    Client::with_options(
+        core,
+        now(),
+        random::bits(),
+        ClientOptions {
+            clock: Some(now),
+            ..options
+        },
+    )
 }
 
 /// Sessions that are driven together.
@@ -105,7 +124,10 @@ impl Sessions {
     /// # Errors
     /// If the eventfd cannot be created, or polling fails.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
-        let bell = Arc::new(EventFdWaker(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?));
+        let bell = Arc::new(EventFdWaker(eventfd(
+            0,
+            EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK,
+        )?));
         let waker = Waker::from(Arc::clone(&bell));
         let mut future = pin!(future);
         let mut driven: Vec<DrivenSession> = Vec::new();
@@ -142,7 +164,13 @@ pub fn run<T>(client: &Client, future: impl Future<Output = T>) -> io::Result<T>
 /// Sleeps until there is something to do.
 fn wait(bell: &EventFdWaker, waker: &Waker, driven: &[DrivenSession]) -> io::Result<()> {
     let (mut descriptors, mut times) = (vec![PollFd::new(&bell.0, PollFlags::IN)], Vec::new());
-    for DrivenSession { client, connection, port_check, .. } in driven {
+    for DrivenSession {
+        client,
+        connection,
+        port_check,
+        ..
+    } in driven
+    {
         times.extend(port_check.next_time());
         times.extend(client.before_sleep(waker));
         match connection {
@@ -184,7 +212,10 @@ impl DrivenSession {
 
     /// Performs the session's pending actions, and sends as much as the socket accepts.
     fn run_actions(&mut self, waker: &Waker) {
-        self.client.take_actions().into_iter().for_each(|action| self.perform(action, waker));
+        self.client
+            .take_actions()
+            .into_iter()
+            .for_each(|action| self.perform(action, waker));
         self.port_check.on_time(&self.client, waker);
         self.flush();
     }
@@ -220,7 +251,9 @@ impl DrivenSession {
         if let Some(better) = self.writable_probe.as_ref().and_then(|look| look.try_recv().ok()) {
             self.writable_probe = None;
             // The resulting actions must run before any other event is reported.
-            return self.client.with_core(|core, now, out| core.on_writable_server(better, now, out));
+            return self
+                .client
+                .with_core(|core, now, out| core.on_writable_server(better, now, out));
         }
         match &mut self.connection {
             ConnectionState::None => {}
@@ -240,8 +273,18 @@ impl DrivenSession {
     }
 
     fn on_connected(&mut self, link: Link) {
-        let Link { server, stream, gss_context, handshake_sent, received } = link;
-        self.connection = ConnectionState::Open { server: server.clone(), stream, unsent: Vec::new() };
+        let Link {
+            server,
+            stream,
+            gss_context,
+            handshake_sent,
+            received,
+        } = link;
+        self.connection = ConnectionState::Open {
+            server: server.clone(),
+            stream,
+            unsent: Vec::new(),
+        };
         self.client.report(|core, now, out| {
             core.set_gss_context(gss_context);
             core.on_connected_to(server, handshake_sent, now, out);
@@ -252,12 +295,15 @@ impl DrivenSession {
 
     /// Reads once. Returns whether more data may be buffered in the TLS layer, where poll cannot see it.
     fn read(&mut self) -> bool {
-        let ConnectionState::Open { stream, .. } = &mut self.connection else { return false };
+        let ConnectionState::Open { stream, .. } = &mut self.connection else {
+            return false;
+        };
         let mut piece = vec![0; READ_BYTES];
         match stream.read(&mut piece) {
             Ok(count @ 1..) => {
                 let is_tls = stream.is_tls();
-                self.client.report(|core, now, out| core.on_bytes(&piece[..count], now, out));
+                self.client
+                    .report(|core, now, out| core.on_bytes(&piece[..count], now, out));
                 return is_tls;
             }
             Err(error) if is_retryable(&error) => {}
@@ -268,7 +314,9 @@ impl DrivenSession {
     }
 
     fn flush(&mut self) {
-        let ConnectionState::Open { stream, unsent, .. } = &mut self.connection else { return };
+        let ConnectionState::Open { stream, unsent, .. } = &mut self.connection else {
+            return;
+        };
         while !unsent.is_empty() {
             match stream.write(unsent) {
                 Ok(count) => drop(unsent.drain(..count)),
@@ -308,7 +356,10 @@ mod tests {
     #[test]
     fn a_task_that_is_spawned_in_the_first_poll_runs() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let server = Address { host: "127.0.0.1".into(), port: listener.local_addr().unwrap().port() };
+        let server = Address {
+            host: "127.0.0.1".into(),
+            port: listener.local_addr().unwrap().port(),
+        };
         let client = client(vec![server], SessionConfig::with_timeout(10_000));
         let (sender, receiver) = oneshot::channel();
         let spawning = async {

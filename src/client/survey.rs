@@ -75,16 +75,18 @@ pub async fn survey<T: Send + 'static>(
         .map(|server| {
             let (sender, receiver) = oneshot::channel();
             let (server, ask) = (server.clone(), ask.clone());
-            let started = thread::Builder::new().name("ask".to_owned()).spawn(move || drop(sender.send(ask(&server))));
+            let started = thread::Builder::new()
+                .name("ask".to_owned())
+                .spawn(move || drop(sender.send(ask(&server))));
             started.map(|_| receiver)
         })
         .collect();
     let mut answers = Vec::new();
     for receiver in receivers {
         answers.push(match receiver {
-            Ok(receiver) => {
-                receiver.await.unwrap_or_else(|_| Err(io::Error::other("the query thread exited without a result")))
-            }
+            Ok(receiver) => receiver
+                .await
+                .unwrap_or_else(|_| Err(io::Error::other("the query thread exited without a result"))),
             Err(error) => Err(error),
         });
     }
@@ -99,7 +101,9 @@ pub fn server_stats(server: &Address) -> io::Result<ServerStats> {
     let summary = send_command(server, "srvr")?.unwrap_or_default();
     let monitored = send_command(server, "mntr")?.unwrap_or_default();
     if summary.is_empty() && monitored.is_empty() {
-        return Err(io::Error::other("the server answers neither srvr nor mntr; check its 4lw.commands.whitelist"));
+        return Err(io::Error::other(
+            "the server answers neither srvr nor mntr; check its 4lw.commands.whitelist",
+        ));
     }
     let sizes = send_command(server, "dirs")?.unwrap_or_default();
     Ok(ServerStats::read(&summary, &monitored, &sizes))
@@ -125,13 +129,20 @@ impl ServerStats {
         let latency = line("Latency min/avg/max").unwrap_or_default();
         let mut latency = latency.split('/').skip(1);
         let zxid = line("Zxid").and_then(|zxid| u64::from_str_radix(zxid.trim_start_matches("0x"), 16).ok());
-        let mut sizes: Vec<u64> =
-            sizes.lines().filter_map(|line| line.split_once(": ")?.1.trim().parse().ok()).collect();
+        let mut sizes: Vec<u64> = sizes
+            .lines()
+            .filter_map(|line| line.split_once(": ")?.1.trim().parse().ok())
+            .collect();
         // Without a dataLogDir, both sizes are those of the same directory.
         sizes.dedup();
         ServerStats {
             mode: line("Mode").unwrap_or_default().to_owned(),
-            version: line("Zookeeper version").unwrap_or_default().split(',').next().unwrap_or_default().to_owned(),
+            version: line("Zookeeper version")
+                .unwrap_or_default()
+                .split(',')
+                .next()
+                .unwrap_or_default()
+                .to_owned(),
             zxid: zxid.unwrap_or_default(),
             connections: number(line("Connections")),
             outstanding: number(line("Outstanding")),
@@ -177,8 +188,11 @@ impl ClientConnectionStats {
 fn client(line: &str) -> Option<ClientConnectionStats> {
     let (before, attributes) = line.trim().trim_start_matches('/').split_once('(')?;
     let (address, _) = before.rsplit_once('[')?;
-    let attributes: BTreeMap<&str, &str> =
-        attributes.trim_end_matches(')').split(',').filter_map(|attribute| attribute.split_once('=')).collect();
+    let attributes: BTreeMap<&str, &str> = attributes
+        .trim_end_matches(')')
+        .split(',')
+        .filter_map(|attribute| attribute.split_once('='))
+        .collect();
     let attribute = |name| attributes.get(name).copied();
     let session = attribute("sid").and_then(|sid| u64::from_str_radix(sid.trim_start_matches("0x"), 16).ok());
     Some(ClientConnectionStats {
@@ -202,7 +216,10 @@ pub(crate) fn parse_member_list(response: &str) -> Option<(Sid, EnsembleConfig)>
 pub fn fuzz_survey(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let attributes = ServerStats::read(&text, &text, &text);
-    assert!(attributes.monitored.len() <= text.lines().count() + 1, "each value needs at least one line");
+    assert!(
+        attributes.monitored.len() <= text.lines().count() + 1,
+        "each value needs at least one line"
+    );
     text.lines().filter_map(client).for_each(drop);
     drop(parse_member_list(&text));
 }
@@ -215,14 +232,27 @@ mod tests {
     fn statistics_are_parsed_from_server_output() {
         let summary = "Zookeeper version: 3.9.5-abc, built on 2024\nLatency min/avg/max: 0/0.7143/18\nReceived: 372\n\
                        Sent: 397\nConnections: 1\nOutstanding: 0\nZxid: 0x2000000ca\nMode: leader\nNode count: 31\n";
-        assert_eq!(ServerStats::read(summary, "", "datadir_size: 10\nlogdir_size: 10\n").disk_bytes, Some(10));
-        let attributes = ServerStats::read(summary, "zk_global_sessions\t4\n", "datadir_size: 10\nlogdir_size: 32\n");
+        assert_eq!(
+            ServerStats::read(summary, "", "datadir_size: 10\nlogdir_size: 10\n").disk_bytes,
+            Some(10)
+        );
+        let attributes = ServerStats::read(
+            summary,
+            "zk_global_sessions\t4\n",
+            "datadir_size: 10\nlogdir_size: 32\n",
+        );
         assert_eq!(
             (attributes.mode.as_str(), attributes.version.as_str(), attributes.zxid),
             ("leader", "3.9.5-abc", 0x2_0000_00ca)
         );
-        assert_eq!((attributes.latency_ms, attributes.received, attributes.nodes), ((0.7143, 18), 372, 31));
-        assert_eq!((attributes.monitored["global_sessions"].as_str(), attributes.disk_bytes), ("4", Some(42)));
+        assert_eq!(
+            (attributes.latency_ms, attributes.received, attributes.nodes),
+            ((0.7143, 18), 372, 31)
+        );
+        assert_eq!(
+            (attributes.monitored["global_sessions"].as_str(), attributes.disk_bytes),
+            ("4", Some(42))
+        );
         assert_eq!(ServerStats::read("", "", "").mode, "");
     }
 
@@ -241,7 +271,10 @@ mod tests {
         assert_eq!(known, Some(expected));
         let v6 = client(" /[0:0:0:0:0:0:0:1]:5[1](queued=0,recved=1,sent=0)").map(|one| one.address);
         assert_eq!(v6.as_deref(), Some("[0:0:0:0:0:0:0:1]:5"));
-        assert_eq!(client(" /10.0.0.1:5[1](queued=0,recved=1,sent=0)").map(|one| one.session), Some(0));
+        assert_eq!(
+            client(" /10.0.0.1:5[1](queued=0,recved=1,sent=0)").map(|one| one.session),
+            Some(0)
+        );
         assert_eq!(client(""), None);
     }
 }

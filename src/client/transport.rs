@@ -34,7 +34,10 @@ pub struct Tls {
 impl Tls {
     /// Calls `settings` for each connection, so that it can return renewed certificates.
     pub fn from_fn(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static) -> Tls {
-        Tls { settings: Arc::new(settings), describe: rustls::Error::to_string }
+        Tls {
+            settings: Arc::new(settings),
+            describe: rustls::Error::to_string,
+        }
     }
 
     fn handshake(&self, socket: TcpStream, host: &str) -> io::Result<Stream> {
@@ -95,7 +98,10 @@ impl fmt::Debug for Tls {
 /// message for the user, since only the caller knows which options the user can change.
 #[cfg(feature = "tls")]
 pub fn enable(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static, describe: Describe) {
-    let _ = PROCESS_WIDE.set(Tls { settings: Arc::new(settings), describe });
+    let _ = PROCESS_WIDE.set(Tls {
+        settings: Arc::new(settings),
+        describe,
+    });
 }
 
 /// Returns the process-wide TLS settings, or `None` if TLS is not enabled.
@@ -122,7 +128,10 @@ pub fn server_name(host: &str) -> io::Result<ServerName<'static>> {
 #[cfg(feature = "tls")]
 pub fn explain(error: &io::Error) -> Option<String> {
     let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
-    Some(format!("TLS: {}", process_wide().map_or_else(|| error.to_string(), |tls| (tls.describe)(error))))
+    Some(format!(
+        "TLS: {}",
+        process_wide().map_or_else(|| error.to_string(), |tls| (tls.describe)(error))
+    ))
 }
 
 /// Connects to the first address of `server` that accepts. `timeout` applies to each attempt, and to each read and write.
@@ -162,7 +171,9 @@ impl Stream {
 
     /// Like [`open`](Stream::open), with the given TLS settings.
     pub(crate) fn open_with(socket: TcpStream, host: &str, tls: Option<&Tls>) -> io::Result<Stream> {
-        let Some(tls) = tls else { return Ok(Stream::Plain(socket)) };
+        let Some(tls) = tls else {
+            return Ok(Stream::Plain(socket));
+        };
         tls.handshake(socket, host)
     }
 

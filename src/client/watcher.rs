@@ -48,7 +48,13 @@ impl Client {
     /// If the path is invalid, or the server rejects the watch.
     pub async fn watch(&self, path: &str, scope: WatchScope) -> Result<Watcher, ClientError> {
         let events = self.listen(&self.chroot(path)?, Some(scope as i32));
-        let mut watcher = Watcher { client: self.clone(), path: path.to_owned(), scope, events, connection: 0 };
+        let mut watcher = Watcher {
+            client: self.clone(),
+            path: path.to_owned(),
+            scope,
+            events,
+            connection: 0,
+        };
         watcher.register(self).await?;
         Ok(watcher)
     }
@@ -103,7 +109,10 @@ impl Watcher {
     async fn register(&mut self, client: &Client) -> Result<(), ClientError> {
         client.connected().await?;
         let connection = client.connection_count();
-        let request = AddWatchRequest { path: Some(self.path.as_str().into()), mode: self.scope as i32 };
+        let request = AddWatchRequest {
+            path: Some(self.path.as_str().into()),
+            mode: self.scope as i32,
+        };
         client.read(&Request::AddWatch(request), &self.path).await?;
         self.connection = connection;
         Ok(())

@@ -29,8 +29,13 @@ pub enum WatchKind {
 }
 
 impl WatchKind {
-    const ALL: [WatchKind; 5] =
-        [WatchKind::Data, WatchKind::Exist, WatchKind::Child, WatchKind::Persistent, WatchKind::Recursive];
+    const ALL: [WatchKind; 5] = [
+        WatchKind::Data,
+        WatchKind::Exist,
+        WatchKind::Child,
+        WatchKind::Persistent,
+        WatchKind::Recursive,
+    ];
 
     /// Returns the kinds that a removeWatches watcher type selects.
     pub fn of_type(watcher_type: i32) -> &'static [WatchKind] {
@@ -60,7 +65,9 @@ pub enum Change {
 impl Change {
     /// Decodes the wire value.
     pub fn from_wire(number: i32) -> Option<Change> {
-        [Change::Created, Change::Deleted, Change::Data, Change::Children].into_iter().find(|one| *one as i32 == number)
+        [Change::Created, Change::Deleted, Change::Data, Change::Children]
+            .into_iter()
+            .find(|one| *one as i32 == number)
     }
 
     /// Returns the one-time watches that this change fires.
@@ -90,13 +97,18 @@ impl Watches {
 
     /// Returns whether `path` has a watch of a kind that is not in `kinds`.
     pub(crate) fn has_other(&self, kinds: &[WatchKind], path: &str) -> bool {
-        self.0.iter().any(|(kind, paths)| !kinds.contains(kind) && paths.contains(path))
+        self.0
+            .iter()
+            .any(|(kind, paths)| !kinds.contains(kind) && paths.contains(path))
     }
 
     /// Removes the one-time watches that a notification fires, and returns its kind of change.
     pub fn on_event(&mut self, event: &WatcherEvent<'_>) -> Option<Change> {
         let change = Change::from_wire(event.event)?;
-        change.fired_kinds().iter().for_each(|kind| self.remove(*kind, &event.path));
+        change
+            .fired_kinds()
+            .iter()
+            .for_each(|kind| self.remove(*kind, &event.path));
         Some(change)
     }
 
@@ -128,7 +140,12 @@ fn request(relative_zxid: i64, piece: [Vec<Option<Cow<'_, str>>>; WatchKind::ALL
     let [data, exist, child, persistent, recursive] = piece;
     let (data_watches, exist_watches, child_watches) = (Some(data), Some(exist), Some(child));
     if persistent.is_empty() && recursive.is_empty() {
-        return Request::SetWatches(SetWatches { relative_zxid, data_watches, exist_watches, child_watches });
+        return Request::SetWatches(SetWatches {
+            relative_zxid,
+            data_watches,
+            exist_watches,
+            child_watches,
+        });
     }
     Request::SetWatches2(SetWatches2 {
         relative_zxid,
@@ -159,11 +176,19 @@ mod tests {
         assert_eq!(watches.on_event(&event(Change::Children)), Some(Change::Children));
         assert_eq!(
             kinds(&watches, "/a"),
-            [WatchKind::Data, WatchKind::Exist, WatchKind::Persistent, WatchKind::Recursive]
+            [
+                WatchKind::Data,
+                WatchKind::Exist,
+                WatchKind::Persistent,
+                WatchKind::Recursive
+            ]
         );
         watches.on_event(&event(Change::Data));
         assert_eq!(kinds(&watches, "/a"), [WatchKind::Persistent, WatchKind::Recursive]);
-        assert!(matches!(watches.requests(7)[..], [Request::SetWatches2(SetWatches2 { relative_zxid: 7, .. })]));
+        assert!(matches!(
+            watches.requests(7)[..],
+            [Request::SetWatches2(SetWatches2 { relative_zxid: 7, .. })]
+        ));
         watches.remove(WatchKind::Persistent, "/a");
         watches.remove(WatchKind::Recursive, "/a");
         assert!(watches.requests(7).is_empty());
@@ -175,7 +200,11 @@ mod tests {
         (0..10_000).for_each(|number| watches.add(WatchKind::Data, &format!("/a-rather-long-parent/node-{number:08}")));
         let (mut count, requests) = (0, watches.requests(1));
         for request in &requests {
-            let Request::SetWatches(SetWatches { data_watches: Some(paths), .. }) = request else {
+            let Request::SetWatches(SetWatches {
+                data_watches: Some(paths),
+                ..
+            }) = request
+            else {
                 panic!("{request:?}")
             };
             assert!(paths.iter().flatten().map(|path| path.len()).sum::<usize>() <= BATCH_BYTES);

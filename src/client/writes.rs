@@ -35,14 +35,22 @@ pub struct CreateOptions {
 
 impl From<CreateMode> for CreateOptions {
     fn from(mode: CreateMode) -> CreateOptions {
-        CreateOptions { mode, acl: None, ttl: None, parents: None }
+        CreateOptions {
+            mode,
+            acl: None,
+            ttl: None,
+            parents: None,
+        }
     }
 }
 
 impl CreateOptions {
     /// Uses this ACL instead of the client's default.
     pub fn acl(self, acl: impl Into<Vec<Acl<'static>>>) -> CreateOptions {
-        CreateOptions { acl: Some(acl.into()), ..self }
+        CreateOptions {
+            acl: Some(acl.into()),
+            ..self
+        }
     }
 
     /// Lets the server delete the znode once it has no children and has not been changed for `ttl`. This needs a
@@ -57,7 +65,10 @@ impl CreateOptions {
     /// The ancestors are separate writes, which remain if the create or its transaction fails. That transaction must not
     /// create any of them itself.
     pub fn parents(self, mode: CreateMode) -> CreateOptions {
-        CreateOptions { parents: Some(mode), ..self }
+        CreateOptions {
+            parents: Some(mode),
+            ..self
+        }
     }
 }
 
@@ -99,7 +110,9 @@ impl Client {
     pub async fn set_data(&self, path: &str, data: &[u8], version: Option<i32>) -> Result<Stat, ClientError> {
         validate(path)?;
         self.connected().await?;
-        self.set(path, data, version.unwrap_or(ANY_VERSION)).await.map_err(|failure| self.error(failure, path))
+        self.set(path, data, version.unwrap_or(ANY_VERSION))
+            .await
+            .map_err(|failure| self.error(failure, path))
     }
 
     /// Replaces a znode's ACL, and returns its new metadata. If `version` is given, the ACL must have that version.
@@ -108,7 +121,11 @@ impl Client {
     /// Like [`create_znode`](Client::create_znode), for example [`Code::InvalidAcl`].
     pub async fn set_acl(&self, path: &str, acl: &[Acl<'_>], version: Option<i32>) -> Result<Stat, ClientError> {
         let version = version.unwrap_or(ANY_VERSION);
-        let request = Request::SetAcl(SetAclRequest { path: Some(path.into()), acl: Some(acl.to_vec()), version });
+        let request = Request::SetAcl(SetAclRequest {
+            path: Some(path.into()),
+            acl: Some(acl.to_vec()),
+            version,
+        });
         Ok(decoded::<SetAclResponse>(&self.write(&request, path).await?, path)?.stat)
     }
 
@@ -117,13 +134,22 @@ impl Client {
     /// # Errors
     /// Like [`create_znode`](Client::create_znode), for example [`Code::NoNode`] or [`Code::NotEmpty`].
     pub async fn delete(&self, path: &str, version: Option<i32>) -> Result<(), ClientError> {
-        let request = DeleteRequest { path: Some(path.into()), version: version.unwrap_or(ANY_VERSION) };
+        let request = DeleteRequest {
+            path: Some(path.into()),
+            version: version.unwrap_or(ANY_VERSION),
+        };
         self.write(&Request::Delete(request), path).await.map(drop)
     }
 
     /// Starts a transaction.
     pub fn transaction(&self) -> Transaction<'_> {
-        Transaction { client: self, ops: Vec::new(), paths: Vec::new(), parents: BTreeMap::new(), invalid: None }
+        Transaction {
+            client: self,
+            ops: Vec::new(),
+            paths: Vec::new(),
+            parents: BTreeMap::new(),
+            invalid: None,
+        }
     }
 
     /// Sends a write, and returns the body of its reply.
@@ -131,19 +157,32 @@ impl Client {
         validate(path)?;
         // Waiting first separates an unreachable ensemble from a write whose outcome is unknown.
         self.connected().await?;
-        self.request(request).await.map(|reply| reply.record).map_err(|failure| self.error(failure, path))
+        self.request(request)
+            .await
+            .map(|reply| reply.record)
+            .map_err(|failure| self.error(failure, path))
     }
 }
 
 impl<'a> Transaction<'a> {
     /// Creates a znode.
     pub fn create(mut self, path: &str, data: &'a [u8], options: impl Into<CreateOptions>) -> Transaction<'a> {
-        let CreateOptions { mode, acl, ttl, parents } = options.into();
+        let CreateOptions {
+            mode,
+            acl,
+            ttl,
+            parents,
+        } = options.into();
         if let Some(parent_mode) = parents {
             self.add_parent(&as_created(path, mode as i32), parent_mode);
         }
         let acl = Some(acl.unwrap_or_else(|| self.client.default_acl()));
-        let request = CreateRequest { path: Some(path.to_owned().into()), data: Some(data), acl, flags: mode as i32 };
+        let request = CreateRequest {
+            path: Some(path.to_owned().into()),
+            data: Some(data),
+            acl,
+            flags: mode as i32,
+        };
         let op = match (mode, ttl) {
             (CreateMode::Container, None) => MultiOp::CreateContainer(request),
             (CreateMode::Persistent, Some(ttl)) => with_ttl(request, TTL_FLAGS, ttl),
@@ -161,20 +200,36 @@ impl<'a> Transaction<'a> {
         let version = version.unwrap_or(ANY_VERSION);
         self.push(
             path,
-            MultiOp::SetData(SetDataRequest { path: Some(path.to_owned().into()), data: Some(data), version }),
+            MultiOp::SetData(SetDataRequest {
+                path: Some(path.to_owned().into()),
+                data: Some(data),
+                version,
+            }),
         )
     }
 
     /// Deletes a znode.
     pub fn delete(self, path: &str, version: Option<i32>) -> Transaction<'a> {
         let version = version.unwrap_or(ANY_VERSION);
-        self.push(path, MultiOp::Delete(DeleteRequest { path: Some(path.to_owned().into()), version }))
+        self.push(
+            path,
+            MultiOp::Delete(DeleteRequest {
+                path: Some(path.to_owned().into()),
+                version,
+            }),
+        )
     }
 
     /// Requires that a znode exists with this version.
     pub fn check(self, path: &str, version: Option<i32>) -> Transaction<'a> {
         let version = version.unwrap_or(ANY_VERSION);
-        self.push(path, MultiOp::Check(CheckVersionRequest { path: Some(path.to_owned().into()), version }))
+        self.push(
+            path,
+            MultiOp::Check(CheckVersionRequest {
+                path: Some(path.to_owned().into()),
+                version,
+            }),
+        )
     }
 
     /// Applies the operations, and returns the result of each.
@@ -189,7 +244,11 @@ impl<'a> Transaction<'a> {
         let mut retries = 0..self.parents.len() + PARENT_RETRIES_MAX;
         loop {
             self.client.connected().await?;
-            let ops = if self.parents.is_empty() { take(&mut self.ops) } else { self.ops.clone() };
+            let ops = if self.parents.is_empty() {
+                take(&mut self.ops)
+            } else {
+                self.ops.clone()
+            };
             match self.client.multi(ops).await {
                 Ok((outcomes, _)) => return Ok(outcomes),
                 Err(MultiError::Refused { op, code }) => match self.parents.get(&op) {
@@ -213,7 +272,10 @@ impl<'a> Transaction<'a> {
         if !matches!(mode, CreateMode::Persistent | CreateMode::Container) {
             self.invalid.get_or_insert(self.ops.len());
         }
-        self.parents.insert(self.ops.len(), (parent(&self.client.root().absolute(path)).to_owned(), mode));
+        self.parents.insert(
+            self.ops.len(),
+            (parent(&self.client.root().absolute(path)).to_owned(), mode),
+        );
     }
 
     fn push(mut self, path: &str, op: MultiOp<'a>) -> Transaction<'a> {
@@ -228,5 +290,11 @@ impl<'a> Transaction<'a> {
 
 fn with_ttl(request: CreateRequest<'_>, flags: i32, ttl: Duration) -> MultiOp<'_> {
     let CreateRequest { path, data, acl, .. } = request;
-    MultiOp::CreateTtl(CreateTtlRequest { path, data, acl, flags, ttl_ms: millis(ttl) })
+    MultiOp::CreateTtl(CreateTtlRequest {
+        path,
+        data,
+        acl,
+        flags,
+        ttl_ms: millis(ttl),
+    })
 }

@@ -72,11 +72,31 @@ pub fn diagnose(server: &Address, wanted: Port, tls: Option<&Tls>) -> Option<Dia
         Port::Client => "use the client port (clientPort, usually 2181)",
         Port::Admin => "use the admin port (admin.serverPort, usually 8080)",
     };
-    let certain = |cause, advice| Some(Diagnosis { cause, advice, is_certain: true });
-    let likely = |cause| Some(Diagnosis { cause, advice: use_port, is_certain: false });
-    let Findings { response, speaks_tls, has_closed } = probe(server, tls)?;
+    let certain = |cause, advice| {
+        Some(Diagnosis {
+            cause,
+            advice,
+            is_certain: true,
+        })
+    };
+    let likely = |cause| {
+        Some(Diagnosis {
+            cause,
+            advice: use_port,
+            is_certain: false,
+        })
+    };
+    let Findings {
+        response,
+        speaks_tls,
+        has_closed,
+    } = probe(server, tls)?;
     let tls_mismatch = |cause, likely_cause, advice| {
-        Some(Diagnosis { cause: if has_closed { likely_cause } else { cause }, advice, is_certain: !has_closed })
+        Some(Diagnosis {
+            cause: if has_closed { likely_cause } else { cause },
+            advice,
+            is_certain: !has_closed,
+        })
     };
     match (response, wanted) {
         (Response::Tls, _) => tls_mismatch(
@@ -84,9 +104,10 @@ pub fn diagnose(server: &Address, wanted: Port, tls: Option<&Tls>) -> Option<Dia
             "this port probably requires TLS",
             "pass --tls with the server's CA certificate",
         ),
-        (Response::Http, Port::Client) => {
-            certain("this is an HTTP port, such as the admin port or the metrics port", use_port)
-        }
+        (Response::Http, Port::Client) => certain(
+            "this is an HTTP port, such as the admin port or the metrics port",
+            use_port,
+        ),
         (Response::Srvr, Port::Admin) => certain("this is a client port", use_port),
         (Response::Srvr | Response::Http, _) if tls.is_some() && !speaks_tls => tls_mismatch(
             "this port does not use TLS",
@@ -123,7 +144,11 @@ fn probe(server: &Address, tls: Option<&Tls>) -> Option<Findings> {
         Response::Unknown | Response::Silent => false,
     };
     if !may_speak_tls {
-        return Some(Findings { response: plain, speaks_tls: false, has_closed: false });
+        return Some(Findings {
+            response: plain,
+            speaks_tls: false,
+            has_closed: false,
+        });
     }
     let request = client_hello(&server.host)?;
     let hello = exchange(connect(server)?, &request).ok()?;
@@ -132,13 +157,22 @@ fn probe(server: &Address, tls: Option<&Tls>) -> Option<Findings> {
         (Response::Tls, Some(_)) => {
             let stream = Stream::open_with(connect(server)?, &server.host, tls).ok()?;
             // A server that rejects the client's certificate may close without an alert.
-            (exchange(stream, PROBE).ok().filter(|response| *response != Response::Closed)?, true)
+            (
+                exchange(stream, PROBE)
+                    .ok()
+                    .filter(|response| *response != Response::Closed)?,
+                true,
+            )
         }
         // A slow handshake must not be taken for a port without TLS. A quorum port may wait for more bytes.
         (Response::Silent, _) if plain != Response::Closed => (Response::Silent, false),
         _ => (plain != Response::Tls).then_some((plain, false))?,
     };
-    Some(Findings { response, speaks_tls, has_closed: [plain, hello].contains(&Response::Closed) })
+    Some(Findings {
+        response,
+        speaks_tls,
+        has_closed: [plain, hello].contains(&Response::Closed),
+    })
 }
 
 fn connect(server: &Address) -> Option<TcpStream> {
@@ -170,10 +204,19 @@ fn client_hello(host: &str) -> Option<Vec<u8>> {
     use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let settings = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;
-    let settings = Arc::new(settings.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
+    let settings = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .ok()?;
+    let settings = Arc::new(
+        settings
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth(),
+    );
     let mut hello = Vec::new();
-    ClientConnection::new(settings, transport::server_name(host).ok()?).ok()?.write_tls(&mut hello).ok()?;
+    ClientConnection::new(settings, transport::server_name(host).ok()?)
+        .ok()?
+        .write_tls(&mut hello)
+        .ok()?;
     Some(hello)
 }
 

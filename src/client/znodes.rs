@@ -86,17 +86,29 @@ pub fn create(path: impl Into<String>, data: &[u8], mode: CreateMode) -> MultiOp
 }
 
 fn create_request<'a>(path: String, data: &'a [u8], mode: CreateMode, acl: Vec<Acl<'a>>) -> CreateRequest<'a> {
-    CreateRequest { path: Some(path.into()), data: Some(data), acl: Some(acl), flags: mode as i32 }
+    CreateRequest {
+        path: Some(path.into()),
+        data: Some(data),
+        acl: Some(acl),
+        flags: mode as i32,
+    }
 }
 
 /// Builds a delete operation for a multi, for any version.
 pub fn delete(path: impl Into<String>) -> MultiOp<'static> {
-    MultiOp::Delete(DeleteRequest { path: Some(Cow::Owned(path.into())), version: -1 })
+    MultiOp::Delete(DeleteRequest {
+        path: Some(Cow::Owned(path.into())),
+        version: -1,
+    })
 }
 
 /// Builds a setData operation for a multi, conditional on `version`.
 pub fn set<'a>(path: &'a str, data: &'a [u8], version: i32) -> MultiOp<'a> {
-    MultiOp::SetData(SetDataRequest { path: Some(path.into()), data: Some(data), version })
+    MultiOp::SetData(SetDataRequest {
+        path: Some(path.into()),
+        data: Some(data),
+        version,
+    })
 }
 
 /// Decodes the body of a reply. `path` is used in the error.
@@ -138,7 +150,11 @@ impl Client {
         self.connected().await?;
         let pause_ms = (self.timeout_ms().unwrap_or_default() / READ_PAUSE_DIVISOR).min(READ_PAUSE_MAX_MS);
         // A closed client has no driver that would end the pause.
-        future::or(self.wait_for_state(State::is_final), self.sleep_until(self.now().plus(pause_ms))).await;
+        future::or(
+            self.wait_for_state(State::is_final),
+            self.sleep_until(self.now().plus(pause_ms)),
+        )
+        .await;
         Ok(())
     }
 
@@ -163,7 +179,11 @@ impl Client {
         paths: &[String],
     ) -> Vec<Result<Option<Reply>, ClientError>> {
         let mut answers = Vec::with_capacity(requests.len());
-        for ((request, path), answer) in requests.iter().zip(paths).zip(self.request_all_with(requests, suffix).await) {
+        for ((request, path), answer) in requests
+            .iter()
+            .zip(paths)
+            .zip(self.request_all_with(requests, suffix).await)
+        {
             answers.push(match answer {
                 Ok(reply) => Ok(Some(reply)),
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => Ok(None),
@@ -180,10 +200,18 @@ impl Client {
     /// # Errors
     /// If the server rejects the request, or no server responds.
     pub async fn get(&self, path: &str, watch: bool) -> Result<Option<Znode>, ClientError> {
-        let request = Request::GetData(GetDataRequest { path: path.into(), watch });
-        let Some(reply) = self.read(&request, path).await? else { return Ok(None) };
+        let request = Request::GetData(GetDataRequest {
+            path: path.into(),
+            watch,
+        });
+        let Some(reply) = self.read(&request, path).await? else {
+            return Ok(None);
+        };
         let response: GetDataResponse<'_> = decoded(&reply.record, path)?;
-        Ok(Some(Znode { data: response.data.unwrap_or_default().to_vec(), stat: response.stat }))
+        Ok(Some(Znode {
+            data: response.data.unwrap_or_default().to_vec(),
+            stat: response.stat,
+        }))
     }
 
     /// Returns a znode's metadata, or `None` if it does not exist. If `watch` is true, watches for its creation,
@@ -192,8 +220,13 @@ impl Client {
     /// # Errors
     /// If the server rejects the request, or no server responds.
     pub async fn exists(&self, path: &str, watch: bool) -> Result<Option<Stat>, ClientError> {
-        let request = Request::Exists(ExistsRequest { path: path.into(), watch });
-        let Some(reply) = self.read(&request, path).await? else { return Ok(None) };
+        let request = Request::Exists(ExistsRequest {
+            path: path.into(),
+            watch,
+        });
+        let Some(reply) = self.read(&request, path).await? else {
+            return Ok(None);
+        };
         Ok(Some(decoded::<ExistsResponse>(&reply.record, path)?.stat))
     }
 
@@ -202,8 +235,13 @@ impl Client {
     /// # Errors
     /// If the server rejects the request, or no server responds.
     pub async fn children(&self, path: &str, watch: bool) -> Result<Option<Vec<String>>, ClientError> {
-        let request = Request::GetChildren(GetChildrenRequest { path: path.into(), watch });
-        let Some(reply) = self.read(&request, path).await? else { return Ok(None) };
+        let request = Request::GetChildren(GetChildrenRequest {
+            path: path.into(),
+            watch,
+        });
+        let Some(reply) = self.read(&request, path).await? else {
+            return Ok(None);
+        };
         let response: GetChildrenResponse<'_> = decoded(&reply.record, path)?;
         Ok(Some(response.children.into_iter().map(Cow::into_owned).collect()))
     }
@@ -214,11 +252,18 @@ impl Client {
     /// If the server rejects the request, or no server responds.
     pub async fn get_acl(&self, path: &str) -> Result<Option<(Vec<Acl<'static>>, Stat)>, ClientError> {
         let request = Request::GetAcl(GetAclRequest { path: path.into() });
-        let Some(reply) = self.read(&request, path).await? else { return Ok(None) };
+        let Some(reply) = self.read(&request, path).await? else {
+            return Ok(None);
+        };
         let response: GetAclResponse<'_> = decoded(&reply.record, path)?;
         let owned = |text: Option<Cow<'_, str>>| text.map(|text| Cow::Owned(text.into_owned()));
-        let entry =
-            |acl: Acl<'_>| Acl { perms: acl.perms, id: Id { scheme: owned(acl.id.scheme), id: owned(acl.id.id) } };
+        let entry = |acl: Acl<'_>| Acl {
+            perms: acl.perms,
+            id: Id {
+                scheme: owned(acl.id.scheme),
+                id: owned(acl.id.id),
+            },
+        };
         Ok(Some((response.acl.into_iter().map(entry).collect(), response.stat)))
     }
 
@@ -227,7 +272,14 @@ impl Client {
     /// # Errors
     /// If the server rejects the request, or no server responds.
     pub async fn sync(&self, path: &str) -> Result<(), ClientError> {
-        self.read(&Request::Sync(SyncRequest { path: Some(path.into()) }), path).await.map(drop)
+        self.read(
+            &Request::Sync(SyncRequest {
+                path: Some(path.into()),
+            }),
+            path,
+        )
+        .await
+        .map(drop)
     }
 
     /// Applies the operations atomically. Returns the result of each, and the zxid.
@@ -237,9 +289,15 @@ impl Client {
     #[doc(hidden)]
     pub async fn multi(&self, ops: Vec<MultiOp<'_>>) -> Result<(Vec<OpOutcome>, i64), MultiError> {
         if let Some(op) = ops.iter().position(is_invalid_in_op) {
-            return Err(MultiError::Refused { op, code: Code::BadArguments.to_i32() });
+            return Err(MultiError::Refused {
+                op,
+                code: Code::BadArguments.to_i32(),
+            });
         }
-        let undecodable = MultiError::Refused { op: 0, code: Code::MarshallingError.to_i32() };
+        let undecodable = MultiError::Refused {
+            op: 0,
+            code: Code::MarshallingError.to_i32(),
+        };
         let reply = match self.request(&Request::Multi(MultiRequest { ops })).await {
             Ok(reply) => reply,
             Err(Failure::Code(code)) => return Err(MultiError::Refused { op: 0, code }),
@@ -252,8 +310,11 @@ impl Client {
             MultiResult::Error(code) if *code != 0 => Some(*code),
             _ => None,
         };
-        if let Some((op, code)) =
-            response.results.iter().enumerate().find_map(|(op, result)| Some((op, failed(result)?)))
+        if let Some((op, code)) = response
+            .results
+            .iter()
+            .enumerate()
+            .find_map(|(op, result)| Some((op, failed(result)?)))
         {
             return Err(MultiError::Refused { op, code });
         }
@@ -281,13 +342,19 @@ impl Client {
     /// The same as [`request`](Client::request).
     #[doc(hidden)]
     pub async fn create(&self, path: &str, data: &[u8], mode: CreateMode) -> Result<(Box<str>, Stat), Failure> {
-        self.send_create(path, data, mode).await.inspect(|(path, _)| self.note_created(path))
+        self.send_create(path, data, mode)
+            .await
+            .inspect(|(path, _)| self.note_created(path))
     }
 
     async fn send_create(&self, path: &str, data: &[u8], mode: CreateMode) -> Result<(Box<str>, Stat), Failure> {
         let request = create_request(path.to_owned(), data, mode, self.default_acl());
         let is_container = mode == CreateMode::Container;
-        let request = if is_container { Request::CreateContainer(request) } else { Request::Create2(request) };
+        let request = if is_container {
+            Request::CreateContainer(request)
+        } else {
+            Request::Create2(request)
+        };
         let reply = self.request(&request).await?;
         let response: Create2Response<'_> =
             decode(&reply.record).map_err(|_| Failure::Code(Code::MarshallingError.to_i32()))?;
@@ -300,7 +367,11 @@ impl Client {
     /// The same as [`request`](Client::request).
     #[doc(hidden)]
     pub async fn set(&self, path: &str, data: &[u8], version: i32) -> Result<Stat, Failure> {
-        let request = SetDataRequest { path: Some(path.into()), data: Some(data), version };
+        let request = SetDataRequest {
+            path: Some(path.into()),
+            data: Some(data),
+            version,
+        };
         let reply = self.request(&Request::SetData(request)).await?;
         let response: SetDataResponse =
             decode(&reply.record).map_err(|_| Failure::Code(Code::MarshallingError.to_i32()))?;
@@ -312,7 +383,15 @@ impl Client {
     /// # Errors
     /// If the server rejects the request. A missing znode is not an error.
     pub async fn remove(&self, path: &str) -> Result<(), ClientError> {
-        self.read(&Request::Delete(DeleteRequest { path: Some(path.into()), version: -1 }), path).await.map(drop)
+        self.read(
+            &Request::Delete(DeleteRequest {
+                path: Some(path.into()),
+                version: -1,
+            }),
+            path,
+        )
+        .await
+        .map(drop)
     }
 
     /// Creates an empty znode unless it exists, and any missing ancestors, including the chroot.
@@ -378,7 +457,11 @@ impl Client {
 
     /// Returns the error for a request that its session did not outlive.
     pub(crate) fn session_error(&self) -> ClientError {
-        if self.state() == State::AuthFailed { ClientError::AuthFailed } else { ClientError::SessionExpired }
+        if self.state() == State::AuthFailed {
+            ClientError::AuthFailed
+        } else {
+            ClientError::SessionExpired
+        }
     }
 
     /// Returns whether a znode exists, even if the client may not read it.

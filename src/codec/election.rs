@@ -39,14 +39,23 @@ pub fn encode_heartbeat((leader, epoch): (Sid, Epoch), stall: Millis, config: &s
 
 /// Returns the leader, the epoch and the stall of a heartbeat, or `None` for any other notification.
 pub fn to_heartbeat(wire: &wire::Notification<'_>) -> Option<((Sid, Epoch), Millis)> {
-    let term = (Sid::new(wire.leader.try_into().ok()?), Epoch::new(wire.epoch.try_into().ok()?));
+    let term = (
+        Sid::new(wire.leader.try_into().ok()?),
+        Epoch::new(wire.epoch.try_into().ok()?),
+    );
     (wire.state == HEARTBEAT_STATE).then_some((term, Millis::new(wire.zxid)))
 }
 
 /// Returns the sender's id and election addresses, or `None` if the id is not a valid server id.
 pub fn to_introduction(wire: wire::InitialMessage) -> Option<(Sid, Vec<DialAddress>)> {
-    let sid = u64::try_from(wire.sid).ok().filter(|_| wire.sid != NO_SID).map(Sid::new)?;
-    let address = |wire: wire::ElectionAddress| DialAddress { host: wire.host, port: wire.port };
+    let sid = u64::try_from(wire.sid)
+        .ok()
+        .filter(|_| wire.sid != NO_SID)
+        .map(Sid::new)?;
+    let address = |wire: wire::ElectionAddress| DialAddress {
+        host: wire.host,
+        port: wire.port,
+    };
     Some((sid, wire.addresses.into_iter().map(address).collect()))
 }
 
@@ -60,16 +69,30 @@ pub fn to_introduction(wire: wire::InitialMessage) -> Option<(Sid, Vec<DialAddre
 pub fn encode_introduction(me: Sid, member: &MemberSpec, out: &mut Vec<u8>) {
     let has_many = member.addresses.len() > 1;
     let addresses = member.addresses.iter();
-    let addresses = addresses.map(|at| wire::ElectionAddress { host: at.host.clone(), port: at.election_port });
+    let addresses = addresses.map(|at| wire::ElectionAddress {
+        host: at.host.clone(),
+        port: at.election_port,
+    });
     let sid = i64::try_from(me.to_u64()).expect("sids are not negative on the wire");
-    wire::encode_initial(&wire::InitialMessage { sid, addresses: addresses.collect() }, has_many, out);
+    wire::encode_initial(
+        &wire::InitialMessage {
+            sid,
+            addresses: addresses.collect(),
+        },
+        has_many,
+        out,
+    );
 }
 
 /// Converts a received notification. Returns `None` if the sender's state is unknown; Java ignores those too.
 pub fn to_notification(wire: &wire::Notification<'_>) -> Option<Notification> {
     Some(Notification {
         state: PeerState::from_wire(wire.state)?,
-        vote: Vote { leader: wire.leader, zxid: wire.zxid, epoch: wire.epoch },
+        vote: Vote {
+            leader: wire.leader,
+            zxid: wire.zxid,
+            epoch: wire.epoch,
+        },
         round: wire.round,
         version: wire.version,
         config: wire.config.as_deref().map(Into::into),
@@ -84,7 +107,15 @@ pub fn to_notification(wire: &wire::Notification<'_>) -> Option<Notification> {
 
 /// Appends a notification with its length prefix.
 pub fn encode_notification(notification: &Notification, out: &mut Vec<u8>) {
-    let Notification { state, vote, round, version, ref config, is_ringkeeper, holds } = *notification;
+    let Notification {
+        state,
+        vote,
+        round,
+        version,
+        ref config,
+        is_ringkeeper,
+        holds,
+    } = *notification;
     let (capabilities, ensemble) = match holds {
         HeldData::Nothing => (0, None),
         HeldData::Data => (HAS_DATA, None),
@@ -119,17 +150,42 @@ mod tests {
 
     #[test]
     fn notifications_arrive_as_they_were_sent() {
-        let vote = Vote { leader: 3, zxid: 0x1_0000_0005, epoch: 1 };
+        let vote = Vote {
+            leader: 3,
+            zxid: 0x1_0000_0005,
+            epoch: 1,
+        };
         let config = Some("version=0".into());
         let holds = HeldData::Nothing;
-        let ours =
-            Notification { state: PeerState::Looking, vote, round: 7, version: 2, config, is_ringkeeper: true, holds };
-        let javas = Notification { vote: Vote::NONE, state: PeerState::Leading, is_ringkeeper: false, ..ours.clone() };
-        let with_data = Notification { holds: HeldData::Data, ..ours.clone() };
-        let named = Notification { holds: HeldData::DataOf(EnsembleId::new(u64::MAX)), ..ours.clone() };
+        let ours = Notification {
+            state: PeerState::Looking,
+            vote,
+            round: 7,
+            version: 2,
+            config,
+            is_ringkeeper: true,
+            holds,
+        };
+        let javas = Notification {
+            vote: Vote::NONE,
+            state: PeerState::Leading,
+            is_ringkeeper: false,
+            ..ours.clone()
+        };
+        let with_data = Notification {
+            holds: HeldData::Data,
+            ..ours.clone()
+        };
+        let named = Notification {
+            holds: HeldData::DataOf(EnsembleId::new(u64::MAX)),
+            ..ours.clone()
+        };
         for notification in [ours, javas, with_data, named] {
             let body = sent(&notification);
-            assert_eq!(to_notification(&wire::decode_notification(&body).unwrap()), Some(notification));
+            assert_eq!(
+                to_notification(&wire::decode_notification(&body).unwrap()),
+                Some(notification)
+            );
         }
     }
 
@@ -139,8 +195,17 @@ mod tests {
         let (term, stall) = ((Sid::new(3), Epoch::new(7)), Millis::new(99));
         encode_heartbeat(term, stall, "version=0", &mut out);
         let wire = wire::decode_notification(&out[HEADER_LEN..]).unwrap();
-        assert_eq!((to_heartbeat(&wire), to_notification(&wire)), (Some((term, stall)), None));
-        assert_eq!(to_heartbeat(&wire::Notification { state: PeerState::Leading.to_wire(), ..wire }), None);
+        assert_eq!(
+            (to_heartbeat(&wire), to_notification(&wire)),
+            (Some((term, stall)), None)
+        );
+        assert_eq!(
+            to_heartbeat(&wire::Notification {
+                state: PeerState::Leading.to_wire(),
+                ..wire
+            }),
+            None
+        );
     }
 
     #[test]
@@ -152,8 +217,13 @@ mod tests {
             let mut out = Vec::new();
             encode_introduction(me, member, &mut out);
             assert_eq!(out[..8], version.to_be_bytes());
-            let Ok(wire::Initial::Whole { message, .. }) = wire::split_initial(&out) else { panic!("whole") };
-            let expected = expected.iter().map(|(host, port)| DialAddress { host: (*host).into(), port: *port });
+            let Ok(wire::Initial::Whole { message, .. }) = wire::split_initial(&out) else {
+                panic!("whole")
+            };
+            let expected = expected.iter().map(|(host, port)| DialAddress {
+                host: (*host).into(),
+                port: *port,
+            });
             assert_eq!(to_introduction(message), Some((me, expected.collect())));
         }
     }
@@ -161,7 +231,13 @@ mod tests {
     #[test]
     fn invalid_server_ids_are_rejected() {
         for sid in [-1, i64::MIN, i64::MAX] {
-            assert_eq!(to_introduction(wire::InitialMessage { sid, addresses: Vec::new() }), None);
+            assert_eq!(
+                to_introduction(wire::InitialMessage {
+                    sid,
+                    addresses: Vec::new()
+                }),
+                None
+            );
         }
     }
 

@@ -73,7 +73,10 @@ pub fn read_one(path: &Path, options: TreeOptions, went_on: Zxid) -> Result<Impo
     let zxid = noted.map_or(Zxid::from_wire(newest), |noted| noted.zxid);
     let (tree, noted) = load(path, zxid, options).map_err(|problem| unreadable(path, problem))?;
     let replay = Replay::new(tree, noted, zxid, Vec::new());
-    Ok(ImportedState { went_on: Some(went_on.max(zxid)), ..replay.finish(path, [zxid.epoch(); 2]) })
+    Ok(ImportedState {
+        went_on: Some(went_on.max(zxid)),
+        ..replay.finish(path, [zxid.epoch(); 2])
+    })
 }
 
 /// Why ZooKeeper's files cannot be loaded.
@@ -115,7 +118,9 @@ pub fn files(dir: &Path, kind: &str) -> io::Result<Vec<(u64, PathBuf)>> {
 /// Returns whether the directory contains ZooKeeper snapshots or logs.
 pub fn has_files(dir: &Path) -> bool {
     let dir = version_dir(dir);
-    [SNAPSHOT, LOG].iter().any(|kind| files(&dir, kind).is_ok_and(|files| !files.is_empty()))
+    [SNAPSHOT, LOG]
+        .iter()
+        .any(|kind| files(&dir, kind).is_ok_and(|files| !files.is_empty()))
 }
 
 /// Reads ZooKeeper's data in `data_dir` and its log in `log_dir`, up to the transaction `upto`.
@@ -132,7 +137,9 @@ pub fn read(
     let list = |dir: &Path, kind| files(dir, kind).map_err(|error| unreadable(dir, error));
     let snapshots = list(&data_dir, SNAPSHOT)?;
     let (state, warnings) = newest_state(&snapshots, options, upto);
-    let Some((path, tree, noted)) = state else { return Err(no_snapshot(&data_dir, &warnings)) };
+    let Some((path, tree, noted)) = state else {
+        return Err(no_snapshot(&data_dir, &warnings));
+    };
     let epochs = epochs(&data_dir)?;
     let mut replay = Replay::new(tree, noted, upto, warnings);
     replay.logs(&list(&log_dir, LOG)?)?;
@@ -162,15 +169,24 @@ fn newest_state(
 
 fn no_snapshot(data_dir: &Path, warnings: &[String]) -> UnreadableData {
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    unreadable(data_dir, io::Error::other("found no readable snapshot. Check that this is the right directory"))
+    unreadable(
+        data_dir,
+        io::Error::other("found no readable snapshot. Check that this is the right directory"),
+    )
 }
 
 fn epochs(data_dir: &Path) -> Result<[Epoch; 2], UnreadableData> {
-    Ok([epoch(&data_dir.join(ACCEPTED_EPOCH))?, epoch(&data_dir.join(CURRENT_EPOCH))?])
+    Ok([
+        epoch(&data_dir.join(ACCEPTED_EPOCH))?,
+        epoch(&data_dir.join(CURRENT_EPOCH))?,
+    ])
 }
 
 fn unreadable(path: &Path, problem: impl Into<FileError>) -> UnreadableData {
-    UnreadableData { path: path.to_owned(), problem: problem.into() }
+    UnreadableData {
+        path: path.to_owned(),
+        problem: problem.into(),
+    }
 }
 
 /// Reads an epoch file. A missing file means epoch 0. Any other problem is an error, because a promised epoch must not
@@ -207,12 +223,20 @@ pub fn open(path: &Path, ending: &str) -> io::Result<Box<dyn Read>> {
 pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Option<RecordedDigest>), FileError> {
     let mut loader = TreeLoader::with_source(SnapshotSource::Leader, random::bits(), options, 0);
     let name = path.to_string_lossy();
-    let ending = [".gz", ".snappy"].into_iter().find(|ending| name.ends_with(ending)).unwrap_or_default();
+    let ending = [".gz", ".snappy"]
+        .into_iter()
+        .find(|ending| name.ends_with(ending))
+        .unwrap_or_default();
     let noted = read_snapshot(open(path, ending)?, |item| {
         match item {
             Item::Session { id, timeout_ms } => loader.session(id, timeout_ms),
             Item::Acl { key, list } => loader.acl(key, &list),
-            Item::Node { path, data, acl_key, stat } => {
+            Item::Node {
+                path,
+                data,
+                acl_key,
+                stat,
+            } => {
                 loader.node(&path, data, acl_key, stat).map_err(FileError::Tree)?;
             }
             Item::End => {}

@@ -74,7 +74,11 @@ pub enum FileError {
 
 impl From<io::Error> for FileError {
     fn from(error: io::Error) -> FileError {
-        if error.kind() == io::ErrorKind::UnexpectedEof { FileError::Truncated } else { FileError::Io(error) }
+        if error.kind() == io::ErrorKind::UnexpectedEof {
+            FileError::Truncated
+        } else {
+            FileError::Io(error)
+        }
     }
 }
 
@@ -111,7 +115,11 @@ fn header(magic: &[u8; 4], dbid: i64) -> [u8; HEADER_LEN] {
 fn read_header(source: &mut impl Read, magic: &[u8; 4]) -> Result<[u8; HEADER_LEN], FileError> {
     let mut header = [0; HEADER_LEN];
     source.read_exact(&mut header)?;
-    if header.starts_with(magic) { Ok(header) } else { Err(FileError::BadMagic) }
+    if header.starts_with(magic) {
+        Ok(header)
+    } else {
+        Err(FileError::BadMagic)
+    }
 }
 
 /// Reads an uncompressed snapshot and passes each item to `take`. Returns the recorded digest, if there is one.
@@ -153,7 +161,10 @@ pub fn read_snapshot(
     let (zxid, version, digest) = (reader.i64()?, reader.i32()?, reader.i64()?);
     check_seal(&mut reader, &mut sum, at + (SEAL_LEN + DIGEST_LEN) as u64)?;
     let is_known = version == DIGEST_VERSION && zxid != 0;
-    Ok(is_known.then(|| RecordedDigest { zxid: Zxid::from_wire(zxid), digest: digest.cast_unsigned() }))
+    Ok(is_known.then(|| RecordedDigest {
+        zxid: Zxid::from_wire(zxid),
+        digest: digest.cast_unsigned(),
+    }))
 }
 
 fn check_seal(reader: &mut Reader<'_>, sum: &mut Adler32, offset_bytes: u64) -> Result<(), FileError> {
@@ -178,7 +189,10 @@ impl<W: Write> SnapshotFile<W> {
     /// # Errors
     /// The write fails.
     pub fn begin(target: W) -> io::Result<SnapshotFile<W>> {
-        let mut file = SnapshotFile { target, sum: Adler32::new() };
+        let mut file = SnapshotFile {
+            target,
+            sum: Adler32::new(),
+        };
         file.write(&header(SNAPSHOT_MAGIC, SNAPSHOT_DBID))?;
         Ok(file)
     }
@@ -276,7 +290,12 @@ impl<R: Read> LogFile<R> {
     /// The file is not a ZooKeeper log.
     pub fn open(mut source: R) -> Result<LogFile<R>, FileError> {
         read_header(&mut source, LOG_MAGIC)?;
-        Ok(LogFile { source, entry: Vec::new(), offset_bytes: HEADER_LEN as u64, is_torn: false })
+        Ok(LogFile {
+            source,
+            entry: Vec::new(),
+            offset_bytes: HEADER_LEN as u64,
+            is_torn: false,
+        })
     }
 
     /// Returns the offset at which the last entry read ends.
@@ -355,7 +374,10 @@ mod tests {
     fn captured_snapshots_load_and_corruption_is_detected() {
         for file in testdata::snapshots() {
             let (nodes, noted) = read(&file).unwrap();
-            assert!(nodes > 5 && noted.is_some_and(|noted| noted.zxid == Zxid::from_wire(0x1_0000_0010)), "{noted:?}");
+            assert!(
+                nodes > 5 && noted.is_some_and(|noted| noted.zxid == Zxid::from_wire(0x1_0000_0010)),
+                "{noted:?}"
+            );
             for at in [17, 200, file.len() / 2] {
                 let mut damaged = file.clone();
                 damaged[at] ^= 1;
@@ -388,7 +410,11 @@ mod tests {
         assert_eq!(entries(&file), (all.clone(), false));
         let len: usize = HEADER_LEN + all.iter().map(|entry| entry.len() + 13).sum::<usize>();
         for cut in [1, 5, all[all.len() - 1].len()] {
-            assert_eq!(entries(&file[..len - cut]), (all[..all.len() - 1].to_vec(), true), "{cut} bytes are missing");
+            assert_eq!(
+                entries(&file[..len - cut]),
+                (all[..all.len() - 1].to_vec(), true),
+                "{cut} bytes are missing"
+            );
         }
         let mut damaged = file.clone();
         damaged[40] ^= 1;

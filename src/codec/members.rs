@@ -18,7 +18,9 @@ pub fn read_config(entry: &[u8]) -> Option<EnsembleConfig> {
     if entry.get(TYPE_AT..)?.first_chunk() != Some(&RECONFIG.to_be_bytes()) {
         return None;
     }
-    let TxnOp::Reconfig(set) = txn::decode(entry, None).ok()?.op else { return None };
+    let TxnOp::Reconfig(set) = txn::decode(entry, None).ok()?.op else {
+        return None;
+    };
     EnsembleConfig::parse(str::from_utf8(set.data.as_deref()?).ok()?).ok()
 }
 
@@ -29,8 +31,10 @@ mod tests {
 
     #[test]
     fn only_a_reconfig_carries_a_configuration() {
-        let (_, packet) =
-            testdata::from_leader().into_iter().find(|(name, _)| *name == "q15_PROPOSAL_reconfig").unwrap();
+        let (_, packet) = testdata::from_leader()
+            .into_iter()
+            .find(|(name, _)| *name == "q15_PROPOSAL_reconfig")
+            .unwrap();
         // Skip the packet's type, zxid and data length.
         let entry = &packet[16..];
         let config = read_config(entry).unwrap();

@@ -175,10 +175,16 @@ pub enum PacketError {
 /// The packet is invalid, or may not come from this side. The connection must then be closed.
 pub fn from_raw(raw: RawPacket, direction: Direction) -> Result<PeerPacket, PacketError> {
     let name = kind::name(raw.kind).ok_or(PacketError::Unknown(raw.kind))?;
-    let parts = PacketParts { name, zxid: Zxid::from_wire(raw.zxid), data: raw.data };
+    let parts = PacketParts {
+        name,
+        zxid: Zxid::from_wire(raw.zxid),
+        data: raw.data,
+    };
     let packet = match direction {
         _ if raw.kind == kind::CONTROL => {
-            return parts.read(|data| jute::decode(data)).map(|envelope| PeerPacket::Control(Box::new(envelope)));
+            return parts
+                .read(|data| jute::decode(data))
+                .map(|envelope| PeerPacket::Control(Box::new(envelope)));
         }
         Direction::FromLearner => from_learner(raw.kind, parts, raw.identities),
         Direction::FromLeader => from_leader(raw.kind, parts),
@@ -207,12 +213,18 @@ impl PacketParts {
     /// Decodes the packet's data, which must not be null.
     fn read<T>(&self, decode: impl FnOnce(&Bytes) -> Result<T, DecodeError>) -> Result<T, PacketError> {
         let data = self.data.as_ref().ok_or(PacketError::NoData(self.name))?;
-        decode(data).map_err(|source| PacketError::Data { name: self.name, source })
+        decode(data).map_err(|source| PacketError::Data {
+            name: self.name,
+            source,
+        })
     }
 
     fn check_protocol(&self, version: i32) -> Result<(), PacketError> {
         if version < PROTOCOL_VERSION {
-            return Err(PacketError::Protocol { name: self.name, version });
+            return Err(PacketError::Protocol {
+                name: self.name,
+                version,
+            });
         }
         Ok(())
     }
@@ -221,13 +233,25 @@ impl PacketParts {
     /// leader.
     fn entry(&self, entry: Bytes) -> Result<Bytes, PacketError> {
         if entry.len() < ENTRY_LEN_MIN {
-            let source = DecodeError::Short { needed_bytes: ENTRY_LEN_MIN, left_bytes: entry.len() };
-            return Err(PacketError::Data { name: self.name, source });
+            let source = DecodeError::Short {
+                needed_bytes: ENTRY_LEN_MIN,
+                left_bytes: entry.len(),
+            };
+            return Err(PacketError::Data {
+                name: self.name,
+                source,
+            });
         }
-        let zxid = entry[ENTRY_ZXID_AT..].first_chunk().expect("the header's length was checked");
+        let zxid = entry[ENTRY_ZXID_AT..]
+            .first_chunk()
+            .expect("the header's length was checked");
         let zxid = Zxid::from_wire(i64::from_be_bytes(*zxid));
         if zxid != self.zxid {
-            return Err(PacketError::OtherZxid { name: self.name, packet: self.zxid, entry: zxid });
+            return Err(PacketError::OtherZxid {
+                name: self.name,
+                packet: self.zxid,
+                entry: zxid,
+            });
         }
         Ok(entry)
     }
@@ -265,36 +289,67 @@ fn from_learner(
         kind::ACK_EPOCH => {
             let epoch = parts.read(|data| payload::decode_epoch(data))?;
             let current_epoch = (epoch != NO_EPOCH).then_some(Epoch::new(epoch.cast_unsigned()));
-            PeerPacket::Zab(Packet::AckEpoch { last: parts.zxid, current_epoch })
+            PeerPacket::Zab(Packet::AckEpoch {
+                last: parts.zxid,
+                current_epoch,
+            })
         }
         kind::ACK => PeerPacket::Zab(Packet::Ack { zxid: parts.zxid }),
         kind::PAUSE => PeerPacket::Zab(Packet::Paused),
         kind::PRIORITY => PeerPacket::Priority(Priority::new(parts.read(|data| jute::Reader::new(data).i32())?)),
         kind::PROBE => {
             let (target, is_reached) = parts.read(|data| payload::decode_probed(data))?;
-            PeerPacket::Probed { target: Sid::new(target.cast_unsigned()), is_reached }
+            PeerPacket::Probed {
+                target: Sid::new(target.cast_unsigned()),
+                is_reached,
+            }
         }
         kind::DIGEST => {
             let (difference, since) = parts.read(|data| payload::decode_digest(data))?;
             let (difference, since) = (difference.cast_unsigned(), Zxid::from_wire(since));
-            PeerPacket::DigestReport(DigestCheck { zxid: parts.zxid, difference, since })
+            PeerPacket::DigestReport(DigestCheck {
+                zxid: parts.zxid,
+                difference,
+                since,
+            })
         }
         kind::PING => {
             let touched = parts.read(|data| payload::decode_touched(data))?;
-            let touched = touched.into_iter().map(|(id, timeout_ms)| (SessionId::new(id), timeout_ms)).collect();
-            PeerPacket::Pong { last: parts.zxid, touched }
+            let touched = touched
+                .into_iter()
+                .map(|(id, timeout_ms)| (SessionId::new(id), timeout_ms))
+                .collect();
+            PeerPacket::Pong {
+                last: parts.zxid,
+                touched,
+            }
         }
         kind::REVALIDATE => {
             let (session, timeout_ms) = parts.read(|data| payload::decode_revalidate(data))?;
             let moved_after = (parts.zxid.to_wire() != NO_ZXID).then_some(parts.zxid);
-            PeerPacket::Revalidate { session: SessionId::new(session), timeout_ms, moved_after }
+            PeerPacket::Revalidate {
+                session: SessionId::new(session),
+                timeout_ms,
+                moved_after,
+            }
         }
         kind::REQUEST => {
-            let RequestData { session, cxid, opcode, body } = parts.read(RequestData::decode)?;
+            let RequestData {
+                session,
+                cxid,
+                opcode,
+                body,
+            } = parts.read(RequestData::decode)?;
             let identities =
                 identities.map(|list| list.into_iter().map(|(scheme, id)| Identity { scheme, id }).collect());
             let (session, cxid) = (SessionId::new(session), Xid::new(cxid));
-            PeerPacket::Request(ForwardedRequest { session, cxid, opcode, body, identities })
+            PeerPacket::Request(ForwardedRequest {
+                session,
+                cxid,
+                opcode,
+                body,
+                identities,
+            })
         }
         _ => return Ok(None),
     }))
@@ -307,39 +362,67 @@ fn from_leader(kind: i32, parts: PacketParts) -> Result<Option<PeerPacket>, Pack
         kind::LEADER_INFO => {
             let info = parts.read(|data| LeaderInfo::decode(data))?;
             parts.check_protocol(info.protocol_version)?;
-            Packet::LeaderInfo { epoch: zxid.epoch(), is_ringkeeper: info.capabilities.is_some() }
+            Packet::LeaderInfo {
+                epoch: zxid.epoch(),
+                is_ringkeeper: info.capabilities.is_some(),
+            }
         }
         kind::DIFF => Packet::Diff { last: zxid },
         kind::TRUNC => Packet::Trunc { last: zxid },
         kind::SNAP => Packet::Snap { last: zxid },
-        kind::NEW_LEADER => Packet::NewLeader { epoch: zxid.epoch(), config: config(&parts)? },
+        kind::NEW_LEADER => Packet::NewLeader {
+            epoch: zxid.epoch(),
+            config: config(&parts)?,
+        },
         kind::UP_TO_DATE => Packet::UpToDate,
-        kind::PROPOSAL => Packet::Proposal { zxid, entry: parts.into_entry()? },
-        kind::INFORM => Packet::Inform { zxid, entry: parts.into_entry()? },
+        kind::PROPOSAL => Packet::Proposal {
+            zxid,
+            entry: parts.into_entry()?,
+        },
+        kind::INFORM => Packet::Inform {
+            zxid,
+            entry: parts.into_entry()?,
+        },
         kind::COMMIT => Packet::Commit { zxid },
-        kind::COMMIT_AND_ACTIVATE => Packet::CommitAndActivate { zxid, designated: parts.designated()?.0 },
+        kind::COMMIT_AND_ACTIVATE => Packet::CommitAndActivate {
+            zxid,
+            designated: parts.designated()?.0,
+        },
         kind::INFORM_AND_ACTIVATE => {
             let (designated, entry) = parts.designated()?;
-            Packet::InformAndActivate { zxid, designated, entry: parts.entry(entry)? }
+            Packet::InformAndActivate {
+                zxid,
+                designated,
+                entry: parts.entry(entry)?,
+            }
         }
         kind::PING => Packet::Ping { last: zxid },
         kind::REVALIDATE => {
             let (session, is_valid) = parts.read(|data| payload::decode_revalidated(data))?;
-            return Ok(Some(PeerPacket::Revalidated { session: SessionId::new(session), is_valid }));
+            return Ok(Some(PeerPacket::Revalidated {
+                session: SessionId::new(session),
+                is_valid,
+            }));
         }
         kind::SYNC => return Ok(Some(PeerPacket::Sync)),
         kind::DIGEST => return Ok(Some(PeerPacket::DigestQuery)),
         kind::DIVERGED => return Ok(Some(PeerPacket::Diverged)),
         kind::PROBE => return Ok(Some(PeerPacket::Probe(parts.designated()?.0))),
         kind::PAUSE => Packet::Pause,
-        kind::HAND_OVER => Packet::HandOver { successor: parts.designated()?.0 },
+        kind::HAND_OVER => Packet::HandOver {
+            successor: parts.designated()?.0,
+        },
         kind::ENSEMBLE => {
             let named = parts.read(|data| payload::decode_ensemble(data))?;
-            Packet::Ensemble { origin: named.map_or(DataOrigin::Unknown, |(is_decided, id)| to_origin(is_decided, id)) }
+            Packet::Ensemble {
+                origin: named.map_or(DataOrigin::Unknown, |(is_decided, id)| to_origin(is_decided, id)),
+            }
         }
         kind::DISMISS => {
             let (session, _) = parts.read(payload::decode_designated)?;
-            return Ok(Some(PeerPacket::Dismiss { session: SessionId::new(session) }));
+            return Ok(Some(PeerPacket::Dismiss {
+                session: SessionId::new(session),
+            }));
         }
         _ => return Ok(None),
     })))
@@ -347,24 +430,43 @@ fn from_leader(kind: i32, parts: PacketParts) -> Result<Option<PeerPacket>, Pack
 
 /// Returns `None` for learners that do not store an ensemble id.
 fn learner_origin(info: &LearnerInfo) -> Option<DataOrigin> {
-    let capabilities = info.capabilities.filter(|bits| bits.has(Capabilities::KEEPS_ENSEMBLE))?;
+    let capabilities = info
+        .capabilities
+        .filter(|bits| bits.has(Capabilities::KEEPS_ENSEMBLE))?;
     let is_decided = capabilities.has(Capabilities::IS_DECIDED);
-    Some(info.ensemble.map_or(DataOrigin::Unknown, |id| to_origin(is_decided, id)))
+    Some(
+        info.ensemble
+            .map_or(DataOrigin::Unknown, |id| to_origin(is_decided, id)),
+    )
 }
 
 fn to_origin(is_decided: bool, id: i64) -> DataOrigin {
     let id = EnsembleId::new(id.cast_unsigned());
-    if is_decided { DataOrigin::Decided(id) } else { DataOrigin::Tentative(id) }
+    if is_decided {
+        DataOrigin::Decided(id)
+    } else {
+        DataOrigin::Tentative(id)
+    }
 }
 
 /// Returns the capability bits to send with `hello`.
 fn capabilities_of(hello: &Hello) -> Option<Capabilities> {
     let origin_bits = |origin: DataOrigin| {
-        let named = if origin.id().is_some() { Capabilities::NAMES_ENSEMBLE } else { 0 };
-        let decided = if origin.decided().is_some() { Capabilities::IS_DECIDED } else { 0 };
+        let named = if origin.id().is_some() {
+            Capabilities::NAMES_ENSEMBLE
+        } else {
+            0
+        };
+        let decided = if origin.decided().is_some() {
+            Capabilities::IS_DECIDED
+        } else {
+            0
+        };
         Capabilities::KEEPS_ENSEMBLE | named | decided
     };
-    hello.is_ringkeeper.then(|| Capabilities(EXTENSIONS | hello.origin.map_or(0, origin_bits)))
+    hello
+        .is_ringkeeper
+        .then(|| Capabilities(EXTENSIONS | hello.origin.map_or(0, origin_bits)))
 }
 
 /// Returns the configuration text. As in ZooKeeper, one byte or less means that there is none.
@@ -401,14 +503,24 @@ pub fn encode(packet: &PeerPacket, out: &mut Vec<u8>) {
 pub fn encode_around(packet: &PeerPacket, shared_len_min: usize, out: &mut Vec<u8>) -> Option<PacketRemainder> {
     let outgoing = outgoing(packet);
     let payload_len = outgoing.payload.map_or(0, Bytes::len);
-    encode_head(outgoing.kind, outgoing.zxid, outgoing.data.as_ref().map(|data| data.len() + payload_len), out);
+    encode_head(
+        outgoing.kind,
+        outgoing.zxid,
+        outgoing.data.as_ref().map(|data| data.len() + payload_len),
+        out,
+    );
     out.extend_from_slice(outgoing.data.as_deref().unwrap_or_default());
-    let identities = outgoing.identities.map(|list| list.iter().map(|identity| (&*identity.scheme, &*identity.id)));
+    let identities = outgoing
+        .identities
+        .map(|list| list.iter().map(|identity| (&*identity.scheme, &*identity.id)));
     match outgoing.payload {
         Some(payload) if payload.len() >= shared_len_min => {
             let mut tail = Vec::new();
             encode_tail(identities, &mut tail);
-            Some(PacketRemainder { payload: payload.clone(), tail })
+            Some(PacketRemainder {
+                payload: payload.clone(),
+                tail,
+            })
         }
         payload => {
             out.extend_from_slice(payload.map_or(&[][..], |payload| &payload[..]));
@@ -431,17 +543,30 @@ struct Outgoing<'p> {
 
 impl<'p> Outgoing<'p> {
     fn bare(kind: i32, zxid: i64) -> Outgoing<'p> {
-        Outgoing { kind, zxid, data: None, payload: None, identities: None }
+        Outgoing {
+            kind,
+            zxid,
+            data: None,
+            payload: None,
+            identities: None,
+        }
     }
 
     fn with(self, fill: impl FnOnce(&mut Vec<u8>)) -> Outgoing<'p> {
         let mut data = Vec::with_capacity(32);
         fill(&mut data);
-        Outgoing { data: Some(data), ..self }
+        Outgoing {
+            data: Some(data),
+            ..self
+        }
     }
 
     fn entry(kind: i32, zxid: Zxid, entry: &'p Bytes) -> Outgoing<'p> {
-        Outgoing { data: Some(Vec::new()), payload: Some(entry), ..Outgoing::bare(kind, zxid.to_wire()) }
+        Outgoing {
+            data: Some(Vec::new()),
+            payload: Some(entry),
+            ..Outgoing::bare(kind, zxid.to_wire())
+        }
     }
 }
 
@@ -459,12 +584,18 @@ fn outgoing(packet: &PeerPacket) -> Outgoing<'_> {
                 payload::encode_request_head(session, cxid, request.opcode, data);
             };
             let identities = request.identities.as_deref();
-            Outgoing { payload: Some(&request.body), identities, ..Outgoing::bare(kind::REQUEST, NO_ZXID).with(head) }
+            Outgoing {
+                payload: Some(&request.body),
+                identities,
+                ..Outgoing::bare(kind::REQUEST, NO_ZXID).with(head)
+            }
         }
-        PeerPacket::Revalidate { session, timeout_ms, moved_after } => {
-            Outgoing::bare(kind::REVALIDATE, moved_after.map_or(NO_ZXID, Zxid::to_wire))
-                .with(|data| payload::encode_touched(session.to_i64(), *timeout_ms, data))
-        }
+        PeerPacket::Revalidate {
+            session,
+            timeout_ms,
+            moved_after,
+        } => Outgoing::bare(kind::REVALIDATE, moved_after.map_or(NO_ZXID, Zxid::to_wire))
+            .with(|data| payload::encode_touched(session.to_i64(), *timeout_ms, data)),
         PeerPacket::Revalidated { session, is_valid } => Outgoing::bare(kind::REVALIDATE, NO_ZXID)
             .with(|data| payload::encode_revalidated(session.to_i64(), *is_valid, data)),
         PeerPacket::Sync => Outgoing::bare(kind::SYNC, 0),
@@ -476,8 +607,13 @@ fn outgoing(packet: &PeerPacket) -> Outgoing<'_> {
             Outgoing::bare(kind::DISMISS, NO_ZXID).with(|data| data.extend_from_slice(&session))
         }
         PeerPacket::DigestQuery => Outgoing::bare(kind::DIGEST, NO_ZXID),
-        PeerPacket::DigestReport(check) => Outgoing::bare(kind::DIGEST, check.zxid.to_wire())
-            .with(|data| data.extend([check.difference, check.since.to_u64()].map(u64::to_be_bytes).as_flattened())),
+        PeerPacket::DigestReport(check) => Outgoing::bare(kind::DIGEST, check.zxid.to_wire()).with(|data| {
+            data.extend(
+                [check.difference, check.since.to_u64()]
+                    .map(u64::to_be_bytes)
+                    .as_flattened(),
+            )
+        }),
         PeerPacket::Diverged => Outgoing::bare(kind::DIVERGED, NO_ZXID),
         PeerPacket::Probe(target) => {
             Outgoing::bare(kind::PROBE, NO_ZXID).with(|data| data.extend(target.to_u64().to_be_bytes()))
@@ -495,19 +631,29 @@ fn outgoing(packet: &PeerPacket) -> Outgoing<'_> {
 fn outgoing_zab(packet: &Packet) -> Outgoing<'_> {
     match packet {
         Packet::Hello(hello) => {
-            let kind = if hello.is_observer { kind::OBSERVER_INFO } else { kind::FOLLOWER_INFO };
+            let kind = if hello.is_observer {
+                kind::OBSERVER_INFO
+            } else {
+                kind::FOLLOWER_INFO
+            };
             let info = LearnerInfo {
                 sid: hello.sid.to_u64().cast_signed(),
                 protocol_version: PROTOCOL_VERSION,
                 config_version: hello.config_version.cast_signed(),
                 capabilities: capabilities_of(hello),
-                ensemble: hello.origin.and_then(DataOrigin::id).map(|id| id.to_u64().cast_signed()),
+                ensemble: hello
+                    .origin
+                    .and_then(DataOrigin::id)
+                    .map(|id| id.to_u64().cast_signed()),
             };
             Outgoing::bare(kind, epoch_start(hello.accepted_epoch)).with(|data| info.encode(data))
         }
         Packet::LeaderInfo { epoch, is_ringkeeper } => {
             let capabilities = is_ringkeeper.then_some(Capabilities(EXTENSIONS | Capabilities::PREPARES_KEEPER_WRITES));
-            let info = LeaderInfo { protocol_version: PROTOCOL_VERSION, capabilities };
+            let info = LeaderInfo {
+                protocol_version: PROTOCOL_VERSION,
+                capabilities,
+            };
             Outgoing::bare(kind::LEADER_INFO, epoch_start(*epoch)).with(|data| info.encode(data))
         }
         Packet::Ensemble { origin } => Outgoing::bare(kind::ENSEMBLE, NO_ZXID).with(|data| {
@@ -524,7 +670,10 @@ fn outgoing_zab(packet: &Packet) -> Outgoing<'_> {
         Packet::Snap { last } => Outgoing::bare(kind::SNAP, last.to_wire()),
         Packet::NewLeader { epoch, config } => {
             let data = config.as_ref().map(|text| text.as_bytes().to_vec());
-            Outgoing { data, ..Outgoing::bare(kind::NEW_LEADER, epoch_start(*epoch)) }
+            Outgoing {
+                data,
+                ..Outgoing::bare(kind::NEW_LEADER, epoch_start(*epoch))
+            }
         }
         Packet::UpToDate => Outgoing::bare(kind::UP_TO_DATE, NO_ZXID),
         Packet::Sync => Outgoing::bare(kind::SYNC, 0),
@@ -539,9 +688,11 @@ fn outgoing_zab(packet: &Packet) -> Outgoing<'_> {
         Packet::CommitAndActivate { zxid, designated } => {
             Outgoing::bare(kind::COMMIT_AND_ACTIVATE, zxid.to_wire()).with(|data| put_sid(*designated, data))
         }
-        Packet::InformAndActivate { zxid, designated, entry } => {
-            Outgoing::entry(kind::INFORM_AND_ACTIVATE, *zxid, entry).with(|data| put_sid(*designated, data))
-        }
+        Packet::InformAndActivate {
+            zxid,
+            designated,
+            entry,
+        } => Outgoing::entry(kind::INFORM_AND_ACTIVATE, *zxid, entry).with(|data| put_sid(*designated, data)),
         Packet::Ping { last } => Outgoing::bare(kind::PING, last.to_wire()),
         // ZooKeeper's leader fails on null data.
         Packet::Pong { last } => Outgoing::bare(kind::PING, last.to_wire()).with(|_| {}),
@@ -563,9 +714,13 @@ fn put_sid(sid: Sid, data: &mut Vec<u8>) {
 /// If it does not, which is a bug.
 pub fn fuzz_peer_packet(bytes: &[u8]) {
     let limits = proto::quorum::Limits::from_settings(bytes.len(), None);
-    let Ok(Some((raw, _))) = proto::quorum::Decoder::new(limits).decode(bytes) else { return };
+    let Ok(Some((raw, _))) = proto::quorum::Decoder::new(limits).decode(bytes) else {
+        return;
+    };
     for direction in [Direction::FromLearner, Direction::FromLeader] {
-        let Ok(packet) = from_raw(raw.clone(), direction) else { continue };
+        let Ok(packet) = from_raw(raw.clone(), direction) else {
+            continue;
+        };
         let mut again = Vec::new();
         let behind = encode_around(&packet, 8, &mut again);
         if let Some(PacketRemainder { payload, tail }) = behind {
@@ -573,7 +728,9 @@ pub fn fuzz_peer_packet(bytes: &[u8]) {
             again.extend_from_slice(&tail);
         }
         let limits = proto::quorum::Limits::from_settings(again.len(), None);
-        let decoded = proto::quorum::Decoder::new(limits).decode(&again).expect("our own packet");
+        let decoded = proto::quorum::Decoder::new(limits)
+            .decode(&again)
+            .expect("our own packet");
         let (raw, len) = decoded.expect("a whole one");
         assert_eq!((from_raw(raw, direction), len), (Ok(packet), again.len()));
     }

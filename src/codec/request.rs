@@ -29,9 +29,11 @@ pub fn to_tree<'r>(request: &'r wire::Request<'_>) -> Option<Request<'r>> {
         wire::Request::CreateTtl(request) => Request::Create(create_ttl(request)),
         wire::Request::Delete(request) => delete(request),
         wire::Request::SetData(request) => set_data(request),
-        wire::Request::SetAcl(request) => {
-            Request::SetAcl { path: request.path.as_deref(), acl: entries(&request.acl), version: request.version }
-        }
+        wire::Request::SetAcl(request) => Request::SetAcl {
+            path: request.path.as_deref(),
+            acl: entries(&request.acl),
+            version: request.version,
+        },
         wire::Request::Multi(request) => Request::Multi(request.ops.iter().map(multi_op).collect()),
         wire::Request::CloseSession => Request::CloseSession,
         // The leader computes the new configuration.
@@ -57,21 +59,48 @@ pub fn peek_path(record: &[u8]) -> Option<&[u8]> {
 
 fn create<'r>(kind: CreateKind, request: &'r CreateRequest<'_>) -> Create<'r> {
     let CreateRequest { path, data, acl, flags } = request;
-    Create { kind, path: path.as_deref(), data: *data, acl: entries(acl), flags: *flags, ttl: NO_TTL }
+    Create {
+        kind,
+        path: path.as_deref(),
+        data: *data,
+        acl: entries(acl),
+        flags: *flags,
+        ttl: NO_TTL,
+    }
 }
 
 fn create_ttl<'r>(request: &'r CreateTtlRequest<'_>) -> Create<'r> {
-    let CreateTtlRequest { path, data, acl, flags, ttl_ms } = request;
+    let CreateTtlRequest {
+        path,
+        data,
+        acl,
+        flags,
+        ttl_ms,
+    } = request;
     let kind = CreateKind::Ttl;
-    Create { kind, path: path.as_deref(), data: *data, acl: entries(acl), flags: *flags, ttl: *ttl_ms }
+    Create {
+        kind,
+        path: path.as_deref(),
+        data: *data,
+        acl: entries(acl),
+        flags: *flags,
+        ttl: *ttl_ms,
+    }
 }
 
 fn delete<'r>(request: &'r wire::DeleteRequest<'_>) -> Request<'r> {
-    Request::Delete { path: request.path.as_deref(), version: request.version }
+    Request::Delete {
+        path: request.path.as_deref(),
+        version: request.version,
+    }
 }
 
 fn set_data<'r>(request: &'r wire::SetDataRequest<'_>) -> Request<'r> {
-    Request::SetData { path: request.path.as_deref(), data: request.data, version: request.version }
+    Request::SetData {
+        path: request.path.as_deref(),
+        data: request.data,
+        version: request.version,
+    }
 }
 
 fn multi_op<'r>(op: &'r MultiOp<'_>) -> Request<'r> {
@@ -82,18 +111,25 @@ fn multi_op<'r>(op: &'r MultiOp<'_>) -> Request<'r> {
         MultiOp::CreateTtl(request) => Request::Create(create_ttl(request)),
         MultiOp::Delete(request) => delete(request),
         MultiOp::SetData(request) => set_data(request),
-        MultiOp::Check(request) => Request::Check { path: request.path.as_deref(), version: request.version },
+        MultiOp::Check(request) => Request::Check {
+            path: request.path.as_deref(),
+            version: request.version,
+        },
     }
 }
 
 fn keeper_op<'r>(op: &'r WriteOp<'_>) -> Request<'r> {
     match op {
         WriteOp::Ordinary(op) => multi_op(op),
-        WriteOp::CheckNotExists(request) => {
-            Request::CheckNotExists { path: request.path.as_deref(), version: request.version }
-        }
+        WriteOp::CheckNotExists(request) => Request::CheckNotExists {
+            path: request.path.as_deref(),
+            version: request.version,
+        },
         WriteOp::CreateIfNotExists(request) => Request::CreateIfNotExists(create(CreateKind::Create, request)),
-        WriteOp::RemoveRecursive { path, limit } => Request::RemoveRecursive { path: path.as_deref(), limit: *limit },
+        WriteOp::RemoveRecursive { path, limit } => Request::RemoveRecursive {
+            path: path.as_deref(),
+            limit: *limit,
+        },
     }
 }
 
@@ -101,8 +137,11 @@ fn entries<'r>(acl: &'r Option<Vec<wire::Acl<'_>>>) -> Option<Vec<AclEntry<'r>>>
     fn text<'r>(text: &'r Option<Cow<'_, str>>) -> Option<&'r str> {
         text.as_deref()
     }
-    let entry =
-        |acl: &'r wire::Acl<'_>| AclEntry { perms: acl.perms, scheme: text(&acl.id.scheme), id: text(&acl.id.id) };
+    let entry = |acl: &'r wire::Acl<'_>| AclEntry {
+        perms: acl.perms,
+        scheme: text(&acl.id.scheme),
+        id: text(&acl.id.id),
+    };
     acl.as_ref().map(|entries| entries.iter().map(entry).collect())
 }
 
@@ -116,23 +155,48 @@ mod tests {
     use super::*;
 
     fn request(flags: i32) -> CreateRequest<'static> {
-        CreateRequest { path: Some("/a".into()), data: None, acl: Some(vec![wire::Acl::open()]), flags }
+        CreateRequest {
+            path: Some("/a".into()),
+            data: None,
+            acl: Some(vec![wire::Acl::open()]),
+            flags,
+        }
     }
 
     fn ttl_request(flags: i32) -> CreateTtlRequest<'static> {
-        CreateTtlRequest { path: Some("/a".into()), data: None, acl: None, flags, ttl_ms: 9 }
+        CreateTtlRequest {
+            path: Some("/a".into()),
+            data: None,
+            acl: None,
+            flags,
+            ttl_ms: 9,
+        }
     }
 
     #[test]
     fn flags_and_nulls_pass_as_sent() {
-        let wire = wire::Request::CreateTtl(CreateTtlRequest { path: None, ..ttl_request(99) });
-        let Some(Request::Create(create)) = to_tree(&wire) else { panic!("no create") };
-        assert_eq!((create.kind, create.path, create.flags, create.ttl), (CreateKind::Ttl, None, 99, 9));
+        let wire = wire::Request::CreateTtl(CreateTtlRequest {
+            path: None,
+            ..ttl_request(99)
+        });
+        let Some(Request::Create(create)) = to_tree(&wire) else {
+            panic!("no create")
+        };
+        assert_eq!(
+            (create.kind, create.path, create.flags, create.ttl),
+            (CreateKind::Ttl, None, 99, 9)
+        );
         assert_eq!(create.acl, None);
         let wire = wire::Request::Create2(request(5));
-        let Some(Request::Create(create)) = to_tree(&wire) else { panic!("no create") };
+        let Some(Request::Create(create)) = to_tree(&wire) else {
+            panic!("no create")
+        };
         assert_eq!((create.kind, create.flags, create.ttl), (CreateKind::Create2, 5, -1));
-        let anyone = AclEntry { perms: 31, scheme: Some("world"), id: Some("anyone") };
+        let anyone = AclEntry {
+            perms: 31,
+            scheme: Some("world"),
+            id: Some("anyone"),
+        };
         assert_eq!(create.acl, Some(vec![anyone]));
     }
 
@@ -146,7 +210,9 @@ mod tests {
             MultiOp::Delete(delete),
         ];
         let wire = wire::Request::Multi(wire::MultiRequest { ops });
-        let Some(Request::Multi(ops)) = to_tree(&wire) else { panic!("no multi") };
+        let Some(Request::Multi(ops)) = to_tree(&wire) else {
+            panic!("no multi")
+        };
         let seen = ops.iter().map(|op| match op {
             Request::Create(create) => (create.kind.to_wire(), create.flags),
             Request::Delete { path: None, version } => (2, *version),

@@ -31,7 +31,12 @@ impl<R: Read> Snappy<R> {
         if !header.starts_with(MAGIC) {
             return Err(damaged("the file is not in Java's Snappy format"));
         }
-        Ok(Snappy { source, raw: snap::raw::Decoder::new(), block: Vec::new(), consumed: 0 })
+        Ok(Snappy {
+            source,
+            raw: snap::raw::Decoder::new(),
+            block: Vec::new(),
+            consumed: 0,
+        })
     }
 
     /// Decompresses the next block. Returns `false` at the end of the stream.
@@ -110,8 +115,14 @@ mod tests {
             Snappy::new(file)?.read_to_end(&mut text).map(|_| text)
         };
         assert_eq!(read(&file).unwrap(), [&b"one "[..], &[b'x'; 100_000]].concat());
-        assert_eq!(read(&file[..file.len() - 1]).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
-        assert_eq!(read(b"ZKSN and some more bytes").unwrap_err().kind(), io::ErrorKind::InvalidData);
+        assert_eq!(
+            read(&file[..file.len() - 1]).unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
+        assert_eq!(
+            read(b"ZKSN and some more bytes").unwrap_err().kind(),
+            io::ErrorKind::InvalidData
+        );
         let mut long = compressed(&[]);
         long.extend_from_slice(&u32::MAX.to_be_bytes());
         assert_eq!(read(&long).unwrap_err().kind(), io::ErrorKind::InvalidData);

@@ -53,7 +53,10 @@ impl Encoder {
     pub fn new(sessions: usize) -> Encoder {
         let mut out = Vec::new();
         Writer::new(&mut out).count(Some(sessions));
-        Encoder { out, acl_table: Some((0, Vec::new())) }
+        Encoder {
+            out,
+            acl_table: Some((0, Vec::new())),
+        }
     }
 
     /// Appends a session.
@@ -120,9 +123,15 @@ impl Encoder {
 }
 
 fn encode_stat(stat: &StatPersisted, writer: &mut Writer<'_>) {
-    [stat.czxid, stat.mzxid, stat.ctime, stat.mtime].into_iter().for_each(|value| writer.i64(value));
-    [stat.version, stat.cversion, stat.aversion].into_iter().for_each(|value| writer.i32(value));
-    [stat.ephemeral_owner, stat.pzxid].into_iter().for_each(|value| writer.i64(value));
+    [stat.czxid, stat.mzxid, stat.ctime, stat.mtime]
+        .into_iter()
+        .for_each(|value| writer.i64(value));
+    [stat.version, stat.cversion, stat.aversion]
+        .into_iter()
+        .for_each(|value| writer.i32(value));
+    [stat.ephemeral_owner, stat.pzxid]
+        .into_iter()
+        .for_each(|value| writer.i64(value));
 }
 
 fn decode_stat(reader: &mut Reader<'_>) -> Result<StatPersisted, DecodeError> {
@@ -240,7 +249,13 @@ impl Default for Decoder {
 impl Decoder {
     /// Creates a decoder at the start of a body.
     pub fn new() -> Decoder {
-        Decoder { section: Section::SessionCount, buffer: Vec::new(), head: 0, wanted_len: 0, offset_bytes: 0 }
+        Decoder {
+            section: Section::SessionCount,
+            buffer: Vec::new(),
+            head: 0,
+            wanted_len: 0,
+            offset_bytes: 0,
+        }
     }
 
     /// Adds the next chunk. Decode all complete items before pushing again, or the buffer keeps growing.
@@ -269,7 +284,10 @@ impl Decoder {
                 self.section = section;
                 Ok(item)
             }
-            Err(DecodeError::Short { needed_bytes, left_bytes }) => {
+            Err(DecodeError::Short {
+                needed_bytes,
+                left_bytes,
+            }) => {
                 // The item's full length is not known yet. At least this many bytes are missing.
                 let missing = needed_bytes - left_bytes;
                 if pending.len().saturating_add(missing) > ITEM_LEN_MAX {
@@ -302,26 +320,41 @@ impl Decoder {
 fn decode_item<'a>(section: Section, reader: &mut Reader<'a>) -> Result<(Option<Item<'a>>, Section), DecodeError> {
     // A count is not an item, so continue with the first item. If the count is zero, continue with the next section.
     let section = match section {
-        Section::SessionCount => Section::Sessions { left: reader.count()?.unwrap_or(0) },
-        Section::AclCount => Section::Acls { left: reader.count()?.unwrap_or(0) },
+        Section::SessionCount => Section::Sessions {
+            left: reader.count()?.unwrap_or(0),
+        },
+        Section::AclCount => Section::Acls {
+            left: reader.count()?.unwrap_or(0),
+        },
         section => section,
     };
     match section {
         Section::Sessions { left: 0 } => decode_item(Section::AclCount, reader),
         Section::Acls { left: 0 } => decode_item(Section::Nodes, reader),
         Section::Sessions { left } => {
-            let item = Item::Session { id: SessionId::new(reader.i64()?), timeout_ms: reader.i32()? };
+            let item = Item::Session {
+                id: SessionId::new(reader.i64()?),
+                timeout_ms: reader.i32()?,
+            };
             Ok((Some(item), Section::Sessions { left: left - 1 }))
         }
         Section::Acls { left } => {
-            let item = Item::Acl { key: reader.i64()?, list: decode_acl(reader)? };
+            let item = Item::Acl {
+                key: reader.i64()?,
+                list: decode_acl(reader)?,
+            };
             Ok((Some(item), Section::Acls { left: left - 1 }))
         }
         Section::Nodes => match reader.string()?.ok_or(DecodeError::Null)? {
             path if path == END_PATH => Ok((Some(Item::End), Section::Done)),
             path => {
                 let (data, acl_key) = (reader.buffer()?, reader.i64()?);
-                let item = Item::Node { path, data, acl_key, stat: decode_stat(reader)? };
+                let item = Item::Node {
+                    path,
+                    data,
+                    acl_key,
+                    stat: decode_stat(reader)?,
+                };
                 Ok((Some(item), Section::Nodes))
             }
         },
@@ -345,7 +378,12 @@ pub fn fuzz_snapshot(bytes: &[u8]) {
                     Ok(None) => break,
                     Ok(Some(Item::Session { id, timeout_ms })) => seen.session(id, timeout_ms),
                     Ok(Some(Item::Acl { key, list })) => seen.acl(key, &list),
-                    Ok(Some(Item::Node { path, data, acl_key, stat })) => seen.node(&path, data, acl_key, &stat),
+                    Ok(Some(Item::Node {
+                        path,
+                        data,
+                        acl_key,
+                        stat,
+                    })) => seen.node(&path, data, acl_key, &stat),
                     Ok(Some(Item::End)) => seen.end(),
                     Err(error) => {
                         seen.end_acl_table();

@@ -7,7 +7,10 @@ use proto::jute::Reader;
 
 fn bytes(hex: &str) -> Vec<u8> {
     let digits = hex.trim().as_bytes();
-    digits.chunks(2).map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+    digits
+        .chunks(2)
+        .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
+        .collect()
 }
 
 /// Loads quorum packets by name from the test data of `net`.
@@ -94,7 +97,9 @@ pub fn entries() -> Vec<Vec<u8>> {
 /// Returns the failed multi from [`entries`] as resent by a leader. Every operation has type -1 but keeps its original
 /// body.
 pub fn failed_multi_again() -> Vec<u8> {
-    packet_data(include_str!("../../net/proto/testdata/q12_PROPOSAL_failed_multi_from_committedLog.hex"))
+    packet_data(include_str!(
+        "../../net/proto/testdata/q12_PROPOSAL_failed_multi_from_committedLog.hex"
+    ))
 }
 
 /// Returns the data field of a QuorumPacket, whose layout is type i32, zxid i64, data buffer, authinfo vector.

@@ -60,7 +60,14 @@ pub fn decode(entry: &[u8], frame: Option<&Bytes>) -> Result<Txn, DecodeError> {
     let zxid = Zxid::from_wire(reader.i64()?);
     let time = reader.i64()?;
     let op = decode_op(reader.i32()?, &mut reader, frame)?;
-    Ok(Txn { session, cxid, zxid, time, op, digest: decode_digest(&mut reader)? })
+    Ok(Txn {
+        session,
+        cxid,
+        zxid,
+        time,
+        op,
+        digest: decode_digest(&mut reader)?,
+    })
 }
 
 fn decode_digest(reader: &mut Reader<'_>) -> Result<Option<u64>, DecodeError> {
@@ -135,12 +142,18 @@ fn encode_multi(ops: &[TxnOp], writer: &mut Writer<'_>) {
 
 fn decode_op(raw: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp, DecodeError> {
     Ok(match OpCode::from_wire(raw) {
-        Some(OpCode::CreateSession) => TxnOp::CreateSession { timeout_ms: reader.i32()? },
-        Some(OpCode::CloseSession) => TxnOp::CloseSession { paths: decode_paths(reader)? },
+        Some(OpCode::CreateSession) => TxnOp::CreateSession {
+            timeout_ms: reader.i32()?,
+        },
+        Some(OpCode::CloseSession) => TxnOp::CloseSession {
+            paths: decode_paths(reader)?,
+        },
         Some(OpCode::Reconfig) => TxnOp::Reconfig(decode_set_data(reader, frame)?),
-        Some(OpCode::SetAcl) => {
-            TxnOp::SetAcl { path: string(reader)?, acl: decode_acl(reader)?, version: reader.i32()? }
-        }
+        Some(OpCode::SetAcl) => TxnOp::SetAcl {
+            path: string(reader)?,
+            acl: decode_acl(reader)?,
+            version: reader.i32()?,
+        },
         Some(OpCode::Multi) => decode_multi(reader, frame)?,
         // A check is valid only inside a multi. At the top level it is corruption, as in ZooKeeper.
         Some(OpCode::Check) | None => return Err(DecodeError::Tag(raw)),
@@ -159,7 +172,10 @@ fn decode_sub_op(raw: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Re
         Some(OpCode::Delete) => TxnOp::Delete { path: string(reader)? },
         Some(OpCode::DeleteContainer) => TxnOp::DeleteContainer { path: string(reader)? },
         Some(OpCode::SetData) => TxnOp::SetData(decode_set_data(reader, frame)?),
-        Some(OpCode::Check) => TxnOp::Check { path: string(reader)?, version: reader.i32()? },
+        Some(OpCode::Check) => TxnOp::Check {
+            path: string(reader)?,
+            version: reader.i32()?,
+        },
         _ => return Err(DecodeError::Tag(raw)),
     })
 }
@@ -193,13 +209,25 @@ fn decode_create(kind: CreateKind, reader: &mut Reader<'_>, frame: Option<&Bytes
         parent_cversion => parent_cversion?,
     };
     let ttl = if kind == CreateKind::Ttl { reader.i64()? } else { 0 };
-    Ok(CreateTxn { kind, path, data, acl, ephemeral, parent_cversion, ttl })
+    Ok(CreateTxn {
+        kind,
+        path,
+        data,
+        acl,
+        ephemeral,
+        parent_cversion,
+        ttl,
+    })
 }
 
 fn decode_set_data(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<SetDataTxn, DecodeError> {
     let path = string(reader)?;
     let data = reader.buffer()?.map(|data| data_for_txn(frame, data));
-    Ok(SetDataTxn { path, data, version: reader.i32()? })
+    Ok(SetDataTxn {
+        path,
+        data,
+        version: reader.i32()?,
+    })
 }
 
 /// Each operation has its own length, so extra bytes after an error code are skipped.
@@ -227,12 +255,22 @@ pub(super) fn decode_acl(reader: &mut Reader<'_>) -> Result<AclList, DecodeError
         reader.take(open_bytes.len())?;
         return Ok(open.clone());
     }
-    let Some(entries) = Option::<Vec<wire::Acl<'_>>>::decode(reader)? else { return Ok(AclList::open()) };
+    let Some(entries) = Option::<Vec<wire::Acl<'_>>>::decode(reader)? else {
+        return Ok(AclList::open());
+    };
     let entry = |acl: wire::Acl<'_>| match (acl.id.scheme, acl.id.id) {
-        (Some(scheme), Some(id)) => Ok(Acl { perms: acl.perms, scheme: scheme.into(), id: id.into() }),
+        (Some(scheme), Some(id)) => Ok(Acl {
+            perms: acl.perms,
+            scheme: scheme.into(),
+            id: id.into(),
+        }),
         _ => Err(DecodeError::Null),
     };
-    entries.into_iter().map(entry).collect::<Result<Vec<Acl>, DecodeError>>().map(AclList::from)
+    entries
+        .into_iter()
+        .map(entry)
+        .collect::<Result<Vec<Acl>, DecodeError>>()
+        .map(AclList::from)
 }
 
 fn string(reader: &mut Reader<'_>) -> Result<Box<str>, DecodeError> {

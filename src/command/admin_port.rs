@@ -39,7 +39,10 @@ pub(super) struct AdminPort(AdminClient);
 impl AdminPort {
     /// Creates a client that is not yet connected. Without credentials, the server identifies it by its IP address.
     pub(super) fn new(client: AdminClient, credentials: &Credentials) -> Result<AdminPort, String> {
-        let proof = credentials.0.as_ref().map_or("ip".to_owned(), |(scheme, proof)| format!("{scheme} {proof}"));
+        let proof = credentials
+            .0
+            .as_ref()
+            .map_or("ip".to_owned(), |(scheme, proof)| format!("{scheme} {proof}"));
         let header = HeaderValue::from_bytes(proof.trim_end().as_bytes());
         let header = header.map_err(|_| "the credentials contain a control character")?;
         Ok(AdminPort(client.with_authorization(header)))
@@ -58,7 +61,10 @@ impl AdminPort {
     ) -> Result<R, AdminError> {
         self.forget_closed_connection();
         let body = serde_json::to_vec(&body).expect("requests consist of numbers and flags");
-        let response = self.0.post(&format!("/commands/{command}"), body.into(), RESPONSE_TIMEOUT).await;
+        let response = self
+            .0
+            .post(&format!("/commands/{command}"), body.into(), RESPONSE_TIMEOUT)
+            .await;
         self.read(command, response).await
     }
 
@@ -104,7 +110,10 @@ impl AdminPort {
 /// Runs a command to its end, prints its error if it has one, and returns the exit code.
 pub(super) fn run(command: impl Future<Output = Result<(), String>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime.map_err(|error| error.to_string()).and_then(|runtime| runtime.block_on(command)) {
+    match runtime
+        .map_err(|error| error.to_string())
+        .and_then(|runtime| runtime.block_on(command))
+    {
         Ok(()) => Exit::Success.into(),
         Err(error) => {
             errln!("error: {error}");

@@ -34,7 +34,8 @@ const RETRY: Duration = Duration::from_secs(10);
 ///
 /// ZooKeeper 3.9 can be backed up too. It does not provide its log, so each run takes a new snapshot.
 #[derive(Debug, Args)]
-#[command(after_help = "Exits with 1 if no server is in contact with a leader, or if damage was found in the backup.
+#[command(
+    after_help = "Exits with 1 if no server is in contact with a leader, or if damage was found in the backup.
 
 Examples:
   ringkeeper backup /backup/zookeeper
@@ -44,7 +45,8 @@ Examples:
   ringkeeper verify /backup/zookeeper
       Check that the backup can be restored
   ringkeeper restore --at 2026-12-21T14:00Z /backup/zookeeper /etc/ringkeeper/zoo.cfg
-      Restore the state at a point in time")]
+      Restore the state at a point in time"
+)]
 pub(super) struct Arguments {
     /// Backup directory. It is created if it does not exist.
     #[arg(value_name = "DIR")]
@@ -105,7 +107,11 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     if let Err(text) = check_dir(arguments) {
         return fail(&text, Exit::DataDirectory);
     }
-    let clients = if arguments.set_aside.is_some() { Ok(Vec::new()) } else { arguments.targets.clients() };
+    let clients = if arguments.set_aside.is_some() {
+        Ok(Vec::new())
+    } else {
+        arguments.targets.clients()
+    };
     let clients = match clients {
         Ok(clients) => clients,
         Err(error) => return fail(&error, Exit::Unexpected),
@@ -113,8 +119,10 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     let store = match BackupStore::open(&arguments.dir) {
         Ok(store) => store,
         Err(LockError::Held { pid, .. }) => {
-            let (dir, process) =
-                (arguments.dir.display(), pid.map(|pid| format!(" (process {pid})")).unwrap_or_default());
+            let (dir, process) = (
+                arguments.dir.display(),
+                pid.map(|pid| format!(" (process {pid})")).unwrap_or_default(),
+            );
             let text = format!("another backup{process} is writing to {dir}: stop it first, or use another directory");
             return fail(&text, Exit::DataDirectory);
         }
@@ -136,7 +144,11 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
         Ok(round) => print_summary(&round),
         Err(error) => return fail(&error, Exit::Unexpected),
     }
-    if damage.is_empty() { Exit::Success.into() } else { fail(&AFTER_DAMAGE, Exit::Unexpected) }
+    if damage.is_empty() {
+        Exit::Success.into()
+    } else {
+        fail(&AFTER_DAMAGE, Exit::Unexpected)
+    }
 }
 
 /// Validates the backup directory. This runs before the directory is opened, because opening creates it and its lock
@@ -144,9 +156,9 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
 fn check_dir(arguments: &Arguments) -> Result<(), String> {
     let dir = arguments.dir.display();
     match arguments.dir.canonicalize() {
-        Ok(path) if is_timeline(&path) => {
-            Err(format!("{dir} is a timeline of a backup: pass the directory that contains it"))
-        }
+        Ok(path) if is_timeline(&path) => Err(format!(
+            "{dir} is a timeline of a backup: pass the directory that contains it"
+        )),
         Err(error) if arguments.set_aside.is_some() => {
             Err(format!("cannot open {dir}: {error}. Pass the backup directory"))
         }
@@ -156,9 +168,15 @@ fn check_dir(arguments: &Arguments) -> Result<(), String> {
 
 fn set_aside(store: &BackupStore, path: &Path) -> io::Result<()> {
     let before = store.end()?;
-    store.set_aside(path)?.iter().for_each(|moved| outln!("moved      {}", moved.display()));
+    store
+        .set_aside(path)?
+        .iter()
+        .for_each(|moved| outln!("moved      {}", moved.display()));
     let after = store.end()?;
-    outln!("newest     {}", after.map_or("none".to_owned(), |zxid| format!("zxid {zxid}")));
+    outln!(
+        "newest     {}",
+        after.map_or("none".to_owned(), |zxid| format!("zxid {zxid}"))
+    );
     if after != before {
         errln!("warning: the newest state was discarded: run `ringkeeper backup` now");
     }
@@ -172,7 +190,9 @@ fn build_runner(
 ) -> Result<BackupRunner, SourceError> {
     let credentials = arguments.auth_file.as_ref().or(arguments.auth.as_ref());
     let proof = credentials.map_or("ip".to_owned(), |(scheme, proof)| format!("{scheme} {proof}"));
-    let mut sources = clients.into_iter().map(|client| SourceServer::with_client(client, &proof));
+    let mut sources = clients
+        .into_iter()
+        .map(|client| SourceServer::with_client(client, &proof));
     let first = sources.next().expect("at least one server is selected")?;
     let mut taker = BackupRunner::new(first, store, arguments.snapshot_every, arguments.keep);
     sources.try_for_each(|source| source.map(|source| taker.add_source(source)))?;
@@ -188,7 +208,10 @@ async fn follow(taker: &mut BackupRunner) -> ! {
     let mut complaint = None;
     loop {
         let round = taker.round().await;
-        taker.take_damage().iter().for_each(|broken| tracing::error!("{broken}"));
+        taker
+            .take_damage()
+            .iter()
+            .for_each(|broken| tracing::error!("{broken}"));
         let pause = match round {
             Ok(round) => {
                 if complaint.take().is_some() {
@@ -203,7 +226,10 @@ async fn follow(taker: &mut BackupRunner) -> ! {
                     tracing::error!("{text}; retrying");
                     complaint = Some(text);
                 }
-                if matches!(error, BackupRoundError::Io(_) | BackupRoundError::Source(SourceError::Older { .. })) {
+                if matches!(
+                    error,
+                    BackupRoundError::Io(_) | BackupRoundError::Source(SourceError::Older { .. })
+                ) {
                     RETRY
                 } else {
                     PAUSE

@@ -48,14 +48,24 @@ pub(super) struct Arguments {
 
 /// Prints settings to standard output, warnings and errors to standard error.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    arguments.defines.warnings().for_each(|warning| errln!("warning: {warning}"));
+    arguments
+        .defines
+        .warnings()
+        .for_each(|warning| errln!("warning: {warning}"));
     let loaded = config::load(Some(&arguments.path), &arguments.defines.properties());
     let planned = loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded)));
     if let Some(pid) = arguments.reload.and_then(Pid::from_raw) {
         return reload(pid, planned).err().unwrap_or(Exit::Success).into();
     }
     match planned {
-        Ok((plan, LoadedConfig { config, warnings, effective })) => {
+        Ok((
+            plan,
+            LoadedConfig {
+                config,
+                warnings,
+                effective,
+            },
+        )) => {
             warnings.iter().for_each(|warning| errln!("warning: {warning}"));
             if let Some(host) = host_missing_from_certificate(&config) {
                 errln!(
@@ -69,7 +79,9 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             let shown = show(&effective, &limits, arguments.json);
             let would_start = check_startup(&config, &preflight::unmet_requirements(&config, &plan));
             // A failed check takes precedence over a failure to print the settings.
-            would_start.and(shown).map_or_else(ExitCode::from, |()| Exit::Success.into())
+            would_start
+                .and(shown)
+                .map_or_else(ExitCode::from, |()| Exit::Success.into())
         }
         Err(LoadError { problems, warnings }) => {
             warnings.iter().for_each(|warning| errln!("warning: {warning}"));
@@ -88,7 +100,12 @@ fn host_missing_from_certificate(config: &Config) -> Option<&str> {
     if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
         return None;
     }
-    let mut certificates = member_tls.stores.contents.identities.iter().filter_map(|identity| identity.chain.first());
+    let mut certificates = member_tls
+        .stores
+        .contents
+        .identities
+        .iter()
+        .filter_map(|identity| identity.chain.first());
     let is_named = certificates.any(|certificate| tls::name::is_for(certificate, host));
     (!is_named).then_some(host)
 }
@@ -121,10 +138,12 @@ fn check_startup(config: &Config, findings: &[Finding]) -> Result<(), Exit> {
     if let Some(exit) = preflight::exit_for(findings) {
         return Err(exit);
     }
-    preflight::check_audit_file(config).and_then(|()| preflight::inspect(config)).map_err(|error| {
-        errln!("error: {}", with_cause(&error));
-        preflight::exit_for_error(&error)
-    })
+    preflight::check_audit_file(config)
+        .and_then(|()| preflight::inspect(config))
+        .map_err(|error| {
+            errln!("error: {}", with_cause(&error));
+            preflight::exit_for_error(&error)
+        })
 }
 
 fn show(effective: &[EffectiveSetting], limits: &Limits, as_json: bool) -> Result<(), Exit> {

@@ -20,7 +20,8 @@ use output::duration::{millis, to_millis};
 /// Without a command, starts an interactive shell. If standard input is not a terminal, runs one command per line. Run
 /// `ringkeeper cli help` to list the commands.
 #[derive(Debug, Args)]
-#[command(after_help = "As with zkCli, the exit code is 1 if the command fails, and 127 if the command is unknown.
+#[command(
+    after_help = "As with zkCli, the exit code is 1 if the command fails, and 127 if the command is unknown.
 
 Examples:
   ringkeeper cli --server one.example:2181
@@ -36,7 +37,8 @@ Examples:
   ringkeeper cli --backup /backup/zookeeper get /config/shop @2026-12-21T14:00
       Print a znode as it was at that time; a zxid or an age such as @90m also works
   ringkeeper cli --backup /backup/zookeeper diff /config @2h @newest
-      Show what has changed in the last two hours")]
+      Show what has changed in the last two hours"
+)]
 pub(super) struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
@@ -99,10 +101,14 @@ fn start(arguments: &Arguments) -> Result<ExitCode, String> {
     if let Some(backups) = &arguments.backup {
         let past = BackupBrowser::new().map_err(|error| error.to_string())?;
         client.auth = Some((SCHEME.to_owned(), past.secret().to_owned()));
-        (client.server, words) =
-            backup_states::resolve(&words, |moment| past.open(backups, moment).map_err(|error| error.to_string()))?;
+        (client.server, words) = backup_states::resolve(&words, |moment| {
+            past.open(backups, moment).map_err(|error| error.to_string())
+        })?;
     }
-    let wishes = client::core::SessionConfig { is_read_enough, ..client.session_config() };
+    let wishes = client::core::SessionConfig {
+        is_read_enough,
+        ..client.session_config()
+    };
     let cli = Cli::new(client.server.clone(), wishes, arguments.json);
     let sessions = cli.sessions.clone();
     let is_interactive = words.is_empty() && io::stdin().is_terminal();

@@ -38,7 +38,9 @@ pub(super) fn run(arguments: &Arguments, line: Command) -> ExitCode {
 /// too.
 pub(super) fn script(shell: Shell, line: Command) -> String {
     let subcommands = line.get_subcommands().filter(|command| !command.is_hide_set()).cloned();
-    let mut shown = Command::new("ringkeeper").args(line.get_arguments().cloned()).subcommands(subcommands);
+    let mut shown = Command::new("ringkeeper")
+        .args(line.get_arguments().cloned())
+        .subcommands(subcommands);
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut shown, "ringkeeper", &mut text);
     String::from_utf8(text).expect("names and help texts are UTF-8")

@@ -22,7 +22,9 @@ impl Defines {
 
     /// Returns a warning for each JVM option.
     pub fn warnings(&self) -> impl Iterator<Item = String> + '_ {
-        self.jvm.iter().map(|text| format!("-X{text}: has no effect, because Ringkeeper does not use a JVM"))
+        self.jvm
+            .iter()
+            .map(|text| format!("-X{text}: has no effect, because Ringkeeper does not use a JVM"))
     }
 }
 
@@ -41,9 +43,21 @@ mod tests {
 
     #[test]
     fn properties_are_read_as_java_writes_them() {
-        let words = ["x", "-Dzookeeper.a=1=2", "-Dbare", "zoo.cfg", "-Xmx1g", "-XX:+UseG1GC", "-D", "spaced=-1"];
+        let words = [
+            "x",
+            "-Dzookeeper.a=1=2",
+            "-Dbare",
+            "zoo.cfg",
+            "-Xmx1g",
+            "-XX:+UseG1GC",
+            "-D",
+            "spaced=-1",
+        ];
         let line = Line::parse_from(words);
-        let define = |name: &str, value: &str| Define { name: name.to_owned(), value: value.to_owned() };
+        let define = |name: &str, value: &str| Define {
+            name: name.to_owned(),
+            value: value.to_owned(),
+        };
         let expected = [define("zookeeper.a", "1=2"), define("bare", ""), define("spaced", "-1")];
         assert_eq!(line.defines.properties(), expected);
         assert_eq!(line.defines.warnings().count(), 2);

@@ -27,9 +27,14 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    offline::run(&arguments.defines, arguments.path.as_deref(), detach, |Detached { last, nodes, replaced }| {
-        outln!("nodes      {nodes}");
-        outln!("reached    zxid {last}");
-        outln!("old files  {}", replaced.display());
-    })
+    offline::run(
+        &arguments.defines,
+        arguments.path.as_deref(),
+        detach,
+        |Detached { last, nodes, replaced }| {
+            outln!("nodes      {nodes}");
+            outln!("reached    zxid {last}");
+            outln!("old files  {}", replaced.display());
+        },
+    )
 }

@@ -87,13 +87,23 @@ fn gather(arguments: &Arguments) -> String {
     let (plan, loaded) = match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
         Ok(both) => both,
         Err(LoadError { problems, .. }) => {
-            part("configuration errors", &lines(&mut problems.iter().map(ToString::to_string)));
+            part(
+                "configuration errors",
+                &lines(&mut problems.iter().map(ToString::to_string)),
+            );
             return text;
         }
     };
-    let LoadedConfig { config, warnings, effective } = &loaded;
+    let LoadedConfig {
+        config,
+        warnings,
+        effective,
+    } = &loaded;
     part("settings", &lines(&mut effective.iter().map(ToString::to_string)));
-    part("configuration warnings", &lines(&mut warnings.iter().map(ToString::to_string)));
+    part(
+        "configuration warnings",
+        &lines(&mut warnings.iter().map(ToString::to_string)),
+    );
     let started =
         preflight::inspect(config).map_or_else(|error| with_cause(&error), |()| "no problems found".to_owned());
     part("data directories", &started);
@@ -113,7 +123,10 @@ fn gather(arguments: &Arguments) -> String {
     }
     part("members (srvr output)", &members(config));
     let lacks = preflight::unmet_requirements(config, &plan);
-    part("host check (ringkeeper tune)", &tune::host_report(config, &plan, lacks).1);
+    part(
+        "host check (ringkeeper tune)",
+        &tune::host_report(config, &plan, lacks).1,
+    );
     text
 }
 
@@ -121,8 +134,17 @@ fn host() -> String {
     let name = rustix::system::uname();
     let (system, release) = (name.sysname().to_string_lossy(), name.release().to_string_lossy());
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let memory = read("/proc/meminfo").lines().take(3).map(str::to_owned).collect::<Vec<_>>().join("\n");
-    format!("{system} {release} {}\nload {}{memory}", name.machine().to_string_lossy(), read("/proc/loadavg"))
+    let memory = read("/proc/meminfo")
+        .lines()
+        .take(3)
+        .map(str::to_owned)
+        .collect::<Vec<_>>()
+        .join("\n");
+    format!(
+        "{system} {release} {}\nload {}{memory}",
+        name.machine().to_string_lossy(),
+        read("/proc/loadavg")
+    )
 }
 
 fn directories(config: &Config) -> Vec<PathBuf> {
@@ -168,21 +190,34 @@ fn fetch_admin(address: SocketAddr, path: &str, credentials: &Credentials) -> St
                 port.with_authorization(header.map_err(|_| "the credentials contain a control character".to_owned())?);
         }
         let answer = port.get(path, RESPONSE_TIMEOUT).await?;
-        read_body(answer).await.map(|body| String::from_utf8_lossy(&body).into_owned())
+        read_body(answer)
+            .await
+            .map(|body| String::from_utf8_lossy(&body).into_owned())
     };
     let runtime = runtime::Builder::new_current_thread().enable_all().build();
-    let answer = runtime.map_err(|error| error.to_string()).and_then(|runtime| runtime.block_on(ask));
+    let answer = runtime
+        .map_err(|error| error.to_string())
+        .and_then(|runtime| runtime.block_on(ask));
     answer.unwrap_or_else(|error| format!("request failed: {error}"))
 }
 
 /// Returns the `srvr` output of every member, or of the server itself if it is standalone.
 fn members(config: &Config) -> String {
     let local = &config.local;
-    let listed = config.membership.iter().flat_map(|membership| &membership.members).map(|member| {
-        let (host, port) =
-            member.client.as_ref().map_or((None, local.client_port), |(host, port)| (host.clone(), *port));
-        Address { host: host.unwrap_or_else(|| member.host.clone()), port }
-    });
+    let listed = config
+        .membership
+        .iter()
+        .flat_map(|membership| &membership.members)
+        .map(|member| {
+            let (host, port) = member
+                .client
+                .as_ref()
+                .map_or((None, local.client_port), |(host, port)| (host.clone(), *port));
+            Address {
+                host: host.unwrap_or_else(|| member.host.clone()),
+                port,
+            }
+        });
     let mut servers: Vec<Address> = listed.collect();
     if servers.is_empty() {
         servers.push(own_address(local));

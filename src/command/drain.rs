@@ -27,7 +27,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// The credentials need all permissions on the root znode. By default, the caller is identified by its IP address.
 #[derive(Debug, Args)]
-#[command(after_help = "Exits with 0 once the member has no clients and is not the leader, and with 1 otherwise.
+#[command(
+    after_help = "Exits with 0 once the member has no clients and is not the leader, and with 1 otherwise.
 
 Examples:
   ringkeeper drain 2 --server one.example:2181
@@ -35,7 +36,8 @@ Examples:
   ringkeeper drain --undo 2
       Let it accept clients again, with the ensemble in RINGKEEPER_CONNECT
   ringkeeper drain http://two.example:8080/
-      Select a member by its admin port")]
+      Select a member by its admin port"
+)]
 pub(super) struct Arguments {
     /// The member's server id, or its admin address (admin.serverPort) as HOST:PORT or as a URL.
     #[arg(value_name = "MEMBER", required_unless_present = "member", conflicts_with = "member")]
@@ -87,9 +89,19 @@ fn select(arguments: &Arguments) -> Result<AdminClient, String> {
 }
 
 async fn drain(port: &mut AdminPort, member: &str, arguments: &Arguments) -> Result<(), String> {
-    let Arguments { rate, timeout, force, .. } = arguments;
+    let Arguments {
+        rate, timeout, force, ..
+    } = arguments;
     let deadline = Instant::now() + *timeout;
-    let mut status: DrainStatus = port.post("drain", DrainRequest { rate: *rate, force: *force }).await?;
+    let mut status: DrainStatus = port
+        .post(
+            "drain",
+            DrainRequest {
+                rate: *rate,
+                force: *force,
+            },
+        )
+        .await?;
     let mut printed: Option<(DrainStatus, Instant)> = None;
     loop {
         if !status.is_draining {
@@ -124,6 +136,10 @@ const LEADER_ADVICE: &str = " A handover needs a quorum of Ringkeeper voters, an
                              draining. The other voters must reach its quorum port; the leader logs it if they do not.";
 
 fn progress(status: DrainStatus) -> String {
-    let leadership = if status.may_lead { ", leadership not handed over" } else { "" };
+    let leadership = if status.may_lead {
+        ", leadership not handed over"
+    } else {
+        ""
+    };
     format!("{} connections left{leadership}", status.connections)
 }

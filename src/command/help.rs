@@ -4,14 +4,31 @@ use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Run servers", &["server", "dev", "proxy", "check-config"]),
-    ("Operate an ensemble", &["status", "reconfig", "transfer-leader", "drain", "rebalance"]),
+    (
+        "Operate an ensemble",
+        &["status", "reconfig", "transfer-leader", "drain", "rebalance"],
+    ),
     (
         "Back up, recover and migrate data",
-        &["backup", "verify", "restore", "repair", "recover", "detach", "import", "export"],
+        &[
+            "backup", "verify", "restore", "repair", "recover", "detach", "import", "export",
+        ],
     ),
     (
         "Use znodes and recipes",
-        &["cli", "lock", "elect", "semaphore", "barrier", "counter", "queue", "topic", "discover", "group", "config"],
+        &[
+            "cli",
+            "lock",
+            "elect",
+            "semaphore",
+            "barrier",
+            "counter",
+            "queue",
+            "topic",
+            "discover",
+            "group",
+            "config",
+        ],
     ),
     ("Measure and diagnose", &["bench", "tune", "doctor"]),
     ("Other commands", &["completions", "version", "help"]),
@@ -29,7 +46,10 @@ pub(super) fn group_commands(root: Command) -> Command {
     for (heading, names) in GROUPS {
         template += &format!("\n{header}{heading}:{header:#}\n");
         for name in names {
-            let about = root.find_subcommand(name).and_then(Command::get_about).map(ToString::to_string);
+            let about = root
+                .find_subcommand(name)
+                .and_then(Command::get_about)
+                .map(ToString::to_string);
             let about = wrap(about.as_deref().unwrap_or(ABOUT_HELP)).join(&format!("\n  {:NAME_WIDTH$}", ""));
             template += &format!("  {literal}{name:NAME_WIDTH$}{literal:#}{about}\n");
         }
@@ -56,7 +76,11 @@ mod tests {
     #[test]
     fn every_command_is_in_one_group() {
         let mut root = crate::command::definition();
-        assert!(root.render_help().to_string().contains("\nOperate an ensemble:\n  status           Show"));
+        assert!(
+            root.render_help()
+                .to_string()
+                .contains("\nOperate an ensemble:\n  status           Show")
+        );
         let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
         let mut names: Vec<&str> = visible.map(Command::get_name).collect();
         let mut grouped = GROUPS.map(|(_, names)| names).concat();

@@ -47,7 +47,12 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    let Arguments { data_dir, log, allow_incomplete, .. } = arguments;
+    let Arguments {
+        data_dir,
+        log,
+        allow_incomplete,
+        ..
+    } = arguments;
     let import = async |config: &Config| {
         let configured = Some(&*config.local.data_log_dir).filter(|_| is_same_dir(data_dir, &config.local.data_dir));
         let expected = log.as_deref().or(configured);
@@ -64,11 +69,22 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
             let searched = log.is_none().then_some(&*config.local.data_log_dir);
             let also_searched = searched.filter(|dir| !is_same_dir(dir, path) && !has_log(dir));
             tracing::info!("reading the transaction log in {}", path.display());
-            java_dir::read_stopped(data_dir, LogDir { path, also_searched, is_unused }, options, *allow_incomplete)
+            java_dir::read_stopped(
+                data_dir,
+                LogDir {
+                    path,
+                    also_searched,
+                    is_unused,
+                },
+                options,
+                *allow_incomplete,
+            )
         };
         import::import(config, |options| as_caller(|| read(options))).await
     };
-    offline::run(&arguments.defines, arguments.path.as_deref(), import, |found| print_summary(&found))
+    offline::run(&arguments.defines, arguments.path.as_deref(), import, |found| {
+        print_summary(&found)
+    })
 }
 
 fn has_log(dir: &Path) -> bool {
@@ -93,13 +109,20 @@ fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, Unre
         quoted(own_log),
         quoted(data_dir)
     );
-    Err(UnreadableData { path: data_dir.to_owned(), problem: io::Error::other(text).into() })
+    Err(UnreadableData {
+        path: data_dir.to_owned(),
+        problem: io::Error::other(text).into(),
+    })
 }
 
 pub(super) fn print_summary(found: &ImportedState) {
     found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let tree = &found.tree;
-    let snapshot = if found.snapshot.as_os_str().is_empty() { Path::new("none") } else { &found.snapshot };
+    let snapshot = if found.snapshot.as_os_str().is_empty() {
+        Path::new("none")
+    } else {
+        &found.snapshot
+    };
     outln!("snapshot   {}", snapshot.display());
     outln!("log        {} transactions", found.txns);
     outln!("nodes      {}", tree.node_count());

@@ -25,7 +25,10 @@ pub(super) fn pages(line: Command) -> io::Result<Vec<(String, String)>> {
 
 fn add(command: &Command, pages: &mut Vec<(String, String)>) -> io::Result<()> {
     let source = format!("Ringkeeper {}", env!("CARGO_PKG_VERSION"));
-    let man = Man::new(command.clone()).date(date()).source(source).manual("Ringkeeper");
+    let man = Man::new(command.clone())
+        .date(date())
+        .source(source)
+        .manual("Ringkeeper");
     let mut text = Vec::new();
     man.render_title(&mut text)?;
     name(command).to_writer(&mut text)?;
@@ -35,40 +38,57 @@ fn add(command: &Command, pages: &mut Vec<(String, String)>) -> io::Result<()> {
     let (notes, examples) = split_notes_and_examples(&help);
     paragraphs(notes).to_writer(&mut text)?;
     man.render_options_section(&mut text)?;
-    let mut subcommands = command.get_subcommands().filter(|command| !command.is_hide_set()).peekable();
+    let mut subcommands = command
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set())
+        .peekable();
     if subcommands.peek().is_some() {
         man.render_subcommands_section(&mut text)?;
     }
     examples_section(examples).to_writer(&mut text)?;
-    pages.push((man.get_filename(), tidied(&String::from_utf8(text).expect("help texts are UTF-8"))));
+    pages.push((
+        man.get_filename(),
+        tidied(&String::from_utf8(text).expect("help texts are UTF-8")),
+    ));
     subcommands.try_for_each(|command| add(command, pages))
 }
 
 /// Returns the date of this version.
 fn date() -> &'static str {
-    let (_, date) = VERSION_TEXT.split_once("built on ").expect("ZooKeeper's version format includes a build date");
+    let (_, date) = VERSION_TEXT
+        .split_once("built on ")
+        .expect("ZooKeeper's version format includes a build date");
     &date[..10]
 }
 
 /// Removes the roff definitions that every section repeats, and the doubled line breaks in lists of values.
 fn tidied(page: &str) -> String {
     let definitions = ".ie \\n(.g .ds Aq \\(aq\n.el .ds Aq '\n";
-    format!("{definitions}{}", page.replace(definitions, "").replace(".br\n\n.br\n", ".br\n"))
+    format!(
+        "{definitions}{}",
+        page.replace(definitions, "").replace(".br\n\n.br\n", ".br\n")
+    )
 }
 
 /// Returns the NAME section: the one-line summary that `apropos` searches.
 fn name(command: &Command) -> Roff {
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-    let sentence = about.split_once(". ").map_or(about.trim_end_matches('.'), |(first, _)| first);
+    let sentence = about
+        .split_once(". ")
+        .map_or(about.trim_end_matches('.'), |(first, _)| first);
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());
     let mut section = Roff::default();
-    section.control("SH", ["NAME"]).text([roman(format!("{name} - {sentence}"))]);
+    section
+        .control("SH", ["NAME"])
+        .text([roman(format!("{name} - {sentence}"))]);
     section
 }
 
 /// Splits `after_help` into the notes and the examples.
 fn split_notes_and_examples(help: &str) -> (&str, &str) {
-    let heading = EXAMPLES.iter().find_map(|heading| help.find(heading).map(|at| (at, at + heading.len())));
+    let heading = EXAMPLES
+        .iter()
+        .find_map(|heading| help.find(heading).map(|at| (at, at + heading.len())));
     heading.map_or((help, ""), |(at, end)| (&help[..at], &help[end..]))
 }
 
@@ -92,7 +112,10 @@ fn examples_section(examples: &str) -> Roff {
     let mut section = Roff::default();
     for (number, line) in examples.lines().filter(|line| !line.trim().is_empty()).enumerate() {
         if line.starts_with("   ") {
-            section.control("RS", ["4"]).text([roman(line.trim())]).control("RE", []);
+            section
+                .control("RS", ["4"])
+                .text([roman(line.trim())])
+                .control("RE", []);
         } else {
             if number == 0 {
                 section.control("SH", ["EXAMPLES"])
@@ -115,9 +138,15 @@ mod tests {
     #[test]
     fn every_command_has_a_page_with_a_short_name_and_its_examples() {
         let pages = pages(CommandLine::command()).unwrap();
-        for command in CommandLine::command().get_subcommands().filter(|command| !command.is_hide_set()) {
+        for command in CommandLine::command()
+            .get_subcommands()
+            .filter(|command| !command.is_hide_set())
+        {
             let file = format!("ringkeeper-{}.1", command.get_name());
-            let (_, text) = pages.iter().find(|(name, _)| *name == file).unwrap_or_else(|| panic!("no {file}"));
+            let (_, text) = pages
+                .iter()
+                .find(|(name, _)| *name == file)
+                .unwrap_or_else(|| panic!("no {file}"));
             assert!(text.contains("\n.SH EXAMPLES\n"), "{text}");
             let name = text.lines().skip_while(|line| *line != ".SH NAME").nth(1).unwrap();
             assert!(name.len() <= 140, "{} bytes: {name}", name.len());
@@ -133,6 +162,9 @@ mod tests {
         );
         assert_eq!(split_notes_and_examples("Exits with 0."), ("Exits with 0.", ""));
         let text = examples_section("\n  ringkeeper status\n      shows the leader").to_roff();
-        assert!(text.contains(".SH EXAMPLES\n\\fBringkeeper status\\fR\n.RS 4\nshows the leader\n.RE\n"), "{text}");
+        assert!(
+            text.contains(".SH EXAMPLES\n\\fBringkeeper status\\fR\n.RS 4\nshows the leader\n.RE\n"),
+            "{text}"
+        );
     }
 }

@@ -194,7 +194,9 @@ fn documented() -> clap::Command {
 fn prepare() -> Result<Command, String> {
     let mut definition = definition();
     let words = cli::late_options::move_forward(&definition, std::env::args_os().collect());
-    let matches = definition.try_get_matches_from_mut(words).unwrap_or_else(|error| error.exit());
+    let matches = definition
+        .try_get_matches_from_mut(words)
+        .unwrap_or_else(|error| error.exit());
     let parsed = CommandLine::from_arg_matches(&matches)
         .and_then(|line| TlsArguments::from_arg_matches(&matches).map(|tls| (line, tls)));
     let (line, tls) = parsed.unwrap_or_else(|error| error.format(&mut definition).exit());
@@ -203,7 +205,7 @@ fn prepare() -> Result<Command, String> {
         tls.apply()?;
     } else if matches!(line.command, Command::Server(_)) && tls.is_on_command_line() {
         return Err(
-            "--tls only applies to client commands; to serve TLS, set secureClientPort in the configuration".into()
+            "--tls only applies to client commands; to serve TLS, set secureClientPort in the configuration".into(),
         );
     }
     Ok(line.command)
@@ -277,7 +279,11 @@ fn version() -> String {
 
 /// Returns `exit`, or a failure code if the command's output could not be written.
 fn fail_if_output_lost(exit: ExitCode) -> ExitCode {
-    if is_output_lost() { exit::Exit::Unexpected.into() } else { exit }
+    if is_output_lost() {
+        exit::Exit::Unexpected.into()
+    } else {
+        exit
+    }
 }
 
 #[cfg(test)]
@@ -292,7 +298,10 @@ mod tests {
     #[test]
     fn the_help_of_every_command_has_an_example() {
         let mut line = CommandLine::command();
-        let names: Vec<String> = line.get_subcommands().map(|command| command.get_name().to_owned()).collect();
+        let names: Vec<String> = line
+            .get_subcommands()
+            .map(|command| command.get_name().to_owned())
+            .collect();
         for name in names {
             let help = line.find_subcommand_mut(&name).unwrap().render_long_help().to_string();
             assert!(help.contains(&format!("\n  ringkeeper {name}")), "{help}");

@@ -61,5 +61,7 @@ fn fail(config: &Config, error: &RunError) -> ExitCode {
 }
 
 fn advise(config: &Config) {
-    owner::advice(config).iter().for_each(|advice| tracing::warn!("{advice}"));
+    owner::advice(config)
+        .iter()
+        .for_each(|advice| tracing::warn!("{advice}"));
 }

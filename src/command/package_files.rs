@@ -41,14 +41,24 @@ fn write(root: &Path, line: Command) -> io::Result<()> {
         fs::create_dir_all(&folder)?;
         fs::write(folder.join(name), text)
     };
-    let defaults = config::load(None, &[]).expect("the default configuration is valid").config;
+    let defaults = config::load(None, &[])
+        .expect("the default configuration is valid")
+        .config;
     for file in profile::packaged(accept_queue(&defaults.local)) {
         put(file.folder, file.name, &file.text)?;
     }
     let completion = |shell| completions::script(shell, line.clone());
-    put("usr/share/bash-completion/completions", "ringkeeper", &completion(Shell::Bash))?;
+    put(
+        "usr/share/bash-completion/completions",
+        "ringkeeper",
+        &completion(Shell::Bash),
+    )?;
     put("usr/share/zsh/site-functions", "_ringkeeper", &completion(Shell::Zsh))?;
-    put("usr/share/fish/vendor_completions.d", "ringkeeper.fish", &completion(Shell::Fish))?;
+    put(
+        "usr/share/fish/vendor_completions.d",
+        "ringkeeper.fish",
+        &completion(Shell::Fish),
+    )?;
     for (name, text) in manual::pages(line.clone())? {
         put("usr/share/man/man1", &name, &text)?;
     }

@@ -19,8 +19,14 @@ use tuning::host::{self, Finding, FindingSubject, HostRequirements, Severity};
 /// Returns what a server with this configuration and plan requires from the host.
 pub(super) fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
     let (local, paths) = (&config.local, DataPaths::new(config));
-    let directory = |configured: &std::path::PathBuf, own| host::Directory { configured: configured.clone(), own };
-    let mut directories = vec![directory(&local.data_dir, paths.base), directory(&local.data_log_dir, paths.log_base)];
+    let directory = |configured: &std::path::PathBuf, own| host::Directory {
+        configured: configured.clone(),
+        own,
+    };
+    let mut directories = vec![
+        directory(&local.data_dir, paths.base),
+        directory(&local.data_log_dir, paths.log_base),
+    ];
     directories.dedup();
     HostRequirements {
         executors: plan.executors.len(),
@@ -41,10 +47,17 @@ pub(super) fn unmet_requirements(config: &Config, plan: &Plan) -> Vec<Finding> {
 
 /// Returns the exit code if any of the findings prevents the server from starting.
 pub(super) fn exit_for(findings: &[Finding]) -> Option<Exit> {
-    let mut stopping = findings.iter().filter(|finding| finding.severity == Severity::Stops).peekable();
+    let mut stopping = findings
+        .iter()
+        .filter(|finding| finding.severity == Severity::Stops)
+        .peekable();
     stopping.peek()?;
     let only_directories = stopping.all(|finding| finding.subject == FindingSubject::Directory);
-    Some(if only_directories { Exit::DataDirectory } else { Exit::Unexpected })
+    Some(if only_directories {
+        Exit::DataDirectory
+    } else {
+        Exit::Unexpected
+    })
 }
 
 /// Checks that the server could start with the contents of its data directories. Call it only if no host finding
@@ -53,7 +66,9 @@ pub(super) fn exit_for(findings: &[Finding]) -> Option<Exit> {
 /// # Errors
 /// The same errors as when the server starts.
 pub(super) fn inspect(config: &Config) -> Result<(), RunError> {
-    runtime::run_with_files(recovery::inspect(config)).map_err(RunError::from).flatten()
+    runtime::run_with_files(recovery::inspect(config))
+        .map_err(RunError::from)
+        .flatten()
 }
 
 /// Checks that the server could open or create its audit log.
@@ -61,13 +76,18 @@ pub(super) fn inspect(config: &Config) -> Result<(), RunError> {
 /// # Errors
 /// The same error as when the server starts.
 pub(super) fn check_audit_file(config: &Config) -> Result<(), RunError> {
-    let Some(file) = config.local.audit.as_ref().and_then(|audit| audit.file.as_ref()) else { return Ok(()) };
+    let Some(file) = config.local.audit.as_ref().and_then(|audit| audit.file.as_ref()) else {
+        return Ok(());
+    };
     let checked = match access(file, Access::WRITE_OK) {
         Ok(()) if file.is_dir() => Err(Errno::ISDIR),
         Err(Errno::NOENT) => access(file.with_file_name("."), Access::WRITE_OK),
         other => other,
     };
-    checked.map_err(|errno| RunError::Audit { file: file.clone(), source: io::Error::from(errno) })
+    checked.map_err(|errno| RunError::Audit {
+        file: file.clone(),
+        source: io::Error::from(errno),
+    })
 }
 
 /// Returns the exit status for a server that failed to start, or stopped with an error.
@@ -83,7 +103,12 @@ mod tests {
     use super::*;
 
     fn finding(severity: Severity, subject: FindingSubject) -> Finding {
-        Finding { severity, subject, wrong: String::new(), mend: String::new() }
+        Finding {
+            severity,
+            subject,
+            wrong: String::new(),
+            mend: String::new(),
+        }
     }
 
     #[test]

@@ -42,7 +42,9 @@ pub(super) fn run(arguments: Arguments) -> ExitCode {
     let outcome = Config::load(arguments.flags, arguments.config)
         .map_err(|problem| (Exit::Configuration, problem))
         .and_then(|config| serve(config).map_err(|problem| (Exit::Unexpected, problem)));
-    let Err((exit, problem)) = outcome else { return Exit::Success.into() };
+    let Err((exit, problem)) = outcome else {
+        return Exit::Success.into();
+    };
     tracing::error!("{problem}");
     exit.into()
 }

@@ -63,15 +63,25 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 
 async fn rebalance(arguments: &Arguments) -> Result<(), String> {
     let deadline = Instant::now() + arguments.timeout;
-    let ports = arguments.targets.clients()?.into_iter().map(|client| AdminPort::new(client, &arguments.credentials));
+    let ports = arguments
+        .targets
+        .clients()?
+        .into_iter()
+        .map(|client| AdminPort::new(client, &arguments.credentials));
     let mut ports = ports.collect::<Result<Vec<_>, _>>()?;
-    let request = RebalanceRequest { rate: arguments.rate, dry_run: arguments.dry_run };
+    let request = RebalanceRequest {
+        rate: arguments.rate,
+        dry_run: arguments.dry_run,
+    };
     let (mut futile_rounds, mut printed, mut settled_at) = (0, String::new(), Instant::now());
     loop {
         let mut rounds = run_round(&mut ports, request).await?;
         let unlisted = remove_unlisted(&mut rounds);
         // The members see slightly different numbers. The result is even only if it is for all of them.
-        let view = rounds.iter().find(|round| plan::spread(&round.members) != Spread::Even).unwrap_or(&rounds[0]);
+        let view = rounds
+            .iter()
+            .find(|round| plan::spread(&round.members) != Spread::Even)
+            .unwrap_or(&rounds[0]);
         let (members, closed) = (&view.members, rounds.iter().map(|round| round.closed).sum::<usize>());
         let progress = format!("connections: {}; closed {closed}", describe(members));
         if progress != printed {
@@ -79,7 +89,11 @@ async fn rebalance(arguments: &Arguments) -> Result<(), String> {
             printed = progress;
         }
         let spread = plan::spread(members);
-        futile_rounds = if spread == Spread::Uneven && closed == 0 { futile_rounds + 1 } else { 0 };
+        futile_rounds = if spread == Spread::Uneven && closed == 0 {
+            futile_rounds + 1
+        } else {
+            0
+        };
         if closed > 0 {
             settled_at = Instant::now() + RECONNECT_WAIT;
         }
@@ -90,13 +104,17 @@ async fn rebalance(arguments: &Arguments) -> Result<(), String> {
                 break check_complete(&rounds)?;
             }
             Spread::Blocked(member) if is_late || arguments.dry_run => {
-                return Err(format!("no client is moved while {member}. Check it with `ringkeeper status`"));
+                return Err(format!(
+                    "no client is moved while {member}. Check it with `ringkeeper status`"
+                ));
             }
             Spread::Uneven if arguments.dry_run => return Err(print_plan(members)),
             Spread::Uneven if futile_rounds == FUTILE_ROUNDS_MAX => return Err(why_stuck(members, &rounds)),
             Spread::Uneven if is_late => {
                 let seconds = arguments.timeout.as_secs_f64();
-                return Err(format!("the members are uneven after {seconds} s: raise --timeout or --rate"));
+                return Err(format!(
+                    "the members are uneven after {seconds} s: raise --timeout or --rate"
+                ));
             }
             _ => {}
         }
@@ -122,7 +140,9 @@ async fn run_round(ports: &mut Vec<AdminPort>, request: RebalanceRequest) -> Res
     if rounds.is_empty() {
         return Err(failures.join("; "));
     }
-    failures.iter().for_each(|reason| errln!("warning: {reason}. That server closes no connections"));
+    failures
+        .iter()
+        .for_each(|reason| errln!("warning: {reason}. That server closes no connections"));
     Ok(rounds)
 }
 
@@ -143,19 +163,37 @@ fn report_unlisted(unlisted: &BTreeSet<Unlisted>) -> Result<(), String> {
     for Unlisted { id, .. } in unlisted {
         errln!("warning: member {id} is left out, because the disconnected clients do not list it, or cannot reach it");
     }
-    unlisted.iter().find(|member| !member.is_observer).map_or(Ok(()), |Unlisted { id, .. }| {
-        Err(format!("the members stay uneven: check that clients list and reach member {id}, and retry in a minute"))
-    })
+    unlisted
+        .iter()
+        .find(|member| !member.is_observer)
+        .map_or(Ok(()), |Unlisted { id, .. }| {
+            Err(format!(
+                "the members stay uneven: check that clients list and reach member {id}, and retry in a minute"
+            ))
+        })
 }
 
 /// Fails if the members only seem even because one cannot query the others, and so takes them to be down.
 fn check_complete(rounds: &[RebalanceRound]) -> Result<(), String> {
-    let is_down =
-        |round: &RebalanceRound, id| round.members.iter().any(|it| it.id == id && it.state == Availability::Down);
+    let is_down = |round: &RebalanceRound, id| {
+        round
+            .members
+            .iter()
+            .any(|it| it.id == id && it.state == Availability::Down)
+    };
     for round in rounds {
-        let others: Vec<u64> = round.members.iter().map(|member| member.id).filter(|id| *id != round.id).collect();
+        let others: Vec<u64> = round
+            .members
+            .iter()
+            .map(|member| member.id)
+            .filter(|id| *id != round.id)
+            .collect();
         let is_alone = !others.is_empty() && others.iter().all(|id| is_down(round, *id));
-        if is_alone || rounds.iter().any(|other| is_down(round, other.id) && !is_down(other, other.id)) {
+        if is_alone
+            || rounds
+                .iter()
+                .any(|other| is_down(round, other.id) && !is_down(other, other.id))
+        {
             return Err(format!(
                 "member {} cannot connect to the client port of a running member: check the ports in the member list",
                 round.id
@@ -180,12 +218,18 @@ fn why_stuck(members: &[MemberLoad], rounds: &[RebalanceRound]) -> String {
         };
         format!("member {id} has {excess} more than the mean, but {cause}")
     };
-    format!("the members stay uneven: {}", crowded(members).map(reason).collect::<Vec<_>>().join("; "))
+    format!(
+        "the members stay uneven: {}",
+        crowded(members).map(reason).collect::<Vec<_>>().join("; ")
+    )
 }
 
 /// Returns the id and the excess of each member that has too many connections.
 fn crowded(members: &[MemberLoad]) -> impl Iterator<Item = (u64, usize)> {
-    members.iter().map(|member| (member.id, plan::excess(members, member.id))).filter(|(_, excess)| *excess > 0)
+    members
+        .iter()
+        .map(|member| (member.id, plan::excess(members, member.id)))
+        .filter(|(_, excess)| *excess > 0)
 }
 
 #[cfg(test)]
@@ -194,15 +238,33 @@ mod tests {
     use Availability::{Accepting, Down};
 
     fn round(id: u64, states: [Availability; 3]) -> RebalanceRound {
-        let members = (1..).zip(states).map(|(id, state)| MemberLoad { id, state, connections: 0 }).collect();
-        RebalanceRound { id, members, closed: 0, unlisted: Vec::new() }
+        let members = (1..)
+            .zip(states)
+            .map(|(id, state)| MemberLoad {
+                id,
+                state,
+                connections: 0,
+            })
+            .collect();
+        RebalanceRound {
+            id,
+            members,
+            closed: 0,
+            unlisted: Vec::new(),
+        }
     }
 
     #[test]
     fn only_an_observer_may_stay_empty() {
         for is_observer in [true, false] {
             let unlisted = vec![Unlisted { id: 3, is_observer }];
-            let mut rounds = [round(2, [Accepting; 3]), RebalanceRound { unlisted, ..round(1, [Accepting; 3]) }];
+            let mut rounds = [
+                round(2, [Accepting; 3]),
+                RebalanceRound {
+                    unlisted,
+                    ..round(1, [Accepting; 3])
+                },
+            ];
             assert_eq!(report_unlisted(&remove_unlisted(&mut rounds)).is_ok(), is_observer);
             assert_eq!(rounds[0].members.len(), 2);
         }

@@ -66,22 +66,44 @@ fn decide(arguments: &Arguments, plan: &Plan) -> Decision {
         return Decision::Declined("there is no terminal to ask for confirmation; pass --yes to accept the loss");
     }
     outln!("To accept the loss and recover, type yes:");
-    if is_yes(&mut io::stdin().lock()) { Decision::Recheck } else { Decision::Declined("the answer was not yes") }
+    if is_yes(&mut io::stdin().lock()) {
+        Decision::Recheck
+    } else {
+        Decision::Declined("the answer was not yes")
+    }
 }
 
-fn print_plan(Plan { survivor, last, nodes, others }: &Plan) {
-    outln!("survivor   member {}, with {nodes} znodes up to zxid {last}", survivor.to_u64());
+fn print_plan(
+    Plan {
+        survivor,
+        last,
+        nodes,
+        others,
+    }: &Plan,
+) {
+    outln!(
+        "survivor   member {}, with {nodes} znodes up to zxid {last}",
+        survivor.to_u64()
+    );
     for (sid, report) in others {
         outln!("{:<10} {report}", format!("member {}", sid.to_u64()));
     }
     outln!("lost       every write after zxid {last}, even if it was acknowledged, and the sessions created since");
-    if others.iter().any(|(_, report)| matches!(report, Report::Unknown(_) | Report::Unresponsive(_))) {
+    if others
+        .iter()
+        .any(|(_, report)| matches!(report, Report::Unknown(_) | Report::Unresponsive(_)))
+    {
         outln!("warning    members that did not answer may have later writes, and must not start with their old data");
     }
 }
 
 fn print_outcome(outcome: Option<Recovered>) {
-    let Some(Recovered { seed, first_epoch, is_repeated }) = outcome else {
+    let Some(Recovered {
+        seed,
+        first_epoch,
+        is_repeated,
+    }) = outcome
+    else {
         return outln!("dry run    nothing was changed");
     };
     if is_repeated {

@@ -51,7 +51,9 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
         }
         outcome
     };
-    offline::run(&arguments.defines, arguments.path.as_deref(), repair, |outcome| print_outcome(&outcome))
+    offline::run(&arguments.defines, arguments.path.as_deref(), repair, |outcome| {
+        print_outcome(&outcome)
+    })
 }
 
 fn print_outcome(outcome: &RepairOutcome) {
@@ -62,7 +64,10 @@ fn print_outcome(outcome: &RepairOutcome) {
             if let Some(next) = next {
                 outln!("resumes    at zxid {next}, so that the zxids of removed transactions are not reused");
             }
-            repaired.saved.iter().for_each(|path| outln!("saved      {}", path.display()));
+            repaired
+                .saved
+                .iter()
+                .for_each(|path| outln!("saved      {}", path.display()));
         }
         RepairOutcome::Sound => outln!("intact     the log is not damaged, so nothing was changed"),
         RepairOutcome::Accepted => outln!("accepted   the server will start with the remaining data"),
@@ -96,9 +101,14 @@ mod tests {
 
     #[test]
     fn only_the_full_word_yes_confirms() {
-        for (answer, agrees) in
-            [("yes\n", true), (" yes \n", true), ("y\n", false), ("\n", false), ("", false), ("no", false)]
-        {
+        for (answer, agrees) in [
+            ("yes\n", true),
+            (" yes \n", true),
+            ("y\n", false),
+            ("\n", false),
+            ("", false),
+            ("no", false),
+        ] {
             assert_eq!(is_yes(&mut answer.as_bytes()), agrees, "{answer:?}");
         }
     }

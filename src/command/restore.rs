@@ -57,12 +57,17 @@ struct RecoveryTarget {
 }
 
 fn parse_target(text: &str) -> Result<RecoveryTarget, String> {
-    Ok(RecoveryTarget { moment: text.parse()?, is_age: text.trim().parse::<Span>().is_ok() })
+    Ok(RecoveryTarget {
+        moment: text.parse()?,
+        is_age: text.trim().parse::<Span>().is_ok(),
+    })
 }
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     let restore = async |config: &Config| restore(&arguments.dir, arguments.at, config).await;
-    offline::run(&arguments.defines, arguments.path.as_deref(), restore, |found| print_summary(&found))
+    offline::run(&arguments.defines, arguments.path.as_deref(), restore, |found| {
+        print_summary(&found)
+    })
 }
 
 async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<ImportedState, RunError> {
@@ -81,17 +86,39 @@ async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<
     let imported = import(config, |options| {
         as_caller(|| state::load(backups, at.moment, options)).map_err(|error| {
             failure = Some(error);
-            UnreadableData { path: backups.to_owned(), problem: io::Error::from(io::ErrorKind::InvalidData).into() }
+            UnreadableData {
+                path: backups.to_owned(),
+                problem: io::Error::from(io::ErrorKind::InvalidData).into(),
+            }
         })
     })
     .await;
     failure.map_or(imported, |error| Err(failed(error)))
 }
 
-fn print_summary(ImportedState { tree, snapshot, txns, is_digest_right, warnings, .. }: &ImportedState) {
+fn print_summary(
+    ImportedState {
+        tree,
+        snapshot,
+        txns,
+        is_digest_right,
+        warnings,
+        ..
+    }: &ImportedState,
+) {
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let (nodes, sessions) = (tree.node_count(), tree.sessions().len());
     outln!("snapshot   {}\nlog        {txns} transactions", snapshot.display());
-    outln!("nodes      {nodes}\nsessions   {sessions}\nreached    zxid {}", tree.last_zxid());
-    outln!("digest     {}", if is_digest_right.is_some() { "matches the server's" } else { "not compared" });
+    outln!(
+        "nodes      {nodes}\nsessions   {sessions}\nreached    zxid {}",
+        tree.last_zxid()
+    );
+    outln!(
+        "digest     {}",
+        if is_digest_right.is_some() {
+            "matches the server's"
+        } else {
+            "not compared"
+        }
+    );
 }

@@ -49,7 +49,10 @@ pub(super) struct Arguments {
 
 /// Runs the server. The reason for any failure is logged.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    arguments.defines.warnings().for_each(|warning| tracing::warn!("{warning}"));
+    arguments
+        .defines
+        .warnings()
+        .for_each(|warning| tracing::warn!("{warning}"));
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
     let planned = loaded.and_then(|loaded| Ok((plan_with(&loaded, claim::plan_and_claim)?, loaded)));
     // The claims are held until the server has stopped.
@@ -114,7 +117,10 @@ fn plan_with<T>(
         let setting = loaded.effective.iter().find(|setting| setting.key == key);
         let setting = setting.expect("a setting that causes an error is set or has a default");
         let problem = ConfigDiagnostic::new(&setting.origin, &setting.key, error.to_string());
-        LoadError { problems: vec![problem], warnings: loaded.warnings.clone() }
+        LoadError {
+            problems: vec![problem],
+            warnings: loaded.warnings.clone(),
+        }
     })
 }
 
@@ -149,7 +155,9 @@ fn serve(
     reloader: Option<Reloader>,
 ) -> Result<ExitCode, RunError> {
     log_startup(&config.local);
-    plan.to_string().lines().for_each(|line| tracing::info!("layout: {}", line.trim_start()));
+    plan.to_string()
+        .lines()
+        .for_each(|line| tracing::info!("layout: {}", line.trim_start()));
     let greeting = config.local.file.is_none().then(|| greeting(&config, plan));
     Ok(match start::run(config, settings, plan, greeting, reloader)? {
         Ended::Stopped => Exit::Success.into(),
@@ -163,7 +171,10 @@ fn restart() -> ExitCode {
     let name = words.next().unwrap_or_else(|| "ringkeeper".into());
     // If an upgrade has replaced the binary, run the old one again. Starting the new version is the operator's
     // decision.
-    let program = env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let program = env::current_exe()
+        .ok()
+        .filter(|path| path.exists())
+        .unwrap_or_else(|| "/proc/self/exe".into());
     logging::flush();
     let error = Command::new(program).arg0(name).args(words).exec();
     tracing::error!("cannot restart the server: {error}");
@@ -181,15 +192,28 @@ fn log_startup(local: &LocalSettings) {
 /// Formats the addresses on which the server accepts clients.
 fn listen_addresses(local: &LocalSettings) -> String {
     let at = |addresses: &[IpAddr], port: u16| {
-        let sockets: Vec<_> = addresses.iter().map(|address| SocketAddr::new(*address, port).to_string()).collect();
-        if sockets.is_empty() { format!("port {port}, every address") } else { sockets.join(", ") }
+        let sockets: Vec<_> = addresses
+            .iter()
+            .map(|address| SocketAddr::new(*address, port).to_string())
+            .collect();
+        if sockets.is_empty() {
+            format!("port {port}, every address")
+        } else {
+            sockets.join(", ")
+        }
     };
     let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
     let secure = secure.map(|(addresses, port)| format!("{} (TLS)", at(addresses, *port)));
     let plain = (local.client_port != 0 || secure.is_none()).then(|| at(&local.client_addresses, local.client_port));
-    let proxied =
-        local.proxy_protocol_port().map(|(addresses, port)| format!("{} (PROXY protocol)", at(addresses, port)));
-    plain.into_iter().chain(secure).chain(proxied).collect::<Vec<_>>().join("; ")
+    let proxied = local
+        .proxy_protocol_port()
+        .map(|(addresses, port)| format!("{} (PROXY protocol)", at(addresses, port)));
+    plain
+        .into_iter()
+        .chain(secure)
+        .chain(proxied)
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 /// Returns the startup banner, which is printed when the server runs without a configuration file.
@@ -225,7 +249,12 @@ mod tests {
         let plan = tuning::plan(&Machine::uniform(64), &PlanOptions::default()).unwrap();
         let text = greeting(&loaded.config, &plan);
         assert!(text.lines().count() <= 12, "{text}");
-        for part in ["port 2181", "ringkeeper-data", "64 CPUs", "echo srvr | nc 127.0.0.1 2181"] {
+        for part in [
+            "port 2181",
+            "ringkeeper-data",
+            "64 CPUs",
+            "echo srvr | nc 127.0.0.1 2181",
+        ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");
         }
         let mut config = loaded.config;
@@ -241,13 +270,23 @@ mod tests {
     fn an_impossible_layout_is_an_invalid_setting() {
         let define = config::Define::parse("-Dringkeeper.layout=replica+link+log+serve=1023".trim_start_matches("-D"));
         let error = plan(&config::load(None, &[define]).unwrap()).unwrap_err();
-        assert!(error.to_string().starts_with("-Dringkeeper.layout: CPU 1023 does not exist"), "{error}");
+        assert!(
+            error
+                .to_string()
+                .starts_with("-Dringkeeper.layout: CPU 1023 does not exist"),
+            "{error}"
+        );
     }
 
     #[test]
     fn too_many_serving_cores_are_an_invalid_setting() {
         let define = config::Define::parse("ringkeeper.servingCores=1024");
         let error = plan(&config::load(None, &[define]).unwrap()).unwrap_err();
-        assert!(error.to_string().starts_with("-Dringkeeper.servingCores: found 1024; allowed: "), "{error}");
+        assert!(
+            error
+                .to_string()
+                .starts_with("-Dringkeeper.servingCores: found 1024; allowed: "),
+            "{error}"
+        );
     }
 }

@@ -70,10 +70,18 @@ impl FromStr for Servers {
 
     fn from_str(text: &str) -> Result<Servers, String> {
         if !text.contains("://") && !text.is_empty() {
-            let addresses = ConnectString::from_str(text).map_err(|error| error.to_string())?.servers;
-            return Ok(Servers { addresses, needs_tls: false });
+            let addresses = ConnectString::from_str(text)
+                .map_err(|error| error.to_string())?
+                .servers;
+            return Ok(Servers {
+                addresses,
+                needs_tls: false,
+            });
         }
-        let mut servers = Servers { addresses: Vec::new(), needs_tls: false };
+        let mut servers = Servers {
+            addresses: Vec::new(),
+            needs_tls: false,
+        };
         for url in text.split(',').map(str::trim).filter(|url| !url.is_empty()) {
             let (address, is_https) =
                 parse_url(url).ok_or("expected a URL with a port, as in http://one.example:8080/")?;
@@ -118,14 +126,19 @@ fn addresses(lists: &[Servers]) -> Result<Vec<Address>, String> {
 }
 
 fn variable() -> Option<String> {
-    env::var_os(VARIABLE).filter(|value| !value.is_empty()).map(|value| value.to_string_lossy().into_owned())
+    env::var_os(VARIABLE)
+        .filter(|value| !value.is_empty())
+        .map(|value| value.to_string_lossy().into_owned())
 }
 
 /// Returns the address of a URL, and whether its scheme is `https`.
 fn parse_url(text: &str) -> Option<(Address, bool)> {
     let url = Uri::from_str(text).ok()?;
     let scheme = url.scheme_str().unwrap_or("http");
-    let address = Address { host: url.host()?.trim_matches(['[', ']']).into(), port: url.port_u16()? };
+    let address = Address {
+        host: url.host()?.trim_matches(['[', ']']).into(),
+        port: url.port_u16()?,
+    };
     matches!(scheme, "http" | "https").then_some((address, scheme == "https"))
 }
 
@@ -135,7 +148,12 @@ mod tests {
 
     fn names(server: &[&str]) -> Result<Vec<String>, String> {
         let server = server.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
-        let clients = Targets { server, all: false, member: Vec::new() }.clients()?;
+        let clients = Targets {
+            server,
+            all: false,
+            member: Vec::new(),
+        }
+        .clients()?;
         Ok(clients.iter().map(|client| client.address().to_owned()).collect())
     }
 

@@ -53,5 +53,9 @@ pub(super) fn is_client(root: &ArgMatches) -> bool {
 }
 
 fn options() -> impl Iterator<Item = Arg> {
-    TlsArguments::augment_args(Command::new("tls")).get_arguments().cloned().collect::<Vec<_>>().into_iter()
+    TlsArguments::augment_args(Command::new("tls"))
+        .get_arguments()
+        .cloned()
+        .collect::<Vec<_>>()
+        .into_iter()
 }

@@ -55,7 +55,10 @@ pub(super) struct Arguments {
 
 /// Prints the report to stdout or, with `--write`, the installation instructions.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    arguments.defines.warnings().for_each(|warning| errln!("warning: {warning}"));
+    arguments
+        .defines
+        .warnings()
+        .for_each(|warning| errln!("warning: {warning}"));
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
     let (plan, config) = match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
         Ok((plan, LoadedConfig { config, warnings, .. })) => {
@@ -104,7 +107,10 @@ fn audit_file(config: &Config) -> Option<&Path> {
 /// Returns the path that the unit must allow for writing a log file. That is its directory, because rotation replaces the file,
 /// but never the root directory.
 fn writable_for(file: &Path) -> PathBuf {
-    file.parent().filter(|folder| folder.parent().is_some()).unwrap_or(file).to_owned()
+    file.parent()
+        .filter(|folder| folder.parent().is_some())
+        .unwrap_or(file)
+        .to_owned()
 }
 
 /// Checks the host, and returns the exit code and the report.
@@ -118,7 +124,11 @@ pub(super) fn host_report(config: &Config, plan: &Plan, lacks: Vec<Finding>) -> 
         lacks,
         knobs: knobs::evaluate(&setup, &Machine::read(), plan, accept_queue(&config.local)),
     };
-    let exit = if report.problem_count() == 0 { Exit::Success } else { Exit::Unexpected };
+    let exit = if report.problem_count() == 0 {
+        Exit::Success
+    } else {
+        Exit::Unexpected
+    };
     (stops.unwrap_or(exit), report.to_string())
 }
 
@@ -126,9 +136,15 @@ pub(super) fn host_report(config: &Config, plan: &Plan, lacks: Vec<Finding>) -> 
 fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) -> Result<String, String> {
     let service = service(arguments, config, plan)?;
     let files = profile::files(&service, &Setup::read(&directories(config)), &Machine::read());
-    let taken = files.iter().map(|file| directory.join(file.name)).find(|path| path.exists());
+    let taken = files
+        .iter()
+        .map(|file| directory.join(file.name))
+        .find(|path| path.exists());
     if let Some(path) = taken.filter(|_| !arguments.overwrite) {
-        return Err(format!("{} already exists; use --overwrite to replace it", path.display()));
+        return Err(format!(
+            "{} already exists; use --overwrite to replace it",
+            path.display()
+        ));
     }
     fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut said = String::from("files written; to install them, run:\n  sudo useradd --system ringkeeper\n");
@@ -141,7 +157,13 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
             None => format!("  sudo touch {0} && sudo chown ringkeeper {0}\n", quoted(file)),
         };
     }
-    for ProfileFile { name, folder, text, activation } in files {
+    for ProfileFile {
+        name,
+        folder,
+        text,
+        activation,
+    } in files
+    {
         let path = directory.join(name);
         fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
         said += &format!("  sudo cp {} {folder}/ && sudo {activation}\n", quoted(&path));
@@ -156,24 +178,41 @@ fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Servic
     let folder = env::current_dir().map_err(|error| format!("cannot determine the current directory: {error}"))?;
     let local = &config.local;
     let mut words = vec!["server".to_owned()];
-    words.extend(arguments.defines.properties().iter().map(|define| format!("-D{}={}", define.name, define.value)));
+    words.extend(
+        arguments
+            .defines
+            .properties()
+            .iter()
+            .map(|define| format!("-D{}={}", define.name, define.value)),
+    );
     words.extend(local.file.iter().map(|path| path.to_string_lossy().into_owned()));
     let service = Service {
         program,
         arguments: words,
         // Without a zoo.cfg, the data directory is relative to the working directory.
-        folder: if local.file.is_none() { folder } else { PathBuf::from("/") },
-        directories: directories(config).into_iter().chain(audit_file(config).map(writable_for)).collect(),
+        folder: if local.file.is_none() {
+            folder
+        } else {
+            PathBuf::from("/")
+        },
+        directories: directories(config)
+            .into_iter()
+            .chain(audit_file(config).map(writable_for))
+            .collect(),
         configuration: local.file.clone(),
         descriptors: host::descriptors_wanted(&preflight::host_requirements(config, plan)),
         accept_queue: accept_queue(local),
     };
     let paths = service.directories.iter().chain([&service.program, &service.folder]);
-    let mut names = paths.map(|path| path.to_string_lossy().into_owned()).chain(service.arguments.iter().cloned());
+    let mut names = paths
+        .map(|path| path.to_string_lossy().into_owned())
+        .chain(service.arguments.iter().cloned());
     let broken = names.find(|name| !systemd::fits(name));
     drop(names);
     match broken {
-        Some(name) => Err(format!("{name:?} contains a line break, which a systemd unit cannot represent")),
+        Some(name) => Err(format!(
+            "{name:?} contains a line break, which a systemd unit cannot represent"
+        )),
         None => Ok(service),
     }
 }

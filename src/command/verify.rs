@@ -32,7 +32,13 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     // Always enable TTL znodes: this has no effect if the backup contains none.
-    let options = TreeOptions { owners: OwnerRules { extended_types: true, ..OwnerRules::default() }, digest: true };
+    let options = TreeOptions {
+        owners: OwnerRules {
+            extended_types: true,
+            ..OwnerRules::default()
+        },
+        digest: true,
+    };
     let print = if arguments.json { print_json } else { print_range };
     match verify(&arguments.dir, options, |proven| print(&proven)) {
         Ok(()) => Exit::Success.into(),
@@ -44,7 +50,16 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 }
 
 fn print_json(proven: &VerifiedRange) {
-    let VerifiedRange { dir, first, last, last_time, snapshots, txns, nodes, compared } = proven;
+    let VerifiedRange {
+        dir,
+        first,
+        last,
+        last_time,
+        snapshots,
+        txns,
+        nodes,
+        compared,
+    } = proven;
     let range = json!({
         "timeline": dir.to_string_lossy(), "first_zxid": first.to_string(), "last_zxid": last.to_string(),
         "until_ms": last_time, "snapshots": snapshots, "transactions": txns, "nodes": nodes, "digests": compared,
@@ -61,5 +76,9 @@ fn print_range(proven: &VerifiedRange) {
     outln!("snapshots  {}", proven.snapshots);
     outln!("log        {} transactions", proven.txns);
     outln!("nodes      {}", proven.nodes);
-    outln!("compared   {} digests{}", proven.compared, if proven.compared > 0 { ", all match" } else { "" });
+    outln!(
+        "compared   {} digests{}",
+        proven.compared,
+        if proven.compared > 0 { ", all match" } else { "" }
+    );
 }

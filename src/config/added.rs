@@ -82,7 +82,9 @@ pub fn multi_read_limits(added: &AddedSettings) -> MultiReadLimits {
 
 /// Returns the number of a setting that has its default.
 fn default_number(settings: &[EffectiveSetting], key: &str) -> Option<u32> {
-    let setting = settings.iter().find(|setting| setting.key == key && setting.origin == Origin::Default)?;
+    let setting = settings
+        .iter()
+        .find(|setting| setting.key == key && setting.origin == Origin::Default)?;
     setting.value.parse().ok()
 }
 
@@ -91,7 +93,10 @@ fn number<T: FromStr>(settings: &[EffectiveSetting], key: &str) -> Option<T> {
 }
 
 fn text<'s>(settings: &'s [EffectiveSetting], key: &str) -> Option<&'s str> {
-    settings.iter().find(|setting| setting.key == key).map(|setting| &*setting.value)
+    settings
+        .iter()
+        .find(|setting| setting.key == key)
+        .map(|setting| &*setting.value)
 }
 
 #[cfg(test)]
@@ -101,7 +106,11 @@ mod tests {
     fn added(lines: &str) -> AddedSettings {
         let text =
             format!("dataDir=/d\nclientPort=1\ninitLimit=5\nsyncLimit=2\nserver.1=a:2:3\nserver.2=b:2:3\n{lines}");
-        AddedSettings::new(&crate::load_texts("/zoo.cfg".as_ref(), &text, "1", &[]).unwrap().effective)
+        AddedSettings::new(
+            &crate::load_texts("/zoo.cfg".as_ref(), &text, "1", &[])
+                .unwrap()
+                .effective,
+        )
     }
 
     #[test]

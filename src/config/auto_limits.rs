@@ -78,15 +78,24 @@ pub struct WatchLimit {
 impl Resources {
     /// Reads the current values from the kernel. It blocks.
     pub fn read(local: &LocalSettings) -> Resources {
-        Resources { memory_bytes: tuning::cgroup::memory_bytes(), volume_bytes: volume_bytes(&local.data_dir) }
+        Resources {
+            memory_bytes: tuning::cgroup::memory_bytes(),
+            volume_bytes: volume_bytes(&local.data_dir),
+        }
     }
 }
 
 impl Copies {
     /// Returns the copies of a server that runs with `plan`.
     pub fn of(plan: &Plan) -> Copies {
-        let trees = plan.executors.iter().filter(|it| it.holds(Role::Serve) || it.holds(Role::Replica));
-        Copies { frontends: plan.holders(Role::Serve).count() as u64, trees: trees.count() as u64 }
+        let trees = plan
+            .executors
+            .iter()
+            .filter(|it| it.holds(Role::Serve) || it.holds(Role::Replica));
+        Copies {
+            frontends: plan.holders(Role::Serve).count() as u64,
+            trees: trees.count() as u64,
+        }
     }
 }
 
@@ -106,7 +115,9 @@ impl Limits {
         };
         let shared_mib = shared_mib(local, memory_bytes, usual_connection_mib, copies.frontends);
         let in_memory_mib = (shared_mib / copies.trees).max(1);
-        let purged_volume = resources.volume_bytes.filter(|_| local.storage.retention.purge != Purge::Never);
+        let purged_volume = resources
+            .volume_bytes
+            .filter(|_| local.storage.retention.purge != Purge::Never);
         let on_volume_mib = purged_volume.map_or(u64::MAX, |bytes| ((bytes / VOLUME_DIVISOR) >> 20).max(1));
         let watches = match settings.watch_mib {
             Some(mib) => WatchLimit::fixed(limit_of(mib << 20)),
@@ -122,7 +133,9 @@ impl Limits {
             connection_bytes: connection_mib << 20,
             watches,
             sessions: settings.sessions.map_or(memory_bytes / BYTES_PER_SESSION, limit_of),
-            ephemerals: settings.ephemerals.map_or((memory_bytes / BYTES_PER_EPHEMERAL).min(EPHEMERALS_MAX), limit_of),
+            ephemerals: settings
+                .ephemerals
+                .map_or((memory_bytes / BYTES_PER_EPHEMERAL).min(EPHEMERALS_MAX), limit_of),
         }
     }
 
@@ -141,13 +154,19 @@ impl Limits {
 impl WatchLimit {
     /// Returns a limit that does not depend on the data.
     pub const fn fixed(bytes: u64) -> WatchLimit {
-        WatchLimit { min_bytes: bytes, shared_bytes: 0, trees: 0 }
+        WatchLimit {
+            min_bytes: bytes,
+            shared_bytes: 0,
+            trees: 0,
+        }
     }
 
     /// Returns the limit while one copy of the tree takes `tree_bytes`.
     #[inline]
     pub fn bytes(&self, tree_bytes: u64) -> u64 {
-        self.shared_bytes.saturating_sub(self.trees.saturating_mul(tree_bytes)).max(self.min_bytes)
+        self.shared_bytes
+            .saturating_sub(self.trees.saturating_mul(tree_bytes))
+            .max(self.min_bytes)
     }
 }
 
@@ -164,7 +183,9 @@ impl LocalSettings {
 
 /// Returns what `ringkeeper.connectionMemoryMb=auto` stands for.
 pub(crate) fn auto_connection_mib(memory_bytes: u64, request_len_max: u32) -> u64 {
-    ((memory_bytes / CONNECTION_DIVISOR) >> 20).max(CONNECTION_MIN_MIB).max(connection_mib_min(request_len_max))
+    ((memory_bytes / CONNECTION_DIVISOR) >> 20)
+        .max(CONNECTION_MIN_MIB)
+        .max(connection_mib_min(request_len_max))
 }
 
 /// Returns the least `ringkeeper.connectionMemoryMb` for this `jute.maxbuffer`.
@@ -183,7 +204,9 @@ pub(crate) fn volume_bytes(dir: &Path) -> Option<u64> {
 fn shared_mib(local: &LocalSettings, memory_bytes: u64, connection_mib: u64, frontends: u64) -> u64 {
     let memory_mib = memory_bytes >> 20;
     let others_mib = connection_mib + u64::from(local.result_buffer_mib) * frontends;
-    (memory_mib * MEMORY_PERCENT / 100).saturating_sub(others_mib).max(memory_mib / DATA_MIN_DIVISOR)
+    (memory_mib * MEMORY_PERCENT / 100)
+        .saturating_sub(others_mib)
+        .max(memory_mib / DATA_MIN_DIVISOR)
 }
 
 /// Converts a setting in which 0 means no limit.
@@ -199,9 +222,21 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn limits(defines: &[&str], trees: u64, memory_mib: u64, volume_mib: Option<u64>) -> Limits {
-        let loaded = load(None, &defines.iter().map(|define| Define::parse(define)).collect::<Vec<_>>()).unwrap();
-        let resources = Resources { memory_bytes: memory_mib * MIB, volume_bytes: volume_mib.map(|mib| mib * MIB) };
-        Limits::new(&loaded.config, &AddedSettings::new(&loaded.effective), Copies { frontends: 1, trees }, resources)
+        let loaded = load(
+            None,
+            &defines.iter().map(|define| Define::parse(define)).collect::<Vec<_>>(),
+        )
+        .unwrap();
+        let resources = Resources {
+            memory_bytes: memory_mib * MIB,
+            volume_bytes: volume_mib.map(|mib| mib * MIB),
+        };
+        Limits::new(
+            &loaded.config,
+            &AddedSettings::new(&loaded.effective),
+            Copies { frontends: 1, trees },
+            resources,
+        )
     }
 
     #[test]
@@ -228,20 +263,32 @@ mod tests {
     #[test]
     fn the_data_leaves_room_on_its_volume_for_the_next_snapshot() {
         let small = limits(&[], 1, 1024, Some(600));
-        assert_eq!((small.auto_data_bytes, small.is_data_bound_by_volume), (200 * MIB, true));
+        assert_eq!(
+            (small.auto_data_bytes, small.is_data_bound_by_volume),
+            (200 * MIB, true)
+        );
         assert!(!limits(&[], 1, 1024, Some(6000)).is_data_bound_by_volume);
     }
 
     #[test]
     fn watches_get_what_the_data_leaves() {
         let auto = limits(&[], 2, 1024, None).watches;
-        assert_eq!([0, 200, 278, 999].map(|mib| auto.bytes(mib * MIB) / MIB), [556, 156, 128, 128]);
+        assert_eq!(
+            [0, 200, 278, 999].map(|mib| auto.bytes(mib * MIB) / MIB),
+            [556, 156, 128, 128]
+        );
         let set = |define| limits(&[define], 2, 1024, None).watches.bytes(0);
-        assert_eq!([set("ringkeeper.watchMemoryMb=5"), set("ringkeeper.watchMemoryMb=0")], [5 * MIB, u64::MAX]);
+        assert_eq!(
+            [set("ringkeeper.watchMemoryMb=5"), set("ringkeeper.watchMemoryMb=0")],
+            [5 * MIB, u64::MAX]
+        );
     }
 
     #[test]
     fn a_missing_directory_uses_the_volume_of_its_parent() {
-        assert_eq!(volume_bytes(Path::new("/no/such/directory")), volume_bytes(Path::new("/")));
+        assert_eq!(
+            volume_bytes(Path::new("/no/such/directory")),
+            volume_bytes(Path::new("/"))
+        );
     }
 }

@@ -46,12 +46,27 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<
     let ours = members.iter().find(|listed| Some(listed.member.sid) == ours);
     let (client_addresses, client_port) = client_port::build(settings, file, ours);
     let ensemble = ensemble(settings, file);
-    let membership = membership::build(settings, &members, groups, &my_id, ensemble.tick_time_ms, logins.as_ref());
+    let membership = membership::build(
+        settings,
+        &members,
+        groups,
+        &my_id,
+        ensemble.tick_time_ms,
+        logins.as_ref(),
+    );
     let of_members = mem::take(&mut settings.member_problems);
-    let remarks = if membership.is_some() { &mut settings.problems } else { &mut settings.warnings };
+    let remarks = if membership.is_some() {
+        &mut settings.problems
+    } else {
+        &mut settings.warnings
+    };
     remarks.extend(of_members);
     if let Some(ours) = ours {
-        let peer_type = if ours.member.is_observer { "observer" } else { "participant" };
+        let peer_type = if ours.member.is_observer {
+            "observer"
+        } else {
+            "participant"
+        };
         settings.resolve_from("peerType", peer_type, ours.origin.clone());
     }
     Config {
@@ -87,11 +102,16 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<
             proxy_protocol: proxy_protocol::build(settings, client_port),
             auth: auth::build(settings, logins.as_ref()),
             storage: storage(settings),
-            layout: settings.text("ringkeeper.layout").parse().expect("checked as a layout when it was merged"),
+            layout: settings
+                .text("ringkeeper.layout")
+                .parse()
+                .expect("checked as a layout when it was merged"),
             serving_cores: settings
                 .int_if_set("ringkeeper.servingCores")
                 .map(|count| usize::try_from(count).expect("bounded by its key")),
-            spin_us: settings.int_if_set("ringkeeper.spin").map(|us| u32::try_from(us).expect("bounded by its key")),
+            spin_us: settings
+                .int_if_set("ringkeeper.spin")
+                .map(|us| u32::try_from(us).expect("bounded by its key")),
             driver: tuning::Driver::from_name(&settings.text("ringkeeper.runtime")),
         },
     }
@@ -99,7 +119,9 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<
 
 fn audit(settings: &Settings) -> Option<Audit> {
     settings.bool("audit.enable").then(|| Audit {
-        file: settings.text_if_set("ringkeeper.audit.file").map(|file| absolute(Path::new(&*file))),
+        file: settings
+            .text_if_set("ringkeeper.audit.file")
+            .map(|file| absolute(Path::new(&*file))),
         is_json: &*settings.text("ringkeeper.audit.format") == "json",
         lists_digests: settings.bool("ringkeeper.audit.digestUsers"),
     })
@@ -169,7 +191,10 @@ fn directories(settings: &mut Settings, file: Option<&Path>) -> (PathBuf, PathBu
         Some(given) => given,
         None => {
             if let Some(file) = file {
-                let text = format!("is not set in {}; allowed: a directory, as in dataDir=/data", file.display());
+                let text = format!(
+                    "is not set in {}; allowed: a directory, as in dataDir=/data",
+                    file.display()
+                );
                 settings.problem("dataDir", text);
             }
             DATA_DIR_DEFAULT.into()
@@ -190,7 +215,11 @@ fn directories(settings: &mut Settings, file: Option<&Path>) -> (PathBuf, PathBu
             );
             settings.warning(key, text);
         }
-        let origin = if settings.is_set(key) { settings.origin(key) } else { settings.origin("dataDir") };
+        let origin = if settings.is_set(key) {
+            settings.origin(key)
+        } else {
+            settings.origin("dataDir")
+        };
         settings.resolve_from(key, resolved.display(), origin);
     }
     (absolute(Path::new(&*data_dir)), absolute(Path::new(&*data_log_dir)))
@@ -235,13 +264,20 @@ fn connection_throttle(settings: &Settings) -> ConnectionThrottle {
 
 /// Splits a comma-separated list, trims the items and drops empty ones.
 fn comma_list(text: &str) -> Vec<Box<str>> {
-    text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(Into::into).collect()
+    text.split(',')
+        .map(str::trim)
+        .filter(|part| !part.is_empty())
+        .map(Into::into)
+        .collect()
 }
 
 fn whitelist(settings: &mut Settings) -> Whitelist {
     let mut commands = comma_list(&settings.text("4lw.commands.whitelist"));
     for unknown in commands.iter().filter(|command| !COMMANDS.contains(&&***command)) {
-        settings.warning("4lw.commands.whitelist", format!("contains {unknown:?}, which is not a four-letter command"));
+        settings.warning(
+            "4lw.commands.whitelist",
+            format!("contains {unknown:?}, which is not a four-letter command"),
+        );
     }
     if commands.iter().any(|command| &**command == "*") {
         return Whitelist::All;

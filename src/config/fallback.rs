@@ -108,12 +108,19 @@ pub(super) fn for_invalid(key: &Key, text: &str) -> Option<Fallback> {
 
 /// Returns a description of a fallback's effect, if the value alone does not make it clear.
 pub(super) fn consequence(key: &Key) -> Option<&'static str> {
-    ONE_WORD.iter().find(|(name, ..)| *name == key.name).map(|(.., consequence)| *consequence)
+    ONE_WORD
+        .iter()
+        .find(|(name, ..)| *name == key.name)
+        .map(|(.., consequence)| *consequence)
 }
 
 fn integer(key: &Key, text: &str, min: i64, max: i64) -> Option<Fallback> {
     let is_strict = key.scope == Scope::File || STRICT.contains(&key.name);
-    let java_has = if LONG.contains(&key.name) { i64::MIN..=i64::MAX } else { i32::MIN.into()..=i32::MAX.into() };
+    let java_has = if LONG.contains(&key.name) {
+        i64::MIN..=i64::MAX
+    } else {
+        i32::MIN.into()..=i32::MAX.into()
+    };
     let Some(number) = value::integer(key, text).filter(|number| java_has.contains(number)) else {
         return (!is_strict).then_some(Fallback::Default);
     };

@@ -34,7 +34,9 @@ const ALWAYS: &[&str] = &[
 /// requests nothing new. `is_on` returns whether a switch is enabled.
 pub(super) fn warning(key: &Key, name: &str, value: &Value, is_on: impl Fn(&str) -> bool) -> Option<String> {
     let text = reason(key)?;
-    let switch = SWITCHES.iter().find(|(switch, family)| name.starts_with(family) && name != *switch);
+    let switch = SWITCHES
+        .iter()
+        .find(|(switch, family)| name.starts_with(family) && name != *switch);
     let is_looked_at = switch.is_none_or(|(switch, _)| is_on(switch));
     (is_looked_at && asks_for_more(key, value)).then(|| format!("has {text}"))
 }
@@ -58,6 +60,8 @@ fn asks_for_more(key: &Key, value: &Value) -> bool {
         _ => {}
     }
     // ZooKeeper's default value requests nothing new. The `admin.` keys are the exception and are always reported.
-    let is_default = key.default.is_some_and(|default| value::parse(key, default).as_ref() == Ok(value));
+    let is_default = key
+        .default
+        .is_some_and(|default| value::parse(key, default).as_ref() == Ok(value));
     !is_default || key.name.starts_with("admin.")
 }

@@ -119,11 +119,25 @@ const SYNC: &str = "the synchronization of followers and observers cannot be tun
 const I32_MAX: i64 = i32::MAX as i64;
 
 const fn key(name: &'static str, scope: Scope, kind: ValueKind, default: &'static str) -> Key {
-    Key { name, scope, kind, default: Some(default), state: KeySupport::Effective, description: "" }
+    Key {
+        name,
+        scope,
+        kind,
+        default: Some(default),
+        state: KeySupport::Effective,
+        description: "",
+    }
 }
 
 const fn unset(name: &'static str, scope: Scope, kind: ValueKind) -> Key {
-    Key { name, scope, kind, default: None, state: KeySupport::Effective, description: "" }
+    Key {
+        name,
+        scope,
+        kind,
+        default: None,
+        state: KeySupport::Effective,
+        description: "",
+    }
 }
 
 const fn int(min: i64, max: i64, unit: &'static str) -> ValueKind {
@@ -150,19 +164,31 @@ impl Key {
     }
 
     const fn among_members(self) -> Key {
-        Key { state: KeySupport::Members, ..self }
+        Key {
+            state: KeySupport::Members,
+            ..self
+        }
     }
 
     const fn with(self, switches: &'static [&'static str]) -> Key {
-        Key { state: KeySupport::With(switches), ..self }
+        Key {
+            state: KeySupport::With(switches),
+            ..self
+        }
     }
 
     const fn not_yet(self, reason: &'static str) -> Key {
-        Key { state: KeySupport::NotYet(reason), ..self }
+        Key {
+            state: KeySupport::NotYet(reason),
+            ..self
+        }
     }
 
     const fn never(self, reason: &'static str) -> Key {
-        Key { state: KeySupport::Never(reason), ..self }
+        Key {
+            state: KeySupport::Never(reason),
+            ..self
+        }
     }
 
     /// Returns whether the name is a wildcard for a family of names.
@@ -198,7 +224,9 @@ pub(super) fn all() -> impl Iterator<Item = &'static Key> + Clone {
 
 /// Returns the entry for `name`. An exact match takes precedence over a family.
 pub(super) fn find(name: &str) -> Option<&'static Key> {
-    all().find(|key| key.name == name).or_else(|| all().find(|key| key.matches(name)))
+    all()
+        .find(|key| key.name == name)
+        .or_else(|| all().find(|key| key.matches(name)))
 }
 
 /// Returns whether the value of `name` must be hidden. This includes unknown names that look like secrets.
@@ -224,7 +252,9 @@ pub(super) fn resembling(name: &str) -> Option<&'static str> {
     let lower = name.to_ascii_lowercase();
     let candidates = all().filter(|key| !key.is_family());
     let near = candidates.map(|key| (distance(&lower, &key.name.to_ascii_lowercase()), key.name));
-    near.filter(|(distance, _)| *distance <= distance_max).min().map(|(_, name)| name)
+    near.filter(|(distance, _)| *distance <= distance_max)
+        .min()
+        .map(|(_, name)| name)
 }
 
 /// Names that the administrator's guide uses as headings, each with the key that ZooKeeper actually reads.
@@ -292,7 +322,11 @@ mod tests {
     #[test]
     fn every_key_has_a_description() {
         for key in all() {
-            assert!(key.description.ends_with('.'), "describe {} in one sentence, with about()", key.name);
+            assert!(
+                key.description.ends_with('.'),
+                "describe {} in one sentence, with about()",
+                key.name
+            );
         }
     }
 
@@ -302,7 +336,10 @@ mod tests {
             assert_eq!(find(key.name).unwrap().name, key.name);
         }
         assert_eq!(find("server.17").unwrap().name, "server.*");
-        assert_eq!(find("ssl.quorum.keyStore.type").unwrap().name, "ssl.quorum.keyStore.type");
+        assert_eq!(
+            find("ssl.quorum.keyStore.type").unwrap().name,
+            "ssl.quorum.keyStore.type"
+        );
         assert!(find("server.").is_none());
         assert!(find("tracetime").is_none());
     }
@@ -329,8 +366,13 @@ mod tests {
 
     #[test]
     fn distance_counts_edits() {
-        for (a, b, edits) in [("abc", "abc", 0), ("abc", "acb", 1), ("abc", "ab", 1), ("abc", "xbcd", 2), ("", "ab", 2)]
-        {
+        for (a, b, edits) in [
+            ("abc", "abc", 0),
+            ("abc", "acb", 1),
+            ("abc", "ab", 1),
+            ("abc", "xbcd", 2),
+            ("", "ab", 2),
+        ] {
             assert_eq!(distance(a, b), edits, "{a} {b}");
         }
     }

@@ -199,7 +199,14 @@ impl LocalSettings {
     /// Returns the addresses and the number of the PROXY protocol port, if it is enabled. The addresses are those of
     /// `clientPort`, or of `secureClientPort` on a TLS-only server.
     pub fn proxy_protocol_port(&self) -> Option<(&[IpAddr], u16)> {
-        let secure = self.tls.as_ref().and_then(|tls| tls.port.as_ref()).filter(|_| self.is_tls_only());
-        Some((secure.map_or(&self.client_addresses, |(addresses, _)| addresses), self.proxy_protocol.port?))
+        let secure = self
+            .tls
+            .as_ref()
+            .and_then(|tls| tls.port.as_ref())
+            .filter(|_| self.is_tls_only());
+        Some((
+            secure.map_or(&self.client_addresses, |(addresses, _)| addresses),
+            self.proxy_protocol.port?,
+        ))
     }
 }

@@ -61,7 +61,11 @@ pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<LoadedConfig, Loa
 #[doc(hidden)]
 pub fn load_texts(file: &Path, text: &str, my_id: &str, defines: &[Define]) -> Result<LoadedConfig, LoadError> {
     let properties = parse(file, text.as_bytes())?;
-    finish(Settings::merge(defines, Some((file, &properties))), Some(file), Some(my_id))
+    finish(
+        Settings::merge(defines, Some((file, &properties))),
+        Some(file),
+        Some(my_id),
+    )
 }
 
 fn finish(mut settings: Settings, file: Option<&Path>, my_id: Option<&str>) -> Result<LoadedConfig, LoadError> {
@@ -71,7 +75,11 @@ fn finish(mut settings: Settings, file: Option<&Path>, my_id: Option<&str>) -> R
     warnings.sort_by_key(|warning| sort_key(&warning.origin));
     let mut problems = settings.problems;
     if problems.is_empty() {
-        return Ok(LoadedConfig { config, warnings, effective });
+        return Ok(LoadedConfig {
+            config,
+            warnings,
+            effective,
+        });
     }
     problems.sort_by_key(|problem| sort_key(&problem.origin));
     Err(LoadError { problems, warnings })
@@ -80,15 +88,23 @@ fn finish(mut settings: Settings, file: Option<&Path>, my_id: Option<&str>) -> R
 /// Fuzz target: parses arbitrary bytes as a zoo.cfg, which must not panic. It stops before resolving names or reading
 /// other files.
 pub fn fuzz_zoo_cfg(bytes: &[u8]) {
-    let Ok(properties) = properties::parse(bytes) else { return };
+    let Ok(properties) = properties::parse(bytes) else {
+        return;
+    };
     assert!(properties.len() <= bytes.len(), "each property needs at least one byte");
-    assert!(properties.is_sorted_by_key(|property| property.line), "properties come in the file's order");
+    assert!(
+        properties.is_sorted_by_key(|property| property.line),
+        "properties come in the file's order"
+    );
     let settings = Settings::merge(&[], Some((Path::new("zoo.cfg"), &properties)));
     for (name, text, origin) in settings.family("server.") {
         let _ = members::parse(name, text, origin);
     }
     let shown = effective(&settings, true);
-    assert!(shown.iter().all(|setting| keys::find(&setting.key).is_some()), "only known settings have an effect");
+    assert!(
+        shown.iter().all(|setting| keys::find(&setting.key).is_some()),
+        "only known settings have an effect"
+    );
 }
 
 /// Returns the sort key for diagnostics: file lines in order, then the command line, then missing settings.
@@ -104,23 +120,35 @@ fn sort_key(origin: &Origin) -> u64 {
 fn read(path: &Path) -> Result<(Vec<properties::Property>, Option<ConfigDiagnostic>), LoadError> {
     let failed = |text: String| {
         let problem = ConfigDiagnostic::new(&Origin::Default, &path.display().to_string(), text);
-        LoadError { problems: vec![problem], warnings: Vec::new() }
+        LoadError {
+            problems: vec![problem],
+            warnings: Vec::new(),
+        }
     };
     let bytes = user_file::read(path, TEXT_LEN_MAX).map_err(|error| failed(format!("cannot be read: {error}")))?;
     let properties = parse(path, &bytes)?;
     let text = "is UTF-16, which ZooKeeper and its scripts cannot read; save the file as UTF-8";
-    Ok((properties, properties::is_utf16(&bytes).then(|| ConfigDiagnostic::new(&line_of(path, 1), "encoding", text))))
+    Ok((
+        properties,
+        properties::is_utf16(&bytes).then(|| ConfigDiagnostic::new(&line_of(path, 1), "encoding", text)),
+    ))
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<properties::Property>, LoadError> {
     properties::parse(bytes).map_err(|error| {
         let problem = ConfigDiagnostic::new(&line_of(path, error.line), "syntax", error.to_string());
-        LoadError { problems: vec![problem], warnings: Vec::new() }
+        LoadError {
+            problems: vec![problem],
+            warnings: Vec::new(),
+        }
     })
 }
 
 fn line_of(path: &Path, line: u32) -> Origin {
-    Origin::File { path: Arc::new(path.to_owned()), line }
+    Origin::File {
+        path: Arc::new(path.to_owned()),
+        line,
+    }
 }
 
 /// Returns the settings that have an effect on an ensemble member or on a standalone server.
@@ -134,12 +162,22 @@ fn effective(settings: &Settings, is_member: bool) -> Vec<EffectiveSetting> {
     };
     for key in keys::all().filter(has_effect) {
         let names: Vec<String> = match key.name.strip_suffix('*') {
-            Some(prefix) => settings.family(prefix).map(|(rest, _, _)| format!("{prefix}{rest}")).collect(),
+            Some(prefix) => settings
+                .family(prefix)
+                .map(|(rest, _, _)| format!("{prefix}{rest}"))
+                .collect(),
             None => vec![key.name.to_owned()],
         };
-        for name in names.into_iter().filter(|name| keys::find(name).is_some_and(|found| found.name == key.name)) {
+        for name in names
+            .into_iter()
+            .filter(|name| keys::find(name).is_some_and(|found| found.name == key.name))
+        {
             if let Some((value, origin)) = settings.display_value(key, &name) {
-                shown.push(EffectiveSetting { key: name, value, origin });
+                shown.push(EffectiveSetting {
+                    key: name,
+                    value,
+                    origin,
+                });
             }
         }
     }

@@ -66,8 +66,9 @@ fn each_line<T>(
     parse: impl Fn(&str, &str, &Origin) -> Result<T, String>,
 ) -> Vec<T> {
     let (mut parsed, mut problems) = (Vec::new(), Vec::new());
-    for (name, text, origin) in
-        settings.family(family).filter(|(rest, _, _)| keys::is_family(&format!("{family}{rest}")))
+    for (name, text, origin) in settings
+        .family(family)
+        .filter(|(rest, _, _)| keys::is_family(&format!("{family}{rest}")))
     {
         match parse(name, text, origin) {
             Ok(line) => parsed.push(line),
@@ -83,22 +84,31 @@ fn each_line<T>(
 
 fn adopt_dynamic_lines(settings: &mut Settings, path: &Path) {
     for family in FAMILIES {
-        let doubled = settings.family(family).find(|(rest, _, _)| keys::is_family(&format!("{family}{rest}")));
+        let doubled = settings
+            .family(family)
+            .find(|(rest, _, _)| keys::is_family(&format!("{family}{rest}")));
         if let Some((rest, _, origin)) = doubled {
             let text = "must be in the dynamicConfigFile when one is set";
             let remark = ConfigDiagnostic::new(origin, &format!("{family}{rest}"), text);
             settings.problems.push(remark);
         }
     }
-    let Some(properties) = dynamic_properties(settings, path) else { return };
+    let Some(properties) = dynamic_properties(settings, path) else {
+        return;
+    };
     let shared = Arc::new(path.to_path_buf());
     for property in properties {
-        let origin = Origin::File { path: shared.clone(), line: property.line };
+        let origin = Origin::File {
+            path: shared.clone(),
+            line: property.line,
+        };
         if FAMILIES.iter().any(|family| property.key.starts_with(family)) && keys::is_family(&property.key) {
             settings.adopt(&property.key, property.value.trim(), origin);
         } else {
             let text = "does not belong in a dynamicConfigFile; allowed: server.N, group.N, weight.N";
-            settings.problems.push(ConfigDiagnostic::new(&origin, &property.key, text));
+            settings
+                .problems
+                .push(ConfigDiagnostic::new(&origin, &property.key, text));
         }
     }
 }
@@ -114,8 +124,13 @@ fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<proper
     match properties::parse(&bytes) {
         Ok(properties) => Some(properties),
         Err(error) => {
-            let origin = Origin::File { path: Arc::new(path.to_path_buf()), line: error.line };
-            settings.problems.push(ConfigDiagnostic::new(&origin, "server list", error.to_string()));
+            let origin = Origin::File {
+                path: Arc::new(path.to_path_buf()),
+                line: error.line,
+            };
+            settings
+                .problems
+                .push(ConfigDiagnostic::new(&origin, "server list", error.to_string()));
             None
         }
     }
@@ -140,9 +155,25 @@ pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLin
     };
     let is_observer = addresses.iter().any(|address| address.is_observer);
     let has_more_addresses = addresses.len() > 1;
-    let Address { host, quorum_port, election_port, .. } = addresses.swap_remove(0);
-    let member = Member { sid: Sid::new(sid), is_observer, host, quorum_port, election_port, client };
-    Ok(ServerLine { member, has_more_addresses, origin: origin.clone() })
+    let Address {
+        host,
+        quorum_port,
+        election_port,
+        ..
+    } = addresses.swap_remove(0);
+    let member = Member {
+        sid: Sid::new(sid),
+        is_observer,
+        host,
+        quorum_port,
+        election_port,
+        client,
+    };
+    Ok(ServerLine {
+        member,
+        has_more_addresses,
+        origin: origin.clone(),
+    })
 }
 
 /// Parses `group.N=id:id:...`.
@@ -156,7 +187,11 @@ fn parse_group(name: &str, text: &str, origin: &Origin) -> Result<(u64, Vec<Sid>
 fn parse_weight(name: &str, text: &str, origin: &Origin) -> Result<(Sid, u64, Origin), String> {
     let sid = number(name).ok_or_else(|| format!("a number instead of {name:?} in weight.{name}"))?;
     let weight = number(text).filter(|weight| *weight <= WEIGHT_MAX);
-    Ok((Sid::new(sid), weight.ok_or_else(|| format!("a number up to {WEIGHT_MAX}"))?, origin.clone()))
+    Ok((
+        Sid::new(sid),
+        weight.ok_or_else(|| format!("a number up to {WEIGHT_MAX}"))?,
+        origin.clone(),
+    ))
 }
 
 /// Parses a non-negative Java `long`.
@@ -180,7 +215,12 @@ fn parse_address(text: &str) -> Option<Address> {
     let is_observer = role.eq_ignore_ascii_case("observer");
     let known = is_observer || role.eq_ignore_ascii_case("participant");
     let whole = known && parts.next().is_none() && quorum_port != election_port;
-    whole.then(|| Address { host: host.into(), quorum_port, election_port, is_observer })
+    whole.then(|| Address {
+        host: host.into(),
+        quorum_port,
+        election_port,
+        is_observer,
+    })
 }
 
 fn parse_client(text: &str) -> Option<(Option<Box<str>>, u16)> {
@@ -212,27 +252,61 @@ mod tests {
     type Parsed = (bool, Option<(Option<Box<str>>, u16)>);
 
     fn parsed(text: &str) -> Option<Parsed> {
-        parse("1", text, &Origin::Default).ok().map(|listed| (listed.member.is_observer, listed.member.client))
+        parse("1", text, &Origin::Default)
+            .ok()
+            .map(|listed| (listed.member.is_observer, listed.member.client))
     }
 
     #[test]
     fn every_form_of_a_line_is_read() {
         assert_eq!(parsed("zoo1:2888:3888"), Some((false, None)));
         assert_eq!(parsed("zoo1:2888:3888:observer"), Some((true, None)));
-        assert_eq!(parsed("zoo1:2888:3888:PARTICIPANT;2181"), Some((false, Some((None, 2181)))));
-        assert_eq!(parsed("zoo1:2888:3888;10.0.0.1:2181"), Some((false, Some((Some("10.0.0.1".into()), 2181)))));
-        assert_eq!(parsed("[::1]:2888:3888;[fe80::1]:2181"), Some((false, Some((Some("fe80::1".into()), 2181)))));
-        assert_eq!(parsed("a:2888:3888|b:2889:3889;2181"), Some((false, Some((None, 2181)))));
+        assert_eq!(
+            parsed("zoo1:2888:3888:PARTICIPANT;2181"),
+            Some((false, Some((None, 2181))))
+        );
+        assert_eq!(
+            parsed("zoo1:2888:3888;10.0.0.1:2181"),
+            Some((false, Some((Some("10.0.0.1".into()), 2181))))
+        );
+        assert_eq!(
+            parsed("[::1]:2888:3888;[fe80::1]:2181"),
+            Some((false, Some((Some("fe80::1".into()), 2181))))
+        );
+        assert_eq!(
+            parsed("a:2888:3888|b:2889:3889;2181"),
+            Some((false, Some((None, 2181))))
+        );
     }
 
     #[test]
     fn wrong_lines_are_refused() {
-        for text in ["", "zoo1", "zoo1:2888", "zoo1:2888:2888", "zoo1:x:1", "zoo1:1:2:boss", "zoo1:1:2:observer:3"] {
+        for text in [
+            "",
+            "zoo1",
+            "zoo1:2888",
+            "zoo1:2888:2888",
+            "zoo1:x:1",
+            "zoo1:1:2:boss",
+            "zoo1:1:2:observer:3",
+        ] {
             assert_eq!(parsed(text), None, "{text}");
         }
-        for text in [":1:2", "zoo1:0:2", "zoo1:1:2;x", "zoo1:1:2;h:", "[::1:1:2", "a:1:2|b", "zoo1:1:65536"] {
+        for text in [
+            ":1:2",
+            "zoo1:0:2",
+            "zoo1:1:2;x",
+            "zoo1:1:2;h:",
+            "[::1:1:2",
+            "a:1:2|b",
+            "zoo1:1:65536",
+        ] {
             assert_eq!(parsed(text), None, "{text}");
         }
-        assert!(parse("x", "zoo1:1:2", &Origin::Default).unwrap_err().contains("server.x"));
+        assert!(
+            parse("x", "zoo1:1:2", &Origin::Default)
+                .unwrap_err()
+                .contains("server.x")
+        );
     }
 }

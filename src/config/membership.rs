@@ -171,7 +171,11 @@ impl Membership {
     /// Formats the list as members exchange it and as /zookeeper/config stores it: with the version, and without a
     /// trailing newline.
     pub fn text(&self) -> String {
-        let mut text: String = self.members.iter().map(|member| format!("{}\n", member.line())).collect();
+        let mut text: String = self
+            .members
+            .iter()
+            .map(|member| format!("{}\n", member.line()))
+            .collect();
         if let Quorum::Groups { groups, weights } = &self.quorum {
             for (group, sids) in groups {
                 let sids: Vec<String> = sids.iter().map(|sid| sid.to_u64().to_string()).collect();
@@ -199,5 +203,9 @@ impl Member {
 }
 
 fn bracketed(host: &str) -> String {
-    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
+    if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host.to_owned()
+    }
 }

@@ -44,7 +44,11 @@ pub struct ConfigDiagnostic {
 impl ConfigDiagnostic {
     /// Creates a diagnostic about `key`.
     pub fn new(origin: &Origin, key: &str, text: impl Into<String>) -> ConfigDiagnostic {
-        ConfigDiagnostic { origin: origin.clone(), key: key.into(), text: text.into() }
+        ConfigDiagnostic {
+            origin: origin.clone(),
+            key: key.into(),
+            text: text.into(),
+        }
     }
 }
 

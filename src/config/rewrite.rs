@@ -42,7 +42,9 @@ pub fn rewrite(file: &Path, text: &str, client: ClientPort) -> io::Result<PathBu
     let old = fs::read(file)?;
     let names_client = matches!(client, ClientPort::Listed);
     let is_elsewhere = |key: &str| {
-        let is_member = ["server.", "group.", "weight."].iter().any(|prefix| key.starts_with(prefix));
+        let is_member = ["server.", "group.", "weight."]
+            .iter()
+            .any(|prefix| key.starts_with(prefix));
         is_member
             || matches!(key, POINTER | "peerType")
             || (names_client && matches!(key, "clientPort" | "clientPortAddress"))
@@ -90,7 +92,12 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&new, path)?;
-    File::open(path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))?.sync_all()
+    File::open(
+        path.parent()
+            .filter(|dir| !dir.as_os_str().is_empty())
+            .unwrap_or(Path::new(".")),
+    )?
+    .sync_all()
 }
 
 #[cfg(test)]
@@ -111,7 +118,10 @@ mod tests {
         let expected = "server.10=c:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3";
         assert_eq!(fs::read_to_string(&list).unwrap(), expected);
         let pointer = format!("dynamicConfigFile={}\n", list.display());
-        assert_eq!(fs::read_to_string(&file).unwrap(), format!("# ours\ntickTime=2000\n!end\n{pointer}"));
+        assert_eq!(
+            fs::read_to_string(&file).unwrap(),
+            format!("# ours\ntickTime=2000\n!end\n{pointer}")
+        );
         assert_eq!(fs::read_to_string(dir.path().join("zoo.cfg.bak")).unwrap(), old);
 
         let later = LIST.replace("7", "8");
@@ -132,7 +142,10 @@ mod tests {
         let data = dir.path().join("data");
         fs::create_dir(&data).unwrap();
         fs::write(data.join("myid"), "10").unwrap();
-        let text = format!("dataDir={}\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\nclientPort=9", data.display());
+        let text = format!(
+            "dataDir={}\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\nclientPort=9",
+            data.display()
+        );
         fs::write(&file, format!("{text}\nserver.10=c:1:2\nserver.2=b:1:2\n")).unwrap();
         let voters = LIST.replace("observer", "participant");
         rewrite(&file, &voters, ClientPort::Listed).unwrap();

@@ -40,7 +40,10 @@ impl Define {
     /// Parses the text after `-D`.
     pub fn parse(text: &str) -> Define {
         let (name, value) = text.split_once('=').unwrap_or((text, ""));
-        Define { name: name.to_owned(), value: value.to_owned() }
+        Define {
+            name: name.to_owned(),
+            value: value.to_owned(),
+        }
     }
 }
 
@@ -83,11 +86,14 @@ impl Settings {
     /// Merges the definitions and the file. Problems and warnings are collected in the result.
     pub fn merge(defines: &[Define], file: Option<(&Path, &[Property])>) -> Settings {
         let mut settings = Settings::default();
-        settings.system_properties.extend(defines.iter().map(|define| (define.name.clone(), define.value.clone())));
+        settings
+            .system_properties
+            .extend(defines.iter().map(|define| (define.name.clone(), define.value.clone())));
         let mut given = BTreeMap::new();
         // A property without the prefix applies only if the prefixed one is missing.
-        let (prefixed, bare): (Vec<_>, Vec<_>) =
-            defines.iter().partition(|define| define.name.starts_with(SYSTEM_PREFIX));
+        let (prefixed, bare): (Vec<_>, Vec<_>) = defines
+            .iter()
+            .partition(|define| define.name.starts_with(SYSTEM_PREFIX));
         for define in bare.into_iter().chain(prefixed) {
             if let Some((key, found)) = settings.take_define(define) {
                 given.insert(found.name.clone(), (key, found));
@@ -97,7 +103,9 @@ impl Settings {
         let path = Arc::new(path.to_path_buf());
         for property in properties {
             let name = format!("{SYSTEM_PREFIX}{}", property.key.trim());
-            settings.system_properties.insert(name, property.value.trim().to_owned());
+            settings
+                .system_properties
+                .insert(name, property.value.trim().to_owned());
             if let Some((key, found)) = settings.take_property(&path, property) {
                 settings.warn_of_shadowed(given.insert(found.name.clone(), (key, found)), property);
             }
@@ -112,7 +120,17 @@ impl Settings {
     /// Warns if a line overrides a `-D` with a different value. Overriding an earlier line of the file is normal in
     /// this format.
     fn warn_of_shadowed(&mut self, replaced: Option<(&'static Key, RawSetting)>, by: &Property) {
-        let Some((_, RawSetting { name, text, origin: origin @ Origin::Define(_) })) = replaced else { return };
+        let Some((
+            _,
+            RawSetting {
+                name,
+                text,
+                origin: origin @ Origin::Define(_),
+            },
+        )) = replaced
+        else {
+            return;
+        };
         if text != by.value.trim() {
             let line = by.line;
             self.warnings.push(ConfigDiagnostic::new(
@@ -134,7 +152,11 @@ impl Settings {
         let wrong_form = match (key.map(|key| key.scope), prefixed) {
             (Some(Scope::Property | Scope::PropertyOrBare), true)
             | (Some(Scope::File | Scope::PropertyOrBare | Scope::Jvm | Scope::Own), false) => {
-                let given = RawSetting { name: name.to_owned(), text: define.value.trim().to_owned(), origin };
+                let given = RawSetting {
+                    name: name.to_owned(),
+                    text: define.value.trim().to_owned(),
+                    origin,
+                };
                 return key.map(|key| (key, given));
             }
             (Some(Scope::File), true) => format!("has no effect: {name} is read from zoo.cfg, or as -D{name}"),
@@ -150,20 +172,29 @@ impl Settings {
     }
 
     fn take_property(&mut self, path: &Arc<PathBuf>, property: &Property) -> Option<(&'static Key, RawSetting)> {
-        let origin = Origin::File { path: path.clone(), line: property.line };
+        let origin = Origin::File {
+            path: path.clone(),
+            line: property.line,
+        };
         let name = property.key.trim();
         match keys::find(name) {
             Some(Key { scope: Scope::Jvm, .. }) => {
                 // Quote the value only if it is safe to paste into a shell.
                 let value = property.value.trim();
-                let is_plain = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._/".contains(&byte));
+                let is_plain = value
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"+-._/".contains(&byte));
                 let value = if is_plain { value } else { "..." };
                 let text = format!("has no effect in a file, as in ZooKeeper: start with -D{name}={value}");
                 self.warnings.push(ConfigDiagnostic::new(&origin, name, text));
                 None
             }
             Some(key) => {
-                let given = RawSetting { name: name.to_owned(), text: property.value.trim().to_owned(), origin };
+                let given = RawSetting {
+                    name: name.to_owned(),
+                    text: property.value.trim().to_owned(),
+                    origin,
+                };
                 Some((key, given))
             }
             None => {
@@ -180,10 +211,16 @@ impl Settings {
         let meant = self.suggest(name, origin);
         if name.starts_with(OWN_PREFIX) {
             let hint = meant.map_or_else(String::new, |meant| format!("; did you mean {meant}?"));
-            self.problems.push(ConfigDiagnostic::new(origin, name, format!("there is no such setting{hint}")));
+            self.problems.push(ConfigDiagnostic::new(
+                origin,
+                name,
+                format!("there is no such setting{hint}"),
+            ));
             return;
         }
-        let unprefixed = name.strip_prefix(SYSTEM_PREFIX).filter(|rest| keys::find(rest).is_some());
+        let unprefixed = name
+            .strip_prefix(SYSTEM_PREFIX)
+            .filter(|rest| keys::find(rest).is_some());
         if let (Some(rest), true) = (unprefixed, of_zookeeper) {
             let text = format!("has no effect: ZooKeeper adds the prefix itself; did you mean {rest}?");
             self.warnings.push(ConfigDiagnostic::new(origin, name, text));
@@ -215,7 +252,8 @@ impl Settings {
         let value = match value::parse(key, &given.text) {
             Ok(Value::Raised { found, used }) => {
                 let remark = format!("found {found}; using the minimum, {used}");
-                self.warnings.push(ConfigDiagnostic::new(&given.origin, &given.name, remark));
+                self.warnings
+                    .push(ConfigDiagnostic::new(&given.origin, &given.name, remark));
                 Value::Int(used)
             }
             Ok(value) => value,
@@ -223,7 +261,11 @@ impl Settings {
         };
         let RawSetting { name, text, origin } = given;
         if let Some(oddity) = value::syntax_warning(key, &text) {
-            self.warnings.push(ConfigDiagnostic::new(&origin, &name, format!("found {text:?}: {oddity}")));
+            self.warnings.push(ConfigDiagnostic::new(
+                &origin,
+                &name,
+                format!("found {text:?}: {oddity}"),
+            ));
         }
         self.set.insert(name, Setting { text, value, origin });
     }
@@ -232,10 +274,18 @@ impl Settings {
     fn fall_back(&mut self, key: &'static Key, given: RawSetting, allowed: &str) {
         let RawSetting { name, text, origin } = given;
         let Some(instead) = fallback::for_invalid(key, &text) else {
-            let shown = if key.kind == ValueKind::Secret { "<hidden>" } else { text.as_str() };
+            let shown = if key.kind == ValueKind::Secret {
+                "<hidden>"
+            } else {
+                text.as_str()
+            };
             let problem = ConfigDiagnostic::new(&origin, &name, format!("found {shown:?}; allowed: {allowed}"));
             let is_read_by_all = matches!(key.scope, Scope::File | Scope::Own) || key.state != KeySupport::Members;
-            let problems = if is_read_by_all { &mut self.problems } else { &mut self.member_problems };
+            let problems = if is_read_by_all {
+                &mut self.problems
+            } else {
+                &mut self.member_problems
+            };
             problems.push(problem);
             return;
         };
@@ -251,9 +301,20 @@ impl Settings {
             (Fallback::Default, None) => "treating it as not set".to_owned(),
         };
         let so = fallback::consequence(key).map_or_else(String::new, |consequence| format!(", so {consequence}"));
-        self.warnings.push(ConfigDiagnostic::new(&origin, &name, format!("{found}; {counts}{so}; allowed: {allowed}")));
+        self.warnings.push(ConfigDiagnostic::new(
+            &origin,
+            &name,
+            format!("{found}; {counts}{so}; allowed: {allowed}"),
+        ));
         if let Fallback::Value(value) = instead {
-            self.set.insert(name, Setting { text: value.to_string(), value, origin });
+            self.set.insert(
+                name,
+                Setting {
+                    text: value.to_string(),
+                    value,
+                    origin,
+                },
+            );
         }
     }
 
@@ -271,13 +332,21 @@ impl Settings {
 
     /// Adds a server list line from the dynamicConfigFile.
     pub fn adopt(&mut self, name: &str, text: &str, origin: Origin) {
-        let setting = Setting { text: text.to_owned(), value: Value::Text(text.into()), origin };
+        let setting = Setting {
+            text: text.to_owned(),
+            value: Value::Text(text.into()),
+            origin,
+        };
         self.set.insert(name.to_owned(), setting);
     }
 
     /// Records a value that is not a setting, but is displayed with the settings.
     pub fn note(&mut self, name: &'static str, value: impl fmt::Display, origin: Origin) {
-        self.noted.push(EffectiveSetting { key: name.to_owned(), value: value.to_string(), origin });
+        self.noted.push(EffectiveSetting {
+            key: name.to_owned(),
+            value: value.to_string(),
+            origin,
+        });
     }
 
     /// Returns whether `name` was set to a usable value.
@@ -287,12 +356,16 @@ impl Settings {
 
     /// Returns whether `name` is set to a value other than false or 0.
     pub fn is_on(&self, name: &str) -> bool {
-        self.set.get(name).is_some_and(|setting| !matches!(setting.value, Value::Bool(false) | Value::Int(0)))
+        self.set
+            .get(name)
+            .is_some_and(|setting| !matches!(setting.value, Value::Bool(false) | Value::Int(0)))
     }
 
     /// Returns where `name` was set.
     pub fn origin(&self, name: &str) -> Origin {
-        self.set.get(name).map_or(Origin::Default, |setting| setting.origin.clone())
+        self.set
+            .get(name)
+            .map_or(Origin::Default, |setting| setting.origin.clone())
     }
 
     /// Returns the settings whose names begin with `prefix`, sorted by name. Each item has the rest of the name, the
@@ -377,7 +450,11 @@ impl Settings {
             _ => setting.text.clone(),
         });
         let text = text.or_else(|| key.default.map(str::to_owned))?;
-        let text = if key.kind == ValueKind::Secret { "<hidden>".to_owned() } else { text };
+        let text = if key.kind == ValueKind::Secret {
+            "<hidden>".to_owned()
+        } else {
+            text
+        };
         Some((text, self.origin(name)))
     }
 
@@ -393,12 +470,14 @@ impl Settings {
 
     /// Adds a problem about `name`, located where it was set.
     pub fn problem(&mut self, name: &str, text: impl Into<String>) {
-        self.problems.push(ConfigDiagnostic::new(&self.origin(name), name, text));
+        self.problems
+            .push(ConfigDiagnostic::new(&self.origin(name), name, text));
     }
 
     /// Adds a warning about `name`, located where it was set.
     pub fn warning(&mut self, name: &str, text: impl Into<String>) {
-        self.warnings.push(ConfigDiagnostic::new(&self.origin(name), name, text));
+        self.warnings
+            .push(ConfigDiagnostic::new(&self.origin(name), name, text));
     }
 }
 

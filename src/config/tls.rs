@@ -146,8 +146,14 @@ impl StoreFile {
 
 /// Loads the contents of the stores.
 pub(super) fn read(key_store: &StoreFile, trust_store: Option<&StoreFile>) -> Result<StoreContents, StoreLoadError> {
-    let of_keys = |text| StoreLoadError { is_trust_store: false, text };
-    let of_trust = |text| StoreLoadError { is_trust_store: true, text };
+    let of_keys = |text| StoreLoadError {
+        is_trust_store: false,
+        text,
+    };
+    let of_trust = |text| StoreLoadError {
+        is_trust_store: true,
+        text,
+    };
     let opened = key_store.open().map_err(of_keys)?;
     let identities = identities(opened).map_err(|error| of_keys(format!("{}: {error}", key_store.path.display())))?;
     let mut trusted = Vec::new();
@@ -164,7 +170,10 @@ impl TlsStores {
     /// Reads the current contents of the files, to compare with an earlier result.
     pub fn files(&self) -> StoreFileBytes {
         let stores = [Some(&self.key_store), self.trust_store.as_ref()].into_iter().flatten();
-        stores.flat_map(StoreFile::files).map(|path| user_file::read(path, store::FILE_LEN_MAX).ok()).collect()
+        stores
+            .flat_map(StoreFile::files)
+            .map(|path| user_file::read(path, store::FILE_LEN_MAX).ok())
+            .collect()
     }
 
     /// Returns a copy with the stores reloaded from disk.
@@ -173,6 +182,9 @@ impl TlsStores {
     /// If a store cannot be loaded.
     pub fn reload(&self) -> Result<TlsStores, String> {
         let contents = read(&self.key_store, self.trust_store.as_ref()).map_err(|fault| fault.text)?;
-        Ok(TlsStores { contents: Arc::new(contents), ..self.clone() })
+        Ok(TlsStores {
+            contents: Arc::new(contents),
+            ..self.clone()
+        })
     }
 }

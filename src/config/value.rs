@@ -46,10 +46,12 @@ pub(super) fn parse(key: &Key, text: &str) -> Result<Value, String> {
     let parsed = match key.kind {
         ValueKind::Int { min, max, .. } => integer(key, text).filter(|n| (min..=max).contains(n)).map(Value::Int),
         ValueKind::Raised { floor, max, .. } => {
-            integer(key, text).filter(|n| *n <= max).map(|found| match found < floor {
-                true => Value::Raised { found, used: floor },
-                false => Value::Int(found),
-            })
+            integer(key, text)
+                .filter(|n| *n <= max)
+                .map(|found| match found < floor {
+                    true => Value::Raised { found, used: floor },
+                    false => Value::Int(found),
+                })
         }
         ValueKind::IntOrAuto { max, .. } if text != "auto" => {
             integer(key, text).filter(|n| (0..=max).contains(n)).map(Value::Int)
@@ -73,8 +75,10 @@ pub(super) fn syntax_warning(key: &Key, text: &str) -> Option<&'static str> {
     if text.contains(" #") || text.contains("\t#") {
         return Some("the text after # is part of the value; put comments on their own line");
     }
-    let is_quoted =
-        text.len() > 1 && ['"', '\''].iter().any(|quote| text.starts_with(*quote) && text.ends_with(*quote));
+    let is_quoted = text.len() > 1
+        && ['"', '\'']
+            .iter()
+            .any(|quote| text.starts_with(*quote) && text.ends_with(*quote));
     is_quoted.then_some("the quotes are part of the value")
 }
 
@@ -101,7 +105,10 @@ pub(super) fn integer(key: &Key, text: &str) -> Option<i64> {
 
 /// Splits off the radix prefixes that Java's `Integer.decode` accepts.
 fn radix(digits: &str) -> (u32, &str) {
-    let hex = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")).or_else(|| digits.strip_prefix('#'));
+    let hex = digits
+        .strip_prefix("0x")
+        .or_else(|| digits.strip_prefix("0X"))
+        .or_else(|| digits.strip_prefix('#'));
     match (hex, digits.strip_prefix('0')) {
         (Some(digits), _) => (16, digits),
         (None, Some(octal)) if !octal.is_empty() => (8, octal),
@@ -117,16 +124,26 @@ fn boolean(text: &str) -> Option<bool> {
 }
 
 fn word(text: &str, words: &[&str], any_case: bool) -> Option<Value> {
-    let found = words.iter().find(|word| **word == text || (any_case && word.eq_ignore_ascii_case(text)))?;
+    let found = words
+        .iter()
+        .find(|word| **word == text || (any_case && word.eq_ignore_ascii_case(text)))?;
     Some(Value::Text((*found).into()))
 }
 
 /// Describes the allowed values, for error messages.
 pub(super) fn allowed(kind: ValueKind) -> String {
-    let in_unit = |unit: &str| if unit.is_empty() { String::new() } else { format!(" ({unit})") };
+    let in_unit = |unit: &str| {
+        if unit.is_empty() {
+            String::new()
+        } else {
+            format!(" ({unit})")
+        }
+    };
     match kind {
         ValueKind::Int { min, max, unit } if min == max => format!("{min}{}", in_unit(unit)),
-        ValueKind::Int { min: i64::MIN, unit, .. } => format!("a whole number{}", in_unit(unit)),
+        ValueKind::Int {
+            min: i64::MIN, unit, ..
+        } => format!("a whole number{}", in_unit(unit)),
         ValueKind::Int { min, max, unit } => format!("a whole number from {min} to {max}{}", in_unit(unit)),
         ValueKind::Raised { floor, max, unit } => format!("a whole number from {floor} to {max}{}", in_unit(unit)),
         ValueKind::IntOrAuto { max, unit } => format!("auto, or a whole number from 0 to {max}{}", in_unit(unit)),
@@ -134,7 +151,10 @@ pub(super) fn allowed(kind: ValueKind) -> String {
         ValueKind::Decimal { min, max } => format!("a number from {min} to {max}"),
         ValueKind::Bool => "true or false".to_owned(),
         ValueKind::Word(words, _) => {
-            let shown: Vec<&str> = words.iter().map(|word| if word.is_empty() { "nothing" } else { word }).collect();
+            let shown: Vec<&str> = words
+                .iter()
+                .map(|word| if word.is_empty() { "nothing" } else { word })
+                .collect();
             shown.join(", ")
         }
         ValueKind::Layout => tuning::LayoutParseError.to_string(),
@@ -177,7 +197,10 @@ mod tests {
                 }
                 ValueKind::Raised { floor, max, .. } => {
                     assert_eq!(at(floor.into()), Ok(Value::Int(floor)), "{}", key.name);
-                    let below = Value::Raised { found: floor - 1, used: floor };
+                    let below = Value::Raised {
+                        found: floor - 1,
+                        used: floor,
+                    };
                     assert_eq!(at(i128::from(floor) - 1), Ok(below), "{}", key.name);
                     assert!(at(i128::from(max) + 1).is_err(), "{}", key.name);
                 }
@@ -197,14 +220,23 @@ mod tests {
                     assert_eq!(parse(key, "TRUE"), Ok(Value::Bool(true)), "{}", key.name);
                     assert_eq!(parse(key, "False"), Ok(Value::Bool(false)), "{}", key.name);
                     for other in ["", "yes", "1", "on"] {
-                        assert_eq!(parse(key, other), Err("true or false".to_owned()), "{} {other}", key.name);
+                        assert_eq!(
+                            parse(key, other),
+                            Err("true or false".to_owned()),
+                            "{} {other}",
+                            key.name
+                        );
                     }
                 }
                 ValueKind::Word(words, any_case) => {
                     for word in words {
                         assert_eq!(parse(key, word), Ok(Value::Text((*word).into())), "{}", key.name);
                         let changed = word.to_ascii_uppercase();
-                        assert!(parse(key, &changed).is_ok() == any_case || changed == *word, "{}", key.name);
+                        assert!(
+                            parse(key, &changed).is_ok() == any_case || changed == *word,
+                            "{}",
+                            key.name
+                        );
                     }
                     assert!(parse(key, "no such word").is_err(), "{}", key.name);
                 }
@@ -219,7 +251,18 @@ mod tests {
                     | ValueKind::IntOrAuto { .. }
                     | ValueKind::Decimal { .. }
             ) {
-                for nonsense in ["", "-", "--1", "+-1", "1k", "0x", "#", "1 000", "1_000", "99999999999999999999"] {
+                for nonsense in [
+                    "",
+                    "-",
+                    "--1",
+                    "+-1",
+                    "1k",
+                    "0x",
+                    "#",
+                    "1 000",
+                    "1_000",
+                    "99999999999999999999",
+                ] {
                     assert!(
                         parse(key, nonsense).is_err() || key.kind == keys::find("snapshotSizeFactor").unwrap().kind
                     );
@@ -239,6 +282,9 @@ mod tests {
         let named = keys::find("tickTime").unwrap();
         assert_eq!(parse(named, "010"), Ok(Value::Int(10)));
         assert!(parse(named, "0x10").is_err());
-        assert_eq!(parse(keys::find("throttled_op_wait_time").unwrap(), "0"), Ok(Value::Int(0)));
+        assert_eq!(
+            parse(keys::find("throttled_op_wait_time").unwrap(), "0"),
+            Ok(Value::Int(0))
+        );
     }
 }

@@ -51,16 +51,27 @@ pub async fn apply_edits(
     // stored list records no edit of it.
     let lacks_list = last.as_ref().is_none_or(|list| list.version() == 0);
     committed.take_if(|list| lacks_list && Zxid::from_u64(list.version()).counter() == 0);
-    let newer = committed.iter().chain(&last).filter(|list| list.version() > configured.version());
+    let newer = committed
+        .iter()
+        .chain(&last)
+        .filter(|list| list.version() > configured.version());
     let differs = newer.clone().any(|list| !list.is_same_membership(&configured));
     let versions = newer.map(|list| list.version()).filter(|_| differs);
-    let (stored, replaced) =
-        (versions.clone().max(), versions.filter(|version| replaces(disk, membership, paths, *version)).max());
+    let (stored, replaced) = (
+        versions.clone().max(),
+        versions
+            .filter(|version| replaces(disk, membership, paths, *version))
+            .max(),
+    );
     if let Err(error) = record(disk, paths, configured.clone(), replaced.unwrap_or(0)).await {
-        let problem =
-            format!("cannot record the member list in {}: {error}", file(paths, configured.version()).display());
+        let problem = format!(
+            "cannot record the member list in {}: {error}",
+            file(paths, configured.version()).display()
+        );
         if replaced.is_some() {
-            return Err(RunError::Fatal(format!("{problem}; make room in that directory, so that the edit can apply")));
+            return Err(RunError::Fatal(format!(
+                "{problem}; make room in that directory, so that the edit can apply"
+            )));
         }
         // A server must also start on a full disk.
         tracing::warn!("{problem}; later edits to the list may be ignored");
@@ -88,7 +99,10 @@ pub fn unless_replaced(
     config: &Config,
     list: Option<Arc<EnsembleConfig>>,
 ) -> Option<Arc<EnsembleConfig>> {
-    let membership = config.membership.as_ref().filter(|_| config.ensemble.reconfig_enabled)?;
+    let membership = config
+        .membership
+        .as_ref()
+        .filter(|_| config.ensemble.reconfig_enabled)?;
     let paths = DataPaths::new(config);
     list.filter(|list| list.version() > membership.version && !replaces(disk, membership, &paths, list.version()))
 }
@@ -156,7 +170,14 @@ async fn record(disk: &impl Disk, paths: &DataPaths, list: EnsembleConfig, repla
     match old.filter(|old| old.list.version() == list.version()) {
         Some(old) if old.list.is_same_membership(&list) => Ok(()),
         // The data may no longer have the list that an earlier edit replaced.
-        old => Record { list, replaced: replaced.max(old.map_or(0, |old| old.replaced)) }.write(disk, paths).await,
+        old => {
+            Record {
+                list,
+                replaced: replaced.max(old.map_or(0, |old| old.replaced)),
+            }
+            .write(disk, paths)
+            .await
+        }
     }
 }
 
@@ -166,7 +187,9 @@ fn parse(membership: &Membership) -> EnsembleConfig {
 
 /// Returns the file that records the lists with a version, or those without one.
 fn file(paths: &DataPaths, version: u64) -> PathBuf {
-    paths.member_list().with_extension(if version == 0 { "" } else { "saved" })
+    paths
+        .member_list()
+        .with_extension(if version == 0 { "" } else { "saved" })
 }
 
 /// A recorded list. The file has `replaced` in hexadecimal on its first line, and then the list.
@@ -179,7 +202,9 @@ struct Record {
 impl Record {
     /// Reads the record that has the configured list's version.
     fn of(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> Option<Record> {
-        let record = Record::parse(disk.read_text(&file(paths, membership.version))).ok().flatten();
+        let record = Record::parse(disk.read_text(&file(paths, membership.version)))
+            .ok()
+            .flatten();
         record.filter(|record| record.list.version() == membership.version)
     }
 
@@ -187,7 +212,10 @@ impl Record {
     fn parse(read: io::Result<Vec<u8>>) -> io::Result<Option<Record>> {
         let parse = |bytes: &[u8]| {
             let (replaced, list) = str::from_utf8(bytes).ok()?.split_once('\n')?;
-            Some(Record { list: EnsembleConfig::parse(list).ok()?, replaced: u64::from_str_radix(replaced, 16).ok()? })
+            Some(Record {
+                list: EnsembleConfig::parse(list).ok()?,
+                replaced: u64::from_str_radix(replaced, 16).ok()?,
+            })
         };
         match read {
             Ok(bytes) => Ok(parse(&bytes)),
@@ -199,7 +227,8 @@ impl Record {
     /// Replaces the file, atomically and durably.
     async fn write(&self, disk: &impl Disk, paths: &DataPaths) -> io::Result<()> {
         let new = paths.member_list().with_extension("tmp");
-        disk.write_text(&new, &format!("{:x}\n{}\n", self.replaced, self.list.to_text())).await?;
+        disk.write_text(&new, &format!("{:x}\n{}\n", self.replaced, self.list.to_text()))
+            .await?;
         disk.rename(&new, &file(paths, self.list.version())).await?;
         disk.sync_dir(&paths.base).await
     }
@@ -221,21 +250,30 @@ mod tests {
 
     /// Returns the configuration of a member with `list` in the file of `version`.
     fn configure(dir: &tempfile::TempDir, list: &str, version: u64) -> (Config, DataPaths) {
-        let name = if version == 0 { "members".to_owned() } else { format!("zoo.cfg.dynamic.{version:x}") };
+        let name = if version == 0 {
+            "members".to_owned()
+        } else {
+            format!("zoo.cfg.dynamic.{version:x}")
+        };
         let (dir, members) = (dir.path(), dir.path().join(name));
         fs::write(&members, list).unwrap();
         fs::write(dir.join("myid"), "1").unwrap();
         let file = dir.join("zoo.cfg");
         let settings = "reconfigEnabled=true\nstandaloneEnabled=false\ninitLimit=5\nsyncLimit=2";
         fs::write(&file, format!("{settings}\ndynamicConfigFile={}", members.display())).unwrap();
-        let config = config::load(Some(&file), &[Define::parse(&format!("dataDir={}", dir.display()))]).unwrap().config;
+        let config = config::load(Some(&file), &[Define::parse(&format!("dataDir={}", dir.display()))])
+            .unwrap()
+            .config;
         let paths = DataPaths::new(&config);
         fs::create_dir_all(&paths.base).unwrap();
         (config, paths)
     }
 
     fn apply(config: &Config, paths: &DataPaths, tree: &mut Tree, committed: &mut Option<Arc<EnsembleConfig>>) -> u64 {
-        Executor::new(None).unwrap().run(apply_edits(&OsDisk::new(), config, paths, tree, committed)).unwrap()
+        Executor::new(None)
+            .unwrap()
+            .run(apply_edits(&OsDisk::new(), config, paths, tree, committed))
+            .unwrap()
     }
 
     /// Starts a member with `list` in the file of `version`, and [`THREE`] with version 9 in its data. Returns whether
@@ -254,7 +292,10 @@ mod tests {
     fn an_edit_applies_at_every_start_and_an_unedited_file_does_not() {
         for version in [0, 5] {
             let dir = tempfile::tempdir().unwrap();
-            assert_eq!([TWO, TWO, ONE, ONE].map(|list| is_used(&dir, list, version)), [false, false, true, true]);
+            assert_eq!(
+                [TWO, TWO, ONE, ONE].map(|list| is_used(&dir, list, version)),
+                [false, false, true, true]
+            );
         }
     }
 
@@ -265,7 +306,10 @@ mod tests {
         for list in [ONE, TWO] {
             let (config, paths) = configure(&dir, list, 0);
             apply(&config, &paths, &mut Tree::new(7, Default::default()), &mut None);
-            assert_eq!(replaced_version(&OsDisk::new(), config.membership.as_ref().unwrap(), &paths), 9);
+            assert_eq!(
+                replaced_version(&OsDisk::new(), config.membership.as_ref().unwrap(), &paths),
+                9
+            );
         }
     }
 

@@ -125,17 +125,31 @@ where
         recipe: StoreOptions,
         substitute: Option<u64>,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        let remembered = open_register(&disk, &paths).await.map_err(|error| RunError::Recovery(error.into()))?;
+        let remembered = open_register(&disk, &paths)
+            .await
+            .map_err(|error| RunError::Recovery(error.into()))?;
         let (register, record) = remembered.unzip();
         if let Some(register) = &register {
-            register.restore_redundancy().await.map_err(|error| RunError::Recovery(error.into()))?;
+            register
+                .restore_redundancy()
+                .await
+                .map_err(|error| RunError::Recovery(error.into()))?;
         }
         let record = record.flatten();
         let paths = paths.with_generation(record.map_or(0, |record| record.generation));
         let mut stale = Vec::new();
-        for generation in paths.generation.checked_sub(1).into_iter().chain([paths.generation + 1, EMPTY_GENERATION]) {
+        for generation in paths
+            .generation
+            .checked_sub(1)
+            .into_iter()
+            .chain([paths.generation + 1, EMPTY_GENERATION])
+        {
             if let Err(error) = remove(&disk, &paths.with_generation(generation)).await {
-                tracing::warn!(generation, "cannot remove a leftover generation: {}", with_cause(&error));
+                tracing::warn!(
+                    generation,
+                    "cannot remove a leftover generation: {}",
+                    with_cause(&error)
+                );
                 stale.push(generation);
             }
         }
@@ -190,9 +204,19 @@ where
     pub async fn save(&self, epochs: Epochs, adopt: bool) -> Result<Option<PathBuf>, MemberStoreError> {
         self.log.sync().await?;
         let before = self.record.get().generation;
-        assert!(!adopt || self.is_staged(), "a state must be completely staged before it is adopted");
-        let record = EpochRecord { epochs, generation: before + u64::from(adopt) };
-        self.register().await?.save(&record.encode()).await.map_err(MemberStoreError::Register)?;
+        assert!(
+            !adopt || self.is_staged(),
+            "a state must be completely staged before it is adopted"
+        );
+        let record = EpochRecord {
+            epochs,
+            generation: before + u64::from(adopt),
+        };
+        self.register()
+            .await?
+            .save(&record.encode())
+            .await
+            .map_err(MemberStoreError::Register)?;
         self.record.set(record);
         if !adopt {
             return Ok(None);
@@ -204,7 +228,9 @@ where
         if self.is_damaged.take() {
             self.set_aside(before).await;
         }
-        self.stale.borrow_mut().extend([before].into_iter().chain((used != before).then_some(used)));
+        self.stale
+            .borrow_mut()
+            .extend([before].into_iter().chain((used != before).then_some(used)));
         Ok(Some(self.paths.borrow().snapshots()))
     }
 
@@ -214,7 +240,9 @@ where
             return Ok(register);
         }
         let path = self.paths.borrow().register();
-        let (register, _) = Register::open(&self.disk, &path).await.map_err(MemberStoreError::Register)?;
+        let (register, _) = Register::open(&self.disk, &path)
+            .await
+            .map_err(MemberStoreError::Register)?;
         let register = Rc::new(register);
         self.register.replace(Some(Rc::clone(&register)));
         Ok(register)
@@ -233,8 +261,9 @@ where
         let _preparing = self.log.stop_preparing().await;
         self.readers.clear();
         let paths = self.paths();
-        let (tree, log, ..) =
-            generation::read(&self.disk, &paths, &self.options).await.map_err(MemberStoreError::Reload)?;
+        let (tree, log, ..) = generation::read(&self.disk, &paths, &self.options)
+            .await
+            .map_err(MemberStoreError::Reload)?;
         self.switch(Rc::new(log), &pass);
         Ok(tree)
     }
@@ -247,7 +276,11 @@ where
         for generation in stale {
             match remove(&self.disk, &self.paths().with_generation(generation)).await {
                 Ok(()) => self.stale.borrow_mut().retain(|&other| other != generation),
-                Err(error) => tracing::warn!(generation, "cannot remove a replaced generation: {}", with_cause(&error)),
+                Err(error) => tracing::warn!(
+                    generation,
+                    "cannot remove a replaced generation: {}",
+                    with_cause(&error)
+                ),
             }
         }
     }
@@ -256,7 +289,9 @@ where
     async fn snapshots(&self) -> io::Result<Vec<(u64, u64)>> {
         let dir = self.paths.borrow().snapshots();
         let entries = self.disk.list(&dir).await?;
-        let found = entries.iter().filter_map(|entry| Some((storage::snapshot::seq_of(&entry.name)?, entry.len)));
+        let found = entries
+            .iter()
+            .filter_map(|entry| Some((storage::snapshot::seq_of(&entry.name)?, entry.len)));
         let mut snapshots: Vec<(u64, u64)> = found.collect();
         snapshots.sort_unstable_by(|one, other| other.cmp(one));
         Ok(snapshots)
@@ -271,13 +306,24 @@ where
 /// Removes a generation durably. Succeeds if it does not exist.
 async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
     let (snapshots, log) = (paths.snapshots(), paths.log());
-    for dir in [Some(&snapshots), (log != snapshots).then_some(&log)].into_iter().flatten() {
-        if disk.list(dir).await.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+    for dir in [Some(&snapshots), (log != snapshots).then_some(&log)]
+        .into_iter()
+        .flatten()
+    {
+        if disk
+            .list(dir)
+            .await
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        {
             continue;
         }
         remove_generation(disk, dir).await?;
         let parent = dir.parent().unwrap_or(Path::new("/"));
-        let fail = |source| storage::GenerationError { doing: "sync the directory", path: parent.to_owned(), source };
+        let fail = |source| storage::GenerationError {
+            doing: "sync the directory",
+            path: parent.to_owned(),
+            source,
+        };
         disk.sync_dir(parent).await.map_err(fail)?;
     }
     Ok(())

@@ -62,8 +62,10 @@ pub fn lock(paths: &DataPaths, config: &Config) -> Result<Vec<DirLock>, RunError
             break;
         }
         if !config.local.storage.create_directories && !base.exists() {
-            let missing =
-                format!("{} does not exist and is not created, because datadir.autocreate=false", base.display());
+            let missing = format!(
+                "{} does not exist and is not created, because datadir.autocreate=false",
+                base.display()
+            );
             return Err(RunError::DataDirectory(missing.into()));
         }
         locks.push(DirLock::take(base).map_err(|error| RunError::DataDirectory(error.into()))?);
@@ -88,7 +90,9 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     match mismatch
         .filter(|mismatch| !(has_lost_segments(&disk, mismatch, &paths) && damage::can_heal(&disk, config, &paths)))
     {
-        Some(mismatch) => Err(RunError::DataDirectory(DirAdvice { config, paths: &paths }.on(&mismatch).into())),
+        Some(mismatch) => Err(RunError::DataDirectory(
+            DirAdvice { config, paths: &paths }.on(&mismatch).into(),
+        )),
         None => Ok(()),
     }
 }
@@ -107,7 +111,14 @@ pub(crate) async fn check_directories<D: Disk>(
     let finding = dir_check::check(disk, config, paths).await?;
     match &finding.mismatch {
         None => Ok(finding),
-        Some(mismatch) => Err(RunError::DataDirectory(DirAdvice { config, paths: &finding.paths }.on(mismatch).into())),
+        Some(mismatch) => Err(RunError::DataDirectory(
+            DirAdvice {
+                config,
+                paths: &finding.paths,
+            }
+            .on(mismatch)
+            .into(),
+        )),
     }
 }
 
@@ -154,14 +165,24 @@ async fn recover_with<H: Host>(
     on_damage: OnDamage,
 ) -> Result<Recovery<H::Disk>, RunError> {
     let disk = H::disk();
-    let dir_check::DirCheck { paths, mut kept, is_new, mismatch } = dir_check::check(&disk, config, paths).await?;
+    let dir_check::DirCheck {
+        paths,
+        mut kept,
+        is_new,
+        mismatch,
+    } = dir_check::check(&disk, config, paths).await?;
     let advice = DirAdvice { config, paths: &paths };
     let refuse = |mismatch| Err(RunError::DataDirectory(advice.on(&mismatch).into()));
     let heals = on_damage == OnDamage::Heal && damage::can_heal(&disk, config, &paths);
     match mismatch {
         Some(mismatch) if heals && has_lost_segments(&disk, &mismatch, &paths) => {
-            return start_empty::<H>(advice, kept, strategy, &format!("{} has no log segment", paths.log().display()))
-                .await;
+            return start_empty::<H>(
+                advice,
+                kept,
+                strategy,
+                &format!("{} has no log segment", paths.log().display()),
+            )
+            .await;
         }
         Some(mismatch) => return refuse(mismatch),
         None => {}
@@ -175,7 +196,10 @@ async fn recover_with<H: Host>(
         if !heals {
             return refuse(DirMismatch::OldLog { ends, reached });
         }
-        let damage = format!("the log in {} ends at zxid {ends}, but had reached {reached}", paths.log().display());
+        let damage = format!(
+            "the log in {} ends at zxid {ends}, but had reached {reached}",
+            paths.log().display()
+        );
         return start_empty::<H>(advice, kept, strategy, &damage).await;
     }
     // The log gets a handle of its own, so that it does not reject writes while the identity file waits for space.
@@ -203,7 +227,12 @@ async fn recover_with<H: Host>(
     if !is_alone {
         store.keep_identity(kept);
     }
-    Ok(Recovery { tree, epochs: store.epochs(), store, cost })
+    Ok(Recovery {
+        tree,
+        epochs: store.epochs(),
+        store,
+        cost,
+    })
 }
 
 /// Records what the next start must find. The log ends at `last`.
@@ -215,16 +244,28 @@ async fn record_identity<D: Disk>(
 ) -> Result<(), RunError> {
     let DirAdvice { config, paths } = advice;
     let member = config.membership.as_ref().map(|membership| membership.my_id);
-    let skip_to = kept.identity.as_ref().map(|known| known.skip_to).filter(|skip_to| last < *skip_to);
+    let skip_to = kept
+        .identity
+        .as_ref()
+        .map(|known| known.skip_to)
+        .filter(|skip_to| last < *skip_to);
     let identity = Identity {
         member,
         log: dir_check::log_id(disk, paths).await?,
-        reached: if member.is_none() || disk.exists(&paths.register()) { last } else { Zxid::ZERO },
+        reached: if member.is_none() || disk.exists(&paths.register()) {
+            last
+        } else {
+            Zxid::ZERO
+        },
         skip_to: skip_to.unwrap_or_default(),
         other_dir: config.local.data_log_dir.clone(),
     };
     if paths.has_separate_log_dir() {
-        let owner = Identity { reached: Zxid::ZERO, other_dir: config.local.data_dir.clone(), ..identity.clone() };
+        let owner = Identity {
+            reached: Zxid::ZERO,
+            other_dir: config.local.data_dir.clone(),
+            ..identity.clone()
+        };
         IdentityFile::open(disk, paths.owner()).await?.save(disk, owner).await?;
     }
     kept.save(disk, identity).await?;
@@ -272,10 +313,18 @@ async fn start_empty<H: Host>(
         "this member's data is damaged: {damage}. It fetches the state from a leader that the other members elect, and does \
          not vote or serve until then"
     );
-    let (paths, options) = (advice.paths.with_generation(0), store_options::<H>(advice.config, strategy));
+    let (paths, options) = (
+        advice.paths.with_generation(0),
+        store_options::<H>(advice.config, strategy),
+    );
     let (store, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
     store.keep_identity(kept);
-    Ok(Recovery { tree, epochs: store.epochs(), store, cost })
+    Ok(Recovery {
+        tree,
+        epochs: store.epochs(),
+        store,
+        cost,
+    })
 }
 
 /// Loads the state and opens its log, without any repair.
@@ -308,7 +357,14 @@ pub(crate) fn ends_before_snapshot(error: &RunError) -> bool {
 /// Skips the zxids up to `zxid` by logging a no-op transaction with that zxid.
 pub(crate) async fn skip_to(store: &MemberStore<impl Disk>, tree: &mut Tree, zxid: Zxid) -> Result<(), RunError> {
     let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
-    let txn = Txn { session: SessionId::new(0), cxid: Xid::new(0), zxid, time: 0, op: TxnOp::Error(0), digest: None };
+    let txn = Txn {
+        session: SessionId::new(0),
+        cxid: Xid::new(0),
+        zxid,
+        time: 0,
+        op: TxnOp::Error(0),
+        digest: None,
+    };
     let mut entry = Vec::new();
     codec::txn::encode(&txn, &mut entry);
     // Bypass `ServerLog`, because this transaction must not be reported to the replica.

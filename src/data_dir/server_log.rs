@@ -107,7 +107,10 @@ impl<D: Disk> ServerLog<D> {
     pub fn append(&self, zxid: Zxid, entry: &[u8]) -> Result<(), AppendError> {
         self.log.borrow().append(zxid.to_u64(), entry)?;
         let AppendTotals { entries, bytes } = self.taken.get();
-        self.taken.set(AppendTotals { entries: entries + 1, bytes: bytes + entry.len() as u64 });
+        self.taken.set(AppendTotals {
+            entries: entries + 1,
+            bytes: bytes + entry.len() as u64,
+        });
         self.work.notify();
         Ok(())
     }
@@ -281,7 +284,11 @@ impl<D: Disk> ServerLog<D> {
     /// Replaces the underlying log, which must have no pending entries, and returns it. Requested purges applied to the
     /// old log, and are cancelled.
     pub fn switch(&self, log: Rc<Log<D>>, _pass: &MutexGuard<'_>) -> Rc<Log<D>> {
-        assert_eq!(self.log.borrow().pending(), 0, "a log must be synced before it is replaced");
+        assert_eq!(
+            self.log.borrow().pending(),
+            0,
+            "a log must be synced before it is replaced"
+        );
         self.cancel_purges();
         self.is_disk_full.set(false);
         let before = self.log.replace(log);
@@ -328,7 +335,11 @@ impl<D: Disk> ServerLog<D> {
         let oldest = self.limit_purge(&log, wanted, false);
         let has_freed = self.purge_before(&log, oldest).await > 0;
         let is_held = log.segments_before(oldest) < log.segments_before(wanted);
-        UrgentPurge { has_freed, is_held, oldest_end: log.oldest_segment_end() }
+        UrgentPurge {
+            has_freed,
+            is_held,
+            oldest_end: log.oldest_segment_end(),
+        }
     }
 
     /// Removes the segments below `oldest`, logs the result, and returns their number.
@@ -384,10 +395,23 @@ mod tests {
         const ENTRY: &[u8] = &[7; 32 << 10];
         let dir = tempfile::tempdir().expect("a directory");
         runtime::Executor::new(None).unwrap().run(async {
-            let options = storage::LogOptions { record_len_max: 64 << 10, ..storage::LogOptions::new(dir.path(), 7) };
-            let opened = Log::open(OsDisk::new(), options.with_segment_len(1 << 20), 0, |_, _| Ok(()), |_, _| ()).await;
+            let options = storage::LogOptions {
+                record_len_max: 64 << 10,
+                ..storage::LogOptions::new(dir.path(), 7)
+            };
+            let opened = Log::open(
+                OsDisk::new(),
+                options.with_segment_len(1 << 20),
+                0,
+                |_, _| Ok(()),
+                |_, _| (),
+            )
+            .await;
             let log = ServerLog::new(opened.expect("a new log").0);
-            log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
+            log.prepare_next()
+                .await
+                .expect("the log is not replaced")
+                .expect("the disk has room");
             let mut last = 0;
             let append = |log: &ServerLog, last: &mut u64| {
                 *last += 1;
@@ -429,20 +453,32 @@ mod tests {
     fn entries_after_an_oversized_entry_stay_in_order() {
         const LONG: usize = 3 << 20;
         let dir = tempfile::tempdir().expect("a directory");
-        let options = storage::LogOptions { record_len_max: LONG, ..storage::LogOptions::new(dir.path(), 7) };
+        let options = storage::LogOptions {
+            record_len_max: LONG,
+            ..storage::LogOptions::new(dir.path(), 7)
+        };
         let options = options.with_segment_len(1 << 20);
         runtime::Executor::new(None).unwrap().run(async {
             let opened = Log::open(OsDisk::new(), options.clone(), 0, |_, _| Ok(()), |_, _| ()).await;
             let log = ServerLog::new(opened.expect("a new log").0);
-            log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
+            log.prepare_next()
+                .await
+                .expect("the log is not replaced")
+                .expect("the disk has room");
             let entries = [vec![1; 100], vec![2; LONG], vec![3; 100]];
             assert_eq!(log.room(), LogRoom::Free);
-            entries.iter().zip(1..).for_each(|(entry, zxid)| log.append_or_queue(Zxid::from_u64(zxid), entry));
+            entries
+                .iter()
+                .zip(1..)
+                .for_each(|(entry, zxid)| log.append_or_queue(Zxid::from_u64(zxid), entry));
             assert_eq!((log.room(), log.log().last_seq()), (LogRoom::Soon, 1));
             log.sync().await.expect("the disk works");
             log.append_queued();
             // The long entry has requested a longer segment by now.
-            log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
+            log.prepare_next()
+                .await
+                .expect("the log is not replaced")
+                .expect("the disk has room");
             while log.room() != LogRoom::Free {
                 log.append_queued();
                 log.sync().await.expect("the disk works");

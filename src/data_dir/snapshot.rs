@@ -12,7 +12,9 @@ use zab::config::EnsembleConfig;
 pub fn config_in_tree(tree: &Tree) -> Option<Arc<EnsembleConfig>> {
     let node = tree.get(CONFIG)?;
     let data = node.data()?;
-    EnsembleConfig::parse(str::from_utf8(data.as_slice()).ok()?).ok().map(Arc::new)
+    EnsembleConfig::parse(str::from_utf8(data.as_slice()).ok()?)
+        .ok()
+        .map(Arc::new)
 }
 
 /// The number of nodes encoded before yielding to other tasks. This takes about 50 us.
@@ -26,7 +28,12 @@ pub fn encode(item: SnapshotItem<'_>, encoder: &mut Encoder) {
     match item {
         SnapshotItem::Session { id, timeout_ms } => encoder.session(id, timeout_ms),
         SnapshotItem::Acl { key, list } => encoder.acl(key, list),
-        SnapshotItem::Node { path, data, acl_key, stat } => {
+        SnapshotItem::Node {
+            path,
+            data,
+            acl_key,
+            stat,
+        } => {
             let path = if path == tree::path::ROOT { "" } else { path };
             encoder.node(path, data.as_ref().map(|data| data.as_slice()), acl_key, &stat);
         }
@@ -49,7 +56,15 @@ impl SnapshotBody<'_> {
     /// If another snapshot of the tree is in progress.
     pub fn begin(tree: &mut Tree) -> (SnapshotHead, SnapshotBody<'_>) {
         let head = tree.begin_snapshot();
-        (head, SnapshotBody { tree, encoder: Encoder::new(head.sessions), is_given: false, is_done: false })
+        (
+            head,
+            SnapshotBody {
+                tree,
+                encoder: Encoder::new(head.sessions),
+                is_given: false,
+                is_done: false,
+            },
+        )
     }
 
     /// Returns the next slice of the body, or `None` at the end.
@@ -61,7 +76,10 @@ impl SnapshotBody<'_> {
             self.encoder.clear();
         }
         let encoder = &mut self.encoder;
-        self.is_done = self.tree.snapshot_step(work::slice_len(SLICE_NODES), |item| encode(item, encoder)).done;
+        self.is_done = self
+            .tree
+            .snapshot_step(work::slice_len(SLICE_NODES), |item| encode(item, encoder))
+            .done;
         if self.is_done {
             self.encoder.end();
         }

@@ -37,7 +37,11 @@ const PEEK_PAUSE: Duration = Duration::from_millis(20);
 pub async fn accept<F: Future + Send + 'static>(listener: TcpListener, start: impl Fn(TcpStream, IpAddr) -> F) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-        match listener.accept().await.map(|(stream, peer)| start(stream, peer.ip().to_canonical())) {
+        match listener
+            .accept()
+            .await
+            .map(|(stream, peer)| start(stream, peer.ip().to_canonical()))
+        {
             Ok(task) => drop(tokio::spawn(async move { drop((task.await, slot)) })),
             Err(_) => sleep(ACCEPT_RETRY_PAUSE).await,
         }

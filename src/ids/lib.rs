@@ -189,7 +189,11 @@ mod tests {
         let late_in_one = Zxid::new(Epoch::new(1), u32::MAX);
         let early_in_two = Zxid::new(Epoch::new(2), 1);
         assert!(late_in_one < early_in_two);
-        assert_eq!(late_in_one.next(), None, "an exhausted counter must not overflow into the next epoch");
+        assert_eq!(
+            late_in_one.next(),
+            None,
+            "an exhausted counter must not overflow into the next epoch"
+        );
         assert_eq!(Zxid::from_wire(early_in_two.to_wire()), early_in_two);
     }
 }

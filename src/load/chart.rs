@@ -118,7 +118,11 @@ fn log_ticks(range: &Range<f64>) -> Vec<f64> {
 /// Returns the ticks of an axis of percentiles. A short axis also has room for the median.
 fn nines_ticks(range: &Range<f64>) -> Vec<f64> {
     let median = (range.end < 4.0).then_some(std::f64::consts::LOG10_2);
-    (0..=NINES_MAX).map(f64::from).chain(median).filter(|tick| range.contains(tick)).collect()
+    (0..=NINES_MAX)
+        .map(f64::from)
+        .chain(median)
+        .filter(|tick| range.contains(tick))
+        .collect()
 }
 
 type Plot<'p, 's> = ChartContext<'p, SVGBackend<'s>, Cartesian2d<Axis, Axis>>;
@@ -162,14 +166,18 @@ impl Chart<'_> {
             line.retain(|(x, y)| x.abs() < LARGEST && y.abs() < LARGEST);
         }
         if self.lines.iter().any(|(_, line)| !line.is_empty()) {
-            self.draw(scales, &marks, &mut svg).expect("drawing into a string cannot fail");
+            self.draw(scales, &marks, &mut svg)
+                .expect("drawing into a string cannot fail");
         }
         svg
     }
 
     fn draw(self, scales: [Scale; 2], marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
         let points = self.lines.iter().flat_map(|(_, line)| line.iter());
-        let x = range(points.clone().map(|(x, _)| *x).chain(marks.iter().map(|mark| mark.x)), self.from);
+        let x = range(
+            points.clone().map(|(x, _)| *x).chain(marks.iter().map(|mark| mark.x)),
+            self.from,
+        );
         let mut y = range(points.map(|(_, y)| *y), self.from);
         y.end += (y.end - y.start) * 0.1 * label_count(marks) as f64;
         let area = SVGBackend::with_string(svg, SIZE).into_drawing_area();
@@ -232,7 +240,11 @@ fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_names: bool) -> Resu
         };
         chart.draw_series(LineSeries::new(ends, colour.stroke_width(2)))?;
         if let Some(row) = rows.next() {
-            let (side, offset) = if mark.x < x.start.midpoint(x.end) { (HPos::Left, 6) } else { (HPos::Right, -6) };
+            let (side, offset) = if mark.x < x.start.midpoint(x.end) {
+                (HPos::Left, 6)
+            } else {
+                (HPos::Right, -6)
+            };
             let style = TextStyle::from(("sans-serif", 12)).pos(Pos::new(side, VPos::Top));
             let text = Text::new(label.clone(), (offset, 4 + 18 * row), style);
             chart.draw_series([EmptyElement::at(ends[1]) + text])?;
@@ -248,7 +260,10 @@ mod tests {
     /// Regression: the label `0.6000000000000001` was cut off at the edge of its chart.
     #[test]
     fn labels_have_no_floating_point_error() {
-        assert_eq!([3.0 * 0.2, 25_000.0, 0.005].each_ref().map(rounded), ["0.6", "25000", "0.005"]);
+        assert_eq!(
+            [3.0 * 0.2, 25_000.0, 0.005].each_ref().map(rounded),
+            ["0.6", "25000", "0.005"]
+        );
     }
 
     #[test]
@@ -256,7 +271,14 @@ mod tests {
         let plain = |value: &f64| value.to_string();
         let chart = |points: &[(f64, f64)]| {
             let lines = vec![("one", points.to_vec())];
-            Chart { title: "", lines, from: Some(0.0), x_label: &plain, y_label: &plain }.svg()
+            Chart {
+                title: "",
+                lines,
+                from: Some(0.0),
+                x_label: &plain,
+                y_label: &plain,
+            }
+            .svg()
         };
         let sound = [(1.0, 2.0), (2.0, 3.0)];
         let odd = [(f64::MAX, 1.0), (1.0, f64::NEG_INFINITY), (f64::NAN, 0.0)];

@@ -35,7 +35,11 @@ pub struct Tally {
 
 impl Default for Tally {
     fn default() -> Tally {
-        Tally { latencies: histogram(), refused: 0, lost: 0 }
+        Tally {
+            latencies: histogram(),
+            refused: 0,
+            lost: 0,
+        }
     }
 }
 
@@ -62,8 +66,17 @@ pub struct SecondStats {
 impl fmt::Display for SecondStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [p50, p99] = [self.p50, self.p99].map(|time| time.as_secs_f64() * 1e3);
-        write!(f, "{} answers in {:.1} s, p50 {p50:.3} ms, p99 {p99:.3} ms", self.answers, self.len.as_secs_f64())?;
-        if self.errors > 0 { write!(f, ", {} refused or lost", self.errors) } else { Ok(()) }
+        write!(
+            f,
+            "{} answers in {:.1} s, p50 {p50:.3} ms, p99 {p99:.3} ms",
+            self.answers,
+            self.len.as_secs_f64()
+        )?;
+        if self.errors > 0 {
+            write!(f, ", {} refused or lost", self.errors)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -78,7 +91,10 @@ pub struct SuccessGap {
 impl SuccessGap {
     /// Starts tracking at `now`.
     pub fn since(now: Instant) -> SuccessGap {
-        SuccessGap { last: now, longest: Duration::ZERO }
+        SuccessGap {
+            last: now,
+            longest: Duration::ZERO,
+        }
     }
 
     /// Ends the current gap, because an operation succeeded or the measurement is over.
@@ -168,7 +184,10 @@ impl LoadRecorder {
     pub fn on_second(&mut self, now: Instant) -> SecondStats {
         let len = now.saturating_duration_since(self.second_begin);
         let (mut all, mut errors) = (histogram(), 0);
-        for (operation, (current, total)) in Operation::ALL.iter().zip(self.current.iter_mut().zip(&mut self.tallies)) {
+        for (operation, (current, total)) in Operation::ALL
+            .iter()
+            .zip(self.current.iter_mut().zip(&mut self.tallies))
+        {
             errors += current.refused + current.lost;
             total.refused += std::mem::take(&mut current.refused);
             total.lost += std::mem::take(&mut current.lost);
@@ -185,7 +204,14 @@ impl LoadRecorder {
         let quantile = |quantile| Duration::from_nanos(all.value_at_quantile(quantile));
         let until = now.saturating_duration_since(self.begin);
         let (p50, p99) = (quantile(0.5), quantile(0.99));
-        let second = SecondStats { until, len, answers: all.len(), p50, p99, errors };
+        let second = SecondStats {
+            until,
+            len,
+            answers: all.len(),
+            p50,
+            p99,
+            errors,
+        };
         self.seconds.push(second);
         self.second_begin = now;
         second
@@ -206,12 +232,22 @@ mod tests {
         count.on_answer(Operation::Get, at(1_000), -101, at(1_500));
         count.on_lost(Operation::Set);
         let second = count.on_second(at(2_000));
-        assert_eq!((second.answers, second.errors, second.len), (1, 2, Duration::from_secs(1)));
+        assert_eq!(
+            (second.answers, second.errors, second.len),
+            (1, 2, Duration::from_secs(1))
+        );
         count.on_answer(Operation::Set, at(2_000), 0, at(2_105));
         count.on_second(at(3_000));
         let [get, set] = [Operation::Get, Operation::Set].map(|operation| &count.tallies[operation as usize]);
-        assert_eq!((get.latencies.len(), get.refused, set.latencies.len(), set.lost), (2, 1, 1, 1));
-        assert_eq!(count.gap.longest, Duration::from_millis(2_100), "an error reply does not end a gap");
+        assert_eq!(
+            (get.latencies.len(), get.refused, set.latencies.len(), set.lost),
+            (2, 1, 1, 1)
+        );
+        assert_eq!(
+            count.gap.longest,
+            Duration::from_millis(2_100),
+            "an error reply does not end a gap"
+        );
         assert_eq!(count.seconds.len(), 3);
     }
 }

@@ -34,7 +34,10 @@ impl FromStr for Fault {
     fn from_str(text: &str) -> Result<Fault, FaultError> {
         let fault = text.split_once('=').and_then(|(at, command)| {
             let at = duration::seconds(at.trim()).ok()?;
-            (!command.trim().is_empty()).then(|| Fault { at, command: command.to_owned() })
+            (!command.trim().is_empty()).then(|| Fault {
+                at,
+                command: command.to_owned(),
+            })
         });
         fault.ok_or_else(|| FaultError(text.to_owned()))
     }
@@ -64,7 +67,9 @@ impl Faults {
         let (begin, all) = (Instant::now(), Faults::default());
         for fault in faults.iter().cloned() {
             let (steps, stop) = (Arc::clone(&all.0), Arc::clone(stop));
-            thread::Builder::new().name("fault".to_owned()).spawn(move || run(fault, begin, &steps, &stop))?;
+            thread::Builder::new()
+                .name("fault".to_owned())
+                .spawn(move || run(fault, begin, &steps, &stop))?;
         }
         Ok(all)
     }
@@ -86,11 +91,20 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &Ato
         thread::sleep(fault.at.saturating_sub(begin.elapsed()).min(POLL_INTERVAL));
     }
     // Standard output is reserved for the benchmark's results.
-    let started = Command::new("sh").arg("-c").arg(&fault.command).stdin(Stdio::null()).stdout(io::stderr()).spawn();
+    let started = Command::new("sh")
+        .arg("-c")
+        .arg(&fault.command)
+        .stdin(Stdio::null())
+        .stdout(io::stderr())
+        .spawn();
     let step = FaultResult {
         at_s: begin.elapsed().as_secs_f64(),
         command: fault.command,
-        problem: Some(started.as_ref().map_or_else(ToString::to_string, |_| "has not ended yet".to_owned())),
+        problem: Some(
+            started
+                .as_ref()
+                .map_or_else(ToString::to_string, |_| "has not ended yet".to_owned()),
+        ),
     };
     let at = {
         let mut steps = steps.lock().expect("the lock is not poisoned");
@@ -109,7 +123,13 @@ mod tests {
     #[test]
     fn a_fault_is_parsed_as_a_time_and_a_command() {
         let fault: Fault = "2.5=a=1 b".parse().unwrap();
-        assert_eq!(fault, Fault { at: Duration::from_millis(2_500), command: "a=1 b".to_owned() });
+        assert_eq!(
+            fault,
+            Fault {
+                at: Duration::from_millis(2_500),
+                command: "a=1 b".to_owned()
+            }
+        );
         for wrong in ["", "kill", "x=kill", "-1=kill", "1= ", "1e99=kill"] {
             assert!(wrong.parse::<Fault>().is_err(), "{wrong}");
         }
@@ -127,7 +147,13 @@ mod tests {
             }
             thread::sleep(Duration::from_millis(1));
         };
-        assert_eq!(steps.iter().map(|step| step.command.as_str()).collect::<Vec<_>>(), ["true", "exit 3"]);
-        assert!(steps[0].problem.is_none() && steps[1].problem.as_ref().unwrap().contains('3'), "{steps:?}");
+        assert_eq!(
+            steps.iter().map(|step| step.command.as_str()).collect::<Vec<_>>(),
+            ["true", "exit 3"]
+        );
+        assert!(
+            steps[0].problem.is_none() && steps[1].problem.as_ref().unwrap().contains('3'),
+            "{steps:?}"
+        );
     }
 }

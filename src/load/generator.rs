@@ -88,7 +88,11 @@ impl Load {
         }
         crew.cancel().await;
         // To the phases, a rejection looks like a lost connection.
-        if fleet.servers.is_auth_failed.get() { Err(LoadError::AuthFailed) } else { outcomes }
+        if fleet.servers.is_auth_failed.get() {
+            Err(LoadError::AuthFailed)
+        } else {
+            outcomes
+        }
     }
 
     async fn run_phases(
@@ -130,7 +134,9 @@ impl Load {
         p99: Duration,
         progress: &dyn Fn(Progress<'_>),
     ) -> Result<Option<MixResult>, LoadError> {
-        let (Pace::Random(first) | Pace::Even(first)) = self.pace else { return Ok(None) };
+        let (Pace::Random(first) | Pace::Even(first)) = self.pace else {
+            return Ok(None);
+        };
         let (mut search, mut best) = (RateSearch::from(first), None);
         while let Some(rate) = search.rate().filter(|_| !self.stop.load(Ordering::Relaxed)) {
             let outcome = self.measure(fleet, mix, self.pace.at(rate), progress).await?;
@@ -174,5 +180,8 @@ impl Load {
 /// Never, because the kernel's nanosecond field is below one second.
 pub fn thread_cpu() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).expect("below a second"))
+    Duration::new(
+        time.tv_sec.unsigned_abs(),
+        u32::try_from(time.tv_nsec).expect("below a second"),
+    )
 }

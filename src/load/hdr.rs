@@ -24,7 +24,12 @@ const WAITING_MAX: usize = 512;
 /// An entry to write to the log.
 enum Entry {
     Comment(String),
-    Interval { tag: &'static str, begin: Instant, len: Duration, latencies: Histogram<u64> },
+    Interval {
+        tag: &'static str,
+        begin: Instant,
+        len: Duration,
+        latencies: Histogram<u64>,
+    },
 }
 
 /// An HdrHistogram interval log that is being written.
@@ -42,8 +47,14 @@ impl HdrLog {
     /// If the file cannot be created.
     pub fn create(path: &Path) -> io::Result<HdrLog> {
         let (file, (sender, receiver)) = (File::create(path)?, sync_channel(WAITING_MAX));
-        let thread = thread::Builder::new().name("hdr log".to_owned()).spawn(move || write(file, &receiver))?;
-        Ok(HdrLog { sender, has_gap: AtomicBool::new(false), thread })
+        let thread = thread::Builder::new()
+            .name("hdr log".to_owned())
+            .spawn(move || write(file, &receiver))?;
+        Ok(HdrLog {
+            sender,
+            has_gap: AtomicBool::new(false),
+            thread,
+        })
     }
 
     /// Adds a comment that describes the following intervals.
@@ -53,7 +64,12 @@ impl HdrLog {
 
     /// Adds an operation's latencies, in ns, for the interval that starts at `begin`.
     pub fn add(&self, tag: &'static str, begin: Instant, len: Duration, latencies: &Histogram<u64>) {
-        self.put(Entry::Interval { tag, begin, len, latencies: latencies.clone() });
+        self.put(Entry::Interval {
+            tag,
+            begin,
+            len,
+            latencies: latencies.clone(),
+        });
     }
 
     fn put(&self, entry: Entry) {
@@ -71,7 +87,9 @@ impl HdrLog {
         drop(self.sender);
         self.thread.join().expect("the writer thread does not panic")?;
         if self.has_gap.into_inner() {
-            Err(io::Error::other("the disk was too slow, so some intervals are missing from the log"))
+            Err(io::Error::other(
+                "the disk was too slow, so some intervals are missing from the log",
+            ))
         } else {
             Ok(())
         }
@@ -90,7 +108,12 @@ fn write(file: File, entries: &Receiver<Entry>) -> io::Result<()> {
     for entry in entries {
         match entry {
             Entry::Comment(text) => log.write_comment(&text)?,
-            Entry::Interval { tag, begin: from, len, latencies } => {
+            Entry::Interval {
+                tag,
+                begin: from,
+                len,
+                latencies,
+            } => {
                 let since = from.saturating_duration_since(begin);
                 log.write_histogram(&latencies, since, len, Tag::new(tag))
                     .map_err(|error| io::Error::other(error.to_string()))?;
@@ -115,14 +138,23 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let log = HdrLog::create(file.path()).unwrap();
         let mut latencies = histogram();
-        [1, 2, 3].iter().for_each(|ms| record(&mut latencies, Duration::from_millis(*ms)));
+        [1, 2, 3]
+            .iter()
+            .for_each(|ms| record(&mut latencies, Duration::from_millis(*ms)));
         log.comment("a comment".to_owned());
         log.add("get", Instant::now(), Duration::from_secs(1), &latencies);
         log.finish().unwrap();
         let text = fs::read(file.path()).unwrap();
         let entries = IntervalLogIterator::new(&text).map(Result::unwrap);
-        let intervals: Vec<_> =
-            entries.filter_map(|entry| if let LogEntry::Interval(one) = entry { Some(one) } else { None }).collect();
+        let intervals: Vec<_> = entries
+            .filter_map(|entry| {
+                if let LogEntry::Interval(one) = entry {
+                    Some(one)
+                } else {
+                    None
+                }
+            })
+            .collect();
         assert_eq!(intervals.len(), 1);
         assert_eq!(intervals[0].tag().unwrap().as_str(), "get");
         let packed =

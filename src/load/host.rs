@@ -41,14 +41,19 @@ impl Host {
     /// If a system call fails.
     pub fn read(directory: Option<&Path>, rest: Duration) -> io::Result<Host> {
         let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let cpu = info.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or("unknown");
+        let cpu = info
+            .lines()
+            .find_map(|line| line.strip_prefix("model name"))
+            .unwrap_or("unknown");
         Ok(Host {
             cpu: cpu.trim_start_matches([' ', '\t', ':']).to_owned(),
             cpus: thread::available_parallelism()?.get(),
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             load_average: load_average().unwrap_or_else(|_| "unknown".to_owned()),
             round_trip_us: floor(probe::round_trip(rest)?),
-            sync_us: directory.map(|directory| probe::sync(directory, 1, rest).map(floor)).transpose()?,
+            sync_us: directory
+                .map(|directory| probe::sync(directory, 1, rest).map(floor))
+                .transpose()?,
             rest_us: rest.as_micros() as u64,
         })
     }
@@ -82,8 +87,15 @@ impl StealTimer {
     pub fn start() -> StealTimer {
         let text = fs::read_to_string("/proc/stat").unwrap_or_default();
         // The first line sums all CPUs. Steal is its eighth number, and the later ones repeat parts of the first two.
-        let ticks = text.split_whitespace().skip(1).take(8).map(|ticks| ticks.parse().unwrap_or(0));
-        StealTimer { stolen_ticks: ticks.clone().nth(7).unwrap_or(0), total_ticks: ticks.sum() }
+        let ticks = text
+            .split_whitespace()
+            .skip(1)
+            .take(8)
+            .map(|ticks| ticks.parse().unwrap_or(0));
+        StealTimer {
+            stolen_ticks: ticks.clone().nth(7).unwrap_or(0),
+            total_ticks: ticks.sum(),
+        }
     }
 
     /// Returns the steal time since the start, in percent.
@@ -105,7 +117,15 @@ pub fn load_average() -> io::Result<String> {
 
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Host { cpu, cpus, kernel, load_average, round_trip_us: [p50, p99], sync_us, rest_us } = self;
+        let Host {
+            cpu,
+            cpus,
+            kernel,
+            load_average,
+            round_trip_us: [p50, p99],
+            sync_us,
+            rest_us,
+        } = self;
         write!(f, "{cpus} CPUs ({cpu}), Linux {kernel}, load average {load_average}; ")?;
         if *rest_us > 0 {
             write!(f, "every {rest_us} us: ")?;
@@ -113,7 +133,10 @@ impl fmt::Display for Host {
         write!(f, "loopback round trip: p50 {p50:.0} us, p99 {p99:.0} us")?;
         match sync_us {
             Some([p50, p99]) => {
-                write!(f, "; {SYNC_BYTES} B overwrite + fdatasync: p50 {p50:.0} us, p99 {p99:.0} us")
+                write!(
+                    f,
+                    "; {SYNC_BYTES} B overwrite + fdatasync: p50 {p50:.0} us, p99 {p99:.0} us"
+                )
             }
             None => Ok(()),
         }

@@ -23,7 +23,11 @@ pub struct SessionHealth {
 impl SessionHealth {
     /// Starts tracking at `now`.
     pub fn since(now: Instant) -> SessionHealth {
-        SessionHealth { gap: SuccessGap::since(now), losses: 0, expiries: 0 }
+        SessionHealth {
+            gap: SuccessGap::since(now),
+            losses: 0,
+            expiries: 0,
+        }
     }
 
     /// Records a success, or the end of the measurement.
@@ -36,7 +40,11 @@ impl SessionHealth {
     /// Records a reconnect.
     #[must_use]
     pub fn on_reconnect(self, has_expired: bool) -> SessionHealth {
-        SessionHealth { losses: self.losses + 1, expiries: self.expiries + u32::from(has_expired), ..self }
+        SessionHealth {
+            losses: self.losses + 1,
+            expiries: self.expiries + u32::from(has_expired),
+            ..self
+        }
     }
 }
 
@@ -77,7 +85,10 @@ impl MixResult {
     /// Returns a latency quantile over all operations.
     pub fn quantile(&self, quantile: f64) -> Duration {
         let mut all = histogram();
-        self.count.tallies.iter().for_each(|tally| all.add(&tally.latencies).expect("they have the same bounds"));
+        self.count
+            .tallies
+            .iter()
+            .for_each(|tally| all.add(&tally.latencies).expect("they have the same bounds"));
         Duration::from_nanos(all.value_at_quantile(quantile))
     }
 
@@ -92,7 +103,9 @@ impl MixResult {
         let answered = || self.count.tallies.iter().filter(|tally| !tally.latencies.is_empty());
         let late = |(part, quantile): (&str, f64)| {
             let lag = self.count.lag.value_at_quantile(quantile);
-            let fastest = answered().map(|tally| tally.latencies.value_at_quantile(quantile)).min()?;
+            let fastest = answered()
+                .map(|tally| tally.latencies.value_at_quantile(quantile))
+                .min()?;
             let text = format!(
                 "{part} of the requests were sent at least {} us late, which is included in their latency",
                 lag / 1_000
@@ -116,9 +129,21 @@ pub(super) mod tests {
         count.on_answer(Operation::Set, begin, 0, at(latency_us));
         record(&mut count.lag, Duration::from_micros(lag_us));
         count.on_second(at(2_000_000));
-        let sessions = vec![SessionHealth::since(begin).on_success(at(latency_us)).on_success(at(2_000_000))];
+        let sessions = vec![
+            SessionHealth::since(begin)
+                .on_success(at(latency_us))
+                .on_success(at(2_000_000)),
+        ];
         let (mix, pace) = ("set".parse().unwrap(), Pace::Even(0.5));
-        MixResult { mix, pace, count, generator_share: share, steal_percent: 0.0, steps: Vec::new(), sessions }
+        MixResult {
+            mix,
+            pace,
+            count,
+            generator_share: share,
+            steal_percent: 0.0,
+            steps: Vec::new(),
+            sessions,
+        }
     }
 
     #[test]

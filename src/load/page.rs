@@ -37,7 +37,10 @@ pub fn page(runs: &[(&str, &Report)]) -> String {
 
 /// Renders the section for one mix.
 fn section(mix: &str, seen: &[(&str, &Measurement)]) -> Markup {
-    let operations = unique(seen.iter().flat_map(|(_, one)| one.operations.keys().map(String::as_str)));
+    let operations = unique(
+        seen.iter()
+            .flat_map(|(_, one)| one.operations.keys().map(String::as_str)),
+    );
     let has_names = seen.iter().any(|(name, _)| !name.is_empty());
     html! {
         h2 { (mix) }
@@ -71,13 +74,23 @@ fn section(mix: &str, seen: &[(&str, &Measurement)]) -> Markup {
 
 /// Returns the words that name a run after a heading.
 fn suffix(name: &str) -> String {
-    if name.is_empty() { String::new() } else { format!(" in {name}") }
+    if name.is_empty() {
+        String::new()
+    } else {
+        format!(" in {name}")
+    }
 }
 
 /// Replaces the unit "us", which suits a terminal, with "µs".
 fn with_micro_sign(text: &str) -> String {
     let is_unit = |word: &str| word.trim_end_matches([',', ':', ';']) == "us";
-    let words = text.split(' ').map(|word| if is_unit(word) { word.replace('u', "µ") } else { word.to_owned() });
+    let words = text.split(' ').map(|word| {
+        if is_unit(word) {
+            word.replace('u', "µ")
+        } else {
+            word.to_owned()
+        }
+    });
     words.collect::<Vec<_>>().join(" ")
 }
 
@@ -122,31 +135,71 @@ fn outages(name: &str, trouble: &Outages) -> Markup {
 /// Draws latency by percentile. Each additional nine on the x axis has the same width.
 fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
     let line = |figures: &OperationStats| -> Vec<(f64, f64)> {
-        let inner = figures.curve_ns.iter().filter(|(quantile, ns)| *quantile < 1.0 && *ns > 0);
-        inner.map(|(quantile, ns)| (-(1.0 - quantile).log10(), millis(*ns).log10())).collect()
+        let inner = figures
+            .curve_ns
+            .iter()
+            .filter(|(quantile, ns)| *quantile < 1.0 && *ns > 0);
+        inner
+            .map(|(quantile, ns)| (-(1.0 - quantile).log10(), millis(*ns).log10()))
+            .collect()
     };
-    let lines = seen.iter().filter_map(|(name, one)| Some((*name, line(one.operations.get(operation)?))));
+    let lines = seen
+        .iter()
+        .filter_map(|(name, one)| Some((*name, line(one.operations.get(operation)?))));
     let title = format!("{operation}: latency by percentile, ms");
     let nines = |nines: &f64| format!("{}%", rounded(&(100.0 - 100.0 / 10_f64.powf(*nines))));
     let y_label = |log: &f64| rounded(&10_f64.powf(*log));
-    Chart { title: &title, lines: lines.collect(), from: None, x_label: &nines, y_label: &y_label }
-        .svg_with([Scale::Nines, Scale::Log], Vec::new())
+    Chart {
+        title: &title,
+        lines: lines.collect(),
+        from: None,
+        x_label: &nines,
+        y_label: &y_label,
+    }
+    .svg_with([Scale::Nines, Scale::Log], Vec::new())
 }
 
 fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&TimelinePoint) -> Option<f64>) -> String {
-    let line =
-        |one: &Measurement| one.seconds.iter().filter_map(|moment| Some((moment.until_s, value(moment)?))).collect();
+    let line = |one: &Measurement| {
+        one.seconds
+            .iter()
+            .filter_map(|moment| Some((moment.until_s, value(moment)?)))
+            .collect()
+    };
     let lines: Vec<Series<'_>> = seen.iter().map(|(name, one)| (*name, line(one))).collect();
     let mut marks = Vec::new();
-    for (series, trouble) in seen.iter().enumerate().filter_map(|(at, (_, one))| Some((at, one.trouble.as_ref()?))) {
-        marks.extend(trouble.steps.iter().map(|step| Mark { series, x: step.at_s, label: None }));
+    for (series, trouble) in seen
+        .iter()
+        .enumerate()
+        .filter_map(|(at, (_, one))| Some((at, one.trouble.as_ref()?)))
+    {
+        marks.extend(trouble.steps.iter().map(|step| Mark {
+            series,
+            x: step.at_s,
+            label: None,
+        }));
         marks.extend(trouble.disconnects.iter().map(|lost| {
-            let label = format!("{} connection{} lost", lost.count, if lost.count == 1 { "" } else { "s" });
-            Mark { series, x: lost.at_s, label: Some(label) }
+            let label = format!(
+                "{} connection{} lost",
+                lost.count,
+                if lost.count == 1 { "" } else { "s" }
+            );
+            Mark {
+                series,
+                x: lost.at_s,
+                label: Some(label),
+            }
         }));
     }
     let x_label = |second: &f64| format!("{} s", rounded(second));
-    Chart { title, lines, from: Some(0.0), x_label: &x_label, y_label: &rounded }.svg_with([Scale::Linear; 2], marks)
+    Chart {
+        title,
+        lines,
+        from: Some(0.0),
+        x_label: &x_label,
+        y_label: &rounded,
+    }
+    .svg_with([Scale::Linear; 2], marks)
 }
 
 #[cfg(test)]
@@ -181,6 +234,9 @@ mod tests {
         );
         assert_eq!(page.matches("<svg").count(), 3, "{page}");
         assert!(!page.contains("<one>") && !page.contains("<CPU>"), "{page}");
-        assert!(!page.contains("http://www.w3.org/1999/xlink") && !page.contains("src="), "the page is self-contained");
+        assert!(
+            !page.contains("http://www.w3.org/1999/xlink") && !page.contains("src="),
+            "the page is self-contained"
+        );
     }
 }

@@ -35,7 +35,9 @@ impl SessionPool {
         match task.operation {
             Operation::Session => {
                 let request = create(format!("{}/e{number:08x}", self.parent), self.value(task), EPHEMERAL);
-                let code = Session::run_once(&self.servers, at, &request, RESPONSE_TIMEOUT).await.map_err(|_| Lost)?;
+                let code = Session::run_once(&self.servers, at, &request, RESPONSE_TIMEOUT)
+                    .await
+                    .map_err(|_| Lost)?;
                 self.count(task.operation, due, code, Instant::now());
                 Ok(())
             }
@@ -55,7 +57,9 @@ impl SessionPool {
     /// Takes and releases a lock with ZooKeeper's recipe. Each contender joins a queue and watches its predecessor, so
     /// that a release wakes only one.
     async fn lock(&self, session: &Session, own: &str, due: Instant) -> Result<(), Lost> {
-        let answer = session.request(&create(own.to_owned(), &[], EPHEMERAL | SEQUENTIAL)).await?;
+        let answer = session
+            .request(&create(own.to_owned(), &[], EPHEMERAL | SEQUENTIAL))
+            .await?;
         let place = record::<CreateResponse<'_>>(&answer)?.path.into_owned();
         while let Some(before) = self.predecessor(session, &place).await? {
             let notified = session.watch(&before);
@@ -74,7 +78,10 @@ impl SessionPool {
         let answer = session.request(&children(&self.locks())).await?;
         let sequence = |name: &str| name[name.len().saturating_sub(SEQUENCE_DIGITS)..].to_owned();
         let names = record::<GetChildrenResponse<'_>>(&answer)?.children;
-        let before = names.iter().filter(|name| sequence(name) < sequence(place)).max_by_key(|name| sequence(name));
+        let before = names
+            .iter()
+            .filter(|name| sequence(name) < sequence(place))
+            .max_by_key(|name| sequence(name));
         Ok(before.map(|name| format!("{}/{name}", self.locks())))
     }
 

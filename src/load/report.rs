@@ -14,8 +14,14 @@ use crate::outcome::{MixResult, SessionHealth};
 use crate::workload::Operation;
 
 /// The quantiles that are reported.
-pub const QUANTILES: [(&str, f64); 6] =
-    [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999), ("max", 1.0)];
+pub const QUANTILES: [(&str, f64); 6] = [
+    ("p50", 0.5),
+    ("p90", 0.9),
+    ("p99", 0.99),
+    ("p99.9", 0.999),
+    ("p99.99", 0.9999),
+    ("max", 1.0),
+];
 /// The number of points on a percentile curve for each halving of the distance to 100 %.
 const POINTS_PER_HALVING: u32 = 3;
 
@@ -128,12 +134,19 @@ pub struct SessionOutages {
 }
 
 fn quantiles(times: &Histogram<u64>) -> BTreeMap<String, u64> {
-    QUANTILES.iter().map(|(name, quantile)| ((*name).to_owned(), times.value_at_quantile(*quantile))).collect()
+    QUANTILES
+        .iter()
+        .map(|(name, quantile)| ((*name).to_owned(), times.value_at_quantile(*quantile)))
+        .collect()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
 fn per_second(count: u64, time: Duration) -> f64 {
-    if time.is_zero() { 0.0 } else { count as f64 / time.as_secs_f64() }
+    if time.is_zero() {
+        0.0
+    } else {
+        count as f64 / time.as_secs_f64()
+    }
 }
 
 fn ns(time: Duration) -> u64 {
@@ -156,7 +169,9 @@ impl From<&MixResult> for Measurement {
                 refused: tally.refused,
                 lost: tally.lost,
                 latency_ns: quantiles(&tally.latencies),
-                curve_ns: curve.map(|point| (point.quantile_iterated_to(), point.value_iterated_to())).collect(),
+                curve_ns: curve
+                    .map(|point| (point.quantile_iterated_to(), point.value_iterated_to()))
+                    .collect(),
             };
             (operation.name().to_owned(), figures)
         };
@@ -207,15 +222,24 @@ impl Outages {
     pub fn session_gaps(&self) -> (f64, f64) {
         let mut gaps: Vec<f64> = self.sessions.iter().map(|session| session.gap_s).collect();
         gaps.sort_by(f64::total_cmp);
-        (gaps.get(gaps.len() / 2).copied().unwrap_or_default(), gaps.last().copied().unwrap_or_default())
+        (
+            gaps.get(gaps.len() / 2).copied().unwrap_or_default(),
+            gaps.last().copied().unwrap_or_default(),
+        )
     }
 
     /// Returns the numbers of lost connections and of expired sessions.
     pub fn losses(&self) -> (u32, u32) {
         let sum = |count: fn(&SessionOutages) -> u32| self.sessions.iter().map(count).sum::<u32>();
         // A session counts a loss only when it reconnects.
-        let disconnects = self.disconnects.iter().fold(0, |sum: u32, group| sum.saturating_add(group.count));
-        (sum(|session| session.losses).max(disconnects), sum(|session| session.expiries))
+        let disconnects = self
+            .disconnects
+            .iter()
+            .fold(0, |sum: u32, group| sum.saturating_add(group.count));
+        (
+            sum(|session| session.losses).max(disconnects),
+            sum(|session| session.expiries),
+        )
     }
 }
 
@@ -243,7 +267,11 @@ impl fmt::Display for Report {
 impl Measurement {
     fn write(&self, f: &mut fmt::Formatter<'_>, host: &Host) -> fmt::Result {
         writeln!(f, "{}, {}, latency in ms:", self.mix, self.pace)?;
-        let row = |(name, figures): (&String, _)| Row { name: name.clone(), figures, floor_us: host.floor_us(name) };
+        let row = |(name, figures): (&String, _)| Row {
+            name: name.clone(),
+            figures,
+            floor_us: host.floor_us(name),
+        };
         write_table(f, self.operations.iter().map(row))?;
         write!(f, "generator: {:.0} % of a CPU", self.generator.cpu_share * 100.0)?;
         if let Some(lag @ 1..) = self.generator.lag_ns.get("p99") {
@@ -263,15 +291,42 @@ struct Row<'f> {
 /// Writes a table with one line per row.
 fn write_table<'f>(f: &mut fmt::Formatter<'_>, rows: impl Iterator<Item = Row<'f>>) -> fmt::Result {
     let rows: Vec<_> = rows.collect();
-    let width = rows.iter().map(|row| row.name.chars().count()).max().unwrap_or_default();
-    write!(f, "{:<width$} {:>10} {:>10} {:>8} {:>6}", "", "answers", "1/s", "refused", "lost")?;
+    let width = rows
+        .iter()
+        .map(|row| row.name.chars().count())
+        .max()
+        .unwrap_or_default();
+    write!(
+        f,
+        "{:<width$} {:>10} {:>10} {:>8} {:>6}",
+        "", "answers", "1/s", "refused", "lost"
+    )?;
     QUANTILES.iter().try_for_each(|(name, _)| write!(f, " {name:>8}"))?;
     write!(f, " {:>7} {:>7}", "x p50", "x p99")?;
-    for Row { name, figures, floor_us } in rows {
-        let OperationStats { answers, per_second, refused, lost, latency_ns, .. } = figures;
-        write!(f, "\n{name:<width$} {answers:>10} {per_second:>10.0} {refused:>8} {lost:>6}")?;
+    for Row {
+        name,
+        figures,
+        floor_us,
+    } in rows
+    {
+        let OperationStats {
+            answers,
+            per_second,
+            refused,
+            lost,
+            latency_ns,
+            ..
+        } = figures;
+        write!(
+            f,
+            "\n{name:<width$} {answers:>10} {per_second:>10.0} {refused:>8} {lost:>6}"
+        )?;
         for (quantile, _) in QUANTILES {
-            write!(f, " {:>8.3}", millis(latency_ns.get(quantile).copied().unwrap_or_default()))?;
+            write!(
+                f,
+                " {:>8.3}",
+                millis(latency_ns.get(quantile).copied().unwrap_or_default())
+            )?;
         }
         for (floor_us, quantile) in floor_us.into_iter().flatten().zip(["p50", "p99"]) {
             write!(f, " {:>7.1}", figures.quantile_us(quantile) / floor_us)?;
@@ -286,12 +341,20 @@ pub struct Comparison<'r>(pub &'r [(&'r str, &'r Report)]);
 impl<'r> Comparison<'r> {
     /// Returns the mixes that occur in any run.
     pub fn mixes(&self) -> Vec<&'r str> {
-        unique(self.0.iter().flat_map(|(_, run)| &run.measurements).map(|one| one.mix.as_str()))
+        unique(
+            self.0
+                .iter()
+                .flat_map(|(_, run)| &run.measurements)
+                .map(|one| one.mix.as_str()),
+        )
     }
 
     /// Returns the measurements of one mix, each with the name of its run.
     pub fn of(&self, mix: &str) -> Vec<(&'r str, &'r Measurement)> {
-        let seen = self.0.iter().flat_map(|(name, run)| run.measurements.iter().map(move |one| (*name, one)));
+        let seen = self
+            .0
+            .iter()
+            .flat_map(|(name, run)| run.measurements.iter().map(move |one| (*name, one)));
         seen.filter(|(_, one)| one.mix == mix).collect()
     }
 }
@@ -309,18 +372,26 @@ impl fmt::Display for Comparison<'_> {
             writeln!(f, "{mix}, latency in ms:")?;
             let operations = unique(seen.iter().flat_map(|(_, one)| one.operations.keys()));
             let rows = operations.into_iter().flat_map(|operation| {
-                let figures = seen.iter().filter_map(|(name, one)| Some((*name, one.operations.get(operation)?)));
+                let figures = seen
+                    .iter()
+                    .filter_map(|(name, one)| Some((*name, one.operations.get(operation)?)));
                 let row = move |(name, figures)| Row {
                     name: format!("{operation} {name}"),
                     figures,
-                    floor_us: self.0.iter().find(|run| run.0 == name).and_then(|run| run.1.host.floor_us(operation)),
+                    floor_us: self
+                        .0
+                        .iter()
+                        .find(|run| run.0 == name)
+                        .and_then(|run| run.1.host.floor_us(operation)),
                 };
                 figures.map(row)
             });
             write_table(f, rows)?;
             writeln!(f)?;
         }
-        self.0.iter().try_for_each(|(name, run)| writeln!(f, "{name}: {}", run.host))
+        self.0
+            .iter()
+            .try_for_each(|(name, run)| writeln!(f, "{name}: {}", run.host))
     }
 }
 
@@ -359,13 +430,20 @@ pub(super) mod tests {
             rest_us: 0,
         };
         let measurement = Measurement::from(&outcome(0.5, latency_us, 20));
-        Report { command: "bench".to_owned(), host, measurements: vec![measurement] }
+        Report {
+            command: "bench".to_owned(),
+            host,
+            measurements: vec![measurement],
+        }
     }
 
     #[test]
     fn the_table_lists_only_the_operations_that_ran() {
         let text = report(2_000).to_string();
-        assert!(text.contains("\nset          1          0        0      0    2.0"), "{text}");
+        assert!(
+            text.contains("\nset          1          0        0      0    2.0"),
+            "{text}"
+        );
         assert!(!text.contains("get") && !text.contains("without a success"), "{text}");
     }
 
@@ -390,7 +468,11 @@ pub(super) mod tests {
     fn outages_are_reported() {
         let mut outcome = outcome(0.5, 2_000, 20);
         outcome.sessions = vec![outcome.sessions[0].on_reconnect(true)];
-        let text = Report { measurements: vec![Measurement::from(&outcome)], ..report(2_000) }.to_string();
+        let text = Report {
+            measurements: vec![Measurement::from(&outcome)],
+            ..report(2_000)
+        }
+        .to_string();
         assert!(text.contains("1 connections lost, 1 sessions expired"), "{text}");
         assert!(text.contains("1.998 s for the worst session"), "{text}");
     }

@@ -16,12 +16,19 @@ pub struct RateSearch {
 impl RateSearch {
     /// Starts the search at `rate`.
     pub fn from(rate: f64) -> RateSearch {
-        RateSearch { trying: rate, holds: None, fails: None }
+        RateSearch {
+            trying: rate,
+            holds: None,
+            fails: None,
+        }
     }
 
     /// Returns the next rate to try, or `None` if the search has finished.
     pub fn rate(&self) -> Option<f64> {
-        let is_close = self.holds.zip(self.fails).is_some_and(|(holds, fails)| fails <= holds * CLOSE_ENOUGH);
+        let is_close = self
+            .holds
+            .zip(self.fails)
+            .is_some_and(|(holds, fails)| fails <= holds * CLOSE_ENOUGH);
         (!is_close && (RATES.0..=RATES.1).contains(&self.trying)).then_some(self.trying)
     }
 
@@ -49,7 +56,10 @@ mod tests {
                 tries += 1;
             }
             let found = search.holds.unwrap_or(0.0);
-            assert!(found <= truth && truth <= found * CLOSE_ENOUGH && tries <= 16, "{found} of {truth} in {tries}");
+            assert!(
+                found <= truth && truth <= found * CLOSE_ENOUGH && tries <= 16,
+                "{found} of {truth} in {tries}"
+            );
         }
     }
 }

@@ -69,7 +69,11 @@ impl LoadTargets {
             let session = TlsSession::client(settings, transport::server_name(&address.ip().to_string())?)
                 .map_err(io::Error::other)?;
             // Box the handshake future, so that its few KiB are not a permanent part of each session.
-            Box::pin(self.handshakes.secure(&connection, session, ReceiveBuffer::new(&self.pool))).await?;
+            Box::pin(
+                self.handshakes
+                    .secure(&connection, session, ReceiveBuffer::new(&self.pool)),
+            )
+            .await?;
         }
         Ok(connection)
     }
@@ -149,7 +153,10 @@ impl Session {
         at: usize,
         limit: Duration,
     ) -> io::Result<(Rc<Session>, ReceiveBuffer)> {
-        let address = |server: &SocketAddr| Address { host: server.ip().to_string().into(), port: server.port() };
+        let address = |server: &SocketAddr| Address {
+            host: server.ip().to_string().into(),
+            port: server.port(),
+        };
         let addresses: Vec<Address> = servers.addresses.iter().map(address).collect();
         let first = addresses[at % addresses.len()].clone();
         let mut order = Order::new(addresses, Policy::RoundRobin, at as u64);
@@ -240,14 +247,20 @@ impl Session {
 
     /// Returns whether the session cannot accept another request now.
     pub fn is_full(&self) -> bool {
-        let pending = self.connection.borrow().as_ref().map_or(0, |connection| connection.pending_bytes());
+        let pending = self
+            .connection
+            .borrow()
+            .as_ref()
+            .map_or(0, |connection| connection.pending_bytes());
         !self.core.borrow().has_room() || pending + self.unsent_bytes.get() >= UNSENT_BYTES_MAX
     }
 
     /// Returns the session timeout.
     pub fn timeout(&self) -> Duration {
         let timeout_ms = self.core.borrow().timeout_ms();
-        timeout_ms.map_or(self.servers.timeout, |timeout_ms| Duration::from_millis(timeout_ms.unsigned_abs()))
+        timeout_ms.map_or(self.servers.timeout, |timeout_ms| {
+            Duration::from_millis(timeout_ms.unsigned_abs())
+        })
     }
 
     /// Queues a benchmark request. It is sent by the next [`flush`](Session::flush).
@@ -260,15 +273,22 @@ impl Session {
             Some(connection) if is_served => connection.outbox().raw(frame),
             _ => self.unsent_bytes.update(|bytes| bytes + frame.len()),
         }
-        self.outstanding.borrow_mut().push_back((request_id, Recipient::Load(sent)));
+        self.outstanding
+            .borrow_mut()
+            .push_back((request_id, Recipient::Load(sent)));
     }
 
     /// Queues any request, and returns a future for its reply.
     pub fn post(&self, request: &Request<'_>) -> impl Future<Output = Result<RawReply, Lost>> + use<> {
         let (sender, receiver) = oneshot::channel();
         let mut actions = Vec::new();
-        let request_id = self.core.borrow_mut().submit(request, millis(Instant::now()), &mut actions);
-        self.outstanding.borrow_mut().push_back((request_id, Recipient::Caller(sender)));
+        let request_id = self
+            .core
+            .borrow_mut()
+            .submit(request, millis(Instant::now()), &mut actions);
+        self.outstanding
+            .borrow_mut()
+            .push_back((request_id, Recipient::Caller(sender)));
         self.run_actions(&mut actions, Instant::now(), &mut |_, _, _| {});
         async move { receiver.await.map_err(|_| Lost) }
     }
@@ -287,7 +307,11 @@ impl Session {
     /// this before sending the request that sets the watch.
     pub fn watch(&self, path: &str) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
-        self.watchers.borrow_mut().entry(path.to_owned()).or_default().push(sender);
+        self.watchers
+            .borrow_mut()
+            .entry(path.to_owned())
+            .or_default()
+            .push(sender);
         receiver
     }
 
@@ -303,7 +327,9 @@ impl Session {
 
     /// Sends the queued data. Whatever the socket does not accept now is sent in the background.
     pub fn flush(&self) {
-        let Some(connection) = self.connection.borrow().clone() else { return };
+        let Some(connection) = self.connection.borrow().clone() else {
+            return;
+        };
         // The reader also sees a broken connection, so errors are ignored here.
         if let Ok(Flushed::Remainder) = connection.try_flush() {
             runtime::spawn(async move {
@@ -326,7 +352,9 @@ impl Session {
         mut ended: impl FnMut(SentRequest, Option<i32>, Instant),
     ) -> io::Result<StepEvent> {
         let connection = self.connection.borrow().clone();
-        let Some(connection) = connection else { return self.connect(inbox, &mut ended).await };
+        let Some(connection) = connection else {
+            return self.connect(inbox, &mut ended).await;
+        };
         let received = connection.receive(inbox).await;
         let is_ours = |ours: &Rc<Connection>| Rc::ptr_eq(ours, &connection);
         if !self.connection.borrow().as_ref().is_some_and(is_ours) {
@@ -454,8 +482,11 @@ impl Session {
         now: Instant,
         ended: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
     ) {
-        let (first, waiting) =
-            self.outstanding.borrow_mut().pop_front().expect("every reply has an outstanding request");
+        let (first, waiting) = self
+            .outstanding
+            .borrow_mut()
+            .pop_front()
+            .expect("every reply has an outstanding request");
         assert!(first == request_id, "replies arrive in request order");
         let code = match &outcome {
             Ok(_) => Some(0),
@@ -494,5 +525,9 @@ impl Session {
 
 /// Decodes the body of a reply. An error reply or an invalid body is treated as lost.
 pub(super) fn record<'a, T: Record<'a>>(answer: &'a RawReply) -> Result<T, Lost> {
-    if answer.code == 0 { decode(&answer.record).map_err(|_| Lost) } else { Err(Lost) }
+    if answer.code == 0 {
+        decode(&answer.record).map_err(|_| Lost)
+    } else {
+        Err(Lost)
+    }
 }

@@ -112,7 +112,10 @@ impl SessionPool {
                     true => LoadError::AuthFailed,
                     false => LoadError::Session { server, source },
                 })?;
-                clients.push(PooledSession { session, health: Cell::new(SessionHealth::since(Instant::now())) });
+                clients.push(PooledSession {
+                    session,
+                    health: Cell::new(SessionHealth::since(Instant::now())),
+                });
                 inboxes.push(inbox);
             }
         }
@@ -126,7 +129,13 @@ impl SessionPool {
             templates: Operation::ALL.map(|operation| Template::of(operation, &parent)),
             parent,
             values,
-            draw: RefCell::new(TaskGenerator::new(&load.mixes[0], &load.values, load.keys, load.nodes, load.seed)),
+            draw: RefCell::new(TaskGenerator::new(
+                &load.mixes[0],
+                &load.values,
+                load.keys,
+                load.nodes,
+                load.seed,
+            )),
             refill_until: Cell::new(None),
             underway: Cell::new(0),
             begun: Cell::new(0),
@@ -180,7 +189,12 @@ impl SessionPool {
 
     async fn keep_alive(self: Rc<SessionPool>) {
         loop {
-            let timeout = self.clients.iter().map(|client| client.session.timeout()).min().unwrap_or_default();
+            let timeout = self
+                .clients
+                .iter()
+                .map(|client| client.session.timeout())
+                .min()
+                .unwrap_or_default();
             sleep((timeout / CHECKS_PER_TIMEOUT).max(SETTLE_INTERVAL)).await;
             let now = Instant::now();
             self.clients.iter().for_each(|client| client.session.on_time(now));
@@ -224,7 +238,10 @@ impl SessionPool {
         let session = &self.clients[at].session;
         if session.is_full() || self.underway.get() >= RECIPES_MAX {
             self.fail(LoadError::Behind);
-        } else if session.waits_since().is_some_and(|since| due.saturating_duration_since(since) > RESPONSE_TIMEOUT) {
+        } else if session
+            .waits_since()
+            .is_some_and(|since| due.saturating_duration_since(since) > RESPONSE_TIMEOUT)
+        {
             self.fail(LoadError::Silent);
         } else if let Some(template) = &self.templates[task.operation as usize] {
             session.push(template, self.value(task), SentRequest { due, task });
@@ -248,7 +265,11 @@ impl SessionPool {
     /// Returns the sessions that watch the znode of `Operation::Notify`: the idle sessions, or all sessions if none are
     /// idle.
     pub(super) fn audience_sessions(&self) -> impl Iterator<Item = &Rc<Session>> {
-        let from = if self.clients.len() > self.active_count { self.active_count } else { 0 };
+        let from = if self.clients.len() > self.active_count {
+            self.active_count
+        } else {
+            0
+        };
         self.clients[from..].iter().map(|client| &client.session)
     }
 
@@ -305,7 +326,11 @@ impl SessionPool {
                     count::record(&mut count.lag, now - due);
                 }
                 turn += 1;
-                due += self.draw.borrow_mut().gap(pace).expect("an open loop has a gap between requests");
+                due += self
+                    .draw
+                    .borrow_mut()
+                    .gap(pace)
+                    .expect("an open loop has a gap between requests");
             }
             self.check()?;
             runtime::sleep_until(due).await;
@@ -318,7 +343,10 @@ impl SessionPool {
         let asking = || self.clients[..self.active_count].iter().map(|client| &client.session);
         while self.underway.get() > 0 || asking().any(|session| session.outstanding() > 0) {
             self.check()?;
-            if asking().filter_map(|session| session.waits_since()).any(|since| since.elapsed() > RESPONSE_TIMEOUT) {
+            if asking()
+                .filter_map(|session| session.waits_since())
+                .any(|since| since.elapsed() > RESPONSE_TIMEOUT)
+            {
                 return Err(LoadError::Silent);
             }
             sleep(SETTLE_INTERVAL).await;
@@ -329,7 +357,9 @@ impl SessionPool {
     /// Starts recording results.
     pub fn begin_count(&self, log: Option<Arc<HdrLog>>) {
         let now = Instant::now();
-        self.clients.iter().for_each(|client| client.health.set(SessionHealth::since(now)));
+        self.clients
+            .iter()
+            .for_each(|client| client.health.set(SessionHealth::since(now)));
         self.recorder.replace(Some(LoadRecorder::begin(now, log)));
     }
 
@@ -338,7 +368,11 @@ impl SessionPool {
     /// # Panics
     /// If no measurement is running.
     pub fn on_second(&self) -> SecondStats {
-        self.recorder.borrow_mut().as_mut().expect("a measurement is running").on_second(Instant::now())
+        self.recorder
+            .borrow_mut()
+            .as_mut()
+            .expect("a measurement is running")
+            .on_second(Instant::now())
     }
 
     /// Stops recording and returns the results.
@@ -356,9 +390,19 @@ impl SessionPool {
         let now = Instant::now();
         let mut count = self.recorder.take().expect("a measurement is running");
         count.end(now);
-        let sessions =
-            self.clients[..self.active_count].iter().map(|client| client.health.get().on_success(now)).collect();
-        MixResult { mix: mix.clone(), pace, count, generator_share, steal_percent, steps, sessions }
+        let sessions = self.clients[..self.active_count]
+            .iter()
+            .map(|client| client.health.get().on_success(now))
+            .collect();
+        MixResult {
+            mix: mix.clone(),
+            pace,
+            count,
+            generator_share,
+            steal_percent,
+            steps,
+            sessions,
+        }
     }
 
     /// Creates the benchmark's parent znode and the znodes below it.
@@ -366,7 +410,10 @@ impl SessionPool {
     /// # Errors
     /// If a server rejects a request or a connection is lost.
     pub async fn make_nodes(&self, count: u32) -> Result<(), LoadError> {
-        match with_timeout(self.clients[0].session.request(&create(self.parent.clone(), &[], 0))).await?.code {
+        match with_timeout(self.clients[0].session.request(&create(self.parent.clone(), &[], 0)))
+            .await?
+            .code
+        {
             0 => {}
             NO_NODE => return Err(LoadError::NoChroot),
             code => return Err(LoadError::Refused(code)),
@@ -379,7 +426,11 @@ impl SessionPool {
             longest,
             (0..count).map(|node| {
                 let value_len = self.draw.borrow_mut().value_len();
-                let task = Task { operation: Operation::Create, node, value_len };
+                let task = Task {
+                    operation: Operation::Create,
+                    node,
+                    value_len,
+                };
                 create(node_path(&self.parent, node), self.value(task), 0)
             }),
         )
@@ -394,10 +445,14 @@ impl SessionPool {
         let session = &self.clients[0].session;
         for above in [self.locks(), self.parent.clone()] {
             // This session's server may not have applied the other sessions' writes yet.
-            with_timeout(session.request(&Request::Sync(SyncRequest { path: Some(above.as_str().into()) }))).await?;
+            with_timeout(session.request(&Request::Sync(SyncRequest {
+                path: Some(above.as_str().into()),
+            })))
+            .await?;
             let answer = with_timeout(session.request(&children(&above))).await?;
             let names = record::<GetChildrenResponse<'_>>(&answer)?.children;
-            self.request_all(1, names.iter().map(|name| delete(format!("{above}/{name}")))).await?;
+            self.request_all(1, names.iter().map(|name| delete(format!("{above}/{name}"))))
+                .await?;
         }
         self.request_all(1, [delete(self.parent.clone())].into_iter()).await
     }
@@ -416,7 +471,9 @@ impl SessionPool {
         value_len: usize,
         mut requests: impl Iterator<Item = Request<'r>>,
     ) -> Result<(), LoadError> {
-        let window = (FILL_WINDOW * self.active_count).min(FILL_BYTES / value_len.max(1)).max(1);
+        let window = (FILL_WINDOW * self.active_count)
+            .min(FILL_BYTES / value_len.max(1))
+            .max(1);
         loop {
             let sessions = self.clients[..self.active_count].iter().map(|client| &client.session);
             let posted = requests.by_ref().take(window).zip(sessions.clone().cycle());

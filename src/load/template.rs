@@ -55,7 +55,10 @@ impl Template {
             Operation::Get => get(path, false),
             Operation::Watch => get(path, true),
             Operation::Set => set(path, &VALUE_MARK),
-            Operation::Exists => Request::Exists(ExistsRequest { path: path.into(), watch: false }),
+            Operation::Exists => Request::Exists(ExistsRequest {
+                path: path.into(),
+                watch: false,
+            }),
             Operation::Children => children(parent),
             Operation::Create => create(path, &VALUE_MARK, 0),
             Operation::Ephemeral => create(path, &VALUE_MARK, EPHEMERAL),
@@ -63,12 +66,22 @@ impl Template {
             Operation::Delete => delete(path),
             Operation::Multi | Operation::Insert => {
                 let path = Some(Cow::from(path));
-                let check = CheckVersionRequest { path: path.clone(), version: ANY_VERSION };
-                let set = SetDataRequest { path, data: Some(&VALUE_MARK), version: ANY_VERSION };
+                let check = CheckVersionRequest {
+                    path: path.clone(),
+                    version: ANY_VERSION,
+                };
+                let set = SetDataRequest {
+                    path,
+                    data: Some(&VALUE_MARK),
+                    version: ANY_VERSION,
+                };
                 let part = || MultiOp::Create(create_record(format!("{parent}/s"), b"the name of a part", SEQUENTIAL));
                 let (check, set) = (MultiOp::Check(check), MultiOp::SetData(set));
-                let ops =
-                    if operation == Operation::Insert { vec![check, part(), part(), set] } else { vec![check, set] };
+                let ops = if operation == Operation::Insert {
+                    vec![check, part(), part(), set]
+                } else {
+                    vec![check, set]
+                };
                 Request::Multi(MultiRequest { ops })
             }
             Operation::Session | Operation::Lock | Operation::Notify => return None,
@@ -79,12 +92,17 @@ impl Template {
         let number = node_path("", 0);
         let value = [&len(VALUE_MARK.len()), VALUE_MARK.as_slice()].concat();
         // Each placeholder, with the length of its fixed prefix and the piece that replaces the rest.
-        let marks = [(number.as_bytes(), number.len() - DIGITS, Piece::Number), (&value, 0, Piece::Value)];
+        let marks = [
+            (number.as_bytes(), number.len() - DIGITS, Piece::Number),
+            (&value, 0, Piece::Value),
+        ];
         let frame = framed(0, request);
         let (mut pieces, mut rest) = (Vec::new(), frame.as_slice());
         let find = |rest: &[u8], mark: &[u8]| rest.windows(mark.len()).position(|window| window == mark);
-        while let Some((at, (mark, fixed, piece))) =
-            marks.iter().filter_map(|mark| Some((find(rest, mark.0)?, mark))).min_by_key(|(at, _)| *at)
+        while let Some((at, (mark, fixed, piece))) = marks
+            .iter()
+            .filter_map(|mark| Some((find(rest, mark.0)?, mark)))
+            .min_by_key(|(at, _)| *at)
         {
             pieces.extend([Piece::Fixed(rest[..at + fixed].into()), piece.clone()]);
             rest = &rest[at + mark.len()..];
@@ -115,17 +133,26 @@ impl Template {
 }
 
 fn len(bytes: usize) -> [u8; HEADER_LEN] {
-    u32::try_from(bytes).expect("a load's values and frames are short").to_be_bytes()
+    u32::try_from(bytes)
+        .expect("a load's values and frames are short")
+        .to_be_bytes()
 }
 
 /// Builds a getData request.
 pub fn get(path: String, watch: bool) -> Request<'static> {
-    Request::GetData(GetDataRequest { path: path.into(), watch })
+    Request::GetData(GetDataRequest {
+        path: path.into(),
+        watch,
+    })
 }
 
 /// Builds a setData request for any version.
 pub fn set(path: String, data: &[u8]) -> Request<'_> {
-    Request::SetData(SetDataRequest { path: Some(path.into()), data: Some(data), version: ANY_VERSION })
+    Request::SetData(SetDataRequest {
+        path: Some(path.into()),
+        data: Some(data),
+        version: ANY_VERSION,
+    })
 }
 
 /// Builds a create request with the open ACL.
@@ -134,17 +161,28 @@ pub fn create(path: String, data: &[u8], flags: i32) -> Request<'_> {
 }
 
 fn create_record(path: String, data: &[u8], flags: i32) -> CreateRequest<'_> {
-    CreateRequest { path: Some(path.into()), data: Some(data), acl: Some(vec![Acl::open()]), flags }
+    CreateRequest {
+        path: Some(path.into()),
+        data: Some(data),
+        acl: Some(vec![Acl::open()]),
+        flags,
+    }
 }
 
 /// Builds a delete request for any version.
 pub fn delete(path: String) -> Request<'static> {
-    Request::Delete(DeleteRequest { path: Some(path.into()), version: ANY_VERSION })
+    Request::Delete(DeleteRequest {
+        path: Some(path.into()),
+        version: ANY_VERSION,
+    })
 }
 
 /// Builds a getChildren request.
 pub fn children(path: &str) -> Request<'static> {
-    Request::GetChildren(GetChildrenRequest { path: path.to_owned().into(), watch: false })
+    Request::GetChildren(GetChildrenRequest {
+        path: path.to_owned().into(),
+        watch: false,
+    })
 }
 
 #[cfg(test)]
@@ -157,7 +195,9 @@ mod tests {
 
     fn sent(operation: Operation, number: u32, value: &[u8]) -> (RequestHeader, Vec<u8>) {
         let mut out = Vec::new();
-        Template::of(operation, "/load").unwrap().append(&mut out, number, value);
+        Template::of(operation, "/load")
+            .unwrap()
+            .append(&mut out, number, value);
         let (len, message) = out.split_at(4);
         assert_eq!(len, u32::try_from(message.len()).unwrap().to_be_bytes());
         let header = RequestHeader::decode(&mut Reader::new(&message[..8])).unwrap();
@@ -175,21 +215,34 @@ mod tests {
     #[test]
     fn a_multi_checks_and_sets_the_same_node() {
         let (_, body) = sent(Operation::Multi, 1, b"");
-        let Some(Ok(Request::Multi(multi))) = Request::decode(OpCode::Multi, &body) else { panic!("{body:?}") };
+        let Some(Ok(Request::Multi(multi))) = Request::decode(OpCode::Multi, &body) else {
+            panic!("{body:?}")
+        };
         let path = Some(Cow::from("/load/n00000001"));
-        let check = CheckVersionRequest { path: path.clone(), version: -1 };
-        let set = SetDataRequest { path, data: Some(b""), version: -1 };
+        let check = CheckVersionRequest {
+            path: path.clone(),
+            version: -1,
+        };
+        let set = SetDataRequest {
+            path,
+            data: Some(b""),
+            version: -1,
+        };
         assert_eq!(multi.ops, [MultiOp::Check(check), MultiOp::SetData(set)]);
     }
 
     #[test]
     fn every_operation_of_one_request_can_be_decoded() {
         for operation in Operation::ALL {
-            let Some(template) = Template::of(operation, "/load") else { continue };
+            let Some(template) = Template::of(operation, "/load") else {
+                continue;
+            };
             let mut out = Vec::new();
             template.append(&mut out, 5, b"abc");
             let op = i32::from_be_bytes(out[8..12].try_into().unwrap());
-            let request = Request::decode(OpCode::from_wire(op).unwrap(), &out[12..]).unwrap().unwrap();
+            let request = Request::decode(OpCode::from_wire(op).unwrap(), &out[12..])
+                .unwrap()
+                .unwrap();
             assert_eq!(framed(0, &request), out, "{operation:?}");
         }
     }

@@ -181,7 +181,11 @@ pub struct ValueLengths(Vec<(RangeInclusive<u32>, u32)>);
 impl ValueLengths {
     /// Returns the maximum length, in bytes.
     pub fn max(&self) -> u32 {
-        self.0.iter().map(|(range, _)| *range.end()).max().expect("there is at least one range")
+        self.0
+            .iter()
+            .map(|(range, _)| *range.end())
+            .max()
+            .expect("there is at least one range")
     }
 }
 
@@ -243,7 +247,11 @@ pub enum Pace {
 impl Pace {
     /// Returns the same kind of open loop at another rate.
     pub fn at(self, rate: f64) -> Pace {
-        if matches!(self, Pace::Even(_)) { Pace::Even(rate) } else { Pace::Random(rate) }
+        if matches!(self, Pace::Even(_)) {
+            Pace::Even(rate)
+        } else {
+            Pace::Random(rate)
+        }
     }
 
     /// Returns the average time between operations, or zero for a closed loop.
@@ -308,7 +316,11 @@ impl TaskGenerator {
             random: SmallRng::seed_from_u64(seed),
             operations: weighted(&mix.0),
             lengths: weighted(&lengths.0),
-            popularity: if let KeyDistribution::Zipf(exponent) = keys { Some(zipf(exponent)) } else { None },
+            popularity: if let KeyDistribution::Zipf(exponent) = keys {
+                Some(zipf(exponent))
+            } else {
+                None
+            },
             nodes,
             next_new: nodes,
             new: VecDeque::new(),
@@ -327,24 +339,38 @@ impl TaskGenerator {
         match operation {
             Operation::Create | Operation::Ephemeral => self.create(operation),
             Operation::Delete => match self.new.pop_front() {
-                Some(node) => Task { operation, node, value_len: 0 },
+                Some(node) => Task {
+                    operation,
+                    node,
+                    value_len: 0,
+                },
                 None => self.create(Operation::Create),
             },
-            Operation::Get | Operation::Watch | Operation::Exists | Operation::Children | Operation::Lock => {
-                Task { operation, node: self.node(), value_len: 0 }
-            }
+            Operation::Get | Operation::Watch | Operation::Exists | Operation::Children | Operation::Lock => Task {
+                operation,
+                node: self.node(),
+                value_len: 0,
+            },
             Operation::Set
             | Operation::Sequential
             | Operation::Multi
             | Operation::Insert
             | Operation::Session
-            | Operation::Notify => Task { operation, node: self.node(), value_len: self.value_len() },
+            | Operation::Notify => Task {
+                operation,
+                node: self.node(),
+                value_len: self.value_len(),
+            },
         }
     }
 
     fn create(&mut self, operation: Operation) -> Task {
         self.next_new += 1;
-        Task { operation, node: self.next_new - 1, value_len: self.value_len() }
+        Task {
+            operation,
+            node: self.next_new - 1,
+            value_len: self.value_len(),
+        }
     }
 
     /// Records that a znode was created, so that it can be deleted later.
@@ -367,8 +393,16 @@ impl TaskGenerator {
     /// Returns the length of the next value, in bytes.
     pub fn value_len(&mut self) -> u32 {
         let (ranges, shares) = &self.lengths;
-        let range = if ranges.len() == 1 { &ranges[0] } else { &ranges[shares.sample(&mut self.random)] };
-        if range.start() == range.end() { *range.start() } else { self.random.random_range(range.clone()) }
+        let range = if ranges.len() == 1 {
+            &ranges[0]
+        } else {
+            &ranges[shares.sample(&mut self.random)]
+        };
+        if range.start() == range.end() {
+            *range.start()
+        } else {
+            self.random.random_range(range.clone())
+        }
     }
 
     /// Returns the time until the next request of an open loop, or `None` for a closed loop.
@@ -387,7 +421,13 @@ mod tests {
     use super::*;
 
     fn draw(mix: &str, keys: &str, lengths: &str) -> TaskGenerator {
-        TaskGenerator::new(&mix.parse().unwrap(), &lengths.parse().unwrap(), keys.parse().unwrap(), 100, 7)
+        TaskGenerator::new(
+            &mix.parse().unwrap(),
+            &lengths.parse().unwrap(),
+            keys.parse().unwrap(),
+            100,
+            7,
+        )
     }
 
     #[test]
@@ -435,16 +475,37 @@ mod tests {
         let mut draw = draw("get", "zipf=1", "0");
         let mut seen = [0_u32; 100];
         (0..100_000).for_each(|_| seen[draw.task().node as usize] += 1);
-        assert!((18_800..19_800).contains(&seen[0]) && (1_750..2_100).contains(&seen[9]), "{seen:?}");
+        assert!(
+            (18_800..19_800).contains(&seen[0]) && (1_750..2_100).contains(&seen[9]),
+            "{seen:?}"
+        );
     }
 
     #[test]
     fn only_existing_znodes_are_deleted() {
         let mut draw = draw("delete", "uniform", "5");
-        assert_eq!(draw.task(), Task { operation: Operation::Create, node: 100, value_len: 5 });
-        assert_eq!(draw.task().operation, Operation::Create, "the first create has not completed yet");
+        assert_eq!(
+            draw.task(),
+            Task {
+                operation: Operation::Create,
+                node: 100,
+                value_len: 5
+            }
+        );
+        assert_eq!(
+            draw.task().operation,
+            Operation::Create,
+            "the first create has not completed yet"
+        );
         draw.on_created(100);
-        assert_eq!(draw.task(), Task { operation: Operation::Delete, node: 100, value_len: 0 });
+        assert_eq!(
+            draw.task(),
+            Task {
+                operation: Operation::Delete,
+                node: 100,
+                value_len: 0
+            }
+        );
         assert_eq!(draw.task().operation, Operation::Create);
     }
 }

@@ -20,87 +20,189 @@ pub struct Gauge {
 /// Gauges of every server.
 pub const SERVER: &[Gauge] = &[
     text("version", "The ZooKeeper version that the server is compatible with."),
-    text("server_state", "The role: `standalone`, `leader`, `follower`, `observer` or `read-only`."),
+    text(
+        "server_state",
+        "The role: `standalone`, `leader`, `follower`, `observer` or `read-only`.",
+    ),
     number("uptime", "Milliseconds since the server entered its current role."),
     number("avg_latency", "The average latency of requests, ms."),
     number("min_latency", "The lowest latency of a request, ms."),
     number("max_latency", "The highest latency of a request, ms."),
-    number("packets_received", "Frames read from clients, including four-letter commands."),
+    number(
+        "packets_received",
+        "Frames read from clients, including four-letter commands.",
+    ),
     number("packets_sent", "Frames written to clients."),
     number("num_alive_connections", "Open client connections."),
-    number("outstanding_requests", "Requests that were received and are not answered yet."),
-    number("outstanding_txns", "Transactions that are prepared and not committed yet."),
+    number(
+        "outstanding_requests",
+        "Requests that were received and are not answered yet.",
+    ),
+    number(
+        "outstanding_txns",
+        "Transactions that are prepared and not committed yet.",
+    ),
     number("znode_count", "Znodes in the tree."),
     number("watch_count", "Watches set by this server's clients."),
     number("ephemerals_count", "Ephemeral znodes in the tree."),
-    number("approximate_data_size", "The approximate size of all paths and data, bytes."),
+    number(
+        "approximate_data_size",
+        "The approximate size of all paths and data, bytes.",
+    ),
     number("data_memory_bytes", "The estimated memory of one copy of the tree."),
-    number("data_memory_limit_bytes", "The limit set by `ringkeeper.dataMemoryMb`, or 0 if there is none."),
-    number("watch_memory_bytes", "The estimated memory of the watches of this server's clients."),
-    number("watch_memory_limit_bytes", "The limit set by `ringkeeper.watchMemoryMb`, or 0 if there is none."),
-    number("session_limit", "The limit set by `ringkeeper.maxSessions`, or 0 if there is none."),
+    number(
+        "data_memory_limit_bytes",
+        "The limit set by `ringkeeper.dataMemoryMb`, or 0 if there is none.",
+    ),
+    number(
+        "watch_memory_bytes",
+        "The estimated memory of the watches of this server's clients.",
+    ),
+    number(
+        "watch_memory_limit_bytes",
+        "The limit set by `ringkeeper.watchMemoryMb`, or 0 if there is none.",
+    ),
+    number(
+        "session_limit",
+        "The limit set by `ringkeeper.maxSessions`, or 0 if there is none.",
+    ),
     number("global_sessions", "Sessions that every member knows."),
     number("local_sessions", "Sessions that only this server knows."),
     number("open_file_descriptor_count", "Open file descriptors."),
     number("max_file_descriptor_count", "The limit on open file descriptors."),
-    number("last_client_response_size", "The size of the latest reply in bytes, or -1 before the first."),
-    number("min_client_response_size", "The size of the smallest reply in bytes, or -1 before the first."),
-    number("max_client_response_size", "The size of the largest reply in bytes, or -1 before the first."),
+    number(
+        "last_client_response_size",
+        "The size of the latest reply in bytes, or -1 before the first.",
+    ),
+    number(
+        "min_client_response_size",
+        "The size of the smallest reply in bytes, or -1 before the first.",
+    ),
+    number(
+        "max_client_response_size",
+        "The size of the largest reply in bytes, or -1 before the first.",
+    ),
     number("auth_failed_count", "Failed client authentications."),
-    number("non_mtls_remote_conn_count", "Connections without TLS from addresses other than loopback."),
+    number(
+        "non_mtls_remote_conn_count",
+        "Connections without TLS from addresses other than loopback.",
+    ),
     number("non_mtls_local_conn_count", "Connections without TLS from loopback."),
     number("outstanding_tls_handshake", "TLS handshakes in progress."),
-    number("log_has_room", "1 if the transaction log accepts writes, or 0 if the disk is full."),
+    number(
+        "log_has_room",
+        "1 if the transaction log accepts writes, or 0 if the disk is full.",
+    ),
     number(
         "writes_refused",
         "0 if writes are accepted, and otherwise the cause: 1 no leader, 2 a full disk, 3 a full disk with purging off, \
          4 a full disk because of a backup, 5 the data's memory limit, 6 its share of the volume, 7 the session limit.",
     ),
-    number("connection_memory_bytes", "The memory that all client connections hold."),
-    number("connection_memory_limit_bytes", "The limit set by `ringkeeper.connectionMemoryMb`."),
-    number("result_buffer_bytes", "The memory that holds recent results for sessions that a proxy moves."),
+    number(
+        "connection_memory_bytes",
+        "The memory that all client connections hold.",
+    ),
+    number(
+        "connection_memory_limit_bytes",
+        "The limit set by `ringkeeper.connectionMemoryMb`.",
+    ),
+    number(
+        "result_buffer_bytes",
+        "The memory that holds recent results for sessions that a proxy moves.",
+    ),
     number("connections_not_read", "Connections that are paused by backpressure."),
-    number("draining", "1 if the server is being drained and refuses clients, otherwise 0."),
+    number(
+        "draining",
+        "1 if the server is being drained and refuses clients, otherwise 0.",
+    ),
     number(
         "self_heal_waiting",
         "1 while this member's data is damaged and it waits for a leader's state, otherwise 0.",
     ),
-    number("longest_turn_ms", "The longest turn of any executor since the start or `srst`, in milliseconds."),
+    number(
+        "longest_turn_ms",
+        "The longest turn of any executor since the start or `srst`, in milliseconds.",
+    ),
     number("log_messages_dropped", "Lines of log output that were dropped."),
-    number("scrub_last_pass_time_seconds", "When the scrubber completed its last pass, since the Unix epoch, or 0."),
-    number("connection_drop_probability", "The probability that the connection throttle drops a handshake."),
+    number(
+        "scrub_last_pass_time_seconds",
+        "When the scrubber completed its last pass, since the Unix epoch, or 0.",
+    ),
+    number(
+        "connection_drop_probability",
+        "The probability that the connection throttle drops a handshake.",
+    ),
 ];
 
 /// Gauges of the members of an ensemble.
 pub const MEMBER: &[Gauge] = &[
-    text("peer_state", "The member's role and phase, such as `following - broadcast`."),
+    text(
+        "peer_state",
+        "The member's role and phase, such as `following - broadcast`.",
+    ),
     number("quorum_size", "Voting members in the ensemble."),
     number("current_epoch", "The last epoch whose history this member adopted."),
     number("leader_id", "The server id of the leader, or -1 if there is none."),
     number("leader_priority", "This member's `ringkeeper.leaderPriority`."),
-    number("suspicions_count", "How often this member gave up on another that was silent or made no progress."),
+    number(
+        "suspicions_count",
+        "How often this member gave up on another that was silent or made no progress.",
+    ),
     number("pending_syncs", "Sync requests that are not answered yet."),
-    number("observer_master_id", "The server id of the leader. Only observers report it."),
+    number(
+        "observer_master_id",
+        "The server id of the leader. Only observers report it.",
+    ),
 ];
 
 /// Gauges of a leader. `<id>` stands for the server id of another member.
 pub const LEADER: &[Gauge] = &[
     number("leader_uptime", "Milliseconds since this member became leader."),
-    number("last_proposal_size", "The size of the latest proposal in bytes, or -1 before the first."),
-    number("min_proposal_size", "The size of the smallest proposal in bytes, or -1 before the first."),
-    number("max_proposal_size", "The size of the largest proposal in bytes, or -1 before the first."),
+    number(
+        "last_proposal_size",
+        "The size of the latest proposal in bytes, or -1 before the first.",
+    ),
+    number(
+        "min_proposal_size",
+        "The size of the smallest proposal in bytes, or -1 before the first.",
+    ),
+    number(
+        "max_proposal_size",
+        "The size of the largest proposal in bytes, or -1 before the first.",
+    ),
     number("learners", "Connected followers and observers."),
     number("followers", "Connected followers."),
     number("synced_followers", "Followers that are synchronized and serving."),
     number("synced_observers", "Observers that are synchronized and serving."),
-    number("synced_non_voting_followers", "Synchronized followers that are joining and do not vote yet."),
-    number("members_left_behind", "Members that were disconnected because they lagged too far."),
-    text("member_<id>_state", "The state of another member: `up`, `lagging` or `down`."),
+    number(
+        "synced_non_voting_followers",
+        "Synchronized followers that are joining and do not vote yet.",
+    ),
+    number(
+        "members_left_behind",
+        "Members that were disconnected because they lagged too far.",
+    ),
+    text(
+        "member_<id>_state",
+        "The state of another member: `up`, `lagging` or `down`.",
+    ),
     text("member_<id>_last_zxid", "The last zxid of that member."),
-    number("member_<id>_lag_zxids", "The number of transactions by which that member lags."),
-    number("member_<id>_lag_ms", "The approximate age of the oldest transaction that the member lacks."),
-    number("member_<id>_last_seen_ms", "The time since the last message from that member."),
-    number("member_<id>_leader_priority", "The leader priority of that member if it serves, or -1 while it drains."),
+    number(
+        "member_<id>_lag_zxids",
+        "The number of transactions by which that member lags.",
+    ),
+    number(
+        "member_<id>_lag_ms",
+        "The approximate age of the oldest transaction that the member lacks.",
+    ),
+    number(
+        "member_<id>_last_seen_ms",
+        "The time since the last message from that member.",
+    ),
+    number(
+        "member_<id>_leader_priority",
+        "The leader priority of that member if it serves, or -1 while it drains.",
+    ),
     number(
         "member_<id>_reachable",
         "While that member serves: 0 if the last check has found a voter that cannot connect to its quorum port, or else 1.",
@@ -109,59 +211,117 @@ pub const LEADER: &[Gauge] = &[
 
 /// Gauges with one value for each top-level znode that has quotas.
 pub const QUOTA: &[Gauge] = &[
-    number("quota_count_limit_per_namespace", "The sum of the limits on znodes, or -1 if there is none."),
-    number("quota_bytes_limit_per_namespace", "The sum of the limits on bytes, or -1 if there is none."),
-    number("quota_count_usage_per_namespace", "The number of znodes that are under a quota."),
-    number("quota_bytes_usage_per_namespace", "The number of bytes that are under a quota."),
+    number(
+        "quota_count_limit_per_namespace",
+        "The sum of the limits on znodes, or -1 if there is none.",
+    ),
+    number(
+        "quota_bytes_limit_per_namespace",
+        "The sum of the limits on bytes, or -1 if there is none.",
+    ),
+    number(
+        "quota_count_usage_per_namespace",
+        "The number of znodes that are under a quota.",
+    ),
+    number(
+        "quota_bytes_usage_per_namespace",
+        "The number of bytes that are under a quota.",
+    ),
 ];
 
 /// Gauges of a server that uses TLS.
 pub const TLS: &[Gauge] = &[
-    number("key_store_expiry_seconds", "The time until the first certificate in a key store expires."),
-    number("trust_store_expiry_seconds", "The time until the first certificate in a trust store expires."),
+    number(
+        "key_store_expiry_seconds",
+        "The time until the first certificate in a key store expires.",
+    ),
+    number(
+        "trust_store_expiry_seconds",
+        "The time until the first certificate in a trust store expires.",
+    ),
 ];
 
 /// The names and descriptions of the metrics that are neither gauges of `mntr` nor defined in `names`.
 const OTHERS: &[(&str, &str)] = &[
-    ("sync_processor_queue_flush_time_ms", "The same values as `fsynctime`, with percentiles."),
+    (
+        "sync_processor_queue_flush_time_ms",
+        "The same values as `fsynctime`, with percentiles.",
+    ),
     (
         "learner_handler_qp_size",
         "Transactions that a learner has not acknowledged, on the leader. The key is its server id.",
     ),
-    ("learner_handler_qp_time_ms", "The lag of a learner, on the leader, ms. The key is its server id."),
+    (
+        "learner_handler_qp_time_ms",
+        "The lag of a learner, on the leader, ms. The key is its server id.",
+    ),
     (
         "read_per_namespace",
         "Bytes of each read: path, data or children's names, and 68. The key is the top-level znode.",
     ),
-    ("write_per_namespace", "Bytes of each create, set and delete: path and data. The key is the top-level znode."),
-    ("quota_exceeded_error_per_namespace", "Requests rejected by a hard quota. The key is the top-level znode."),
+    (
+        "write_per_namespace",
+        "Bytes of each create, set and delete: path and data. The key is the top-level znode.",
+    ),
+    (
+        "quota_exceeded_error_per_namespace",
+        "Requests rejected by a hard quota. The key is the top-level znode.",
+    ),
     ("process_cpu_seconds_total", "User and system CPU time of the process."),
-    ("process_start_time_seconds", "The start time of the process, since the Unix epoch."),
+    (
+        "process_start_time_seconds",
+        "The start time of the process, since the Unix epoch.",
+    ),
     ("process_open_fds", "Open file descriptors."),
     ("process_max_fds", "The limit on open file descriptors."),
-    ("process_virtual_memory_bytes", "The virtual memory size of the process."),
-    ("process_resident_memory_bytes", "The resident memory size of the process."),
-    ("ringkeeper_certificate_expiry_seconds", "The time until a certificate expires. Reported only with TLS."),
+    (
+        "process_virtual_memory_bytes",
+        "The virtual memory size of the process.",
+    ),
+    (
+        "process_resident_memory_bytes",
+        "The resident memory size of the process.",
+    ),
+    (
+        "ringkeeper_certificate_expiry_seconds",
+        "The time until a certificate expires. Reported only with TLS.",
+    ),
 ];
 
 /// Returns the description of the metric `name`, in Markdown. Returns `None` for a [`Gauge`] or an unknown name.
 pub fn description(name: &str) -> Option<String> {
     if let Some((_, source, _)) = LATENCY_ALIASES.into_iter().find(|(alias, ..)| *alias == name) {
-        return Some(format!("The same values as `{}`, in ms.", Latency::NAMES[source as usize]));
+        return Some(format!(
+            "The same values as `{}`, in ms.",
+            Latency::NAMES[source as usize]
+        ));
     }
     let tables = [
         (Counter::NAMES, Counter::DESCRIPTIONS),
         (Summary::NAMES, Summary::DESCRIPTIONS),
         (Latency::NAMES, Latency::DESCRIPTIONS),
     ];
-    let defined = tables.into_iter().flat_map(|(names, texts)| names.iter().copied().zip(texts.iter().copied()));
-    defined.chain(OTHERS.iter().copied()).find(|(known, _)| *known == name).map(|(_, text)| text.trim().to_owned())
+    let defined = tables
+        .into_iter()
+        .flat_map(|(names, texts)| names.iter().copied().zip(texts.iter().copied()));
+    defined
+        .chain(OTHERS.iter().copied())
+        .find(|(known, _)| *known == name)
+        .map(|(_, text)| text.trim().to_owned())
 }
 
 const fn number(name: &'static str, description: &'static str) -> Gauge {
-    Gauge { name, is_text: false, description }
+    Gauge {
+        name,
+        is_text: false,
+        description,
+    }
 }
 
 const fn text(name: &'static str, description: &'static str) -> Gauge {
-    Gauge { name, is_text: true, description }
+    Gauge {
+        name,
+        is_text: true,
+        description,
+    }
 }

@@ -53,34 +53,72 @@ pub(super) const LATENCY_ALIASES: [(&str, Latency, bool); 11] = [
 /// missing.
 pub fn families(metrics: &Metrics) -> Vec<Family<'_>> {
     let plain = |name, value| Family { name, key: None, value };
-    let counts = Counter::NAMES.iter().zip(&metrics.counters).map(|(name, count)| plain(*name, Value::Count(*count)));
+    let counts = Counter::NAMES
+        .iter()
+        .zip(&metrics.counters)
+        .map(|(name, count)| plain(*name, Value::Count(*count)));
     let mut all: Vec<Family<'_>> = counts.collect();
     let summaries: Vec<SummaryStats> = metrics.summaries.iter().map(super::ValueHistogram::stats).collect();
-    all.extend(Summary::NAMES.iter().zip(&summaries).map(|(name, figures)| plain(*name, Value::Summary(*figures))));
+    all.extend(
+        Summary::NAMES
+            .iter()
+            .zip(&summaries)
+            .map(|(name, figures)| plain(*name, Value::Summary(*figures))),
+    );
     let latencies: Vec<SummaryStats> = metrics.latencies.iter().map(LatencyHistogram::stats).collect();
     for ((name, figures), times) in Latency::NAMES.iter().zip(&latencies).zip(&metrics.latencies) {
         let is_ours = name.ends_with("_us");
-        all.push(plain(*name, if is_ours { Value::Stage(*figures, times) } else { Value::Latency(*figures) }));
+        all.push(plain(
+            *name,
+            if is_ours {
+                Value::Stage(*figures, times)
+            } else {
+                Value::Latency(*figures)
+            },
+        ));
     }
     for (name, same, has_percentiles) in LATENCY_ALIASES {
         let figures = latencies[same as usize];
-        let figures = if Latency::NAMES[same as usize].ends_with("_us") { figures.in_ms() } else { figures };
-        all.push(plain(name, if has_percentiles { Value::Latency(figures) } else { Value::Summary(figures) }));
+        let figures = if Latency::NAMES[same as usize].ends_with("_us") {
+            figures.in_ms()
+        } else {
+            figures
+        };
+        all.push(plain(
+            name,
+            if has_percentiles {
+                Value::Latency(figures)
+            } else {
+                Value::Summary(figures)
+            },
+        ));
     }
     // A batch waits for the whole sync, so its queue flush time equals the fsync time.
     let sync = summaries[Summary::Fsync as usize];
     all.push(plain("sync_processor_queue_flush_time_ms", Value::Latency(sync)));
     for (learner, [txns, ms]) in &metrics.learners {
-        let of = |name, value| Family { name, key: Some(learner.to_u64().to_string()), value };
+        let of = |name, value| Family {
+            name,
+            key: Some(learner.to_u64().to_string()),
+            value,
+        };
         all.push(of("learner_handler_qp_size", Value::Summary(txns.stats())));
         all.push(of("learner_handler_qp_time_ms", Value::Latency(ms.stats())));
     }
     for (namespace, count) in &metrics.over_quota {
         let key = Some(namespace.to_string());
-        all.push(Family { name: "quota_exceeded_error_per_namespace", key, value: Value::Count(*count) });
+        all.push(Family {
+            name: "quota_exceeded_error_per_namespace",
+            key,
+            value: Value::Count(*count),
+        });
     }
     for (name, key, figures) in metrics.namespaces.summaries() {
-        all.push(Family { name, key: Some(key), value: Value::Summary(figures) });
+        all.push(Family {
+            name,
+            key: Some(key),
+            value: Value::Summary(figures),
+        });
     }
     all.sort_by_key(|family| family.name);
     all
@@ -93,7 +131,12 @@ pub fn write_mntr(metrics: &Metrics, out: &mut String) {
 
 /// Writes only the stage latencies.
 pub fn write_stages(metrics: &Metrics, out: &mut String) {
-    write(families(metrics).into_iter().filter(|family| matches!(family.value, Value::Stage(..))), out);
+    write(
+        families(metrics)
+            .into_iter()
+            .filter(|family| matches!(family.value, Value::Stage(..))),
+        out,
+    );
 }
 
 fn write<'m>(families: impl IntoIterator<Item = Family<'m>>, out: &mut String) {
@@ -113,7 +156,11 @@ fn write<'m>(families: impl IntoIterator<Item = Family<'m>>, out: &mut String) {
 }
 
 fn summary_lines(out: &mut String, name: &str, figures: &SummaryStats) {
-    let average = if figures.count == 0 { 0.0 } else { figures.sum as f64 / figures.count as f64 };
+    let average = if figures.count == 0 {
+        0.0
+    } else {
+        figures.sum as f64 / figures.count as f64
+    };
     line(out, "avg_", name, decimal_text(average));
     line(out, "min_", name, figures.min);
     line(out, "max_", name, figures.max);

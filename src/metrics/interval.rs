@@ -23,20 +23,29 @@ impl Metrics {
 
     /// Returns the sum of the values of `summary` recorded since `before`.
     pub fn sum_since(&self, before: &Metrics, summary: Summary) -> u64 {
-        increase(self.summaries[summary as usize].sum(), before.summaries[summary as usize].sum())
+        increase(
+            self.summaries[summary as usize].sum(),
+            before.summaries[summary as usize].sum(),
+        )
     }
 
     /// Returns the statistics of `latency` since `before`, or `None` if nothing was recorded. Both readings must be the
     /// result of a merge.
     pub fn timed_since(&self, before: &Metrics, latency: Latency) -> Option<Interval> {
-        let (now, before) =
-            (&self.latencies[latency as usize].histogram, &before.latencies[latency as usize].histogram);
+        let (now, before) = (
+            &self.latencies[latency as usize].histogram,
+            &before.latencies[latency as usize].histogram,
+        );
         let mut these = now.clone();
         if these.subtract(before).is_err() {
             these.clone_from(now);
         }
         let at = |quantile| these.value_at_quantile(quantile);
-        (!these.is_empty()).then(|| Interval { count: these.len(), p50_us: at(0.5), p99_us: at(0.99) })
+        (!these.is_empty()).then(|| Interval {
+            count: these.len(),
+            p50_us: at(0.5),
+            p99_us: at(0.99),
+        })
     }
 }
 
@@ -52,7 +61,9 @@ mod tests {
 
     fn merged(times_us: &[u64]) -> Metrics {
         let (mut frontend, mut all) = (Metrics::new(), Metrics::new());
-        times_us.iter().for_each(|us| frontend.time(Latency::Update, Duration::from_micros(*us)));
+        times_us
+            .iter()
+            .for_each(|us| frontend.time(Latency::Update, Duration::from_micros(*us)));
         frontend.count(Counter::Commits, times_us.len() as u64);
         all.merge(&frontend);
         all
@@ -70,7 +81,10 @@ mod tests {
     #[test]
     fn after_a_reset_everything_is_new() {
         let (before, now) = (merged(&[9_000; 50]), merged(&[100; 2]));
-        assert_eq!(now.timed_since(&before, Latency::Update).map(|interval| interval.count), Some(2));
+        assert_eq!(
+            now.timed_since(&before, Latency::Update).map(|interval| interval.count),
+            Some(2)
+        );
         assert_eq!(now.counted_since(&before, Counter::Commits), 2);
     }
 }

@@ -168,7 +168,9 @@ impl Metrics {
         }
         for (learner, theirs) in &other.learners {
             let mine = self.learners.entry(*learner).or_default();
-            mine.iter_mut().zip(theirs).for_each(|(mine, theirs)| mine.merge(theirs));
+            mine.iter_mut()
+                .zip(theirs)
+                .for_each(|(mine, theirs)| mine.merge(theirs));
         }
         for (namespace, count) in &other.over_quota {
             *self.over_quota.entry(namespace.clone()).or_default() += count;
@@ -178,7 +180,11 @@ impl Metrics {
         self.packets_sent += other.packets_sent;
         let (mine, theirs) = (&mut self.requests, &other.requests);
         if theirs.count > 0 {
-            mine.min_ms = if mine.count == 0 { theirs.min_ms } else { mine.min_ms.min(theirs.min_ms) };
+            mine.min_ms = if mine.count == 0 {
+                theirs.min_ms
+            } else {
+                mine.min_ms.min(theirs.min_ms)
+            };
             mine.max_ms = mine.max_ms.max(theirs.max_ms);
             mine.sum_ms += theirs.sum_ms;
             mine.count += theirs.count;
@@ -211,9 +217,12 @@ mod tests {
         one.merge(&two);
         let mut text = String::new();
         families::write_mntr(&one, &mut text);
-        for expected in
-            ["zk_min_fsynctime\t2", "zk_max_fsynctime\t9", "zk_sum_fsynctime\t15", "zk_cnt_stage_sync_us\t1"]
-        {
+        for expected in [
+            "zk_min_fsynctime\t2",
+            "zk_max_fsynctime\t9",
+            "zk_sum_fsynctime\t15",
+            "zk_cnt_stage_sync_us\t1",
+        ] {
             assert!(text.contains(expected), "{expected} is missing in\n{text}");
         }
         assert_eq!(one.requests.average_text(), "3.0");
@@ -222,13 +231,27 @@ mod tests {
     #[test]
     fn sizes_begin_with_the_first_message() {
         let (mut one, mut two) = (Metrics::new(), Metrics::new());
-        assert_eq!(one.proposals, Sizes { last: -1, min: -1, max: -1 });
+        assert_eq!(
+            one.proposals,
+            Sizes {
+                last: -1,
+                min: -1,
+                max: -1
+            }
+        );
         for len in [48, 97, 78] {
             two.proposed(len);
         }
         one.merge(&two);
         one.merge(&Metrics::new());
-        assert_eq!(one.proposals, Sizes { last: 78, min: 48, max: 97 });
+        assert_eq!(
+            one.proposals,
+            Sizes {
+                last: 78,
+                min: 48,
+                max: 97
+            }
+        );
         one.responded(20);
         one.reset();
         assert_eq!(one.responses, Sizes::default());

@@ -253,6 +253,8 @@ names! {
 impl Latency {
     /// Returns the unit of each latency in us: microseconds for names that end in `_us`, otherwise milliseconds.
     pub(super) fn units_us() -> impl Iterator<Item = u64> {
-        Latency::NAMES.iter().map(|name| if name.ends_with("_us") { 1 } else { 1000 })
+        Latency::NAMES
+            .iter()
+            .map(|name| if name.ends_with("_us") { 1 } else { 1000 })
     }
 }

@@ -65,7 +65,11 @@ pub fn key(name: &[u8]) -> String {
 /// Returns the form of a namespace in the quota metrics: the name itself, unless that would break a line of `mntr`.
 pub fn quota_key(name: &str) -> String {
     let breaks_line = name.contains(|letter: char| letter.is_whitespace() || letter.is_control());
-    if breaks_line { key(name.as_bytes()) } else { name.to_owned() }
+    if breaks_line {
+        key(name.as_bytes())
+    } else {
+        name.to_owned()
+    }
 }
 
 impl Namespaces {
@@ -91,7 +95,10 @@ impl Namespaces {
 
     /// Adds another frontend's traffic.
     pub(super) fn merge(&mut self, other: &Namespaces) {
-        other.all.iter().for_each(|(name, traffic)| self.named(name).merge(traffic));
+        other
+            .all
+            .iter()
+            .for_each(|(name, traffic)| self.named(name).merge(traffic));
         self.other.merge(&other.other);
     }
 
@@ -99,12 +106,15 @@ impl Namespaces {
     pub(super) fn summaries(&self) -> Vec<(&'static str, String, SummaryStats)> {
         // Different names can have the same key, and Prometheus rejects a series that appears twice.
         let mut by_key = BTreeMap::from([(OTHER.to_owned(), self.other.clone())]);
-        self.all.iter().for_each(|(name, traffic)| by_key.entry(key(name)).or_default().merge(traffic));
+        self.all
+            .iter()
+            .for_each(|(name, traffic)| by_key.entry(key(name)).or_default().merge(traffic));
         let mut all = Vec::new();
         for (key, Traffic { reads, writes }) in by_key {
             let both = [("read_per_namespace", reads), ("write_per_namespace", writes)].into_iter();
             all.extend(
-                both.filter(|(_, sizes)| sizes.count > 0).map(|(name, sizes)| (name, key.clone(), sizes.stats())),
+                both.filter(|(_, sizes)| sizes.count > 0)
+                    .map(|(name, sizes)| (name, key.clone(), sizes.stats())),
             );
         }
         all
@@ -163,7 +173,11 @@ impl OperationSizes {
         if other.count > self.count {
             self.recent = other.recent;
         }
-        self.min = if self.count == 0 { other.min } else { self.min.min(other.min) };
+        self.min = if self.count == 0 {
+            other.min
+        } else {
+            self.min.min(other.min)
+        };
         self.max = self.max.max(other.max);
         self.sum = self.sum.saturating_add(other.sum);
         self.count += other.count;
@@ -175,7 +189,16 @@ impl OperationSizes {
         let mut recent: Vec<u32> = self.recent.into_iter().filter(|bytes| *bytes > 0).collect();
         recent.sort_unstable();
         let at = QUANTILES.map(|quantile| u64::from(recent[((recent.len() - 1) as f64 * quantile) as usize]));
-        let OperationSizes { count, sum, min, max, .. } = *self;
-        SummaryStats { count, recent: recent.len() as u64, sum, min, max, at }
+        let OperationSizes {
+            count, sum, min, max, ..
+        } = *self;
+        SummaryStats {
+            count,
+            recent: recent.len() as u64,
+            sum,
+            min,
+            max,
+            at,
+        }
     }
 }

@@ -54,7 +54,13 @@ impl SummaryStats {
     #[must_use]
     pub fn in_ms(self) -> SummaryStats {
         let ms = |us: u64| us / 1000;
-        SummaryStats { sum: ms(self.sum), min: ms(self.min), max: ms(self.max), at: self.at.map(ms), ..self }
+        SummaryStats {
+            sum: ms(self.sum),
+            min: ms(self.min),
+            max: ms(self.max),
+            at: self.at.map(ms),
+            ..self
+        }
     }
 }
 
@@ -103,7 +109,11 @@ impl Extremes {
         if other.count == 0 {
             return;
         }
-        self.min = if self.count == 0 { other.min } else { self.min.min(other.min) };
+        self.min = if self.count == 0 {
+            other.min
+        } else {
+            self.min.min(other.min)
+        };
         self.max = self.max.max(other.max);
         self.count += other.count;
         self.sum = self.sum.saturating_add(other.sum);
@@ -162,7 +172,10 @@ pub struct ValueHistogram {
 
 impl Default for ValueHistogram {
     fn default() -> ValueHistogram {
-        ValueHistogram { extremes: Extremes::default(), histogram: auto_resizing(1) }
+        ValueHistogram {
+            extremes: Extremes::default(),
+            histogram: auto_resizing(1),
+        }
     }
 }
 
@@ -205,7 +218,13 @@ pub struct LatencyHistogram {
 
 impl LatencyHistogram {
     pub(super) fn new(unit_us: u64) -> LatencyHistogram {
-        LatencyHistogram { extremes: Extremes::default(), histogram: auto_resizing(2), last_us: 0, repeats: 0, unit_us }
+        LatencyHistogram {
+            extremes: Extremes::default(),
+            histogram: auto_resizing(2),
+            last_us: 0,
+            repeats: 0,
+            unit_us,
+        }
     }
 
     /// Returns the summary statistics in the reporting unit. The latest durations are included only after a merge.
@@ -241,7 +260,12 @@ impl LatencyHistogram {
             return;
         }
         let value = self.last_us / self.unit_us;
-        let these = Extremes { count, sum: value.saturating_mul(count), min: value, max: value };
+        let these = Extremes {
+            count,
+            sum: value.saturating_mul(count),
+            min: value,
+            max: value,
+        };
         self.extremes.merge(&these);
         record(&mut self.histogram, self.last_us.min(LATENCY_MAX_US), count);
     }
@@ -261,20 +285,36 @@ pub struct Sizes {
 
 impl Default for Sizes {
     fn default() -> Sizes {
-        Sizes { last: -1, min: -1, max: -1 }
+        Sizes {
+            last: -1,
+            min: -1,
+            max: -1,
+        }
     }
 }
 
 impl Sizes {
     pub(super) fn add(&mut self, len: usize) {
         let len = i64::try_from(len).unwrap_or(i64::MAX);
-        self.merge(Sizes { last: len, min: len, max: len });
+        self.merge(Sizes {
+            last: len,
+            min: len,
+            max: len,
+        });
     }
 
     pub(super) fn merge(&mut self, other: Sizes) {
         if other.last >= 0 {
-            let min = if self.last < 0 { other.min } else { self.min.min(other.min) };
-            *self = Sizes { last: other.last, min, max: self.max.max(other.max) };
+            let min = if self.last < 0 {
+                other.min
+            } else {
+                self.min.min(other.min)
+            };
+            *self = Sizes {
+                last: other.last,
+                min,
+                max: self.max.max(other.max),
+            };
         }
     }
 }

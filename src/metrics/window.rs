@@ -65,7 +65,9 @@ impl Metrics {
         }
         for (learner, mine) in &mut recent.learners {
             let theirs = before.learners.get(learner).into_iter().flatten();
-            mine.iter_mut().zip(theirs).for_each(|(mine, theirs)| take(&mut mine.histogram, &theirs.histogram));
+            mine.iter_mut()
+                .zip(theirs)
+                .for_each(|(mine, theirs)| take(&mut mine.histogram, &theirs.histogram));
         }
         recent
     }

@@ -32,8 +32,13 @@ pub fn java_date(wall_ms: i64) -> String {
 
 /// Formats milliseconds since 1970 as `yyyy-MM-dd HH:mm:ss,SSS`, the format of ZooKeeper's logs.
 pub fn log_date(wall_ms: i64) -> String {
-    let Ok(moment) = Timestamp::from_millisecond(wall_ms) else { return wall_ms.to_string() };
-    moment.to_zoned(ZONE.rules.clone()).strftime("%Y-%m-%d %H:%M:%S,%3f").to_string()
+    let Ok(moment) = Timestamp::from_millisecond(wall_ms) else {
+        return wall_ms.to_string();
+    };
+    moment
+        .to_zoned(ZONE.rules.clone())
+        .strftime("%Y-%m-%d %H:%M:%S,%3f")
+        .to_string()
 }
 
 /// A time zone and how to display it.
@@ -49,7 +54,11 @@ impl Zone {
     fn of(tz: &str) -> Zone {
         let id = tz.strip_prefix(':').unwrap_or(tz);
         let id = id.strip_prefix("posix/").unwrap_or(id);
-        let named = if id.is_empty() { host_zone() } else { TimeZone::get(id).ok() };
+        let named = if id.is_empty() {
+            host_zone()
+        } else {
+            TimeZone::get(id).ok()
+        };
         if let Some(rules) = named {
             return Zone { rules, has_name: true };
         }
@@ -57,11 +66,16 @@ impl Zone {
             .or_else(|| TimeZone::posix(id).ok())
             .or_else(|| TimeZone::posix(&format!("{id}{DEFAULT_RULE}")).ok())
             .or_else(|| zone_from_file(Path::new(id)));
-        Zone { rules: unnamed.unwrap_or(TimeZone::UTC), has_name: false }
+        Zone {
+            rules: unnamed.unwrap_or(TimeZone::UTC),
+            has_name: false,
+        }
     }
 
     fn java_date(&self, wall_ms: i64) -> String {
-        let Ok(moment) = Timestamp::from_millisecond(wall_ms) else { return wall_ms.to_string() };
+        let Ok(moment) = Timestamp::from_millisecond(wall_ms) else {
+            return wall_ms.to_string();
+        };
         let local = moment.to_zoned(self.rules.clone());
         let info = self.rules.to_offset_info(moment);
         let name = info.abbreviation();
@@ -79,7 +93,8 @@ impl Zone {
 fn host_zone() -> Option<TimeZone> {
     let link = fs::read_link(LOCALTIME).ok();
     let name = link.as_ref().and_then(|link| link.to_str()?.rsplit_once("zoneinfo/"));
-    name.and_then(|(_, name)| TimeZone::get(name).ok()).or_else(|| zone_from_file(Path::new(LOCALTIME)))
+    name.and_then(|(_, name)| TimeZone::get(name).ok())
+        .or_else(|| zone_from_file(Path::new(LOCALTIME)))
 }
 
 fn zone_from_file(path: &Path) -> Option<TimeZone> {
@@ -98,7 +113,11 @@ fn parse_java_custom_id(id: &str) -> Option<TimeZone> {
     if !digits.bytes().all(|byte| byte.is_ascii_digit()) || digits.len() > 4 {
         return None;
     }
-    let (hours, minutes) = if digits.len() > 2 { digits.split_at(digits.len() - 2) } else { (&*digits, "0") };
+    let (hours, minutes) = if digits.len() > 2 {
+        digits.split_at(digits.len() - 2)
+    } else {
+        (&*digits, "0")
+    };
     let (hours, minutes): (i32, i32) = (hours.parse().ok()?, minutes.parse().ok()?);
     let offset = Offset::from_seconds(sign * (hours * 60 + minutes) * 60).ok();
     offset.filter(|_| hours < 24 && minutes < 60).map(TimeZone::fixed)
@@ -109,7 +128,12 @@ fn gmt(offset: Offset) -> String {
     let minutes = offset.seconds() / 60;
     match minutes {
         0 => "GMT".to_owned(),
-        _ => format!("GMT{}{:02}:{:02}", if minutes < 0 { '-' } else { '+' }, minutes.abs() / 60, minutes.abs() % 60),
+        _ => format!(
+            "GMT{}{:02}:{:02}",
+            if minutes < 0 { '-' } else { '+' },
+            minutes.abs() / 60,
+            minutes.abs() % 60
+        ),
     }
 }
 
@@ -127,22 +151,78 @@ mod tests {
         for (tz, winter, summer) in [
             ("UTC", "Fri Nov 20 09:59:36 UTC 2026", "Sun Jun 21 00:00:00 UTC 2026"),
             ("GMT", "Fri Nov 20 09:59:36 GMT 2026", "Sun Jun 21 00:00:00 GMT 2026"),
-            ("Europe/Berlin", "Fri Nov 20 10:59:36 CET 2026", "Sun Jun 21 02:00:00 CEST 2026"),
-            (":Europe/Berlin", "Fri Nov 20 10:59:36 CET 2026", "Sun Jun 21 02:00:00 CEST 2026"),
-            ("posix/Asia/Tokyo", "Fri Nov 20 18:59:36 JST 2026", "Sun Jun 21 09:00:00 JST 2026"),
-            ("America/New_York", "Fri Nov 20 04:59:36 EST 2026", "Sat Jun 20 20:00:00 EDT 2026"),
-            ("EST5EDT", "Fri Nov 20 04:59:36 EST 2026", "Sat Jun 20 20:00:00 EDT 2026"),
-            ("Asia/Kolkata", "Fri Nov 20 15:29:36 IST 2026", "Sun Jun 21 05:30:00 IST 2026"),
-            ("Etc/GMT-3", "Fri Nov 20 12:59:36 GMT+03:00 2026", "Sun Jun 21 03:00:00 GMT+03:00 2026"),
-            ("GMT-2", "Fri Nov 20 07:59:36 GMT-02:00 2026", "Sat Jun 20 22:00:00 GMT-02:00 2026"),
-            ("GMT-5:30", "Fri Nov 20 04:29:36 GMT-05:30 2026", "Sat Jun 20 18:30:00 GMT-05:30 2026"),
-            ("UTC-3", "Fri Nov 20 12:59:36 GMT+03:00 2026", "Sun Jun 21 03:00:00 GMT+03:00 2026"),
-            ("<+03>-3", "Fri Nov 20 12:59:36 GMT+03:00 2026", "Sun Jun 21 03:00:00 GMT+03:00 2026"),
-            ("MST7", "Fri Nov 20 02:59:36 GMT-07:00 2026", "Sat Jun 20 17:00:00 GMT-07:00 2026"),
-            ("Nonsense/Zone", "Fri Nov 20 09:59:36 GMT 2026", "Sun Jun 21 00:00:00 GMT 2026"),
+            (
+                "Europe/Berlin",
+                "Fri Nov 20 10:59:36 CET 2026",
+                "Sun Jun 21 02:00:00 CEST 2026",
+            ),
+            (
+                ":Europe/Berlin",
+                "Fri Nov 20 10:59:36 CET 2026",
+                "Sun Jun 21 02:00:00 CEST 2026",
+            ),
+            (
+                "posix/Asia/Tokyo",
+                "Fri Nov 20 18:59:36 JST 2026",
+                "Sun Jun 21 09:00:00 JST 2026",
+            ),
+            (
+                "America/New_York",
+                "Fri Nov 20 04:59:36 EST 2026",
+                "Sat Jun 20 20:00:00 EDT 2026",
+            ),
+            (
+                "EST5EDT",
+                "Fri Nov 20 04:59:36 EST 2026",
+                "Sat Jun 20 20:00:00 EDT 2026",
+            ),
+            (
+                "Asia/Kolkata",
+                "Fri Nov 20 15:29:36 IST 2026",
+                "Sun Jun 21 05:30:00 IST 2026",
+            ),
+            (
+                "Etc/GMT-3",
+                "Fri Nov 20 12:59:36 GMT+03:00 2026",
+                "Sun Jun 21 03:00:00 GMT+03:00 2026",
+            ),
+            (
+                "GMT-2",
+                "Fri Nov 20 07:59:36 GMT-02:00 2026",
+                "Sat Jun 20 22:00:00 GMT-02:00 2026",
+            ),
+            (
+                "GMT-5:30",
+                "Fri Nov 20 04:29:36 GMT-05:30 2026",
+                "Sat Jun 20 18:30:00 GMT-05:30 2026",
+            ),
+            (
+                "UTC-3",
+                "Fri Nov 20 12:59:36 GMT+03:00 2026",
+                "Sun Jun 21 03:00:00 GMT+03:00 2026",
+            ),
+            (
+                "<+03>-3",
+                "Fri Nov 20 12:59:36 GMT+03:00 2026",
+                "Sun Jun 21 03:00:00 GMT+03:00 2026",
+            ),
+            (
+                "MST7",
+                "Fri Nov 20 02:59:36 GMT-07:00 2026",
+                "Sat Jun 20 17:00:00 GMT-07:00 2026",
+            ),
+            (
+                "Nonsense/Zone",
+                "Fri Nov 20 09:59:36 GMT 2026",
+                "Sun Jun 21 00:00:00 GMT 2026",
+            ),
         ] {
             let zone = Zone::of(tz);
-            assert_eq!((&*zone.java_date(WINTER), &*zone.java_date(SUMMER)), (winter, summer), "TZ={tz}");
+            assert_eq!(
+                (&*zone.java_date(WINTER), &*zone.java_date(SUMMER)),
+                (winter, summer),
+                "TZ={tz}"
+            );
         }
         assert_eq!(java_date(i64::MAX), i64::MAX.to_string());
     }
@@ -162,7 +242,15 @@ mod tests {
         // A TZif file with no transitions and one local time type with a four-byte name, in both its version 1 and
         // version 2 parts.
         let counts = [0, 0, 0, 0, 1, 4_u32].map(u32::to_be_bytes).concat();
-        let part = [&b"TZif2"[..], &[0; 15], &counts, &14_400_i32.to_be_bytes(), &[0; 2], b"+04\0"].concat();
+        let part = [
+            &b"TZif2"[..],
+            &[0; 15],
+            &counts,
+            &14_400_i32.to_be_bytes(),
+            &[0; 2],
+            b"+04\0",
+        ]
+        .concat();
         let file = tempfile::NamedTempFile::new().expect("cannot create a temporary file");
         fs::write(file.path(), [&part, &part, &b"\n<+04>-4\n"[..]].concat()).expect("cannot write the temporary file");
         let zone = Zone::of(&format!(":{}", file.path().display()));

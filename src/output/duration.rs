@@ -37,12 +37,17 @@ fn parse(text: &str, units_per_second: f64, unit: &str) -> Result<Duration, Stri
     };
     let expected =
         || format!("expected a duration from 0 to 136 years, as in 500ms, 5s, 2m or 1h, or a number of {unit}");
-    duration.filter(|duration| *duration <= DURATION_MAX).ok_or_else(expected)
+    duration
+        .filter(|duration| *duration <= DURATION_MAX)
+        .ok_or_else(expected)
 }
 
 fn with_units(text: &str) -> Option<Duration> {
     let span: Span = text.parse().ok()?;
-    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
+    span.to_duration(SpanRelativeTo::days_are_24_hours())
+        .ok()?
+        .try_into()
+        .ok()
 }
 
 #[cfg(test)]
@@ -54,7 +59,13 @@ mod tests {
         assert_eq!(seconds("5").map(to_millis), Ok(5_000));
         assert_eq!(seconds("0.1").map(to_millis), Ok(100));
         assert_eq!(millis("10001").map(to_millis), Ok(10_001));
-        for (text, ms) in [("500ms", 500), ("1.5s", 1_500), ("1h30m", 5_400_000), ("2d", 172_800_000), ("1us", 1)] {
+        for (text, ms) in [
+            ("500ms", 500),
+            ("1.5s", 1_500),
+            ("1h30m", 5_400_000),
+            ("2d", 172_800_000),
+            ("1us", 1),
+        ] {
             assert_eq!(seconds(text).map(to_millis), Ok(ms), "{text}");
             assert_eq!(millis(text), seconds(text));
         }
@@ -62,7 +73,19 @@ mod tests {
 
     #[test]
     fn negative_endless_and_malformed_durations_are_rejected() {
-        for text in ["", "-1", "-1s", "1s ago", "inf", "NaN", "1e30", "4294967296", "5x", "s", "1 month"] {
+        for text in [
+            "",
+            "-1",
+            "-1s",
+            "1s ago",
+            "inf",
+            "NaN",
+            "1e30",
+            "4294967296",
+            "5x",
+            "s",
+            "1 month",
+        ] {
             assert!(seconds(text).is_err_and(|error| error.contains("500ms")), "{text}");
         }
     }

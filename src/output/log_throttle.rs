@@ -44,19 +44,29 @@ struct AddressState {
 impl LogThrottle {
     /// Creates a throttle for failures of other members.
     pub fn of_members() -> LogThrottle {
-        LogThrottle { by_address: BTreeMap::new(), pause_first_ms: PAUSE_OF_MEMBERS_MS }
+        LogThrottle {
+            by_address: BTreeMap::new(),
+            pause_first_ms: PAUSE_OF_MEMBERS_MS,
+        }
     }
 
     /// Creates a throttle for failures of clients.
     pub fn of_clients() -> LogThrottle {
-        LogThrottle { by_address: BTreeMap::new(), pause_first_ms: PAUSE_OF_CLIENTS_MS }
+        LogThrottle {
+            by_address: BTreeMap::new(),
+            pause_first_ms: PAUSE_OF_CLIENTS_MS,
+        }
     }
 
     /// Records a failed connection, and returns whether it should be logged.
     pub fn on_failed(&mut self, address: &str, reason: &str, now: Millis) -> bool {
         let Some(trouble) = self.by_address.get_mut(address) else {
             let pause_ms = self.pause_first_ms;
-            let trouble = AddressState { reasons: vec![reason.into()], pause_ms, again_at: now.plus(pause_ms) };
+            let trouble = AddressState {
+                reasons: vec![reason.into()],
+                pause_ms,
+                again_at: now.plus(pause_ms),
+            };
             if self.by_address.len() == ADDRESSES_MAX {
                 self.by_address.clear();
             }
@@ -87,14 +97,20 @@ mod tests {
 
     /// Simulates one failure per second, and returns the seconds at which it is logged.
     fn told(troubles: &mut LogThrottle, reason: &str, seconds: std::ops::Range<i64>) -> Vec<i64> {
-        seconds.filter(|second| troubles.on_failed("b:3888", reason, Millis::new(second * 1000))).collect()
+        seconds
+            .filter(|second| troubles.on_failed("b:3888", reason, Millis::new(second * 1000)))
+            .collect()
     }
 
     #[test]
     fn a_failure_is_logged_at_once_and_then_with_backoff() {
         let mut troubles = LogThrottle::of_members();
         assert_eq!(told(&mut troubles, "refused", 0..100), [0, 5, 15, 35, 75]);
-        assert_eq!(told(&mut troubles, "refused", 100..5000).last(), Some(&4835), "logging never stops entirely");
+        assert_eq!(
+            told(&mut troubles, "refused", 100..5000).last(),
+            Some(&4835),
+            "logging never stops entirely"
+        );
     }
 
     #[test]
@@ -102,7 +118,10 @@ mod tests {
         let mut troubles = LogThrottle::of_members();
         assert_eq!(told(&mut troubles, "refused", 0..8), [0, 5]);
         assert_eq!(told(&mut troubles, "timed out", 8..12), [8]);
-        assert!(told(&mut troubles, "refused", 12..15).is_empty(), "alternating reasons do not flood the log");
+        assert!(
+            told(&mut troubles, "refused", 12..15).is_empty(),
+            "alternating reasons do not flood the log"
+        );
         // A peer cannot fill the log or the memory by varying the reason.
         let flood = (0..1000).filter(|nr| troubles.on_failed("b:3888", &nr.to_string(), Millis::new(15_000)));
         assert_eq!(flood.count(), REASONS_MAX);

@@ -81,15 +81,32 @@ pub enum InitError {
 /// `level` is invalid, or logging was already initialised.
 pub fn init(level: &str, format: Format) -> Result<(), InitError> {
     let filter = filter(level)?;
-    let throttle = ThrottleLayer { is_enabled: filter.max_level_hint() < Some(LevelFilter::DEBUG) };
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(LineWriters(format));
+    let throttle = ThrottleLayer {
+        is_enabled: filter.max_level_hint() < Some(LevelFilter::DEBUG),
+    };
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(LineWriters(format));
     let done = match format {
-        Format::Text if journal::is_connected() => {
-            builder.with_ansi(false).without_time().finish().with(RecentLayer).with(throttle).try_init()
-        }
-        Format::Text => builder.with_ansi(has_colours()).finish().with(RecentLayer).with(throttle).try_init(),
+        Format::Text if journal::is_connected() => builder
+            .with_ansi(false)
+            .without_time()
+            .finish()
+            .with(RecentLayer)
+            .with(throttle)
+            .try_init(),
+        Format::Text => builder
+            .with_ansi(has_colours())
+            .finish()
+            .with(RecentLayer)
+            .with(throttle)
+            .try_init(),
         Format::Json => {
-            let builder = builder.json().flatten_event(true).with_current_span(false).with_span_list(false);
+            let builder = builder
+                .json()
+                .flatten_event(true)
+                .with_current_span(false)
+                .with_span_list(false);
             builder.finish().with(RecentLayer).with(throttle).try_init()
         }
     };
@@ -125,7 +142,11 @@ fn push_message(level: Level, text: &str) {
 }
 
 fn push(level: Level, text: &[u8]) {
-    if journal::is_connected() { LINES.push(&journal::with_priority(level, text)) } else { LINES.push(text) }
+    if journal::is_connected() {
+        LINES.push(&journal::with_priority(level, text))
+    } else {
+        LINES.push(text)
+    }
 }
 
 /// Creates a writer for each log line.
@@ -135,7 +156,11 @@ impl MakeWriter<'_> for LineWriters {
     type Writer = LineWriter;
 
     fn make_writer(&self) -> LineWriter {
-        LineWriter { level: Level::INFO, rename: None, edit: None }
+        LineWriter {
+            level: Level::INFO,
+            rename: None,
+            edit: None,
+        }
     }
 
     fn make_writer_for(&self, metadata: &Metadata<'_>) -> LineWriter {
@@ -143,7 +168,11 @@ impl MakeWriter<'_> for LineWriters {
         let key = if self.0 == Format::Json { "\"target\":\"" } else { "" };
         let module = metadata.target();
         let rename = targets::public_name(module).map(|public| (format!("{key}{module}"), format!("{key}{public}")));
-        LineWriter { level: *metadata.level(), rename, edit: LineEdit::take(metadata, self.0) }
+        LineWriter {
+            level: *metadata.level(),
+            rename,
+            edit: LineEdit::take(metadata, self.0),
+        }
     }
 }
 
@@ -182,14 +211,19 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
         BacktraceStatus::Captured => format!("stack backtrace:\n{backtrace}"),
         _ => "note: set RUST_BACKTRACE=1 to get a backtrace".to_owned(),
     };
-    push_message(Level::ERROR, &format!("\nthread '{}' {panic}\n{trace}\n", thread.name().unwrap_or("<unnamed>")));
+    push_message(
+        Level::ERROR,
+        &format!("\nthread '{}' {panic}\n{trace}\n", thread.name().unwrap_or("<unnamed>")),
+    );
     flush();
 }
 
 /// Parses the log filter. A bare word must be a level, because `EnvFilter` would accept the typo `inof` as a module
 /// name.
 fn filter(level: &str) -> Result<EnvFilter, InitError> {
-    let refused = || InitError::Level { found: level.to_owned() };
+    let refused = || InitError::Level {
+        found: level.to_owned(),
+    };
     for part in level.split(',') {
         let directive_level = part.rsplit_once('=').map_or(part, |(_, level)| level);
         if directive_level.trim().is_empty() || directive_level.parse::<LevelFilter>().is_err() {
@@ -200,7 +234,9 @@ fn filter(level: &str) -> Result<EnvFilter, InitError> {
     let mut parts: Vec<&str> = level.split(',').collect();
     parts.sort_by_key(|part| part.rfind('='));
     let directives: Vec<String> = parts.into_iter().flat_map(targets::expand).collect();
-    EnvFilter::builder().parse(format!("{QUIET_LIBRARIES},{}", directives.join(","))).map_err(|_| refused())
+    EnvFilter::builder()
+        .parse(format!("{QUIET_LIBRARIES},{}", directives.join(",")))
+        .map_err(|_| refused())
 }
 
 #[cfg(test)]
@@ -216,7 +252,9 @@ mod tests {
 
     #[test]
     fn the_more_specific_directive_wins_for_a_moved_module() {
-        let filter = filter("ringkeeper::server::log=off,ringkeeper::server=debug").unwrap().to_string();
+        let filter = filter("ringkeeper::server::log=off,ringkeeper::server=debug")
+            .unwrap()
+            .to_string();
         assert!(filter.contains("ringkeeper_codec::progress=off"), "{filter}");
     }
 

@@ -21,6 +21,13 @@ pub fn write(
 /// Formats labels. `end` follows the last one, because ZooKeeper has a trailing comma there: `{key="a",}`.
 pub fn labels(labels: &[(&str, impl AsRef<str>)], end: &str) -> String {
     let escaped = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-    let all: Vec<_> = labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value.as_ref()))).collect();
-    if all.is_empty() { String::new() } else { format!("{{{}{end}}}", all.join(",")) }
+    let all: Vec<_> = labels
+        .iter()
+        .map(|(name, value)| format!("{name}=\"{}\"", escaped(value.as_ref())))
+        .collect();
+    if all.is_empty() {
+        String::new()
+    } else {
+        format!("{{{}{end}}}", all.join(","))
+    }
 }

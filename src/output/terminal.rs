@@ -18,14 +18,21 @@ pub fn escape(data: &[u8]) -> String {
                 _ => escaped.push(character),
             }
         }
-        chunk.invalid().iter().for_each(|byte| push_hex(&mut escaped, (*byte).into()));
+        chunk
+            .invalid()
+            .iter()
+            .for_each(|byte| push_hex(&mut escaped, (*byte).into()));
     }
     escaped
 }
 
 /// Returns `data`, escaped if it goes to a terminal.
 pub(crate) fn escape_if(is_terminal: bool, data: &[u8]) -> Cow<'_, [u8]> {
-    if is_terminal { escape(data).into_bytes().into() } else { data.into() }
+    if is_terminal {
+        escape(data).into_bytes().into()
+    } else {
+        data.into()
+    }
 }
 
 fn push_hex(text: &mut String, value: u32) {

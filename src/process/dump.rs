@@ -57,8 +57,15 @@ impl ThreadDump {
     /// Registers the calling thread as the executor of `roles`.
     pub fn register(&self, roles: String) -> DumpEntry {
         let mut state = self.state();
-        state.enrolled.push(Enrolled { thread: rustix::thread::gettid().as_raw_pid(), roles, answer: None });
-        DumpEntry { dump: self.clone(), index: state.enrolled.len() - 1 }
+        state.enrolled.push(Enrolled {
+            thread: rustix::thread::gettid().as_raw_pid(),
+            roles,
+            answer: None,
+        });
+        DumpEntry {
+            dump: self.clone(),
+            index: state.enrolled.len() - 1,
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -80,8 +87,12 @@ impl ThreadDump {
         ));
         for Enrolled { thread, roles, answer } in &state.enrolled {
             let ThreadStat { state, cpu, busy_ms } = ThreadStat::read(*thread).unwrap_or_default();
-            let answer = answer.as_deref().unwrap_or("no response: it is hung, starting or stopping");
-            log_always(&format!("{roles} (thread {thread}, {state} on CPU {cpu}, {busy_ms} ms of CPU time): {answer}"));
+            let answer = answer
+                .as_deref()
+                .unwrap_or("no response: it is hung, starting or stopping");
+            log_always(&format!(
+                "{roles} (thread {thread}, {state} on CPU {cpu}, {busy_ms} ms of CPU time): {answer}"
+            ));
         }
     }
 }
@@ -151,7 +162,11 @@ impl ThreadStat {
             "T" | "t" => "stopped",
             _ => "ending",
         };
-        Some(ThreadStat { state, cpu: field(39)?.parse().ok()?, busy_ms: ticks * TICK_MS })
+        Some(ThreadStat {
+            state,
+            cpu: field(39)?.parse().ok()?,
+            busy_ms: ticks * TICK_MS,
+        })
     }
 }
 
@@ -166,7 +181,11 @@ mod tests {
     #[test]
     fn thread_stat_is_parsed_whatever_the_thread_name() {
         let line = "7 (a) b (c) D 1 2 3 4 5 6 7 8 9 10 20 30 0 0 20 0 9 0 100 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 17 5 0 0";
-        let expected = ThreadStat { state: "waiting for a disk", cpu: 5, busy_ms: 500 };
+        let expected = ThreadStat {
+            state: "waiting for a disk",
+            cpu: 5,
+            busy_ms: 500,
+        };
         assert_eq!(ThreadStat::parse(line), Some(expected));
         assert_eq!(ThreadStat::parse("7 (a) R 1"), None);
         assert!(ThreadStat::read(rustix::thread::gettid().as_raw_pid()).is_ok());
@@ -182,7 +201,11 @@ mod tests {
         dump.log("SIGQUIT");
         dump.log("SIGQUIT");
         let state = dump.state();
-        let answers: Vec<Option<&str>> = state.enrolled.iter().map(|executor| executor.answer.as_deref()).collect();
+        let answers: Vec<Option<&str>> = state
+            .enrolled
+            .iter()
+            .map(|executor| executor.answer.as_deref())
+            .collect();
         assert_eq!(answers, [None, Some("works")]);
     }
 }

@@ -89,14 +89,33 @@ mod tests {
     fn damage_is_permanent_and_a_failed_system_call_is_not() {
         let (path, source) = (PathBuf::from("/data/1"), io::Error::from(io::ErrorKind::OutOfMemory));
         assert!(RunError::Recovery(OpenError::Missing { path: path.clone() }.into()).is_permanent());
-        assert!(!RunError::Recovery(OpenError::Io { doing: "map", path, source }.into()).is_permanent());
+        assert!(
+            !RunError::Recovery(
+                OpenError::Io {
+                    doing: "map",
+                    path,
+                    source
+                }
+                .into()
+            )
+            .is_permanent()
+        );
     }
 
     #[test]
     fn each_cause_appears_once() {
         let source = io::Error::other("the disk is gone");
-        let io = OpenError::Io { doing: "open", path: PathBuf::from("/data/1"), source };
-        assert_eq!(with_cause(&io).matches("the disk is gone").count(), 1, "{}", with_cause(&io));
+        let io = OpenError::Io {
+            doing: "open",
+            path: PathBuf::from("/data/1"),
+            source,
+        };
+        assert_eq!(
+            with_cause(&io).matches("the disk is gone").count(),
+            1,
+            "{}",
+            with_cause(&io)
+        );
         let deep = TruncateError::Unreachable(storage::ReadError::Closed);
         assert!(
             with_cause(&deep).ends_with(": the log is closed because an earlier sync failed"),
@@ -108,7 +127,11 @@ mod tests {
     #[test]
     fn a_recovery_error_includes_why_a_record_cannot_be_decoded() {
         let path = PathBuf::from("/data/log.1");
-        let refused = OpenError::Refused { path, seq: 0x10_0000_0007, source: "unknown type 99".into() };
+        let refused = OpenError::Refused {
+            path,
+            seq: 0x10_0000_0007,
+            source: "unknown type 99".into(),
+        };
         let text = with_cause(&RunError::Recovery(refused.into()));
         assert!(text.ends_with("cannot be decoded: unknown type 99"), "{text}");
     }

@@ -33,18 +33,27 @@ struct Owner {
 /// Finds the process that listens on `port`. Only root can see the sockets of other users' processes.
 fn owner(port: u16) -> Option<Owner> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
-    let sockets: Vec<String> =
-        tables.iter().flat_map(|table| listening(table, port)).map(|inode| format!("socket:[{inode}]")).collect();
-    let processes = fs::read_dir("/proc").ok()?.flatten().filter(|entry| !sockets.is_empty() && entry.path().is_dir());
-    processes.filter_map(|entry| Some((entry.path(), entry.file_name().to_str()?.parse().ok()?))).find_map(
-        |(folder, process)| {
+    let sockets: Vec<String> = tables
+        .iter()
+        .flat_map(|table| listening(table, port))
+        .map(|inode| format!("socket:[{inode}]"))
+        .collect();
+    let processes = fs::read_dir("/proc")
+        .ok()?
+        .flatten()
+        .filter(|entry| !sockets.is_empty() && entry.path().is_dir());
+    processes
+        .filter_map(|entry| Some((entry.path(), entry.file_name().to_str()?.parse().ok()?)))
+        .find_map(|(folder, process)| {
             let descriptors = fs::read_dir(folder.join("fd")).ok()?.flatten();
             let mut targets = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok());
             targets.find(|target| sockets.iter().any(|socket| target.as_os_str() == socket.as_str()))?;
-            let name = fs::read_to_string(folder.join("comm")).unwrap_or_default().trim().to_owned();
+            let name = fs::read_to_string(folder.join("comm"))
+                .unwrap_or_default()
+                .trim()
+                .to_owned();
             Some(Owner { process, name })
-        },
-    )
+        })
 }
 
 /// Returns the inodes of the sockets that listen on `port`, from a table such as /proc/net/tcp.

@@ -144,7 +144,12 @@ impl Reloader {
     /// Creates a reloader for a server that started with `loaded`. `load` reads the same file again.
     pub fn new(loaded: &LoadedConfig, load: impl Fn() -> Result<LoadedConfig, LoadError> + Send + 'static) -> Reloader {
         let LoadedConfig { config, effective, .. } = loaded.clone();
-        Reloader { load: Box::new(load), config, effective, reloads: Reloads::default() }
+        Reloader {
+            load: Box::new(load),
+            config,
+            effective,
+            reloads: Reloads::default(),
+        }
     }
 
     /// Returns the handle through which executors receive reloads.
@@ -158,9 +163,16 @@ impl Reloader {
         if let Some(file) = audit.and_then(|audit| audit.file.as_ref())
             && let Err(error) = audit::open(file)
         {
-            tracing::error!(?file, "cannot reopen the audit log, still writing to the old file: {error}");
+            tracing::error!(
+                ?file,
+                "cannot reopen the audit log, still writing to the old file: {error}"
+            );
         }
-        let LoadedConfig { config, warnings, effective } = match (self.load)() {
+        let LoadedConfig {
+            config,
+            warnings,
+            effective,
+        } = match (self.load)() {
             Ok(loaded) => loaded,
             Err(LoadError { problems, .. }) => {
                 problems.iter().for_each(|problem| tracing::error!("{problem}"));
@@ -170,15 +182,24 @@ impl Reloader {
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         let (now, later) = changes(&self.effective, &effective);
         now.iter().for_each(|change| tracing::info!("{change}"));
-        later.iter().for_each(|change| tracing::warn!("{change}: takes effect only after a restart"));
-        tracing::info!(taken_over = now.len(), for_a_restart = later.len(), "configuration reloaded");
+        later
+            .iter()
+            .for_each(|change| tracing::warn!("{change}: takes effect only after a restart"));
+        tracing::info!(
+            taken_over = now.len(),
+            for_a_restart = later.len(),
+            "configuration reloaded"
+        );
         if self.config.local.auth.sasl != config.local.auth.sasl {
             tracing::info!("new SASL logins use the updated login file and settings");
         }
         self.config = apply_reloadable(&self.config, &config);
         // Update only the reloadable settings, so that every reload warns again about those that need a restart.
         for setting in &mut self.effective {
-            if let Some(new) = effective.iter().find(|new| new.key == setting.key && is_reloaded(&new.key)) {
+            if let Some(new) = effective
+                .iter()
+                .find(|new| new.key == setting.key && is_reloaded(&new.key))
+            {
                 *setting = new.clone();
             }
         }
@@ -211,7 +232,10 @@ fn changes(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> (Vec<String>, 
         (before != after).then(|| (is_reloaded(key), format!("{key}: {after}, was {before}")))
     });
     let (now, later): (Vec<_>, Vec<_>) = changed.partition(|(is_reloaded, _)| *is_reloaded);
-    (now.into_iter().map(|(_, text)| text).collect(), later.into_iter().map(|(_, text)| text).collect())
+    (
+        now.into_iter().map(|(_, text)| text).collect(),
+        later.into_iter().map(|(_, text)| text).collect(),
+    )
 }
 
 #[cfg(test)]
@@ -221,7 +245,11 @@ mod tests {
     use super::*;
 
     fn loaded(defines: &[&str]) -> LoadedConfig {
-        load(None, &defines.iter().map(|define| Define::parse(define)).collect::<Vec<_>>()).unwrap()
+        load(
+            None,
+            &defines.iter().map(|define| Define::parse(define)).collect::<Vec<_>>(),
+        )
+        .unwrap()
     }
 
     /// Every key in `RELOADED` is a real setting whose change is applied. No other setting is applied.
@@ -244,13 +272,27 @@ mod tests {
             &["autopurge.snapRetainCount=12", "autopurge.purgeInterval=13"],
             &["zookeeper.DigestAuthenticationProvider.superDigest=super:x"],
             &["zookeeper.superDigest=super:y"],
-            &["zookeeper.enforce.auth.enabled=true", "zookeeper.enforce.auth.schemes=digest"],
-            &[&users, "zookeeper.sasl.serverconfig=Mine", "zookeeper.sessionRequireClientSASLAuth=true"],
+            &[
+                "zookeeper.enforce.auth.enabled=true",
+                "zookeeper.enforce.auth.schemes=digest",
+            ],
+            &[
+                &users,
+                "zookeeper.sasl.serverconfig=Mine",
+                "zookeeper.sessionRequireClientSASLAuth=true",
+            ],
             &["zookeeper.superUser=bob", "zookeeper.allowSaslFailedClients=true"],
-            &["zookeeper.security.auth_to_local=RULE:[1:$1]", "zookeeper.kerberos.removeHostFromPrincipal=true"],
+            &[
+                "zookeeper.security.auth_to_local=RULE:[1:$1]",
+                "zookeeper.kerberos.removeHostFromPrincipal=true",
+            ],
             &["zookeeper.kerberos.removeRealmFromPrincipal=true"],
             &["zookeeper.X509AuthenticationProvider.superUser=CN=admin"],
-            &[&users, "zookeeper.sasl.serverconfig=Mine", "zookeeper.SASLAuthenticationProvider.superPassword=b"],
+            &[
+                &users,
+                "zookeeper.sasl.serverconfig=Mine",
+                "zookeeper.SASLAuthenticationProvider.superPassword=b",
+            ],
             &[
                 &users.replace("java.security.auth.login.config", "ringkeeper.loginFile"),
                 "zookeeper.sasl.serverconfig=Mine",
@@ -260,7 +302,10 @@ mod tests {
             assert_ne!(old.config, new.config, "{defines:?}");
             assert_eq!(apply_reloadable(&old.config, &new.config), new.config, "{defines:?}");
             let (now, later) = changes(&old.effective, &new.effective);
-            assert!(now.len() == defines.len() && later.is_empty(), "{defines:?}: {now:?}, {later:?}");
+            assert!(
+                now.len() == defines.len() && later.is_empty(),
+                "{defines:?}: {now:?}, {later:?}"
+            );
             seen.extend(now.iter().map(|change| change.split(": ").next().unwrap().to_owned()));
         }
         seen.sort_unstable();

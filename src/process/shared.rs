@@ -84,8 +84,12 @@ pub struct Shared {
 }
 
 /// The counters that the admin thread increments.
-const ADMIN_COUNTERS: [Counter; 4] =
-    [Counter::SnapshotErrors, Counter::SnapshotsLimited, Counter::RestoreErrors, Counter::RestoresLimited];
+const ADMIN_COUNTERS: [Counter; 4] = [
+    Counter::SnapshotErrors,
+    Counter::SnapshotsLimited,
+    Counter::RestoreErrors,
+    Counter::RestoresLimited,
+];
 
 /// Counts one TLS handshake as in progress until dropped.
 #[derive(Debug)]
@@ -304,7 +308,10 @@ impl Shared {
         if (limits.per_address > 0 && from_address >= limits.per_address)
             || (limits.total > 0 && counts.total >= limits.total)
         {
-            return Err(LimitReached { from_address, total: counts.total });
+            return Err(LimitReached {
+                from_address,
+                total: counts.total,
+            });
         }
         *counts.per_address.entry(address).or_insert(0) += 1;
         counts.total += 1;
@@ -314,7 +321,10 @@ impl Shared {
     /// Stops counting a connection from `address`.
     pub fn leave(&self, address: IpAddr) {
         let counts = &mut *self.counts();
-        let from_address = counts.per_address.get_mut(&address).expect("the connection was counted by enter");
+        let from_address = counts
+            .per_address
+            .get_mut(&address)
+            .expect("the connection was counted by enter");
         *from_address -= 1;
         if *from_address == 0 {
             counts.per_address.remove(&address);
@@ -337,12 +347,27 @@ mod tests {
     #[test]
     fn limits_count_the_connections_of_all_cores() {
         let shared = Shared::new(2, 0);
-        let limits = ConnectionLimits { per_address: 2, total: 3 };
+        let limits = ConnectionLimits {
+            per_address: 2,
+            total: 3,
+        };
         assert_eq!(shared.enter(HOME, limits), Ok(()));
         assert_eq!(shared.enter(HOME, limits), Ok(()));
-        assert_eq!(shared.enter(HOME, limits), Err(LimitReached { from_address: 2, total: 2 }));
+        assert_eq!(
+            shared.enter(HOME, limits),
+            Err(LimitReached {
+                from_address: 2,
+                total: 2
+            })
+        );
         assert_eq!(shared.enter(AWAY, limits), Ok(()));
-        assert_eq!(shared.enter(AWAY, limits), Err(LimitReached { from_address: 1, total: 3 }));
+        assert_eq!(
+            shared.enter(AWAY, limits),
+            Err(LimitReached {
+                from_address: 1,
+                total: 3
+            })
+        );
         shared.leave(HOME);
         assert_eq!(shared.enter(AWAY, limits), Ok(()));
     }
@@ -350,7 +375,10 @@ mod tests {
     #[test]
     fn zero_is_no_limit() {
         let shared = Shared::new(1, 0);
-        let limits = ConnectionLimits { per_address: 0, total: 0 };
+        let limits = ConnectionLimits {
+            per_address: 0,
+            total: 0,
+        };
         assert!((0..1000).all(|_| shared.enter(HOME, limits).is_ok()));
     }
 

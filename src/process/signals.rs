@@ -86,7 +86,9 @@ impl Stop {
     /// Reports that the log or a whole executor has failed. This replaces a signal, because the orderly shutdown would wait
     /// for them in vain.
     pub fn abort(&self, cause: String) {
-        self.set_if(StopReason::Fatal(cause), |earlier| matches!(earlier, None | Some(StopReason::Signal(_))));
+        self.set_if(StopReason::Fatal(cause), |earlier| {
+            matches!(earlier, None | Some(StopReason::Signal(_)))
+        });
     }
 
     /// Returns the reason to stop, if one has been set.
@@ -126,7 +128,9 @@ impl Stop {
 /// Whether the process inherited `signal` as ignored, as under nohup.
 fn is_ignored(signal: i32) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let mask = status
+        .lines()
+        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
     mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
 }
 
@@ -150,7 +154,9 @@ mod tests {
         let stop = Stop::default();
         stop.set(StopReason::Signal("SIGTERM"));
         assert!(!stop.set(StopReason::Fatal("port".to_owned())));
-        ["disk", "executor"].into_iter().for_each(|cause| stop.abort(cause.to_owned()));
+        ["disk", "executor"]
+            .into_iter()
+            .for_each(|cause| stop.abort(cause.to_owned()));
         assert_eq!(stop.reason(), Some(StopReason::Fatal("disk".to_owned())));
     }
 }

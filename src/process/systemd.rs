@@ -32,7 +32,12 @@ pub fn notify_when_ready(status_queries: RequestChannel<FourLetterCommand, Statu
         return;
     }
     let started = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
-        let mode = async || status_queries.request(FourLetterCommand::Ruok).await.map(|report| report.mode);
+        let mode = async || {
+            status_queries
+                .request(FourLetterCommand::Ruok)
+                .await
+                .map(|report| report.mode)
+        };
         if future::block_on(is_up(mode, LEADER_TIMEOUT)) {
             notify_ready();
         }
@@ -87,7 +92,10 @@ mod tests {
         let up = |modes: &[Option<Mode>], patience| {
             let mut left = modes.iter().copied();
             (
-                future::block_on(is_up(async || left.next().expect("the mode is not polled again"), patience)),
+                future::block_on(is_up(
+                    async || left.next().expect("the mode is not polled again"),
+                    patience,
+                )),
                 left.count(),
             )
         };
@@ -105,7 +113,10 @@ mod tests {
         let named = UnixDatagram::bind(&path).unwrap();
         let abstract_name = format!("ringkeeper-test-{}", std::process::id());
         let nameless = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&abstract_name).unwrap()).unwrap();
-        for (listener, name) in [(named, path.into_os_string()), (nameless, format!("@{abstract_name}").into())] {
+        for (listener, name) in [
+            (named, path.into_os_string()),
+            (nameless, format!("@{abstract_name}").into()),
+        ] {
             send(&name, b"READY=1").unwrap();
             let mut heard = [0; 16];
             let length = listener.recv(&mut heard).unwrap();

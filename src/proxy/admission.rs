@@ -28,8 +28,14 @@ pub struct Permit {
 
 impl Admission {
     pub fn new(threads: usize, capacity: usize) -> Arc<Admission> {
-        let counts = Counts { by_thread: vec![0; threads], by_address: HashMap::new() };
-        Arc::new(Admission { capacity, counts: Mutex::new(counts) })
+        let counts = Counts {
+            by_thread: vec![0; threads],
+            by_address: HashMap::new(),
+        };
+        Arc::new(Admission {
+            capacity,
+            counts: Mutex::new(counts),
+        })
     }
 
     /// Returns the most connections, given the value of the setting.
@@ -45,7 +51,11 @@ impl Admission {
         }
         let (thread, count) = by_thread.iter_mut().enumerate().min_by_key(|(_, count)| **count)?;
         *count += 1;
-        Some(Permit { admission: Arc::clone(self), thread, address: None })
+        Some(Permit {
+            admission: Arc::clone(self),
+            thread,
+            address: None,
+        })
     }
 
     /// Returns the number of connections of each thread.

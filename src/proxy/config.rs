@@ -64,9 +64,17 @@ impl Config {
             ("threads", keep(&mut new.threads, &old.threads)),
             ("runtime", keep(&mut new.runtime, &old.runtime)),
         ];
-        let ignored = changes.into_iter().filter_map(|(name, has_changed)| has_changed.then_some(name)).collect();
+        let ignored = changes
+            .into_iter()
+            .filter_map(|(name, has_changed)| has_changed.then_some(name))
+            .collect();
         let mut config = Config::new(self.flags.clone(), self.file.clone(), new)?;
-        if config.options.server.iter().any(|new| old.server.iter().any(|old| old.address == new.address)) {
+        if config
+            .options
+            .server
+            .iter()
+            .any(|new| old.server.iter().any(|old| old.address == new.address))
+        {
             config.ensemble = self.ensemble.clone();
         }
         Ok((config, ignored))
@@ -74,13 +82,24 @@ impl Config {
 
     fn new(flags: Flags, file: Option<PathBuf>, mut options: Options) -> Result<Config, String> {
         check(&options)?;
-        options.server.iter_mut().for_each(|server| server.address.host.make_ascii_lowercase());
+        options
+            .server
+            .iter_mut()
+            .for_each(|server| server.address.host.make_ascii_lowercase());
         let mut seen = BTreeSet::new();
         if let Some(server) = options.server.iter().find(|server| !seen.insert(&server.address)) {
-            return Err(format!("--server lists {} twice; give it a weight instead", server.address));
+            return Err(format!(
+                "--server lists {} twice; give it a weight instead",
+                server.address
+            ));
         }
         let member_tls = options.tls.as_deref().map(|trusted| {
-            tls::files::client(trusted, options.tls_key.as_deref(), options.tls_password_file.as_deref()).map(Arc::new)
+            tls::files::client(
+                trusted,
+                options.tls_key.as_deref(),
+                options.tls_password_file.as_deref(),
+            )
+            .map(Arc::new)
         });
         let default = || (tuning::cgroup::memory_bytes() / MEMORY_DIVISOR).min(BUFFER_BYTES_DEFAULT_MAX);
         let buffer_bytes_max = options.max_buffer_bytes.unwrap_or_else(default) as usize;
@@ -125,7 +144,9 @@ impl Config {
 
     /// Returns the TLS configuration for a client whose handshake starts with `hello`.
     pub(crate) fn client_tls(&self, hello: &[u8]) -> Option<Arc<ServerConfig>> {
-        self.secure.as_ref().map(|configs| Arc::clone(&configs[usize::from(tls::settings::is_slow(hello))]))
+        self.secure
+            .as_ref()
+            .map(|configs| Arc::clone(&configs[usize::from(tls::settings::is_slow(hello))]))
     }
 }
 
@@ -133,34 +154,64 @@ impl Config {
 fn check(options: &Options) -> Result<(), String> {
     let is_secure = options.secure_listen.is_some();
     let problems = [
-        (options.listen.is_none() && !is_secure, "no address to listen on; set --listen or --secure-listen"),
-        (options.server.is_empty(), "no members; list their client addresses in --server"),
+        (
+            options.listen.is_none() && !is_secure,
+            "no address to listen on; set --listen or --secure-listen",
+        ),
+        (
+            options.server.is_empty(),
+            "no members; list their client addresses in --server",
+        ),
         (
             options.check_timeout_ms < 2 * options.check_interval_ms,
             "--check-timeout-ms must be at least twice --check-interval-ms",
         ),
-        (is_secure && options.secure_key.is_none(), "--secure-listen requires --secure-key"),
-        (!is_secure && options.secure_key.is_some(), "--secure-key requires --secure-listen"),
-        (!is_secure && options.secure_trust.is_some(), "--secure-trust requires --secure-listen"),
+        (
+            is_secure && options.secure_key.is_none(),
+            "--secure-listen requires --secure-key",
+        ),
+        (
+            !is_secure && options.secure_key.is_some(),
+            "--secure-key requires --secure-listen",
+        ),
+        (
+            !is_secure && options.secure_trust.is_some(),
+            "--secure-trust requires --secure-listen",
+        ),
         (
             options.optional_client_certificate && options.secure_trust.is_none(),
             "--optional-client-certificate requires --secure-trust",
         ),
-        (options.tls_key.is_some() && options.tls.is_none(), "--tls-key requires --tls"),
+        (
+            options.tls_key.is_some() && options.tls.is_none(),
+            "--tls-key requires --tls",
+        ),
     ];
-    problems.into_iter().find(|(is_found, _)| *is_found).map_or(Ok(()), |(_, problem)| Err(problem.to_owned()))
+    problems
+        .into_iter()
+        .find(|(is_found, _)| *is_found)
+        .map_or(Ok(()), |(_, problem)| Err(problem.to_owned()))
 }
 
 fn secure(options: &Options) -> Result<Option<[Arc<ServerConfig>; 2]>, String> {
-    let Some(key) = options.secure_key.as_deref() else { return Ok(None) };
-    let contents =
-        tls::files::read(options.secure_trust.as_deref(), Some(key), options.secure_password_file.as_deref())?;
+    let Some(key) = options.secure_key.as_deref() else {
+        return Ok(None);
+    };
+    let contents = tls::files::read(
+        options.secure_trust.as_deref(),
+        Some(key),
+        options.secure_password_file.as_deref(),
+    )?;
     let client_auth = match (&options.secure_trust, options.optional_client_certificate) {
         (None, _) => ClientAuth::None,
         (Some(_), true) => ClientAuth::Want,
         (Some(_), false) => ClientAuth::Need,
     };
-    let rules = TlsRules { versions: [true, true], ciphers: Vec::new(), client_auth };
+    let rules = TlsRules {
+        versions: [true, true],
+        ciphers: Vec::new(),
+        client_auth,
+    };
     let build = |is_slow| {
         tls::settings::server(&contents, &rules, is_slow)
             .map(Arc::new)

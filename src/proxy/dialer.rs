@@ -35,7 +35,11 @@ pub struct Dialer {
 impl Dialer {
     pub fn new(buffers: Rc<buffer::Pool>) -> Dialer {
         let resolver = Resolver::new(ThreadPool::parallel("dns", LOOKUPS_MAX), KnownNames::default());
-        Dialer { resolver, buffers, handshakes: Handshakes::default() }
+        Dialer {
+            resolver,
+            buffers,
+            handshakes: Handshakes::default(),
+        }
     }
 
     /// Connects to a member, for the client that `header` names or for a health check. Only the TCP connection has a
@@ -49,7 +53,11 @@ impl Dialer {
             }
             (mode, _) => mode == ProxyProtocol::Always,
         };
-        let timeout = if header.addresses.is_some() { CONNECT_TIMEOUT } else { CHECK_CONNECT_TIMEOUT };
+        let timeout = if header.addresses.is_some() {
+            CONNECT_TIMEOUT
+        } else {
+            CHECK_CONNECT_TIMEOUT
+        };
         let connection = self.connect(&address, timeout).await?;
         config.limit_socket_buffers(&connection);
         if has_header {
@@ -58,7 +66,9 @@ impl Dialer {
         if let Some(tls) = &config.member_tls {
             let session =
                 net::tls::Session::client(tls.clone(), server_name(&address.host)?).map_err(io::Error::other)?;
-            self.handshakes.secure(&connection, session, ReceiveBuffer::new(&self.buffers)).await?;
+            self.handshakes
+                .secure(&connection, session, ReceiveBuffer::new(&self.buffers))
+                .await?;
         }
         Ok(connection)
     }
@@ -67,7 +77,11 @@ impl Dialer {
         let addresses = self.resolver.cached(host).await.map_err(io::Error::other)?;
         let mut failure = io::Error::other("the host name has no address");
         for (at, &address) in addresses.iter().enumerate() {
-            let timeout = if at + 1 == addresses.len() { last_timeout } else { CONNECT_TIMEOUT };
+            let timeout = if at + 1 == addresses.len() {
+                last_timeout
+            } else {
+                CONNECT_TIMEOUT
+            };
             let socket = SocketAddr::new(address, *port);
             match Connection::connect(socket, timeout, ConnectionOptions::default(), &self.buffers).await {
                 Ok(connection) => {

@@ -67,13 +67,22 @@ pub fn listen(
     for (address, is_secure) in [(&config.options.listen, false), (&config.options.secure_listen, true)] {
         let Some(address) = address else { continue };
         let bind = |all: Vec<_>| Listener::bind_each(&all, &ListenOptions::default(), &worker.dialer.buffers);
-        let listeners =
-            resolve(address).and_then(bind).map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        let listeners = resolve(address)
+            .and_then(bind)
+            .map_err(|error| format!("cannot listen on {address}: {error}"))?;
         for listener in listeners {
-            let address = listener.local_addr().map_or_else(|_| address.to_string(), |bound| bound.to_string());
+            let address = listener
+                .local_addr()
+                .map_or_else(|_| address.to_string(), |bound| bound.to_string());
             tracing::info!(%address, tls = is_secure, "listening for clients");
             let (worker, admission) = (Rc::clone(worker), Arc::clone(admission));
-            tasks.push(runtime::spawn(accept(worker, listener, is_secure, admission, threads.to_vec())));
+            tasks.push(runtime::spawn(accept(
+                worker,
+                listener,
+                is_secure,
+                admission,
+                threads.to_vec(),
+            )));
         }
     }
     Ok(tasks)
@@ -105,7 +114,13 @@ async fn accept(
 }
 
 fn reload(worker: &Worker, config: Arc<Config>) {
-    let is_known = |server: &Server| worker.pool.borrow().members().any(|it| it.name == server.address.to_string());
+    let is_known = |server: &Server| {
+        worker
+            .pool
+            .borrow()
+            .members()
+            .any(|it| it.name == server.address.to_string())
+    };
     // A list without any current member may be another ensemble's, whose versions are unrelated.
     if config.options.server != worker.config().options.server && !config.options.server.iter().any(is_known) {
         worker.membership.replace(Membership::default());
@@ -142,7 +157,12 @@ async fn follow_members(worker: Rc<Worker>) {
     loop {
         let config = Arc::clone(&worker.config());
         let members = derive_list(&worker, &config).await;
-        let given = config.options.server.iter().map(|server| server.address.to_string()).collect();
+        let given = config
+            .options
+            .server
+            .iter()
+            .map(|server| server.address.to_string())
+            .collect();
         worker.pool.borrow_mut().set_given(given);
         let refresh_at = runtime::now() + LIST_REFRESH_INTERVAL;
         loop {
@@ -150,7 +170,11 @@ async fn follow_members(worker: Rc<Worker>) {
                 in_step_at = runtime::now();
             }
             let is_missing = |server: &&Server| members.iter().all(|member| member.address != server.address);
-            let fallback = config.options.server.iter().filter(|_| runtime::since(in_step_at) >= FALL_BACK_AFTER);
+            let fallback = config
+                .options
+                .server
+                .iter()
+                .filter(|_| runtime::since(in_step_at) >= FALL_BACK_AFTER);
             let list: Vec<_> = members.iter().chain(fallback.filter(is_missing)).cloned().collect();
             let is_new_choice = worker.pool.borrow_mut().set_choice(&config.ensemble);
             if is_new_choice || (&list, members.len()) != (&current.0, current.1) {
@@ -167,16 +191,27 @@ async fn follow_members(worker: Rc<Worker>) {
 
 fn is_any_in_step(worker: &Worker, servers: &[Server]) -> bool {
     let is_listed = |name: &str| servers.iter().any(|server| server.address.to_string() == name);
-    worker.pool.borrow().members().any(|member| member.status == Status::InStep && is_listed(&member.name))
+    worker
+        .pool
+        .borrow()
+        .members()
+        .any(|member| member.status == Status::InStep && is_listed(&member.name))
 }
 
 /// Gives the pool a list in which the fallback addresses start at `first_fallback`.
 fn set_members(worker: &Rc<Worker>, list: &[Server], first_fallback: usize) {
     let names: Vec<_> = list.iter().map(|server| server.address.to_string()).collect();
-    let weighted: Vec<_> = names.iter().zip(list).map(|(name, server)| (&**name, server.weight)).collect();
+    let weighted: Vec<_> = names
+        .iter()
+        .zip(list)
+        .map(|(name, server)| (&**name, server.weight))
+        .collect();
     tracing::info!(members = names.join(","), "using a new member list");
     worker.pool.borrow_mut().set_members(&weighted, worker.now());
-    worker.pool.borrow_mut().mark_fallbacks(|name| names[first_fallback..].iter().any(|fallback| fallback == name));
+    worker
+        .pool
+        .borrow_mut()
+        .mark_fallbacks(|name| names[first_fallback..].iter().any(|fallback| fallback == name));
     worker.perform_actions();
 }
 
@@ -192,7 +227,10 @@ async fn derive_list(worker: &Worker, config: &Config) -> Vec<Server> {
         }
     }
     let uses_other_ports = options.tls.is_some() || options.proxy_protocol == ProxyProtocol::Always;
-    let mut list = worker.membership.borrow_mut().list(&options.server, uses_other_ports, &hosts);
+    let mut list = worker
+        .membership
+        .borrow_mut()
+        .list(&options.server, uses_other_ports, &hosts);
     list.sort_by(|one, other| one.address.cmp(&other.address));
     list.dedup_by(|one, other| one.address == other.address);
     list

@@ -50,8 +50,14 @@ pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut permi
 async fn greet(worker: Rc<Worker>, client: Connection, is_secure: bool) -> Option<Box<Relay>> {
     let (mut inbox, address) = (worker.inbox(), Some(client.peer_addr().ip()));
     let opening = async {
-        let subject = if is_secure { Box::pin(secure(&worker, &client, &mut inbox)).await? } else { String::new() };
-        receive_at_least(&client, &mut inbox, HEADER_LEN).await.map(|()| subject)
+        let subject = if is_secure {
+            Box::pin(secure(&worker, &client, &mut inbox)).await?
+        } else {
+            String::new()
+        };
+        receive_at_least(&client, &mut inbox, HEADER_LEN)
+            .await
+            .map(|()| subject)
     };
     let subject = match runtime::timeout(GREETING_TIMEOUT, opening).await {
         Some(Ok(subject)) => subject,
@@ -68,8 +74,11 @@ async fn greet(worker: Rc<Worker>, client: Connection, is_secure: bool) -> Optio
     if command_word(inbox.bytes()).is_some() {
         worker.counters.borrow_mut().four_letter_commands += 1;
         // The client notices any failure as an answer that is missing or incomplete.
-        let _ =
-            runtime::timeout(COMMAND_TIMEOUT, Box::pin(relay_command(&worker, &client, &subject, &mut inbox))).await;
+        let _ = runtime::timeout(
+            COMMAND_TIMEOUT,
+            Box::pin(relay_command(&worker, &client, &subject, &mut inbox)),
+        )
+        .await;
         Box::pin(client.finish(&mut inbox, COMMAND_LINGER)).await;
         return None;
     }
@@ -94,8 +103,13 @@ async fn secure(worker: &Worker, client: &Connection, inbox: &mut ReceiveBuffer)
     }
     let settings = worker.config().client_tls(inbox.bytes()).expect("a TLS port has a key");
     let session = net::tls::Session::server(settings).map_err(io::Error::other)?;
-    worker.client_handshakes.secure(client, session, inbox.take_all()).await?;
-    let Some(certificate) = client.peer_certificates().into_iter().flatten().next() else { return Ok(String::new()) };
+    worker
+        .client_handshakes
+        .secure(client, session, inbox.take_all())
+        .await?;
+    let Some(certificate) = client.peer_certificates().into_iter().flatten().next() else {
+        return Ok(String::new());
+    };
     let subject = tls::name::of(&certificate).filter(|subject| subject.len() <= SUBJECT_LEN_MAX);
     subject.ok_or_else(|| io::Error::other("the subject of its certificate is invalid or too long"))
 }
@@ -120,9 +134,14 @@ async fn relay_command(
     subject: &str,
     inbox: &mut ReceiveBuffer,
 ) -> io::Result<()> {
-    let Some(target) = worker.pool.borrow_mut().any_member() else { return Ok(()) };
+    let Some(target) = worker.pool.borrow_mut().any_member() else {
+        return Ok(());
+    };
     let config = Arc::clone(&worker.config());
-    let member = worker.dialer.dial(&config, &target, &sockets::header(client, subject)).await?;
+    let member = worker
+        .dialer
+        .dial(&config, &target, &sockets::header(client, subject))
+        .await?;
     member.outbox().raw(inbox.take_all().bytes());
     member.flush().await?;
     while member.receive(inbox).await? > 0 {

@@ -44,7 +44,10 @@ pub fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener?) })?;
     let accept = http_server::accept(listener, move |stream, _| serve(stream, Arc::clone(&monitored)));
-    thread::Builder::new().name("http".to_owned()).spawn(move || runtime.block_on(accept)).map(drop)
+    thread::Builder::new()
+        .name("http".to_owned())
+        .spawn(move || runtime.block_on(accept))
+        .map(drop)
 }
 
 async fn serve(mut stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
@@ -60,7 +63,9 @@ async fn serve(mut stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
 fn response((status, text): (StatusCode, String)) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(output::prometheus::CONTENT_TYPE));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(output::prometheus::CONTENT_TYPE));
     response
 }
 
@@ -74,7 +79,10 @@ impl Monitored {
             return line(StatusCode::METHOD_NOT_ALLOWED, "use GET");
         }
         let Ok(Some(reports)) = timeout(REPORT_TIMEOUT, self.reports()).await else {
-            return line(StatusCode::SERVICE_UNAVAILABLE, "the proxy is not responding: it is stopping or overloaded");
+            return line(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the proxy is not responding: it is stopping or overloaded",
+            );
         };
         match path {
             "/metrics" => (StatusCode::OK, metrics::text(&reports, &self.totals())),
@@ -83,7 +91,10 @@ impl Monitored {
                 line(StatusCode::SERVICE_UNAVAILABLE, "the proxy is stopping")
             }
             _ if reports.iter().all(|report| report.is_ready) => line(StatusCode::OK, "ready"),
-            _ => line(StatusCode::SERVICE_UNAVAILABLE, "no usable member is in step with a leader"),
+            _ => line(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "no usable member is in step with a leader",
+            ),
         }
     }
 

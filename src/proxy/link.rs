@@ -68,7 +68,9 @@ impl Link {
             },
             Some(State::Dialing(dial, queued)) => {
                 let dialed = ready!(dial.as_mut().poll(cx)).inspect(|connection| connection.outbox().raw(queued));
-                dialed.map(|connection| self.0 = Some(State::Open(connection))).map(|()| LinkEvent::Connected)
+                dialed
+                    .map(|connection| self.0 = Some(State::Open(connection)))
+                    .map(|()| LinkEvent::Connected)
             }
         };
         if result.is_err() {
@@ -80,7 +82,8 @@ impl Link {
     /// Sends queued frames, and returns whether another call could send more. A broken connection is left to
     /// [`Link::poll_event`], which first returns what the member has sent.
     pub fn flush(&self, cx: &mut Context<'_>) -> bool {
-        self.connection().is_some_and(|it| matches!(it.poll_send(cx), Poll::Ready(Ok(()))) && it.pending_bytes() > 0)
+        self.connection()
+            .is_some_and(|it| matches!(it.poll_send(cx), Poll::Ready(Ok(()))) && it.pending_bytes() > 0)
     }
 
     /// Returns the number of bytes that the established connection has not sent yet.
@@ -90,11 +93,19 @@ impl Link {
 
     /// Returns the established connection, for an orderly close.
     pub fn take(&mut self) -> Option<Connection> {
-        if let Some(State::Open(connection)) = self.0.take() { Some(connection) } else { None }
+        if let Some(State::Open(connection)) = self.0.take() {
+            Some(connection)
+        } else {
+            None
+        }
     }
 
     pub fn connection(&self) -> Option<&Connection> {
-        if let Some(State::Open(connection)) = &self.0 { Some(connection) } else { None }
+        if let Some(State::Open(connection)) = &self.0 {
+            Some(connection)
+        } else {
+            None
+        }
     }
 }
 

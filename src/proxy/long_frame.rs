@@ -37,13 +37,18 @@ pub struct LongFrame {
 impl LongReply {
     /// Takes the header from `inbox`, if that starts with an incomplete long reply of at most `len_max` bytes.
     pub fn begin(inbox: &mut ReceiveBuffer, len_max: usize) -> Option<Box<LongReply>> {
-        let Ok(Split::Partial { total_len }) = frame::split(inbox.bytes(), len_max) else { return None };
+        let Ok(Split::Partial { total_len }) = frame::split(inbox.bytes(), len_max) else {
+            return None;
+        };
         let header: ReplyHeader = decode(inbox.bytes().get(HEADER_LEN..)?).ok()?;
         // A session needs the whole of a notification.
         if header.xid == xid::NOTIFICATION {
             return None;
         }
-        Some(Box::new(LongReply { header, rest: LongFrame::begin(inbox, total_len, HEADER_LEN + REPLY_HEADER_LEN)? }))
+        Some(Box::new(LongReply {
+            header,
+            rest: LongFrame::begin(inbox, total_len, HEADER_LEN + REPLY_HEADER_LEN)?,
+        }))
     }
 }
 
@@ -65,7 +70,9 @@ impl LongFrame {
         while self.missing_bytes > 0 && !inbox.bytes().is_empty() {
             let unfinished = self.pieces.pop_if(|piece| piece.len() < PIECE_BYTES);
             let mut piece = unfinished.unwrap_or_else(|| Vec::with_capacity(PIECE_BYTES.min(self.missing_bytes)));
-            let count = (PIECE_BYTES - piece.len()).min(self.missing_bytes).min(inbox.bytes().len());
+            let count = (PIECE_BYTES - piece.len())
+                .min(self.missing_bytes)
+                .min(inbox.bytes().len());
             piece.extend_from_slice(&inbox.bytes()[..count]);
             inbox.skip(count);
             self.missing_bytes -= count;
@@ -102,14 +109,24 @@ mod tests {
 
     #[test]
     fn a_reply_is_collected_up_to_the_next_frame_however_it_is_split() {
-        let header = ReplyHeader { xid: 1, zxid: 2, err: 0 };
-        for (len, read_len) in
-            [(PIECE_BYTES, 1), (2 * PIECE_BYTES, 7), (PIECE_BYTES + 1, 5000), (SHORT_LEN_MAX - 19, 3)]
-        {
+        let header = ReplyHeader {
+            xid: 1,
+            zxid: 2,
+            err: 0,
+        };
+        for (len, read_len) in [
+            (PIECE_BYTES, 1),
+            (2 * PIECE_BYTES, 7),
+            (PIECE_BYTES + 1, 5000),
+            (SHORT_LEN_MAX - 19, 3),
+        ] {
             let record: Vec<u8> = (0..=250).cycle().take(len).collect();
             let prefix = ((REPLY_HEADER_LEN + len) as u32).to_be_bytes();
             let (mut inbox, mut reply) = (ReceiveBuffer::new(&Pool::new()), None);
-            for bytes in [&prefix[..], &encode(&header), &record, b"next"].concat().chunks(read_len) {
+            for bytes in [&prefix[..], &encode(&header), &record, b"next"]
+                .concat()
+                .chunks(read_len)
+            {
                 inbox.space()[..bytes.len()].copy_from_slice(bytes);
                 inbox.received(bytes.len());
                 reply = reply.or_else(|| LongReply::begin(&mut inbox, usize::MAX));

@@ -39,8 +39,13 @@ struct Member {
 impl Membership {
     /// Records a configuration that a member has reported, unless it is older. Returns whether it is news.
     pub fn on_config(&mut self, text: &str) -> bool {
-        let Ok(config) = EnsembleConfig::parse(text) else { return false };
-        let is_news = self.newest.as_ref().is_none_or(|known| config.version() >= known.version() && config != *known);
+        let Ok(config) = EnsembleConfig::parse(text) else {
+            return false;
+        };
+        let is_news = self
+            .newest
+            .as_ref()
+            .is_none_or(|known| config.version() >= known.version() && config != *known);
         if is_news {
             self.newest = Some(config);
         }
@@ -49,8 +54,14 @@ impl Membership {
 
     /// Returns the host names whose addresses [`Membership::list`] needs. Without a configuration there are none.
     pub fn hosts(&self, configured: &[Server]) -> Vec<Box<str>> {
-        let listed = self.specs().map(|spec| client_address(spec, &configured[0].address).host);
-        let own = self.newest.iter().flat_map(|_| configured).map(|server| server.address.host.clone());
+        let listed = self
+            .specs()
+            .map(|spec| client_address(spec, &configured[0].address).host);
+        let own = self
+            .newest
+            .iter()
+            .flat_map(|_| configured)
+            .map(|server| server.address.host.clone());
         listed.chain(own).collect()
     }
 
@@ -58,13 +69,17 @@ impl Membership {
     /// PROXY protocol ports, which the ensemble's configuration does not name.
     pub fn list(&mut self, configured: &[Server], uses_other_ports: bool, hosts: &Hosts) -> Vec<Server> {
         let first = &configured[0].address;
-        let to_member =
-            |spec: &MemberSpec| Member { address: client_address(spec, first), has_port: spec.client.is_some() };
+        let to_member = |spec: &MemberSpec| Member {
+            address: client_address(spec, first),
+            has_port: spec.client.is_some(),
+        };
         let (mut members, mut servers): (Vec<_>, _) = (self.specs().map(to_member).collect(), configured.to_vec());
         // A member may list itself under a wildcard address, which here would mean the proxy's own host.
         members.retain(|member| !member.address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()));
         let mut is_complete = !members.is_empty() && members.len() == self.specs().count();
-        let groups: Vec<_> = servers.extract_if(.., |server| is_group(&server.address, &members, hosts)).collect();
+        let groups: Vec<_> = servers
+            .extract_if(.., |server| is_group(&server.address, &members, hosts))
+            .collect();
         let mut list = take_matches(&mut members, &mut servers, |member, server| {
             member.has_port && member.address.port == server.port && is_same_host(&member.address, server, hosts)
         });
@@ -77,10 +92,20 @@ impl Membership {
         if !self.is_recognized {
             return configured.to_vec();
         }
-        let shared_port = configured.iter().all(|server| server.address.port == first.port).then_some(first.port);
+        let shared_port = configured
+            .iter()
+            .all(|server| server.address.port == first.port)
+            .then_some(first.port);
         for Member { address, has_port } in members {
-            match if has_port && trusts_ports { Some(address.port) } else { shared_port } {
-                Some(port) => list.push(Server { address: Address { port, ..address }, weight: 1 }),
+            match if has_port && trusts_ports {
+                Some(address.port)
+            } else {
+                shared_port
+            } {
+                Some(port) => list.push(Server {
+                    address: Address { port, ..address },
+                    weight: 1,
+                }),
                 None => is_complete = false,
             }
         }
@@ -118,8 +143,12 @@ fn take_matches(
 
 /// Returns whether a name has the addresses of several members' hosts, as a headless Kubernetes service does.
 fn is_group(server: &Address, members: &[Member], hosts: &Hosts) -> bool {
-    let mut matches = members.iter().filter(|member| is_same_host(&member.address, server, hosts));
-    matches.next().is_some_and(|first| matches.any(|other| !is_same_host(&first.address, &other.address, hosts)))
+    let mut matches = members
+        .iter()
+        .filter(|member| is_same_host(&member.address, server, hosts));
+    matches
+        .next()
+        .is_some_and(|first| matches.any(|other| !is_same_host(&first.address, &other.address, hosts)))
 }
 
 fn is_same_host(one: &Address, other: &Address, hosts: &Hosts) -> bool {
@@ -133,8 +162,15 @@ mod tests {
 
     fn list(config: &str, configured: &[&str]) -> Vec<String> {
         let address = |last: u8| IpAddr::from([10, 0, 0, last]);
-        let hosts = [("one", vec![address(1)]), ("two", vec![address(2)]), ("all", vec![address(1), address(2)])];
-        let configured: Vec<Server> = configured.iter().map(|text| text.parse().expect("an address")).collect();
+        let hosts = [
+            ("one", vec![address(1)]),
+            ("two", vec![address(2)]),
+            ("all", vec![address(1), address(2)]),
+        ];
+        let configured: Vec<Server> = configured
+            .iter()
+            .map(|text| text.parse().expect("an address"))
+            .collect();
         let mut membership = Membership::default();
         assert!(membership.on_config(config));
         let list = membership.list(&configured, false, &hosts.map(|(name, all)| (name.into(), all)).into());

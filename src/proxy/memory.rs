@@ -50,7 +50,10 @@ pub struct Admission {
 
 impl Admission {
     pub fn admits(&mut self, has_room: bool, now: Millis) -> bool {
-        let since = self.crowded.filter(|(_, last)| now < last.plus(BURST_GAP_MS)).map_or(now, |(first, _)| first);
+        let since = self
+            .crowded
+            .filter(|(_, last)| now < last.plus(BURST_GAP_MS))
+            .map_or(now, |(first, _)| first);
         self.crowded = (!has_room).then_some((since, now));
         has_room || now >= since.plus(WAIT_MAX_MS)
     }
@@ -122,7 +125,14 @@ mod tests {
     #[test]
     fn a_client_waits_only_once_for_memory_that_stays_in_use() {
         let mut admission = Admission::default();
-        let attempts = [(false, 0), (false, 1_999), (false, 2_000), (false, 2_001), (true, 2_002), (false, 2_003)];
+        let attempts = [
+            (false, 0),
+            (false, 1_999),
+            (false, 2_000),
+            (false, 2_001),
+            (true, 2_002),
+            (false, 2_003),
+        ];
         let admitted = attempts.map(|(has_room, ms)| admission.admits(has_room, Millis::new(ms)));
         assert_eq!(admitted, [false, false, true, true, true, false]);
         assert!(!admission.admits(false, Millis::new(10_000)), "this is another burst");
@@ -133,7 +143,10 @@ mod tests {
         let (mut memory, large, small) = (Memory::default(), SessionKey(0), SessionKey(1));
         memory.update(large, 0, 60);
         memory.update(small, 0, 5);
-        assert_eq!((memory.evict(80), memory.evict(80), memory.is_exhausted(80)), (Some(large), None, false));
+        assert_eq!(
+            (memory.evict(80), memory.evict(80), memory.is_exhausted(80)),
+            (Some(large), None, false)
+        );
         memory.update(small, 5, 30);
         assert_eq!((memory.evict(80), memory.is_exhausted(80)), (None, true));
         memory.update(large, 60, 0);

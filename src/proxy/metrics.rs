@@ -22,8 +22,16 @@ pub enum Rejection {
 impl Rejection {
     /// Every rejection, with its label and its explanation for the log.
     pub const ALL: [(Rejection, &str, &str); 8] = [
-        (Rejection::Connections, "max_connections", "--max-connections or the open-file limit is reached"),
-        (Rejection::AddressConnections, "max_connections_per_address", "--max-connections-per-address is reached"),
+        (
+            Rejection::Connections,
+            "max_connections",
+            "--max-connections or the open-file limit is reached",
+        ),
+        (
+            Rejection::AddressConnections,
+            "max_connections_per_address",
+            "--max-connections-per-address is reached",
+        ),
         (Rejection::Tls, "tls", "the TLS handshake failed"),
         (Rejection::Timeout, "handshake_timeout", "it sent no handshake in time"),
         (
@@ -31,9 +39,21 @@ impl Rejection {
             "request_length",
             "its handshake is invalid, or a request exceeds --max-request-bytes",
         ),
-        (Rejection::ReplyLength, "reply_length", "a reply exceeds --max-reply-bytes"),
-        (Rejection::SlowReader, "slow_reader", "it has read nothing for --send-timeout-ms"),
-        (Rejection::Memory, "memory", "it holds the most memory, and --max-buffer-bytes is reached"),
+        (
+            Rejection::ReplyLength,
+            "reply_length",
+            "a reply exceeds --max-reply-bytes",
+        ),
+        (
+            Rejection::SlowReader,
+            "slow_reader",
+            "it has read nothing for --send-timeout-ms",
+        ),
+        (
+            Rejection::Memory,
+            "memory",
+            "it holds the most memory, and --max-buffer-bytes is reached",
+        ),
     ];
 }
 
@@ -79,32 +99,76 @@ pub fn text(threads: &[Report], totals: &Totals) -> String {
     let by_thread = totals.connections_by_thread.iter().enumerate();
     let connections = by_thread.map(|(thread, count)| (label("thread", &thread.to_string()), *count as u64));
     out.family("connections", "Open client connections", connections);
-    out.single("max_connections", "The limit of client connections", totals.connections_max as u64);
-    out.single("buffer_bytes", "Memory in large client buffers", sum(&|it| it.buffer_bytes as u64));
-    out.single("max_buffer_bytes", "The limit of memory in client buffers", sum(&|it| it.buffer_bytes_max as u64));
-    out.single("connections_total", "Accepted client connections", sum(&|it| it.counters.accepted));
-    out.single("requests_total", "Frames received from clients", sum(&|it| it.stats.requests));
+    out.single(
+        "max_connections",
+        "The limit of client connections",
+        totals.connections_max as u64,
+    );
+    out.single(
+        "buffer_bytes",
+        "Memory in large client buffers",
+        sum(&|it| it.buffer_bytes as u64),
+    );
+    out.single(
+        "max_buffer_bytes",
+        "The limit of memory in client buffers",
+        sum(&|it| it.buffer_bytes_max as u64),
+    );
+    out.single(
+        "connections_total",
+        "Accepted client connections",
+        sum(&|it| it.counters.accepted),
+    );
+    out.single(
+        "requests_total",
+        "Frames received from clients",
+        sum(&|it| it.stats.requests),
+    );
     out.single(
         "four_letter_commands_total",
         "Relayed four-letter commands",
         sum(&|it| it.counters.four_letter_commands),
     );
-    let rejections = Rejection::ALL
-        .map(|(reason, name, _)| (label("reason", name), sum(&|it| it.counters.rejections[reason as usize])));
+    let rejections = Rejection::ALL.map(|(reason, name, _)| {
+        (
+            label("reason", name),
+            sum(&|it| it.counters.rejections[reason as usize]),
+        )
+    });
     out.family("rejections_total", "Clients that were refused or dropped", rejections);
-    let closes = CloseReason::ALL
-        .map(|reason| (label("reason", reason.name()), sum(&|it| it.stats.closes.get(&reason).copied().unwrap_or(0))));
-    out.family("closes_total", "Connections that were closed because their session could not continue", closes);
-    let moves = MoveCause::ALL
-        .map(|cause| (label("cause", cause.name()), sum(&|it| it.stats.moves.get(&cause).copied().unwrap_or(0))));
+    let closes = CloseReason::ALL.map(|reason| {
+        (
+            label("reason", reason.name()),
+            sum(&|it| it.stats.closes.get(&reason).copied().unwrap_or(0)),
+        )
+    });
+    out.family(
+        "closes_total",
+        "Connections that were closed because their session could not continue",
+        closes,
+    );
+    let moves = MoveCause::ALL.map(|cause| {
+        (
+            label("cause", cause.name()),
+            sum(&|it| it.stats.moves.get(&cause).copied().unwrap_or(0)),
+        )
+    });
     out.family("moves_total", "Sessions that moved to another member", moves);
     out.single(
         "recovered_writes_total",
         "Writes applied before a move and answered after it",
         sum(&|it| it.stats.recovered_writes),
     );
-    out.single("resent_requests_total", "Requests sent again after a move", sum(&|it| it.stats.resent_requests));
-    out.single("replayed_events_total", "Watch events delivered after a move", sum(&|it| it.stats.replayed_events));
+    out.single(
+        "resent_requests_total",
+        "Requests sent again after a move",
+        sum(&|it| it.stats.resent_requests),
+    );
+    out.single(
+        "replayed_events_total",
+        "Watch events delivered after a move",
+        sum(&|it| it.stats.replayed_events),
+    );
     let reloads = [("ok", totals.reloads), ("failed", totals.failed_reloads)];
     out.family(
         "reloads_total",
@@ -121,16 +185,26 @@ fn members(threads: &[Report], out: &mut Text) {
     for member in threads.iter().flat_map(|thread| &thread.members) {
         members.entry(&member.name).or_default().push(member);
     }
-    let sessions =
-        members.iter().map(|(name, views)| (label("member", name), views.iter().map(|it| it.sessions as u64).sum()));
+    let sessions = members
+        .iter()
+        .map(|(name, views)| (label("member", name), views.iter().map(|it| it.sessions as u64).sum()));
     out.family("member_sessions", "Sessions on the member", sessions);
     let statuses = members.iter().flat_map(|(name, views)| {
-        let worst = STATUSES.into_iter().find(|(status, _)| views.iter().any(|view| view.status == *status));
+        let worst = STATUSES
+            .into_iter()
+            .find(|(status, _)| views.iter().any(|view| view.status == *status));
         STATUSES.map(|status| {
-            (prometheus::labels(&[("member", *name), ("status", status.1)], ""), u64::from(worst == Some(status)))
+            (
+                prometheus::labels(&[("member", *name), ("status", status.1)], ""),
+                u64::from(worst == Some(status)),
+            )
         })
     });
-    out.family("member_status", "1 for the result of the member's health checks", statuses);
+    out.family(
+        "member_status",
+        "1 for the result of the member's health checks",
+        statuses,
+    );
 }
 
 #[derive(Default)]
@@ -143,7 +217,13 @@ impl Text {
 
     fn family(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        prometheus::write(&mut self.0, &format!("ringkeeper_proxy_{name}"), help, kind, samples.into_iter());
+        prometheus::write(
+            &mut self.0,
+            &format!("ringkeeper_proxy_{name}"),
+            help,
+            kind,
+            samples.into_iter(),
+        );
     }
 }
 

@@ -154,9 +154,16 @@ impl FromStr for Server {
     fn from_str(text: &str) -> Result<Server, String> {
         let (address, weight) = text.split_once('=').unwrap_or((text, "1"));
         if is_port_only(address.trim()) {
-            return Err(format!("expected a host and a port, as in one.example:{}", address.trim()));
+            return Err(format!(
+                "expected a host and a port, as in one.example:{}",
+                address.trim()
+            ));
         }
-        let weight = weight.trim().parse().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight));
+        let weight = weight
+            .trim()
+            .parse()
+            .ok()
+            .filter(|weight| (1..=WEIGHT_MAX).contains(weight));
         Ok(Server {
             address: address.trim().parse::<Address>().map_err(|error| error.to_string())?,
             weight: weight.ok_or_else(|| format!("expected a weight between 1 and {WEIGHT_MAX}"))?,
@@ -171,10 +178,14 @@ pub struct Flags(Vec<(String, OsString)>);
 impl Flags {
     /// Combines the flags with the configuration file, whose entries they override.
     pub(crate) fn options(&self, file: Option<&Path>) -> Result<Options, String> {
-        let Some(file) = file else { return parse(self.0.iter().map(|(_, flag)| flag)) };
+        let Some(file) = file else {
+            return parse(self.0.iter().map(|(_, flag)| flag));
+        };
         let text = user_file::read_text(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
         let folder = file.parent().unwrap_or(Path::new(""));
-        let mut all = Flags::from_toml(&text, folder).map_err(|problem| format!("{}: {problem}", file.display()))?.0;
+        let mut all = Flags::from_toml(&text, folder)
+            .map_err(|problem| format!("{}: {problem}", file.display()))?
+            .0;
         all.retain(|(name, _)| self.0.iter().all(|(given, _)| given != name));
         parse(all.iter().chain(&self.0).map(|(_, flag)| flag))
     }
@@ -186,10 +197,12 @@ impl Flags {
         for (name, value) in table {
             let find = |name: &str| command.get_arguments().find(|setting| setting.get_long() == Some(name));
             let Some(setting) = find(&name) else {
-                return Err(match find(&name.to_lowercase().replace('_', "-")).and_then(Arg::get_long) {
-                    Some(meant) => format!("unknown setting {name:?}; write {meant:?}"),
-                    None => format!("unknown setting {name:?}; `ringkeeper proxy --help` lists the settings"),
-                });
+                return Err(
+                    match find(&name.to_lowercase().replace('_', "-")).and_then(Arg::get_long) {
+                        Some(meant) => format!("unknown setting {name:?}; write {meant:?}"),
+                        None => format!("unknown setting {name:?}; `ringkeeper proxy --help` lists the settings"),
+                    },
+                );
             };
             let checked = to_flags(setting, value, folder).and_then(|words| parse(&words).map(|_| words));
             let words = checked.map_err(|problem| format!("{name}: {problem}"))?;
@@ -235,7 +248,10 @@ fn to_flags(setting: &Arg, value: Value, folder: &Path) -> Result<Vec<OsString>,
         Value::String(path) if is_file => Ok(flag(setting, folder.join(path).into())),
         Value::String(text) => Ok(flag(setting, text.into())),
         Value::Integer(number) if !is_file => Ok(flag(setting, number.to_string().into())),
-        other => Err(format!("expected a string or a whole number, but found a value of type {}", other.type_str())),
+        other => Err(format!(
+            "expected a string or a whole number, but found a value of type {}",
+            other.type_str()
+        )),
     };
     match value {
         _ if !setting.get_action().takes_values() => {
@@ -258,14 +274,19 @@ fn flag(setting: &Arg, value: OsString) -> OsString {
 
 fn parse<'a>(flags: impl IntoIterator<Item = &'a OsString>) -> Result<Options, String> {
     Options::try_parse_from(
-        [&OsString::from("proxy")].into_iter().chain(flags.into_iter().map(|flag| flag as &OsString)),
+        [&OsString::from("proxy")]
+            .into_iter()
+            .chain(flags.into_iter().map(|flag| flag as &OsString)),
     )
     .map_err(|error| match error.source() {
         Some(cause) => cause.to_string(),
         // The first paragraph has the problem, and the others describe the command line.
         None => {
             let text = error.to_string();
-            let problem = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());
+            let problem = text
+                .trim_start_matches("error: ")
+                .lines()
+                .take_while(|line| !line.is_empty());
             problem.map(str::trim).collect::<Vec<_>>().join(" ")
         }
     })
@@ -274,7 +295,11 @@ fn parse<'a>(flags: impl IntoIterator<Item = &'a OsString>) -> Result<Options, S
 /// Describes a TOML error in one line.
 fn syntax_error(text: &str, error: &toml::de::Error) -> String {
     let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-    format!("line {}: {}", before.filter(|byte| *byte == b'\n').count() + 1, error.message())
+    format!(
+        "line {}: {}",
+        before.filter(|byte| *byte == b'\n').count() + 1,
+        error.message()
+    )
 }
 
 /// Fuzz target: the entries of a configuration file that are valid one by one are also valid together.

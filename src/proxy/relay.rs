@@ -93,7 +93,12 @@ impl Relay {
     /// Creates the relay of the task that `waker` wakes. `inbox` holds the bytes that the client has sent so far.
     pub fn new(worker: Rc<Worker>, client: Connection, subject: Box<str>, inbox: ReceiveBuffer, waker: Waker) -> Relay {
         let key = worker.add_client(waker);
-        let session = Session::new(key, client.peer_addr().ip(), &mut worker.pool.borrow_mut(), worker.now());
+        let session = Session::new(
+            key,
+            client.peer_addr().ip(),
+            &mut worker.pool.borrow_mut(),
+            worker.now(),
+        );
         let (from_member, sockets) = (worker.inbox(), Sockets::new(worker, client, subject));
         Relay {
             key,
@@ -127,8 +132,21 @@ impl Relay {
 
     /// Ends the session and closes both connections.
     pub async fn close(self: Box<Self>, end: End) {
-        let Relay { key, session, sockets, mut from_client, mut from_member, held_bytes, .. } = *self;
-        let Sockets { worker, client, mut member, .. } = sockets;
+        let Relay {
+            key,
+            session,
+            sockets,
+            mut from_client,
+            mut from_member,
+            held_bytes,
+            ..
+        } = *self;
+        let Sockets {
+            worker,
+            client,
+            mut member,
+            ..
+        } = sockets;
         session.end(&mut worker.pool.borrow_mut());
         worker.perform_actions();
         let linger = Duration::from_millis(LINGER_MS.unsigned_abs());
@@ -158,7 +176,11 @@ impl Relay {
             None => {}
         }
         let mut is_busy = true;
-        let rounds = if self.sockets.worker.is_out_of_memory() { 0 } else { ROUNDS_MAX };
+        let rounds = if self.sockets.worker.is_out_of_memory() {
+            0
+        } else {
+            ROUNDS_MAX
+        };
         for _ in 0..rounds {
             match self.round(cx, now) {
                 Ok(has_progressed) => is_busy = has_progressed,
@@ -214,7 +236,9 @@ impl Relay {
                 }
             }
             Poll::Ready(Err(error)) => {
-                self.sockets.worker.log_link_error(self.sockets.member_name.as_deref().unwrap_or_default(), &error);
+                self.sockets
+                    .worker
+                    .log_link_error(self.sockets.member_name.as_deref().unwrap_or_default(), &error);
                 self.on_member_closed(now);
             }
         }
@@ -247,7 +271,11 @@ impl Relay {
                     begun => self.long_reply = begun,
                 },
                 Ok(Some(frame)) => {
-                    let mut cx = core::Context { pool: &mut worker.pool.borrow_mut(), links: &mut self.sockets, now };
+                    let mut cx = core::Context {
+                        pool: &mut worker.pool.borrow_mut(),
+                        links: &mut self.sockets,
+                        now,
+                    };
                     self.session.on_member_frame(frame.bytes(), &mut cx);
                 }
                 // Instead of a handshake, another service may answer.
@@ -290,7 +318,9 @@ impl Relay {
         if self.is_drained || self.is_inbox_full() || self.long_request.as_ref().is_some_and(|it| it.is_waiting) {
             return false;
         }
-        let Poll::Ready(received) = self.sockets.client.poll_receive(cx, &mut self.from_client) else { return false };
+        let Poll::Ready(received) = self.sockets.client.poll_receive(cx, &mut self.from_client) else {
+            return false;
+        };
         if matches!(received, Ok(0) | Err(_)) {
             self.on_drained(now);
         }
@@ -308,9 +338,15 @@ impl Relay {
         self.is_held_back = false;
         while !self.from_client.bytes().is_empty() || self.long_request.is_some() {
             let worker = Rc::clone(&self.sockets.worker);
-            let len_max =
-                if self.has_handshake { worker.config().options.max_request_bytes as usize } else { HANDSHAKE_LEN_MAX };
-            let len_max = self.session.extensions().frame_len_max(self.from_client.bytes(), len_max);
+            let len_max = if self.has_handshake {
+                worker.config().options.max_request_bytes as usize
+            } else {
+                HANDSHAKE_LEN_MAX
+            };
+            let len_max = self
+                .session
+                .extensions()
+                .frame_len_max(self.from_client.bytes(), len_max);
             let frame = if let Some(request) = &mut self.long_request {
                 if !request.fill(&mut self.from_client) {
                     break;
@@ -333,19 +369,32 @@ impl Relay {
                     }
                     Ok(proto::frame::Split::Frame { body_len }) => &self.from_client.bytes()[HEADER_LEN..][..body_len],
                     Err(_) => {
-                        worker.reject(Some(self.sockets.client.peer_addr().ip()), Rejection::RequestLength, None);
+                        worker.reject(
+                            Some(self.sockets.client.peer_addr().ip()),
+                            Rejection::RequestLength,
+                            None,
+                        );
                         self.on_drained(now);
                         break;
                     }
                 }
             };
             let has_room = self.sockets.member.pending_bytes() < OUTBOX_FULL_BYTES;
-            let mut cx = core::Context { pool: &mut worker.pool.borrow_mut(), links: &mut self.sockets, now };
+            let mut cx = core::Context {
+                pool: &mut worker.pool.borrow_mut(),
+                links: &mut self.sockets,
+                now,
+            };
             if !has_room || self.session.on_client_frame(frame, &mut cx) == Offer::Later {
                 self.is_held_back = true;
                 break;
             }
-            warnings::check_frame(&worker, self.sockets.client.peer_addr().ip(), frame, !self.has_handshake);
+            warnings::check_frame(
+                &worker,
+                self.sockets.client.peer_addr().ip(),
+                frame,
+                !self.has_handshake,
+            );
             let total_len = HEADER_LEN + frame.len();
             if self.long_request.take().is_none() {
                 self.from_client.skip(total_len);
@@ -394,8 +443,9 @@ impl Relay {
         // A timer that expires too early is kept, so that a busy client does not replace it in every round.
         self.timer.take_if(|(at, _)| *at > next);
         let worker = &self.sockets.worker;
-        let (at, sleep) =
-            self.timer.get_or_insert_with(|| (next, Box::pin(runtime::sleep_until(worker.instant(next)))));
+        let (at, sleep) = self
+            .timer
+            .get_or_insert_with(|| (next, Box::pin(runtime::sleep_until(worker.instant(next)))));
         if sleep.as_mut().poll(cx).is_pending() {
             return Ok(false);
         }
@@ -422,25 +472,41 @@ impl Relay {
         let worker = Rc::clone(&self.sockets.worker);
         handle(
             &mut self.session,
-            &mut core::Context { pool: &mut worker.pool.borrow_mut(), links: &mut self.sockets, now },
+            &mut core::Context {
+                pool: &mut worker.pool.borrow_mut(),
+                links: &mut self.sockets,
+                now,
+            },
         );
     }
 
     fn waiting_frame(&mut self) -> Option<&mut LongFrame> {
-        self.long_reply.iter_mut().map(|reply| &mut reply.rest).chain(&mut self.long_request).find(|it| it.is_waiting)
+        self.long_reply
+            .iter_mut()
+            .map(|reply| &mut reply.rest)
+            .chain(&mut self.long_request)
+            .find(|it| it.is_waiting)
     }
 
     /// Returns whether a frame has stopped waiting for memory.
     fn admit_large_frame(&mut self, now: Millis) -> bool {
         self.waiting_frame().is_some()
-            && self.admission.admits(self.sockets.worker.has_room(self.held_bytes), now)
-            && self.waiting_frame().is_some_and(|frame| std::mem::take(&mut frame.is_waiting))
+            && self
+                .admission
+                .admits(self.sockets.worker.has_room(self.held_bytes), now)
+            && self
+                .waiting_frame()
+                .is_some_and(|frame| std::mem::take(&mut frame.is_waiting))
     }
 
     fn count_memory(&mut self) {
         let outboxes = [Some(&self.sockets.client), self.sockets.member.connection()];
         let outbox_bytes: usize = outboxes.into_iter().flatten().map(|it| it.outbox().held_bytes()).sum();
-        let long_frames = self.long_reply.iter().map(|reply| &reply.rest).chain(&self.long_request);
+        let long_frames = self
+            .long_reply
+            .iter()
+            .map(|reply| &reply.rest)
+            .chain(&self.long_request);
         let long_bytes: usize = long_frames.map(LongFrame::held_bytes).sum();
         let inbox_bytes = self.from_client.held_bytes() + self.from_member.held_bytes() + long_bytes;
         let held_bytes = memory::counted(outbox_bytes + inbox_bytes + self.session.unanswered_bytes());

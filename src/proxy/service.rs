@@ -87,7 +87,11 @@ impl Proxy {
             failed_reloads: 0.into(),
             is_stopping: false.into(),
         });
-        let proxy = Proxy { config: Arc::new(config), shared, threads: Vec::new() };
+        let proxy = Proxy {
+            config: Arc::new(config),
+            shared,
+            threads: Vec::new(),
+        };
         proxy.publish_limit();
         let thread = |(index, mailbox)| ProxyThread {
             index,
@@ -101,7 +105,13 @@ impl Proxy {
 
     /// Returns the totals of each thread, or nothing once the proxy stops.
     pub async fn stats(&self) -> Vec<Stats> {
-        self.shared.reports().await.into_iter().flatten().map(|report| report.stats).collect()
+        self.shared
+            .reports()
+            .await
+            .into_iter()
+            .flatten()
+            .map(|report| report.stats)
+            .collect()
     }
 
     /// Reads the configuration file and the certificates again. If that fails, the old ones stay in use. Either outcome is
@@ -114,7 +124,9 @@ impl Proxy {
                 return tracing::error!("cannot reload the configuration, so the old settings stay in use: {problem}");
             }
         };
-        ignored.iter().for_each(|name| tracing::warn!("the new value of {name} takes effect after a restart"));
+        ignored
+            .iter()
+            .for_each(|name| tracing::warn!("the new value of {name} takes effect after a restart"));
         self.config = Arc::new(config);
         self.publish_limit();
         for thread in &self.shared.threads {
@@ -158,8 +170,11 @@ impl Proxy {
             }
         };
         let spawned = thread::Builder::new().name(name).spawn(body);
-        self.threads.push(spawned.map_err(|error| format!("cannot start a thread: {error}"))?);
-        outcome.recv().unwrap_or_else(|_| Err("a thread failed while it started".to_owned()))
+        self.threads
+            .push(spawned.map_err(|error| format!("cannot start a thread: {error}"))?);
+        outcome
+            .recv()
+            .unwrap_or_else(|_| Err("a thread failed while it started".to_owned()))
     }
 }
 
@@ -169,12 +184,24 @@ impl ProxyThread {
     /// # Errors
     /// A port cannot be opened.
     pub async fn run(self, on_started: impl FnOnce()) -> Result<(), String> {
-        let ProxyThread { index, config, shared, mailbox } = self;
+        let ProxyThread {
+            index,
+            config,
+            shared,
+            mailbox,
+        } = self;
         let worker = Worker::new(config, shared.threads.len());
-        let listeners =
-            if index == 0 { event_loop::listen(&worker, &shared.admission, &shared.threads)? } else { Vec::new() };
-        let _capacity_check = (index == 0)
-            .then(|| runtime::spawn(warnings::watch_capacity(Rc::clone(&worker), Arc::clone(&shared.admission))));
+        let listeners = if index == 0 {
+            event_loop::listen(&worker, &shared.admission, &shared.threads)?
+        } else {
+            Vec::new()
+        };
+        let _capacity_check = (index == 0).then(|| {
+            runtime::spawn(warnings::watch_capacity(
+                Rc::clone(&worker),
+                Arc::clone(&shared.admission),
+            ))
+        });
         on_started();
         event_loop::run(worker, mailbox).await;
         for listener in listeners {

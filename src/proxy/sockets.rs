@@ -49,7 +49,11 @@ impl Sockets {
 
     /// Returns the number of bytes that wait for a client which can still receive them.
     pub fn unsent_to_client(&self) -> usize {
-        if self.is_client_broken { 0 } else { self.client.pending_bytes() }
+        if self.is_client_broken {
+            0
+        } else {
+            self.client.pending_bytes()
+        }
     }
 }
 
@@ -79,5 +83,8 @@ impl Links for Sockets {
 /// to ignore the proxy's own certificate.
 pub fn header(client: &Connection, subject: &str) -> Header {
     let peer = client.peer_addr();
-    Header { addresses: Some((peer, client.local_addr().unwrap_or(peer))), subject: Some(subject.to_owned()) }
+    Header {
+        addresses: Some((peer, client.local_addr().unwrap_or(peer))),
+        subject: Some(subject.to_owned()),
+    }
 }

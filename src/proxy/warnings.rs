@@ -23,7 +23,10 @@ const PATH_OFFSET: usize = 12;
 /// Warns if a client's frame shows that the client is a proxy, or that it may bypass this one.
 pub fn check_frame(worker: &Worker, client: IpAddr, frame: &[u8], is_handshake: bool) {
     if is_handshake && ProxyHello::find(frame).is_some() {
-        worker.warn(client, "refusing a client that is a proxy itself; list the members in its --server");
+        worker.warn(
+            client,
+            "refusing a client that is a proxy itself; list the members in its --server",
+        );
     } else if watches_config(frame) && worker.membership.borrow().has_client_addresses() {
         worker.warn(
             client,
@@ -39,12 +42,18 @@ pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
     loop {
         runtime::sleep(CAPACITY_CHECK_INTERVAL).await;
         let (by_thread, mode) = (admission.by_thread(), worker.config().options.proxy_protocol);
-        let capacity = worker.pool.borrow().capacity(by_thread.len(), mode == ProxyProtocol::Auto);
-        let Some(capacity) = capacity.filter(|_| mode != ProxyProtocol::Always) else { continue };
+        let capacity = worker
+            .pool
+            .borrow()
+            .capacity(by_thread.len(), mode == ProxyProtocol::Auto);
+        let Some(capacity) = capacity.filter(|_| mode != ProxyProtocol::Always) else {
+            continue;
+        };
         let (clients, safe_clients) = (by_thread.iter().sum::<usize>(), capacity.after_failure);
         let usage = Usage::of(clients, capacity);
-        let is_news =
-            previous.replace((usage, safe_clients)).is_none_or(|(was, safe)| usage > was || safe != safe_clients);
+        let is_news = previous
+            .replace((usage, safe_clients))
+            .is_none_or(|(was, safe)| usage > was || safe != safe_clients);
         if is_news && throttle.on_failed(&safe_clients.to_string(), usage.consequence(), worker.now()) {
             tracing::warn!(
                 clients,

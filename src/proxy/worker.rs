@@ -119,7 +119,9 @@ impl Worker {
     /// Starts to connect to a member.
     pub fn link(self: &Rc<Self>, target: Target, header: Header) -> Link {
         let (worker, config) = (Rc::clone(self), Arc::clone(&self.config()));
-        Link::new(Box::pin(async move { worker.dialer.dial(&config, &target, &header).await }))
+        Link::new(Box::pin(
+            async move { worker.dialer.dial(&config, &target, &header).await },
+        ))
     }
 
     pub fn report(&self) -> Report {
@@ -137,9 +139,16 @@ impl Worker {
     /// Counts a rejection, and logs it unless the same one was logged recently.
     pub fn reject(&self, client: Option<IpAddr>, rejection: Rejection, cause: Option<&str>) {
         self.counters.borrow_mut().rejections[rejection as usize] += 1;
-        let (client, (_, _, reason)) = (client.map(|client| client.to_string()), Rejection::ALL[rejection as usize]);
+        let (client, (_, _, reason)) = (
+            client.map(|client| client.to_string()),
+            Rejection::ALL[rejection as usize],
+        );
         let key = cause.unwrap_or(reason);
-        if self.client_log.borrow_mut().on_failed(client.as_deref().unwrap_or_default(), key, self.now()) {
+        if self
+            .client_log
+            .borrow_mut()
+            .on_failed(client.as_deref().unwrap_or_default(), key, self.now())
+        {
             tracing::warn!(client, cause, "closing a client's connection: {reason}");
         }
     }
@@ -154,7 +163,10 @@ impl Worker {
 
     /// Logs why a connection to a member failed, unless the member simply closed it or this was logged recently.
     pub fn log_link_error(&self, member: &str, error: &io::Error) {
-        if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
+        if matches!(
+            error.kind(),
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+        ) {
             return;
         }
         let tls_error = error.get_ref().and_then(|error| error.downcast_ref());
@@ -201,7 +213,14 @@ impl Worker {
 
     /// Completes when a client is evicted. Only that client's task is woken for it.
     pub async fn evicted(&self, key: SessionKey) {
-        poll_fn(|_| if self.take_notice(key) == Some(Notice::Evicted) { Poll::Ready(()) } else { Poll::Pending }).await;
+        poll_fn(|_| {
+            if self.take_notice(key) == Some(Notice::Evicted) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
     }
 
     pub fn buffer_bytes_max(&self) -> usize {
@@ -224,8 +243,23 @@ impl Worker {
             let mut checks = self.checks.borrow_mut();
             match action {
                 Action::Connect(name) => {
-                    let target = Target { name: Rc::clone(&name), proxy_protocol_port: None };
-                    checks.insert(name, (self.link(target, Header { addresses: None, subject: None }), self.inbox()));
+                    let target = Target {
+                        name: Rc::clone(&name),
+                        proxy_protocol_port: None,
+                    };
+                    checks.insert(
+                        name,
+                        (
+                            self.link(
+                                target,
+                                Header {
+                                    addresses: None,
+                                    subject: None,
+                                },
+                            ),
+                            self.inbox(),
+                        ),
+                    );
                     self.checker.borrow().wake_by_ref();
                 }
                 Action::Send(name, frame) => {
@@ -253,7 +287,9 @@ impl Worker {
 
     /// Returns whether anything has happened on a health connection.
     fn poll_check(self: &Rc<Self>, name: &str, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(received) = self.poll_check_frame(name, cx) else { return false };
+        let Poll::Ready(received) = self.poll_check_frame(name, cx) else {
+            return false;
+        };
         match received {
             Ok(None) => {}
             Ok(Some(frame)) => self.pool.borrow_mut().on_check_frame(name, &frame, self.now()),
@@ -271,14 +307,16 @@ impl Worker {
     /// the connection after each.
     fn poll_check_frame(&self, name: &str, cx: &mut Context<'_>) -> Poll<io::Result<Option<Vec<u8>>>> {
         let mut checks = self.checks.borrow_mut();
-        let Some((link, inbox)) = checks.get_mut(name) else { return Poll::Pending };
+        let Some((link, inbox)) = checks.get_mut(name) else {
+            return Poll::Pending;
+        };
         link.flush(cx);
         match inbox.next_frame(CHECK_FRAME_LEN_MAX) {
             Ok(Some(frame)) => Poll::Ready(Ok(Some(frame.bytes().to_vec()))),
             Ok(None) => link.poll_event(cx, inbox).map_ok(|_| None),
-            Err(_) => {
-                Poll::Ready(Err(io::Error::other("it does not speak ZooKeeper's protocol; check its port and --tls")))
-            }
+            Err(_) => Poll::Ready(Err(io::Error::other(
+                "it does not speak ZooKeeper's protocol; check its port and --tls",
+            ))),
         }
     }
 }

@@ -58,7 +58,9 @@ fn draw() -> Result<u64, getrandom::Error> {
 
 fn bits_from_clock() -> u64 {
     let mut hasher = DefaultHasher::new();
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let now = SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
     hasher.write_u128(now.as_nanos());
     hasher.write_u32(std::process::id());
     hasher.finish()
@@ -72,7 +74,10 @@ mod tests {
     #[test]
     fn a_nonce_fails_if_the_kernel_refuses() {
         let error = nonce_from(|| Err(getrandom::Error::UNSUPPORTED)).unwrap_err();
-        assert!(error.to_string().contains("allow the getrandom(2) system call"), "{error}");
+        assert!(
+            error.to_string().contains("allow the getrandom(2) system call"),
+            "{error}"
+        );
         assert_eq!(nonce().unwrap().len(), 48);
         assert_ne!(nonce().unwrap(), nonce().unwrap());
     }

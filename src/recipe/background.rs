@@ -37,7 +37,10 @@ impl<T: Send + 'static> Background<T> {
         task: impl FnOnce(Arc<Shared<T>>) -> F,
         cleanup: impl Future<Output = ()> + Send + 'static,
     ) -> Background<T> {
-        let shared = Arc::new(Shared { state: Mutex::new((state, None)), changed: Event::new() });
+        let shared = Arc::new(Shared {
+            state: Mutex::new((state, None)),
+            changed: Event::new(),
+        });
         let [(wanted, is_wanted), (is_running, running)] = [(); 2].map(|()| bounded(1));
         let (task, reported) = (Box::pin(task(shared.clone())), shared.clone());
         client.spawn(async move {
@@ -50,7 +53,12 @@ impl<T: Send + 'static> Background<T> {
             cleanup.await;
             drop(is_running);
         });
-        Background { shared, wanted, running, client: client.clone() }
+        Background {
+            shared,
+            wanted,
+            running,
+            client: client.clone(),
+        }
     }
 
     pub fn client(&self) -> &Client {

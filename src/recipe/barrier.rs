@@ -36,7 +36,10 @@ const READY: &str = "ready";
 /// If the server rejects a request.
 pub async fn close(client: &Client, path: &str) -> Result<(), ClientError> {
     validate(path)?;
-    client.ensure(path, CreateMode::Persistent).await.inspect(|()| client.note_created(path))
+    client
+        .ensure(path, CreateMode::Persistent)
+        .await
+        .inspect(|()| client.note_created(path))
 }
 
 /// Opens a barrier, which releases all waiters.
@@ -97,7 +100,12 @@ enum WaitOutcome {
 impl DoubleBarrier {
     /// Creates a handle for a barrier with `members` participants.
     pub fn new(client: &Client, path: &str, members: u32, owner: &str) -> DoubleBarrier {
-        DoubleBarrier { client: client.clone(), path: path.to_owned(), members, owner: owner.to_owned() }
+        DoubleBarrier {
+            client: client.clone(),
+            path: path.to_owned(),
+            members,
+            owner: owner.to_owned(),
+        }
     }
 
     fn ready(&self) -> String {
@@ -140,7 +148,10 @@ impl DoubleBarrier {
                 let arrived = *arrival.czxid.get_or_insert(place.token());
                 // A `ready` that was created before we arrived belongs to an earlier group.
                 let saw_ready = opened.into_iter().chain(creations()).any(|zxid| arrived < zxid);
-                match self.wait_for_group(place.session(), arrived, saw_ready, &creations, deadline).await? {
+                match self
+                    .wait_for_group(place.session(), arrived, saw_ready, &creations, deadline)
+                    .await?
+                {
                     WaitOutcome::Admitted => {
                         arrival.cleanup.disarm();
                         return Ok(Some(place));
@@ -222,7 +233,11 @@ impl DoubleBarrier {
 
     fn new_arrival(&self) -> Arrival {
         let path = child(&self.path, &uuid([self.client.random(), self.client.random()]));
-        Arrival { cleanup: Cleanup::remove_in_any_session(&self.client, &path), path, czxid: None }
+        Arrival {
+            cleanup: Cleanup::remove_in_any_session(&self.client, &path),
+            path,
+            czxid: None,
+        }
     }
 
     /// Deletes a participant's znode. If its session was given up, the next session does that in the background.
@@ -267,7 +282,11 @@ impl DoubleBarrier {
                 (_, []) => return Ok(()),
                 (Some(_), [_]) => {
                     // The multi fails if a kazoo client left first and already deleted `ready`.
-                    if client.multi(vec![delete(place.paths()[0].as_str()), delete(self.ready())]).await.is_err() {
+                    if client
+                        .multi(vec![delete(place.paths()[0].as_str()), delete(self.ready())])
+                        .await
+                        .is_err()
+                    {
                         self.withdraw(place).await;
                     }
                     return Ok(());

@@ -73,7 +73,10 @@ impl Cache {
     /// If `root` is invalid or cannot be read, the client is closed, or its retry policy gives up.
     pub async fn start(client: &Client, root: &str, depth: Depth) -> Result<Cache, ClientError> {
         validate(root)?;
-        let snapshot = Arc::new(Snapshot { path: root.to_owned(), ..Snapshot::default() });
+        let snapshot = Arc::new(Snapshot {
+            path: root.to_owned(),
+            ..Snapshot::default()
+        });
         let (background, root) = (client.for_background().retrying(), root.to_owned());
         let task = |shared: Arc<Shared<Contents>>| async move {
             let is_loaded = || shared.read(|contents| contents.is_loaded);
@@ -93,8 +96,17 @@ impl Cache {
             }
             Err(error)
         };
-        let task = Background::spawn(client, Contents { snapshot, ..Contents::default() }, task, async {});
-        task.when(|contents| contents.is_loaded.then(|| contents.take_changes())).await?;
+        let task = Background::spawn(
+            client,
+            Contents {
+                snapshot,
+                ..Contents::default()
+            },
+            task,
+            async {},
+        );
+        task.when(|contents| contents.is_loaded.then(|| contents.take_changes()))
+            .await?;
         Ok(Cache(task))
     }
 
@@ -175,8 +187,13 @@ impl Snapshot {
     /// # Errors
     /// `NoAuth`, with the path of the first such znode.
     pub fn check_access(&self) -> Result<(), ClientError> {
-        let Some(below) = self.denied.first() else { return Ok(()) };
-        Err(ClientError::refused(Code::NoAuth.to_i32(), &absolute(&self.path, below)))
+        let Some(below) = self.denied.first() else {
+            return Ok(());
+        };
+        Err(ClientError::refused(
+            Code::NoAuth.to_i32(),
+            &absolute(&self.path, below),
+        ))
     }
 
     pub(crate) fn path(&self) -> &str {
@@ -184,7 +201,11 @@ impl Snapshot {
     }
 
     fn check_root_access(&self) -> Result<(), ClientError> {
-        if self.denied.contains("") { self.check_access() } else { Ok(()) }
+        if self.denied.contains("") {
+            self.check_access()
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -215,7 +236,12 @@ async fn follow(
             if matches!(batch.znodes.get(""), Some(ZnodeState::Denied)) && !shared.read(|contents| contents.is_loaded) {
                 return Err(ClientError::refused(Code::NoAuth.to_i32(), root));
             }
-            tracing::debug!(path = root, znodes = batch.znodes.len(), full = batch.is_full, "updated the cache");
+            tracing::debug!(
+                path = root,
+                znodes = batch.znodes.len(),
+                full = batch.is_full,
+                "updated the cache"
+            );
             shared.update(|contents| contents.apply(batch));
         }
         shared.update(|contents| contents.syncs_done = syncs);
@@ -236,11 +262,22 @@ fn is_oversized(error: &ClientError) -> bool {
 
 /// Converts a path that is relative to `root`, whose own relative path is empty.
 fn absolute(root: &str, below: &str) -> String {
-    if below.is_empty() { root.to_owned() } else { child(root, below) }
+    if below.is_empty() {
+        root.to_owned()
+    } else {
+        child(root, below)
+    }
 }
 
 impl Contents {
-    fn apply(&mut self, Batch { mut znodes, is_full, is_consistent }: Batch) {
+    fn apply(
+        &mut self,
+        Batch {
+            mut znodes,
+            is_full,
+            is_consistent,
+        }: Batch,
+    ) {
         let snapshot = Arc::make_mut(&mut self.snapshot);
         if is_full {
             for path in snapshot.view.0.keys().chain(&snapshot.denied) {
@@ -275,7 +312,11 @@ impl Contents {
 
     /// Returns the result of the call of [`Cache::sync`] with this number, once there is one.
     fn sync_outcome(&self, number: u64) -> Option<Result<(), ClientError>> {
-        if self.syncs_done >= number { Some(Ok(())) } else { self.stall.clone().map(Err) }
+        if self.syncs_done >= number {
+            Some(Ok(()))
+        } else {
+            self.stall.clone().map(Err)
+        }
     }
 
     /// Returns the next result of [`Cache::changed`], once there is one.
@@ -310,8 +351,17 @@ mod tests {
     #[test]
     fn znodes_that_come_and_go_unreported_use_no_memory() {
         let mut contents = Contents::default();
-        for state in [ZnodeState::Present(Znode { data: Vec::new(), stat: Stat::default() }), ZnodeState::Absent] {
-            contents.apply(Batch { znodes: [("a".to_owned(), state)].into(), ..Batch::default() });
+        for state in [
+            ZnodeState::Present(Znode {
+                data: Vec::new(),
+                stat: Stat::default(),
+            }),
+            ZnodeState::Absent,
+        ] {
+            contents.apply(Batch {
+                znodes: [("a".to_owned(), state)].into(),
+                ..Batch::default()
+            });
         }
         assert!(contents.reported.is_empty());
     }

@@ -42,7 +42,10 @@ pub async fn read(client: &Client, root: &str, watch: bool) -> Result<Settings, 
 /// # Errors
 /// The same as [`text`].
 pub fn decode(settings: &RawSettings) -> Result<Settings, String> {
-    settings.iter().map(|(key, value)| Ok((key.clone(), text(key, value)?.to_owned()))).collect()
+    settings
+        .iter()
+        .map(|(key, value)| Ok((key.clone(), text(key, value)?.to_owned())))
+        .collect()
 }
 
 /// Decodes the value of the setting `key`.
@@ -79,12 +82,19 @@ pub async fn read_raw(client: &Client, root: &str, watch: bool) -> Result<RawSet
 /// If a setting may not be read, or the snapshot is not consistent. The cache reports a change when it is again.
 pub fn from_snapshot(snapshot: &Snapshot) -> Result<RawSettings, ClientError> {
     snapshot.check_access()?;
-    if snapshot.is_consistent() { Ok(settings(snapshot.view())) } else { Err(unstable(snapshot.path(), ROUNDS_MAX)) }
+    if snapshot.is_consistent() {
+        Ok(settings(snapshot.view()))
+    } else {
+        Err(unstable(snapshot.path(), ROUNDS_MAX))
+    }
 }
 
 fn unstable(root: &str, reads: usize) -> ClientError {
     let problem = format!("the settings changed during each of {reads} reads");
-    ClientError::invalid_data(root, format!("{problem}; move znodes that change constantly to another path"))
+    ClientError::invalid_data(
+        root,
+        format!("{problem}; move znodes that change constantly to another path"),
+    )
 }
 
 fn settings(view: &View) -> RawSettings {
@@ -102,7 +112,10 @@ fn is_setting(view: &View, path: &str, node: &Znode) -> bool {
 
 fn has_children(view: &View, path: &str) -> bool {
     let first = format!("{path}/");
-    view.0.range(first.clone()..).next().is_some_and(|(next, _)| next.starts_with(&first))
+    view.0
+        .range(first.clone()..)
+        .next()
+        .is_some_and(|(next, _)| next.starts_with(&first))
 }
 
 /// Atomically sets the `wanted` settings, and then removes the `unwanted` ones.
@@ -123,7 +136,12 @@ pub async fn write(
     for _ in 0..ATTEMPTS_MAX {
         client.sync(root).await?;
         let view = View::read(client, root, Depth::All, false).await?;
-        let mut plan = Plan { client, root, view, ops: Vec::new() };
+        let mut plan = Plan {
+            client,
+            root,
+            view,
+            ops: Vec::new(),
+        };
         plan.set(wanted);
         plan.unset(unwanted);
         if plan.ops.is_empty() {
@@ -131,12 +149,18 @@ pub async fn write(
         }
         // The root appears together with its first settings, so that no reader sees it empty.
         if client.exists(root, false).await?.is_none() {
-            plan.ops.insert(0, client.create_op(root.to_owned(), &[], CreateMode::Persistent));
+            plan.ops
+                .insert(0, client.create_op(root.to_owned(), &[], CreateMode::Persistent));
         }
         match client.multi(plan.ops).await {
             Ok(_) => return Ok(()),
             Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                client.ensure(root.rsplit_once('/').map_or("", |(parent, _)| parent), CreateMode::Persistent).await?;
+                client
+                    .ensure(
+                        root.rsplit_once('/').map_or("", |(parent, _)| parent),
+                        CreateMode::Persistent,
+                    )
+                    .await?;
             }
             Err(MultiError::Refused { code, .. }) if CONFLICTS.map(Code::to_i32).contains(&code) => {}
             Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, root)),
@@ -145,7 +169,10 @@ pub async fn write(
         }
     }
     let problem = format!("{ATTEMPTS_MAX} attempts were lost or conflicted with other writes");
-    Err(ClientError::invalid_data(root, format!("{problem}; check the settings, and try again")))
+    Err(ClientError::invalid_data(
+        root,
+        format!("{problem}; check the settings, and try again"),
+    ))
 }
 
 /// The operations of one write.
@@ -177,7 +204,11 @@ impl<'a> Plan<'a> {
     }
 
     fn unset(&mut self, unwanted: &[String]) {
-        for path in unwanted.iter().flat_map(|key| self.paths_of(key)).collect::<BTreeSet<_>>() {
+        for path in unwanted
+            .iter()
+            .flat_map(|key| self.paths_of(key))
+            .collect::<BTreeSet<_>>()
+        {
             // Parents sort first, so one that is cleared here is deleted with its last child.
             if has_children(&self.view, &path) {
                 self.put(&path, &[]);
@@ -198,28 +229,50 @@ impl<'a> Plan<'a> {
     /// Returns the znodes that hold the setting `key`. There are several if both layouts were used for it.
     fn paths_of(&self, key: &str) -> Vec<String> {
         let first = key.split('.').next().unwrap_or(key);
-        let near = self.view.0.range(first.to_owned()..).take_while(|(path, _)| path.starts_with(first));
+        let near = self
+            .view
+            .0
+            .range(first.to_owned()..)
+            .take_while(|(path, _)| path.starts_with(first));
         let holds =
             |path: &str, node| path.len() == key.len() && key_of(path) == key && is_setting(&self.view, path, node);
-        near.filter(|(path, node)| holds(path, node)).map(|(path, _)| path.clone()).collect()
+        near.filter(|(path, node)| holds(path, node))
+            .map(|(path, _)| path.clone())
+            .collect()
     }
 
     fn put(&mut self, below: &str, data: &'a [u8]) {
         let path = child(self.root, below);
-        let stat = Stat { version: ANY_VERSION, ..Stat::default() };
-        self.ops.push(match self.view.0.insert(below.to_owned(), Znode { data: data.to_vec(), stat }) {
-            Some(_) => {
-                MultiOp::SetData(SetDataRequest { path: Some(path.into()), data: Some(data), version: ANY_VERSION })
-            }
-            None => self.client.create_op(path, data, CreateMode::Persistent),
-        });
+        let stat = Stat {
+            version: ANY_VERSION,
+            ..Stat::default()
+        };
+        self.ops.push(
+            match self.view.0.insert(
+                below.to_owned(),
+                Znode {
+                    data: data.to_vec(),
+                    stat,
+                },
+            ) {
+                Some(_) => MultiOp::SetData(SetDataRequest {
+                    path: Some(path.into()),
+                    data: Some(data),
+                    version: ANY_VERSION,
+                }),
+                None => self.client.create_op(path, data, CreateMode::Persistent),
+            },
+        );
     }
 
     /// Deletes a znode, unless another client has given it a value since it was read.
     fn delete(&mut self, below: &str) {
         let Some(node) = self.view.0.remove(below) else { return };
         let path = child(self.root, below);
-        self.ops.push(MultiOp::Delete(DeleteRequest { path: Some(path.into()), version: node.stat.version }));
+        self.ops.push(MultiOp::Delete(DeleteRequest {
+            path: Some(path.into()),
+            version: node.stat.version,
+        }));
     }
 }
 
@@ -229,10 +282,34 @@ mod tests {
 
     #[test]
     fn a_tree_is_read_as_spring_reads_it() {
-        let node = |data: &str| Znode { data: data.as_bytes().to_vec(), stat: Stat::default() };
-        let nodes = [("db", ""), ("db/url", "x"), ("db/user", ""), ("db.x", "dotted"), ("log", "info"), ("log/a", "b")];
-        let view = View(nodes.iter().map(|(path, data)| ((*path).to_owned(), node(data))).collect());
-        let expected = [("db.url", "x"), ("db.user", ""), ("db.x", "dotted"), ("log", "info"), ("log.a", "b")];
-        assert_eq!(settings(&view), expected.map(|(key, value)| (key.to_owned(), value.into())).into());
+        let node = |data: &str| Znode {
+            data: data.as_bytes().to_vec(),
+            stat: Stat::default(),
+        };
+        let nodes = [
+            ("db", ""),
+            ("db/url", "x"),
+            ("db/user", ""),
+            ("db.x", "dotted"),
+            ("log", "info"),
+            ("log/a", "b"),
+        ];
+        let view = View(
+            nodes
+                .iter()
+                .map(|(path, data)| ((*path).to_owned(), node(data)))
+                .collect(),
+        );
+        let expected = [
+            ("db.url", "x"),
+            ("db.user", ""),
+            ("db.x", "dotted"),
+            ("log", "info"),
+            ("log.a", "b"),
+        ];
+        assert_eq!(
+            settings(&view),
+            expected.map(|(key, value)| (key.to_owned(), value.into())).into()
+        );
     }
 }

@@ -60,7 +60,9 @@ impl Form {
         let long = || data.try_into().ok().map(i64::from_be_bytes);
         let all = [(Form::Text, text()), (Form::Int, int()), (Form::Long, long())];
         let mut possible = all.into_iter().filter(|(one, _)| form.is_none_or(|form| form == *one));
-        possible.find_map(|(form, value)| Some((value?, form))).ok_or(FormError::None)
+        possible
+            .find_map(|(form, value)| Some((value?, form)))
+            .ok_or(FormError::None)
     }
 
     /// Encodes a number, or returns `None` if it does not fit.
@@ -89,7 +91,12 @@ pub struct Counter {
 impl Counter {
     /// Creates a handle for the counter at `path`. `form` selects the encoding if the data is ambiguous.
     pub fn new(client: &Client, path: &str, form: Option<Form>) -> Counter {
-        Counter { client: client.clone(), path: path.to_owned(), form, once: ExactlyOnce::new(client, path) }
+        Counter {
+            client: client.clone(),
+            path: path.to_owned(),
+            form,
+            once: ExactlyOnce::new(client, path),
+        }
     }
 
     /// Returns the value, its encoding and the znode's version. A missing znode has the value 0 and no version.
@@ -123,7 +130,10 @@ impl Counter {
             let (value, form, version) = self.read().await?;
             let next = change(value).and_then(|next| Some((next, form.write(next)?)));
             let (next, data) = next.ok_or_else(|| {
-                ClientError::invalid_data(&self.path, format!("the counter is {value}, and the update would overflow"))
+                ClientError::invalid_data(
+                    &self.path,
+                    format!("the counter is {value}, and the update would overflow"),
+                )
             })?;
             let op = match version {
                 Some(version) => set(&self.path, &data, version),

@@ -47,7 +47,11 @@ pub async fn participants(client: &Client, path: &str) -> Result<Vec<Participant
 /// # Errors
 /// If the server rejects a request.
 pub async fn candidates(client: &Client, path: &str) -> Result<Vec<String>, ClientError> {
-    Ok(participants(client, path).await?.into_iter().map(|candidate| candidate.owner).collect())
+    Ok(participants(client, path)
+        .await?
+        .into_iter()
+        .map(|candidate| candidate.owner)
+        .collect())
 }
 
 impl Participant {
@@ -65,12 +69,20 @@ impl Participant {
 }
 
 fn in_order(view: &View) -> Vec<Participant> {
-    let mut contenders: Vec<_> = view.0.iter().filter_map(|(name, node)| Some((Contender::of(name)?, node))).collect();
+    let mut contenders: Vec<_> = view
+        .0
+        .iter()
+        .filter_map(|(name, node)| Some((Contender::of(name)?, node)))
+        .collect();
     contenders.sort_unstable_by_key(|(contender, _)| *contender);
     // A Ringkeeper participant has several znodes, created in one transaction. List it only once.
     let mut transactions = HashSet::new();
     contenders.retain(|(_, node)| transactions.insert(node.stat.czxid));
-    let holders = contenders.iter().take_while(|(contender, _)| contender.is_reader()).count().max(1);
+    let holders = contenders
+        .iter()
+        .take_while(|(contender, _)| contender.is_reader())
+        .count()
+        .max(1);
     let participants = contenders
         .into_iter()
         .enumerate()
@@ -86,7 +98,13 @@ mod tests {
 
     #[test]
     fn a_candidate_counts_once() {
-        let node = |czxid, data: &str| Znode { data: data.into(), stat: Stat { czxid, ..Stat::default() } };
+        let node = |czxid, data: &str| Znode {
+            data: data.into(),
+            stat: Stat {
+                czxid,
+                ..Stat::default()
+            },
+        };
         let nodes = [
             ("b__lock__0000000004", node(9, "kazoo")),
             ("_c_x-latch-0000000002", node(7, "ours")),
@@ -94,7 +112,10 @@ mod tests {
             ("config", node(1, "")),
         ];
         let view = View(nodes.into_iter().map(|(name, node)| (name.to_owned(), node)).collect());
-        let listed: Vec<_> = in_order(&view).into_iter().map(|one| (one.owner, one.is_holder)).collect();
+        let listed: Vec<_> = in_order(&view)
+            .into_iter()
+            .map(|one| (one.owner, one.is_holder))
+            .collect();
         assert_eq!(listed, [("ours".into(), true), ("kazoo".into(), false)]);
     }
 }

@@ -46,7 +46,10 @@ impl Cleanup {
         let (background, path) = (client.for_background(), path.to_owned());
         // If the delete fails, the znode stays until the server expires its session.
         let task = Box::pin(async move { drop(background.remove(&path).await) });
-        Cleanup { client: client.clone(), task: Some(task) }
+        Cleanup {
+            client: client.clone(),
+            task: Some(task),
+        }
     }
 
     pub fn disarm(mut self) {
@@ -63,7 +66,10 @@ impl Drop for Cleanup {
 /// Returns the sequence number at the end of a sequential znode's name.
 pub fn sequence_number(name: &str) -> Option<i64> {
     let digits = name.get(name.len().checked_sub(DIGITS)?..)?;
-    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
+    digits
+        .bytes()
+        .all(|byte| byte.is_ascii_digit())
+        .then(|| digits.parse().ok())?
 }
 
 /// A random name prefix, by which the creator can find its znode after a lost reply.
@@ -87,7 +93,13 @@ impl Id {
 /// Formats 128 random bits as a version 4 UUID.
 pub fn uuid([high, low]: [u64; 2]) -> String {
     let (high, low) = (high & !0xf000 | 0x4000, low & !(0b11 << 62) | 0b10 << 62);
-    let (a, b, c, d, e) = (high >> 32, high >> 16 & 0xffff, high & 0xffff, low >> 48, low & 0xffff_ffff_ffff);
+    let (a, b, c, d, e) = (
+        high >> 32,
+        high >> 16 & 0xffff,
+        high & 0xffff,
+        low >> 48,
+        low & 0xffff_ffff_ffff,
+    );
     format!("{a:08x}-{b:04x}-{c:04x}-{d:04x}-{e:012x}")
 }
 
@@ -111,9 +123,17 @@ impl Ephemerals {
         let session = client.connected().await?;
         let id = Id::new(client);
         let prefixes: Vec<String> = endings.iter().map(|ending| child(dir, &id.prefix(ending))).collect();
-        let none = Ephemerals { client: client.for_background(), paths: Vec::new(), czxid: 0, session };
+        let none = Ephemerals {
+            client: client.for_background(),
+            paths: Vec::new(),
+            czxid: 0,
+            session,
+        };
         let task = Box::pin(none.remove_found(dir.to_owned(), prefixes.clone()));
-        let cleanup = Cleanup { client: client.clone(), task: Some(task) };
+        let cleanup = Cleanup {
+            client: client.clone(),
+            task: Some(task),
+        };
         let created = Ephemerals::create_sequential(client, session, dir, &prefixes, data).await?;
         cleanup.disarm();
         Ok(created)
@@ -126,13 +146,25 @@ impl Ephemerals {
         prefixes: &[String],
         data: &[u8],
     ) -> Result<Option<Ephemerals>, ClientError> {
-        let of = |paths, czxid| Ephemerals { client: client.clone(), paths, czxid, session };
+        let of = |paths, czxid| Ephemerals {
+            client: client.clone(),
+            paths,
+            czxid,
+            session,
+        };
         while client.connected().await? == session {
-            let ops =
-                prefixes.iter().map(|prefix| client.create_op(prefix.as_str(), data, CreateMode::EphemeralSequential));
+            let ops = prefixes
+                .iter()
+                .map(|prefix| client.create_op(prefix.as_str(), data, CreateMode::EphemeralSequential));
             match client.bound_to(session).multi(ops.collect()).await {
                 Ok((done, czxid)) => {
-                    let path = |done| if let OpOutcome::Created(path) = done { Some(path.into_string()) } else { None };
+                    let path = |done| {
+                        if let OpOutcome::Created(path) = done {
+                            Some(path.into_string())
+                        } else {
+                            None
+                        }
+                    };
                     return Ok(Some(of(done.into_iter().filter_map(path).collect(), czxid)));
                 }
                 Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
@@ -145,7 +177,10 @@ impl Ephemerals {
                     if found.paths.len() == prefixes.len()
                         && let Some(stat) = client.exists(&found.paths[0], false).await?
                     {
-                        return Ok(Some(Ephemerals { czxid: stat.czxid, ..found }));
+                        return Ok(Some(Ephemerals {
+                            czxid: stat.czxid,
+                            ..found
+                        }));
                     }
                     // Either nothing was created, or another client deleted some of the znodes. Remove the rest and
                     // retry.
@@ -172,11 +207,18 @@ impl Ephemerals {
         while client.connected().await? == session {
             // Delete the old znode, so that watchers see that it was replaced.
             let old = before.take().map(|_| delete(path));
-            let ops = old.into_iter().chain([client.create_op(path, data, CreateMode::Ephemeral)]);
+            let ops = old
+                .into_iter()
+                .chain([client.create_op(path, data, CreateMode::Ephemeral)]);
             match client.bound_to(session).multi(ops.collect()).await {
                 Ok((_, czxid)) => {
                     let paths = vec![path.to_owned()];
-                    return Ok(Some(Ephemerals { client: client.clone(), paths, czxid, session }));
+                    return Ok(Some(Ephemerals {
+                        client: client.clone(),
+                        paths,
+                        czxid,
+                        session,
+                    }));
                 }
                 Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
                     client.ensure(parent(path), CreateMode::Container).await?;
@@ -191,7 +233,12 @@ impl Ephemerals {
                         && client.get(path, false).await?.is_some_and(|znode| znode.data == data)
                     {
                         let paths = vec![path.to_owned()];
-                        return Ok(Some(Ephemerals { client: client.clone(), paths, czxid: stat.czxid, session }));
+                        return Ok(Some(Ephemerals {
+                            client: client.clone(),
+                            paths,
+                            czxid: stat.czxid,
+                            session,
+                        }));
                     }
                 }
             }
@@ -208,9 +255,18 @@ impl Ephemerals {
         let session = client.connected().await?;
         // The UUID identifies our znode after a lost reply.
         let data = format!("{owner} {}", uuid([client.random(), client.random()]));
-        let of = |czxid| Ephemerals { client: client.clone(), paths: vec![path.to_owned()], czxid, session };
+        let of = |czxid| Ephemerals {
+            client: client.clone(),
+            paths: vec![path.to_owned()],
+            czxid,
+            session,
+        };
         while client.connected().await? == session {
-            match client.bound_to(session).create(path, data.as_bytes(), CreateMode::Ephemeral).await {
+            match client
+                .bound_to(session)
+                .create(path, data.as_bytes(), CreateMode::Ephemeral)
+                .await
+            {
                 Ok((_, stat)) => return Ok(Some(of(stat.czxid))),
                 Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => return Ok(None),
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
@@ -275,13 +331,19 @@ impl Ephemerals {
 
     /// Returns a copy for a background task.
     pub(super) fn for_background(&self) -> Ephemerals {
-        Ephemerals { client: self.client.for_background(), ..self.clone() }
+        Ephemerals {
+            client: self.client.for_background(),
+            ..self.clone()
+        }
     }
 
     /// Returns a cleanup that deletes the znodes.
     pub(super) fn remove_on_drop(&self) -> Cleanup {
         let znodes = self.for_background();
-        Cleanup { client: self.client.clone(), task: Some(Box::pin(async move { znodes.delete().await })) }
+        Cleanup {
+            client: self.client.clone(),
+            task: Some(Box::pin(async move { znodes.delete().await })),
+        }
     }
 
     /// Deletes the znodes, unless they have already been deleted with their session. If the server rejects that, it is
@@ -291,7 +353,10 @@ impl Ephemerals {
     /// If the future is dropped after its first poll, the znodes are deleted in the background.
     pub async fn remove(&self) {
         let cleanup = self.remove_on_drop();
-        if !matches!(self.during_session(self.for_background().try_delete()).await, Some(Err(_))) {
+        if !matches!(
+            self.during_session(self.for_background().try_delete()).await,
+            Some(Err(_))
+        ) {
             cleanup.disarm();
         }
     }
@@ -299,7 +364,12 @@ impl Ephemerals {
     /// Deletes the znode at `path` if the current session has created it with `data`, even if the reply was lost.
     pub(super) async fn remove_if_owned(client: Client, path: String, data: Vec<u8>) {
         let Some(session) = client.session() else { return };
-        let own = Ephemerals { client, paths: vec![path], czxid: 0, session };
+        let own = Ephemerals {
+            client,
+            paths: vec![path],
+            czxid: 0,
+            session,
+        };
         let remove = || async {
             own.client.sync(&own.paths[0]).await?;
             match own.client.get(&own.paths[0], false).await? {
@@ -332,7 +402,11 @@ impl Ephemerals {
         let Some(first) = self.paths.first() else { return Ok(()) };
         // After the session, a znode of the same name belongs to another client.
         let client = self.client.bound_to(self.session);
-        if client.multi(self.paths.iter().map(|path| delete(path.as_str())).collect()).await.is_err() {
+        if client
+            .multi(self.paths.iter().map(|path| delete(path.as_str())).collect())
+            .await
+            .is_err()
+        {
             for path in &self.paths {
                 client.remove(path).await?;
             }
@@ -347,8 +421,9 @@ async fn find(client: &Client, dir: &str, prefixes: &[String]) -> Result<Vec<Str
     client.sync(dir).await?;
     let children = client.children(dir, false).await?.unwrap_or_default();
     let paths = children.into_iter().map(|name| child(dir, &name));
-    let mut ours: Vec<String> =
-        paths.filter(|path| prefixes.iter().any(|prefix| path.starts_with(prefix.as_str()))).collect();
+    let mut ours: Vec<String> = paths
+        .filter(|path| prefixes.iter().any(|prefix| path.starts_with(prefix.as_str())))
+        .collect();
     ours.sort_by_key(|path| sequence_number(path));
     Ok(ours)
 }

@@ -44,12 +44,19 @@ impl Member {
         let is_id = |id: &str| id.len() == ID_LEN && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let data = || znode.data.clone();
         match node.split_once('-') {
-            _ if node.contains(PARTY) => {
-                Member { name: String::from_utf8_lossy(&znode.data).into_owned(), data: Vec::new() }
-            }
+            _ if node.contains(PARTY) => Member {
+                name: String::from_utf8_lossy(&znode.data).into_owned(),
+                data: Vec::new(),
+            },
             // kazoo's ShallowParty.
-            Some((id, name)) if is_id(id) => Member { name: name.to_owned(), data: Vec::new() },
-            _ => Member { name: node.to_owned(), data: data() },
+            Some((id, name)) if is_id(id) => Member {
+                name: name.to_owned(),
+                data: Vec::new(),
+            },
+            _ => Member {
+                name: node.to_owned(),
+                data: data(),
+            },
         }
     }
 }
@@ -101,7 +108,10 @@ pub async fn keep_registered(
         };
         on_created(&place);
         // Membership excludes no other client, so it needs no lease.
-        place.during_session(recovering(client, || until_deleted(client, path, None))).await.transpose()?;
+        place
+            .during_session(recovering(client, || until_deleted(client, path, None)))
+            .await
+            .transpose()?;
         tracing::debug!(path, "the znode or its session is gone; registering again");
     }
 }
@@ -115,7 +125,10 @@ mod tests {
     #[test]
     fn members_of_all_libraries_are_known_by_name() {
         let id = "b7997391d03640819c84e53d152f0417";
-        let node = |data: &str| Znode { data: data.as_bytes().to_vec(), stat: Stat::default() };
+        let node = |data: &str| Znode {
+            data: data.as_bytes().to_vec(),
+            stat: Stat::default(),
+        };
         let name = |path: &str, data| Member::of(path, &node(data)).name;
         assert_eq!(name("one", "payload"), "one");
         assert_eq!(name(&format!("{id}__party__"), "two"), "two");

@@ -42,13 +42,22 @@ impl LockGuard {
             future::or(closed(&is_wanted), async { drop(background.until_at_risk(0).await) }).await;
             drop(is_held);
             if !is_wanted.is_closed() {
-                tracing::warn!(path = background.paths()[0], token = background.token(), "lost the lock");
+                tracing::warn!(
+                    path = background.paths()[0],
+                    token = background.token(),
+                    "lost the lock"
+                );
             }
             closed(&is_wanted).await;
             background.remove().await;
             drop(is_present);
         });
-        LockGuard { znodes, held, wanted, present }
+        LockGuard {
+            znodes,
+            held,
+            wanted,
+            present,
+        }
     }
 
     /// Returns the fencing token, which is greater than that of every earlier holder that excluded this one.
@@ -97,7 +106,13 @@ impl LockGuard {
         let was_held = self.is_held();
         self.wanted.close();
         closed(&self.present).await;
-        if was_held { Ok(()) } else { Err(ClientError::LockLost { path: or_root(parent(self.znode())).into() }) }
+        if was_held {
+            Ok(())
+        } else {
+            Err(ClientError::LockLost {
+                path: or_root(parent(self.znode())).into(),
+            })
+        }
     }
 
     /// Gives up the lock although the guard is still shared.

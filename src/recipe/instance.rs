@@ -112,7 +112,9 @@ fn port<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
         Value::String(text) => text.trim().parse().ok(),
         number => number.as_u64().and_then(|number| u16::try_from(number).ok()),
     };
-    number.map(Some).ok_or_else(|| serde::de::Error::custom(format!("{value} is not a valid port")))
+    number
+        .map(Some)
+        .ok_or_else(|| serde::de::Error::custom(format!("{value} is not a valid port")))
 }
 
 impl Instance {
@@ -147,7 +149,13 @@ impl Instance {
         if let Some((Endpoint { host, port, weight }, enabled)) = endpoint {
             let payload = weight.map_or(Value::Null, |weight| json!({ "weight": weight }));
             let (address, port) = (Some(host), Some(port));
-            return Ok(Instance { address, port, payload, enabled, ..Instance::new("", id) });
+            return Ok(Instance {
+                address,
+                port,
+                payload,
+                enabled,
+                ..Instance::new("", id)
+            });
         }
         let Weighted::<Instance> { mut instance, weight } =
             serde_json::from_slice(data).map_err(|error| error.to_string())?;
@@ -155,7 +163,10 @@ impl Instance {
             instance.payload = json!({ "weight": weight });
         }
         // The znode's name overrides the id in the data.
-        Ok(Instance { id: id.to_owned(), ..instance })
+        Ok(Instance {
+            id: id.to_owned(),
+            ..instance
+        })
     }
 
     /// Encodes the instance as Curator does.
@@ -165,14 +176,21 @@ impl Instance {
 
     /// Encodes an instance that has no payload, together with a load-balancing weight.
     pub fn to_weighted_json(&self, weight: u32) -> Vec<u8> {
-        serde_json::to_vec(&Weighted { instance: self, weight: weight.into() })
-            .expect("strings and numbers always serialize")
+        serde_json::to_vec(&Weighted {
+            instance: self,
+            weight: weight.into(),
+        })
+        .expect("strings and numbers always serialize")
     }
 
     /// Returns the host and port, or `None` if the instance has no address.
     pub fn address(&self) -> Option<String> {
         let address = self.address.as_deref().filter(|address| !address.is_empty())?;
-        let host = if address.contains(':') { Cow::Owned(format!("[{address}]")) } else { Cow::Borrowed(address) };
+        let host = if address.contains(':') {
+            Cow::Owned(format!("[{address}]"))
+        } else {
+            Cow::Borrowed(address)
+        };
         Some(match self.port.or(self.ssl_port) {
             Some(port) => format!("{host}:{port}"),
             None => host.into_owned(),
@@ -190,7 +208,13 @@ impl Instance {
         let Some(spec) = &self.uri_spec else {
             return Some(format!("{}://{}", self.scheme(), self.address()?));
         };
-        let text = |part: &Part| if part.variable { self.variable(&part.value) } else { part.value.clone() };
+        let text = |part: &Part| {
+            if part.variable {
+                self.variable(&part.value)
+            } else {
+                part.value.clone()
+            }
+        };
         Some(spec.parts.iter().map(text).collect())
     }
 
@@ -224,12 +248,21 @@ impl UriSpec {
         while let Some((before, behind)) = rest.split_once('{')
             && let Some((name, after)) = behind.split_once('}')
         {
-            let literal = (!before.is_empty()).then(|| Part { value: before.to_owned(), variable: false });
-            parts.extend(literal.into_iter().chain([Part { value: name.to_owned(), variable: true }]));
+            let literal = (!before.is_empty()).then(|| Part {
+                value: before.to_owned(),
+                variable: false,
+            });
+            parts.extend(literal.into_iter().chain([Part {
+                value: name.to_owned(),
+                variable: true,
+            }]));
             rest = after;
         }
         if !rest.is_empty() {
-            parts.push(Part { value: rest.to_owned(), variable: false });
+            parts.push(Part {
+                value: rest.to_owned(),
+                variable: false,
+            });
         }
         UriSpec { parts }
     }
@@ -275,7 +308,10 @@ mod tests {
         assert_eq!(address(serverset), at("h:1", true));
         assert_eq!(address(&serverset.replace("ALIVE", "STOPPING")), at("h:1", false));
         assert_eq!(address(r#"{"host":"n","port":2,"name":"i"}"#), at("n:2", true));
-        assert_eq!(address(r#"{"name":"s","address":"::1","port":"80","unknown":[1]}"#), at("[::1]:80", true));
+        assert_eq!(
+            address(r#"{"name":"s","address":"::1","port":"80","unknown":[1]}"#),
+            at("[::1]:80", true)
+        );
         assert!(address(r#"{"name":"s","port":"many"}"#).is_err() && address("").is_err());
     }
 }

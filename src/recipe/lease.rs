@@ -33,7 +33,10 @@ impl Ephemerals {
     /// The time until which the nodes cannot expire. It is not in the future once their session has ended.
     pub fn held_until(&self) -> Millis {
         // The session is checked last, so that the lease cannot be that of a later session.
-        self.client().lease_until().filter(|_| self.has_session()).unwrap_or_default()
+        self.client()
+            .lease_until()
+            .filter(|_| self.has_session())
+            .unwrap_or_default()
     }
 
     /// Renews the lease until it is long enough to start work. Returns at once if it already is, and false if the nodes are gone.
@@ -97,7 +100,12 @@ impl Ephemerals {
     /// When the ACL does not allow reading the nodes.
     pub async fn exist(&self, watch: bool) -> Result<bool, ClientError> {
         for path in self.paths() {
-            if self.client().exists(path, watch).await?.is_none_or(|stat| stat.ephemeral_owner != self.session()) {
+            if self
+                .client()
+                .exists(path, watch)
+                .await?
+                .is_none_or(|stat| stat.ephemeral_owner != self.session())
+            {
                 return Ok(false);
             }
         }
@@ -107,9 +115,13 @@ impl Ephemerals {
     /// Waits for one probe interval, and then sends a probe.
     async fn probe(&self) {
         let client = self.client();
-        client.sleep_until(client.now().plus(self.timeout_ms() / PROBES + 1)).await;
+        client
+            .sleep_until(client.now().plus(self.timeout_ms() / PROBES + 1))
+            .await;
         let request = match self.has_left(RENEW_BELOW_PERCENT) {
-            true => Request::Sync(SyncRequest { path: Some(self.paths()[0].as_str().into()) }),
+            true => Request::Sync(SyncRequest {
+                path: Some(self.paths()[0].as_str().into()),
+            }),
             false => Request::Multi(MultiRequest { ops: self.checks() }),
         };
         client.probe(&request);
@@ -143,7 +155,10 @@ impl Ephemerals {
     }
 
     fn checks(&self) -> Vec<MultiOp<'_>> {
-        let checks = self.paths().iter().map(|path| CheckVersionRequest { path: Some(path.into()), version: -1 });
+        let checks = self.paths().iter().map(|path| CheckVersionRequest {
+            path: Some(path.into()),
+            version: -1,
+        });
         checks.map(MultiOp::Check).collect()
     }
 }

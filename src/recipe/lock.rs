@@ -94,7 +94,10 @@ impl<'n> Contender<'n> {
 
     pub(super) fn is_reader(&self) -> bool {
         let ending = &self.name[..self.name.len() - DIGITS];
-        SHARED_ENDINGS.iter().chain(&KAZOO_SHARED_ENDINGS).any(|reader| ending.ends_with(reader))
+        SHARED_ENDINGS
+            .iter()
+            .chain(&KAZOO_SHARED_ENDINGS)
+            .any(|reader| ending.ends_with(reader))
     }
 }
 
@@ -102,14 +105,27 @@ impl Lock {
     /// Creates a handle for the lock at `path`, which is created when it is first needed. `owner` identifies this
     /// contender to other clients.
     pub fn new(client: &Client, path: &str, mode: Mode, owner: &str) -> Lock {
-        Lock { client: client.clone(), dir: path.to_owned(), mode, endings: mode.endings(), owner: owner.into() }
+        Lock {
+            client: client.clone(),
+            dir: path.to_owned(),
+            mode,
+            endings: mode.endings(),
+            owner: owner.into(),
+        }
     }
 
     /// Lets kazoo's `ReadLock` enter while this shared lock is held. kazoo's `Lock` then enters too, so kazoo's writers
     /// must use `WriteLock`. It has no effect on an exclusive lock.
     #[must_use]
     pub fn admit_kazoo_readers(self) -> Lock {
-        if self.mode == Mode::Shared { Lock { endings: &KAZOO_SHARED_ENDINGS, ..self } } else { self }
+        if self.mode == Mode::Shared {
+            Lock {
+                endings: &KAZOO_SHARED_ENDINGS,
+                ..self
+            }
+        } else {
+            self
+        }
     }
 
     /// Waits for the lock.
@@ -120,7 +136,11 @@ impl Lock {
     /// # Cancel safety
     /// If the future is dropped or fails, its znodes are deleted in the background.
     pub async fn lock(&self) -> Result<LockGuard, ClientError> {
-        Ok(LockGuard::new(recovering(&self.client, || self.acquire(None)).await?.expect("there is no deadline")))
+        Ok(LockGuard::new(
+            recovering(&self.client, || self.acquire(None))
+                .await?
+                .expect("there is no deadline"),
+        ))
     }
 
     /// Like [`lock`](Lock::lock), but returns `None` if another client still holds the lock after `timeout`. With a zero
@@ -129,7 +149,10 @@ impl Lock {
     /// # Errors
     /// The same as [`lock`](Lock::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<LockGuard>, ClientError> {
-        Ok(self.acquire(Some(self.client.deadline(timeout))).await?.map(LockGuard::new))
+        Ok(self
+            .acquire(Some(self.client.deadline(timeout)))
+            .await?
+            .map(LockGuard::new))
     }
 
     /// Like [`try_lock_for`](Lock::try_lock_for), for a caller that renews the lease and deletes the znodes itself. Use
@@ -174,13 +197,17 @@ impl Lock {
             {
                 return Ok(WaitOutcome::Lost);
             }
-            let Some(before) = blocker(&children, place.name(), self.mode) else { return Ok(WaitOutcome::First) };
+            let Some(before) = blocker(&children, place.name(), self.mode) else {
+                return Ok(WaitOutcome::First);
+            };
             if deadline.is_some_and(|deadline| client.now() >= deadline) {
                 return Ok(WaitOutcome::TimedOut);
             }
             if client.get(&child(&self.dir, before), true).await?.is_some() {
                 let look = client.now().plus(DEADLOCK_CHECK_MS);
-                client.wait_for_change_until(changes, Some(deadline.map_or(look, |deadline| deadline.min(look)))).await;
+                client
+                    .wait_for_change_until(changes, Some(deadline.map_or(look, |deadline| deadline.min(look))))
+                    .await;
             }
         }
     }
@@ -202,7 +229,9 @@ fn is_deadlocked(children: &[String], own: &str) -> bool {
     let is_curators = |one: &&Contender<'_>| one.name.starts_with("_c_") && one.number < own.number;
     contenders.iter().filter(is_curators).any(|waiter| {
         let digits = &waiter.name[waiter.name.len() - DIGITS..];
-        contenders.iter().any(|other| other.number > own.number && other.name < digits)
+        contenders
+            .iter()
+            .any(|other| other.number > own.number && other.name < digits)
     })
 }
 
@@ -228,7 +257,11 @@ mod tests {
         ];
         let children = names(&others);
         assert_eq!(blocker(&children, own, Mode::Exclusive), Some(others[2]));
-        assert_eq!(blocker(&children, own, Mode::Shared), Some(others[1]), "readers do not wait for readers");
+        assert_eq!(
+            blocker(&children, own, Mode::Shared),
+            Some(others[1]),
+            "readers do not wait for readers"
+        );
         assert_eq!(blocker(&names(&[own, others[4], "config"]), own, Mode::Exclusive), None);
     }
 
@@ -241,6 +274,9 @@ mod tests {
         assert!(is_deadlocked(&names(&[waiter, own, early]), own));
         assert!(!is_deadlocked(&names(&[waiter, own, late]), own));
         let before_us = "00000000000000000000000000000000__lock__0000000003";
-        assert!(!is_deadlocked(&names(&[waiter, own, before_us]), own), "rejoining the queue breaks the cycle");
+        assert!(
+            !is_deadlocked(&names(&[waiter, own, before_us]), own),
+            "rejoining the queue breaks the cycle"
+        );
     }
 }

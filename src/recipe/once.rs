@@ -57,7 +57,11 @@ impl OnceError {
 impl ExactlyOnce {
     /// Creates a writer that keeps its markers below `dir`.
     pub fn new(client: &Client, dir: &str) -> ExactlyOnce {
-        ExactlyOnce { client: client.clone(), dir: dir.to_owned(), marker: None }
+        ExactlyOnce {
+            client: client.clone(),
+            dir: dir.to_owned(),
+            marker: None,
+        }
     }
 
     /// Applies the operations atomically and exactly once. Returns their results, or `None` if they were applied but
@@ -67,7 +71,10 @@ impl ExactlyOnce {
     /// See [`OnceError`].
     pub async fn commit(&mut self, ops: &[MultiOp<'_>]) -> Result<Option<Vec<OpOutcome>>, OnceError> {
         validate(or_root(&self.dir))?;
-        let marker = child(&self.dir, &format!("_c_{}", uuid([self.client.random(), self.client.random()])));
+        let marker = child(
+            &self.dir,
+            &format!("_c_{}", uuid([self.client.random(), self.client.random()])),
+        );
         let mut session = self.client.connected().await?;
         loop {
             let last = self.marker.take_if(|(_, of)| *of == session);
@@ -91,7 +98,10 @@ impl ExactlyOnce {
                 }
                 Err(MultiError::SessionLost) => session = self.client.connected().await?,
                 Err(MultiError::ConnectionLoss) => {
-                    tracing::debug!(path = self.dir, "the reply to a write was lost; checking whether it was applied");
+                    tracing::debug!(
+                        path = self.dir,
+                        "the reply to a write was lost; checking whether it was applied"
+                    );
                     let was_done = self.marker_exists(&marker).await?;
                     if self.client.session() != Some(session) {
                         return Err(ClientError::ConnectionLoss.into());

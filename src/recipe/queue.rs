@@ -75,7 +75,12 @@ pub struct Item {
 fn entry(name: &str, is_taken: bool) -> Entry {
     let priority = name.strip_prefix(ENTRY).and_then(|rest| rest.get(..3)?.parse().ok());
     let priority = priority.unwrap_or(PRIORITY);
-    Entry { priority, number: sequence_number(name).unwrap_or_default(), name: name.to_owned(), is_taken }
+    Entry {
+        priority,
+        number: sequence_number(name).unwrap_or_default(),
+        name: name.to_owned(),
+        is_taken,
+    }
 }
 
 impl Queue {
@@ -107,7 +112,12 @@ impl Queue {
         let entries = self.entries();
         self.until_length_check = self.until_length_check.saturating_sub(items.len());
         if self.until_length_check == 0 {
-            let waiting = self.client.exists(&entries, false).await?.unwrap_or_default().num_children;
+            let waiting = self
+                .client
+                .exists(&entries, false)
+                .await?
+                .unwrap_or_default()
+                .num_children;
             if waiting as usize + items.len() > ITEMS_MAX as usize {
                 let problem = format!("the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}");
                 return Err(ClientError::invalid_data(&self.path, problem));
@@ -117,7 +127,10 @@ impl Queue {
         let path = format!("{entries}/{ENTRY}{:03}-", priority.min(PRIORITY_MAX));
         let ops: Vec<_> = items
             .iter()
-            .map(|item| self.client.create_op(path.as_str(), item, CreateMode::PersistentSequential))
+            .map(|item| {
+                self.client
+                    .create_op(path.as_str(), item, CreateMode::PersistentSequential)
+            })
             .collect();
         let mut has_caught_up = false;
         loop {
@@ -144,8 +157,11 @@ impl Queue {
     /// If the server rejects a request.
     pub async fn list(&self, watch: bool) -> Result<Vec<Entry>, ClientError> {
         let (taken, entries) = (self.taken(), self.entries());
-        let (taken, names) =
-            future::zip(self.client.children(&taken, watch), self.client.children(&entries, watch)).await;
+        let (taken, names) = future::zip(
+            self.client.children(&taken, watch),
+            self.client.children(&entries, watch),
+        )
+        .await;
         let (taken, names) = (taken?.unwrap_or_default(), names?.unwrap_or_default());
         let taken: HashSet<String> = taken.into_iter().collect();
         let mut entries: Vec<Entry> = names.iter().map(|name| entry(name, taken.contains(name))).collect();
@@ -209,11 +225,18 @@ impl Queue {
     async fn try_take(&mut self, claimant: &Client, wanted: &Entry) -> Result<Option<Item>, ClientError> {
         let name = &wanted.name;
         let (entry, path) = (format!("{}/{name}", self.entries()), format!("{}/{name}", self.taken()));
-        let Some(taken) = Ephemerals::claim(claimant, &path, &self.owner).await? else { return Ok(None) };
+        let Some(taken) = Ephemerals::claim(claimant, &path, &self.owner).await? else {
+            return Ok(None);
+        };
         match claimant.get(&entry, false).await? {
             Some(node) => {
                 let is_ours = taken.confirm().await?;
-                Ok(is_ours.then(|| Item { client: self.client.clone(), entry, data: node.data, taken }))
+                Ok(is_ours.then(|| Item {
+                    client: self.client.clone(),
+                    entry,
+                    data: node.data,
+                    taken,
+                }))
             }
             None => {
                 // Another consumer finished the item between our listing and our claim.
@@ -250,7 +273,9 @@ impl Item {
                         self.client.sync(taken).await?;
                         self.client.exists(taken, false).await
                     };
-                    let Some(claim) = self.taken.during_session(check).await else { break };
+                    let Some(claim) = self.taken.during_session(check).await else {
+                        break;
+                    };
                     // Another consumer that has an old listing may have claimed the same name since.
                     let is_gone = claim?.is_none_or(|stat| stat.czxid > self.taken.token());
                     // The claim lasts as long as the session. If it is gone, our multi deleted it together with the
@@ -264,7 +289,11 @@ impl Item {
                 }
             }
         }
-        if is_certain { Ok(false) } else { Err(ClientError::ConnectionLoss) }
+        if is_certain {
+            Ok(false)
+        } else {
+            Err(ClientError::ConnectionLoss)
+        }
     }
 
     /// Releases the claim, so that another consumer can take the item.
@@ -282,7 +311,12 @@ mod tests {
 
     #[test]
     fn urgent_items_come_first_then_old_ones() {
-        let names = ["entry-100-0000000001", "entry-100-0000000000", "entry-005-0000000007", "foreign"];
+        let names = [
+            "entry-100-0000000001",
+            "entry-100-0000000000",
+            "entry-005-0000000007",
+            "foreign",
+        ];
         let mut entries: Vec<Entry> = names.iter().map(|name| entry(name, false)).collect();
         entries.sort_unstable();
         let sorted: Vec<&str> = entries.iter().map(|entry| entry.name.as_str()).collect();

@@ -9,7 +9,11 @@ const HEALTHY_AFTER_MS: i64 = 2_000;
 
 /// Returns the handle for a wait. Without a deadline, the retry policy limits an outage instead of the connect timeout.
 pub(crate) fn waiting(client: &Client, deadline: Option<Millis>) -> Client {
-    if deadline.is_some() { client.clone() } else { client.retrying() }
+    if deadline.is_some() {
+        client.clone()
+    } else {
+        client.retrying()
+    }
 }
 
 /// Returns whether an error of `addWatch` means that the server has no persistent watches. ZooKeeper 3.5 answers with

@@ -52,7 +52,13 @@ pub struct Semaphore {
 impl Semaphore {
     /// Creates a handle for a semaphore with `leases` leases below `path`.
     pub fn new(client: &Client, path: &str, leases: u32, layout: Layout, owner: &str) -> Semaphore {
-        Semaphore { client: client.clone(), path: or_root(path).to_owned(), leases, layout, owner: owner.to_owned() }
+        Semaphore {
+            client: client.clone(),
+            path: or_root(path).to_owned(),
+            leases,
+            layout,
+            owner: owner.to_owned(),
+        }
     }
 
     /// Waits for a lease.
@@ -63,7 +69,11 @@ impl Semaphore {
     /// # Cancel safety
     /// If the future is dropped or fails, its znodes are deleted in the background.
     pub async fn lock(&self) -> Result<LockGuard, ClientError> {
-        Ok(LockGuard::new(recovering(&self.client, || self.acquire(None)).await?.expect("there is no deadline")))
+        Ok(LockGuard::new(
+            recovering(&self.client, || self.acquire(None))
+                .await?
+                .expect("there is no deadline"),
+        ))
     }
 
     /// Like [`lock`](Semaphore::lock), but returns `None` if all leases are still taken after `timeout`.
@@ -71,7 +81,10 @@ impl Semaphore {
     /// # Errors
     /// The same as [`lock`](Semaphore::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<LockGuard>, ClientError> {
-        Ok(self.acquire(Some(self.client.deadline(timeout))).await?.map(LockGuard::new))
+        Ok(self
+            .acquire(Some(self.client.deadline(timeout)))
+            .await?
+            .map(LockGuard::new))
     }
 
     /// Like [`try_lock_for`](Semaphore::try_lock_for), for a caller that renews and deletes the lease itself, as with
@@ -81,7 +94,14 @@ impl Semaphore {
     /// The same as [`lock`](Semaphore::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn acquire(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         validate(&self.path)?;
-        Box::pin(Semaphore { client: waiting(&self.client, deadline), ..self.clone() }.take_lease(deadline)).await
+        Box::pin(
+            Semaphore {
+                client: waiting(&self.client, deadline),
+                ..self.clone()
+            }
+            .take_lease(deadline),
+        )
+        .await
     }
 
     async fn take_lease(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
@@ -98,7 +118,9 @@ impl Semaphore {
         };
         let lock = Lock::new(&self.client, &lock, Mode::Exclusive, &self.owner);
         loop {
-            let Some(held) = lock.acquire(deadline).await? else { return Ok(None) };
+            let Some(held) = lock.acquire(deadline).await? else {
+                return Ok(None);
+            };
             let cleanup = held.remove_on_drop();
             let outcome = self.lease(&held, &leases, ending, deadline).await?;
             cleanup.disarm();
@@ -166,7 +188,11 @@ impl Semaphore {
                     }
                     _ => {}
                 },
-                None => match self.client.create(&self.path, wanted.as_bytes(), CreateMode::Persistent).await {
+                None => match self
+                    .client
+                    .create(&self.path, wanted.as_bytes(), CreateMode::Persistent)
+                    .await
+                {
                     Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
                         self.client.ensure(parent(&self.path), CreateMode::Persistent).await?;
                     }

@@ -27,7 +27,9 @@ pub fn next_number(parent: &Stat) -> i64 {
 /// Advances the counter of `parent` to the number after that of its last child, if it is behind.
 pub(crate) async fn catch_up(client: &Client, parent: &str) -> Result<(), ClientError> {
     let names = client.children(parent, false).await?.unwrap_or_default();
-    let Some(last) = names.iter().filter_map(|name| sequence_number(name)).max() else { return Ok(()) };
+    let Some(last) = names.iter().filter_map(|name| sequence_number(name)).max() else {
+        return Ok(());
+    };
     if advance(client, parent, last + 1).await? {
         return Ok(());
     }

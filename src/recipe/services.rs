@@ -57,7 +57,10 @@ pub async fn register(client: &Client, service: &str, instance: &Instance) -> Re
 /// If the service does not exist or may not be written, or if other clients were first 100 times.
 pub async fn next_turn(client: &Client, service: &str) -> Result<u32, ClientError> {
     for _ in 0..TURN_ATTEMPTS_MAX {
-        let node = client.get(service, false).await?.ok_or(ClientError::refused(Code::NoNode.to_i32(), service))?;
+        let node = client
+            .get(service, false)
+            .await?
+            .ok_or(ClientError::refused(Code::NoNode.to_i32(), service))?;
         match client.set(service, &node.data, node.stat.version).await {
             Ok(_) => return Ok(node.stat.version.cast_unsigned()),
             Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
@@ -96,7 +99,8 @@ impl ServiceListing {
     /// Returns the addresses and weights of the enabled instances.
     pub fn backends(&self) -> Vec<(String, u32)> {
         let able = self.instances.values().filter(|instance| instance.enabled);
-        able.filter_map(|instance| Some((instance.address()?, instance.weight()))).collect()
+        able.filter_map(|instance| Some((instance.address()?, instance.weight())))
+            .collect()
     }
 }
 
@@ -109,16 +113,26 @@ mod tests {
 
     #[test]
     fn an_unreadable_instance_does_not_hide_the_others() {
-        let node = |data: &str| Znode { data: data.into(), stat: Stat::default() };
+        let node = |data: &str| Znode {
+            data: data.into(),
+            stat: Stat::default(),
+        };
         let nodes = [
             ("a", r#"{"name":"s","address":"h","port":1,"payload":{"weight":3}}"#),
             ("b", "nonsense"),
-            ("member_0000000001", r#"{"serviceEndpoint":{"host":"g","port":2},"status":"ALIVE"}"#),
+            (
+                "member_0000000001",
+                r#"{"serviceEndpoint":{"host":"g","port":2},"status":"ALIVE"}"#,
+            ),
             ("c", r#"{"address":"off","port":1,"enabled":false}"#),
             ("other", ""),
         ];
-        let known =
-            ServiceListing::of(&View(nodes.iter().map(|(name, data)| ((*name).to_owned(), node(data))).collect()));
+        let known = ServiceListing::of(&View(
+            nodes
+                .iter()
+                .map(|(name, data)| ((*name).to_owned(), node(data)))
+                .collect(),
+        ));
         assert_eq!(known.backends(), [("h:1".to_owned(), 3), ("g:2".to_owned(), 1)]);
         assert_eq!((known.unreadable.len(), known.services), (1, vec!["other".to_owned()]));
     }

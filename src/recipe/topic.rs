@@ -46,7 +46,10 @@ pub struct Retention {
 
 impl Default for Retention {
     fn default() -> Retention {
-        Retention { count: RETAINED_DEFAULT, age_ms: None }
+        Retention {
+            count: RETAINED_DEFAULT,
+            age_ms: None,
+        }
     }
 }
 
@@ -74,7 +77,13 @@ impl Topic {
     /// Creates a handle for the topic at `path`. `retention` applies only when this handle publishes.
     pub fn new(client: &Client, path: &str, retention: Retention) -> Topic {
         let once = ExactlyOnce::new(client, path);
-        Topic { client: client.clone(), path: or_root(path).to_owned(), retention, once, published: 0 }
+        Topic {
+            client: client.clone(),
+            path: or_root(path).to_owned(),
+            retention,
+            once,
+            published: 0,
+        }
     }
 
     fn messages(&self) -> String {
@@ -115,11 +124,15 @@ impl Topic {
         let offset = loop {
             match self
                 .once
-                .commit(&[self.client.create_op(path.as_str(), data, CreateMode::PersistentSequential)])
+                .commit(&[self
+                    .client
+                    .create_op(path.as_str(), data, CreateMode::PersistentSequential)])
                 .await
             {
                 Ok(Some(done)) => {
-                    let [OpOutcome::Created(path)] = &done[..] else { unreachable!("the only operation was a create") };
+                    let [OpOutcome::Created(path)] = &done[..] else {
+                        unreachable!("the only operation was a create")
+                    };
                     break sequence_number(path);
                 }
                 Ok(None) => break None,
@@ -148,7 +161,11 @@ impl Topic {
     async fn prune(&self, last: Option<i64>) -> Result<(), ClientError> {
         let offsets = self.offsets().await?;
         let now_ms = match last {
-            Some(last) => self.client.exists(&self.message(last), false).await?.map(|stat| stat.ctime),
+            Some(last) => self
+                .client
+                .exists(&self.message(last), false)
+                .await?
+                .map(|stat| stat.ctime),
             None => None,
         };
         let excess = offsets.count() - i64::from(self.retention.count);
@@ -167,14 +184,20 @@ impl Topic {
     }
 
     async fn is_too_old(&self, message: &str, now_ms: Option<i64>) -> Result<bool, ClientError> {
-        let Some((now_ms, age_ms)) = now_ms.zip(self.retention.age_ms) else { return Ok(false) };
+        let Some((now_ms, age_ms)) = now_ms.zip(self.retention.age_ms) else {
+            return Ok(false);
+        };
         let stat = self.client.exists(message, false).await?;
         Ok(stat.is_none_or(|stat| stat.ctime + age_ms < now_ms))
     }
 
     async fn delete_messages(&self, messages: &[String]) -> Result<(), ClientError> {
         if messages.is_empty()
-            || self.client.multi(messages.iter().map(|path| delete(path.as_str())).collect()).await.is_ok()
+            || self
+                .client
+                .multi(messages.iter().map(|path| delete(path.as_str())).collect())
+                .await
+                .is_ok()
         {
             return Ok(());
         }
@@ -200,7 +223,11 @@ impl Topic {
     /// # Errors
     /// If the server rejects a request.
     pub async fn has_reached(&self, offset: i64) -> Result<bool, ClientError> {
-        Ok(self.client.exists(&self.messages(), false).await?.is_some_and(|stat| offset < next_number(&stat)))
+        Ok(self
+            .client
+            .exists(&self.messages(), false)
+            .await?
+            .is_some_and(|stat| offset < next_number(&stat)))
     }
 
     /// Waits for the message at `offset`. If that message was deleted, returns the next retained one. Returns `None` if
@@ -219,7 +246,11 @@ impl Topic {
             let changes = self.client.change_count();
             let path = self.message(offset);
             if let Some(node) = self.client.get(&path, false).await? {
-                return Ok(Some(Message { offset, data: node.data, time_ms: node.stat.ctime }));
+                return Ok(Some(Message {
+                    offset,
+                    data: node.data,
+                    time_ms: node.stat.ctime,
+                }));
             }
             // The message counts as deleted only if it was published before the read, and not just after it.
             offset += i64::from(offset < next);
@@ -254,7 +285,10 @@ impl Topic {
     /// If the server rejects a request.
     pub async fn subscribe(&self, name: &str, deadline: Option<Millis>) -> Result<Option<Subscription>, ClientError> {
         let path = child(&self.path, &format!("readers/{name}"));
-        let Some(held) = Lock::new(&self.client, &path, Mode::Exclusive, name).acquire(deadline).await? else {
+        let Some(held) = Lock::new(&self.client, &path, Mode::Exclusive, name)
+            .acquire(deadline)
+            .await?
+        else {
             return Ok(None);
         };
         let node = held.client().get(&path, false).await?;
@@ -267,7 +301,13 @@ impl Topic {
                     .map_err(|_| ClientError::invalid_data(&path, format!("{text:?} is not a valid offset")))?,
             ),
         };
-        Ok(Some(Subscription { client: self.client.clone(), path, held, next, version }))
+        Ok(Some(Subscription {
+            client: self.client.clone(),
+            path,
+            held,
+            next,
+            version,
+        }))
     }
 }
 

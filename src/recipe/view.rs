@@ -88,23 +88,44 @@ impl View {
             let paths: Vec<String> = parents.iter().map(path).collect();
             let lists: Vec<Request<'_>> = paths
                 .iter()
-                .map(|path| Request::GetChildren(GetChildrenRequest { path: path.into(), watch }))
+                .map(|path| {
+                    Request::GetChildren(GetChildrenRequest {
+                        path: path.into(),
+                        watch,
+                    })
+                })
                 .collect();
             let mut children = Vec::new();
             for ((parent, path), reply) in parents.iter().zip(&paths).zip(client.read_all(&lists, &paths).await) {
                 let Some(reply) = reply? else { continue };
                 let response: GetChildrenResponse<'_> = decoded(&reply.record, path)?;
-                let below = |name: &str| if parent.is_empty() { name.to_owned() } else { format!("{parent}/{name}") };
+                let below = |name: &str| {
+                    if parent.is_empty() {
+                        name.to_owned()
+                    } else {
+                        format!("{parent}/{name}")
+                    }
+                };
                 children.extend(response.children.iter().map(|name| below(name)));
             }
             let paths: Vec<String> = children.iter().map(path).collect();
-            let reads: Vec<Request<'_>> =
-                paths.iter().map(|path| Request::GetData(GetDataRequest { path: path.into(), watch })).collect();
+            let reads: Vec<Request<'_>> = paths
+                .iter()
+                .map(|path| {
+                    Request::GetData(GetDataRequest {
+                        path: path.into(),
+                        watch,
+                    })
+                })
+                .collect();
             for ((child, path), reply) in children.iter().zip(&paths).zip(client.read_all(&reads, &paths).await) {
                 // The znode was deleted after it was listed.
                 let Some(reply) = reply? else { continue };
                 let response: GetDataResponse<'_> = decoded(&reply.record, path)?;
-                let node = Znode { data: response.data.unwrap_or_default().to_vec(), stat: response.stat };
+                let node = Znode {
+                    data: response.data.unwrap_or_default().to_vec(),
+                    stat: response.stat,
+                };
                 nodes.insert(child.clone(), node);
             }
             parents = if depth == Depth::All { children } else { Vec::new() };
@@ -114,8 +135,13 @@ impl View {
 
     /// Returns the changes since `before`.
     pub fn diff(&self, before: &View) -> Vec<ZnodeChange> {
-        let paths = self.0.keys().chain(before.0.keys().filter(|path| !self.0.contains_key(*path)));
-        paths.filter_map(|path| ZnodeChange::between(path, before.0.get(path), self.0.get(path))).collect()
+        let paths = self
+            .0
+            .keys()
+            .chain(before.0.keys().filter(|path| !self.0.contains_key(*path)));
+        paths
+            .filter_map(|path| ZnodeChange::between(path, before.0.get(path), self.0.get(path)))
+            .collect()
     }
 
     /// The predecessor of [`diff`](View::diff).
@@ -139,8 +165,20 @@ mod tests {
     use super::*;
 
     fn view(nodes: &[(&str, i64, i64)]) -> View {
-        let node = |czxid, mzxid| Znode { data: Vec::new(), stat: Stat { czxid, mzxid, ..Stat::default() } };
-        View(nodes.iter().map(|(path, czxid, mzxid)| ((*path).to_owned(), node(*czxid, *mzxid))).collect())
+        let node = |czxid, mzxid| Znode {
+            data: Vec::new(),
+            stat: Stat {
+                czxid,
+                mzxid,
+                ..Stat::default()
+            },
+        };
+        View(
+            nodes
+                .iter()
+                .map(|(path, czxid, mzxid)| ((*path).to_owned(), node(*czxid, *mzxid)))
+                .collect(),
+        )
     }
 
     #[test]
@@ -158,7 +196,12 @@ mod tests {
         use Change::{Became, Came, Went};
         assert_eq!(
             now.changes(&before),
-            [Became("again", again), Came("new", new), Became("set", set), Went("gone", gone)]
+            [
+                Became("again", again),
+                Came("new", new),
+                Became("set", set),
+                Went("gone", gone)
+            ]
         );
     }
 }

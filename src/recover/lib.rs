@@ -75,7 +75,9 @@ pub async fn recover<H: Host>(
     decide: impl FnOnce(&Plan) -> Decision,
 ) -> Result<Option<Recovered>, RunError> {
     let Some(membership) = &config.membership else {
-        return Err(refused("this configuration is that of a standalone server, which needs no majority: start it"));
+        return Err(refused(
+            "this configuration is that of a standalone server, which needs no majority: start it",
+        ));
     };
     let survivor = Survivor::<H>::open(config, membership).await?;
     let (me, epochs) = (membership.my_id, survivor.epochs());
@@ -88,18 +90,27 @@ pub async fn recover<H: Host>(
         ));
     }
     let others = check_others(membership, &survivor, assumed_lost).await?;
-    match decide(&Plan { survivor: me, last: survivor.last, nodes: survivor.nodes, others }) {
+    match decide(&Plan {
+        survivor: me,
+        last: survivor.last,
+        nodes: survivor.nodes,
+        others,
+    }) {
         Decision::Proceed => {}
         Decision::Recheck => drop(check_others(membership, &survivor, assumed_lost).await?),
         Decision::DryRun => return Ok(None),
         Decision::Declined(reason) => return Err(refused(reason)),
     }
     // The version of a later member list is a zxid, and must be above that of the committed one.
-    let used = Zxid::from_u64(survivor.electorate.committed().version()).epoch().max(survivor.last.epoch());
+    let used = Zxid::from_u64(survivor.electorate.committed().version())
+        .epoch()
+        .max(survivor.last.epoch());
     let mut recovered = epochs.recovered(used, random::bits() as u32);
     // An earlier restore, or the recovery of another survivor, can have used every epoch below this one.
     let first_epoch = epoch_clock::next_epoch(epochs.accepted.max(used), None);
-    recovered.accepted = recovered.accepted.max(Epoch::new(first_epoch.to_u32().saturating_sub(1)));
+    recovered.accepted = recovered
+        .accepted
+        .max(Epoch::new(first_epoch.to_u32().saturating_sub(1)));
     save(config, &survivor, recovered).await?;
     epoch_clock::wait_for_next_epoch().await;
     Ok(outcome(survivor.epochs(), false))
@@ -112,9 +123,15 @@ async fn check_others(
     assumed_lost: &[u64],
 ) -> Result<Vec<(Sid, Report)>, RunError> {
     let (lists, epochs) = (&survivor.electorate, survivor.epochs());
-    let (holds, position) = (epochs.holds(survivor.last), Position::new(epochs.current, survivor.last));
+    let (holds, position) = (
+        epochs.holds(survivor.last),
+        Position::new(epochs.current, survivor.last),
+    );
     let answers = poll::ask(membership, lists).await?;
-    let others: Vec<_> = answers.into_iter().map(|(sid, answer)| (sid, Report::new(answer, holds, position))).collect();
+    let others: Vec<_> = answers
+        .into_iter()
+        .map(|(sid, answer)| (sid, Report::new(answer, holds, position)))
+        .collect();
     match report::objection(membership.my_id, lists, &others).or_else(|| report::doubt(&others, assumed_lost)) {
         Some(objection) => Err(refused(&objection)),
         None => Ok(others),
@@ -125,20 +142,34 @@ async fn check_others(
 async fn save(config: &Config, survivor: &Survivor<impl Host>, epochs: Epochs) -> Result<(), RunError> {
     let settings = config.local.audit.as_ref();
     if let Some(file) = settings.and_then(|settings| settings.file.as_ref()) {
-        audit::open(file).map_err(|source| RunError::Audit { file: file.clone(), source })?;
+        audit::open(file).map_err(|source| RunError::Audit {
+            file: file.clone(),
+            source,
+        })?;
     }
-    let record =
-        |outcome| settings.iter().for_each(|settings| audit::record_server_event(settings, "recover", outcome));
+    let record = |outcome| {
+        settings
+            .iter()
+            .for_each(|settings| audit::record_server_event(settings, "recover", outcome))
+    };
     record(AuditOutcome::Invoked);
     let saved = survivor.save(epochs).await;
-    record(if saved.is_ok() { AuditOutcome::Success } else { AuditOutcome::Failure });
+    record(if saved.is_ok() {
+        AuditOutcome::Success
+    } else {
+        AuditOutcome::Failure
+    });
     saved
 }
 
 /// Returns the result that these epochs record, if they are those of a recovered member that has not led yet.
 fn outcome(epochs: Epochs, is_repeated: bool) -> Option<Recovered> {
     let seed = epochs.seed().filter(|seed| seed.is_recovered())?;
-    Some(Recovered { seed, first_epoch: Epoch::new(epochs.accepted.to_u32().saturating_add(1)), is_repeated })
+    Some(Recovered {
+        seed,
+        first_epoch: Epoch::new(epochs.accepted.to_u32().saturating_add(1)),
+        is_repeated,
+    })
 }
 
 fn refused(reason: &str) -> RunError {

@@ -50,13 +50,30 @@ type Answer = Result<Notification, Report>;
 /// # Errors
 /// The certificates cannot be read, or the election port cannot be opened.
 pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<BTreeMap<Sid, Answer>, RunError> {
-    let settings = LinkSettings { quorum: Vec::new(), bind_retries: Some(1), ..link_settings(membership)? };
+    let settings = LinkSettings {
+        quorum: Vec::new(),
+        bind_retries: Some(1),
+        ..link_settings(membership)?
+    };
     let ((_, from_replica), (to_replica, inlet)) = (near(Rc::default()), near(Rc::default()));
     let stop = Stop::default();
-    let ends = LinkEnds { from_replica, to_replica, mailbox_room: Rc::default() };
+    let ends = LinkEnds {
+        from_replica,
+        to_replica,
+        mailbox_room: Rc::default(),
+    };
     let links = Rc::new(Links::new(settings, ends, stop.clone()));
-    let members = || lists.proposed().into_iter().chain([lists.committed()]).flat_map(|list| list.members());
-    let hosts = members().flat_map(|(_, member)| &member.addresses).map(|address| address.host.clone()).collect();
+    let members = || {
+        lists
+            .proposed()
+            .into_iter()
+            .chain([lists.committed()])
+            .flat_map(|list| list.members())
+    };
+    let hosts = members()
+        .flat_map(|(_, member)| &member.addresses)
+        .map(|address| address.host.clone())
+        .collect();
     links.spawn();
     links.take([ToLink::Hosts(hosts), ToLink::Listen].into_iter());
     // Members with a higher id answer only on a connection of their own.
@@ -78,7 +95,11 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
             runtime::sleep(TICK).await;
             None
         };
-        future::or(inlet.receive(), tick).await.into_iter().flatten().for_each(|message| poll.on_link(message));
+        future::or(inlet.receive(), tick)
+            .await
+            .into_iter()
+            .flatten()
+            .for_each(|message| poll.on_link(message));
     }
     links.take([ToLink::End].into_iter());
     // Let the link's tasks close the election port, because a prompt blocks this thread.
@@ -141,11 +162,29 @@ struct VoterPoll<'l> {
 
 impl<'l> VoterPoll<'l> {
     fn new(me: Sid, lists: &'l Electorate, links: Rc<Links>) -> VoterPoll<'l> {
-        let voters = lists.voters().iter().filter(|sid| **sid != me).map(|sid| (*sid, Voter::default())).collect();
+        let voters = lists
+            .voters()
+            .iter()
+            .filter(|sid| **sid != me)
+            .map(|sid| (*sid, Voter::default()))
+            .collect();
         let conns = ElectionConnManager::new(me, DialTiming::default());
-        let mut poll = VoterPoll { me, lists, links, conns, connections: BTreeMap::new(), dials: 0, voters };
+        let mut poll = VoterPoll {
+            me,
+            lists,
+            links,
+            conns,
+            connections: BTreeMap::new(),
+            dials: 0,
+            voters,
+        };
         poll.drive(|conns, out| {
-            conns.on_config(lists.committed(), lists.proposed().map(|list| &**list), monotonic(), out);
+            conns.on_config(
+                lists.committed(),
+                lists.proposed().map(|list| &**list),
+                monotonic(),
+                out,
+            );
             conns.on_looking(true, monotonic(), out);
         });
         poll
@@ -156,15 +195,28 @@ impl<'l> VoterPoll<'l> {
             return Err(Report::Unknown("an observer does not report its data".into()));
         };
         let cause = voter.closed.as_deref().unwrap_or("timed out");
-        voter.answer.clone().unwrap_or_else(|| Err(Report::Unresponsive(cause.into())))
+        voter
+            .answer
+            .clone()
+            .unwrap_or_else(|| Err(Report::Unresponsive(cause.into())))
     }
 
     /// Sends the query to a voter that has not answered it.
     fn ask(&mut self, sid: Sid) {
-        let Some(voter) = self.voters.get(&sid).filter(|voter| !matches!(voter.answer, Some(Ok(_)))) else { return };
+        let Some(voter) = self
+            .voters
+            .get(&sid)
+            .filter(|voter| !matches!(voter.answer, Some(Ok(_))))
+        else {
+            return;
+        };
         let notification = Notification {
             state: PeerState::Looking,
-            vote: Vote { epoch: -1, zxid: Zxid::ZERO.to_wire(), leader: self.me.to_u64().cast_signed() },
+            vote: Vote {
+                epoch: -1,
+                zxid: Zxid::ZERO.to_wire(),
+                leader: self.me.to_u64().cast_signed(),
+            },
             round: voter.round,
             version: NOTIFICATION_VERSION,
             config: Some(self.lists.committed().to_text().into()),
@@ -176,7 +228,9 @@ impl<'l> VoterPoll<'l> {
     }
 
     fn on_notification(&mut self, from: Sid, notification: Notification) {
-        let Some(voter) = self.voters.get_mut(&from) else { return };
+        let Some(voter) = self.voters.get_mut(&from) else {
+            return;
+        };
         let is_fresh = voter.round > 0 && notification.round >= voter.round;
         if notification.state != PeerState::Looking || has_no_data(&notification) || is_fresh {
             voter.answer = Some(Ok(notification));
@@ -190,14 +244,25 @@ impl<'l> VoterPoll<'l> {
         match message {
             FromLink::Accepted { socket, .. } => drop(self.connections.insert(socket, Connection::default())),
             FromLink::Opened(socket) => {
-                if let Some(sid) = self.connections.get_mut(&socket).and_then(|connection| connection.dialled.take()) {
-                    self.voters.entry(sid).and_modify(|voter| voter.note_may_be_running(None));
+                if let Some(sid) = self
+                    .connections
+                    .get_mut(&socket)
+                    .and_then(|connection| connection.dialled.take())
+                {
+                    self.voters
+                        .entry(sid)
+                        .and_modify(|voter| voter.note_may_be_running(None));
                     self.drive(|conns, out| conns.on_dialled(sid, conn_of(socket), monotonic(), out));
                 }
             }
             FromLink::Bytes(socket, bytes) => {
-                self.send(ToLink::Taken { socket, len: bytes.len() });
-                self.connections.entry(socket).and_modify(|connection| connection.received.extend_from_slice(&bytes));
+                self.send(ToLink::Taken {
+                    socket,
+                    len: bytes.len(),
+                });
+                self.connections
+                    .entry(socket)
+                    .and_modify(|connection| connection.received.extend_from_slice(&bytes));
                 if let Err(problem) = self.read(socket) {
                     self.send(ToLink::Close { socket, finish: false });
                     self.on_closed(socket, problem.into());
@@ -209,7 +274,9 @@ impl<'l> VoterPoll<'l> {
     }
 
     fn on_closed(&mut self, socket: SocketId, reason: LinkError) {
-        let Some(connection) = self.connections.remove(&socket) else { return };
+        let Some(connection) = self.connections.remove(&socket) else {
+            return;
+        };
         if let Some(sid) = connection.dialled {
             if let Some(voter) = self.voters.get_mut(&sid) {
                 let member = self.lists.proposed().and_then(|list| list.member(sid));
@@ -218,7 +285,11 @@ impl<'l> VoterPoll<'l> {
             }
             return self.drive(|conns, out| conns.on_dial_failed(sid, monotonic(), out));
         }
-        if let Some(voter) = self.conns.sid_of(conn_of(socket)).and_then(|sid| self.voters.get_mut(&sid)) {
+        if let Some(voter) = self
+            .conns
+            .sid_of(conn_of(socket))
+            .and_then(|sid| self.voters.get_mut(&sid))
+        {
             voter.closed = Some(reason.to_string().into());
         }
         self.drive(|conns, out| conns.on_closed(conn_of(socket), monotonic(), out));
@@ -226,19 +297,29 @@ impl<'l> VoterPoll<'l> {
 
     /// Handles all complete messages that a connection has received.
     fn read(&mut self, socket: SocketId) -> Result<(), String> {
-        while let Some(Connection { is_introduced, received, .. }) = self.connections.get_mut(&socket) {
+        while let Some(Connection {
+            is_introduced,
+            received,
+            ..
+        }) = self.connections.get_mut(&socket)
+        {
             if *is_introduced {
                 let split = split_notification(received).map_err(|error| error.to_string())?;
                 let Split::Frame { body_len } = split else { break };
                 let frame = received.split_to(HEADER_LEN + body_len);
-                let notification = decode_notification(&frame[HEADER_LEN..]).ok().as_ref().and_then(to_notification);
+                let notification = decode_notification(&frame[HEADER_LEN..])
+                    .ok()
+                    .as_ref()
+                    .and_then(to_notification);
                 self.conns.on_heard(conn_of(socket));
                 if let Some((from, notification)) = self.conns.sid_of(conn_of(socket)).zip(notification) {
                     self.on_notification(from, notification);
                 }
             } else {
                 let initial = split_initial(received).map_err(|error| error.to_string())?;
-                let Initial::Whole { message, len } = initial else { break };
+                let Initial::Whole { message, len } = initial else {
+                    break;
+                };
                 drop(received.split_to(len));
                 *is_introduced = true;
                 let (sid, addresses) = to_introduction(message).ok_or("invalid server id")?;
@@ -261,19 +342,39 @@ impl<'l> VoterPoll<'l> {
             ElectionConnAction::Dial { sid, address } => {
                 self.dials += 1;
                 let socket = SocketId::dialled(self.dials);
-                let connection = Connection { dialled: Some(sid), is_introduced: true, ..Connection::default() };
+                let connection = Connection {
+                    dialled: Some(sid),
+                    is_introduced: true,
+                    ..Connection::default()
+                };
                 self.connections.insert(socket, connection);
                 let (member_port, timeout_ms) = (MemberPort::Election, DIAL_TIMEOUT_MS);
-                self.send(ToLink::Dial { socket, member_port, host: address.host, port: address.port, timeout_ms });
+                self.send(ToLink::Dial {
+                    socket,
+                    member_port,
+                    host: address.host,
+                    port: address.port,
+                    timeout_ms,
+                });
             }
             ElectionConnAction::Introduce { conn } => {
-                let own = self.lists.committed().member(self.me).expect("the configured list contains this member");
+                let own = self
+                    .lists
+                    .committed()
+                    .member(self.me)
+                    .expect("the configured list contains this member");
                 encode_introduction(self.me, own, &mut bytes);
-                self.send(ToLink::Send { socket: SocketId::from_u64(conn.0), bytes: bytes.into() });
+                self.send(ToLink::Send {
+                    socket: SocketId::from_u64(conn.0),
+                    bytes: bytes.into(),
+                });
             }
             ElectionConnAction::Write { conn, notification } => {
                 encode_notification(&notification, &mut bytes);
-                self.send(ToLink::Send { socket: SocketId::from_u64(conn.0), bytes: bytes.into() });
+                self.send(ToLink::Send {
+                    socket: SocketId::from_u64(conn.0),
+                    bytes: bytes.into(),
+                });
             }
             ElectionConnAction::Close { conn } => {
                 let socket = SocketId::from_u64(conn.0);

@@ -56,7 +56,9 @@ impl Report {
         };
         let vote = notification.vote;
         let epoch = u32::try_from(vote.epoch).ok().filter(|_| !has_no_data(&notification));
-        let Some((epoch, holder)) = epoch.zip(vote.leader()) else { return Report::NoData };
+        let Some((epoch, holder)) = epoch.zip(vote.leader()) else {
+            return Report::NoData;
+        };
         let last = Zxid::from_wire(vote.zxid);
         let is_ahead = Position::new(Epoch::new(epoch), last) > own;
         match notification.holds {
@@ -115,7 +117,11 @@ pub(super) fn doubt(others: &[(Sid, Report)], assumed_lost: &[u64]) -> Option<St
 /// Returns why member `me` must not be recovered, with the next step.
 pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -> Option<String> {
     let with = |wanted: fn(&Report) -> bool| -> Vec<Sid> {
-        others.iter().filter(|(_, report)| wanted(report)).map(|(sid, _)| *sid).collect()
+        others
+            .iter()
+            .filter(|(_, report)| wanted(report))
+            .map(|(sid, _)| *sid)
+            .collect()
     };
     if let Some(sid) = with(|report| *report == Report::HasLeader).first() {
         return Some(format!(

@@ -80,7 +80,14 @@ impl ThreadPool {
 
     fn new(name: &'static str, threads_max: usize, calls_max: usize, keeps_a_thread: bool) -> ThreadPool {
         let (state, queued) = (Mutex::default(), Condvar::new());
-        ThreadPool(Arc::new(Shared { name, threads_max, calls_max, keeps_a_thread, state, queued }))
+        ThreadPool(Arc::new(Shared {
+            name,
+            threads_max,
+            calls_max,
+            keeps_a_thread,
+            state,
+            queued,
+        }))
     }
 
     /// Starts a thread if the pool has none. Returns whether it has one now.
@@ -123,7 +130,10 @@ impl ThreadPool {
         }
         if state.threads <= state.calls && state.threads < self.0.threads_max {
             let shared = Arc::clone(&self.0);
-            match thread::Builder::new().name(self.0.name.into()).spawn(move || shared.work()) {
+            match thread::Builder::new()
+                .name(self.0.name.into())
+                .spawn(move || shared.work())
+            {
                 Ok(_) => state.threads += 1,
                 Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(error)),
                 // The call waits for one of the existing threads.
@@ -152,7 +162,11 @@ pub fn pause(time: Duration) {
 /// The resolver fails, or does not know the name.
 pub fn resolve(host: &str) -> io::Result<Vec<SocketAddr>> {
     match environment::current() {
-        Some(environment) => Ok(environment.resolve(host)?.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect()),
+        Some(environment) => Ok(environment
+            .resolve(host)?
+            .into_iter()
+            .map(|ip| SocketAddr::new(ip, 0))
+            .collect()),
         None => Ok((host, 0).to_socket_addrs()?.collect()),
     }
 }
@@ -173,7 +187,9 @@ impl Shared {
         // A new thread inherits the CPU of a pinned executor. Leave that CPU to the executor, if we are allowed to.
         let _ = sched_getaffinity(Some(getpid())).and_then(|cpus| sched_setaffinity(None, &cpus));
         loop {
-            let waited = self.queued.wait_timeout_while(self.state(), IDLE_TIMEOUT, |state| state.queue.is_empty());
+            let waited = self
+                .queued
+                .wait_timeout_while(self.state(), IDLE_TIMEOUT, |state| state.queue.is_empty());
             let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
             let Some(call) = state.queue.pop_front() else {
                 let has_pool = Arc::strong_count(&self) > 1;
@@ -238,7 +254,10 @@ mod tests {
     #[test]
     fn a_pool_survives_a_call_that_panics() {
         let pool = ThreadPool::serial("test");
-        assert!(matches!(block_on(pool.run(|| panic!("on purpose"))), Err(BlockingError::Panicked)));
+        assert!(matches!(
+            block_on(pool.run(|| panic!("on purpose"))),
+            Err(BlockingError::Panicked)
+        ));
         assert_eq!(block_on(pool.run(|| 7)).unwrap(), 7);
     }
 }

@@ -30,7 +30,10 @@ pub fn wall_clock() -> SystemTime {
 #[inline]
 pub fn uptime_at(instant: Instant) -> Duration {
     static ORIGIN: LazyLock<(Duration, Instant)> = LazyLock::new(|| {
-        (Duration::try_from(clock_gettime(ClockId::Monotonic)).expect("the uptime is positive"), Instant::now())
+        (
+            Duration::try_from(clock_gettime(ClockId::Monotonic)).expect("the uptime is positive"),
+            Instant::now(),
+        )
     });
     let (uptime, origin) = environment::current().map_or_else(|| *ORIGIN, |it| (Duration::ZERO, it.booted()));
     uptime + instant.saturating_duration_since(origin)
@@ -51,7 +54,11 @@ impl Now {
     /// Reads the clocks.
     pub fn read() -> Now {
         let instant = now();
-        Now { wall: wall(), monotonic: since_boot(instant), instant }
+        Now {
+            wall: wall(),
+            monotonic: since_boot(instant),
+            instant,
+        }
     }
 }
 

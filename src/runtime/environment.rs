@@ -74,8 +74,15 @@ thread_local! {
 /// # Panics
 /// If this thread has already entered an environment.
 pub fn enter<T>(environment: Rc<dyn Environment>, act: impl FnOnce() -> T) -> T {
-    assert!(CURRENT.replace(Some(environment)).is_none(), "environments are not nested");
-    random::set_source(Some(|| current().expect("the source is removed with the environment").random_bits()));
+    assert!(
+        CURRENT.replace(Some(environment)).is_none(),
+        "environments are not nested"
+    );
+    random::set_source(Some(|| {
+        current()
+            .expect("the source is removed with the environment")
+            .random_bits()
+    }));
     let _leave = LeaveOnDrop;
     act()
 }

@@ -75,21 +75,36 @@ impl EventLoop {
 
     fn new(poller: Poller, spin: Duration) -> io::Result<Rc<EventLoop>> {
         let eventfd = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        let timerfd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
+        let timerfd = timerfd_create(
+            TimerfdClockId::Monotonic,
+            TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK,
+        )?;
         poller.watch(&Source::wake_up(eventfd.try_clone()?))?;
         poller.watch(&Source::wake_up(timerfd.try_clone()?))?;
         let (scheduler, timers) = (Rc::new(Scheduler::new(Some(eventfd))), Timers::new(Some(timerfd)));
-        Ok(Rc::new(EventLoop { scheduler, timers, poller: Some(poller), spin }))
+        Ok(Rc::new(EventLoop {
+            scheduler,
+            timers,
+            poller: Some(poller),
+            spin,
+        }))
     }
 
     /// Creates a loop that never polls or sleeps, and so needs no descriptors.
     fn without_poller() -> Rc<EventLoop> {
         let (scheduler, timers) = (Rc::new(Scheduler::new(None)), Timers::new(None));
-        Rc::new(EventLoop { scheduler, timers, poller: None, spin: Duration::ZERO })
+        Rc::new(EventLoop {
+            scheduler,
+            timers,
+            poller: None,
+            spin: Duration::ZERO,
+        })
     }
 
     fn poller(&self) -> &Poller {
-        self.poller.as_ref().expect("a simulated executor has no real sockets, and does not sleep")
+        self.poller
+            .as_ref()
+            .expect("a simulated executor has no real sockets, and does not sleep")
     }
 
     /// Returns the event loop that is running on this thread. `None` means that the driver is glommio, or that there is
@@ -150,7 +165,11 @@ impl EventLoop {
     pub fn register(self: Rc<Self>, socket: OwnedFd) -> io::Result<Registration> {
         let source = Source::socket(socket);
         let key = self.poller().watch(&source)?;
-        Ok(Registration { source, event_loop: self, key })
+        Ok(Registration {
+            source,
+            event_loop: self,
+            key,
+        })
     }
 }
 
@@ -177,7 +196,10 @@ struct Current;
 
 impl Current {
     fn enter(event_loop: &Rc<EventLoop>) -> Current {
-        assert!(EventLoop::current().is_none(), "this thread is already running an executor");
+        assert!(
+            EventLoop::current().is_none(),
+            "this thread is already running an executor"
+        );
         CURRENT.set(Some(Rc::clone(event_loop)));
         Current
     }

@@ -19,7 +19,10 @@ pub struct Executor {
 }
 
 enum DriverState {
-    Glommio { executor: LocalExecutor, has_many_sockets: bool },
+    Glommio {
+        executor: LocalExecutor,
+        has_many_sockets: bool,
+    },
     EventLoop(Rc<EventLoop>),
 }
 
@@ -54,7 +57,14 @@ impl Executor {
     /// # Errors
     /// The driver is unavailable.
     pub fn new(driver: Option<Driver>) -> Result<Executor, RuntimeError> {
-        Executor::planned(&tuning::Executor { roles: Role::ALL.to_vec(), pin: Pin::Anywhere, spin_us: 0 }, driver)
+        Executor::planned(
+            &tuning::Executor {
+                roles: Role::ALL.to_vec(),
+                pin: Pin::Anywhere,
+                spin_us: 0,
+            },
+            driver,
+        )
     }
 
     /// Creates an executor of a layout plan, and pins this thread as planned.
@@ -73,10 +83,20 @@ impl Executor {
         let mut failures = Vec::new();
         for &driver in candidates {
             match DriverState::new(planned, driver) {
-                Ok(state) if failures.is_empty() => return Ok(Executor { state, driver, reason: preference.into() }),
+                Ok(state) if failures.is_empty() => {
+                    return Ok(Executor {
+                        state,
+                        driver,
+                        reason: preference.into(),
+                    });
+                }
                 Ok(state) => {
                     let reasons: Vec<String> = failures.iter().map(RuntimeError::to_string).collect();
-                    return Ok(Executor { state, driver, reason: reasons.join("; ") });
+                    return Ok(Executor {
+                        state,
+                        driver,
+                        reason: reasons.join("; "),
+                    });
                 }
                 Err(error) => failures.push(error),
             }
@@ -101,9 +121,10 @@ impl Executor {
     /// If a task panics, or this thread is already running an executor.
     pub fn run<T>(self, future: impl Future<Output = T>) -> T {
         match self.state {
-            DriverState::Glommio { executor, has_many_sockets } => {
-                glommio_driver::run(&executor, has_many_sockets, future)
-            }
+            DriverState::Glommio {
+                executor,
+                has_many_sockets,
+            } => glommio_driver::run(&executor, has_many_sockets, future),
             DriverState::EventLoop(event_loop) => event_loop.run(future),
         }
     }
@@ -115,9 +136,16 @@ impl DriverState {
         let state = match driver {
             Driver::Glommio => glommio_driver::builder(planned)
                 .and_then(glommio_driver::make)
-                .map(|executor| DriverState::Glommio { executor, has_many_sockets: planned.holds(Role::Serve) }),
-            Driver::Uring => pin(&planned.pin).and_then(|()| EventLoop::on_io_uring(spin)).map(DriverState::EventLoop),
-            Driver::Epoll => pin(&planned.pin).and_then(|()| EventLoop::on_epoll(spin)).map(DriverState::EventLoop),
+                .map(|executor| DriverState::Glommio {
+                    executor,
+                    has_many_sockets: planned.holds(Role::Serve),
+                }),
+            Driver::Uring => pin(&planned.pin)
+                .and_then(|()| EventLoop::on_io_uring(spin))
+                .map(DriverState::EventLoop),
+            Driver::Epoll => pin(&planned.pin)
+                .and_then(|()| EventLoop::on_epoll(spin))
+                .map(DriverState::EventLoop),
         };
         state.map_err(|cause| RuntimeError { driver, cause })
     }
@@ -125,7 +153,10 @@ impl DriverState {
 
 impl RuntimeError {
     pub(crate) fn of_glommio(cause: io::Error) -> RuntimeError {
-        RuntimeError { driver: Driver::Glommio, cause }
+        RuntimeError {
+            driver: Driver::Glommio,
+            cause,
+        }
     }
 }
 
@@ -137,6 +168,8 @@ fn pin(pin: &Pin) -> io::Result<()> {
         Pin::Among(cpus) => cpus,
     };
     let mut set = CpuSet::new();
-    cpus.iter().filter(|&&cpu| cpu < CpuSet::MAX_CPU).for_each(|&cpu| set.set(cpu));
+    cpus.iter()
+        .filter(|&&cpu| cpu < CpuSet::MAX_CPU)
+        .for_each(|&cpu| set.set(cpu));
     sched_setaffinity(None, &set).map_err(|error| io::Error::other(format!("cannot pin to CPUs {cpus:?}: {error}")))
 }

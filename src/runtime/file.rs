@@ -63,7 +63,11 @@ pub async fn unblock<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + S
 /// As [`unblock`].
 pub async fn unblock_read<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     let threads = READ_THREADS.with(Rc::clone);
-    if threads.ensure_thread() { threads.run(call).await.map_err(io::Error::other)? } else { unblock(call).await }
+    if threads.ensure_thread() {
+        threads.run(call).await.map_err(io::Error::other)?
+    } else {
+        unblock(call).await
+    }
 }
 
 impl File {
@@ -72,8 +76,16 @@ impl File {
     /// # Errors
     /// The process is out of file descriptors.
     pub fn new(file: fs::File) -> io::Result<File> {
-        let duplicate = if EventLoop::current().is_none() { Some(file.try_clone()?.into()) } else { None };
-        Ok(File { file: Arc::new(file), duplicate: RefCell::new(duplicate), for_glommio: OnceCell::new() })
+        let duplicate = if EventLoop::current().is_none() {
+            Some(file.try_clone()?.into())
+        } else {
+            None
+        };
+        Ok(File {
+            file: Arc::new(file),
+            duplicate: RefCell::new(duplicate),
+            for_glommio: OnceCell::new(),
+        })
     }
 
     /// Returns the file, for calls that may block the executor's thread.
@@ -102,7 +114,9 @@ impl File {
         let Some(ring) = EventLoop::current_ring().filter(|_| !worker::is_missing()) else {
             return self.write_on_thread(buffer, range, offset).await;
         };
-        let completion = ring.borrow_mut().write(Arc::clone(&self.file), buffer, range.clone(), offset);
+        let completion = ring
+            .borrow_mut()
+            .write(Arc::clone(&self.file), buffer, range.clone(), offset);
         match completion.await.expect("the ring outlives its tasks") {
             // The request has ended, and the retry writes all of its bytes again, so its result depends on no earlier one.
             (buffer, Err(error)) if Errno::from_io_error(&error) == Some(Errno::CANCELED) => {
@@ -142,8 +156,9 @@ impl File {
             return self.unblock(fs::File::sync_data).await;
         }
         let Some(ring) = ring else {
-            let file =
-                self.for_glommio.get_or_init(|| adopt(self.duplicate.take().expect("the file was bound to glommio")));
+            let file = self
+                .for_glommio
+                .get_or_init(|| adopt(self.duplicate.take().expect("the file was bound to glommio")));
             return file.fdatasync().await.map_err(into_io_error);
         };
         let completion = ring.borrow_mut().sync_data(Arc::clone(&self.file));
@@ -156,7 +171,11 @@ impl File {
     /// # Errors
     /// No thread can be started. The file is closed anyway.
     pub async fn close(self) -> io::Result<()> {
-        let File { file, duplicate, for_glommio } = self;
+        let File {
+            file,
+            duplicate,
+            for_glommio,
+        } = self;
         if let Some(copy) = for_glommio.into_inner() {
             copy.close().await.map_err(into_io_error)?;
         }

@@ -56,7 +56,10 @@ pub(crate) fn builder(planned: &tuning::Executor) -> io::Result<LocalExecutorBui
 pub(crate) fn make(builder: LocalExecutorBuilder) -> io::Result<LocalExecutor> {
     // glommio would remember a failed probe for the rest of the process, even a temporary one.
     uring::probe()?;
-    if let Some(limit) = getrlimit(Resource::Memlock).current.filter(|&limit| limit < LOCKED_MEMORY_MIN_BYTES) {
+    if let Some(limit) = getrlimit(Resource::Memlock)
+        .current
+        .filter(|&limit| limit < LOCKED_MEMORY_MIN_BYTES)
+    {
         let (limit_kib, needed_kib) = (limit >> 10, LOCKED_MEMORY_MIN_BYTES >> 10);
         return Err(io::Error::other(format!(
             "locked memory is limited to {limit_kib} KiB, and it needs {needed_kib}"

@@ -46,7 +46,10 @@ impl<Q, A> fmt::Debug for RequestChannel<Q, A> {
 
 impl<Q, A> Default for RequestChannel<Q, A> {
     fn default() -> RequestChannel<Q, A> {
-        RequestChannel(Arc::new(Mutex::new(State { waiting: VecDeque::new(), waker: None })))
+        RequestChannel(Arc::new(Mutex::new(State {
+            waiting: VecDeque::new(),
+            waker: None,
+        })))
     }
 }
 

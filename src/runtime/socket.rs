@@ -130,9 +130,12 @@ impl Stream {
     pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match (self.backend(), slices) {
             (Backend::Os(socket), [one]) => Ok(net::send(socket, one, SEND_FLAGS)?),
-            (Backend::Os(socket), _) => {
-                Ok(net::sendmsg(socket, slices, &mut SendAncillaryBuffer::default(), SEND_FLAGS)?)
-            }
+            (Backend::Os(socket), _) => Ok(net::sendmsg(
+                socket,
+                slices,
+                &mut SendAncillaryBuffer::default(),
+                SEND_FLAGS,
+            )?),
             (Backend::Simulated(stream), _) => match stream.poll_write(None, slices) {
                 Poll::Ready(written) => written,
                 Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
@@ -168,7 +171,10 @@ impl Stream {
     pub fn has_peer_closed(&self) -> bool {
         match self.backend() {
             Backend::Os(socket) => {
-                poll(&mut [PollFd::new(&socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+                poll(
+                    &mut [PollFd::new(&socket, PollFlags::RDHUP)],
+                    Some(&Timespec::default()),
+                ) == Ok(1)
             }
             Backend::Simulated(stream) => stream.has_peer_closed(),
         }
@@ -220,8 +226,17 @@ enum Backend<'s> {
 }
 
 async fn connect(event_loop: Rc<EventLoop>, address: SocketAddr) -> io::Result<Registration> {
-    let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    let socket = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?;
+    let family = if address.is_ipv6() {
+        AddressFamily::INET6
+    } else {
+        AddressFamily::INET
+    };
+    let socket = net::socket_with(
+        family,
+        SocketType::STREAM,
+        SocketFlags::CLOEXEC | SocketFlags::NONBLOCK,
+        None,
+    )?;
     // Connect before registering, because an unconnected socket reports a hang-up.
     match net::connect(&socket, &address) {
         Ok(()) | Err(Errno::INPROGRESS) => {}
@@ -294,9 +309,9 @@ impl Listener {
                     .await
                     .map(Unbound::from)
             }
-            ListenerKind::Simulated(listener) => {
-                Ok(Unbound(UnboundKind::Simulated(poll_fn(|cx| listener.poll_accept(cx)).await)))
-            }
+            ListenerKind::Simulated(listener) => Ok(Unbound(UnboundKind::Simulated(
+                poll_fn(|cx| listener.poll_accept(cx)).await,
+            ))),
         }
     }
 }

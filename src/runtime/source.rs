@@ -47,7 +47,14 @@ impl Source {
     fn new(fd: OwnedFd, interest: EventFlags) -> Rc<Source> {
         // The first event reports the state at the time of registration.
         let (is_readable, has_ended) = (Cell::new(false), Cell::new(false));
-        Rc::new(Source { fd, interest, is_readable, has_ended, reader: RefCell::default(), writer: RefCell::default() })
+        Rc::new(Source {
+            fd,
+            interest,
+            is_readable,
+            has_ended,
+            reader: RefCell::default(),
+            writer: RefCell::default(),
+        })
     }
 
     /// Records an event, and wakes the tasks that wait for it.

@@ -27,13 +27,21 @@ pub(crate) fn watched(test: impl FnOnce() + Send + 'static) {
         let _done = done;
         test();
     });
-    assert_ne!(is_done.recv_timeout(HANG), Err(RecvTimeoutError::Timeout), "the executor hangs");
+    assert_ne!(
+        is_done.recv_timeout(HANG),
+        Err(RecvTimeoutError::Timeout),
+        "the executor hangs"
+    );
     thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload));
 }
 
 fn executor(driver: Driver, spin_us: u32) -> Executor {
     // Without the serve role glommio has no periodic wake-up.
-    let planned = tuning::Executor { roles: vec![Role::Log], pin: Pin::Anywhere, spin_us };
+    let planned = tuning::Executor {
+        roles: vec![Role::Log],
+        pin: Pin::Anywhere,
+        spin_us,
+    };
     Executor::planned(&planned, Some(driver)).unwrap()
 }
 
@@ -47,7 +55,9 @@ fn on_each_driver(test: impl AsyncFnOnce() + Clone + Send + 'static) {
 
 /// Runs `test` on the drivers of the built-in event loop.
 fn on_event_loop(test: impl AsyncFnOnce() + Clone + Send + 'static) {
-    [Driver::Uring, Driver::Epoll].into_iter().for_each(|driver| run_on(driver, test.clone()));
+    [Driver::Uring, Driver::Epoll]
+        .into_iter()
+        .for_each(|driver| run_on(driver, test.clone()));
 }
 
 fn any_driver() -> impl Strategy<Value = Driver> {
@@ -57,13 +67,22 @@ fn any_driver() -> impl Strategy<Value = Driver> {
 /// Failing cases are not shrunk, because each attempt could take as long as [`HANG`].
 fn cases() -> ProptestConfig {
     let default = ProptestConfig::default();
-    ProptestConfig { cases: default.cases / 4, max_shrink_iters: 0, failure_persistence: None, ..default }
+    ProptestConfig {
+        cases: default.cases / 4,
+        max_shrink_iters: 0,
+        failure_persistence: None,
+        ..default
+    }
 }
 
 #[test]
 fn auto_uses_glommio_only_for_an_executor_that_polls() {
     let chosen = |spin_us| {
-        let planned = tuning::Executor { roles: vec![Role::Log], pin: Pin::Anywhere, spin_us };
+        let planned = tuning::Executor {
+            roles: vec![Role::Log],
+            pin: Pin::Anywhere,
+            spin_us,
+        };
         Executor::planned(&planned, None).unwrap().driver()
     };
     // On a host without io_uring, these report the cause.
@@ -77,7 +96,11 @@ fn every_driver_pins_its_thread() {
         watched(move || {
             let allowed = || rustix::thread::sched_getaffinity(None).unwrap();
             let cpu = (0..).find(|&cpu| allowed().is_set(cpu)).unwrap();
-            let planned = tuning::Executor { roles: vec![Role::Log], pin: Pin::To(cpu), spin_us: 0 };
+            let planned = tuning::Executor {
+                roles: vec![Role::Log],
+                pin: Pin::To(cpu),
+                spin_us: 0,
+            };
             Executor::planned(&planned, Some(driver)).unwrap().run(async {
                 assert!(allowed().count() == 1 && allowed().is_set(cpu), "{driver}");
             });

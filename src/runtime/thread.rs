@@ -29,10 +29,12 @@ where
     if let Some(environment) = environment::current() {
         environment.start_executor(name, Box::pin(async move { drop(sender.send(main().await)) }));
     } else {
-        thread::Builder::new().name(name.chars().take(NAME_LEN_MAX).collect()).spawn(move || {
-            let _guard = ExitOnPanic;
-            drop(sender.send(create().and_then(|executor| executor.run(main()))));
-        })?;
+        thread::Builder::new()
+            .name(name.chars().take(NAME_LEN_MAX).collect())
+            .spawn(move || {
+                let _guard = ExitOnPanic;
+                drop(sender.send(create().and_then(|executor| executor.run(main()))));
+            })?;
     }
     Ok(ExecutorThread(result))
 }

@@ -59,7 +59,9 @@ impl Slice {
     /// Starts measuring.
     #[inline]
     pub fn begin() -> Slice {
-        Slice { done_before: DONE.get() }
+        Slice {
+            done_before: DONE.get(),
+        }
     }
 
     /// Returns the units of work since the slice began.

@@ -22,9 +22,15 @@ pub struct Service {
 }
 
 /// The service for clients.
-pub const CLIENTS: Service = Service { realm: "zk-sasl-md5", uri: "zookeeper/zk-sasl-md5" };
+pub const CLIENTS: Service = Service {
+    realm: "zk-sasl-md5",
+    uri: "zookeeper/zk-sasl-md5",
+};
 /// The service for other members of the ensemble.
-pub const MEMBERS: Service = Service { realm: "zk-quorum-sasl-md5", uri: "zookeeper-quorum/zk-quorum-sasl-md5" };
+pub const MEMBERS: Service = Service {
+    realm: "zk-quorum-sasl-md5",
+    uri: "zookeeper-quorum/zk-quorum-sasl-md5",
+};
 
 const COUNT: &str = "00000001";
 const QOP: &str = "auth";
@@ -53,7 +59,10 @@ impl Exchange {
 
     /// Returns the server's first token.
     pub fn challenge(&self) -> String {
-        format!("realm=\"{}\",nonce=\"{}\",charset=utf-8,algorithm=md5-sess", self.service.realm, self.nonce)
+        format!(
+            "realm=\"{}\",nonce=\"{}\",charset=utf-8,algorithm=md5-sess",
+            self.service.realm, self.nonce
+        )
     }
 
     /// Verifies the client's response. `password` looks up a user's password. Returns `None` if authentication fails.
@@ -62,13 +71,25 @@ impl Exchange {
         let is_right = answer.realm == self.service.realm
             && answer.nonce == self.nonce
             && answer.uri.eq_ignore_ascii_case(self.service.uri)
-            && answer.count.as_ref().is_none_or(|count| u32::from_str_radix(count, 16) == Ok(1))
+            && answer
+                .count
+                .as_ref()
+                .is_none_or(|count| u32::from_str_radix(count, 16) == Ok(1))
             && answer.qop.as_ref().is_none_or(|qop| qop == QOP);
         let password = password(&answer.user).filter(|_| is_right)?;
-        let DigestResponse { user, realm, cnonce, uri, authzid, .. } = &answer;
+        let DigestResponse {
+            user,
+            realm,
+            cnonce,
+            uri,
+            authzid,
+            ..
+        } = &answer;
         let proofs = Proofs::new([user, realm, password], [&self.nonce, cnonce], authzid.as_deref(), uri);
-        constant_time_eq(&answer.response, &proofs.client)
-            .then(|| AuthenticatedUser { token: format!("rspauth={}", proofs.server), user: user.clone() })
+        constant_time_eq(&answer.response, &proofs.client).then(|| AuthenticatedUser {
+            token: format!("rspauth={}", proofs.server),
+            user: user.clone(),
+        })
     }
 }
 
@@ -112,13 +133,18 @@ impl Proofs {
     fn new(who: [&str; 3], [nonce, cnonce]: [&str; 2], authzid: Option<&str>, uri: &str) -> Proofs {
         let mut a1 = hash(&latin(who)).to_vec();
         a1.extend(format!(":{nonce}:{cnonce}").bytes());
-        authzid.iter().for_each(|authzid| a1.extend(format!(":{authzid}").bytes()));
+        authzid
+            .iter()
+            .for_each(|authzid| a1.extend(format!(":{authzid}").bytes()));
         let a1 = hex(&hash(&a1));
         let proof = |a2: String| {
             let a2 = hex(&hash(a2.as_bytes()));
             hex(&hash(format!("{a1}:{nonce}:{COUNT}:{cnonce}:{QOP}:{a2}").as_bytes()))
         };
-        Proofs { client: proof(format!("AUTHENTICATE:{uri}")), server: proof(format!(":{uri}")) }
+        Proofs {
+            client: proof(format!("AUTHENTICATE:{uri}")),
+            server: proof(format!(":{uri}")),
+        }
     }
 }
 
@@ -138,7 +164,11 @@ fn constant_time_eq(one: &str, other: &str) -> bool {
 /// Encodes `user:realm:password`. Each part uses Latin-1 if it can, as the RFC requires for compatibility with old
 /// password files.
 fn latin(parts: [&str; 3]) -> Vec<u8> {
-    let part = |text: &str| match text.chars().map(|letter| u8::try_from(u32::from(letter))).collect::<Result<_, _>>() {
+    let part = |text: &str| match text
+        .chars()
+        .map(|letter| u8::try_from(u32::from(letter)))
+        .collect::<Result<_, _>>()
+    {
         Ok(latin) => latin,
         Err(_) => text.as_bytes().to_vec(),
     };
@@ -240,7 +270,10 @@ mod tests {
     fn own(password: &str, change: impl Fn(String) -> String) -> Option<AuthenticatedUser> {
         let exchange = Exchange::new(CLIENTS, "n".to_owned());
         let (answer, expected) = answer(CLIENTS, exchange.challenge().as_bytes(), "bob", password, "c").unwrap();
-        let answer = answer.replace("charset=utf-8,", "").replace(",nc=00000001", "").replace(",qop=auth", "");
+        let answer = answer
+            .replace("charset=utf-8,", "")
+            .replace(",nc=00000001", "")
+            .replace(",qop=auth", "");
         let known = exchange.verify(change(answer).as_bytes(), |user| (user == "bob").then_some("bobsecret"))?;
         assert_eq!(known.token, expected);
         Some(known)
@@ -249,7 +282,10 @@ mod tests {
     #[test]
     fn a_captured_exchange_ends_as_it_did() {
         let known = judge(&ANSWER.replace("NONCE", NONCE)).expect("the password is right");
-        assert_eq!((&*known.user, &*known.token), ("bob", "rspauth=42d9f17f84c87f9549c26f7682e97516"));
+        assert_eq!(
+            (&*known.user, &*known.token),
+            ("bob", "rspauth=42d9f17f84c87f9549c26f7682e97516")
+        );
     }
 
     #[test]

@@ -37,7 +37,11 @@ pub struct Service {
 impl Service {
     /// Returns the principal for `host`. This may block on DNS.
     fn at(&self, host: &str) -> String {
-        let host = if self.is_canonical { canonical(host) } else { host.to_owned() };
+        let host = if self.is_canonical {
+            canonical(host)
+        } else {
+            host.to_owned()
+        };
         self.principal.replace(HOST, &host.to_lowercase())
     }
 }
@@ -46,7 +50,9 @@ impl Service {
 pub fn canonical(host: &str) -> String {
     let addresses = (host, 0).to_socket_addrs().ok();
     let address = addresses.and_then(|addresses| addresses.map(|address| address.ip()).min_by_key(IpAddr::is_ipv6));
-    address.and_then(|address| dns_lookup::lookup_addr(&address).ok()).unwrap_or_else(|| host.to_owned())
+    address
+        .and_then(|address| dns_lookup::lookup_addr(&address).ok())
+        .unwrap_or_else(|| host.to_owned())
 }
 
 /// Where a client's tickets come from.
@@ -197,7 +203,13 @@ mod tests {
 
     #[test]
     fn a_service_has_its_hosts_name() {
-        let at = |principal: &str, is_canonical, host| Service { principal: principal.into(), is_canonical }.at(host);
+        let at = |principal: &str, is_canonical, host| {
+            Service {
+                principal: principal.into(),
+                is_canonical,
+            }
+            .at(host)
+        };
         assert_eq!(at("zk/_HOST@REALM", false, "One.Example"), "zk/one.example@REALM");
         assert_eq!(at("zk/_HOST", true, "127.0.0.1"), "zk/localhost");
         assert_eq!(at("zk/_HOST", true, "no.such.host.invalid"), "zk/no.such.host.invalid");

@@ -51,10 +51,16 @@ enum Token {
 /// # Errors
 /// If Java would reject the file.
 pub fn parse(text: &str, property: impl Fn(&str) -> Option<String>) -> Result<Sections, LoginFileError> {
-    let mut tokens = Tokens { rest: text.trim_start_matches('\u{feff}'), line: 1, property: &property };
+    let mut tokens = Tokens {
+        rest: text.trim_start_matches('\u{feff}'),
+        line: 1,
+        property: &property,
+    };
     let mut sections = Sections::new();
     while let Some(token) = tokens.next()? {
-        let Token::Text(name) = token else { return Err(tokens.error("expected the name of a section")) };
+        let Token::Text(name) = token else {
+            return Err(tokens.error("expected the name of a section"));
+        };
         tokens.expect('{')?;
         let mut entries = Vec::new();
         while let Some(class) = tokens.text_or('}')? {
@@ -76,7 +82,10 @@ struct Tokens<'t> {
 
 impl Tokens<'_> {
     fn error(&self, problem: &str) -> LoginFileError {
-        LoginFileError { line: self.line, problem: problem.to_owned() }
+        LoginFileError {
+            line: self.line,
+            problem: problem.to_owned(),
+        }
     }
 
     fn entry(&mut self, class: String) -> Result<Entry, LoginFileError> {
@@ -127,7 +136,13 @@ impl Tokens<'_> {
 
     fn skip_blanks(&mut self) {
         loop {
-            self.skip(self.rest.len() - self.rest.trim_start_matches(|c: char| c <= ' ' || c.is_whitespace()).len());
+            self.skip(
+                self.rest.len()
+                    - self
+                        .rest
+                        .trim_start_matches(|c: char| c <= ' ' || c.is_whitespace())
+                        .len(),
+            );
             let len = match self.rest.strip_prefix("/*") {
                 Some(comment) => comment.find("*/").map(|len| len + "/**/".len()),
                 None if self.rest.starts_with('/') => self.rest.find(['\n', '\r']),
@@ -139,7 +154,9 @@ impl Tokens<'_> {
 
     fn next(&mut self) -> Result<Option<Token>, LoginFileError> {
         self.skip_blanks();
-        let Some(first) = self.rest.chars().next() else { return Ok(None) };
+        let Some(first) = self.rest.chars().next() else {
+            return Ok(None);
+        };
         if "{};=".contains(first) {
             self.skip(1);
             return Ok(Some(Token::Sign(first)));
@@ -148,10 +165,14 @@ impl Tokens<'_> {
             return self.quoted().map(|text| Some(Token::Text(text)));
         }
         let is_first = starts_word(first);
-        let len =
-            self.rest.find(|c: char| !starts_word(c) && !matches!(c, '0'..='9' | '-' | '.')).unwrap_or(self.rest.len());
+        let len = self
+            .rest
+            .find(|c: char| !starts_word(c) && !matches!(c, '0'..='9' | '-' | '.'))
+            .unwrap_or(self.rest.len());
         if !is_first {
-            return Err(self.error(&format!("unexpected {first:?}; put the text that contains it in quotes")));
+            return Err(self.error(&format!(
+                "unexpected {first:?}; put the text that contains it in quotes"
+            )));
         }
         let word = self.rest[..len].to_owned();
         self.skip(len);
@@ -171,7 +192,10 @@ impl Tokens<'_> {
                     let mut code = escaped.to_digit(8);
                     for _ in 0..2 {
                         let digit = letters.peek().and_then(|(_, next)| next.to_digit(8));
-                        let longer = code.zip(digit).map(|(code, digit)| code * 8 + digit).filter(|code| *code < 256);
+                        let longer = code
+                            .zip(digit)
+                            .map(|(code, digit)| code * 8 + digit)
+                            .filter(|code| *code < 256);
                         let Some(longer) = longer else { break };
                         code = Some(longer);
                         letters.next();
@@ -229,7 +253,11 @@ pub fn expand(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<S
 pub fn fuzz_login_file(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(sections) = parse(text, |_| None) {
-        let len: usize = sections.values().flatten().map(|entry| entry.class.len() + entry.options.len()).sum();
+        let len: usize = sections
+            .values()
+            .flatten()
+            .map(|entry| entry.class.len() + entry.options.len())
+            .sum();
         assert!(len <= text.len(), "the result is not larger than the input");
     }
 }
@@ -255,13 +283,22 @@ mod tests {
             Any { a.B required principal=* "${key}"=""; };
             Empty { };"#;
         let sections = read(text).unwrap();
-        let [entry] = &sections["Server"][..] else { panic!("{sections:?}") };
+        let [entry] = &sections["Server"][..] else {
+            panic!("{sections:?}")
+        };
         assert_eq!(entry.class, "org.apache.zookeeper.server.auth.DigestLoginModule");
         let options: Vec<(&str, &str)> = entry.options.iter().map(|(key, value)| (&**key, &**value)).collect();
-        let expected = [("file", "/of/bob/x ${{not}}"), ("user_super", "later"), ("user_zk/host@REALM", "a\"b\\cA")];
+        let expected = [
+            ("file", "/of/bob/x ${{not}}"),
+            ("user_super", "later"),
+            ("user_zk/host@REALM", "a\"b\\cA"),
+        ];
         assert_eq!(options, expected);
         assert_eq!(sections["Empty"], []);
-        assert_eq!(sections["Any"][0].options, [("${key}".into(), "".into()), ("principal".into(), "*".into())].into());
+        assert_eq!(
+            sections["Any"][0].options,
+            [("${key}".into(), "".into()), ("principal".into(), "*".into())].into()
+        );
     }
 
     #[test]

@@ -43,8 +43,15 @@ pub fn split(received: &[u8]) -> Split<'_> {
     if received[..begun] != MAGIC[..begun] {
         return Split::Foreign;
     }
-    let int = |at: usize| received.get(at..at + 4).and_then(|bytes| bytes.try_into().ok()).map(i32::from_be_bytes);
-    let (Some(status), Some(token_len)) = (int(8), int(12)) else { return Split::Partial };
+    let int = |at: usize| {
+        received
+            .get(at..at + 4)
+            .and_then(|bytes| bytes.try_into().ok())
+            .map(i32::from_be_bytes)
+    };
+    let (Some(status), Some(token_len)) = (int(8), int(12)) else {
+        return Split::Partial;
+    };
     let status = match status {
         0 => Status::InProgress,
         1 => Status::Done,
@@ -55,7 +62,9 @@ pub fn split(received: &[u8]) -> Split<'_> {
         return Split::Foreign;
     }
     let len = HEADER_LEN + token_len;
-    received.get(HEADER_LEN..len).map_or(Split::Partial, |token| Split::Whole { status, token, len })
+    received
+        .get(HEADER_LEN..len)
+        .map_or(Split::Partial, |token| Split::Whole { status, token, len })
 }
 
 /// Encodes a packet.
@@ -68,7 +77,14 @@ pub fn encode(status: Status, token: &[u8]) -> Vec<u8> {
 pub fn fuzz_sasl_packet(bytes: &[u8]) {
     if let Split::Whole { status, token, len } = split(bytes) {
         assert!(len <= bytes.len());
-        assert_eq!(split(&encode(status, token)), Split::Whole { status, token, len: HEADER_LEN + token.len() });
+        assert_eq!(
+            split(&encode(status, token)),
+            Split::Whole {
+                status,
+                token,
+                len: HEADER_LEN + token.len()
+            }
+        );
     }
 }
 
@@ -86,10 +102,21 @@ mod tests {
         }
         assert_eq!(
             split(&[&packet[..], b"more"].concat()),
-            Split::Whole { status: Status::InProgress, token: b"abc", len: 19 }
+            Split::Whole {
+                status: Status::InProgress,
+                token: b"abc",
+                len: 19
+            }
         );
         // A null token, and then an election notification.
-        assert!(matches!(split(&[&packet[..12], &[255; 4]].concat()), Split::Whole { token: b"", len: 16, .. }));
+        assert!(matches!(
+            split(&[&packet[..12], &[255; 4]].concat()),
+            Split::Whole {
+                token: b"",
+                len: 16,
+                ..
+            }
+        ));
         assert_eq!(split(&[0, 0, 0, 72]), Split::Foreign);
     }
 }

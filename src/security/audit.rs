@@ -75,7 +75,10 @@ impl AuditEvent<'_> {
             AuditOutcome::Unknown => "unknown",
         };
         let all = [
-            ("session", self.session.map(|session| format!("0x{:x}", session.to_i64()))),
+            (
+                "session",
+                self.session.map(|session| format!("0x{:x}", session.to_i64())),
+            ),
             ("user", text(Some(self.user))),
             ("ip", text(self.ip)),
             ("operation", text(Some(self.operation))),
@@ -107,14 +110,21 @@ impl AuditEvent<'_> {
     }
 
     fn level(&self) -> &'static str {
-        if self.outcome == AuditOutcome::Failure { "ERROR" } else { "INFO" }
+        if self.outcome == AuditOutcome::Failure {
+            "ERROR"
+        } else {
+            "INFO"
+        }
     }
 
     fn json(&self, target: Option<&str>, now: Millis) -> String {
         let time = Timestamp::from_millisecond(now.to_i64()).map_or_else(|_| String::new(), |time| time.to_string());
         let head = [("time", time), ("level", self.level().to_owned())];
-        let all: serde_json::Map<String, serde_json::Value> =
-            head.into_iter().chain(self.fields(target)).map(|(name, value)| (name.to_owned(), value.into())).collect();
+        let all: serde_json::Map<String, serde_json::Value> = head
+            .into_iter()
+            .chain(self.fields(target))
+            .map(|(name, value)| (name.to_owned(), value.into()))
+            .collect();
         serde_json::Value::Object(all).to_string()
     }
 
@@ -123,7 +133,12 @@ impl AuditEvent<'_> {
         if settings.is_json {
             return self.json(target, now) + "\n";
         }
-        format!("{} {} {LOGGER_SHORT}: {}\n", dates::log_date(now.to_i64()), self.level(), self.text(target))
+        format!(
+            "{} {} {LOGGER_SHORT}: {}\n",
+            dates::log_date(now.to_i64()),
+            self.level(),
+            self.text(target)
+        )
     }
 }
 
@@ -143,7 +158,11 @@ impl AuditBatch {
             self.0 += &event.line(target, settings, Now::read().wall);
             return;
         }
-        let line = if settings.is_json { event.json(target, Now::read().wall) } else { event.text(target) };
+        let line = if settings.is_json {
+            event.json(target, Now::read().wall)
+        } else {
+            event.text(target)
+        };
         match event.outcome {
             AuditOutcome::Failure => tracing::error!(target: AUDIT_TARGET, "{line}"),
             AuditOutcome::Success | AuditOutcome::Invoked | AuditOutcome::Unknown => {
@@ -236,7 +255,11 @@ mod tests {
 
     #[test]
     fn a_line_is_json_if_configured() {
-        let settings = Audit { file: None, is_json: true, lists_digests: true };
+        let settings = Audit {
+            file: None,
+            is_json: true,
+            lists_digests: true,
+        };
         let line = event("/a\n").line(None, &settings, Millis::new(0));
         let value: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert_eq!(

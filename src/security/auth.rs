@@ -65,7 +65,11 @@ fn digest_identities(settings: &Auth, auth: &[u8]) -> Vec<Identity> {
     let user = text.split(':').next().unwrap_or_default();
     let id = format!("{user}:{}", hash_base64(settings.digest_algorithm, text.as_bytes()));
     let mut identities = Vec::with_capacity(2);
-    if settings.super_digest.as_ref().is_some_and(|digest| digest.reveal() == id) {
+    if settings
+        .super_digest
+        .as_ref()
+        .is_some_and(|digest| digest.reveal() == id)
+    {
         identities.push(Identity::new("super", ""));
     }
     identities.push(Identity::new("digest", &id));
@@ -119,8 +123,14 @@ mod tests {
 
     #[test]
     fn digest_id_is_user_and_hash_and_the_super_digest_adds_super() {
-        let expected = vec![Identity::new("super", ""), Identity::new("digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=")];
-        assert_eq!(authenticate(&settings(), "digest", Some(b"bob:pw")), AuthOutcome::Added(expected));
+        let expected = vec![
+            Identity::new("super", ""),
+            Identity::new("digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM="),
+        ];
+        assert_eq!(
+            authenticate(&settings(), "digest", Some(b"bob:pw")),
+            AuthOutcome::Added(expected)
+        );
     }
 
     #[test]
@@ -128,13 +138,19 @@ mod tests {
         assert_eq!(authenticate(&settings(), "digest", None), AuthOutcome::Failed);
         assert_eq!(authenticate(&settings(), "sasl", Some(b"x")), AuthOutcome::Failed);
         assert_eq!(authenticate(&settings(), "world", Some(b"anyone")), AuthOutcome::Failed);
-        let off = Auth { digest_enabled: false, ..settings() };
+        let off = Auth {
+            digest_enabled: false,
+            ..settings()
+        };
         assert_eq!(authenticate(&off, "digest", Some(b"bob:pw")), AuthOutcome::Failed);
     }
 
     #[test]
     fn ip_succeeds_and_changes_nothing() {
-        assert_eq!(authenticate(&settings(), "ip", Some(b"10.0.0.1")), AuthOutcome::Added(Vec::new()));
+        assert_eq!(
+            authenticate(&settings(), "ip", Some(b"10.0.0.1")),
+            AuthOutcome::Added(Vec::new())
+        );
     }
 
     #[test]

@@ -48,7 +48,13 @@ impl LoadedTls {
         // Host names are verified by the caller, which accepts more names than the one it dialled.
         let client = Arc::new(settings::client(contents, rules, false)?);
         let verifier = Arc::new(ClientVerifier::new(&contents.trusted, client.crypto_provider(), true));
-        Ok(LoadedTls { contents: Arc::clone(contents), server: server?, slow_server: slow_server?, client, verifier })
+        Ok(LoadedTls {
+            contents: Arc::clone(contents),
+            server: server?,
+            slow_server: slow_server?,
+            client,
+            verifier,
+        })
     }
 }
 
@@ -67,7 +73,10 @@ impl Certificates {
     pub fn start(stores: TlsStores, of: &'static str) -> Result<Certificates, SettingsError> {
         let now = Arc::new(Mutex::new(LoadedTls::new(&stores)?));
         expiry::record(of, &stores.contents);
-        let certificates = Certificates { current: now, revocations: Revocations::start(stores.revocation) };
+        let certificates = Certificates {
+            current: now,
+            revocations: Revocations::start(stores.revocation),
+        };
         let watched = certificates.clone();
         let watch = move || watched.watch(&stores, of);
         // Without the thread, the stores loaded at startup stay in use.
@@ -103,7 +112,9 @@ impl Certificates {
 
     /// As [`Self::check`], for a peer in either role.
     pub async fn check_for(&self, chain: Option<Vec<CertificateDer<'static>>>, purpose: Purpose) -> Result<(), String> {
-        let (Some(revocations), Some(chain)) = (&self.revocations, chain) else { return Ok(()) };
+        let (Some(revocations), Some(chain)) = (&self.revocations, chain) else {
+            return Ok(());
+        };
         let contents = Arc::clone(&self.current().contents);
         revocations.check_for(chain, purpose, contents).await
     }
@@ -131,7 +142,9 @@ impl Certificates {
                 continue;
             }
             known = files;
-            let new = stores.reload().and_then(|new| LoadedTls::new(&new).map_err(|error| error.to_string()));
+            let new = stores
+                .reload()
+                .and_then(|new| LoadedTls::new(&new).map_err(|error| error.to_string()));
             match new {
                 Ok(new) => {
                     expiry::record(of, &new.contents);

@@ -65,7 +65,9 @@ impl SaslState {
             };
         }
         // If no users are configured, ZooKeeper answers every packet with success and no token.
-        let Some(users) = &settings.users else { return SaslStep::Said(None) };
+        let Some(users) = &settings.users else {
+            return SaslStep::Said(None);
+        };
         match mem::replace(self, SaslState::Finished) {
             SaslState::Fresh => {
                 let exchange = match random::nonce() {
@@ -79,7 +81,10 @@ impl SaslState {
             SaslState::Challenged(exchange) => {
                 let known = exchange.verify(token, |user| users.get(user).map(|password| password.reveal()));
                 match known.and_then(|known| Some((settings.names.identity(&known.user)?, known.token))) {
-                    Some((user, token)) => SaslStep::Known { user, token: Some(token.into_bytes()) },
+                    Some((user, token)) => SaslStep::Known {
+                        user,
+                        token: Some(token.into_bytes()),
+                    },
                     None => SaslStep::Failed(
                         "unknown user, wrong password, or a mechanism other than DIGEST-MD5".to_owned(),
                     ),
@@ -106,23 +111,37 @@ mod tests {
 
     #[test]
     fn an_exchange_has_two_steps_and_no_third() {
-        let settings = Sasl { users: Some([("bob".into(), Secret::new("b"))].into()), ..Sasl::default() };
+        let settings = Sasl {
+            users: Some([("bob".into(), Secret::new("b"))].into()),
+            ..Sasl::default()
+        };
         let mut login = SaslState::default();
-        let SaslStep::Said(Some(challenge)) = login.step(&settings, b"whatever") else { panic!("no challenge") };
+        let SaslStep::Said(Some(challenge)) = login.step(&settings, b"whatever") else {
+            panic!("no challenge")
+        };
         let mut other = SaslState::default();
         assert!(
             !matches!(other.step(&settings, b""), SaslStep::Said(Some(same)) if same == challenge),
             "each challenge is different"
         );
-        assert!(matches!(login.step(&settings, b"username=\"bob\""), SaslStep::Failed(_)));
+        assert!(matches!(
+            login.step(&settings, b"username=\"bob\""),
+            SaslStep::Failed(_)
+        ));
         assert!(matches!(login.step(&settings, b""), SaslStep::Failed(_)));
         // No users are configured.
-        assert!(matches!(SaslState::default().step(&Sasl::default(), b""), SaslStep::Said(None)));
+        assert!(matches!(
+            SaslState::default().step(&Sasl::default(), b""),
+            SaslStep::Said(None)
+        ));
     }
 
     #[test]
     fn some_users_are_super() {
-        let settings = Sasl { super_users: vec!["operator".into()], ..Sasl::default() };
+        let settings = Sasl {
+            super_users: vec!["operator".into()],
+            ..Sasl::default()
+        };
         assert_eq!(identities(&settings, "bob"), [Identity::new("sasl", "bob")]);
         assert_eq!(identities(&settings, "operator")[1], Identity::new("super", ""));
     }

@@ -36,7 +36,12 @@ const REFRESH_WAIT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A chain, the peer's role, the trust store, and the channel for the result.
-type Task = (Vec<CertificateDer<'static>>, Purpose, Arc<StoreContents>, oneshot::Sender<Result<(), String>>);
+type Task = (
+    Vec<CertificateDer<'static>>,
+    Purpose,
+    Arc<StoreContents>,
+    oneshot::Sender<Result<(), String>>,
+);
 
 /// A handle to the thread that checks revocations.
 #[derive(Clone, Debug)]
@@ -85,16 +90,25 @@ impl Revocations {
         let (answer, answered) = oneshot::channel();
         let sent = self.0.send((chain, purpose, contents, answer));
         let lost = || {
-            Err("cannot check whether its certificate is revoked: the revocation checker is not running, see the log"
-                .to_owned())
+            Err(
+                "cannot check whether its certificate is revoked: the revocation checker is not running, see the log"
+                    .to_owned(),
+            )
         };
-        if sent.is_err() { lost() } else { answered.await.unwrap_or_else(|_| lost()) }
+        if sent.is_err() {
+            lost()
+        } else {
+            answered.await.unwrap_or_else(|_| lost())
+        }
     }
 }
 
 async fn serve(mut waiting: UnboundedReceiver<Task>, asks_responders: bool) {
     let responders = asks_responders.then(|| Semaphore::new(OCSP_REQUESTS_MAX));
-    let asker = Arc::new(RevocationChecker { responders, lists: Mutex::default() });
+    let asker = Arc::new(RevocationChecker {
+        responders,
+        lists: Mutex::default(),
+    });
     while let Some((chain, purpose, contents, mut answer)) = waiting.recv().await {
         let asker = Arc::clone(&asker);
         tokio::spawn(async move {
@@ -124,7 +138,8 @@ impl CachedList {
     /// Returns the cached list if it is still valid and younger than `age`.
     fn within(&self, age: Duration) -> Option<Arc<RevocationList>> {
         let list = self.list.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        list.filter(|(at, list)| at.elapsed() < age && list.is_valid(seconds())).map(|(_, list)| list)
+        list.filter(|(at, list)| at.elapsed() < age && list.is_valid(seconds()))
+            .map(|(_, list)| list)
     }
 
     /// Fetches the list, unless another task has just fetched it or has just failed to.
@@ -216,7 +231,11 @@ impl RevocationChecker {
         let new = async { new.await.unwrap_or_else(|error| Err(error.to_string())) };
         match old {
             None => new.await,
-            Some(old) => Ok(timeout(REFRESH_WAIT, new).await.ok().and_then(Result::ok).unwrap_or(old)),
+            Some(old) => Ok(timeout(REFRESH_WAIT, new)
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or(old)),
         }
     }
 }

@@ -57,8 +57,10 @@ impl Frontend {
         certificate: &CertificateDer<'_>,
         has_to_fit: bool,
     ) -> Result<(), TlsRejection> {
-        self.authenticate(id, Now::read(), |_, client| add_certificate(client, certificate, has_to_fit))
-            .unwrap_or(Err(TlsRejection::Gone))
+        self.authenticate(id, Now::read(), |_, client| {
+            add_certificate(client, certificate, has_to_fit)
+        })
+        .unwrap_or(Err(TlsRejection::Gone))
     }
 
     pub fn tell_refused(&mut self, id: ConnId, refusal: &TlsRejection) {

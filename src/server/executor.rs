@@ -140,7 +140,14 @@ impl ExecutorContext {
 pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
     work::set_slice_halvings(H::limits().slice_halvings);
     let mailbox_room = Rc::new(Notify::default());
-    let Wired { frontend, replica, log, link, heartbeat, loaded } = wiring.connect(&mailbox_room).await;
+    let Wired {
+        frontend,
+        replica,
+        log,
+        link,
+        heartbeat,
+        loaded,
+    } = wiring.connect(&mailbox_room).await;
     let paths = DataPaths::new(&context.config);
     let mut executor = ExecutorState::<H> {
         context,
@@ -154,7 +161,9 @@ pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dum
     if let Some(ends) = log {
         executor.start_log(ends, loaded.is_none()).await?;
     }
-    executor.links = link.zip(heartbeat).map(|(ends, heartbeat)| executor.start_link(ends, heartbeat));
+    executor.links = link
+        .zip(heartbeat)
+        .map(|(ends, heartbeat)| executor.start_link(ends, heartbeat));
     if let Some(loaded) = loaded {
         // The sender is dropped if recovery failed. The log's executor reports that error.
         let Ok(loaded) = loaded.await else { return Ok(()) };
@@ -190,8 +199,12 @@ impl<H: Host> ExecutorState<H> {
     async fn start_log(&mut self, ends: LogEnds, is_alone: bool) -> Result<(), RunError> {
         let (config, disk) = (&self.context.config, H::disk());
         let strategy = self.strategy(is_alone);
-        let Recovery { mut tree, epochs, store, cost } =
-            recovery::recover_or_heal::<H>(config, &self.paths, strategy).await?;
+        let Recovery {
+            mut tree,
+            epochs,
+            store,
+            cost,
+        } = recovery::recover_or_heal::<H>(config, &self.paths, strategy).await?;
         let epochs = founder::take_marker(&disk, config, &store, epochs).await?;
         let mut committed = None;
         if config.membership.is_some() && config.ensemble.reconfig_enabled {
@@ -206,7 +219,10 @@ impl<H: Host> ExecutorState<H> {
         } else {
             tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), sessions = tree.sessions().len(), took = ?cost.took, "data loaded");
             let superseded = member_list::apply_edits(&disk, config, &self.paths, &mut tree, &mut committed).await?;
-            self.context.shared.superseded_config.store(superseded, Ordering::Relaxed);
+            self.context
+                .shared
+                .superseded_config
+                .store(superseded, Ordering::Relaxed);
         }
         monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, store.paths().generation, store.is_damaged()));
         let record_len_max = store.log().log().options().record_len_max;
@@ -214,7 +230,14 @@ impl<H: Host> ExecutorState<H> {
         for delivery in ends.deliveries {
             let (tree, snapshot_dir, committed_members) = (Arc::clone(&tree), snapshot_dir.clone(), committed.clone());
             // The receiving executor may have stopped already.
-            drop(delivery.send(RecoveredData { tree, epochs, committed_members, snapshot_dir, record_len_max, cost }));
+            drop(delivery.send(RecoveredData {
+                tree,
+                epochs,
+                committed_members,
+                snapshot_dir,
+                record_len_max,
+                cost,
+            }));
         }
         drop(tree);
         let (log, ended) = (Rc::clone(store.log()), Rc::new(Notify::default()));
@@ -222,10 +245,27 @@ impl<H: Host> ExecutorState<H> {
         // Until the replica's executor has looked at the disk, the log must not take the space for a snapshot.
         self.context.shared.disk_space.set_ample_bytes(u64::MAX);
         pipeline.spawn();
-        runtime::spawn(serve_log_ranges(Rc::clone(&pipeline.store), self.context.backups.log.clone())).detach();
-        let (positions, held_mib) = (self.context.backups.positions.clone(), config.local.storage.backup_log_max_mib);
-        runtime::spawn(backup_retention::hold_log(Rc::clone(&log), positions, u64::from(held_mib) << 20)).detach();
-        Scrubber::start(disk, config.local.storage.scrub, Rc::clone(&pipeline.store), Arc::clone(&self.context.shared));
+        runtime::spawn(serve_log_ranges(
+            Rc::clone(&pipeline.store),
+            self.context.backups.log.clone(),
+        ))
+        .detach();
+        let (positions, held_mib) = (
+            self.context.backups.positions.clone(),
+            config.local.storage.backup_log_max_mib,
+        );
+        runtime::spawn(backup_retention::hold_log(
+            Rc::clone(&log),
+            positions,
+            u64::from(held_mib) << 20,
+        ))
+        .detach();
+        Scrubber::start(
+            disk,
+            config.local.storage.scrub,
+            Rc::clone(&pipeline.store),
+            Arc::clone(&self.context.shared),
+        );
         let store = Rc::clone(&pipeline.store);
         runtime::spawn(pipeline.take_entries(ends.from_replica, Rc::clone(&ended))).detach();
         self.log = Some(LogRole { log, store, ended });
@@ -275,7 +315,11 @@ impl<H: Host> ExecutorState<H> {
     /// # Panics
     /// If there are no link settings. A plan has a link role only for an ensemble member.
     fn start_link(&self, ends: LinkEnds, heartbeat: HeartbeatEnds) -> Rc<Links> {
-        let settings = self.context.link.clone().expect("an executor with the link role has link settings");
+        let settings = self
+            .context
+            .link
+            .clone()
+            .expect("an executor with the link role has link settings");
         Links::new(settings, ends, self.context.stop.clone()).start_quorum_port(heartbeat)
     }
 
@@ -287,9 +331,16 @@ impl<H: Host> ExecutorState<H> {
         let describe = move || {
             let mut parts = Vec::new();
             if let Some(roles) = &roles {
-                parts
-                    .extend(roles.has_frontend().then(|| format!("serve: {}", roles.frontend().describe(Now::read()))));
-                parts.extend(roles.has_replica().then(|| format!("replica: {}", roles.replica().status_line())));
+                parts.extend(
+                    roles
+                        .has_frontend()
+                        .then(|| format!("serve: {}", roles.frontend().describe(Now::read()))),
+                );
+                parts.extend(
+                    roles
+                        .has_replica()
+                        .then(|| format!("replica: {}", roles.replica().status_line())),
+                );
             }
             if let Some(log) = log.as_ref().map(|log| log.log()) {
                 parts.push(format!(
@@ -298,7 +349,11 @@ impl<H: Host> ExecutorState<H> {
                     log.durable_seq()
                 ));
             }
-            parts.extend(links.as_ref().map(|links| format!("link: {} connections to members", links.connections())));
+            parts.extend(
+                links
+                    .as_ref()
+                    .map(|links| format!("link: {} connections to members", links.connections())),
+            );
             parts.join("; ")
         };
         runtime::spawn(entry.answer(describe)).detach();

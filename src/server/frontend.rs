@@ -171,14 +171,19 @@ impl Frontend {
     /// Registers a new connection. Returns `None` if a limit is reached, in which case the caller must close it.
     pub fn connect(&mut self, link: Rc<dyn ClientLink>, now: Now) -> Option<(ConnId, Rc<Notify>)> {
         let (address, local) = (link.peer_addr().ip(), &self.context.settings.config.local);
-        let limits = ConnectionLimits { per_address: local.max_client_cnxns, total: local.max_cnxns as usize };
+        let limits = ConnectionLimits {
+            per_address: local.max_client_cnxns,
+            total: local.max_cnxns as usize,
+        };
         if let Err(reached) = self.context.shared.enter(address, limits) {
             Probe::ConnectionLimitRejectsClient.reach();
             self.metrics.count(Counter::ConnectionRejected, 1);
             self.intake.refusals.on_connection_limit(address, reached);
             return None;
         }
-        let conn = self.conns.insert(|id| Conn::new(id, link, Pipeline::new(&self.context.backlog), now.wall));
+        let conn = self
+            .conns
+            .insert(|id| Conn::new(id, link, Pipeline::new(&self.context.backlog), now.wall));
         Some((conn.id, Rc::clone(&conn.reader)))
     }
 
@@ -189,7 +194,8 @@ impl Frontend {
         now: Now,
         act: impl FnOnce(&mut Authenticator, &mut Responder<'_>) -> R,
     ) -> Option<R> {
-        self.dispatcher(id, now).map(|mut it| act(&mut it.intake.auth, &mut it.client))
+        self.dispatcher(id, now)
+            .map(|mut it| act(&mut it.intake.auth, &mut it.client))
     }
 
     pub(crate) fn authenticator(&mut self) -> &mut Authenticator {
@@ -208,13 +214,16 @@ impl Frontend {
     /// is not called when a paused connection resumes, which would scan the same bytes repeatedly.
     pub fn prefetch_received(&self, inbox: &ReceiveBuffer) {
         let frames = inbox.upcoming(self.context.settings.frame_len_max_bytes);
-        self.tree().borrow().prefetch(frames.filter_map(|frame| codec::request::peek_path(frame.get(HEADER_LEN..)?)));
+        self.tree()
+            .borrow()
+            .prefetch(frames.filter_map(|frame| codec::request::peek_path(frame.get(HEADER_LEN..)?)));
     }
 
     /// Handles all frames in `inbox`, or as many as backpressure and one slice of work allow.
     pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> ReaderAction {
         self.long_replies.unpark(&self.context, |parked| parked == id);
-        self.dispatcher(id, now).map_or(ReaderAction::Close, |mut dispatcher| dispatcher.on_bytes(inbox))
+        self.dispatcher(id, now)
+            .map_or(ReaderAction::Close, |mut dispatcher| dispatcher.on_bytes(inbox))
     }
 
     /// Answers one slice of the deferred reads, and writes one slice each of the next few long replies. Returns false when
@@ -225,7 +234,11 @@ impl Frontend {
         }
         let slice = Slice::begin();
         self.long_replies.begin_round(self.budget.is_short());
-        while let Some(id) = self.long_replies.current(self.budget.is_short()).filter(|_| !slice.is_used_up()) {
+        while let Some(id) = self
+            .long_replies
+            .current(self.budget.is_short())
+            .filter(|_| !slice.is_used_up())
+        {
             if self.respond(id, now, |client| client.step_long_reply()).is_none() {
                 self.long_replies.remove(id);
             }
@@ -240,11 +253,14 @@ impl Frontend {
         self.context.to_replica.dispatch();
         self.budget.enforce(&mut self.conns, &mut self.metrics);
         if self.watch_budget.is_due(&self.watches) {
-            self.watch_budget.check(&self.watches, &mut self.conns, &self.context, &mut self.metrics);
+            self.watch_budget
+                .check(&self.watches, &mut self.conns, &self.context, &mut self.metrics);
         }
         self.deferred.end_turn();
         self.long_replies.end_turn();
-        self.intake.backpressure.wake(&mut self.conns, &self.context, &self.budget);
+        self.intake
+            .backpressure
+            .wake(&mut self.conns, &self.context, &self.budget);
         monitor::notify(|_| self.check());
     }
 
@@ -260,12 +276,15 @@ impl Frontend {
             self.budget.set_limit(limits.connection_bytes, self.context.count);
             self.watch_budget.set_limit(limits.watches);
         }
-        self.watch_budget.check(&self.watches, &mut self.conns, &self.context, &mut self.metrics);
+        self.watch_budget
+            .check(&self.watches, &mut self.conns, &self.context, &mut self.metrics);
         self.replica_stall.check(&mut self.conns, &mut self.context);
         self.deferred.retry_waiting(&self.context);
         // A reader task that waits for bytes does not notice that its outbox has drained.
         self.long_replies.unpark(&self.context, |_| true);
-        self.intake.backpressure.touch_paused(&mut self.conns, &self.context, now);
+        self.intake
+            .backpressure
+            .touch_paused(&mut self.conns, &self.context, now);
         self.output.account_for_sent(&mut self.conns, &mut self.budget);
         self.budget.evict_stalled(&mut self.conns, &mut self.metrics, now);
     }
@@ -300,20 +319,48 @@ impl Frontend {
 
     #[inline]
     fn dispatcher(&mut self, id: ConnId, now: Now) -> Option<Dispatcher<'_>> {
-        let Frontend { context, budget, output, long_replies, deferred, stats, watches, metrics, .. } = self;
+        let Frontend {
+            context,
+            budget,
+            output,
+            long_replies,
+            deferred,
+            stats,
+            watches,
+            metrics,
+            ..
+        } = self;
         let conn = self.conns.get(id)?;
-        let client = Responder { conn, context, budget, output, long_replies, deferred, stats, watches, metrics, now };
-        Some(Dispatcher { client, intake: &mut self.intake, results: &mut self.results, digests: &self.digests })
+        let client = Responder {
+            conn,
+            context,
+            budget,
+            output,
+            long_replies,
+            deferred,
+            stats,
+            watches,
+            metrics,
+            now,
+        };
+        Some(Dispatcher {
+            client,
+            intake: &mut self.intake,
+            results: &mut self.results,
+            digests: &self.digests,
+        })
     }
 
     /// Runs `act` on the responder of a connection, unless it is gone.
     #[inline]
     fn respond<R>(&mut self, id: ConnId, now: Now, act: impl FnOnce(&mut Responder<'_>) -> R) -> Option<R> {
-        self.dispatcher(id, now).map(|mut dispatcher| act(&mut dispatcher.client))
+        self.dispatcher(id, now)
+            .map(|mut dispatcher| act(&mut dispatcher.client))
     }
 
     fn flush(&mut self, next: impl Fn(&mut VecDeque<ConnId>) -> Option<ConnId>) {
-        self.output.flush_some(next, &mut self.conns, &mut self.budget, &mut self.metrics);
+        self.output
+            .flush_some(next, &mut self.conns, &mut self.budget, &mut self.metrics);
         if self.output.has_unsent() {
             self.context.wakeups.flush.notify();
         }
@@ -331,11 +378,19 @@ impl Frontend {
         if let Some(reply) = conn.pipeline.long_reply() {
             reply.release(&mut self.tree().borrow_mut());
         }
-        let Context { shared, index, to_replica, .. } = &self.context;
+        let Context {
+            shared,
+            index,
+            to_replica,
+            ..
+        } = &self.context;
         shared.leave(conn.peer().ip());
         shared.unassign(*index);
         if conn.session != SessionId::NONE {
-            to_replica.post(ToReplica::Release { origin: self.context.origin(conn.id), session: conn.session });
+            to_replica.post(ToReplica::Release {
+                origin: self.context.origin(conn.id),
+                session: conn.session,
+            });
         }
     }
 

@@ -120,14 +120,20 @@ where
             self.publish_room();
             self.report_synced(took, wait);
             if took > self.sync_warning {
-                tracing::warn!(?took, "slow fsync of the log, which delays every write (see fsync.warningthresholdms)");
+                tracing::warn!(
+                    ?took,
+                    "slow fsync of the log, which delays every write (see fsync.warningthresholdms)"
+                );
             }
         }
     }
 
     fn choose_wait(&self, now: Instant) -> Wait {
         let (taken, synced) = (self.log.taken(), self.log.synced().taken);
-        let batch = AppendTotals { entries: taken.entries - synced.entries, bytes: taken.bytes - synced.bytes };
+        let batch = AppendTotals {
+            entries: taken.entries - synced.entries,
+            bytes: taken.bytes - synced.bytes,
+        };
         let others = self.requests.get().saturating_sub(taken.entries);
         self.wait.borrow_mut().choose(batch, others, now)
     }
@@ -138,7 +144,13 @@ where
         let before = self.reported.replace(synced);
         let batch = synced.taken.entries - before.taken.entries;
         if batch > 0 {
-            self.report(FromLog::Durable { upto: synced.upto, synced_bytes: synced.taken.bytes, took, batch, wait });
+            self.report(FromLog::Durable {
+                upto: synced.upto,
+                synced_bytes: synced.taken.bytes,
+                took,
+                batch,
+                wait,
+            });
         }
     }
 
@@ -215,7 +227,11 @@ where
     async fn append(&self, zxid: Zxid, entry: &[u8]) {
         while let Err(error) = self.log.append(zxid, entry) {
             assert!(error != AppendError::TooLong, "the replica has checked the length");
-            self.shared.set_log_room(if self.log.room() == LogRoom::Out { LogRoom::Out } else { LogRoom::Soon });
+            self.shared.set_log_room(if self.log.room() == LogRoom::Out {
+                LogRoom::Out
+            } else {
+                LogRoom::Soon
+            });
             runtime::sleep(NO_ROOM_PAUSE).await;
         }
     }

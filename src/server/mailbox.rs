@@ -139,7 +139,8 @@ impl<T: Send + Weigh + 'static> Outlet<T> {
     pub fn post(&self, message: T) {
         match &self.0 {
             Sending::Near(near) => {
-                near.waiting_bytes.set(near.waiting_bytes.get() + message.weight_bytes());
+                near.waiting_bytes
+                    .set(near.waiting_bytes.get() + message.weight_bytes());
                 near.queue.borrow_mut().push_back(message);
                 near.posted.notify();
             }
@@ -209,7 +210,11 @@ impl<T: Send + Weigh + 'static> Far<T> {
             bytes += waiting[len].weight_bytes();
             len += 1;
         }
-        let rest = if len == waiting.len() { Vec::new() } else { waiting.split_off(len) };
+        let rest = if len == waiting.len() {
+            Vec::new()
+        } else {
+            waiting.split_off(len)
+        };
         self.waiting_bytes.set(self.waiting_bytes.get() - bytes);
         Some(mem::replace(waiting, rest))
     }
@@ -283,7 +288,11 @@ impl<T: Send + 'static> Inlet<T> {
                 let was_full = near.is_full();
                 // The next batch is probably as long, and would otherwise be copied each time it grows.
                 let len = near.queue.borrow().len().min(BATCHES_MAX * BATCH_LEN_MAX);
-                let queue = if len == 0 { VecDeque::new() } else { near.queue.replace(VecDeque::with_capacity(len)) };
+                let queue = if len == 0 {
+                    VecDeque::new()
+                } else {
+                    near.queue.replace(VecDeque::with_capacity(len))
+                };
                 near.waiting_bytes.set(0);
                 if was_full {
                     near.mailbox_room.notify();

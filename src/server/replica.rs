@@ -122,19 +122,42 @@ impl Replica {
     /// starting at `now`.
     pub fn new(parts: ReplicaParts, now: Millis) -> Replica {
         let db = Database::new(&parts);
-        let ReplicaParts { frontends, shared, first_session, tick_ms, member, .. } = parts;
+        let ReplicaParts {
+            frontends,
+            shared,
+            first_session,
+            tick_ms,
+            member,
+            ..
+        } = parts;
         let (role, rule) = match &member {
             Some(member) => (Role::Looking(Looking::default()), member.local_sessions),
-            None => (Role::Standalone(Sequencer::new(&db, tick_ms, now)), LocalSessions::Never),
+            None => (
+                Role::Standalone(Sequencer::new(&db, tick_ms, now)),
+                LocalSessions::Never,
+            ),
         };
         let member = member.map(|parts| {
             db.snapshots().set_durable(db.announced());
             let driver = DriverState::new(&parts, Arc::clone(&shared), now);
             Box::new((Member::new(parts, &db.tree().borrow(), &shared, now), driver))
         });
-        let clients = Clients::new(Frontends::new(frontends), first_session, LocalSessionSet::new(rule, tick_ms));
+        let clients = Clients::new(
+            Frontends::new(frontends),
+            first_session,
+            LocalSessionSet::new(rule, tick_ms),
+        );
         let (announcer, controls) = Default::default();
-        Replica { role, clients, db, announcer, controls, member, shared, metrics: Metrics::new() }
+        Replica {
+            role,
+            clients,
+            db,
+            announcer,
+            controls,
+            member,
+            shared,
+            metrics: Metrics::new(),
+        }
     }
 
     /// Returns the replica's tree.
@@ -164,10 +187,12 @@ impl Replica {
 
     /// Prefetches the nodes that `messages` will access. See [`Tree::prefetch`].
     pub fn prefetch_requests(&self, messages: &[ToReplica]) {
-        self.tree().borrow().prefetch(messages.iter().filter_map(|message| match message {
-            ToReplica::Write(write) => codec::request::peek_path(&write.body),
-            _ => None,
-        }));
+        self.tree()
+            .borrow()
+            .prefetch(messages.iter().filter_map(|message| match message {
+                ToReplica::Write(write) => codec::request::peek_path(&write.body),
+                _ => None,
+            }));
     }
 
     /// Handles a message from a frontend. Heartbeats, status queries and control requests need no ordering, so they still
@@ -207,7 +232,9 @@ impl Replica {
 
     /// Returns how long a member may sleep before its next tick, unless its alarm is notified.
     pub fn time_to_next_tick(&mut self, now: Now) -> Duration {
-        self.member.as_deref_mut().map_or(Duration::MAX, |(member, _)| member.time_to_next_tick(now))
+        self.member
+            .as_deref_mut()
+            .map_or(Duration::MAX, |(member, _)| member.time_to_next_tick(now))
     }
 
     /// Runs a member's timers.
@@ -218,9 +245,16 @@ impl Replica {
     /// Marks every session that has timed out as closing, and closes the first of them. [`announce`](Replica::announce)
     /// closes the rest. Expiry is postponed while the log has no room, and during and shortly after a stall.
     pub fn expire(&mut self, now: Now) {
-        let horizon = self.drive(now, |driver| driver.expiry_horizon()).unwrap_or(now.monotonic);
-        self.metrics.count(Counter::StaleSessionsExpired, self.clients.sessions.expire_local(horizon));
-        self.shared.client_limits.set_local_sessions(self.clients.sessions.locals().tracker().len());
+        let horizon = self
+            .drive(now, |driver| driver.expiry_horizon())
+            .unwrap_or(now.monotonic);
+        self.metrics.count(
+            Counter::StaleSessionsExpired,
+            self.clients.sessions.expire_local(horizon),
+        );
+        self.shared
+            .client_limits
+            .set_local_sessions(self.clients.sessions.locals().tracker().len());
         self.lead(now, |leading| leading.expire(horizon));
     }
 
@@ -274,7 +308,11 @@ impl Replica {
 
     /// Called when the frontend on this executor has applied all announced transactions.
     pub fn on_applied(&mut self, upto: Zxid, now: Now) {
-        assert_eq!(upto, self.db.announced(), "what is announced is applied in the same turn");
+        assert_eq!(
+            upto,
+            self.db.announced(),
+            "what is announced is applied in the same turn"
+        );
         self.role.on_applied(upto, &mut self.metrics);
         self.drive(now, |driver| driver.begin_term_if_applied());
     }
@@ -320,7 +358,11 @@ impl Replica {
         let has_left = self.member.as_deref().is_some_and(|(_, driver)| driver.is_stopping());
         let awaits_leader = has_left && (!self.clients.forwarded.is_empty() || self.clients.syncs.len() > 0);
         self.can_resume_held()
-            || if self.role.leads() { self.outstanding() > 0 || self.role.is_preparing() } else { awaits_leader }
+            || if self.role.leads() {
+                self.outstanding() > 0 || self.role.is_preparing()
+            } else {
+                awaits_leader
+            }
     }
 
     /// Leaves the ensemble, and sends `End` to every frontend, the link and the log, after all other messages.
@@ -350,9 +392,27 @@ impl Replica {
     /// Runs `act` on the handler of requests, and then executes the resulting actions of Zab.
     #[inline]
     fn with_requests(&mut self, now: Now, act: impl FnOnce(&mut Requests<'_>, &mut Controls)) {
-        let Replica { role, clients, db, controls, member, metrics, .. } = self;
+        let Replica {
+            role,
+            clients,
+            db,
+            controls,
+            member,
+            metrics,
+            ..
+        } = self;
         let member = member.as_deref_mut().map(|(member, _)| member);
-        act(&mut Requests { role, clients, db, member, metrics, now }, controls);
+        act(
+            &mut Requests {
+                role,
+                clients,
+                db,
+                member,
+                metrics,
+                now,
+            },
+            controls,
+        );
         self.drive(now, |driver| driver.run_actions());
     }
 
@@ -364,9 +424,26 @@ impl Replica {
     /// Runs `act` if this server is a member of an ensemble.
     #[inline]
     fn drive<R>(&mut self, now: Now, act: impl FnOnce(&mut Driver<'_>) -> R) -> Option<R> {
-        let Replica { role, clients, db, controls, member, metrics, .. } = self;
+        let Replica {
+            role,
+            clients,
+            db,
+            controls,
+            member,
+            metrics,
+            ..
+        } = self;
         let (member, state) = member.as_deref_mut()?;
-        Some(act(&mut Driver { state, member, role, clients, db, controls, metrics, now }))
+        Some(act(&mut Driver {
+            state,
+            member,
+            role,
+            clients,
+            db,
+            controls,
+            metrics,
+            now,
+        }))
     }
 
     /// Whether held requests wait only for their slice.
@@ -397,9 +474,24 @@ impl Replica {
     /// Announces one slice of the committed transactions. Returns whether work of any kind is left.
     fn announce_committed(&mut self, now: Now) -> bool {
         self.update_backpressure();
-        let Replica { role, clients, db, announcer, member, metrics, .. } = self;
+        let Replica {
+            role,
+            clients,
+            db,
+            announcer,
+            member,
+            metrics,
+            ..
+        } = self;
         let member = member.as_deref_mut().map(|(member, _)| member);
-        announcer.announce_slice(&mut Requests { role, clients, db, member, metrics, now });
+        announcer.announce_slice(&mut Requests {
+            role,
+            clients,
+            db,
+            member,
+            metrics,
+            now,
+        });
         self.drive(now, |driver| driver.begin_term_if_applied());
         self.has_backlog()
     }
@@ -446,13 +538,20 @@ impl Replica {
         if command == FourLetterCommand::Srst {
             self.metrics.reset();
         }
-        self.clients.frontends.post_to_all(|| ToFrontend::QueryStatus(query, command));
-        self.clients.frontends.post(query.frontend, ToFrontend::Status(query, Box::new(status)));
+        self.clients
+            .frontends
+            .post_to_all(|| ToFrontend::QueryStatus(query, command));
+        self.clients
+            .frontends
+            .post(query.frontend, ToFrontend::Status(query, Box::new(status)));
     }
 
     fn read_page(&self, request: Box<PageRequest>) {
         let Scan::Expiries(scope, first) = request.scan else {
-            return self.clients.frontends.post(request.frontend, ToFrontend::ReadPage(request));
+            return self
+                .clients
+                .frontends
+                .post(request.frontend, ToFrontend::ReadPage(request));
         };
         if let Some(tracker) = self.tracker(scope) {
             drop(request.reply.send(Page::of_expiries(tracker, scope, first)));

@@ -60,7 +60,10 @@ pub fn run(
     disable_core_dumps();
     let audit = config.local.audit.clone();
     if let Some(file) = audit.as_ref().and_then(|audit| audit.file.as_ref()) {
-        audit::open(file).map_err(|source| RunError::Audit { file: file.clone(), source })?;
+        audit::open(file).map_err(|source| RunError::Audit {
+            file: file.clone(),
+            source,
+        })?;
     }
     let tls = config.local.tls.as_ref();
     let certificates = tls.map(|tls| certificates_of(&tls.stores, "clients")).transpose()?;
@@ -71,7 +74,12 @@ pub fn run(
     let reloads = reloader.as_ref().map_or_else(Reloads::default, Reloader::reloads);
     let stop = Stop::on_signals(dump.clone(), reloader).map_err(|source| RunError::Runtime(source.into()))?;
     let context = ExecutorContext::new(config, AddedSettings::new(&settings), plan, stop.clone())?;
-    let context = ExecutorContext { greeting, reloads, certificates, ..context };
+    let context = ExecutorContext {
+        greeting,
+        reloads,
+        certificates,
+        ..context
+    };
     let restore_gate = RestoreGate::default();
     admin::start(admin_state(&context, settings, restore_gate.clone())?);
     systemd::notify_when_ready(context.status_queries.clone());
@@ -79,14 +87,24 @@ pub fn run(
     restore_gate.on_stopped();
     audit.iter().for_each(audit::end);
     ended?;
-    Ok(if stop.reason() == Some(StopReason::Restored) { Ended::Restored } else { Ended::Stopped })
+    Ok(if stop.reason() == Some(StopReason::Restored) {
+        Ended::Restored
+    } else {
+        Ended::Stopped
+    })
 }
 
 /// Disables core dumps, which would write private keys, passwords and user data to disk. The hard limit is unchanged,
 /// so an operator can enable them with `prlimit`.
 fn disable_core_dumps() {
     // Lowering one's own soft limit is always allowed.
-    let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), ..getrlimit(Resource::Core) });
+    let _ = setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: Some(0),
+            ..getrlimit(Resource::Core)
+        },
+    );
 }
 
 /// Puts restored data in place, and locks the directories against other servers until the locks are dropped.
@@ -103,12 +121,25 @@ fn admin_state(
     settings: Vec<EffectiveSetting>,
     restore_gate: RestoreGate,
 ) -> Result<AdminState, RunError> {
-    let ExecutorContext { config, status_queries, node_queries, backups, reloads, shared, stop, certificates, .. } =
-        context.clone();
+    let ExecutorContext {
+        config,
+        status_queries,
+        node_queries,
+        backups,
+        reloads,
+        shared,
+        stop,
+        certificates,
+        ..
+    } = context.clone();
     let secure = match &config.local.operators.tls {
         Some(rules) => {
             let (client_port, certificates) = (certificates, certificates_of(&rules.stores, "operators")?);
-            Some(AdminTls { rules: rules.clone(), certificates, client_port })
+            Some(AdminTls {
+                rules: rules.clone(),
+                certificates,
+                client_port,
+            })
         }
         None => None,
     };

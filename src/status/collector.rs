@@ -31,7 +31,15 @@ impl Collector {
     /// Starts with the result of the status query for `command`.
     pub fn new(command: FourLetterCommand, report: StatusReport) -> Collector {
         let (by_session, by_path, ephemerals, expiries, quotas) = Default::default();
-        Collector { command, report, by_session, by_path, ephemerals, expiries, quotas }
+        Collector {
+            command,
+            report,
+            by_session,
+            by_path,
+            ephemerals,
+            expiries,
+            quotas,
+        }
     }
 
     /// Returns the scans that the command needs, each with its frontend. Those of the tree and the replica have `own`.
@@ -47,13 +55,19 @@ impl Collector {
             // The totals of several frontends cannot simply be added, because they may watch the same paths.
             FourLetterCommand::Wchs if frontends.len() > 1 => on_each(Scan::Watches(0)),
             FourLetterCommand::Dump => {
-                let local = replica.local_expiries.as_ref().map(|_| Scan::Expiries(SessionScope::Local, 0));
+                let local = replica
+                    .local_expiries
+                    .as_ref()
+                    .map(|_| Scan::Expiries(SessionScope::Local, 0));
                 let global = match replica.expiries {
                     Some(_) => Scan::Expiries(SessionScope::Global, 0),
                     None => Scan::Sessions(SessionId::new(i64::MIN)),
                 };
                 let shared = local.into_iter().chain([global, Scan::Ephemerals(0)]);
-                shared.map(|scan| (own, scan)).chain(on_each(Scan::Timeouts(0))).collect()
+                shared
+                    .map(|scan| (own, scan))
+                    .chain(on_each(Scan::Timeouts(0)))
+                    .collect()
             }
             _ => Vec::new(),
         }
@@ -87,10 +101,15 @@ impl Collector {
     pub fn finish(self) -> StatusReport {
         let mut report = self.report;
         for ((index, _, session), paths) in self.by_session {
-            frontend(&mut report, index).by_session.push((session, BTreeSet::from_iter(paths).into_iter().collect()));
+            frontend(&mut report, index)
+                .by_session
+                .push((session, BTreeSet::from_iter(paths).into_iter().collect()));
         }
         for ((index, path), watchers) in self.by_path {
-            let sessions = BTreeSet::from_iter(watchers).into_iter().map(|(_, session)| session).collect();
+            let sessions = BTreeSet::from_iter(watchers)
+                .into_iter()
+                .map(|(_, session)| session)
+                .collect();
             frontend(&mut report, index).by_path.push((path, sessions));
         }
         report.ephemerals = group(self.ephemerals.into_iter().map(|(path, owner)| (owner, path)));
@@ -109,7 +128,11 @@ impl Collector {
 }
 
 fn frontend(report: &mut StatusReport, index: u16) -> &mut FrontendStatus {
-    report.frontends.iter_mut().find(|it| it.index == index).expect("only the frontends in the report are scanned")
+    report
+        .frontends
+        .iter_mut()
+        .find(|it| it.index == index)
+        .expect("only the frontends in the report are scanned")
 }
 
 fn group<K: Ord, V>(pairs: impl Iterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {

@@ -79,12 +79,18 @@ impl FourLetterCommand {
 
     /// Returns the command that these bytes spell, if any.
     pub fn from_bytes(bytes: [u8; 4]) -> Option<FourLetterCommand> {
-        FourLetterCommand::ALL.iter().find(|(letters, ..)| **letters == bytes).map(|(_, word, _)| *word)
+        FourLetterCommand::ALL
+            .iter()
+            .find(|(letters, ..)| **letters == bytes)
+            .map(|(_, word, _)| *word)
     }
 
     /// Returns the name used in the whitelist and in the rejection message.
     pub fn name(self) -> &'static str {
-        FourLetterCommand::ALL.iter().find(|(_, word, _)| *word == self).map_or("", |(.., name)| name)
+        FourLetterCommand::ALL
+            .iter()
+            .find(|(_, word, _)| *word == self)
+            .map_or("", |(.., name)| name)
     }
 
     /// Returns whether the output needs the metrics of all roles.
@@ -104,7 +110,10 @@ impl FourLetterCommand {
     /// Returns whether a member without a leader refuses the command.
     pub const fn needs_a_leader(self) -> bool {
         use FourLetterCommand::{Conf, Cons, Crst, Dirs, Dump, Hash, Mntr, Srst, Srvr, Stat, Wchc, Wchp, Wchs};
-        matches!(self, Conf | Cons | Crst | Dirs | Dump | Hash | Mntr | Srst | Srvr | Stat | Wchc | Wchp | Wchs)
+        matches!(
+            self,
+            Conf | Cons | Crst | Dirs | Dump | Hash | Mntr | Srst | Srvr | Stat | Wchc | Wchp | Wchs
+        )
     }
 
     /// Returns the rejection message, or `None` if the whitelist allows the command.

@@ -33,8 +33,10 @@ pub fn user() -> (String, String) {
     let list = fs::read("/etc/passwd").unwrap_or_default();
     let list = String::from_utf8_lossy(&list);
     let number = rustix::process::getuid().as_raw().to_string();
-    let entry =
-        list.lines().map(|line| line.split(':').collect::<Vec<_>>()).find(|entry| entry.get(2) == Some(&&*number));
+    let entry = list
+        .lines()
+        .map(|line| line.split(':').collect::<Vec<_>>())
+        .find(|entry| entry.get(2) == Some(&&*number));
     let field = |at: usize, variable: &str| match entry.as_ref().and_then(|entry| entry.get(at)) {
         Some(found) if !found.is_empty() => (*found).to_owned(),
         _ => std::env::var(variable).unwrap_or_else(|_| "<NA>".to_owned()),
@@ -67,7 +69,11 @@ pub fn memory_mb() -> (String, String, String) {
         line.split_whitespace().nth(1)?.parse::<u64>().ok()
     };
     let text = |kib: Option<u64>| kib.map_or_else(|| "<NA>".to_owned(), |kib| format!("{}MB", kib / 1024));
-    (text(field("MemAvailable:")), text(field("MemTotal:")), text(field("MemTotal:")))
+    (
+        text(field("MemAvailable:")),
+        text(field("MemTotal:")),
+        text(field("MemTotal:")),
+    )
 }
 
 /// Returns the total size of the files under `path`, including preallocated space, or 0 if it does not exist.
@@ -85,24 +91,41 @@ pub fn directory_bytes(path: &Path) -> u64 {
 pub fn process() -> Vec<(&'static str, &'static str, f64)> {
     let stat = proc_text("/proc/self/stat").unwrap_or_default();
     // The program name, in parentheses, may contain spaces.
-    let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
+    let fields: Vec<&str> = stat
+        .rsplit_once(')')
+        .map_or("", |(_, rest)| rest)
+        .split_whitespace()
+        .collect();
     let field = |number: usize| fields.get(number - 3)?.parse::<f64>().ok();
     let ticks = rustix::param::clock_ticks_per_second() as f64;
     let booted = fs::read_to_string("/proc/stat").unwrap_or_default();
-    let booted = booted.lines().find_map(|line| line.strip_prefix("btime ")?.parse::<f64>().ok());
+    let booted = booted
+        .lines()
+        .find_map(|line| line.strip_prefix("btime ")?.parse::<f64>().ok());
     let known = [
         (
             "process_cpu_seconds_total",
             "counter",
             field(14).zip(field(15)).map(|(user, system)| (user + system) / ticks),
         ),
-        ("process_start_time_seconds", "gauge", field(22).zip(booted).map(|(start, booted)| booted + start / ticks)),
+        (
+            "process_start_time_seconds",
+            "gauge",
+            field(22).zip(booted).map(|(start, booted)| booted + start / ticks),
+        ),
         ("process_open_fds", "gauge", Some(open_descriptors() as f64)),
         ("process_max_fds", "gauge", Some(descriptors_max() as f64)),
         ("process_virtual_memory_bytes", "gauge", field(23)),
-        ("process_resident_memory_bytes", "gauge", field(24).map(|pages| pages * rustix::param::page_size() as f64)),
+        (
+            "process_resident_memory_bytes",
+            "gauge",
+            field(24).map(|pages| pages * rustix::param::page_size() as f64),
+        ),
     ];
-    known.into_iter().filter_map(|(name, kind, value)| Some((name, kind, value?))).collect()
+    known
+        .into_iter()
+        .filter_map(|(name, kind, value)| Some((name, kind, value?)))
+        .collect()
 }
 
 /// The value in `envi` of a property that does not exist, as in ZooKeeper.
@@ -152,17 +175,26 @@ mod tests {
     #[test]
     fn this_process_has_a_user() {
         let (name, home) = user();
-        assert!(!name.is_empty() && !home.is_empty() && !name.contains(':'), "{name}, {home}");
+        assert!(
+            !name.is_empty() && !home.is_empty() && !name.contains(':'),
+            "{name}, {home}"
+        );
     }
 
     #[test]
     fn process_metrics_include_start_time_and_memory() {
         let known: std::collections::BTreeMap<_, _> =
             process().into_iter().map(|(name, _, value)| (name, value)).collect();
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs_f64();
+        let now = std::time::SystemTime::now()
+            .duration_since(std::time::UNIX_EPOCH)
+            .unwrap()
+            .as_secs_f64();
         let age = now - known["process_start_time_seconds"];
         assert!((-2.0..86_400.0).contains(&age), "{age}");
-        assert!(known["process_resident_memory_bytes"] > 1e6 && known.len() == 6, "{known:?}");
+        assert!(
+            known["process_resident_memory_bytes"] > 1e6 && known.len() == 6,
+            "{known:?}"
+        );
     }
 
     #[test]

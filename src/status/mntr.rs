@@ -27,8 +27,10 @@ pub fn text(gauges: &str, metrics: &Metrics, has_prometheus: bool) -> String {
         families::write_mntr(metrics, &mut out);
         return out;
     }
-    let is_word =
-        |line: &&str| line.split_once('\t').is_none_or(|(name, value)| name == MASTER || value.parse::<f64>().is_err());
+    let is_word = |line: &&str| {
+        line.split_once('\t')
+            .is_none_or(|(name, value)| name == MASTER || value.parse::<f64>().is_err())
+    };
     let (words, numbers): (Vec<&str>, Vec<&str>) = gauges.lines().partition(is_word);
     words.into_iter().for_each(|line| out.extend([line, "\n"]));
     samples::write_mntr(&numbers.join("\n"), metrics, &mut out);
@@ -47,7 +49,10 @@ pub fn states(out: &mut String, mode: Mode, ensemble: Option<&EnsembleStatus>) {
         Mode::Standalone | Mode::Idle | Mode::ReadOnly => return,
     };
     line(out, "", "peer_state", peer_state);
-    if let Some(leader) = ensemble.and_then(|ensemble| ensemble.leader).filter(|_| mode == Mode::Observer) {
+    if let Some(leader) = ensemble
+        .and_then(|ensemble| ensemble.leader)
+        .filter(|_| mode == Mode::Observer)
+    {
         line(out, "", "observer_master_id", leader.to_u64());
     }
 }
@@ -67,7 +72,12 @@ pub fn certificates(out: &mut String) {
 pub fn ensemble(out: &mut String, ensemble: &EnsembleStatus, proposals: Sizes) {
     line(out, "", "quorum_size", ensemble.quorum_size);
     line(out, "", "current_epoch", ensemble.epoch);
-    line(out, "", "leader_id", ensemble.leader.map_or(-1, |leader| leader.to_u64().cast_signed()));
+    line(
+        out,
+        "",
+        "leader_id",
+        ensemble.leader.map_or(-1, |leader| leader.to_u64().cast_signed()),
+    );
     line(out, "", "leader_priority", ensemble.priority);
     line(out, "", "suspicions_count", ensemble.suspicions);
     line(out, "", "pending_syncs", ensemble.pending_syncs);
@@ -79,9 +89,24 @@ pub fn ensemble(out: &mut String, ensemble: &EnsembleStatus, proposals: Sizes) {
     line(out, "", "max_proposal_size", proposals.max);
     line(out, "", "min_proposal_size", proposals.min);
     line(out, "", "learners", count(|member| member.state != MemberState::Down));
-    line(out, "", "followers", count(|member| member.state != MemberState::Down && !member.is_observer));
-    line(out, "", "synced_followers", count(|member| member.is_serving && !member.is_observer));
-    line(out, "", "synced_observers", count(|member| member.is_serving && member.is_observer));
+    line(
+        out,
+        "",
+        "followers",
+        count(|member| member.state != MemberState::Down && !member.is_observer),
+    );
+    line(
+        out,
+        "",
+        "synced_followers",
+        count(|member| member.is_serving && !member.is_observer),
+    );
+    line(
+        out,
+        "",
+        "synced_observers",
+        count(|member| member.is_serving && member.is_observer),
+    );
     let is_guest = |member: &LearnerStatus| member.is_serving && !member.is_observer && member.is_joining;
     line(out, "", "synced_non_voting_followers", count(is_guest));
     line(out, "", "members_left_behind", ensemble.left_behind);
@@ -133,11 +158,21 @@ impl QuotaSums {
     }
 
     pub fn write(&self, out: &mut String) {
-        let names = ["quota_count_limit", "quota_bytes_limit", "quota_count_usage", "quota_bytes_usage"];
+        let names = [
+            "quota_count_limit",
+            "quota_bytes_limit",
+            "quota_count_usage",
+            "quota_bytes_usage",
+        ];
         for (namespace, sum) in &self.0 {
             for (name, value) in names.iter().zip(sum) {
                 // ZooKeeper reports -1 if there is no limit.
-                line(out, &format!("{namespace}_"), &format!("{name}_per_namespace"), value.unwrap_or(-1));
+                line(
+                    out,
+                    &format!("{namespace}_"),
+                    &format!("{name}_per_namespace"),
+                    value.unwrap_or(-1),
+                );
             }
         }
     }
@@ -159,10 +194,20 @@ mod tests {
         let members = vec![
             up(2),
             LearnerStatus::down(Sid::new(3), false),
-            LearnerStatus { is_observer: true, ..up(4) },
-            LearnerStatus { is_joining: true, ..up(5) },
+            LearnerStatus {
+                is_observer: true,
+                ..up(4)
+            },
+            LearnerStatus {
+                is_joining: true,
+                ..up(5)
+            },
             // Connected, and still receiving a snapshot.
-            LearnerStatus { state: MemberState::Lagging, is_serving: false, ..up(6) },
+            LearnerStatus {
+                state: MemberState::Lagging,
+                is_serving: false,
+                ..up(6)
+            },
         ];
         EnsembleStatus {
             quorum_size: 4,
@@ -189,8 +234,14 @@ mod tests {
     #[test]
     fn states_are_zookeepers() {
         let status = status(None);
-        assert_eq!(texts(Mode::Leader, &status), "zk_server_state\tleader\nzk_peer_state\tleading - broadcast\n");
-        assert_eq!(texts(Mode::Follower, &status), "zk_server_state\tfollower\nzk_peer_state\tfollowing - broadcast\n");
+        assert_eq!(
+            texts(Mode::Leader, &status),
+            "zk_server_state\tleader\nzk_peer_state\tleading - broadcast\n"
+        );
+        assert_eq!(
+            texts(Mode::Follower, &status),
+            "zk_server_state\tfollower\nzk_peer_state\tfollowing - broadcast\n"
+        );
         let observer = "zk_server_state\tobserver\nzk_peer_state\tobserving - broadcast\nzk_observer_master_id\t1\n";
         assert_eq!(texts(Mode::Observer, &status), observer);
         assert_eq!(texts(Mode::ReadOnly, &status), "zk_server_state\tread-only\n");
@@ -202,7 +253,15 @@ mod tests {
     #[test]
     fn a_follower_is_synced_when_it_serves() {
         let mut out = String::new();
-        ensemble(&mut out, &status(Some(1500)), Sizes { last: 78, min: 48, max: 97 });
+        ensemble(
+            &mut out,
+            &status(Some(1500)),
+            Sizes {
+                last: 78,
+                min: 48,
+                max: 97,
+            },
+        );
         for expected in [
             "leader_uptime\t1500",
             "last_proposal_size\t78",
@@ -215,14 +274,27 @@ mod tests {
             "synced_non_voting_followers\t1",
             "member_6_state\tlagging",
         ] {
-            assert!(out.contains(&format!("zk_{expected}\n")), "{expected} is missing in\n{out}");
+            assert!(
+                out.contains(&format!("zk_{expected}\n")),
+                "{expected} is missing in\n{out}"
+            );
         }
     }
 
     #[test]
     fn a_non_leader_reports_no_leader_metrics() {
         let mut out = String::new();
-        ensemble(&mut out, &EnsembleStatus { members: Vec::new(), ..status(None) }, Sizes::default());
-        assert!(out.contains("zk_quorum_size\t4\n") && !out.contains("proposal") && !out.contains("synced"), "{out}");
+        ensemble(
+            &mut out,
+            &EnsembleStatus {
+                members: Vec::new(),
+                ..status(None)
+            },
+            Sizes::default(),
+        );
+        assert!(
+            out.contains("zk_quorum_size\t4\n") && !out.contains("proposal") && !out.contains("synced"),
+            "{out}"
+        );
     }
 }

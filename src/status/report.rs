@@ -81,7 +81,11 @@ pub struct ConnSessionStatus {
 /// Address and port as Java prints a socket address: `/1.2.3.4:5`.
 pub fn java_socket(peer: SocketAddr) -> String {
     let address = java_address(peer.ip());
-    if address.contains(':') { format!("/[{address}]:{}", peer.port()) } else { format!("/{address}:{}", peer.port()) }
+    if address.contains(':') {
+        format!("/[{address}]:{}", peer.port())
+    } else {
+        format!("/{address}:{}", peer.port())
+    }
 }
 
 /// Formats the output of `srvr`.
@@ -90,7 +94,11 @@ pub fn srvr(summary: &ServerSummary) -> String {
 }
 
 fn head(summary: &ServerSummary) -> String {
-    let note = if summary.is_read_only { "READ-ONLY mode; serving only read-only clients\n" } else { "" };
+    let note = if summary.is_read_only {
+        "READ-ONLY mode; serving only read-only clients\n"
+    } else {
+        ""
+    };
     format!("Zookeeper version: {VERSION_TEXT}\n{note}")
 }
 
@@ -214,7 +222,11 @@ pub fn dump(sessions: Sessions, ephemerals: &[(SessionId, Vec<String>)], connect
     }
     match sessions.global {
         GlobalSessions::Tracked(global) => {
-            out.push_str(if has_local { "Global Session Sets " } else { "Session Sets " });
+            out.push_str(if has_local {
+                "Global Session Sets "
+            } else {
+                "Session Sets "
+            });
             buckets(&mut out, &global);
         }
         GlobalSessions::Known(mut global) => {
@@ -225,7 +237,11 @@ pub fn dump(sessions: Sessions, ephemerals: &[(SessionId, Vec<String>)], connect
             }
         }
     }
-    let _ = write!(out, "ephemeral nodes dump:\nSessions with Ephemerals ({}):\n", ephemerals.len());
+    let _ = write!(
+        out,
+        "ephemeral nodes dump:\nSessions with Ephemerals ({}):\n",
+        ephemerals.len()
+    );
     for (session, paths) in ephemerals {
         let _ = writeln!(out, "0x{:x}:", session.to_i64());
         for path in paths {
@@ -265,7 +281,12 @@ mod tests {
 
     fn summary() -> ServerSummary {
         ServerSummary {
-            latency: RequestLatency { min_ms: 0, max_ms: 44, sum_ms: 623, count: 1001 },
+            latency: RequestLatency {
+                min_ms: 0,
+                max_ms: 44,
+                sum_ms: 623,
+                count: 1001,
+            },
             received: 1001,
             sent: 1038,
             connections: 1,
@@ -290,9 +311,19 @@ mod tests {
 
     #[test]
     fn a_leader_adds_the_sizes_of_its_proposals() {
-        let leader = |proposals| srvr(&ServerSummary { mode: "leader", proposals: Some(proposals), ..summary() });
+        let leader = |proposals| {
+            srvr(&ServerSummary {
+                mode: "leader",
+                proposals: Some(proposals),
+                ..summary()
+            })
+        };
         assert!(leader(Sizes::default()).ends_with("\nNode count: 5\nProposal sizes last/min/max: -1/-1/-1\n"));
-        let text = leader(Sizes { last: 78, min: 48, max: 97 });
+        let text = leader(Sizes {
+            last: 78,
+            min: 48,
+            max: 97,
+        });
         assert!(text.ends_with("\nProposal sizes last/min/max: 78/48/97\n"), "{text}");
     }
 
@@ -317,9 +348,17 @@ mod tests {
             last_zxid: -1,
             last_response_ms: 7,
             last_latency_ms: 0,
-            latency: RequestLatency { min_ms: 0, max_ms: 3, sum_ms: 4, count: 3 },
+            latency: RequestLatency {
+                min_ms: 0,
+                max_ms: 3,
+                sum_ms: 4,
+                count: 3,
+            },
         };
-        let full = ConnStatus { session: Some(session), ..bare.clone() };
+        let full = ConnStatus {
+            session: Some(session),
+            ..bare.clone()
+        };
         assert_eq!(
             cons(&[bare, full]),
             " /127.0.0.1:50328[1](queued=0,recved=1,sent=0)\n /127.0.0.1:50328[1](queued=0,recved=1,sent=0,sid=0x100001156b20000,lop=PING,est=5,to=4000,lzxid=0xffffffffffffffff,lresp=7,llat=0,minlat=0,avglat=1,maxlat=3)\n\n"
@@ -329,7 +368,10 @@ mod tests {
     #[test]
     fn dump_counts_buckets_and_elements() {
         let text = dump(
-            Sessions { local: None, global: GlobalSessions::Tracked(vec![bucket("0x1")]) },
+            Sessions {
+                local: None,
+                global: GlobalSessions::Tracked(vec![bucket("0x1")]),
+            },
             &[(SessionId::new(1), vec!["/e".to_owned()])],
             &[],
         );
@@ -340,17 +382,31 @@ mod tests {
     }
 
     fn bucket(line: &str) -> Bucket {
-        Bucket { due: "D".to_owned(), lines: vec![line.to_owned()] }
+        Bucket {
+            due: "D".to_owned(),
+            lines: vec![line.to_owned()],
+        }
     }
 
     /// The expected output is that of ZooKeeper 3.9.5 with local sessions: first a leader, then a follower.
     #[test]
     fn dump_separates_local_and_global_sessions() {
-        let text = |global| dump(Sessions { local: Some(vec![bucket("0x2")]), global }, &[], &[]);
+        let text = |global| {
+            dump(
+                Sessions {
+                    local: Some(vec![bucket("0x2")]),
+                    global,
+                },
+                &[],
+                &[],
+            )
+        };
         let head = "SessionTracker dump:\nLocal Session Sets (1)/(1):\n1 expire at D:\n\t0x2\n";
         let leader = text(GlobalSessions::Tracked(vec![bucket("0x1")]));
         assert!(
-            leader.starts_with(&format!("{head}Global Session Sets (1)/(1):\n1 expire at D:\n\t0x1\neph")),
+            leader.starts_with(&format!(
+                "{head}Global Session Sets (1)/(1):\n1 expire at D:\n\t0x1\neph"
+            )),
             "{leader}"
         );
         let known = [(SessionId::new(3), 500), (SessionId::new(1), 10_000)];
@@ -363,8 +419,15 @@ mod tests {
 
     #[test]
     fn read_only_mode_is_reported_in_the_second_line() {
-        let text = srvr(&ServerSummary { is_read_only: true, mode: "read-only", ..summary() });
-        assert_eq!(text.lines().nth(1), Some("READ-ONLY mode; serving only read-only clients"));
+        let text = srvr(&ServerSummary {
+            is_read_only: true,
+            mode: "read-only",
+            ..summary()
+        });
+        assert_eq!(
+            text.lines().nth(1),
+            Some("READ-ONLY mode; serving only read-only clients")
+        );
         assert!(text.contains("\nMode: read-only\n"));
     }
 }

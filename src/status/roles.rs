@@ -247,7 +247,11 @@ pub fn watch_totals(serve: &[FrontendStatus]) -> WatchTotals {
         [only] => only.watches.paths,
         _ => by_path(serve).len(),
     };
-    WatchTotals { connections: sum(|watches| watches.connections), paths, watches: sum(|watches| watches.watches) }
+    WatchTotals {
+        connections: sum(|watches| watches.connections),
+        paths,
+        watches: sum(|watches| watches.watches),
+    }
 }
 
 /// Returns the watching sessions by path, across all frontends.

@@ -83,7 +83,10 @@ impl Page {
         let (slice, mut rows) = (Slice::begin(), Vec::new());
         for (position, row) in entries {
             if slice.is_used_up() {
-                return Page { rows, next: Some(position) };
+                return Page {
+                    rows,
+                    next: Some(position),
+                };
             }
             work::charge(work::units_of_item(row.as_ref().map_or(0, Row::text_len)));
             rows.extend(row);
@@ -120,7 +123,11 @@ impl Page {
     /// Reads a page of [`Scan::Expiries`].
     pub fn of_expiries(tracker: &SessionTracker, scope: SessionScope, first: u32) -> Page {
         let row = |(session, due)| Row::Expiry(scope, session, due);
-        Page::fill(tracker.slots_from(first).map(|(slot, session)| (Scan::Expiries(scope, slot), session.map(row))))
+        Page::fill(
+            tracker
+                .slots_from(first)
+                .map(|(slot, session)| (Scan::Expiries(scope, slot), session.map(row))),
+        )
     }
 }
 

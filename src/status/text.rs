@@ -41,7 +41,11 @@ pub struct TextOptions {
 /// If the command needs no status query.
 pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOptions) -> String {
     // ZooKeeper has no such lines.
-    let draining = if options.is_draining { "Refusing clients: draining\n" } else { "" };
+    let draining = if options.is_draining {
+        "Refusing clients: draining\n"
+    } else {
+        ""
+    };
     let refusals = [draining, &write_refusal(status)].concat();
     let text = match command {
         // The leader was lost meanwhile.
@@ -58,12 +62,18 @@ pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOp
         FourLetterCommand::Wchp => wchp(status),
         _ => unreachable!("{command:?} needs no status query"),
     };
-    if command.scans_clients() && !status.is_complete { text + INCOMPLETE } else { text }
+    if command.scans_clients() && !status.is_complete {
+        text + INCOMPLETE
+    } else {
+        text
+    }
 }
 
 /// Returns the line of `srvr` that explains why writes are refused, if they are. Without a leader, the mode does that.
 pub fn write_refusal(status: &StatusReport) -> String {
-    let refusal = status.write_refusal.filter(|refusal| *refusal != WriteRefusal::NoLeader);
+    let refusal = status
+        .write_refusal
+        .filter(|refusal| *refusal != WriteRefusal::NoLeader);
     refusal.map(refusal_line).unwrap_or_default()
 }
 
@@ -72,11 +82,24 @@ pub fn refusal_line(refusal: WriteRefusal) -> String {
     format!("Refusing writes: {}\n", refusal.text())
 }
 
-fn dump(status: &StatusReport, TextOptions { now, sessionless_timeout_ms: idle_ms, .. }: TextOptions) -> String {
+fn dump(
+    status: &StatusReport,
+    TextOptions {
+        now,
+        sessionless_timeout_ms: idle_ms,
+        ..
+    }: TextOptions,
+) -> String {
     let wall_at = |due: Millis| java_date(now.wall.to_i64() + due.to_i64() - now.monotonic.to_i64());
     let to_buckets = |expiries: &Expiries| -> Vec<Bucket> {
         let ids = |ids: &[SessionId]| ids.iter().map(|id| format!("0x{:x}", id.to_i64())).collect();
-        expiries.iter().map(|(due, sessions)| Bucket { due: wall_at(*due), lines: ids(sessions) }).collect()
+        expiries
+            .iter()
+            .map(|(due, sessions)| Bucket {
+                due: wall_at(*due),
+                lines: ids(sessions),
+            })
+            .collect()
     };
     let sessions = Sessions {
         local: status.replica.local_expiries.as_ref().map(to_buckets),
@@ -91,17 +114,30 @@ fn dump(status: &StatusReport, TextOptions { now, sessionless_timeout_ms: idle_m
         let line = format!("ip: {} sessionId: 0x{:x}", report::java_socket(*peer), session.to_i64());
         by_due.entry((due / idle_ms + 1) * idle_ms).or_default().push(line);
     }
-    let connections: Vec<Bucket> =
-        by_due.into_iter().map(|(due, lines)| Bucket { due: wall_at(Millis::new(due)), lines }).collect();
+    let connections: Vec<Bucket> = by_due
+        .into_iter()
+        .map(|(due, lines)| Bucket {
+            due: wall_at(Millis::new(due)),
+            lines,
+        })
+        .collect();
     report::dump(sessions, &status.ephemerals, &connections)
 }
 
 fn connections(status: &StatusReport) -> Vec<ConnStatus> {
-    status.frontends.iter().flat_map(|frontend| frontend.conns.iter().cloned()).collect()
+    status
+        .frontends
+        .iter()
+        .flat_map(|frontend| frontend.conns.iter().cloned())
+        .collect()
 }
 
 fn wchs(status: &StatusReport) -> String {
-    let WatchTotals { connections, paths, watches } = watch_totals(&status.frontends);
+    let WatchTotals {
+        connections,
+        paths,
+        watches,
+    } = watch_totals(&status.frontends);
     format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
 }
 

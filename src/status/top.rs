@@ -67,13 +67,27 @@ impl<K> TopSketch<K> {
         let at = match self.0.iter().position(|load| load.key.borrow() == key) {
             Some(at) => at,
             None if self.0.len() < ENTRIES_MAX => {
-                self.0.push(SketchEntry { key: key.to_owned(), requests: 0, bytes: 0, inherited: 0 });
+                self.0.push(SketchEntry {
+                    key: key.to_owned(),
+                    requests: 0,
+                    bytes: 0,
+                    inherited: 0,
+                });
                 self.0.len() - 1
             }
             None => {
-                let (at, lightest) =
-                    self.0.iter_mut().enumerate().min_by_key(|(_, load)| load.weight()).expect("the sketch is full");
-                *lightest = SketchEntry { key: key.to_owned(), requests: 0, bytes: 0, inherited: lightest.weight() };
+                let (at, lightest) = self
+                    .0
+                    .iter_mut()
+                    .enumerate()
+                    .min_by_key(|(_, load)| load.weight())
+                    .expect("the sketch is full");
+                *lightest = SketchEntry {
+                    key: key.to_owned(),
+                    requests: 0,
+                    bytes: 0,
+                    inherited: lightest.weight(),
+                };
                 at
             }
         };
@@ -188,18 +202,24 @@ impl RequestSampler {
         let path = path
             .filter(|path| path.starts_with(b"/"))
             .map(|path| strip_sequence(&path[..path.len().min(PATH_LEN_MAX)]));
-        let parent = path.and_then(parent).map(|parent| self.samples.parents.record(parent, len));
+        let parent = path
+            .and_then(parent)
+            .map(|parent| self.samples.parents.record(parent, len));
         let path = path.map(|path| self.samples.paths.record(path, len));
         self.answering = Some(EntryIndexes { client, path, parent });
     }
 
     /// Adds a reply's bytes, if it belongs to the sampled request.
     pub fn answered(&mut self, len: usize) {
-        let Some(EntryIndexes { client, path, parent }) = self.answering.take() else { return };
+        let Some(EntryIndexes { client, path, parent }) = self.answering.take() else {
+            return;
+        };
         let len = len as u64;
         self.samples.clients.0[client].bytes += len;
         path.into_iter().for_each(|at| self.samples.paths.0[at].bytes += len);
-        parent.into_iter().for_each(|at| self.samples.parents.0[at].bytes += len);
+        parent
+            .into_iter()
+            .for_each(|at| self.samples.parents.0[at].bytes += len);
     }
 
     /// Ends the current request, so that later replies are not attributed to it.
@@ -257,7 +277,10 @@ mod tests {
     #[test]
     fn one_request_in_sixteen_is_sampled() {
         let mut heavy = RequestSampler::default();
-        let client = SampledClient { session: SessionId::new(7), peer: SocketAddr::from(([127, 0, 0, 1], 5)) };
+        let client = SampledClient {
+            session: SessionId::new(7),
+            peer: SocketAddr::from(([127, 0, 0, 1], 5)),
+        };
         for _ in 0..160_000 {
             if heavy.is_due() {
                 heavy.record(client, Some(b"/a/lock-0000000123"), 100);
@@ -266,7 +289,9 @@ mod tests {
             heavy.end_request();
         }
         let seen = heavy.take();
-        let [path] = seen.paths.entries() else { panic!("{seen:?}") };
+        let [path] = seen.paths.entries() else {
+            panic!("{seen:?}")
+        };
         assert_eq!((&*path.key, path.bytes), (&b"/a/lock-"[..], path.requests * 1000));
         assert!((9_000..11_000).contains(&path.requests), "{path:?}");
         assert!(heavy.take().paths.entries().is_empty());

@@ -109,7 +109,10 @@ struct Search<'c> {
 
 /// Parses a certificate. Returns `None` if it is malformed or followed by other bytes.
 pub(super) fn parse(certificate: &[u8]) -> Option<X509Certificate<'_>> {
-    X509Certificate::from_der(certificate).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, parsed)| parsed)
+    X509Certificate::from_der(certificate)
+        .ok()
+        .filter(|(rest, _)| rest.is_empty())
+        .map(|(_, parsed)| parsed)
 }
 
 impl Roots {
@@ -118,7 +121,10 @@ impl Roots {
         let mut roots: HashMap<_, Vec<_>> = HashMap::new();
         for entry in trusted {
             if let Some(parsed) = parse(entry).filter(|root| root.version() == X509Version::V1 || is_authority(root)) {
-                roots.entry(name::comparable(parsed.subject())).or_default().push(entry.clone());
+                roots
+                    .entry(name::comparable(parsed.subject()))
+                    .or_default()
+                    .push(entry.clone());
             }
         }
         Roots(roots)
@@ -134,10 +140,18 @@ impl Roots {
     ) -> Result<Vec<Link<'c>>, ChainError> {
         let own = Link::new(own).ok_or(ChainError::Malformed)?;
         let intermediates = intermediates.iter().filter_map(|der| Link::new(der));
-        let intermediates = intermediates.map(|link| (name::comparable(link.parsed.subject()), link)).collect();
+        let intermediates = intermediates
+            .map(|link| (name::comparable(link.parsed.subject()), link))
+            .collect();
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let mut search =
-            Search { roots: self, intermediates, purpose, now, signatures_left: SIGNATURES_MAX, path: Vec::new() };
+        let mut search = Search {
+            roots: self,
+            intermediates,
+            purpose,
+            now,
+            signatures_left: SIGNATURES_MAX,
+            path: Vec::new(),
+        };
         search.check(&own.parsed)?;
         search.extend(own)?;
         search.check_authority_key_id()?;
@@ -146,11 +160,16 @@ impl Roots {
 
     /// Whether a root with this subject has the key of `link`.
     fn has_key(&self, subject: &[String], link: &Link<'_>) -> bool {
-        self.named(subject).any(|root| root.parsed.public_key().raw == link.parsed.public_key().raw)
+        self.named(subject)
+            .any(|root| root.parsed.public_key().raw == link.parsed.public_key().raw)
     }
 
     fn named(&self, subject: &[String]) -> impl Iterator<Item = Link<'_>> + use<'_> {
-        self.0.get(subject).into_iter().flatten().filter_map(|der| Link::new(der))
+        self.0
+            .get(subject)
+            .into_iter()
+            .flatten()
+            .filter_map(|der| Link::new(der))
     }
 }
 
@@ -169,7 +188,11 @@ impl From<ChainError> for CertificateError {
 impl<'c> Link<'c> {
     fn new(der: &'c [u8]) -> Option<Link<'c>> {
         let parsed = parse(der)?;
-        Some(Link { der, is_self_issued: name::is_self_issued(&parsed), parsed })
+        Some(Link {
+            der,
+            is_self_issued: name::is_self_issued(&parsed),
+            parsed,
+        })
     }
 }
 
@@ -182,13 +205,19 @@ impl<'c> Search<'c> {
         let is_unused = |link: &Link<'_>| self.path.iter().all(|used| used.der != link.der);
         // A root that the peer has sent is no intermediate authority. As one, it would change the policies of the path.
         let is_root = |link: &Link<'_>| link.is_self_issued && self.roots.has_key(&issuer, link);
-        let others =
-            self.intermediates.iter().filter(|(subject, link)| *subject == issuer && is_unused(link) && !is_root(link));
+        let others = self
+            .intermediates
+            .iter()
+            .filter(|(subject, link)| *subject == issuer && is_unused(link) && !is_root(link));
         let others = others.take(SIGNATURES_MAX).map(|(_, link)| (link.clone(), false));
         let candidates: Vec<_> = roots.map(|root| (root, true)).chain(others).collect();
         let mut refusal = ChainError::UnknownIssuer;
         for (candidate, is_root) in candidates {
-            match if is_root { self.end_at(candidate) } else { self.continue_with(candidate) } {
+            match if is_root {
+                self.end_at(candidate)
+            } else {
+                self.continue_with(candidate)
+            } {
                 Ok(()) => return Ok(()),
                 Err(error) if refusal == ChainError::UnknownIssuer => refusal = error,
                 Err(_) => {}
@@ -217,7 +246,9 @@ impl<'c> Search<'c> {
         }
         let mut policies = Policies::new();
         for (depth, Link { parsed, .. }) in self.path.iter().enumerate().rev() {
-            policies.add(parsed, depth == 0).map_err(|rule| ChainError::Policy(subject(parsed), rule))?;
+            policies
+                .add(parsed, depth == 0)
+                .map_err(|rule| ChainError::Policy(subject(parsed), rule))?;
         }
         self.path.push(root);
         Ok(())
@@ -253,7 +284,12 @@ impl<'c> Search<'c> {
         if !is_authority(&issuer.parsed) {
             return Err(ChainError::NotAuthority(subject(&issuer.parsed)));
         }
-        let limit = issuer.parsed.basic_constraints().ok().flatten().and_then(|found| found.value.path_len_constraint);
+        let limit = issuer
+            .parsed
+            .basic_constraints()
+            .ok()
+            .flatten()
+            .and_then(|found| found.value.path_len_constraint);
         // A key rollover adds a certificate to the path, but no authority.
         let authorities_below = below.iter().filter(|link| !link.is_self_issued).count();
         if limit.is_some_and(|limit| authorities_below > limit as usize) {
@@ -266,8 +302,16 @@ impl<'c> Search<'c> {
     /// Checks that `issuer` has signed the last certificate of the path.
     fn check_signature(&mut self, issuer: &Link<'_>) -> Result<(), ChainError> {
         self.signatures_left = self.signatures_left.checked_sub(1).ok_or(ChainError::TooLong)?;
-        let last = &self.path.last().expect("the path starts with the peer's certificate").parsed;
-        if is_signed_by(last, &issuer.parsed) { Ok(()) } else { Err(ChainError::Signature(subject(last))) }
+        let last = &self
+            .path
+            .last()
+            .expect("the path starts with the peer's certificate")
+            .parsed;
+        if is_signed_by(last, &issuer.parsed) {
+            Ok(())
+        } else {
+            Err(ChainError::Signature(subject(last)))
+        }
     }
 
     /// Checks the properties of a certificate that do not depend on its place in the path.
@@ -317,7 +361,9 @@ fn shortened(text: &str) -> String {
 /// Whether the extensions of a certificate allow it to issue others.
 fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     certificate.is_ca()
-        && certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
+        && certificate
+            .key_usage()
+            .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
 }
 
 /// Whether a certificate names its issuer and its owner. No name constraint could apply to one without a name.
@@ -329,21 +375,29 @@ fn has_names(certificate: &X509Certificate<'_>) -> bool {
 
 /// Whether the `authorityKeyIdentifier` of `certificate` matches `root`. A value that one of them lacks is not compared.
 fn identifies(certificate: &X509Certificate<'_>, root: &X509Certificate<'_>) -> bool {
-    let root_id = root.iter_extensions().find_map(|extension| match extension.parsed_extension() {
-        ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
-        _ => None,
-    });
+    let root_id = root
+        .iter_extensions()
+        .find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
+            _ => None,
+        });
     let is_root_serial = |serial: &[u8]| {
         let [wanted, found] = [serial, root.raw_serial()].map(|bytes| bytes.iter().skip_while(|byte| **byte == 0));
         root.version() != X509Version::V3 || wanted.eq(found)
     };
-    certificate.iter_extensions().all(|extension| match extension.parsed_extension() {
-        ParsedExtension::AuthorityKeyIdentifier(wanted) => {
-            wanted.key_identifier.as_ref().zip(root_id).is_none_or(|(wanted, found)| wanted == found)
-                && wanted.authority_cert_serial.is_none_or(is_root_serial)
-        }
-        _ => true,
-    })
+    certificate
+        .iter_extensions()
+        .all(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(wanted) => {
+                wanted
+                    .key_identifier
+                    .as_ref()
+                    .zip(root_id)
+                    .is_none_or(|(wanted, found)| wanted == found)
+                    && wanted.authority_cert_serial.is_none_or(is_root_serial)
+            }
+            _ => true,
+        })
 }
 
 /// Returns the identifier of a critical extension that Java's path validation does not process.
@@ -359,6 +413,8 @@ fn unknown_critical_extension(certificate: &X509Certificate<'_>) -> Option<Strin
         OID_X509_EXT_POLICY_MAPPINGS,
         OID_X509_EXT_INHIBIT_ANY_POLICY,
     ];
-    let unknown = certificate.iter_extensions().find(|extension| extension.critical && !known.contains(&extension.oid));
+    let unknown = certificate
+        .iter_extensions()
+        .find(|extension| extension.critical && !known.contains(&extension.oid));
     unknown.map(|extension| shortened(&extension.oid.to_id_string()))
 }

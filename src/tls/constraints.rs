@@ -39,12 +39,18 @@ pub(super) fn allow(authority: &X509Certificate<'_>, certificate: &X509Certifica
     let [permitted, excluded] =
         [&constraints.permitted_subtrees, &constraints.excluded_subtrees].map(|list| list.as_deref().unwrap_or(&[]));
     // The parser silently drops a list that it cannot read, and the `minimum` and `maximum` that RFC 5280 forbids.
-    let Some(limits) = subtree_limits(authority) else { return false };
-    let has_limit = limits.iter().any(|limits| !limits.is_empty() && *limits != MINIMUM_ZERO);
+    let Some(limits) = subtree_limits(authority) else {
+        return false;
+    };
+    let has_limit = limits
+        .iter()
+        .any(|limits| !limits.is_empty() && *limits != MINIMUM_ZERO);
     if limits.len() != permitted.len() + excluded.len() || (has_limit && scope != Scope::Root) {
         return false;
     }
-    let Ok(listed) = certificate.subject_alternative_name() else { return false };
+    let Ok(listed) = certificate.subject_alternative_name() else {
+        return false;
+    };
     let listed = listed.map_or(&[][..], |names| &names.value.general_names);
     let subject = certificate.subject();
     let common_name = name::common_name(subject).filter(|text| match scope {
@@ -53,19 +59,37 @@ pub(super) fn allow(authority: &X509Certificate<'_>, certificate: &X509Certifica
         Scope::Peer => true,
     });
     let common_name = common_name.as_deref();
-    let octets = common_name.and_then(|text| text.parse::<IpAddr>().ok()).map(name::octets);
+    let octets = common_name
+        .and_then(|text| text.parse::<IpAddr>().ok())
+        .map(name::octets);
 
     let emails = subject.iter_email().filter(|_| listed.is_empty());
-    let mut implied: Vec<_> = emails.map(|email| GeneralName::RFC822Name(email.as_str().unwrap_or_default())).collect();
-    let is_host = |text: &&str| text.chars().all(|char| char.is_ascii_alphanumeric() || "-._*".contains(char));
+    let mut implied: Vec<_> = emails
+        .map(|email| GeneralName::RFC822Name(email.as_str().unwrap_or_default()))
+        .collect();
+    let is_host = |text: &&str| {
+        text.chars()
+            .all(|char| char.is_ascii_alphanumeric() || "-._*".contains(char))
+    };
     implied.extend(
-        octets.as_deref().map(GeneralName::IPAddress).or(common_name.filter(is_host).map(GeneralName::DNSName)),
+        octets
+            .as_deref()
+            .map(GeneralName::IPAddress)
+            .or(common_name.filter(is_host).map(GeneralName::DNSName)),
     );
     implied.retain(|implied| listed.iter().all(|name| discriminant(name) != discriminant(implied)));
-    implied.extend(subject.iter().next().map(|_| GeneralName::DirectoryName(subject.clone())));
+    implied.extend(
+        subject
+            .iter()
+            .next()
+            .map(|_| GeneralName::DirectoryName(subject.clone())),
+    );
 
     (listed.len() + implied.len()) * (permitted.len() + excluded.len()) <= COMPARISONS_MAX
-        && listed.iter().chain(&implied).all(|name| is_allowed(name, permitted, excluded, scope))
+        && listed
+            .iter()
+            .chain(&implied)
+            .all(|name| is_allowed(name, permitted, excluded, scope))
 }
 
 /// Returns the bytes after the name in each subtree of the encoded extension.
@@ -92,7 +116,12 @@ fn is_allowed(
     scope: Scope,
 ) -> bool {
     let is_invalid = |name: &GeneralName<'_>| matches!(name, GeneralName::Invalid(..));
-    if is_invalid(name) || permitted.iter().chain(excluded).any(|subtree| is_invalid(&subtree.base)) {
+    if is_invalid(name)
+        || permitted
+            .iter()
+            .chain(excluded)
+            .any(|subtree| is_invalid(&subtree.base))
+    {
         return false;
     }
     let applies = |subtree: &&GeneralSubtree<'_>| discriminant(&subtree.base) == discriminant(name);
@@ -138,7 +167,11 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
         }
         (GeneralName::RFC822Name(email), GeneralName::RFC822Name(base)) => {
             let (_, host) = email.rsplit_once('@')?;
-            if base.contains('@') { email.eq_ignore_ascii_case(base) } else { is_host_within(host, base) }
+            if base.contains('@') {
+                email.eq_ignore_ascii_case(base)
+            } else {
+                is_host_within(host, base)
+            }
         }
         (GeneralName::URI(uri), GeneralName::URI(base)) => {
             let authority = uri.split_once("://")?.1.split(['/', '?', '#']).next()?;
@@ -155,7 +188,11 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
         }
         (GeneralName::DirectoryName(subject), GeneralName::DirectoryName(base)) => {
             let (subject, base) = (name::parts(subject), name::parts(base));
-            subject.len() >= base.len() && subject.iter().zip(&base).all(|(own, base)| own.eq_ignore_ascii_case(base))
+            subject.len() >= base.len()
+                && subject
+                    .iter()
+                    .zip(&base)
+                    .all(|(own, base)| own.eq_ignore_ascii_case(base))
         }
         _ => return None,
     })
@@ -163,6 +200,13 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
 
 /// A `base` with a leading dot matches its subdomains. Any other matches only itself.
 fn is_host_within(host: &str, base: &str) -> bool {
-    let (host, base) = (host.trim_end_matches('.').to_ascii_lowercase(), base.to_ascii_lowercase());
-    if base.starts_with('.') { host.ends_with(&base) } else { host == base }
+    let (host, base) = (
+        host.trim_end_matches('.').to_ascii_lowercase(),
+        base.to_ascii_lowercase(),
+    );
+    if base.starts_with('.') {
+        host.ends_with(&base)
+    } else {
+        host == base
+    }
 }

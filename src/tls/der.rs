@@ -24,7 +24,9 @@ pub(super) fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
 pub(super) fn is_whole(der: &[u8]) -> bool {
     fn fits(mut der: &[u8], depth: usize) -> bool {
         while let [tag, ..] = der {
-            let Some((contents, rest)) = split(der) else { return false };
+            let Some((contents, rest)) = split(der) else {
+                return false;
+            };
             let has_elements = tag & CONSTRUCTED != 0;
             if has_elements && (depth == DEPTH_MAX || !fits(contents, depth + 1)) {
                 return false;
@@ -70,8 +72,16 @@ mod tests {
     fn wrong_lengths_and_deep_nesting_are_detected() {
         let nested = |levels: usize| (0..levels).fold(vec![5, 0], |inner, _| element(0x30, &[&inner]));
         assert!(is_whole(&nested(DEPTH_MAX)) && !is_whole(&nested(DEPTH_MAX + 1)));
-        assert!(is_whole(&[0x30, 4, 4, 2, 4, 9]), "the contents of an octet string are not inspected");
-        for claimed in [&[0x30, 2, 4, 1][..], &[0x30, 6, 4, 0x84, 2, 0xe9, 0x30, 0x82], &[0x30], &[4, 1]] {
+        assert!(
+            is_whole(&[0x30, 4, 4, 2, 4, 9]),
+            "the contents of an octet string are not inspected"
+        );
+        for claimed in [
+            &[0x30, 2, 4, 1][..],
+            &[0x30, 6, 4, 0x84, 2, 0xe9, 0x30, 0x82],
+            &[0x30],
+            &[4, 1],
+        ] {
             assert!(!is_whole(claimed), "{claimed:?}");
         }
     }

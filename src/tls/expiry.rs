@@ -36,11 +36,22 @@ pub fn record(port: &'static str, contents: &StoreContents) {
     let entry = |store, certificate: &CertificateDer<'_>| {
         let parsed = chain::parse(certificate)?;
         let (subject, serial) = (name::text(parsed.subject()), parsed.serial.to_str_radix(16));
-        Some((Certificate { port, store, subject, serial }, parsed.validity().not_after.timestamp()))
+        Some((
+            Certificate {
+                port,
+                store,
+                subject,
+                serial,
+            },
+            parsed.validity().not_after.timestamp(),
+        ))
     };
     let own = contents.identities.iter().flat_map(|identity| &identity.chain);
     let own = own.filter_map(|certificate| entry(KEY_STORE, certificate));
-    let trusted = contents.trusted.iter().filter_map(|certificate| entry(TRUST_STORE, certificate));
+    let trusted = contents
+        .trusted
+        .iter()
+        .filter_map(|certificate| entry(TRUST_STORE, certificate));
     let entries: Vec<_> = own.chain(trusted).collect();
     let mut table = NOT_AFTER.lock().unwrap_or_else(PoisonError::into_inner);
     table.retain(|certificate, _| certificate.port != port);
@@ -51,5 +62,8 @@ pub fn record(port: &'static str, contents: &StoreContents) {
 pub fn seconds_left() -> Vec<(Certificate, i64)> {
     let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
     let table = NOT_AFTER.lock().unwrap_or_else(PoisonError::into_inner);
-    table.iter().map(|(certificate, not_after)| (certificate.clone(), not_after.saturating_sub(now))).collect()
+    table
+        .iter()
+        .map(|(certificate, not_after)| (certificate.clone(), not_after.saturating_sub(now)))
+        .collect()
 }

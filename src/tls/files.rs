@@ -40,7 +40,11 @@ pub fn read(trusted: Option<&Path>, key: Option<&Path>, password_file: Option<&P
 /// # Errors
 /// The same as [`read`].
 pub fn client(trusted: &Path, key: Option<&Path>, password_file: Option<&Path>) -> Result<ClientConfig, String> {
-    let rules = TlsRules { versions: [true, true], ciphers: Vec::new(), client_auth: ClientAuth::None };
+    let rules = TlsRules {
+        versions: [true, true],
+        ciphers: Vec::new(),
+        client_auth: ClientAuth::None,
+    };
     settings::client(&read(Some(trusted), key, password_file)?, &rules, true).map_err(|error| error.to_string())
 }
 

@@ -48,7 +48,10 @@ impl<'f> Reader<'f> {
     }
 
     fn u32(&mut self) -> Result<u32, JksError> {
-        Ok(self.take(4)?.iter().fold(0, |number, byte| number << 8 | u32::from(*byte)))
+        Ok(self
+            .take(4)?
+            .iter()
+            .fold(0, |number, byte| number << 8 | u32::from(*byte)))
     }
 
     fn text(&mut self) -> Result<&'f [u8], JksError> {
@@ -111,8 +114,12 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
 
 /// Decrypts the key in an EncryptedPrivateKeyInfo, which holds an algorithm followed by an octet string.
 fn decrypt(info: &[u8], password: &[u8]) -> Result<Vec<u8>, JksError> {
-    let sealed = der::split(info).and_then(|(info, _)| der::split(info)).and_then(|(_, sealed)| der::split(sealed));
-    let (salt, rest) = sealed.and_then(|(sealed, _)| sealed.split_at_checked(HASH_LEN)).ok_or(JksError::Damaged)?;
+    let sealed = der::split(info)
+        .and_then(|(info, _)| der::split(info))
+        .and_then(|(_, sealed)| der::split(sealed));
+    let (salt, rest) = sealed
+        .and_then(|(sealed, _)| sealed.split_at_checked(HASH_LEN))
+        .ok_or(JksError::Damaged)?;
     let (body, check) = rest.split_last_chunk::<HASH_LEN>().ok_or(JksError::Damaged)?;
     let mut key = body.to_vec();
     let mut stream = hash(password, &[salt]);
@@ -121,7 +128,11 @@ fn decrypt(info: &[u8], password: &[u8]) -> Result<Vec<u8>, JksError> {
         stream = hash(password, &[&stream]);
     }
     // A mismatch means that the key has a different password than the store.
-    if hash(password, &[&key]) == *check { Ok(key) } else { Err(JksError::Password) }
+    if hash(password, &[&key]) == *check {
+        Ok(key)
+    } else {
+        Err(JksError::Password)
+    }
 }
 
 /// Fuzz target: reads arbitrary bytes as a store. It appends a valid checksum, so that the entries are parsed too.
@@ -133,6 +144,9 @@ pub fn fuzz_jks(bytes: &[u8]) {
     if let Ok(contents) = read(&[&all[..], &end].concat(), "x") {
         let len = |certificates: &[Vec<u8>]| certificates.iter().map(Vec::len).sum::<usize>();
         let of_keys: usize = contents.keys.iter().map(|(key, chain)| key.len() + len(chain)).sum();
-        assert!(of_keys + len(&contents.trusted) <= bytes.len(), "the result is not larger than the input");
+        assert!(
+            of_keys + len(&contents.trusted) <= bytes.len(),
+            "the result is not larger than the input"
+        );
     }
 }

@@ -32,14 +32,20 @@ const STRINGS: [u32; 7] = [12, 19, 20, 22, 27, 28, 30];
 
 /// Returns a certificate's subject, or `None` if the certificate cannot be parsed.
 pub fn of(certificate: &CertificateDer<'_>) -> Option<String> {
-    X509Certificate::from_der(certificate).ok().map(|(_, parsed)| text(parsed.subject()))
+    X509Certificate::from_der(certificate)
+        .ok()
+        .map(|(_, parsed)| text(parsed.subject()))
 }
 
 /// Returns whether a certificate is valid for a host name or IP address. If it has no DNS or IP subjectAltName, its
 /// common name is used.
 pub fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
-    let Ok(listed) = parsed.subject_alternative_name() else { return false };
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
+        return false;
+    };
+    let Ok(listed) = parsed.subject_alternative_name() else {
+        return false;
+    };
     let listed = listed.map_or(&[][..], |names| &names.value.general_names);
     let is_of_host = |name: &&GeneralName<'_>| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_));
     let mut names = listed.iter().filter(is_of_host).peekable();
@@ -59,7 +65,10 @@ pub fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
 /// A name in one of the old string types is returned only if it is a host.
 pub(super) fn common_name<'n>(subject: &'n X509Name<'_>) -> Option<Cow<'n, str>> {
     let is_common_name = |attribute: &&AttributeTypeAndValue<'_>| *attribute.attr_type() == OID_X509_COMMON_NAME;
-    let found = subject.iter_rdn().filter_map(|part| part.iter().find(is_common_name)).last()?;
+    let found = subject
+        .iter_rdn()
+        .filter_map(|part| part.iter().find(is_common_name))
+        .last()?;
     let char_len = match found.attr_value().tag() {
         Tag::T61String | Tag::GeneralString => 1,
         Tag::BmpString => 2,
@@ -94,7 +103,9 @@ pub(super) fn octets(address: IpAddr) -> Vec<u8> {
 /// an IP address.
 pub(super) fn matches_host(name: &str, host: &str) -> bool {
     let (name, host) = (name.to_ascii_lowercase(), host.to_ascii_lowercase());
-    let Some((before, after)) = name.split_once('*') else { return name == host };
+    let Some((before, after)) = name.split_once('*') else {
+        return name == host;
+    };
     let middle = host.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
     host.parse::<IpAddr>().is_err() && middle.is_some_and(|middle| !middle.contains('.'))
 }
@@ -112,7 +123,9 @@ pub(super) fn comparable(name: &X509Name<'_>) -> Vec<String> {
         attributes.sort();
         attributes.join("+")
     };
-    name.iter_rdn().map(|part| sorted(part.iter().map(comparable_attribute).collect())).collect()
+    name.iter_rdn()
+        .map(|part| sorted(part.iter().map(comparable_attribute).collect()))
+        .collect()
 }
 
 /// Whether a certificate's issuer is also its subject, as when an authority signs its new key with its old one.
@@ -122,7 +135,9 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
 
 /// Returns the text of each part of a name, the most general first.
 pub(super) fn parts(name: &X509Name<'_>) -> Vec<String> {
-    name.iter_rdn().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+")).collect()
+    name.iter_rdn()
+        .map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+"))
+        .collect()
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
@@ -133,10 +148,20 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 fn comparable_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let text = format_attribute(attribute, &[Tag::Utf8String.0, Tag::PrintableString.0], |value| {
         let value = String::from_utf8_lossy(value);
-        let words: Vec<_> = value.trim_matches(|char| char <= ' ').split(' ').filter(|word| !word.is_empty()).collect();
+        let words: Vec<_> = value
+            .trim_matches(|char| char <= ' ')
+            .split(' ')
+            .filter(|word| !word.is_empty())
+            .collect();
         // Java escapes no `=` here, and a `#` only at the start, so these equal their full-width forms.
-        let text = escaped(words.join(" ").as_bytes()).replace("\\=", "=").replace("\\#", "#");
-        if text.starts_with('#') { format!("\\{text}") } else { text }
+        let text = escaped(words.join(" ").as_bytes())
+            .replace("\\=", "=")
+            .replace("\\#", "#");
+        if text.starts_with('#') {
+            format!("\\{text}")
+        } else {
+            text
+        }
     });
     text.to_uppercase().to_lowercase().nfkd().collect()
 }
@@ -183,8 +208,14 @@ fn escaped(value: &[u8]) -> String {
 pub fn fuzz_x509_name(bytes: &[u8]) {
     if let Ok((_, name)) = X509Name::from_der(bytes) {
         let text = text(&name);
-        assert!(text.len() <= bytes.len() * 64, "the text's length is bounded by the input's");
-        assert!(comparable(&name).concat().len() <= bytes.len() * 64, "so is that of the comparable form");
+        assert!(
+            text.len() <= bytes.len() * 64,
+            "the text's length is bounded by the input's"
+        );
+        assert!(
+            comparable(&name).concat().len() <= bytes.len() * 64,
+            "so is that of the comparable form"
+        );
         common_name(&name);
     }
 }
@@ -222,7 +253,10 @@ mod tests {
         use crate::der::element;
         let part = |text: &[u8]| element(0x31, &[&element(0x30, &[&[6, 3, 0x55, 4, 3], &element(12, &[text])])]);
         let der = element(0x30, &[&part(b"Computers"), &part(b"member")]);
-        assert_eq!(common_name(&X509Name::from_der(&der).unwrap().1).as_deref(), Some("member"));
+        assert_eq!(
+            common_name(&X509Name::from_der(&der).unwrap().1).as_deref(),
+            Some("member")
+        );
     }
 
     /// Compares with the text that Java 17 produced for each DER name.
@@ -230,8 +264,10 @@ mod tests {
     fn names_are_those_of_java() {
         for line in include_str!("testdata/names.tsv").lines() {
             let (hex, expected) = line.split_once('\t').unwrap();
-            let der: Vec<u8> =
-                (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+            let der: Vec<u8> = (0..hex.len())
+                .step_by(2)
+                .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+                .collect();
             assert_eq!(text(&X509Name::from_der(&der).unwrap().1), expected, "{hex}");
         }
     }

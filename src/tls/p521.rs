@@ -38,7 +38,12 @@ impl ActiveKeyExchange for Exchange {
         if peer.first() != Some(&UNCOMPRESSED) {
             return Err(invalid);
         }
-        agree_ephemeral(self.private, UnparsedPublicKey::new(&ECDH_P521, peer), invalid, |secret| Ok(secret.into()))
+        agree_ephemeral(
+            self.private,
+            UnparsedPublicKey::new(&ECDH_P521, peer),
+            invalid,
+            |secret| Ok(secret.into()),
+        )
     }
 
     fn pub_key(&self) -> &[u8] {

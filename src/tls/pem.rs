@@ -56,8 +56,13 @@ fn section(text: &str, line: usize) -> Result<Section, PemError> {
     if body.contains("DEK-Info:") {
         return Err(PemError::LegacyEncryption(line));
     }
-    let contents = STANDARD.decode(body.split_whitespace().collect::<String>()).map_err(|_| PemError::Base64(line))?;
-    Ok(Section { label: label.to_owned(), contents })
+    let contents = STANDARD
+        .decode(body.split_whitespace().collect::<String>())
+        .map_err(|_| PemError::Base64(line))?;
+    Ok(Section {
+        label: label.to_owned(),
+        contents,
+    })
 }
 
 #[cfg(test)]
@@ -77,7 +82,12 @@ mod tests {
         ] {
             let found = sections(text.as_bytes()).unwrap();
             assert_eq!(found.len(), count, "{text}");
-            assert!(found.iter().all(|section| section.label == "A" && section.contents == [1, 2, 3, 4]), "{text}");
+            assert!(
+                found
+                    .iter()
+                    .all(|section| section.label == "A" && section.contents == [1, 2, 3, 4]),
+                "{text}"
+            );
         }
     }
 
@@ -86,6 +96,9 @@ mod tests {
         let read = |second: &str| sections(format!("{ONE}{second}{ONE}").as_bytes());
         assert_eq!(read("-----BEGIN A-----\nAQID\n"), Err(PemError::Truncated(5)));
         assert_eq!(read(&ONE.replace('Q', "?")), Err(PemError::Base64(5)));
-        assert_eq!(read(&ONE.replace("AQID", "DEK-Info: x")), Err(PemError::LegacyEncryption(5)));
+        assert_eq!(
+            read(&ONE.replace("AQID", "DEK-Info: x")),
+            Err(PemError::LegacyEncryption(5))
+        );
     }
 }

@@ -28,7 +28,12 @@ impl<'c> Policies<'c> {
     /// Returns the state below a root, whose own extensions are ignored.
     pub fn new() -> Policies<'c> {
         let never = u32::MAX;
-        Policies { expected: [ANY_POLICY].into(), require_policy: never, inhibit_mapping: never, inhibit_any: never }
+        Policies {
+            expected: [ANY_POLICY].into(),
+            require_policy: never,
+            inhibit_mapping: never,
+            inhibit_any: never,
+        }
     }
 
     /// Adds the next certificate on the way from the root to the peer. The error describes the rule that it violates.
@@ -50,10 +55,12 @@ impl<'c> Policies<'c> {
 
     /// Keeps the expected policies that the certificate lists.
     fn keep_listed(&mut self, certificate: &'c X509Certificate<'_>, is_rollover: bool) -> Result<(), &'static str> {
-        let found = certificate.iter_extensions().find_map(|extension| match extension.parsed_extension() {
-            ParsedExtension::CertificatePolicies(listed) => Some((&listed[..], extension.critical)),
-            _ => None,
-        });
+        let found = certificate
+            .iter_extensions()
+            .find_map(|extension| match extension.parsed_extension() {
+                ParsedExtension::CertificatePolicies(listed) => Some((&listed[..], extension.critical)),
+                _ => None,
+            });
         let (listed, is_critical) = found.filter(|_| !self.expected.is_empty()).unwrap_or_default();
         let is_qualified = |policy: &PolicyInformation<'_>| {
             policy.policy_id.as_bytes() != ANY_POLICY && policy.policy_qualifiers.iter().flatten().next().is_some()
@@ -73,10 +80,19 @@ impl<'c> Policies<'c> {
 
     /// Applies an authority's `policyMappings`. Like Java, it ignores them if no policy is left.
     fn map(&mut self, authority: &'c X509Certificate<'_>) -> Result<(), &'static str> {
-        let found = authority.policy_mappings().ok().flatten().filter(|_| !self.expected.is_empty());
+        let found = authority
+            .policy_mappings()
+            .ok()
+            .flatten()
+            .filter(|_| !self.expected.is_empty());
         let mappings = found.iter().flat_map(|found| &found.value.mappings);
         let mut pairs: Vec<_> = mappings
-            .map(|pair| (pair.issuer_domain_policy.as_bytes(), pair.subject_domain_policy.as_bytes()))
+            .map(|pair| {
+                (
+                    pair.issuer_domain_policy.as_bytes(),
+                    pair.subject_domain_policy.as_bytes(),
+                )
+            })
             .collect();
         if pairs.iter().any(|(from, to)| *from == ANY_POLICY || *to == ANY_POLICY) {
             return Err("has policyMappings from or to anyPolicy");
@@ -96,10 +112,20 @@ impl<'c> Policies<'c> {
         let step = u32::from(!name::is_self_issued(certificate));
         let constraints = certificate.policy_constraints().ok().flatten().map(|found| found.value);
         // RFC 5280 requires this extension to be critical, and Java ignores it otherwise.
-        let inhibit_any = certificate.inhibit_anypolicy().ok().flatten().filter(|found| found.critical);
+        let inhibit_any = certificate
+            .inhibit_anypolicy()
+            .ok()
+            .flatten()
+            .filter(|found| found.critical);
         for (counter, limit) in [
-            (&mut self.require_policy, constraints.and_then(|limits| limits.require_explicit_policy)),
-            (&mut self.inhibit_mapping, constraints.and_then(|limits| limits.inhibit_policy_mapping)),
+            (
+                &mut self.require_policy,
+                constraints.and_then(|limits| limits.require_explicit_policy),
+            ),
+            (
+                &mut self.inhibit_mapping,
+                constraints.and_then(|limits| limits.inhibit_policy_mapping),
+            ),
             (&mut self.inhibit_any, inhibit_any.map(|found| found.value.skip_certs)),
         ] {
             *counter = counter.saturating_sub(step).min(limit.unwrap_or(u32::MAX));

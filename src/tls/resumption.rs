@@ -25,8 +25,14 @@ struct Checked<S: ?Sized> {
 
 /// Makes `config` verify the client's chain before it resumes a session, by ticket or by session id.
 pub(super) fn verify_clients(config: &mut ServerConfig, verifier: Arc<dyn ClientCertVerifier>) {
-    config.ticketer = Arc::new(Checked { sessions: Arc::clone(&config.ticketer), verifier: Arc::clone(&verifier) });
-    config.session_storage = Arc::new(Checked { sessions: Arc::clone(&config.session_storage), verifier });
+    config.ticketer = Arc::new(Checked {
+        sessions: Arc::clone(&config.ticketer),
+        verifier: Arc::clone(&verifier),
+    });
+    config.session_storage = Arc::new(Checked {
+        sessions: Arc::clone(&config.session_storage),
+        verifier,
+    });
 }
 
 /// Returns the client's chain in an encoded session, which is empty if the client presented none. Returns `None` if the encoding
@@ -50,7 +56,10 @@ pub(super) fn client_chain(mut session: &[u8]) -> Option<Vec<CertificateDer<'_>>
 
 /// Takes a field that starts with its length, which has `prefix_len` bytes.
 fn field<'s>(rest: &mut &'s [u8], prefix_len: usize) -> Option<&'s [u8]> {
-    let len = rest.split_off(..prefix_len)?.iter().fold(0, |len, byte| len << 8 | usize::from(*byte));
+    let len = rest
+        .split_off(..prefix_len)?
+        .iter()
+        .fold(0, |len, byte| len << 8 | usize::from(*byte));
     rest.split_off(..len)
 }
 

@@ -72,7 +72,13 @@ pub fn queries_for(
     let query = |(Link { parsed, .. }, issuer): (&Link<'_>, &Link<'_>)| {
         let (lists, responders) = sources(parsed);
         let (serial, is_authority) = (parsed.raw_serial().to_vec(), parsed.is_ca());
-        RevocationQuery { serial, is_authority, issuer: issuer.der.to_vec().into(), lists, responders }
+        RevocationQuery {
+            serial,
+            is_authority,
+            issuer: issuer.der.to_vec().into(),
+            lists,
+            responders,
+        }
     };
     Ok(path.iter().zip(&path[1..]).map(query).collect())
 }
@@ -89,11 +95,19 @@ fn sources(certificate: &X509Certificate<'_>) -> (Vec<Box<str>>, Vec<Box<str>>) 
     for extension in certificate.iter_extensions() {
         match extension.parsed_extension() {
             ParsedExtension::CRLDistributionPoints(points) => {
-                let whole = points.iter().filter(|point| point.reasons.is_none() && point.crl_issuer.is_none());
-                lists.extend(whole.filter_map(|point| point.distribution_point.as_ref()).flat_map(addresses));
+                let whole = points
+                    .iter()
+                    .filter(|point| point.reasons.is_none() && point.crl_issuer.is_none());
+                lists.extend(
+                    whole
+                        .filter_map(|point| point.distribution_point.as_ref())
+                        .flat_map(addresses),
+                );
             }
             ParsedExtension::AuthorityInfoAccess(access) if extension.oid == OID_PKIX_AUTHORITY_INFO_ACCESS => {
-                let found = access.iter().filter(|found| found.access_method == OID_PKIX_ACCESS_DESCRIPTOR_OCSP);
+                let found = access
+                    .iter()
+                    .filter(|found| found.access_method == OID_PKIX_ACCESS_DESCRIPTOR_OCSP);
                 responders.extend(found.filter_map(|found| address(&found.access_location, &["http://"])));
             }
             _ => {}
@@ -104,16 +118,20 @@ fn sources(certificate: &X509Certificate<'_>) -> (Vec<Box<str>>, Vec<Box<str>>) 
 
 fn addresses(point: &DistributionPointName<'_>) -> Vec<Box<str>> {
     match point {
-        DistributionPointName::FullName(names) => {
-            names.iter().filter_map(|name| address(name, &["http://", "file:"])).collect()
-        }
+        DistributionPointName::FullName(names) => names
+            .iter()
+            .filter_map(|name| address(name, &["http://", "file:"]))
+            .collect(),
         DistributionPointName::NameRelativeToCRLIssuer(_) => Vec::new(),
     }
 }
 
 fn address(name: &GeneralName<'_>, schemes: &[&str]) -> Option<Box<str>> {
     let GeneralName::URI(address) = name else { return None };
-    schemes.iter().any(|scheme| strip_scheme(address, scheme).is_some()).then(|| (*address).into())
+    schemes
+        .iter()
+        .any(|scheme| strip_scheme(address, scheme).is_some())
+        .then(|| (*address).into())
 }
 
 /// The signed data, algorithm and signature of a CRL or OCSP response. Nothing else is trusted until the signature is
@@ -133,7 +151,11 @@ impl Signed<'_> {
         // The first byte of a bit string counts its unused bits, and must be 0 for a signature.
         let (signature, _) = split(behind)?;
         let signature = signature.strip_prefix(&[0])?;
-        Some(Signed { contents, algorithm, signature })
+        Some(Signed {
+            contents,
+            algorithm,
+            signature,
+        })
     }
 
     fn is_by(&self, who: &X509Certificate<'_>) -> bool {
@@ -167,11 +189,17 @@ impl RevocationList {
         }
         // DER starts with a sequence of a long length, and is not searched for PEM sections.
         let is_der = matches!(bytes, [SEQUENCE, 0x80..=0x84, ..]);
-        let sections = if is_der { Vec::new() } else { pem::sections(bytes).unwrap_or_default() };
+        let sections = if is_der {
+            Vec::new()
+        } else {
+            pem::sections(bytes).unwrap_or_default()
+        };
         let section = sections.iter().find(|section| section.label == "X509 CRL");
         let bytes = section.map_or(bytes, |section| &section.contents);
         let (_, issuer) = X509Certificate::from_der(issuer).map_err(|_| "the issuer's certificate cannot be parsed")?;
-        let may_sign = issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign()));
+        let may_sign = issuer
+            .key_usage()
+            .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign()));
         if !may_sign || !Signed::read(bytes).is_some_and(|list| list.is_by(&issuer)) {
             return Err("the CRL is not signed by the certificate's issuer");
         }
@@ -199,7 +227,10 @@ impl RevocationList {
                 _ => {}
             }
         }
-        let serials = list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()).collect();
+        let serials = list
+            .iter_revoked_certificates()
+            .map(|revoked| revoked.raw_serial().to_vec())
+            .collect();
         Ok(RevocationList { serials, kind, until })
     }
 
@@ -210,15 +241,19 @@ impl RevocationList {
 
     /// Returns whether the certificate is revoked, or `None` if the list does not cover this kind of certificate.
     pub fn has(&self, query: &RevocationQuery) -> Option<bool> {
-        let is_meant = self.kind.is_none_or(|for_authorities| for_authorities == query.is_authority);
+        let is_meant = self
+            .kind
+            .is_none_or(|for_authorities| for_authorities == query.is_authority);
         is_meant.then(|| self.serials.contains(&query.serial))
     }
 }
 
 /// Returns whether a partitioned list is the one for `address`, and covers all revocation reasons.
 fn is_complete(point: &IssuingDistributionPoint<'_>, address: &str) -> bool {
-    let is_here =
-        point.distribution_point.as_ref().is_none_or(|name| addresses(name).iter().any(|at| **at == *address));
+    let is_here = point
+        .distribution_point
+        .as_ref()
+        .is_none_or(|name| addresses(name).iter().any(|at| **at == *address));
     is_here && !point.indirect_crl && point.only_some_reasons.is_none() && !point.only_contains_attribute_certs
 }
 
@@ -233,7 +268,11 @@ fn issuer_hashes(issuer: &CertificateDer<'_>) -> Option<[[u8; 20]; 2]> {
 /// Encodes the OCSP request for a certificate.
 pub fn request(query: &RevocationQuery) -> Vec<u8> {
     let [name, key] = issuer_hashes(&query.issuer).unwrap_or_default();
-    let parts = [element(OCTETS, &[&name]), element(OCTETS, &[&key]), element(INTEGER, &[&query.serial])];
+    let parts = [
+        element(OCTETS, &[&name]),
+        element(OCTETS, &[&key]),
+        element(INTEGER, &[&query.serial]),
+    ];
     let id = element(SEQUENCE, &[&BY_SHA1, &parts.concat()]);
     // Wrap the id in Request, requestList, TBSRequest and OCSPRequest.
     (0..4).fold(id, |inner, _| element(SEQUENCE, &[&inner]))
@@ -267,8 +306,12 @@ pub fn is_revoked(answer: &[u8], query: &RevocationQuery, now: i64) -> Result<bo
             && id.issuer_name_hash.as_bytes() == name
             && id.issuer_key_hash.as_bytes() == key
     };
-    let own =
-        basic.tbs_response_data.responses.iter().find(is_meant).ok_or("the OCSP response is for other certificates")?;
+    let own = basic
+        .tbs_response_data
+        .responses
+        .iter()
+        .find(is_meant)
+        .ok_or("the OCSP response is for other certificates")?;
     let seconds = |time: &x509_ocsp::OcspGeneralizedTime| time.0.to_unix_duration().as_secs() as i64;
     // Without nextUpdate, the responder always has current data, so the response must have just been produced.
     let until = seconds(own.next_update.as_ref().unwrap_or(&basic.tbs_response_data.produced_at));
@@ -291,8 +334,9 @@ fn is_signed(basic: &BasicOcspResponse, whole: &[u8], issuer: &CertificateDer<'_
     signed.is_by(&issuer)
         || deputies.into_iter().any(|deputy| {
             X509Certificate::from_der(&deputy).is_ok_and(|(_, deputy)| {
-                let is_told =
-                    deputy.extended_key_usage().is_ok_and(|usage| usage.is_some_and(|usage| usage.value.ocsp_signing));
+                let is_told = deputy
+                    .extended_key_usage()
+                    .is_ok_and(|usage| usage.is_some_and(|usage| usage.value.ocsp_signing));
                 let validity = deputy.validity();
                 is_told
                     && (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now)
@@ -308,10 +352,21 @@ pub fn fuzz_revocation(bytes: &[u8]) {
     let anything = CertificateDer::from(bytes.to_vec());
     let _ = queries(std::slice::from_ref(&anything), &[]);
     let (lists, responders) = (Vec::new(), Vec::new());
-    let query =
-        RevocationQuery { serial: Vec::new(), is_authority: false, issuer: anything.clone(), lists, responders };
-    assert!(RevocationList::read(bytes, "", &anything, 0).is_err(), "a CRL cannot be its own issuer");
-    assert!(is_revoked(bytes, &query, 0).is_err(), "an OCSP response cannot be its own issuer");
+    let query = RevocationQuery {
+        serial: Vec::new(),
+        is_authority: false,
+        issuer: anything.clone(),
+        lists,
+        responders,
+    };
+    assert!(
+        RevocationList::read(bytes, "", &anything, 0).is_err(),
+        "a CRL cannot be its own issuer"
+    );
+    assert!(
+        is_revoked(bytes, &query, 0).is_err(),
+        "an OCSP response cannot be its own issuer"
+    );
 }
 
 #[cfg(test)]
@@ -338,7 +393,12 @@ mod tests {
 
     fn query(pem: &[u8]) -> RevocationQuery {
         let then = UnixTime::since_unix_epoch(std::time::Duration::from_secs(THEN as u64));
-        let found = queries_for(&[certificate(pem)], &[certificate(file!("ca.pem"))], Purpose::Client, then);
+        let found = queries_for(
+            &[certificate(pem)],
+            &[certificate(file!("ca.pem"))],
+            Purpose::Client,
+            then,
+        );
         let [query] = &found.unwrap()[..] else { panic!() };
         query.clone()
     }
@@ -347,10 +407,17 @@ mod tests {
     fn a_chain_yields_its_revocation_sources() {
         let (authority, own) = (certificate(file!("ca.pem")), certificate(file!("carol.crt")));
         let carols = query(file!("carol.crt"));
-        assert_eq!(carols.lists, ["http://lists.example/all".into()], "LDAP URLs are skipped");
+        assert_eq!(
+            carols.lists,
+            ["http://lists.example/all".into()],
+            "LDAP URLs are skipped"
+        );
         assert_eq!(carols.responders, ["http://responder.example/".into()]);
         assert_eq!(request(&carols), file!("carol.request"));
-        assert_eq!(queries(std::slice::from_ref(&authority), std::slice::from_ref(&authority)), Ok(Vec::new()));
+        assert_eq!(
+            queries(std::slice::from_ref(&authority), std::slice::from_ref(&authority)),
+            Ok(Vec::new())
+        );
         assert!(
             queries(&[own], &[certificate(file!("other.pem"))]).is_err(),
             "a different CA with the same name is rejected"
@@ -376,7 +443,10 @@ mod tests {
             has(file!("all.crl"), "anywhere", &other, THEN).is_err(),
             "a different CA with the same name is rejected"
         );
-        assert_eq!(has(file!("all.crl"), "anywhere", &authority, LATE), Err("the CRL has expired or is not valid yet"));
+        assert_eq!(
+            has(file!("all.crl"), "anywhere", &authority, LATE),
+            Err("the CRL has expired or is not valid yet")
+        );
         assert_eq!(
             has(file!("all.crl"), "anywhere", &authority, THEN - DAY),
             Err("the CRL has expired or is not valid yet"),
@@ -387,10 +457,18 @@ mod tests {
         changed[at] ^= 1;
         assert!(has(&changed, "anywhere", &authority, THEN).is_err());
         let pem = file!("ca.pem");
-        assert!(has(pem, "anywhere", &authority, THEN).is_err(), "a certificate is not a CRL");
-        let for_authorities = RevocationQuery { is_authority: true, ..query(file!("dave.crt")) };
+        assert!(
+            has(pem, "anywhere", &authority, THEN).is_err(),
+            "a certificate is not a CRL"
+        );
+        let for_authorities = RevocationQuery {
+            is_authority: true,
+            ..query(file!("dave.crt"))
+        };
         assert_eq!(
-            RevocationList::read(file!("part.crl"), PART, &authority, THEN).unwrap().has(&for_authorities),
+            RevocationList::read(file!("part.crl"), PART, &authority, THEN)
+                .unwrap()
+                .has(&for_authorities),
             None
         );
     }
@@ -401,8 +479,14 @@ mod tests {
         assert_eq!(is_revoked(file!("good.ocsp"), &carol, THEN), Ok(false));
         assert_eq!(is_revoked(file!("revoked.ocsp"), &dave, THEN), Ok(true));
         assert_eq!(is_revoked(file!("deputy.ocsp"), &carol, THEN), Ok(false));
-        assert!(is_revoked(file!("false.ocsp"), &carol, THEN).is_err(), "dave is not an authorized responder");
-        assert_eq!(is_revoked(file!("good.ocsp"), &dave, THEN), Err("the OCSP response is for other certificates"));
+        assert!(
+            is_revoked(file!("false.ocsp"), &carol, THEN).is_err(),
+            "dave is not an authorized responder"
+        );
+        assert_eq!(
+            is_revoked(file!("good.ocsp"), &dave, THEN),
+            Err("the OCSP response is for other certificates")
+        );
         assert_eq!(
             is_revoked(file!("good.ocsp"), &carol, LATE),
             Err("the OCSP response has expired or is not valid yet")

@@ -98,11 +98,17 @@ pub fn identities(store: Store) -> Result<Vec<Identity>, SettingsError> {
         };
         let public = signing.public_key();
         let is_ours = |certificate: &&CertificateDer<'static>| {
-            X509Certificate::from_der(certificate)
-                .is_ok_and(|(_, parsed)| public.as_ref().is_none_or(|public| **public == *parsed.public_key().raw))
+            X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| {
+                public
+                    .as_ref()
+                    .is_none_or(|public| **public == *parsed.public_key().raw)
+            })
         };
         if let Some(own) = certificates.iter().find(is_ours) {
-            identities.push(Identity { key, chain: chain(own, &certificates) });
+            identities.push(Identity {
+                key,
+                chain: chain(own, &certificates),
+            });
         }
     }
     match unusable {
@@ -117,16 +123,24 @@ pub fn identities(store: Store) -> Result<Vec<Identity>, SettingsError> {
 fn chain(own: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![own.clone()];
     while chain.len() <= all.len() {
-        let Some((_, last)) = chain.last().and_then(|last| X509Certificate::from_der(last).ok()) else { break };
+        let Some((_, last)) = chain.last().and_then(|last| X509Certificate::from_der(last).ok()) else {
+            break;
+        };
         let issuer = last.issuer().as_raw();
         let unused = all.iter().filter(|der| !chain.contains(der));
         let parsed = unused.filter_map(|der| Some((der, X509Certificate::from_der(der).ok()?.1)));
-        let named: Vec<_> = parsed.filter(|(_, parsed)| parsed.subject().as_raw() == issuer).collect();
+        let named: Vec<_> = parsed
+            .filter(|(_, parsed)| parsed.subject().as_raw() == issuer)
+            .collect();
         // After a key rollover, several certificates of an authority have the same subject, and one is also its own issuer.
-        let signer = named.iter().find(|(_, parsed)| is_signed_by(&last, parsed) && !is_signed_by(parsed, parsed));
+        let signer = named
+            .iter()
+            .find(|(_, parsed)| is_signed_by(&last, parsed) && !is_signed_by(parsed, parsed));
         // The peer may support a signature that we do not.
         let by_name = || named.iter().find(|(_, parsed)| parsed.issuer().as_raw() != issuer);
-        let Some(&(next, _)) = signer.or_else(by_name) else { break };
+        let Some(&(next, _)) = signer.or_else(by_name) else {
+            break;
+        };
         chain.push(next.clone());
     }
     chain
@@ -165,7 +179,10 @@ impl KeyResolver {
     }
 
     fn choose(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.0.iter().find(|pair| pair.key.choose_scheme(schemes).is_some()).cloned()
+        self.0
+            .iter()
+            .find(|pair| pair.key.choose_scheme(schemes).is_some())
+            .cloned()
     }
 }
 
@@ -180,7 +197,10 @@ const SLOW: Groups = &[aws_lc_rs::kx_group::SECP384R1, &P521];
 /// client, because rustls would prefer them.
 pub fn is_slow(hello: &[u8]) -> bool {
     let mut acceptor = Acceptor::default();
-    let accepted = acceptor.read_tls(&mut &*hello).ok().and_then(|_| acceptor.accept().ok().flatten());
+    let accepted = acceptor
+        .read_tls(&mut &*hello)
+        .ok()
+        .and_then(|_| acceptor.accept().ok().flatten());
     let knows = |groups: Groups, known: &[NamedGroup]| groups.iter().any(|group| known.contains(&group.name()));
     accepted.is_some_and(|accepted| {
         let known = accepted.client_hello().named_groups().unwrap_or_default();
@@ -191,17 +211,27 @@ pub fn is_slow(hello: &[u8]) -> bool {
 impl TlsRules {
     fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
         let all = [&version::TLS12, &version::TLS13];
-        all.into_iter().zip(self.versions).filter_map(|(version, is_allowed)| is_allowed.then_some(version)).collect()
+        all.into_iter()
+            .zip(self.versions)
+            .filter_map(|(version, is_allowed)| is_allowed.then_some(version))
+            .collect()
     }
 
     /// Returns the crypto provider, restricted to the configured ciphers and these groups.
     fn provider(&self, groups: &[Groups]) -> Result<Arc<CryptoProvider>, SettingsError> {
-        let mut provider = CryptoProvider { kx_groups: groups.concat(), ..aws_lc_rs::default_provider() };
+        let mut provider = CryptoProvider {
+            kx_groups: groups.concat(),
+            ..aws_lc_rs::default_provider()
+        };
         let versions = self.versions();
-        provider.cipher_suites.retain(|suite| versions.contains(&suite.version()));
+        provider
+            .cipher_suites
+            .retain(|suite| versions.contains(&suite.version()));
         let allowed = provider.cipher_suites.clone();
         if !self.ciphers.is_empty() {
-            provider.cipher_suites.retain(|suite| self.ciphers.iter().any(|name| **name == *cipher_name(suite)));
+            provider
+                .cipher_suites
+                .retain(|suite| self.ciphers.iter().any(|name| **name == *cipher_name(suite)));
         }
         if provider.cipher_suites.is_empty() {
             let known = allowed.iter().map(cipher_name).collect();
@@ -245,9 +275,15 @@ pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Resu
         .map_err(|_| SettingsError::Ciphers(Vec::new()))?;
     let verifier: Arc<dyn ClientCertVerifier> = match rules.client_auth {
         ClientAuth::None => Arc::new(NoClientAuth),
-        auth => Arc::new(ClientVerifier::new(&contents.trusted, &provider, auth == ClientAuth::Need)),
+        auth => Arc::new(ClientVerifier::new(
+            &contents.trusted,
+            &provider,
+            auth == ClientAuth::Need,
+        )),
     };
-    let mut config = builder.with_client_cert_verifier(Arc::clone(&verifier)).with_cert_resolver(Arc::new(keys));
+    let mut config = builder
+        .with_client_cert_verifier(Arc::clone(&verifier))
+        .with_cert_resolver(Arc::new(keys));
     // Neither side signs a resumed handshake. The ticket key lives as long as this configuration, so reloading the
     // stores forces full handshakes.
     if let Ok(tickets) = aws_lc_rs::Ticketer::new() {

@@ -37,7 +37,9 @@ pub(super) fn is_valid(
 ) -> bool {
     let key = signer.public_key();
     choose(&key.algorithm, algorithm).is_some_and(|algorithm| {
-        UnparsedPublicKey::new(algorithm, &key.subject_public_key.data).verify(message, signature).is_ok()
+        UnparsedPublicKey::new(algorithm, &key.subject_public_key.data)
+            .verify(message, signature)
+            .is_ok()
     })
 }
 
@@ -49,16 +51,18 @@ pub(super) fn is_signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certi
 }
 
 fn choose(key: &AlgorithmIdentifier<'_>, signature: &AlgorithmIdentifier<'_>) -> Option<Algorithm> {
-    Some(match (&*key.algorithm.to_id_string(), &*signature.algorithm.to_id_string()) {
-        (RSA, RSA_SHA1 | RSA_SHA1_OIW) => &lc::RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY,
-        (RSA, RSA_SHA256) => &lc::RSA_PKCS1_2048_8192_SHA256,
-        (RSA, RSA_SHA384) => &lc::RSA_PKCS1_2048_8192_SHA384,
-        (RSA, RSA_SHA512) => &lc::RSA_PKCS1_2048_8192_SHA512,
-        (RSA | RSA_PSS, RSA_PSS) => pss(&RsaSsaPssParams::try_from(signature.parameters.as_ref()?).ok()?)?,
-        (EC, signature) => ecdsa(&key.parameters.as_ref()?.as_oid().ok()?.to_id_string(), signature)?,
-        (ED25519, ED25519) => &lc::ED25519,
-        _ => return None,
-    })
+    Some(
+        match (&*key.algorithm.to_id_string(), &*signature.algorithm.to_id_string()) {
+            (RSA, RSA_SHA1 | RSA_SHA1_OIW) => &lc::RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY,
+            (RSA, RSA_SHA256) => &lc::RSA_PKCS1_2048_8192_SHA256,
+            (RSA, RSA_SHA384) => &lc::RSA_PKCS1_2048_8192_SHA384,
+            (RSA, RSA_SHA512) => &lc::RSA_PKCS1_2048_8192_SHA512,
+            (RSA | RSA_PSS, RSA_PSS) => pss(&RsaSsaPssParams::try_from(signature.parameters.as_ref()?).ok()?)?,
+            (EC, signature) => ecdsa(&key.parameters.as_ref()?.as_oid().ok()?.to_id_string(), signature)?,
+            (ED25519, ED25519) => &lc::ED25519,
+            _ => return None,
+        },
+    )
 }
 
 /// The salt must be as long as the hash.

@@ -38,7 +38,10 @@ impl Store {
         } else if self.keys.is_empty() {
             self.certificates
         } else {
-            self.own.iter().filter_map(|index| self.certificates.get(*index).cloned()).collect()
+            self.own
+                .iter()
+                .filter_map(|index| self.certificates.get(*index).cloned())
+                .collect()
         }
     }
 }
@@ -85,8 +88,10 @@ fn from_jks(file: &[u8], password: &str) -> Result<Store, StoreError> {
         jks::JksError::Password => StoreError::Password,
         jks::JksError::Damaged => StoreError::Damaged("it is truncated or corrupt".into()),
     })?;
-    let mut store =
-        Store { trusted: contents.trusted.into_iter().map(CertificateDer::from).collect(), ..Store::default() };
+    let mut store = Store {
+        trusted: contents.trusted.into_iter().map(CertificateDer::from).collect(),
+        ..Store::default()
+    };
     for (key, chain) in contents.keys {
         store.keys.push(PrivatePkcs8KeyDer::from(key).into());
         store.own.extend(chain.first().map(|_| store.certificates.len()));
@@ -101,12 +106,20 @@ fn from_pkcs12(file: &[u8], password: &str) -> Result<Store, StoreError> {
         Error::MacError(_) | Error::UnpadError | Error::Pkcs5Error(_) => StoreError::Password,
         error => StoreError::Damaged(error.to_string()),
     })?;
-    let keys = archive.keys.iter().map(|bag| PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into()).collect();
+    let keys = archive
+        .keys
+        .iter()
+        .map(|bag| PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into())
+        .collect();
     let (trusted, others): (Vec<_>, Vec<_>) = archive.certs.into_iter().partition(|bag| bag.trusted);
     let certificate = |bag: CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
     Ok(Store {
         keys,
-        own: archive.keys.iter().filter_map(|key| own_certificate(key, &others)).collect(),
+        own: archive
+            .keys
+            .iter()
+            .filter_map(|key| own_certificate(key, &others))
+            .collect(),
         certificates: others.into_iter().map(certificate).collect(),
         trusted: trusted.into_iter().map(certificate).collect(),
     })
@@ -117,7 +130,10 @@ fn own_certificate(key: &PrivateKeyBag, certificates: &[CertificateBag]) -> Opti
     let id = key.local_key_id.as_ref().map(|id| &id.0);
     let has_id = |bag: &CertificateBag| id.is_some() && bag.local_key_id.as_ref() == id;
     let has_alias = |bag: &CertificateBag| key.friendly_name.is_some() && bag.friendly_name == key.friendly_name;
-    let found = certificates.iter().position(has_id).or_else(|| certificates.iter().position(has_alias));
+    let found = certificates
+        .iter()
+        .position(has_id)
+        .or_else(|| certificates.iter().position(has_alias));
     found.or(id.is_none().then_some(0))
 }
 
@@ -163,7 +179,10 @@ fn as_pkcs12(encrypted_key: &[u8]) -> Vec<u8> {
     const KEY_BAG: [u8; 13] = [6, 11, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 10, 1, 2];
     let tagged = |contents: &[u8]| der::element(0xa0, &[contents]);
     let data = |contents: &[u8]| der::element(SEQUENCE, &[&DATA, &tagged(&der::element(4, &[contents]))]);
-    let bags = der::element(SEQUENCE, &[&der::element(SEQUENCE, &[&KEY_BAG, &tagged(encrypted_key)])]);
+    let bags = der::element(
+        SEQUENCE,
+        &[&der::element(SEQUENCE, &[&KEY_BAG, &tagged(encrypted_key)])],
+    );
     let safe = der::element(SEQUENCE, &[&data(&bags)]);
     der::element(SEQUENCE, &[&[2, 1, 3], &data(&safe)])
 }

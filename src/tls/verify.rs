@@ -34,7 +34,11 @@ struct Trust {
 impl Trust {
     fn new(certificates: &[CertificateDer<'static>], provider: &CryptoProvider) -> Trust {
         let algorithms = provider.signature_verification_algorithms;
-        Trust { certificates: certificates.to_vec(), roots: Roots::new(certificates), algorithms }
+        Trust {
+            certificates: certificates.to_vec(),
+            roots: Roots::new(certificates),
+            algorithms,
+        }
     }
 
     fn verify(
@@ -61,13 +65,23 @@ impl Trust {
         let key = parsed.public_key();
         let key_type = der::split(key.raw).and_then(|(fields, _)| der::split(fields));
         let (key_type, _) = key_type.ok_or(CertificateError::BadEncoding)?;
-        let scheme = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let scheme = self
+            .algorithms
+            .mapping
+            .iter()
+            .find(|(scheme, _)| *scheme == signed.scheme);
         let (_, candidates) = scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
         let is_valid = candidates.iter().any(|algorithm| {
             algorithm.public_key_alg_id().as_ref() == key_type
-                && algorithm.verify_signature(&key.subject_public_key.data, message, signed.signature()).is_ok()
+                && algorithm
+                    .verify_signature(&key.subject_public_key.data, message, signed.signature())
+                    .is_ok()
         });
-        if is_valid { Ok(HandshakeSignatureValid::assertion()) } else { Err(CertificateError::BadSignature.into()) }
+        if is_valid {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
     }
 
     fn verify_tls13(
@@ -98,7 +112,11 @@ impl ClientVerifier {
             let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
             Some(DistinguishedName::in_sequence(der::split(parsed.subject().as_raw())?.0))
         });
-        ClientVerifier { trust, authorities: authorities.collect(), is_needed }
+        ClientVerifier {
+            trust,
+            authorities: authorities.collect(),
+            is_needed,
+        }
     }
 }
 
@@ -113,7 +131,10 @@ pub struct ServerVerifier {
 impl ServerVerifier {
     /// Creates a verifier. With `checks_names` a certificate must name the host that was dialled.
     pub fn new(trusted: &[CertificateDer<'static>], provider: &CryptoProvider, checks_names: bool) -> ServerVerifier {
-        ServerVerifier { trust: Trust::new(trusted, provider), checks_names }
+        ServerVerifier {
+            trust: Trust::new(trusted, provider),
+            checks_names,
+        }
     }
 }
 
@@ -256,8 +277,13 @@ pub fn explain_to_client(error: &Error) -> String {
 /// If an empty trust store accepts the chain.
 pub fn fuzz_certificate(bytes: &[u8]) {
     resumption::client_chain(bytes);
-    let Ok((rest, own)) = X509Certificate::from_der(bytes) else { return };
-    let (der, others) = (&bytes[..bytes.len() - rest.len()], [CertificateDer::from(rest.to_vec())]);
+    let Ok((rest, own)) = X509Certificate::from_der(bytes) else {
+        return;
+    };
+    let (der, others) = (
+        &bytes[..bytes.len() - rest.len()],
+        [CertificateDer::from(rest.to_vec())],
+    );
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(
         own.validity().not_before.timestamp().unsigned_abs(),
     ));

@@ -30,7 +30,11 @@ pub mod perms {
 
 /// Formats permission bits as letters, such as `cdrwa`.
 pub fn letters(perms: i32) -> String {
-    perms::LETTERS.iter().filter(|(bit, _)| perms & bit != 0).map(|(_, letter)| letter).collect()
+    perms::LETTERS
+        .iter()
+        .filter(|(bit, _)| perms & bit != 0)
+        .map(|(_, letter)| letter)
+        .collect()
 }
 
 /// One ACL entry: grants permissions to an id.
@@ -47,7 +51,11 @@ pub struct Acl {
 impl Acl {
     /// Creates an entry.
     pub fn new(perms: i32, scheme: &str, id: &str) -> Acl {
-        Acl { perms, scheme: scheme.into(), id: id.into() }
+        Acl {
+            perms,
+            scheme: scheme.into(),
+            id: id.into(),
+        }
     }
 
     /// Returns whether the entry is for `world:anyone`.
@@ -127,6 +135,9 @@ pub struct Identity {
 impl Identity {
     /// Creates an identity.
     pub fn new(scheme: &str, id: &str) -> Identity {
-        Identity { scheme: scheme.into(), id: id.into() }
+        Identity {
+            scheme: scheme.into(),
+            id: id.into(),
+        }
     }
 }

@@ -62,7 +62,10 @@ impl AclTable {
 
     /// Returns the list with this id.
     pub(crate) fn list(&self, id: u32) -> &AclList {
-        self.entries[id as usize].list.as_ref().expect("the caller holds a reference to this ACL id")
+        self.entries[id as usize]
+            .list
+            .as_ref()
+            .expect("the caller holds a reference to this ACL id")
     }
 
     /// Returns whether `list` is the open list.
@@ -73,12 +76,19 @@ impl AclTable {
     /// Returns the id of `list`, adding it if necessary. The caller owns one reference.
     pub(crate) fn intern(&mut self, list: &AclList) -> u32 {
         // Fast path: nearly every list is the open list, and prep returns the table's own copy of it.
-        if self.entries.first().is_some_and(|open| open.list.as_ref() == Some(list)) {
+        if self
+            .entries
+            .first()
+            .is_some_and(|open| open.list.as_ref() == Some(list))
+        {
             return OPEN;
         }
         let hash = self.hash_of(list.iter().map(borrow));
         let entries = &self.entries;
-        if let Some(&id) = self.by_content.find(hash, |&id| entries[id as usize].list.as_ref() == Some(list)) {
+        if let Some(&id) = self
+            .by_content
+            .find(hash, |&id| entries[id as usize].list.as_ref() == Some(list))
+        {
             if self.entries[id as usize].references == 0 {
                 self.bytes += memory::of_acl(list);
             }
@@ -86,7 +96,10 @@ impl AclTable {
             return id;
         }
         self.bytes += memory::of_acl(list);
-        let entry = Entry { list: Some(list.clone()), references: 1 };
+        let entry = Entry {
+            list: Some(list.clone()),
+            references: 1,
+        };
         let id = match self.free.pop() {
             Some(id) if !self.held => {
                 self.entries[id as usize] = entry;
@@ -105,7 +118,10 @@ impl AclTable {
     fn insert_by_content(&mut self, hash: u64, id: u32) {
         let (entries, seed) = (&self.entries, self.seed);
         self.by_content.insert_unique(hash, id, |&other| {
-            let list = entries[other as usize].list.as_ref().expect("only live entries are indexed");
+            let list = entries[other as usize]
+                .list
+                .as_ref()
+                .expect("only live entries are indexed");
             hash_entries(seed, list.iter().map(borrow))
         });
     }
@@ -141,18 +157,31 @@ impl AclTable {
             return;
         }
         let entry = &mut self.entries[id as usize];
-        entry.references = entry.references.checked_sub(1).expect("no more releases than references");
+        entry.references = entry
+            .references
+            .checked_sub(1)
+            .expect("no more releases than references");
         if entry.references > 0 {
             return;
         }
         self.bytes -= memory::of_acl(self.list(id));
-        if self.held { self.idle.push(id) } else { self.free_entry(id) }
+        if self.held {
+            self.idle.push(id)
+        } else {
+            self.free_entry(id)
+        }
     }
 
     fn free_entry(&mut self, id: u32) {
-        let list = self.entries[id as usize].list.take().expect("the last reference frees once");
+        let list = self.entries[id as usize]
+            .list
+            .take()
+            .expect("the last reference frees once");
         let hash = self.hash_of(list.iter().map(borrow));
-        self.by_content.find_entry(hash, |&other| other == id).expect("live entries are indexed").remove();
+        self.by_content
+            .find_entry(hash, |&other| other == id)
+            .expect("live entries are indexed")
+            .remove();
         self.free.push(id);
     }
 
@@ -192,7 +221,11 @@ fn hash_entries<'a>(seed: u64, entries: impl Iterator<Item = AclEntry<'a>>) -> u
 }
 
 fn borrow(acl: &Acl) -> AclEntry<'_> {
-    AclEntry { perms: acl.perms, scheme: Some(&acl.scheme), id: Some(&acl.id) }
+    AclEntry {
+        perms: acl.perms,
+        scheme: Some(&acl.scheme),
+        id: Some(&acl.id),
+    }
 }
 
 #[cfg(test)]
@@ -210,8 +243,24 @@ mod tests {
         table.release(first);
         assert!(table.get(first).is_none());
         assert_eq!(table.intern(&AclList::anyone(2)), first, "the freed id is reused");
-        assert!(table.find(&[AclEntry { perms: 2, scheme: Some("world"), id: Some("anyone") }]).is_some());
-        assert!(table.find(&[AclEntry { perms: 1, scheme: Some("world"), id: Some("anyone") }]).is_none());
+        assert!(
+            table
+                .find(&[AclEntry {
+                    perms: 2,
+                    scheme: Some("world"),
+                    id: Some("anyone")
+                }])
+                .is_some()
+        );
+        assert!(
+            table
+                .find(&[AclEntry {
+                    perms: 1,
+                    scheme: Some("world"),
+                    id: Some("anyone")
+                }])
+                .is_none()
+        );
     }
 
     #[test]
@@ -222,7 +271,11 @@ mod tests {
         table.release(read);
         assert!(table.get(read).is_some());
         assert_ne!(table.intern(&AclList::anyone(2)), read);
-        assert_eq!(table.intern(&AclList::anyone(1)), read, "an unused list keeps its id during a snapshot");
+        assert_eq!(
+            table.intern(&AclList::anyone(1)),
+            read,
+            "an unused list keeps its id during a snapshot"
+        );
         table.release_hold();
         assert!(table.get(read).is_some());
         table.release(read);

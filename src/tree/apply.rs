@@ -105,11 +105,17 @@ impl Tree {
         if txn.zxid.epoch() > self.last_zxid.epoch() {
             self.record_gap(txn.zxid);
         }
-        let header = Header { session: txn.session, zxid: txn.zxid.to_wire(), time: txn.time };
+        let header = Header {
+            session: txn.session,
+            zxid: txn.zxid.to_wire(),
+            time: txn.time,
+        };
         let result = match &txn.op {
             TxnOp::Multi(ops) => self.apply_multi(header, ops, effects),
             TxnOp::Create(create) => self.create(header, create, hashes, effects),
-            TxnOp::SetData(set) => self.set_data(header, set, hashes, effects).map_or_else(no_node, OpResult::DataSet),
+            TxnOp::SetData(set) => self
+                .set_data(header, set, hashes, effects)
+                .map_or_else(no_node, OpResult::DataSet),
             TxnOp::Error(code) => {
                 if txn.is_fence() && txn.cxid.to_i32() & FENCE_MOVE_BIT == 0 && self.has_session(txn.session) {
                     self.resumes.insert(txn.session.to_i64(), LastResume::Fenced(txn.zxid));
@@ -136,9 +142,17 @@ impl Tree {
     /// Every member does this to its own tree, as ZooKeeper does when it starts serving. The digest excludes that node.
     /// `version` is the configuration's version, and is used as the zxid.
     pub fn set_config(&mut self, text: &str, version: Zxid, time: i64) {
-        let header = Header { session: SessionId::NONE, zxid: version.to_wire(), time };
+        let header = Header {
+            session: SessionId::NONE,
+            zxid: version.to_wire(),
+            time,
+        };
         let data = Some(Bytes::copy_from_slice(text.as_bytes()));
-        let set = SetDataTxn { path: CONFIG.into(), data, version: CONFIG_VERSION };
+        let set = SetDataTxn {
+            path: CONFIG.into(),
+            data,
+            version: CONFIG_VERSION,
+        };
         self.set_data(header, &set, None, &mut Effects::without_changes())
             .expect("the node is built in and cannot be deleted");
     }
@@ -158,7 +172,9 @@ impl Tree {
             TxnOp::Error(code) => OpResult::Error(*code),
             TxnOp::CreateSession { timeout_ms } => {
                 self.sessions.insert(header.session.to_i64(), *timeout_ms);
-                OpResult::SessionCreated { timeout_ms: *timeout_ms }
+                OpResult::SessionCreated {
+                    timeout_ms: *timeout_ms,
+                }
             }
             TxnOp::CloseSession { paths } => {
                 self.close_session(header, paths.as_deref().unwrap_or_default(), effects);
@@ -166,7 +182,9 @@ impl Tree {
             }
             TxnOp::Create(create) => self.create(header, create, None, effects),
             TxnOp::Delete { path } | TxnOp::DeleteContainer { path } => self.delete(header, path, effects),
-            TxnOp::SetData(set) => self.set_data(header, set, None, effects).map_or_else(no_node, OpResult::DataSet),
+            TxnOp::SetData(set) => self
+                .set_data(header, set, None, effects)
+                .map_or_else(no_node, OpResult::DataSet),
             TxnOp::Reconfig(set) => {
                 let text = set.data.as_deref().unwrap_or_default();
                 match self.set_data(header, set, None, effects) {
@@ -204,7 +222,17 @@ impl Tree {
         }
         self.advance_parent(header, parent, txn.parent_cversion, changed.map(|parent| parent.digest));
         let acl = self.acls.intern(&txn.acl);
-        let id = self.attach(parent, NewNode { path: &txn.path, hashes, data, shared, acl, stat });
+        let id = self.attach(
+            parent,
+            NewNode {
+                path: &txn.path,
+                hashes,
+                data,
+                shared,
+                acl,
+                stat,
+            },
+        );
         effects.on_child_created(&txn.path, self.slab[parent].child_count());
         // As in ZooKeeper, read the stat before a quota stats node receives its first count.
         let stat = NodeRef { tree: self, id }.stat();
@@ -213,7 +241,11 @@ impl Tree {
             let (acl, parent_acl) = (self.acls.list(acl), self.acls.list(self.slab[parent].acl));
             effects.push(ChangeKind::Created, &txn.path, acl, Some(parent_acl));
         }
-        OpResult::Created { kind: txn.kind, path: &txn.path, stat }
+        OpResult::Created {
+            kind: txn.kind,
+            path: &txn.path,
+            stat,
+        }
     }
 
     /// Finds the parent of a path from an untrusted record. A path with an empty last component has no parent;
@@ -230,7 +262,11 @@ impl Tree {
     /// parent's resulting digest, if known.
     fn advance_parent(&mut self, header: Header, parent: NodeId, recorded_cversion: i32, digest: Option<u64>) {
         let current = self.slab[parent].cversion();
-        let cversion = if recorded_cversion == -1 { current.wrapping_add(1) } else { recorded_cversion };
+        let cversion = if recorded_cversion == -1 {
+            current.wrapping_add(1)
+        } else {
+            recorded_cversion
+        };
         if cversion > current {
             self.change_to(parent, digest, |tree| {
                 let inner = tree.slab[parent].extra_mut();
@@ -257,7 +293,12 @@ impl Tree {
         let node = self.detach(id, node_path);
         self.quota_deleted(node_path, node.data_len());
         if let Some(acl) = acl {
-            effects.push(ChangeKind::Deleted, node_path, &acl, Some(self.acls.list(self.slab[parent].acl)));
+            effects.push(
+                ChangeKind::Deleted,
+                node_path,
+                &acl,
+                Some(self.acls.list(self.slab[parent].acl)),
+            );
         }
         OpResult::Deleted
     }
@@ -303,7 +344,12 @@ impl Tree {
         let stat = NodeRef { tree: self, id }.stat();
         self.quota_used(&txn.path, data.map_or(0, |data| data.len() as i64) - before, 0);
         if !effects.skips_changes() {
-            effects.push(ChangeKind::DataChanged, &txn.path, self.acls.list(self.slab[id].acl), None);
+            effects.push(
+                ChangeKind::DataChanged,
+                &txn.path,
+                self.acls.list(self.slab[id].acl),
+                None,
+            );
         }
         Ok(stat)
     }

@@ -33,7 +33,10 @@ impl<T> Chunk<T> {
 
 impl<T: Default> Arena<T> {
     pub(crate) fn new() -> Arena<T> {
-        Arena { chunks: Vec::new(), open: Vec::new() }
+        Arena {
+            chunks: Vec::new(),
+            open: Vec::new(),
+        }
     }
 
     pub(crate) fn insert(&mut self, value: T) -> u32 {
@@ -72,7 +75,10 @@ impl<T: Default> Arena<T> {
 
     /// Returns a number above the index of every value.
     pub(crate) fn bound(&self) -> u32 {
-        let bound = self.chunks.last().map_or(0, |last| (self.chunks.len() - 1) * CHUNK + last.slots.len());
+        let bound = self
+            .chunks
+            .last()
+            .map_or(0, |last| (self.chunks.len() - 1) * CHUNK + last.slots.len());
         u32::try_from(bound).expect("the slot index fits in u32")
     }
 
@@ -106,7 +112,9 @@ pub(crate) struct ShardedTable {
 
 impl ShardedTable {
     pub(crate) fn new() -> ShardedTable {
-        ShardedTable { tables: (0..1 << SHARD_BITS).map(|_| HashTable::new()).collect() }
+        ShardedTable {
+            tables: (0..1 << SHARD_BITS).map(|_| HashTable::new()).collect(),
+        }
     }
 
     pub(crate) fn find(&self, hash: u64, is_it: impl Fn(u32) -> bool) -> Option<u32> {
@@ -139,7 +147,10 @@ mod tests {
         for &at in &slots[..3 * CHUNK - 1] {
             assert_eq!(arena.remove(at), at as usize);
         }
-        assert_eq!(arena.chunks.iter().map(|chunk| chunk.slots.capacity()).sum::<usize>(), CHUNK);
+        assert_eq!(
+            arena.chunks.iter().map(|chunk| chunk.slots.capacity()).sum::<usize>(),
+            CHUNK
+        );
         assert_eq!((arena.get(0), arena.bound() as usize), (None, 3 * CHUNK));
         let mut again: Vec<u32> = (1..3 * CHUNK).map(|value| arena.insert(value)).collect();
         again.sort_unstable();

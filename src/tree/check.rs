@@ -26,7 +26,10 @@ impl Tree {
             self.check_node(id);
             self.check_children(id, &mut stack);
         }
-        assert_eq!((count, sum, size_bytes), (self.node_count(), self.digest(), self.size_bytes));
+        assert_eq!(
+            (count, sum, size_bytes),
+            (self.node_count(), self.digest(), self.size_bytes)
+        );
         let nodes = (0..self.slab.id_bound()).filter_map(|id| self.slab.get(id));
         assert_eq!(nodes.map(memory::of_node).sum::<u64>(), self.nodes_bytes);
         let owned: usize = self.ephemerals.values().map(|own| own.ids.len()).sum();
@@ -57,6 +60,11 @@ impl Tree {
             (prev, child) = (child, node.next);
         }
         let node = &self.slab[id];
-        assert_eq!((children, descendants), (node.child_count(), self.descendants(id)), "{}", self.path_of(id));
+        assert_eq!(
+            (children, descendants),
+            (node.child_count(), self.descendants(id)),
+            "{}",
+            self.path_of(id)
+        );
     }
 }

@@ -38,8 +38,10 @@ impl PendingCounts {
     fn flush_deepest(&mut self, slab: &mut Slab) {
         let Some((id, change)) = self.chain.pop() else { return };
         let inner = slab[id].extra_mut();
-        inner.descendants =
-            inner.descendants.checked_add_signed(change).expect("a descendant count never goes negative");
+        inner.descendants = inner
+            .descendants
+            .checked_add_signed(change)
+            .expect("a descendant count never goes negative");
         if id == ROOT {
             return;
         }
@@ -59,7 +61,9 @@ impl PendingCounts {
         if let Some(place) = self.chain.iter().position(|(at, _)| *at == id) {
             return sum(&self.chain[place..]);
         }
-        let Some(&(mut at, _)) = self.chain.first() else { return 0 };
+        let Some(&(mut at, _)) = self.chain.first() else {
+            return 0;
+        };
         while at != ROOT && at != id {
             at = slab[at].parent;
         }

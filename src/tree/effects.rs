@@ -86,7 +86,10 @@ impl Effects {
 
     /// Creates an empty set of effects that skips node changes. Used for replay, where there are no watches.
     pub fn without_changes() -> Effects {
-        Effects { skips_changes: true, ..Effects::default() }
+        Effects {
+            skips_changes: true,
+            ..Effects::default()
+        }
     }
 
     /// Sets whether node changes are skipped. They are not needed while no watch is registered.
@@ -115,7 +118,12 @@ impl Effects {
             let path = &self.paths[start..record.path_end];
             start = record.path_end;
             let parent_acl = record.parent_acl.as_ref().unwrap_or(&record.acl);
-            NodeChange { kind: record.kind, path, acl: &record.acl, parent_acl }
+            NodeChange {
+                kind: record.kind,
+                path,
+                acl: &record.acl,
+                parent_acl,
+            }
         })
     }
 
@@ -150,7 +158,12 @@ impl Effects {
         }
         self.paths.push_str(path);
         let path_end = self.paths.len();
-        self.records.push(Record { kind, path_end, acl: acl.clone(), parent_acl: parent_acl.cloned() });
+        self.records.push(Record {
+            kind,
+            path_end,
+            acl: acl.clone(),
+            parent_acl: parent_acl.cloned(),
+        });
     }
 
     pub(crate) fn set_closed_session(&mut self, session: SessionId) {

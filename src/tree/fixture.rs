@@ -22,7 +22,11 @@ use crate::txn::Txn;
 use crate::watch::Watches;
 use crate::watch_fire::EventKind;
 
-pub(crate) const OPEN: AclEntry<'static> = AclEntry { perms: 31, scheme: Some("world"), id: Some("anyone") };
+pub(crate) const OPEN: AclEntry<'static> = AclEntry {
+    perms: 31,
+    scheme: Some("world"),
+    id: Some("anyone"),
+};
 
 /// The default session of test requests.
 pub(crate) const ME: SessionId = SessionId::new(0x0100_0000_0000_0001);
@@ -46,7 +50,10 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn new() -> Server {
-        Server::with(OwnerRules { extended_types: true, emulate_353: false })
+        Server::with(OwnerRules {
+            extended_types: true,
+            emulate_353: false,
+        })
     }
 
     pub(crate) fn with(owners: OwnerRules) -> Server {
@@ -95,10 +102,15 @@ impl Server {
         let txn: &'static Txn = Box::leak(Box::new(txn));
         let hashes = self.hashes.remove(&txn.zxid).flatten();
         let result = self.tree.apply_hashed(txn, hashes, &mut self.effects);
-        assert_eq!(self.effects.digest_mismatch(), None, "prep predicted a different digest for {txn:?}");
+        assert_eq!(
+            self.effects.digest_mismatch(),
+            None,
+            "prep predicted a different digest for {txn:?}"
+        );
         for change in self.effects.changes() {
             let told = &mut self.notifications;
-            self.watches.fire(&change, |note| told.push((note.watcher.0, note.kind, note.path.into())));
+            self.watches
+                .fire(&change, |note| told.push((note.watcher.0, note.kind, note.path.into())));
         }
         self.effects.clear();
         self.prep.applied(txn.zxid);
@@ -154,34 +166,73 @@ pub(crate) fn create_with(path: &str, flags: i32) -> Request<'_> {
 
 pub(crate) fn create_as(kind: CreateKind, path: &str, flags: i32, ttl: i64) -> Request<'_> {
     let acl = Some(Vec::from([OPEN]));
-    Request::Create(Create { kind, path: Some(path), data: Some(b"x"), acl, flags, ttl })
+    Request::Create(Create {
+        kind,
+        path: Some(path),
+        data: Some(b"x"),
+        acl,
+        flags,
+        ttl,
+    })
 }
 
 pub(crate) fn create_data<'a>(path: &'a str, data: Option<&'a [u8]>) -> Request<'a> {
     let acl = Some(Vec::from([OPEN]));
-    Request::Create(Create { kind: CreateKind::Create, path: Some(path), data, acl, flags: 0, ttl: -1 })
+    Request::Create(Create {
+        kind: CreateKind::Create,
+        path: Some(path),
+        data,
+        acl,
+        flags: 0,
+        ttl: -1,
+    })
 }
 
 pub(crate) fn create_acl<'a>(path: &'a str, acl: &[AclEntry<'a>]) -> Request<'a> {
     let acl = Some(acl.into());
-    Request::Create(Create { kind: CreateKind::Create, path: Some(path), data: None, acl, flags: 0, ttl: -1 })
+    Request::Create(Create {
+        kind: CreateKind::Create,
+        path: Some(path),
+        data: None,
+        acl,
+        flags: 0,
+        ttl: -1,
+    })
 }
 
 pub(crate) fn delete(path: &str, version: i32) -> Request<'_> {
-    Request::Delete { path: Some(path), version }
+    Request::Delete {
+        path: Some(path),
+        version,
+    }
 }
 
 pub(crate) fn set<'a>(path: &'a str, data: &'a str, version: i32) -> Request<'a> {
-    Request::SetData { path: Some(path), data: Some(data.as_bytes()), version }
+    Request::SetData {
+        path: Some(path),
+        data: Some(data.as_bytes()),
+        version,
+    }
 }
 
 pub(crate) fn check(path: &str, version: i32) -> Request<'_> {
-    Request::Check { path: Some(path), version }
+    Request::Check {
+        path: Some(path),
+        version,
+    }
 }
 
 pub(crate) fn set_acl<'a>(path: &'a str, acl: &[AclEntry<'a>], version: i32) -> Request<'a> {
-    Request::SetAcl { path: Some(path), acl: Some(acl.into()), version }
+    Request::SetAcl {
+        path: Some(path),
+        acl: Some(acl.into()),
+        version,
+    }
 }
 
 /// An entry that grants READ to everyone.
-pub(crate) const READ_ONLY: AclEntry<'static> = AclEntry { perms: 1, scheme: Some("world"), id: Some("anyone") };
+pub(crate) const READ_ONLY: AclEntry<'static> = AclEntry {
+    perms: 1,
+    scheme: Some("world"),
+    id: Some("anyone"),
+};

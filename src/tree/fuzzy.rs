@@ -40,7 +40,11 @@ impl Live {
 
 /// Splits a transaction into the steps in which ZooKeeper applies it.
 fn parts(txn: &Txn) -> Vec<Txn> {
-    let alone = |op: TxnOp| Txn { op, digest: None, ..txn.clone() };
+    let alone = |op: TxnOp| Txn {
+        op,
+        digest: None,
+        ..txn.clone()
+    };
     match &txn.op {
         TxnOp::Multi(ops) if !ops.iter().any(|op| matches!(op, TxnOp::Error(_))) => {
             ops.iter().cloned().map(alone).collect()
@@ -72,7 +76,9 @@ fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid
     let mut pause = |live: &mut Live| live.advance(pace.next().unwrap_or(0));
     let mut loader = TreeLoader::with_source(SnapshotSource::Leader, 5, live.tree.options(), 0);
     pause(live);
-    live.tree.sessions().for_each(|(id, timeout_ms)| loader.session(id, timeout_ms));
+    live.tree
+        .sessions()
+        .for_each(|(id, timeout_ms)| loader.session(id, timeout_ms));
     pause(live);
     let mut keys = Keys::default();
     loader.acl(99, &AclList::anyone(30));
@@ -85,7 +91,9 @@ fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid
         pause(live);
         let Some(node) = live.tree.get(&path) else { continue };
         let data = node.data().map(|data| data.as_slice().to_vec());
-        loader.node(&path, data.as_deref(), keys.key(node.acl()), node.stat_persisted()).unwrap();
+        loader
+            .node(&path, data.as_deref(), keys.key(node.acl()), node.stat_persisted())
+            .unwrap();
         stack.extend(node.children().map(|name| child_path(&path, name)));
     }
     loader.finish(zxid)
@@ -104,20 +112,33 @@ fn assert_same(copy: &Tree, leader: &Tree) {
         assert_eq!(copy.get(path).unwrap().acl(), leader.get(path).unwrap().acl(), "{path}");
     }
     let sessions = |tree: &Tree| {
-        let mut sessions: Vec<_> = tree.sessions().map(|(id, timeout_ms)| (id.to_i64(), timeout_ms)).collect();
+        let mut sessions: Vec<_> = tree
+            .sessions()
+            .map(|(id, timeout_ms)| (id.to_i64(), timeout_ms))
+            .collect();
         sessions.sort_unstable();
         sessions
     };
     assert_eq!(sessions(copy), sessions(leader));
     let owned = |tree: &Tree| {
-        let mut owned: Vec<_> = tree.ephemeral_owners().map(|(id, paths)| (id.to_i64(), sorted(paths))).collect();
+        let mut owned: Vec<_> = tree
+            .ephemeral_owners()
+            .map(|(id, paths)| (id.to_i64(), sorted(paths)))
+            .collect();
         owned.sort_unstable();
         owned
     };
     assert_eq!(owned(copy), owned(leader));
     let sums = |tree: &Tree| {
         let sizes = (tree.node_count(), tree.approximate_data_size(), tree.ephemeral_count());
-        (tree.digest(), sizes, tree.container_count(), tree.ttl_count(), tree.last_zxid(), tree.lacks_acls())
+        (
+            tree.digest(),
+            sizes,
+            tree.container_count(),
+            tree.ttl_count(),
+            tree.last_zxid(),
+            tree.lacks_acls(),
+        )
     };
     assert_eq!(sums(copy), sums(leader));
 }
@@ -139,7 +160,10 @@ fn quota() -> Vec<Step> {
         is_locked: false,
     };
     let quota_of_a = ["", "/zookeeper_limits", "/zookeeper_stats"];
-    quota_of_a.iter().map(|rest| (1, create(&alloc::format!("/zookeeper/quota/a{rest}")))).collect()
+    quota_of_a
+        .iter()
+        .map(|rest| (1, create(&alloc::format!("/zookeeper/quota/a{rest}"))))
+        .collect()
 }
 
 /// Generates operations that a correct leader never sends, including paths that clients cannot create.
@@ -165,11 +189,31 @@ fn malformed_ops() -> impl Strategy<Value = TxnOp> {
     let paths = || prop::sample::select(&PATHS[..]).prop_map(Box::<str>::from);
     let data = || prop::option::of(vec(any::<u8>(), 0..9).prop_map(bytes::Bytes::from));
     let numbers = || prop_oneof![Just(-1), Just(i32::MIN), Just(i32::MAX), -2..5];
-    let kinds = [CreateKind::Create, CreateKind::Create2, CreateKind::Container, CreateKind::Ttl];
-    let creates = (prop::sample::select(kinds.to_vec()), paths(), data(), any::<bool>(), numbers(), any::<i64>())
+    let kinds = [
+        CreateKind::Create,
+        CreateKind::Create2,
+        CreateKind::Container,
+        CreateKind::Ttl,
+    ];
+    let creates = (
+        prop::sample::select(kinds.to_vec()),
+        paths(),
+        data(),
+        any::<bool>(),
+        numbers(),
+        any::<i64>(),
+    )
         .prop_map(|(kind, path, data, ephemeral, parent_cversion, ttl)| {
             let acl = AclList::anyone(parent_cversion & 31);
-            TxnOp::Create(CreateTxn { kind, path, data, acl, ephemeral, parent_cversion, ttl })
+            TxnOp::Create(CreateTxn {
+                kind,
+                path,
+                data,
+                acl,
+                ephemeral,
+                parent_cversion,
+                ttl,
+            })
         });
     let simple = prop_oneof![
         6 => creates,
@@ -251,12 +295,27 @@ proptest! {
 }
 
 fn txn(zxid: u64, op: TxnOp) -> Txn {
-    Txn { session: SessionId::new(1), cxid: Xid::new(1), zxid: Zxid::from_u64(zxid), time: 9, op, digest: None }
+    Txn {
+        session: SessionId::new(1),
+        cxid: Xid::new(1),
+        zxid: Zxid::from_u64(zxid),
+        time: 9,
+        op,
+        digest: None,
+    }
 }
 
 fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
     let (path, acl) = (Box::from(path), AclList::anyone(3));
-    TxnOp::Create(CreateTxn { kind, path, data: None, acl, ephemeral: false, parent_cversion, ttl: -1 })
+    TxnOp::Create(CreateTxn {
+        kind,
+        path,
+        data: None,
+        acl,
+        ephemeral: false,
+        parent_cversion,
+        ttl: -1,
+    })
 }
 
 /// A session closed without a path list, and another session recreated its node after the parent was copied. On replay,
@@ -265,7 +324,13 @@ fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
 fn any_create_of_an_existing_node_advances_its_parent() {
     for kind in [CreateKind::Create, CreateKind::Create2, CreateKind::Container] {
         let mut tree = Server::new().tree;
-        apply_all(&mut tree, &[txn(5, create("/a", CreateKind::Create, 1)), txn(9, create("/a", kind, 4))]);
+        apply_all(
+            &mut tree,
+            &[
+                txn(5, create("/a", CreateKind::Create, 1)),
+                txn(9, create("/a", kind, 4)),
+            ],
+        );
         let root = tree.get("/").unwrap().stat_persisted();
         assert_eq!((root.cversion, root.pzxid), (4, 9), "{kind:?}");
         apply_all(&mut tree, &[txn(12, create("/a", kind, 3))]);
@@ -282,17 +347,38 @@ fn any_create_of_an_existing_node_advances_its_parent() {
 #[test]
 fn a_replayed_delete_subtracts_children_from_the_quota() {
     let mut server = Server::new();
-    for path in ["/q", "/q/a", "/q/a/b", "/zookeeper/quota/q", "/zookeeper/quota/q/zookeeper_limits"] {
+    for path in [
+        "/q",
+        "/q/a",
+        "/q/a/b",
+        "/zookeeper/quota/q",
+        "/zookeeper/quota/q/zookeeper_limits",
+    ] {
         server.ok(&crate::fixture::create(path));
     }
     server.ok(&crate::fixture::create("/zookeeper/quota/q/zookeeper_stats"));
     assert_eq!(server.text("/zookeeper/quota/q/zookeeper_stats"), "count=3,bytes=3");
-    server.tree.apply(&txn(50, TxnOp::Delete { path: "/q/a".into() }), &mut Effects::without_changes());
+    server.tree.apply(
+        &txn(50, TxnOp::Delete { path: "/q/a".into() }),
+        &mut Effects::without_changes(),
+    );
     assert_eq!(server.text("/zookeeper/quota/q/zookeeper_stats"), "count=1,bytes=1");
-    server.tree.apply(&txn(51, TxnOp::Delete { path: "/zookeeper/quota/q".into() }), &mut Effects::without_changes());
+    server.tree.apply(
+        &txn(
+            51,
+            TxnOp::Delete {
+                path: "/zookeeper/quota/q".into(),
+            },
+        ),
+        &mut Effects::without_changes(),
+    );
     server.tree.check();
     assert!(server.tree.quota_check("/q/x", 1, 1).is_ok());
-    assert_eq!(server.tree.quotas.deepest("/q/x"), None, "the limits node was deleted with its parent");
+    assert_eq!(
+        server.tree.quotas.deepest("/q/x"),
+        None,
+        "the limits node was deleted with its parent"
+    );
 }
 
 /// ZooKeeper writes ACL lists before nodes, so a list added in between is missing from the snapshot.
@@ -311,7 +397,11 @@ fn a_node_with_a_missing_acl_is_inaccessible_until_replay() {
     }
     apply_all(&mut tree, &[txn(5, create("/a", CreateKind::Create, 1))]);
     assert!(tree.lacks_acls(), "the root still lacks its ACL");
-    let root = TxnOp::SetAcl { path: "/".into(), acl: AclList::open(), version: 1 };
+    let root = TxnOp::SetAcl {
+        path: "/".into(),
+        acl: AclList::open(),
+        version: 1,
+    };
     apply_all(&mut tree, &[txn(6, root)]);
     assert!(!tree.lacks_acls());
 }

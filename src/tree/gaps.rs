@@ -48,7 +48,13 @@ impl Gaps {
 
     /// Returns the list for a snapshot, or `None` if there are no gaps.
     pub(crate) fn to_acl(&self) -> Option<AclList> {
-        let entry = |gap: &Gap| Acl::new(0, ACL_SCHEME, &format!("{:x}-{:x}", gap.last.to_u64(), gap.next.to_u64()));
+        let entry = |gap: &Gap| {
+            Acl::new(
+                0,
+                ACL_SCHEME,
+                &format!("{:x}-{:x}", gap.last.to_u64(), gap.next.to_u64()),
+            )
+        };
         (!self.0.is_empty()).then(|| self.0.iter().map(entry).collect::<Vec<_>>().into())
     }
 
@@ -61,7 +67,13 @@ impl Gaps {
 
     /// Returns whether `seen` is in a gap, or between the `last` transaction and the start of the `current` epoch.
     pub(crate) fn contain(&self, seen: Zxid, last: Zxid, current: Epoch) -> bool {
-        self.0.iter().chain([&Gap { last, next: Zxid::new(current, 0) }]).any(|gap| gap.contains(seen))
+        self.0
+            .iter()
+            .chain([&Gap {
+                last,
+                next: Zxid::new(current, 0),
+            }])
+            .any(|gap| gap.contains(seen))
     }
 
     /// Records that the transaction `next` follows `last`.
@@ -74,7 +86,10 @@ impl Gap {
     fn from_acl(entry: &Acl) -> Option<Gap> {
         let (last, next) = entry.id.split_once('-').filter(|_| &*entry.scheme == ACL_SCHEME)?;
         let parse = |digits| u64::from_str_radix(digits, 16).ok().map(Zxid::from_u64);
-        Some(Gap { last: parse(last)?, next: parse(next)? })
+        Some(Gap {
+            last: parse(last)?,
+            next: parse(next)?,
+        })
     }
 
     /// A ZooKeeper leader reports counter 0 until its first write. That zxid stands for the state at the end of the earlier
@@ -104,7 +119,14 @@ mod tests {
     }
 
     fn apply(tree: &mut Tree, zxid: Zxid, op: TxnOp) {
-        let txn = Txn { session: SessionId::new(7), cxid: Xid::new(0), zxid, time: 0, op, digest: None };
+        let txn = Txn {
+            session: SessionId::new(7),
+            cxid: Xid::new(0),
+            zxid,
+            time: 0,
+            op,
+            digest: None,
+        };
         tree.apply(&txn, &mut Effects::without_changes());
     }
 
@@ -134,16 +156,28 @@ mod tests {
         let mut tree = tree_with([1, 3, 9000]);
         for tree in [reloaded(&mut tree), tree] {
             let is_lost = |(epoch, counter)| tree.has_lost(zxid(epoch, counter), Epoch::new(9002));
-            assert_eq!([(1, 3), (2, 1), (3, 3), (4, 0), (8999, 0), (9000, 3), (9001, 1)].map(is_lost), [true; 7]);
-            assert_eq!([(0, 0), (1, 2), (3, 1), (3, 2), (9000, 2), (9002, 1)].map(is_lost), [false; 6]);
-            assert_eq!([(2, 0), (3, 0), (9000, 0), (9001, 0), (9002, 0)].map(is_lost), [false; 5]);
+            assert_eq!(
+                [(1, 3), (2, 1), (3, 3), (4, 0), (8999, 0), (9000, 3), (9001, 1)].map(is_lost),
+                [true; 7]
+            );
+            assert_eq!(
+                [(0, 0), (1, 2), (3, 1), (3, 2), (9000, 2), (9002, 1)].map(is_lost),
+                [false; 6]
+            );
+            assert_eq!(
+                [(2, 0), (3, 0), (9000, 0), (9001, 0), (9002, 0)].map(is_lost),
+                [false; 5]
+            );
         }
     }
 
     #[test]
     fn gaps_are_bounded_and_dropped_once_no_session_needs_them() {
         let mut tree = tree_with(1..=GAPS_MAX as u32 + 2);
-        assert_eq!([1, 2].map(|epoch| tree.has_lost(zxid(epoch, 3), Epoch::default())), [false, true]);
+        assert_eq!(
+            [1, 2].map(|epoch| tree.has_lost(zxid(epoch, 3), Epoch::default())),
+            [false, true]
+        );
         apply(&mut tree, zxid(200, 1), TxnOp::CloseSession { paths: None });
         apply(&mut tree, zxid(201, 1), TxnOp::Error(0));
         assert!(tree.gaps.to_acl().is_none());
@@ -152,8 +186,15 @@ mod tests {
     #[test]
     fn malformed_entries_are_ignored() {
         let ids = ["", "-", "1", "1-", "x-2", "1-2-3", "1-10000000000000000", "9-1", "4-6"];
-        let entries = ids.map(|id| Acl::new(0, ACL_SCHEME, id)).into_iter().chain([Acl::new(0, "other", "1-9")]);
+        let entries = ids
+            .map(|id| Acl::new(0, ACL_SCHEME, id))
+            .into_iter()
+            .chain([Acl::new(0, "other", "1-9")]);
         let gaps = Gaps::from_acl(&entries.collect::<Vec<_>>().into());
-        assert!((0..10).filter(|seen| gaps.0.iter().any(|gap| gap.contains(zxid(0, *seen)))).eq([5]));
+        assert!(
+            (0..10)
+                .filter(|seen| gaps.0.iter().any(|gap| gap.contains(zxid(0, *seen))))
+                .eq([5])
+        );
     }
 }

@@ -42,7 +42,11 @@ fn mix_block(seed: u64, state: u64, block: &[u8]) -> u64 {
 
 /// Completes the hash of `len` bytes. `rest` is the final partial block.
 fn finish(seed: u64, state: u64, rest: &[u8], len: usize) -> u64 {
-    let (low, high) = if rest.len() > 8 { rest.split_at(8) } else { (rest, &rest[..0]) };
+    let (low, high) = if rest.len() > 8 {
+        rest.split_at(8)
+    } else {
+        (rest, &rest[..0])
+    };
     let state = fold(word(low) ^ state, word(high) ^ seed ^ ODD_TOO);
     fold(state ^ len as u64, ODD)
 }
@@ -143,10 +147,17 @@ mod tests {
 
     #[test]
     fn similar_paths_spread_over_all_bits() {
-        let hashes: Vec<u64> = (0..100_000).map(|i| bytes(42, format!("/bench/node-{i:010}").as_bytes())).collect();
+        let hashes: Vec<u64> = (0..100_000)
+            .map(|i| bytes(42, format!("/bench/node-{i:010}").as_bytes()))
+            .collect();
         let low: HashSet<u32> = hashes.iter().map(|hash| *hash as u32).collect();
         let high: HashSet<u32> = hashes.iter().map(|hash| (*hash >> 32) as u32).collect();
-        assert!(low.len() > 99_990 && high.len() > 99_990, "{} {}", low.len(), high.len());
+        assert!(
+            low.len() > 99_990 && high.len() > 99_990,
+            "{} {}",
+            low.len(),
+            high.len()
+        );
     }
 
     #[test]
@@ -154,7 +165,10 @@ mod tests {
         for len in [0, 15, DEEP_PATH_LEN, DEEP_PATH_LEN + 7] {
             let input: Vec<u8> = (0..len).map(|at| at as u8).collect();
             let beginnings = PrefixHashes::new(42, &input);
-            assert!((0..=len).all(|end| beginnings.hash(end) == bytes(42, &input[..end])), "{len}");
+            assert!(
+                (0..=len).all(|end| beginnings.hash(end) == bytes(42, &input[..end])),
+                "{len}"
+            );
         }
     }
 

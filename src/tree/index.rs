@@ -40,7 +40,11 @@ impl Index {
     }
 
     fn with(shard_bits: u32) -> Index {
-        Index { shards: (0..1 << shard_bits).map(|_| Shard::default()).collect(), shard_bits, count: 0 }
+        Index {
+            shards: (0..1 << shard_bits).map(|_| Shard::default()).collect(),
+            shard_bits,
+            count: 0,
+        }
     }
 
     /// Reserves capacity for `nodes`, so that loading does not grow each shard repeatedly.
@@ -61,7 +65,12 @@ impl Index {
         let few = core::mem::replace(self, Index::with(MANY_BITS));
         // Leave spare capacity, so that few shards have to grow right after the split.
         self.reserve(few.count + few.count / 2);
-        for slot in few.shards.iter().flat_map(|shard| &shard.slots).filter(|slot| slot.id != NONE) {
+        for slot in few
+            .shards
+            .iter()
+            .flat_map(|shard| &shard.slots)
+            .filter(|slot| slot.id != NONE)
+        {
             self.insert(slot.hash, slot.id);
         }
     }
@@ -76,9 +85,9 @@ impl Index {
         let shard = &self.shards[self.shard_of(hash)];
         match place {
             None => shard.find(hash, self.shard_bits, |id| is_at(slab, id, path, |_, _| None)),
-            Some(place) => {
-                shard.find(hash, self.shard_bits, |id| is_at(slab, id, path, |id, path| place.is_at(id, path)))
-            }
+            Some(place) => shard.find(hash, self.shard_bits, |id| {
+                is_at(slab, id, path, |id, path| place.is_at(id, path))
+            }),
         }
     }
 
@@ -86,7 +95,10 @@ impl Index {
     /// consecutive calls.
     pub(crate) fn peek(&self, hash: u32) -> u32 {
         let shard = &self.shards[self.shard_of(hash)];
-        shard.slots.get(shard.home(hash, self.shard_bits)).map_or(0, |slot| slot.hash)
+        shard
+            .slots
+            .get(shard.home(hash, self.shard_bits))
+            .map_or(0, |slot| slot.hash)
     }
 
     /// Returns a node with this hash without comparing paths. It is usually the right one.
@@ -117,7 +129,10 @@ fn is_at(slab: &Slab, mut id: NodeId, path: &str, known: impl Fn(NodeId, &[u8]) 
             return is_at;
         }
         let node = &slab[id];
-        let Some(parent) = rest.strip_suffix(node.name_bytes()).and_then(|rest| rest.strip_suffix(b"/")) else {
+        let Some(parent) = rest
+            .strip_suffix(node.name_bytes())
+            .and_then(|rest| rest.strip_suffix(b"/"))
+        else {
             return false;
         };
         rest = parent;
@@ -153,7 +168,9 @@ impl Shard {
     fn find(&self, hash: u32, shard_bits: u32, is_it: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let behind = self.slots.get(self.home(hash, shard_bits)..)?;
         let run = behind.iter().take_while(|slot| slot.id != NONE && slot.hash <= hash);
-        run.filter(|slot| slot.hash == hash).map(|slot| slot.id).find(|&id| is_it(id))
+        run.filter(|slot| slot.hash == hash)
+            .map(|slot| slot.id)
+            .find(|&id| is_it(id))
     }
 
     fn insert(&mut self, entry: Slot, shard_bits: u32) {
@@ -179,7 +196,10 @@ impl Shard {
 
     fn remove(&mut self, entry: Slot, shard_bits: u32) {
         let home = self.home(entry.hash, shard_bits);
-        let offset = self.slots[home..].iter().position(|&slot| slot == entry).expect("every node is in the index");
+        let offset = self.slots[home..]
+            .iter()
+            .position(|&slot| slot == entry)
+            .expect("every node is in the index");
         // Shift the following entries back, up to an empty slot or an entry in its home slot.
         let mut at = home + offset;
         while let Some(&next) = self.slots.get(at + 1)
@@ -207,7 +227,8 @@ impl Shard {
         self.slots.reserve_exact(homes as usize + 4);
         for &entry in old.iter().filter(|slot| slot.id != NONE) {
             // Entries are sorted by hash, so each goes to its home slot or right after the previous entry.
-            self.slots.resize(self.slots.len().max(self.home(entry.hash, shard_bits)), EMPTY);
+            self.slots
+                .resize(self.slots.len().max(self.home(entry.hash, shard_bits)), EMPTY);
             self.slots.push(entry);
         }
         self.slots.resize(self.slots.len().max(homes as usize), EMPTY);
@@ -225,7 +246,10 @@ mod tests {
             assert!(entries().map(|(_, slot)| slot.hash).is_sorted());
             for (at, slot) in entries() {
                 let home = self.home(slot.hash, shard_bits);
-                assert!(self.slots[home..=at].iter().all(|slot| slot.id != NONE), "{slot:?} at {at}, home {home}");
+                assert!(
+                    self.slots[home..=at].iter().all(|slot| slot.id != NONE),
+                    "{slot:?} at {at}, home {home}"
+                );
             }
         }
     }
@@ -250,7 +274,11 @@ mod tests {
             }
             if step % 100 == 0 {
                 shard.check(MANY_BITS);
-                assert!(model.iter().all(|slot| shard.find(slot.hash, MANY_BITS, |id| id == slot.id) == Some(slot.id)));
+                assert!(
+                    model
+                        .iter()
+                        .all(|slot| shard.find(slot.hash, MANY_BITS, |id| id == slot.id) == Some(slot.id))
+                );
             }
         }
         assert!(shard.count > 100 && shard.count as usize == model.len());
@@ -263,7 +291,14 @@ mod tests {
         let mut index = Index::new();
         for count in [SMALL_MAX as u32, SMALL_MAX as u32 + 1, 2 * SMALL_MAX as u32] {
             (index.count as u32..count).for_each(|id| index.insert(hash(id), id));
-            assert_eq!(index.shard_bits, if count as usize > SMALL_MAX { MANY_BITS } else { FEW_BITS });
+            assert_eq!(
+                index.shard_bits,
+                if count as usize > SMALL_MAX {
+                    MANY_BITS
+                } else {
+                    FEW_BITS
+                }
+            );
             index.shards.iter().for_each(|shard| shard.check(index.shard_bits));
             assert!((0..count).all(|id| index.guess(hash(id)) == Some(id)));
         }

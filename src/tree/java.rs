@@ -52,7 +52,10 @@ fn exceeds_java_limit<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str>
             let path = create.path?;
             // A new stats node is recounted, so its data does not matter.
             let is_limits = is_quota_node(path, LIMITS) && !create.is_sequential();
-            (path, is_too_deep(path) || (is_limits && !is_new_quota_for_3_6(tree, path, create.data)))
+            (
+                path,
+                is_too_deep(path) || (is_limits && !is_new_quota_for_3_6(tree, path, create.data)),
+            )
         }
         Request::SetData { path, data, .. } => {
             let is_quota = is_quota_node(path?, LIMITS) || is_quota_node(path?, STATS);
@@ -79,9 +82,16 @@ fn is_new_quota_for_3_6(tree: &Tree, path: &str, limits: Option<&[u8]>) -> bool 
 ///
 /// It needs exactly two pairs, whose keys it ignores: a count of 32 bits, and a size of 64 bits.
 fn is_text_for_3_6(data: Option<&[u8]>) -> bool {
-    let Some(text) = data.and_then(|data| str::from_utf8(data).ok()) else { return false };
-    let mut values = text.trim_end_matches(',').split(',').map(|pair| pair.split('=').nth(1).unwrap_or_default());
-    let (Some(count), Some(bytes), None) = (values.next(), values.next(), values.next()) else { return false };
+    let Some(text) = data.and_then(|data| str::from_utf8(data).ok()) else {
+        return false;
+    };
+    let mut values = text
+        .trim_end_matches(',')
+        .split(',')
+        .map(|pair| pair.split('=').nth(1).unwrap_or_default());
+    let (Some(count), Some(bytes), None) = (values.next(), values.next(), values.next()) else {
+        return false;
+    };
     count.parse::<i32>().is_ok() && bytes.parse::<i64>().is_ok()
 }
 
@@ -90,7 +100,9 @@ fn is_text_for_3_6(data: Option<&[u8]>) -> bool {
 /// For a limits node below any path that starts with `/zookeeper`, ZooKeeper strips the length of `/zookeeper/quota` to
 /// get the covered path, and fails if nothing remains.
 fn is_fatal_to_delete(path: &str) -> bool {
-    let Some((parent, LIMITS)) = path.rsplit_once('/') else { return false };
+    let Some((parent, LIMITS)) = path.rsplit_once('/') else {
+        return false;
+    };
     let is_blank = |unit: u16| unit <= u16::from(b' ') || unit == u16::from(b'/');
     parent.starts_with("/zookeeper") && parent.encode_utf16().skip(STRIPPED_PREFIX_LEN).all(is_blank)
 }
@@ -100,7 +112,9 @@ fn is_fatal_to_delete(path: &str) -> bool {
 /// This covers a node whose deletion is fatal (also at session end), a limits node that ZooKeeper mistakes for the
 /// root's at startup, and a limits node that activates an unparsable stats node.
 fn is_fatal_to_create(tree: &Tree, path: &str) -> bool {
-    let Some((parent, LIMITS)) = path.rsplit_once('/') else { return false };
+    let Some((parent, LIMITS)) = path.rsplit_once('/') else {
+        return false;
+    };
     let Some(covered) = parent.strip_prefix(ROOT).and_then(|inside| inside.strip_prefix('/')) else {
         return is_fatal_to_delete(path);
     };
@@ -145,22 +159,31 @@ mod tests {
         ] {
             assert!(is_fatal(create(fatal)) && is_fatal(delete(fatal, -1)), "{fatal}");
         }
-        for fine in ["/zookeeper/quota/a/zookeeper_limits", "/zookeeper/quotas/zookeeper_limits", "/a/zookeeper_limits"]
-        {
+        for fine in [
+            "/zookeeper/quota/a/zookeeper_limits",
+            "/zookeeper/quotas/zookeeper_limits",
+            "/a/zookeeper_limits",
+        ] {
             assert!(!is_fatal(create(fine)) && !is_fatal(delete(fine, -1)), "{fine}");
         }
         let at_start = "/zookeeper/quota/zookeeper_limits2/zookeeper_limits";
         assert!(is_fatal(create(at_start)) && !is_fatal(delete(at_start, -1)));
         let statistics = "/zookeeper/quota/a/zookeeper_stats";
         assert!(is_fatal(set(statistics, "nonsense", -1)) && !is_fatal(set(statistics, "count=1,bytes=2", -1)));
-        assert!(is_fatal(Request::SetData { path: Some(statistics), data: None, version: -1 }));
+        assert!(is_fatal(Request::SetData {
+            path: Some(statistics),
+            data: None,
+            version: -1
+        }));
         assert!(!is_fatal(set("/zookeeper/quota/zookeeper_stats", "nonsense", -1)));
         let multi = |last| Request::Multi([create("/a"), set(statistics, "", -1), last].into());
         assert!(is_fatal(multi(set(statistics, "x", 1))) && !is_fatal(multi(delete("/a", -1))));
     }
 
     fn create_quota(path: &str) -> Request<'_> {
-        let Request::Create(mut request) = create(path) else { unreachable!("it is a create") };
+        let Request::Create(mut request) = create(path) else {
+            unreachable!("it is a create")
+        };
         request.data = Some(b"count=9,bytes=9");
         Request::Create(request)
     }
@@ -175,12 +198,27 @@ mod tests {
         let (deepest, too_deep) = ("/a".repeat(DEPTH_MAX), "/a".repeat(DEPTH_MAX + 1));
         assert!(!is_fatal(create(&deepest)) && is_fatal(create(&too_deep)));
         assert!(is_fatal(Request::Multi([create("/a"), create(&too_deep)].into())));
-        assert!(!is_fatal(delete(&too_deep, -1)), "a tree that is too deep can be repaired");
-        for path in ["/zookeeper/quota/a/zookeeper_limits", "/zookeeper/quota/a/zookeeper_stats"] {
-            for fine in ["count=2147483647,bytes=9000000000", "count=-1,bytes=-1=;countHardLimit=9000000000"] {
+        assert!(
+            !is_fatal(delete(&too_deep, -1)),
+            "a tree that is too deep can be repaired"
+        );
+        for path in [
+            "/zookeeper/quota/a/zookeeper_limits",
+            "/zookeeper/quota/a/zookeeper_stats",
+        ] {
+            for fine in [
+                "count=2147483647,bytes=9000000000",
+                "count=-1,bytes=-1=;countHardLimit=9000000000",
+            ] {
                 assert!(!is_fatal(set(path, fine, -1)), "{fine}");
             }
-            for fatal in ["count=2147483648,bytes=-1", "bytes=9000000000,count=1", "count=1", "a=1,b=2,c=3", ""] {
+            for fatal in [
+                "count=2147483648,bytes=-1",
+                "bytes=9000000000,count=1",
+                "count=1",
+                "a=1,b=2,c=3",
+                "",
+            ] {
                 assert!(is_fatal(set(path, fatal, -1)), "{fatal}");
             }
         }

@@ -32,7 +32,13 @@ impl Tree {
         let (cursor, count) = (node.first_child(), node.child_count() as usize);
         self.listings.last_id += 1;
         let id = ListingId(self.listings.last_id);
-        self.listings.active.push(Listing { id, parent, cursor, visited: IdSet::default(), gone: Vec::new() });
+        self.listings.active.push(Listing {
+            id,
+            parent,
+            cursor,
+            visited: IdSet::default(),
+            gone: Vec::new(),
+        });
         Some((id, count))
     }
 

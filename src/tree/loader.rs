@@ -77,7 +77,13 @@ impl TreeLoader {
         // The count is untrusted, so cap the reservation. The index grows further if needed.
         tree.index.reserve(nodes.min(1 << 26));
         let acl_numbers = NumberMap::from_iter([(OPEN_KEY, acl_table::OPEN)]);
-        TreeLoader { tree, source, acl_numbers, last_parent_path: String::from(path::ROOT), last_parent: ROOT }
+        TreeLoader {
+            tree,
+            source,
+            acl_numbers,
+            last_parent_path: String::from(path::ROOT),
+            last_parent: ROOT,
+        }
     }
 
     /// Adds a session.
@@ -118,7 +124,13 @@ impl TreeLoader {
         acl_key: i64,
         stat: StatPersisted,
     ) -> Result<(), LoadError> {
-        self.hashed_node(node_path, data, acl_key, stat, self.hasher().node(node_path, data, &stat))
+        self.hashed_node(
+            node_path,
+            data,
+            acl_key,
+            stat,
+            self.hasher().node(node_path, data, &stat),
+        )
     }
 
     /// Adds a node with precomputed hashes.
@@ -149,7 +161,17 @@ impl TreeLoader {
             return Err(LoadError::Twice(node_path.into()));
         }
         let acl = self.tree.acls.share(acl);
-        self.tree.attach(parent, NewNode { path: node_path, hashes, data, shared: None, acl, stat });
+        self.tree.attach(
+            parent,
+            NewNode {
+                path: node_path,
+                hashes,
+                data,
+                shared: None,
+                acl,
+                stat,
+            },
+        );
         Ok(())
     }
 
@@ -170,7 +192,10 @@ impl TreeLoader {
     fn parent_of(&mut self, node_path: &str) -> Result<NodeId, LoadError> {
         let (parent_path, _) = path::split(node_path);
         if parent_path != self.last_parent_path {
-            let parent = self.tree.find(parent_path).ok_or_else(|| LoadError::NoParent(node_path.into()))?;
+            let parent = self
+                .tree
+                .find(parent_path)
+                .ok_or_else(|| LoadError::NoParent(node_path.into()))?;
             self.last_parent = parent;
             self.last_parent_path.clear();
             self.last_parent_path.push_str(parent_path);

@@ -27,7 +27,9 @@ pub(crate) fn of_node_with(name_len: usize, data_len: usize) -> u64 {
 }
 
 pub(crate) fn of_acl(list: &[Acl]) -> u64 {
-    let texts = list.iter().map(|acl| allocated(acl.scheme.len()) + allocated(acl.id.len()));
+    let texts = list
+        .iter()
+        .map(|acl| allocated(acl.scheme.len()) + allocated(acl.id.len()));
     ACL_LIST_BYTES + allocated(size_of_val(list)) + texts.sum::<u64>()
 }
 

@@ -27,15 +27,38 @@ use ids::SessionId;
 /// A request in owned form.
 #[derive(Clone, Debug)]
 pub(crate) enum Op {
-    Create { kind: CreateKind, path: String, flags: i32, ttl: i64, data: Option<Vec<u8>>, is_locked: bool },
-    Delete { path: String, version: i32 },
-    Set { path: String, data: Option<Vec<u8>>, version: i32 },
-    SetAcl { path: String, is_locked: bool, version: i32 },
-    Check { path: String, version: i32 },
+    Create {
+        kind: CreateKind,
+        path: String,
+        flags: i32,
+        ttl: i64,
+        data: Option<Vec<u8>>,
+        is_locked: bool,
+    },
+    Delete {
+        path: String,
+        version: i32,
+    },
+    Set {
+        path: String,
+        data: Option<Vec<u8>>,
+        version: i32,
+    },
+    SetAcl {
+        path: String,
+        is_locked: bool,
+        version: i32,
+    },
+    Check {
+        path: String,
+        version: i32,
+    },
     Multi(Vec<Op>),
     CreateSession,
     CloseSession,
-    Reap { path: String },
+    Reap {
+        path: String,
+    },
 }
 
 /// A session id and its operation.
@@ -47,7 +70,14 @@ fn acl_entries(is_locked: bool) -> Vec<AclEntry<'static>> {
 
 fn request(op: &Op) -> Request<'_> {
     match op {
-        Op::Create { kind, path, flags, ttl, data, is_locked } => Request::Create(Create {
+        Op::Create {
+            kind,
+            path,
+            flags,
+            ttl,
+            data,
+            is_locked,
+        } => Request::Create(Create {
             kind: *kind,
             path: Some(path),
             data: data.as_deref(),
@@ -55,14 +85,28 @@ fn request(op: &Op) -> Request<'_> {
             flags: *flags,
             ttl: *ttl,
         }),
-        Op::Delete { path, version } => Request::Delete { path: Some(path), version: *version },
-        Op::Set { path, data, version } => {
-            Request::SetData { path: Some(path), data: data.as_deref(), version: *version }
-        }
-        Op::SetAcl { path, is_locked, version } => {
-            Request::SetAcl { path: Some(path), acl: Some(acl_entries(*is_locked)), version: *version }
-        }
-        Op::Check { path, version } => Request::Check { path: Some(path), version: *version },
+        Op::Delete { path, version } => Request::Delete {
+            path: Some(path),
+            version: *version,
+        },
+        Op::Set { path, data, version } => Request::SetData {
+            path: Some(path),
+            data: data.as_deref(),
+            version: *version,
+        },
+        Op::SetAcl {
+            path,
+            is_locked,
+            version,
+        } => Request::SetAcl {
+            path: Some(path),
+            acl: Some(acl_entries(*is_locked)),
+            version: *version,
+        },
+        Op::Check { path, version } => Request::Check {
+            path: Some(path),
+            version: *version,
+        },
         Op::Multi(ops) => Request::Multi(ops.iter().map(request).collect()),
         Op::CreateSession => Request::CreateSession { timeout_ms: 4000 },
         Op::CloseSession => Request::CloseSession,
@@ -71,8 +115,17 @@ fn request(op: &Op) -> Request<'_> {
 }
 
 fn paths() -> impl Strategy<Value = String> {
-    const KNOWN: [&str; 9] =
-        ["/a", "/b", "/a/x", "/a/y", "/a/x/1", "/b/z", "/a/0000000001", "/a/0000000002", "/\u{e9}"];
+    const KNOWN: [&str; 9] = [
+        "/a",
+        "/b",
+        "/a/x",
+        "/a/y",
+        "/a/x/1",
+        "/b/z",
+        "/a/0000000001",
+        "/a/0000000002",
+        "/\u{e9}",
+    ];
     prop_oneof![
         12 => prop::sample::select(&KNOWN[..]).prop_map(String::from),
         1 => prop::sample::select(&["/", "/a/", "a", "", "/zookeeper", "/zookeeper/q", "/a/."][..]).prop_map(String::from),
@@ -93,14 +146,27 @@ fn versions() -> impl Strategy<Value = i32> {
 
 fn creates() -> impl Strategy<Value = Op> {
     let kinds = prop::sample::select(
-        &[CreateKind::Create, CreateKind::Create, CreateKind::Create2, CreateKind::Container, CreateKind::Ttl][..],
+        &[
+            CreateKind::Create,
+            CreateKind::Create,
+            CreateKind::Create2,
+            CreateKind::Container,
+            CreateKind::Ttl,
+        ][..],
     );
     let flags = prop_oneof![8 => Just(0), 4 => 1..4, 2 => 4..7, 1 => Just(9)];
     let is_locked = prop::bool::weighted(0.1);
     (kinds, paths(), flags, data(), is_locked).prop_map(|(kind, path, flags, data, is_locked)| {
         let flags = if kind == CreateKind::Ttl { 5 + flags % 2 } else { flags };
         let ttl = if kind == CreateKind::Ttl { 1000 } else { -1 };
-        Op::Create { kind, path, flags, ttl, data, is_locked }
+        Op::Create {
+            kind,
+            path,
+            flags,
+            ttl,
+            data,
+            is_locked,
+        }
     })
 }
 
@@ -142,8 +208,14 @@ pub(crate) fn plain_of(tree: &Tree) -> ModelTree {
     while let Some(node) = stack.pop() {
         let path = node.path();
         let data = node.data().map(|data| data.as_slice().to_vec());
-        nodes
-            .insert(path.clone(), ModelNode { data, is_locked: node.acl()[0].perms == 1, stat: node.stat_persisted() });
+        nodes.insert(
+            path.clone(),
+            ModelNode {
+                data,
+                is_locked: node.acl()[0].perms == 1,
+                stat: node.stat_persisted(),
+            },
+        );
         for name in node.children() {
             stack.push(tree.get(&child_path(&path, name)).unwrap());
         }
@@ -176,7 +248,14 @@ impl Model<'_> {
 
     fn run(&mut self, op: &Op, in_multi: bool) -> Result<(), Code> {
         match op {
-            Op::Create { kind, path, flags, ttl, data, is_locked } => {
+            Op::Create {
+                kind,
+                path,
+                flags,
+                ttl,
+                data,
+                is_locked,
+            } => {
                 let kind = match (in_multi, flags) {
                     (true, 4) => CreateKind::Container,
                     _ => *kind,
@@ -196,7 +275,11 @@ impl Model<'_> {
                 (stat.mzxid, stat.mtime) = (zxid, time);
                 Ok(())
             }
-            Op::SetAcl { path, is_locked, version } => {
+            Op::SetAcl {
+                path,
+                is_locked,
+                version,
+            } => {
                 let node = self.checked(path, true)?;
                 if *version != -1 && node.stat.aversion != *version {
                     return Err(Code::BadVersion);
@@ -207,7 +290,11 @@ impl Model<'_> {
             }
             Op::Check { path, version } => {
                 let node = self.checked(path, false)?;
-                if *version != -1 && node.stat.version != *version { Err(Code::BadVersion) } else { Ok(()) }
+                if *version != -1 && node.stat.version != *version {
+                    Err(Code::BadVersion)
+                } else {
+                    Ok(())
+                }
             }
             Op::Reap { path } => self.reap(path),
             Op::CreateSession => Ok(()),
@@ -228,7 +315,11 @@ impl Model<'_> {
     fn checked(&mut self, path: &str, writes: bool) -> Result<&mut ModelNode, Code> {
         crate::path::validate(path).map_err(|_| Code::BadArguments)?;
         let node = self.nodes.get_mut(path).ok_or(Code::NoNode)?;
-        if writes && node.is_locked { Err(Code::NoAuth) } else { Ok(node) }
+        if writes && node.is_locked {
+            Err(Code::NoAuth)
+        } else {
+            Ok(node)
+        }
     }
 
     fn create(
@@ -267,9 +358,26 @@ impl Model<'_> {
             _ => 0,
         };
         let (zxid, time) = (self.zxid, self.time);
-        let times = StatPersisted { czxid: zxid, mzxid: zxid, ctime: time, mtime: time, ..StatPersisted::default() };
-        let stat = StatPersisted { pzxid: zxid, ephemeral_owner, ..times };
-        self.nodes.insert(path, ModelNode { data: data.clone(), is_locked, stat });
+        let times = StatPersisted {
+            czxid: zxid,
+            mzxid: zxid,
+            ctime: time,
+            mtime: time,
+            ..StatPersisted::default()
+        };
+        let stat = StatPersisted {
+            pzxid: zxid,
+            ephemeral_owner,
+            ..times
+        };
+        self.nodes.insert(
+            path,
+            ModelNode {
+                data: data.clone(),
+                is_locked,
+                stat,
+            },
+        );
         self.nodes.get_mut(parent_path).unwrap().stat.cversion += 1;
         self.raise(parent_path);
         Ok(())
@@ -370,7 +478,12 @@ impl SnapshotCopy {
         let head = server.tree.begin_snapshot();
         assert_eq!((head.nodes, head.digest), (expected.len(), server.tree.digest()));
         let loader = TreeLoader::new(11, server.tree.options(), head.nodes);
-        SnapshotCopy { loader, expected, sessions: head.sessions, zxid: head.zxid }
+        SnapshotCopy {
+            loader,
+            expected,
+            sessions: head.sessions,
+            zxid: head.zxid,
+        }
     }
 
     /// Advances the snapshot. Returns true when it is done.
@@ -379,7 +492,12 @@ impl SnapshotCopy {
         let progress = server.tree.snapshot_step(budget, |item| match item {
             SnapshotItem::Session { id, timeout_ms } => loader.session(id, timeout_ms),
             SnapshotItem::Acl { key, list } => loader.acl(key, list),
-            SnapshotItem::Node { path, data, acl_key, stat } => {
+            SnapshotItem::Node {
+                path,
+                data,
+                acl_key,
+                stat,
+            } => {
                 let data = data.as_ref().map(|data| data.as_slice());
                 loader.node(path, data, acl_key, stat).unwrap();
             }
@@ -514,7 +632,10 @@ fn loading_rejects_inconsistent_items() {
     use crate::loader::LoadError;
     let load = || TreeLoader::new(1, crate::tree::TreeOptions::default(), usize::MAX >> 40);
     let stat = StatPersisted::default();
-    assert_eq!(load().node("/a/b", None, -1, stat), Err(LoadError::NoParent("/a/b".into())));
+    assert_eq!(
+        load().node("/a/b", None, -1, stat),
+        Err(LoadError::NoParent("/a/b".into()))
+    );
     assert_eq!(load().node("/a", None, 7, stat), Err(LoadError::NoAcl(7)));
     for bad in ["a", "/a/", "x/"] {
         assert_eq!(load().node(bad, None, -1, stat), Err(LoadError::BadPath(bad.into())));
@@ -525,9 +646,14 @@ fn loading_rejects_inconsistent_items() {
     let mut unused = load();
     unused.acl(5, &AclList::anyone(3));
     unused.acl(5, &AclList::anyone(4));
-    unused.node("", Some(b"root"), 5, StatPersisted { cversion: 9, ..stat }).unwrap();
+    unused
+        .node("", Some(b"root"), 5, StatPersisted { cversion: 9, ..stat })
+        .unwrap();
     let tree = unused.finish(ids::Zxid::from_u64(77));
-    assert_eq!((tree.get("/").unwrap().acl()[0].perms, tree.last_zxid().to_u64()), (4, 77));
+    assert_eq!(
+        (tree.get("/").unwrap().acl()[0].perms, tree.last_zxid().to_u64()),
+        (4, 77)
+    );
     assert_eq!(tree.get("/").unwrap().stat_persisted().cversion, 9);
     tree.check();
 }
@@ -552,7 +678,11 @@ fn a_sweep_finds_expired_nodes() {
         due
     };
     assert_eq!(sweep(server.time, 0), ["/used"]);
-    assert_eq!(sweep(server.time + 1000, 0), ["/used"], "a node expires only after its TTL has passed");
+    assert_eq!(
+        sweep(server.time + 1000, 0),
+        ["/used"],
+        "a node expires only after its TTL has passed"
+    );
     assert_eq!(sweep(server.time + 1001, 0), ["/t/parent", "/used"]);
     assert_eq!(sweep(server.time + 1001, 500), ["/new", "/t/parent", "/used"]);
 }
@@ -562,7 +692,11 @@ fn quotas_are_found_and_counted_after_a_load() {
     use crate::fixture::create_data;
     let mut server = Server::new();
     server.ok(&create_data("/a", Some(b"12345")));
-    for path in ["/zookeeper/quota/a", "/zookeeper/quota/a/zookeeper_limits", "/zookeeper/quota/a/zookeeper_stats"] {
+    for path in [
+        "/zookeeper/quota/a",
+        "/zookeeper/quota/a/zookeeper_limits",
+        "/zookeeper/quota/a/zookeeper_stats",
+    ] {
         server.ok(&create_data(path, Some(b"count=-1,bytes=-1")));
     }
     let mut copying = SnapshotCopy::begin(&mut server);

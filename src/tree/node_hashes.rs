@@ -49,10 +49,20 @@ impl NodeHasher {
     pub fn node(self, node_path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> NodeHashes {
         let path_hash = hash::bytes(self.seed, node_path.as_bytes());
         if !self.options.digest || digest::is_excluded(node_path) {
-            return NodeHashes { path_hash, content_crc: 0, digest: 0, changed: None };
+            return NodeHashes {
+                path_hash,
+                content_crc: 0,
+                digest: 0,
+                changed: None,
+            };
         }
         let content_crc = digest::content_crc(node_path, data);
-        NodeHashes { path_hash, content_crc, digest: digest::node(content_crc, stat), changed: None }
+        NodeHashes {
+            path_hash,
+            content_crc,
+            digest: digest::node(content_crc, stat),
+            changed: None,
+        }
     }
 
     /// Hashes the node that `txn` creates. Returns `None` for other transactions, including multis.
@@ -85,7 +95,10 @@ mod tests {
         assert_eq!(server.tree.find("/a"), other.tree.find("/b"));
         for request in [set("/a", "x", -1), create("/a/child")] {
             let (txn, hashes) = (server.prepare(&request), server.prep.hashes());
-            assert_eq!(server.tree.changed_node(hashes).map(|node| node.id), server.tree.find("/a"));
+            assert_eq!(
+                server.tree.changed_node(hashes).map(|node| node.id),
+                server.tree.find("/a")
+            );
             other.tree.apply_hashed(&txn, hashes, &mut Effects::new());
         }
         assert_eq!(other.text("/a"), "x");

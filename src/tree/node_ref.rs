@@ -75,7 +75,11 @@ impl<'t> NodeRef<'t> {
     /// Returns the children's names, newest first. For very long lists, use `Tree::listing_begin`.
     pub fn children(&self) -> Children<'t> {
         let node = self.node();
-        Children { tree: self.tree, next: node.first_child(), left: node.child_count() as usize }
+        Children {
+            tree: self.tree,
+            next: node.first_child(),
+            left: node.child_count() as usize,
+        }
     }
 }
 
@@ -116,13 +120,18 @@ impl Tree {
     /// `NoNode` or `NoAuth`, checked in that order.
     pub fn readable(&self, path: &str, who: &[Identity], schemes: &Schemes) -> Result<NodeRef<'_>, Code> {
         let node = self.get(path).ok_or(Code::NoNode)?;
-        if schemes.allow(node.acl(), perms::READ, who) { Ok(node) } else { Err(Code::NoAuth) }
+        if schemes.allow(node.acl(), perms::READ, who) {
+            Ok(node)
+        } else {
+            Err(Code::NoAuth)
+        }
     }
 
     /// Returns the result of getAllChildrenNumber for a readable path. ZooKeeper stores the root under both "" and "/",
     /// so the count for "" includes "/".
     pub fn all_children_number(&self, path: &str) -> Option<usize> {
-        self.get(path).map(|node| node.descendant_count() + usize::from(path.is_empty()))
+        self.get(path)
+            .map(|node| node.descendant_count() + usize::from(path.is_empty()))
     }
 
     /// Returns the result of getEphemerals. A null, blank or "/" prefix matches all. As in Java's `String.trim`, blank
@@ -154,7 +163,11 @@ impl Tree {
         if !schemes.allow(acl, perms::READ | perms::ADMIN, who) {
             return Err(Code::NoAuth);
         }
-        let shown = if schemes.allow(acl, perms::ADMIN, who) { Cow::Borrowed(&**acl) } else { Cow::Owned(masked(acl)) };
+        let shown = if schemes.allow(acl, perms::ADMIN, who) {
+            Cow::Borrowed(&**acl)
+        } else {
+            Cow::Owned(masked(acl))
+        };
         Ok((shown, node.stat()))
     }
 

@@ -13,6 +13,9 @@ pub struct TreeOptions {
 
 impl Default for TreeOptions {
     fn default() -> TreeOptions {
-        TreeOptions { owners: OwnerRules::default(), digest: true }
+        TreeOptions {
+            owners: OwnerRules::default(),
+            digest: true,
+        }
     }
 }

@@ -99,7 +99,8 @@ impl Overlay {
 
     /// Returns whether a transaction that `tree` has not applied changes the node at `path`.
     pub(crate) fn changes(&self, tree: &Tree, path: &str) -> bool {
-        self.find(path, tree.hash_of(path)).is_some_and(|change| change.zxid > tree.last_zxid())
+        self.find(path, tree.hash_of(path))
+            .is_some_and(|change| change.zxid > tree.last_zxid())
     }
 
     /// Returns the future state of the node at `path`, or `None` if it will not exist. `hash` is the tree's hash of the
@@ -131,30 +132,37 @@ impl Overlay {
     }
 
     fn find(&self, path: &str, hash: u64) -> Option<&Change> {
-        let number = self.latest.find(hash, |&number| self.queue.is_for(number, path, hash))?;
+        let number = self
+            .latest
+            .find(hash, |&number| self.queue.is_for(number, path, hash))?;
         Some(self.queue.get(*number))
     }
 
     /// Records that the node has `state` as of `zxid`.
     pub(crate) fn put(&mut self, owners: OwnerRules, path: &str, hash: u64, zxid: Zxid, state: Option<NodeState>) {
         let queue = &mut self.queue;
-        assert!(queue.changes.back().is_none_or(|last| last.zxid <= zxid), "transactions are prepared in order");
+        assert!(
+            queue.changes.back().is_none_or(|last| last.zxid <= zxid),
+            "transactions are prepared in order"
+        );
         let owner = state.as_ref().map(|state| owners.classify(state.stat.ephemeral_owner));
-        let number =
-            match self.latest.entry(hash, |&number| queue.is_for(number, path, hash), |&number| queue.get(number).hash)
-            {
-                // A transaction has one change per node, even if several of its operations touch the node.
-                Entry::Occupied(latest) if queue.get(*latest.get()).zxid == zxid => {
-                    queue.get_mut(*latest.get()).state = state;
-                    *latest.get()
-                }
-                Entry::Occupied(latest) => {
-                    let latest = latest.into_mut();
-                    *latest = queue.push(path, hash, zxid, Some(*latest), state);
-                    *latest
-                }
-                Entry::Vacant(latest) => *latest.insert(queue.push(path, hash, zxid, None, state)).get(),
-            };
+        let number = match self.latest.entry(
+            hash,
+            |&number| queue.is_for(number, path, hash),
+            |&number| queue.get(number).hash,
+        ) {
+            // A transaction has one change per node, even if several of its operations touch the node.
+            Entry::Occupied(latest) if queue.get(*latest.get()).zxid == zxid => {
+                queue.get_mut(*latest.get()).state = state;
+                *latest.get()
+            }
+            Entry::Occupied(latest) => {
+                let latest = latest.into_mut();
+                *latest = queue.push(path, hash, zxid, Some(*latest), state);
+                *latest
+            }
+            Entry::Vacant(latest) => *latest.insert(queue.push(path, hash, zxid, None, state)).get(),
+        };
         if matches!(owner, Some(Owner::Session(_))) {
             self.owned.push_back(number);
         }
@@ -162,7 +170,11 @@ impl Overlay {
 
     /// Drops the changes up to `zxid`, which the tree has applied. Returns their number.
     pub(crate) fn expire(&mut self, zxid: Zxid) -> u64 {
-        while self.owned.front().is_some_and(|&number| self.queue.get(number).zxid <= zxid) {
+        while self
+            .owned
+            .front()
+            .is_some_and(|&number| self.queue.get(number).zxid <= zxid)
+        {
             self.owned.pop_front();
         }
         let mut count = 0;
@@ -198,17 +210,34 @@ impl Overlay {
 
     /// Returns the paths in the overlay that `session` will own. A path may be repeated.
     pub(crate) fn owned_by(&self, session: i64) -> impl Iterator<Item = &str> {
-        let is_latest = |number| self.latest.find(self.queue.get(number).hash, |&latest| latest == number).is_some();
-        let is_own =
-            move |change: &&Change| change.state.as_ref().is_some_and(|state| state.stat.ephemeral_owner == session);
-        let own = self.owned.iter().filter(move |&&number| is_own(&self.queue.get(number)) && is_latest(number));
+        let is_latest = |number| {
+            self.latest
+                .find(self.queue.get(number).hash, |&latest| latest == number)
+                .is_some()
+        };
+        let is_own = move |change: &&Change| {
+            change
+                .state
+                .as_ref()
+                .is_some_and(|state| state.stat.ephemeral_owner == session)
+        };
+        let own = self
+            .owned
+            .iter()
+            .filter(move |&&number| is_own(&self.queue.get(number)) && is_latest(number));
         own.map(|&number| self.queue.paths.get(&self.queue.get(number).path))
     }
 
     /// Returns the paths in the overlay that start with `prefix` and will exist.
     pub(crate) fn existing(&self, prefix: &str) -> impl Iterator<Item = &str> {
-        let changes = self.latest.iter().map(|number| self.queue.get(*number)).filter(|change| change.state.is_some());
-        changes.map(|change| self.queue.paths.get(&change.path)).filter(move |path| path.starts_with(prefix))
+        let changes = self
+            .latest
+            .iter()
+            .map(|number| self.queue.get(*number))
+            .filter(|change| change.state.is_some());
+        changes
+            .map(|change| self.queue.paths.get(&change.path))
+            .filter(move |path| path.starts_with(prefix))
     }
 
     /// Returns the number of nodes that will change.
@@ -258,7 +287,13 @@ impl ChangeQueue {
         state: Option<NodeState>,
     ) -> ChangeNumber {
         let number = self.numbers().end;
-        self.changes.push_back(Change { zxid, hash, path: self.paths.push(path), replaces, state });
+        self.changes.push_back(Change {
+            zxid,
+            hash,
+            path: self.paths.push(path),
+            replaces,
+            state,
+        });
         number
     }
 
@@ -337,8 +372,13 @@ mod tests {
         server.ok(&create_as(CreateKind::Ttl, "/ttl", 5, 1000));
         server.ok(&create_with("/container/applied", 1));
         server.prepare(&create_with("/ttl/pending", 1));
-        let TxnOp::CloseSession { paths } = server.prepare(&Request::CloseSession).op else { panic!("not a close") };
-        assert_eq!(paths, Some(Vec::from(["/container/applied".into(), "/ttl/pending".into()])));
+        let TxnOp::CloseSession { paths } = server.prepare(&Request::CloseSession).op else {
+            panic!("not a close")
+        };
+        assert_eq!(
+            paths,
+            Some(Vec::from(["/container/applied".into(), "/ttl/pending".into()]))
+        );
         assert_eq!(server.prep.overlay.owned.len(), 1, "only the creation of /ttl/pending");
     }
 
@@ -347,12 +387,21 @@ mod tests {
         let mut overlay = Overlay::default();
         let put = |overlay: &mut Overlay, zxid: u64| {
             let path = format!("/{zxid:099}");
-            overlay.put(OwnerRules::default(), &path, crate::hash::number(zxid), Zxid::from_u64(zxid), None);
+            overlay.put(
+                OwnerRules::default(),
+                &path,
+                crate::hash::number(zxid),
+                Zxid::from_u64(zxid),
+                None,
+            );
         };
         for zxid in 10..1000 {
             put(&mut overlay, zxid);
             overlay.expire(Zxid::from_u64(zxid - 10));
-            assert!(overlay.queue.paths.text.len() <= 2 * 10 * 100, "at most twice the ten pending paths");
+            assert!(
+                overlay.queue.paths.text.len() <= 2 * 10 * 100,
+                "at most twice the ten pending paths"
+            );
         }
         (1000..20_000).for_each(|zxid| put(&mut overlay, zxid));
         overlay.expire(Zxid::from_u64(20_000));

@@ -74,8 +74,14 @@ mod tests {
     #[test]
     fn owners_are_classified() {
         let off = OwnerRules::default();
-        let on = OwnerRules { extended_types: true, emulate_353: false };
-        let old = OwnerRules { extended_types: true, emulate_353: true };
+        let on = OwnerRules {
+            extended_types: true,
+            emulate_353: false,
+        };
+        let old = OwnerRules {
+            extended_types: true,
+            emulate_353: true,
+        };
         assert_eq!(on.classify(0), Owner::None);
         assert_eq!(on.classify(CONTAINER), Owner::Container);
         assert_eq!(old.classify(CONTAINER), Owner::Container);
@@ -83,9 +89,16 @@ mod tests {
         assert_eq!(ttl as u64, 0xff00_0000_0000_1388);
         assert_eq!(on.classify(ttl), Owner::Ttl(5000));
         assert_eq!(on.visible_owner(ttl), 0);
-        assert_eq!(off.classify(ttl), Owner::Session(ttl), "without extended types it is a plain owner");
+        assert_eq!(
+            off.classify(ttl),
+            Owner::Session(ttl),
+            "without extended types it is a plain owner"
+        );
         assert_eq!(old.classify(i64::MIN | 7), Owner::Ttl(7));
         assert_eq!(old.classify(old.ttl_owner(7)), Owner::Ttl(7));
-        assert_eq!(on.classify(0x0100_0000_0000_0001), Owner::Session(0x0100_0000_0000_0001));
+        assert_eq!(
+            on.classify(0x0100_0000_0000_0001),
+            Owner::Session(0x0100_0000_0000_0001)
+        );
     }
 }

@@ -38,7 +38,11 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
         }
     }
     check_component(&bytes[component_start..])?;
-    if rest.is_ascii() || rest.chars().all(is_allowed) { Ok(()) } else { Err(InvalidPath) }
+    if rest.is_ascii() || rest.chars().all(is_allowed) {
+        Ok(())
+    } else {
+        Err(InvalidPath)
+    }
 }
 
 /// Fast check for a path that starts with '/'. Nearly all paths pass: they are printable ASCII, and no '/' is last or
@@ -46,8 +50,9 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
 fn is_plain(path: &[u8]) -> bool {
     let is_printable = path.iter().fold(true, |is, byte| is & (0x20..0x7f).contains(byte));
     let pairs = path.iter().zip(&path[1..]);
-    let is_odd =
-        pairs.fold(false, |is, (&first, &second)| is | ((first == b'/') & ((second == b'/') | (second == b'.'))));
+    let is_odd = pairs.fold(false, |is, (&first, &second)| {
+        is | ((first == b'/') & ((second == b'/') | (second == b'.')))
+    });
     is_printable & !is_odd & (path.last() != Some(&b'/'))
 }
 
@@ -69,7 +74,10 @@ fn is_allowed(c: char) -> bool {
 /// If the path has no '/'.
 pub fn split(path: &str) -> (&str, &str) {
     // Names are short, so a plain scan is faster than setting up a general search.
-    let slash = path.bytes().rposition(|byte| byte == b'/').expect("a canonical path has a slash");
+    let slash = path
+        .bytes()
+        .rposition(|byte| byte == b'/')
+        .expect("a canonical path has a slash");
     (if slash == 0 { ROOT } else { &path[..slash] }, &path[slash + 1..])
 }
 
@@ -113,14 +121,21 @@ mod tests {
 
     #[test]
     fn invalid_paths_are_rejected() {
-        for path in
-            ["", "a", "a/b", "//", "/a/", "/a//b", "/.", "/..", "/a/./b", "/a/..", "/a\u{0}", "/\u{1f}", "/\u{7f}"]
-        {
+        for path in [
+            "", "a", "a/b", "//", "/a/", "/a//b", "/.", "/..", "/a/./b", "/a/..", "/a\u{0}", "/\u{1f}", "/\u{7f}",
+        ] {
             assert_eq!(validate(path), Err(InvalidPath), "{path:?}");
         }
-        for path in
-            ["/\u{9f}", "/\u{e000}", "/\u{f8ff}", "/\u{fff0}", "/\u{fffd}", "/\u{ffff}", "/\u{10000}", "/\u{1f600}"]
-        {
+        for path in [
+            "/\u{9f}",
+            "/\u{e000}",
+            "/\u{f8ff}",
+            "/\u{fff0}",
+            "/\u{fffd}",
+            "/\u{ffff}",
+            "/\u{10000}",
+            "/\u{1f600}",
+        ] {
             assert_eq!(validate(path), Err(InvalidPath), "{path:?}");
         }
     }

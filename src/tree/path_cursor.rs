@@ -22,7 +22,10 @@ pub(crate) struct PathCursor {
 
 impl Default for PathCursor {
     fn default() -> PathCursor {
-        PathCursor { id: NONE, path: String::new() }
+        PathCursor {
+            id: NONE,
+            path: String::new(),
+        }
     }
 }
 

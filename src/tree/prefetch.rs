@@ -43,7 +43,9 @@ impl Tree {
         in_batches(hashed.clone().filter_map(|(op, _)| op.path()), |paths| {
             peek_all(paths, |path| peek_bytes(path.as_bytes()));
         });
-        in_batches(hashed.filter_map(|(op, _)| data_of(op)), |values| peek_all(values, |value| peek_bytes(value)));
+        in_batches(hashed.filter_map(|(op, _)| data_of(op)), |values| {
+            peek_all(values, |value| peek_bytes(value))
+        });
     }
 
     /// Loads the index slots of the `upcoming` nodes into the CPU cache. In a batch the cache misses overlap, whereas
@@ -73,7 +75,11 @@ fn data_of(op: &TxnOp) -> Option<&[u8]> {
 fn in_batches<T: Copy + Default>(mut items: impl Iterator<Item = T>, mut prefetch: impl FnMut(&[T])) {
     let mut batch = [T::default(); PREFETCH_BATCH_LEN];
     loop {
-        let len = batch.iter_mut().zip(&mut items).map(|(place, item)| *place = item).count();
+        let len = batch
+            .iter_mut()
+            .zip(&mut items)
+            .map(|(place, item)| *place = item)
+            .count();
         if len < 2 {
             return;
         }
@@ -88,6 +94,8 @@ fn peek_all<T>(items: &[T], peek: impl Fn(&T) -> u8) {
 
 /// Reads the first two cache lines of `bytes`, and the last. The CPU reads ahead by itself in longer values.
 fn peek_bytes(bytes: &[u8]) -> u8 {
-    let Some(last) = bytes.len().checked_sub(1) else { return 0 };
+    let Some(last) = bytes.len().checked_sub(1) else {
+        return 0;
+    };
     bytes[0] ^ bytes[last.min(CACHE_LINE_BYTES)] ^ bytes[last]
 }

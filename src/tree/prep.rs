@@ -141,7 +141,8 @@ impl Prep {
     /// If the context's zxid is not greater than all previous ones.
     pub fn prepare(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Txn {
         let mut steps = usize::MAX;
-        self.prepare_slice(tree, cx, request, &mut steps).expect("the steps cannot run out")
+        self.prepare_slice(tree, cx, request, &mut steps)
+            .expect("the steps cannot run out")
     }
 
     /// Like [`prepare`](Prep::prepare), but subtracts the work of recursive deletes from `steps`, and returns `None` if none
@@ -162,11 +163,20 @@ impl Prep {
         }
         let op = match request {
             Request::Multi(requests) => self.multi(tree, cx, requests, steps)?,
-            _ => self.request(tree, cx, request).unwrap_or_else(|code| TxnOp::Error(code.to_i32())),
+            _ => self
+                .request(tree, cx, request)
+                .unwrap_or_else(|code| TxnOp::Error(code.to_i32())),
         };
         self.growth.commit(cx.zxid);
         let digest = (tree.options().digest && !matches!(op, TxnOp::Error(_))).then_some(self.digest);
-        Some(Txn { session: cx.session, cxid: cx.cxid, zxid: cx.zxid, time: cx.time, op, digest })
+        Some(Txn {
+            session: cx.session,
+            cxid: cx.cxid,
+            zxid: cx.zxid,
+            time: cx.time,
+            op,
+            digest,
+        })
     }
 
     /// Returns the node hashes of the last prepared transaction. Applying it to this tree or a clone can reuse them.
@@ -198,7 +208,9 @@ impl Prep {
         match request {
             Request::Multi(_) => unreachable!("the caller prepares a multi"),
             Request::MultiUndecodable => Err(Code::MarshallingError),
-            Request::CreateSession { timeout_ms } => Ok(TxnOp::CreateSession { timeout_ms: *timeout_ms }),
+            Request::CreateSession { timeout_ms } => Ok(TxnOp::CreateSession {
+                timeout_ms: *timeout_ms,
+            }),
             Request::CloseSession => Ok(self.close_session(tree, cx)),
             Request::DeleteContainer { path } => {
                 check_safe_for_java(tree, cx, request)?;
@@ -269,7 +281,9 @@ impl Prep {
                 self.record_delete(tree, cx, parent, node);
             }
         }
-        TxnOp::CloseSession { paths: cx.settings.close_session_txn.then_some(paths) }
+        TxnOp::CloseSession {
+            paths: cx.settings.close_session_txn.then_some(paths),
+        }
     }
 
     /// Records that `node` changes to the state `after`. Returns its new digest.
@@ -282,13 +296,25 @@ impl Prep {
     pub(crate) fn record_state(&mut self, tree: &Tree, zxid: Zxid, path: &str, hash: u64, state: NodeState) -> u64 {
         let digest = digest_of(tree, path, &state);
         self.digest = self.digest.wrapping_add(digest);
-        self.overlay.put(tree.options().owners, path, hash, zxid, Some(NodeState { digest: Some(digest), ..state }));
+        self.overlay.put(
+            tree.options().owners,
+            path,
+            hash,
+            zxid,
+            Some(NodeState {
+                digest: Some(digest),
+                ..state
+            }),
+        );
         digest
     }
 
     /// Subtracts a node that is changed or deleted from the pending digest.
     pub(crate) fn subtract_digest(&mut self, tree: &Tree, node: &PreparedNode<'_>) {
-        let digest = node.state.digest.unwrap_or_else(|| digest_of(tree, node.path, &node.state));
+        let digest = node
+            .state
+            .digest
+            .unwrap_or_else(|| digest_of(tree, node.path, &node.state));
         self.digest = self.digest.wrapping_sub(digest);
     }
 
@@ -307,7 +333,11 @@ impl Prep {
 
 fn digest_of(tree: &Tree, path: &str, state: &NodeState) -> u64 {
     let has_digest = tree.options().digest && !digest::is_excluded(path);
-    if has_digest { digest::node(state.content_crc, &state.stat) } else { 0 }
+    if has_digest {
+        digest::node(state.content_crc, &state.stat)
+    } else {
+        0
+    }
 }
 
 /// Returns whether a transaction whose record has `record_len` bytes exceeds the limit.

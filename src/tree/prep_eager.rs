@@ -40,12 +40,17 @@ pub fn eager_check(tree: &Tree, settings: &PrepSettings, who: &[Identity], reque
     let Some(node) = path.and_then(|path| tree.get(path)) else {
         return Ok(());
     };
-    if settings.schemes.allow(node.acl(), wanted, who) { Ok(()) } else { Err(Code::NoAuth) }
+    if settings.schemes.allow(node.acl(), wanted, who) {
+        Ok(())
+    } else {
+        Err(Code::NoAuth)
+    }
 }
 
 /// Returns the parent whose ACL applies, or `None` if the path is malformed or built in.
 fn checked_parent(path: Option<&str>) -> Option<&str> {
-    path.filter(|path| !is_special(path)).and_then(|path| path::parent_of_unchecked(path).ok())
+    path.filter(|path| !is_special(path))
+        .and_then(|path| path::parent_of_unchecked(path).ok())
 }
 
 #[cfg(test)]
@@ -58,14 +63,22 @@ mod tests {
         let mut server = Server::new();
         server.ok(&create_acl("/locked", &[READ_ONLY]));
         let eager = |request: &Request<'_>| eager_check(&server.tree, &server.settings, &server.identities, request);
-        for request in
-            [create("/locked/x"), delete("/locked/x", -1), set("/locked", "x", -1), set_acl("/locked", &[OPEN], -1)]
-        {
+        for request in [
+            create("/locked/x"),
+            delete("/locked/x", -1),
+            set("/locked", "x", -1),
+            set_acl("/locked", &[OPEN], -1),
+        ] {
             assert_eq!(eager(&request), Err(Code::NoAuth), "{request:?}");
         }
         assert_eq!(eager(&create_acl("/n", &[])), Err(Code::InvalidAcl));
-        for request in [create("/n"), create("/missing/n"), create("nopath"), delete("/", -1), set("/missing", "x", 9)]
-        {
+        for request in [
+            create("/n"),
+            create("/missing/n"),
+            create("nopath"),
+            delete("/", -1),
+            set("/missing", "x", 9),
+        ] {
             assert_eq!(eager(&request), Ok(()), "{request:?}");
         }
     }

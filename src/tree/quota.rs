@@ -112,8 +112,14 @@ pub fn fuzz_quota_text(input: &[u8]) {
     if let Some(text) = QuotaText::parse(input) {
         let written = text.to_text();
         let again = QuotaText::parse(written.as_bytes());
-        let numbers =
-            |text: &QuotaText<'_>| [text.count(), text.bytes(), text.count_hard_limit(), text.byte_hard_limit()];
+        let numbers = |text: &QuotaText<'_>| {
+            [
+                text.count(),
+                text.bytes(),
+                text.count_hard_limit(),
+                text.byte_hard_limit(),
+            ]
+        };
         // As in ZooKeeper, an odd key can make the output unparsable. If it parses, the values must match.
         assert!(again.is_none_or(|again| numbers(&again) == numbers(&text)), "{written}");
     }
@@ -172,7 +178,9 @@ impl Tree {
         };
         let data = stats.data();
         let usage = data.as_ref().and_then(|data| QuotaText::parse(data.as_slice()));
-        let mut usage = usage.unwrap_or_else(|| QuotaText { pairs: BTreeMap::from([(COUNT, 0), (BYTES, 0)]) });
+        let mut usage = usage.unwrap_or_else(|| QuotaText {
+            pairs: BTreeMap::from([(COUNT, 0), (BYTES, 0)]),
+        });
         usage.set(COUNT, usage.count().wrapping_add(count));
         usage.set(BYTES, usage.bytes().wrapping_add(bytes));
         let text = usage.to_text();
@@ -193,13 +201,18 @@ impl Tree {
                 child = self.slab[child].next;
             }
         }
-        let text = QuotaText { pairs: BTreeMap::from([(COUNT, count), (BYTES, bytes)]) }.to_text();
+        let text = QuotaText {
+            pairs: BTreeMap::from([(COUNT, count), (BYTES, bytes)]),
+        }
+        .to_text();
         self.quota_write(&format!("{ROOT}{covered}/{STATS}"), &text);
     }
 
     fn quota_write(&mut self, stats_path: &str, text: &str) {
         if let Some(id) = self.find(stats_path) {
-            self.change(id, |tree| tree.replace_data(id, stats_path, (Some(text.as_bytes()), None), None));
+            self.change(id, |tree| {
+                tree.replace_data(id, stats_path, (Some(text.as_bytes()), None), None)
+            });
         }
     }
 
@@ -234,15 +247,24 @@ impl Tree {
         let Some(covered) = self.quotas.deepest(path) else {
             return Ok(());
         };
-        let (Some(limits), Some(stats)) =
-            (self.get(&format!("{ROOT}{covered}/{LIMITS}")), self.get(&format!("{ROOT}{covered}/{STATS}")))
-        else {
+        let (Some(limits), Some(stats)) = (
+            self.get(&format!("{ROOT}{covered}/{LIMITS}")),
+            self.get(&format!("{ROOT}{covered}/{STATS}")),
+        ) else {
             return Ok(());
         };
         let (limits, stats) = (limits.data(), stats.data());
-        let limits = limits.as_ref().and_then(|data| QuotaText::parse(data.as_slice())).unwrap_or_default();
-        let zero = || QuotaText { pairs: BTreeMap::from([(COUNT, 0), (BYTES, 0)]) };
-        let usage = stats.as_ref().and_then(|data| QuotaText::parse(data.as_slice())).unwrap_or_else(zero);
+        let limits = limits
+            .as_ref()
+            .and_then(|data| QuotaText::parse(data.as_slice()))
+            .unwrap_or_default();
+        let zero = || QuotaText {
+            pairs: BTreeMap::from([(COUNT, 0), (BYTES, 0)]),
+        };
+        let usage = stats
+            .as_ref()
+            .and_then(|data| QuotaText::parse(data.as_slice()))
+            .unwrap_or_else(zero);
         let exceeds =
             |used: i64, added: i64, limit: i64| added != 0 && limit > -1 && used.saturating_add(added) > limit;
         if exceeds(usage.count(), count, limits.count_hard_limit())
@@ -263,11 +285,24 @@ mod tests {
     #[test]
     fn text_is_read_and_written_as_java_does() {
         let text = QuotaText::parse(b"count=-1,bytes=-1=;byteHardLimit=10;countHardLimit=4").unwrap();
-        assert_eq!((text.count(), text.count_hard_limit(), text.byte_hard_limit()), (-1, 4, 10));
+        assert_eq!(
+            (text.count(), text.count_hard_limit(), text.byte_hard_limit()),
+            (-1, 4, 10)
+        );
         assert_eq!(text.to_text(), "count=-1,bytes=-1=;byteHardLimit=10;countHardLimit=4");
         assert_eq!(QuotaText::parse(b"").unwrap().to_text(), "count=-1,bytes=-1");
-        assert_eq!(QuotaText::parse(b"bytes=7;;,count==3").unwrap().to_text(), "count=-1,bytes=7");
-        for bad in [&b"count"[..], b"count=", b",count=1", b"count=x", b"count= 1", b"\xff=1"] {
+        assert_eq!(
+            QuotaText::parse(b"bytes=7;;,count==3").unwrap().to_text(),
+            "count=-1,bytes=7"
+        );
+        for bad in [
+            &b"count"[..],
+            b"count=",
+            b",count=1",
+            b"count=x",
+            b"count= 1",
+            b"\xff=1",
+        ] {
             assert_eq!(QuotaText::parse(bad), None, "{bad:?}");
         }
         for empty in [&b","[..], b";;"] {
@@ -277,7 +312,14 @@ mod tests {
 
     #[test]
     fn a_quota_node_may_contain_any_bytes() {
-        for input in [&b"count=1,bytes=2"[..], b"", b"=", b"==;=,", b"\xf0\x9f", b"a=1;a=2;count=9223372036854775807"] {
+        for input in [
+            &b"count=1,bytes=2"[..],
+            b"",
+            b"=",
+            b"==;=,",
+            b"\xf0\x9f",
+            b"a=1;a=2;count=9223372036854775807",
+        ] {
             fuzz_quota_text(input);
         }
     }
@@ -305,8 +347,14 @@ mod tests {
         let deep = format!("/a{}", "/c".repeat(5_000));
         let effort = crate::tests::effort::of(|| assert_eq!(paths.deepest(&deep), Some("/a")));
         assert!(effort.hashed < 2 * deep.len() as u64, "{effort:?}");
-        assert!(quota_node("/zookeeper/quota/zookeeper_limits").is_none(), "the root has no quota");
+        assert!(
+            quota_node("/zookeeper/quota/zookeeper_limits").is_none(),
+            "the root has no quota"
+        );
         assert!(quota_node("/zookeeper/quotas/x/zookeeper_limits").is_none());
-        assert!(matches!(quota_node("/zookeeper/quota/a/b/zookeeper_stats"), Some(QuotaNode::Stats("/a/b"))));
+        assert!(matches!(
+            quota_node("/zookeeper/quota/a/b/zookeeper_stats"),
+            Some(QuotaNode::Stats("/a/b"))
+        ));
     }
 }

@@ -65,9 +65,17 @@ impl Tree {
 
     /// Returns the node at `node_path` in an open view.
     pub fn get_in(&self, view: ReadView, node_path: &str) -> Option<ViewedNode<'_>> {
-        let Some(saved) = self.saved.get(view.0, if node_path.is_empty() { path::ROOT } else { node_path }) else {
+        let Some(saved) = self
+            .saved
+            .get(view.0, if node_path.is_empty() { path::ROOT } else { node_path })
+        else {
             let node = self.get(node_path)?;
-            return Some(ViewedNode { stat: node.stat(), data: node.data(), acl: node.acl(), unchanged: Some(node) });
+            return Some(ViewedNode {
+                stat: node.stat(),
+                data: node.data(),
+                acl: node.acl(),
+                unchanged: Some(node),
+            });
         };
         let node = saved.as_ref()?;
         Some(ViewedNode {
@@ -81,9 +89,14 @@ impl Tree {
     /// Returns the names of the children that `parent` has in an open view, but not in the current tree.
     pub fn deleted_children(&self, view: ReadView, parent: &str) -> impl Iterator<Item = Box<str>> {
         let prefix = format!("{}/", parent.trim_end_matches('/'));
-        let below = self.saved.paths_from(&prefix).map_while(move |path| Some((path, path.strip_prefix(&prefix)?)));
+        let below = self
+            .saved
+            .paths_from(&prefix)
+            .map_while(move |path| Some((path, path.strip_prefix(&prefix)?)));
         let is_deleted = move |path| self.get(path).is_none() && self.get_in(view, path).is_some();
-        below.filter(move |(path, name)| !name.contains('/') && is_deleted(*path)).map(|(_, name)| name.into())
+        below
+            .filter(move |(path, name)| !name.contains('/') && is_deleted(*path))
+            .map(|(_, name)| name.into())
     }
 }
 

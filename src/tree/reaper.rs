@@ -31,7 +31,11 @@ impl ReaperSweep {
     /// Starts a sweep. `now_ms` is wall-clock time, since it is compared with mtime. If `never_used_ms` is positive, a
     /// container that never had a child is due once it is older than that.
     pub fn new(now_ms: i64, never_used_ms: i64) -> ReaperSweep {
-        ReaperSweep { now_ms, never_used_ms, stage: Stage::Containers(0) }
+        ReaperSweep {
+            now_ms,
+            never_used_ms,
+            stage: Stage::Containers(0),
+        }
     }
 
     /// Examines up to `budget` nodes and appends the paths of those that are due. Returns false when the sweep is

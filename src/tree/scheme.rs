@@ -30,7 +30,11 @@ pub struct Schemes {
 
 impl Default for Schemes {
     fn default() -> Schemes {
-        Schemes { digest: true, skip_acl: false, any_sasl_user: None }
+        Schemes {
+            digest: true,
+            skip_acl: false,
+            any_sasl_user: None,
+        }
     }
 }
 
@@ -70,20 +74,23 @@ impl Schemes {
         let Some(provider) = self.provider(&entry.scheme) else {
             return false;
         };
-        who.iter().filter(|identity| identity.scheme == entry.scheme).any(|identity| match provider {
-            Provider::Digest | Provider::X509 => identity.id == entry.id,
-            Provider::Ip => ip_matches(&identity.id, &entry.id),
-            Provider::Sasl => {
-                let is_for_all = self.any_sasl_user.as_ref().is_some_and(|any| **any == *entry.id);
-                is_for_all || identity.id == entry.id || &*identity.id == "super"
-            }
-        })
+        who.iter()
+            .filter(|identity| identity.scheme == entry.scheme)
+            .any(|identity| match provider {
+                Provider::Digest | Provider::X509 => identity.id == entry.id,
+                Provider::Ip => ip_matches(&identity.id, &entry.id),
+                Provider::Sasl => {
+                    let is_for_all = self.any_sasl_user.as_ref().is_some_and(|any| **any == *entry.id);
+                    is_for_all || identity.id == entry.id || &*identity.id == "super"
+                }
+            })
     }
 
     /// Returns whether the `auth` scheme expands to `identity`. An IP address does not qualify, as it involves no
     /// authentication.
     fn is_authenticated(&self, identity: &Identity) -> bool {
-        self.provider(&identity.scheme).is_some_and(|provider| provider != Provider::Ip)
+        self.provider(&identity.scheme)
+            .is_some_and(|provider| provider != Provider::Ip)
     }
 
     /// Validates and normalises a client's ACL, and returns the list to store.
@@ -105,7 +112,14 @@ impl Schemes {
         if sent.is_empty() {
             return Err(Code::InvalidAcl);
         }
-        if let [AclEntry { perms: perms::ALL, scheme: Some("world"), id: Some("anyone") }] = sent {
+        if let [
+            AclEntry {
+                perms: perms::ALL,
+                scheme: Some("world"),
+                id: Some("anyone"),
+            },
+        ] = sent
+        {
             return Ok(tree.acls.list(crate::acl_table::OPEN).clone());
         }
         let unique = without_duplicates(sent)?;
@@ -135,7 +149,11 @@ impl Schemes {
                 *expansion_left = expansion_left.checked_sub(bytes).ok_or(Code::InvalidAcl)?;
                 fixed.push(Acl::new(entry.perms, &identity.scheme, &identity.id));
             }
-            return if fixed.len() > before { Ok(()) } else { Err(Code::InvalidAcl) };
+            return if fixed.len() > before {
+                Ok(())
+            } else {
+                Err(Code::InvalidAcl)
+            };
         }
         let provider = self.provider(scheme);
         if provider.is_none() && scheme != "world" {
@@ -200,7 +218,9 @@ fn is_digest_id(id: &str) -> bool {
 
 /// Returns whether `id` is `service[/host]@realm`, or any name without a realm.
 pub fn is_kerberos_name(id: &str) -> bool {
-    let Some((principal, realm)) = id.split_once('@') else { return true };
+    let Some((principal, realm)) = id.split_once('@') else {
+        return true;
+    };
     principal.matches('/').count() <= 1 && !realm.contains(['/', '@'])
 }
 
@@ -213,13 +233,19 @@ struct Address {
 
 fn address(text: &str) -> Option<Address> {
     if let Some(v4) = address_v4(text) {
-        return Some(Address { bits: u128::from(v4), bit_len: 32 });
+        return Some(Address {
+            bits: u128::from(v4),
+            bit_len: 32,
+        });
     }
     if text.contains('.') {
         return None; // IPv4 notation inside an IPv6 address is not accepted.
     }
     let v6: Ipv6Addr = text.parse().ok()?;
-    Some(Address { bits: v6.to_bits(), bit_len: 128 })
+    Some(Address {
+        bits: v6.to_bits(),
+        bit_len: 128,
+    })
 }
 
 /// Parses four decimal numbers as Java's `Integer.parseInt` does, allowing leading zeros and a plus sign.
@@ -245,7 +271,9 @@ fn ip_entry(id: &str) -> Option<(Address, u32)> {
     };
     let address = address(text)?;
     let bits = match bits {
-        Some(bits) => u32::try_from(java_int(bits)?).ok().filter(|&bits| bits <= address.bit_len)?,
+        Some(bits) => u32::try_from(java_int(bits)?)
+            .ok()
+            .filter(|&bits| bits <= address.bit_len)?,
         None => address.bit_len,
     };
     Some((address, bits))
@@ -265,33 +293,58 @@ mod tests {
     use crate::tree::TreeOptions;
 
     fn entry<'a>(perms: i32, scheme: &'a str, id: &'a str) -> AclEntry<'a> {
-        AclEntry { perms, scheme: Some(scheme), id: Some(id) }
+        AclEntry {
+            perms,
+            scheme: Some(scheme),
+            id: Some(id),
+        }
     }
 
     fn fix(sent: &[AclEntry<'_>], who: &[Identity]) -> Result<Vec<Acl>, Code> {
         let tree = Tree::new(1, TreeOptions::default());
-        Schemes::default().fix_up(&tree, Some(sent), who, &mut 4096).map(|list| list.to_vec())
+        Schemes::default()
+            .fix_up(&tree, Some(sent), who, &mut 4096)
+            .map(|list| list.to_vec())
     }
 
     #[test]
     fn fix_up_drops_duplicates_and_expands_auth() {
-        let who = [Identity::new("ip", "127.0.0.1"), Identity::new("digest", "a:h"), Identity::new("super", "")];
+        let who = [
+            Identity::new("ip", "127.0.0.1"),
+            Identity::new("digest", "a:h"),
+            Identity::new("super", ""),
+        ];
         let world = entry(1, "world", "anyone");
-        assert_eq!(fix(&[world, world], &who), Ok(Vec::from([Acl::new(1, "world", "anyone")])));
-        let auth = AclEntry { perms: 31, scheme: Some("auth"), id: None };
+        assert_eq!(
+            fix(&[world, world], &who),
+            Ok(Vec::from([Acl::new(1, "world", "anyone")]))
+        );
+        let auth = AclEntry {
+            perms: 31,
+            scheme: Some("auth"),
+            id: None,
+        };
         assert_eq!(
             fix(&[auth, entry(31, "digest", "a:h")], &who).unwrap().len(),
             2,
             "duplicates created by expansion are kept"
         );
-        assert_eq!(fix(&[auth], &who[..1]), Err(Code::InvalidAcl), "an IP address is not an authenticated identity");
+        assert_eq!(
+            fix(&[auth], &who[..1]),
+            Err(Code::InvalidAcl),
+            "an IP address is not an authenticated identity"
+        );
     }
 
     /// Regression: each 16-byte `auth` entry expanded to all identities, so a 1 MB request grew to gigabytes.
     #[test]
     fn auth_expands_within_its_budget_only() {
         let who = [Identity::new("digest", &alloc::format!("{}:h", "u".repeat(1000)))];
-        let auth = |perms| AclEntry { perms, scheme: Some("auth"), id: None };
+        let auth = |perms| AclEntry {
+            perms,
+            scheme: Some("auth"),
+            id: None,
+        };
         assert_eq!(fix(&[auth(1), auth(2), auth(3)], &who).unwrap().len(), 3);
         assert_eq!(fix(&[auth(1), auth(2), auth(3), auth(4)], &who), Err(Code::InvalidAcl));
     }
@@ -318,20 +371,57 @@ mod tests {
             assert_eq!(fix(&[bad], &[]), Err(Code::InvalidAcl), "{bad:?}");
         }
         assert_eq!(fix(&[], &[]), Err(Code::InvalidAcl));
-        assert_eq!(fix(&[AclEntry { perms: 1, scheme: None, id: Some("x") }], &[]), Err(Code::InvalidAcl));
-        assert_eq!(fix(&[AclEntry { perms: 1, scheme: Some("digest"), id: None }], &[]), Err(Code::MarshallingError));
-        assert_eq!(fix(&[AclEntry { perms: 1, scheme: Some("key"), id: None }], &[]), Err(Code::InvalidAcl));
+        assert_eq!(
+            fix(
+                &[AclEntry {
+                    perms: 1,
+                    scheme: None,
+                    id: Some("x")
+                }],
+                &[]
+            ),
+            Err(Code::InvalidAcl)
+        );
+        assert_eq!(
+            fix(
+                &[AclEntry {
+                    perms: 1,
+                    scheme: Some("digest"),
+                    id: None
+                }],
+                &[]
+            ),
+            Err(Code::MarshallingError)
+        );
+        assert_eq!(
+            fix(
+                &[AclEntry {
+                    perms: 1,
+                    scheme: Some("key"),
+                    id: None
+                }],
+                &[]
+            ),
+            Err(Code::InvalidAcl)
+        );
     }
 
     #[test]
     fn a_null_fails_when_it_is_compared() {
-        let [scheme, id] = [None, Some("digest")].map(|scheme| AclEntry { perms: 1, scheme, id: None });
+        let [scheme, id] = [None, Some("digest")].map(|scheme| AclEntry {
+            perms: 1,
+            scheme,
+            id: None,
+        });
         let known = entry(1, "digest", "a:b");
         let marshalling = Err(Code::MarshallingError);
         assert_eq!(fix(&[known, scheme], &[]), marshalling);
         assert_eq!(fix(&[scheme, scheme], &[]), marshalling);
         assert_eq!(fix(&[scheme, known], &[]), Err(Code::InvalidAcl));
-        assert_eq!(fix(&[AclEntry { perms: 2, ..known }, scheme], &[]), Err(Code::InvalidAcl));
+        assert_eq!(
+            fix(&[AclEntry { perms: 2, ..known }, scheme], &[]),
+            Err(Code::InvalidAcl)
+        );
         // The null is detected before the unknown scheme.
         assert_eq!(fix(&[entry(1, "nosuch", "x"), known, id], &[]), marshalling);
         assert_eq!(fix(&[entry(1, "nosuch", "x"), id], &[]), Err(Code::InvalidAcl));
@@ -348,17 +438,35 @@ mod tests {
     #[test]
     fn sasl_and_x509_identities_match_entries() {
         let (alice, bob) = ("CN=alice,O=x", "bob/host@REALM");
-        let who = [Identity::new("ip", "::1"), Identity::new("x509", alice), Identity::new("sasl", bob)];
+        let who = [
+            Identity::new("ip", "::1"),
+            Identity::new("x509", alice),
+            Identity::new("sasl", bob),
+        ];
         let auth = fix(&[entry(31, "auth", "")], &who);
-        assert_eq!(auth, Ok(Vec::from([Acl::new(31, "x509", alice), Acl::new(31, "sasl", bob)])));
+        assert_eq!(
+            auth,
+            Ok(Vec::from([Acl::new(31, "x509", alice), Acl::new(31, "sasl", bob)]))
+        );
         let allows = |scheme, id, who: &[Identity]| Schemes::default().allow(&[Acl::new(1, scheme, id)], 1, who);
         assert!(allows("x509", alice, &who) && !allows("x509", "O=x,CN=alice", &who) && !allows("x509", bob, &who));
         assert!(allows("sasl", bob, &who) && !allows("sasl", "bob", &who) && !allows("digest", bob, &who));
         assert!(allows("sasl", bob, &[Identity::new("sasl", "super")]));
-        let for_all = Schemes { any_sasl_user: Some("staff".into()), ..Schemes::default() };
-        for (id, scheme, is_allowed) in [("staff", "sasl", true), ("eve", "sasl", false), ("staff", "digest", false)] {
+        let for_all = Schemes {
+            any_sasl_user: Some("staff".into()),
+            ..Schemes::default()
+        };
+        for (id, scheme, is_allowed) in [
+            ("staff", "sasl", true),
+            ("eve", "sasl", false),
+            ("staff", "digest", false),
+        ] {
             let acl = [Acl::new(perms::READ, "sasl", id)];
-            assert_eq!(for_all.allow(&acl, perms::READ, &[Identity::new(scheme, "bob")]), is_allowed, "{id}, {scheme}");
+            assert_eq!(
+                for_all.allow(&acl, perms::READ, &[Identity::new(scheme, "bob")]),
+                is_allowed,
+                "{id}, {scheme}"
+            );
         }
         assert!(!allows("x509", alice, &[Identity::new("x509", "super")]));
         for good in ["", "bob", "a/b/c", "bob@R", "a/b@", "@"] {
@@ -375,8 +483,17 @@ mod tests {
         assert!(ip_matches("10.1.2.3", "0.0.0.0/0") && !ip_matches("::1", "0.0.0.0/0"));
         assert!(ip_matches("0:0:0:0:0:0:0:1", "::1") && ip_matches("fe80::1", "fe80::/10"));
         assert!(ip_matches("1.2.3.4", "1.2.3.4") && !ip_matches("1.2.3.5", "1.2.3.4"));
-        for bad in ["1.2.3", "1.2.3.4.5", "1.2.3.256", "1.2.3.4/33", "1.2.3.4/-1", "::ffff:1.2.3.4", "x", "::/129", ""]
-        {
+        for bad in [
+            "1.2.3",
+            "1.2.3.4.5",
+            "1.2.3.256",
+            "1.2.3.4/33",
+            "1.2.3.4/-1",
+            "::ffff:1.2.3.4",
+            "x",
+            "::/129",
+            "",
+        ] {
             assert!(ip_entry(bad).is_none(), "{bad}");
         }
     }
@@ -389,7 +506,19 @@ mod tests {
         assert!(schemes.allow(&acl, perms::READ | perms::ADMIN, &admin) && !schemes.allow(&acl, perms::READ, &admin));
         assert!(schemes.allow(&acl, perms::READ, &[Identity::new("super", "")]));
         assert!(schemes.allow(&[], perms::READ, &[]) && !schemes.allow(&acl, perms::ADMIN, &[]));
-        assert!(Schemes { skip_acl: true, ..schemes.clone() }.allow(&acl, perms::READ, &[]));
-        assert!(!Schemes { digest: false, ..schemes }.allow(&acl, perms::ADMIN, &admin));
+        assert!(
+            Schemes {
+                skip_acl: true,
+                ..schemes.clone()
+            }
+            .allow(&acl, perms::READ, &[])
+        );
+        assert!(
+            !Schemes {
+                digest: false,
+                ..schemes
+            }
+            .allow(&acl, perms::ADMIN, &admin)
+        );
     }
 }

@@ -51,7 +51,11 @@ impl SessionState {
     /// # Errors
     /// Same as [`SessionState::check`], plus `EphemeralOnLocalSession`.
     pub fn check_global(self) -> Result<(), Code> {
-        if self == SessionState::Local { Err(Code::EphemeralOnLocalSession) } else { self.check() }
+        if self == SessionState::Local {
+            Err(Code::EphemeralOnLocalSession)
+        } else {
+            self.check()
+        }
     }
 }
 
@@ -98,7 +102,14 @@ impl SessionTracker {
     /// Starts tracking a new or restored session, with its full timeout from `now`. A known session is renewed.
     pub fn track(&mut self, id: SessionId, timeout_ms: i32, now: Millis) {
         if !self.by_id.contains_key(&id.to_i64()) {
-            let slot = Slot { id: id.to_i64(), timeout_ms, is_closing: false, expiry: 0, prev: NONE, next: NONE };
+            let slot = Slot {
+                id: id.to_i64(),
+                timeout_ms,
+                is_closing: false,
+                expiry: 0,
+                prev: NONE,
+                next: NONE,
+            };
             let at = match self.free.pop() {
                 Some(at) => {
                     self.slots[at as usize] = slot;
@@ -146,7 +157,9 @@ impl SessionTracker {
 
     /// Returns the last negotiated timeout.
     pub fn timeout_ms(&self, id: SessionId) -> Option<i32> {
-        self.by_id.get(&id.to_i64()).map(|&at| self.slots[at as usize].timeout_ms)
+        self.by_id
+            .get(&id.to_i64())
+            .map(|&at| self.slots[at as usize].timeout_ms)
     }
 
     /// Marks a session as closing, so that touches and requests fail. Ignores unknown sessions.
@@ -207,7 +220,10 @@ impl SessionTracker {
         self.buckets.iter().map(move |(&expiry, &head)| {
             let follow = move |&at: &u32| Some(self.slots[at as usize].next).filter(|&next| next != NONE);
             let chain = core::iter::successors(Some(head), follow);
-            (Millis::new(expiry), chain.map(|at| SessionId::new(self.slots[at as usize].id)))
+            (
+                Millis::new(expiry),
+                chain.map(|at| SessionId::new(self.slots[at as usize].id)),
+            )
         })
     }
 
@@ -216,7 +232,10 @@ impl SessionTracker {
     pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<(SessionId, Millis)>)> {
         (first..).map_while(|at| {
             let slot = self.slots.get(at as usize)?;
-            Some((at, (!slot.is_closing).then(|| (SessionId::new(slot.id), Millis::new(slot.expiry)))))
+            Some((
+                at,
+                (!slot.is_closing).then(|| (SessionId::new(slot.id), Millis::new(slot.expiry))),
+            ))
         })
     }
 
@@ -307,7 +326,10 @@ mod tests {
         let id = SessionId::new(7);
         tracker.track(id, 4000, at(100));
         assert_eq!(tracker.next_expiry(), Some(at(6000)));
-        assert!(tracker.touch(id, at(2000)), "4000 + 2000 is in the tick that ends at 8000");
+        assert!(
+            tracker.touch(id, at(2000)),
+            "4000 + 2000 is in the tick that ends at 8000"
+        );
         let mut due = Vec::new();
         tracker.expire(at(7999), &mut due);
         assert!(due.is_empty());
@@ -328,8 +350,10 @@ mod tests {
         tracker.set_closing(SessionId::new(3));
         tracker.set_closing(SessionId::new(5));
         tracker.renew(SessionId::new(1), 100, at(0));
-        let buckets: Vec<(i64, Vec<i64>)> =
-            tracker.buckets().map(|(time, ids)| (time.to_i64(), ids.map(SessionId::to_i64).collect())).collect();
+        let buckets: Vec<(i64, Vec<i64>)> = tracker
+            .buckets()
+            .map(|(time, ids)| (time.to_i64(), ids.map(SessionId::to_i64).collect()))
+            .collect();
         assert_eq!(buckets, [(10, Vec::from([4, 2])), (110, Vec::from([1]))]);
         tracker.remove(SessionId::new(4));
         tracker.remove(SessionId::new(2));
@@ -341,8 +365,10 @@ mod tests {
     fn passwords_match_java() {
         // The first four nextInt() of java.util.Random(42), each least significant byte first.
         let id = SessionId::new(0xb341_5c00 ^ 42);
-        let words: Vec<i32> =
-            password(id).chunks_exact(4).map(|word| i32::from_le_bytes(word.try_into().unwrap())).collect();
+        let words: Vec<i32> = password(id)
+            .chunks_exact(4)
+            .map(|word| i32::from_le_bytes(word.try_into().unwrap()))
+            .collect();
         assert_eq!(words, [-1_170_105_035, 234_785_527, -1_360_544_799, 205_897_768]);
         assert!(is_password(id, &password(id)) && !is_password(id, &[0; 16]) && !is_password(id, &[]));
         assert!(!is_password(SessionId::NONE, &password(SessionId::NONE)));
@@ -350,7 +376,10 @@ mod tests {
 
     #[test]
     fn session_ids_hold_server_and_clock() {
-        assert_eq!(first_session_id(1, 0xffff_ff12_3456_789a).to_i64(), 0x0112_3456_789a_0000);
+        assert_eq!(
+            first_session_id(1, 0xffff_ff12_3456_789a).to_i64(),
+            0x0112_3456_789a_0000
+        );
         assert_eq!(first_session_id(0x80, 0).to_i64(), i64::MIN + 1);
     }
 }

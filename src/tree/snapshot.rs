@@ -119,7 +119,11 @@ impl Tree {
     /// If a snapshot is already in progress.
     pub fn begin_snapshot(&mut self) -> SnapshotHead {
         assert!(self.snapshot.is_none(), "one snapshot at a time");
-        let sessions: Vec<_> = self.sessions.iter().map(|(&id, &timeout_ms)| (id, timeout_ms)).collect();
+        let sessions: Vec<_> = self
+            .sessions
+            .iter()
+            .map(|(&id, &timeout_ms)| (id, timeout_ms))
+            .collect();
         let head = SnapshotHead {
             zxid: self.last_zxid,
             digest: self.digest(),
@@ -162,12 +166,21 @@ impl Tree {
                 out(item);
             };
             if let Some((id, timeout_ms)) = run.sessions.pop() {
-                out(SnapshotItem::Session { id: SessionId::new(id), timeout_ms });
+                out(SnapshotItem::Session {
+                    id: SessionId::new(id),
+                    timeout_ms,
+                });
             } else if let Some(list) = run.gaps.take() {
-                out(SnapshotItem::Acl { key: gaps::ACL_KEY, list: &list });
+                out(SnapshotItem::Acl {
+                    key: gaps::ACL_KEY,
+                    list: &list,
+                });
             } else if run.acl_next < run.acl_bound {
                 if let Some(list) = self.acls.get(run.acl_next) {
-                    out(SnapshotItem::Acl { key: i64::from(run.acl_next), list });
+                    out(SnapshotItem::Acl {
+                        key: i64::from(run.acl_next),
+                        list,
+                    });
                 }
                 run.acl_next += 1;
             } else if let Some(image) = run.queue.pop_front() {
@@ -181,8 +194,12 @@ impl Tree {
         }
         run.digest_left = digest_left;
         let done = run.is_done();
-        let progress =
-            SnapshotProgress { done, is_corrupt: done && digest_left != 0, visited: run.cursor, total: run.bound };
+        let progress = SnapshotProgress {
+            done,
+            is_corrupt: done && digest_left != 0,
+            visited: run.cursor,
+            total: run.bound,
+        };
         if progress.done {
             self.acls.release_hold();
         } else {
@@ -194,14 +211,21 @@ impl Tree {
     fn visit(&self, run: &mut SnapshotRun, place: &mut PathCursor, out: &mut impl FnMut(SnapshotItem<'_>)) {
         let id = run.cursor;
         run.cursor += 1;
-        let Some(node) = self.slab.get(id).filter(|_| !run.settled.contains(id)) else { return };
+        let Some(node) = self.slab.get(id).filter(|_| !run.settled.contains(id)) else {
+            return;
+        };
         if id != ROOT && !run.settled.contains(node.parent) {
             // Its ancestors must come first, and may be too many for one step, so queue them.
             run.preserve(&self.slab, id);
         } else {
             run.settled.insert(id);
             let path = place.move_to(&self.slab, id);
-            out(SnapshotItem::Node { path, data: node.data(), acl_key: i64::from(node.acl), stat: node.stat() });
+            out(SnapshotItem::Node {
+                path,
+                data: node.data(),
+                acl_key: i64::from(node.acl),
+                stat: node.stat(),
+            });
         }
     }
 
@@ -229,7 +253,12 @@ fn emit_image(image: &NodeImage, out: &mut impl FnMut(SnapshotItem<'_>)) {
         OwnedData::Large(bytes) => Data::Shared(bytes),
     });
     let path = &image.lowest_path[..image.path_len];
-    out(SnapshotItem::Node { path, data, acl_key: i64::from(image.acl), stat: image.stat });
+    out(SnapshotItem::Node {
+        path,
+        data,
+        acl_key: i64::from(image.acl),
+        stat: image.stat,
+    });
 }
 
 #[cfg(test)]
@@ -281,7 +310,9 @@ mod tests {
             let mut counts = Vec::new();
             while server.tree.is_snapshotting() {
                 let mut count = 0;
-                server.tree.snapshot_step(128, |item| count += item.payload_bytes() / value.len());
+                server
+                    .tree
+                    .snapshot_step(128, |item| count += item.payload_bytes() / value.len());
                 counts.extend((count > 0).then_some(count));
             }
             assert_eq!(counts, [1; 6], "{paths:?}, changed: {is_changed}");

@@ -45,7 +45,10 @@ pub(crate) mod effort {
     pub(crate) fn of(work: impl FnOnce()) -> Effort {
         let (visited, hashed) = (VISITED.get(), HASHED.get());
         work();
-        Effort { visited: VISITED.get() - visited, hashed: HASHED.get() - hashed }
+        Effort {
+            visited: VISITED.get() - visited,
+            hashed: HASHED.get() - hashed,
+        }
     }
 }
 
@@ -65,7 +68,11 @@ fn chain() -> Vec<String> {
 fn measure<'p>(what: &str, paths: impl Iterator<Item = &'p String>, mut work: impl FnMut(&'p str)) {
     for path in paths {
         let effort = effort::of(|| work(path));
-        assert!(effort.visited <= VISITED_MAX, "{what} at depth {}: {effort:?}", path.len() / 2);
+        assert!(
+            effort.visited <= VISITED_MAX,
+            "{what} at depth {}: {effort:?}",
+            path.len() / 2
+        );
         assert!(
             effort.hashed <= HASHED_PER_BYTE_MAX * path.len() as u64 + HASHED_MAX,
             "{what} at depth {}: {effort:?}",
@@ -82,9 +89,15 @@ fn emit(tree: &mut Tree, mut out: impl FnMut(SnapshotItem<'_>)) {
 #[test]
 fn a_node_costs_the_same_at_any_depth() {
     let (mut server, paths) = (Server::new(), chain());
-    server.watches.add(crate::watch::WatcherId(1), "/a", Watch::PersistentRecursive);
+    server
+        .watches
+        .add(crate::watch::WatcherId(1), "/a", Watch::PersistentRecursive);
     measure("a create", paths.iter(), |path| _ = server.ok(&create(path)));
-    assert_eq!(server.notifications.len(), LEVELS, "every create triggers the recursive watch");
+    assert_eq!(
+        server.notifications.len(),
+        LEVELS,
+        "every create triggers the recursive watch"
+    );
     assert_eq!(server.tree.get(&paths[9]).unwrap().descendant_count(), LEVELS - 10);
 
     let mut items: Vec<(String, Vec<u8>, i64, _)> = Vec::new();
@@ -92,7 +105,12 @@ fn a_node_costs_the_same_at_any_depth() {
     let effort = effort::of(|| {
         emit(tree, |item| match item {
             SnapshotItem::Acl { key, list } => lists.push((key, list.clone())),
-            SnapshotItem::Node { path, data, acl_key, stat } => {
+            SnapshotItem::Node {
+                path,
+                data,
+                acl_key,
+                stat,
+            } => {
                 items.push((path.into(), data.unwrap().as_slice().into(), acl_key, stat));
             }
             SnapshotItem::Session { .. } => {}
@@ -100,16 +118,26 @@ fn a_node_costs_the_same_at_any_depth() {
     });
     // The tree may change between steps, so each step walks to the root once.
     let climbs = (LEVELS / 128 + 1) * LEVELS;
-    assert!(effort.visited < VISITED_MAX * LEVELS as u64 + 2 * climbs as u64, "a snapshot: {effort:?}");
+    assert!(
+        effort.visited < VISITED_MAX * LEVELS as u64 + 2 * climbs as u64,
+        "a snapshot: {effort:?}"
+    );
 
     let mut loader = TreeLoader::new(1, TreeOptions::default(), items.len());
     lists.iter().for_each(|(key, list)| loader.acl(*key, list));
     for (path, data, acl_key, stat) in &items {
         let effort = effort::of(|| loader.node(path, Some(data), *acl_key, *stat).unwrap());
-        assert!(effort.visited <= VISITED_MAX, "loading at depth {}: {effort:?}", path.len() / 2);
+        assert!(
+            effort.visited <= VISITED_MAX,
+            "loading at depth {}: {effort:?}",
+            path.len() / 2
+        );
     }
     let loaded = loader.finish(server.zxid);
-    assert_eq!((loaded.digest(), loaded.node_count()), (server.tree.digest(), LEVELS + 4));
+    assert_eq!(
+        (loaded.digest(), loaded.node_count()),
+        (server.tree.digest(), LEVELS + 4)
+    );
     loaded.check();
 
     server.tree = loaded;
@@ -124,7 +152,10 @@ fn a_change_during_a_snapshot_builds_ancestor_paths_once() {
     paths.iter().for_each(|path| _ = server.ok(&create(path)));
     server.tree.begin_snapshot();
     let effort = effort::of(|| _ = server.ok(&set(&paths[LEVELS - 1], "new", -1)));
-    assert!(effort.visited < 16 * LEVELS as u64, "saving the old images of all ancestors: {effort:?}");
+    assert!(
+        effort.visited < 16 * LEVELS as u64,
+        "saving the old images of all ancestors: {effort:?}"
+    );
     let mut seen: Vec<String> = Vec::new();
     while !server
         .tree
@@ -147,14 +178,24 @@ fn descendant_counts_are_correct_after_scattered_changes() {
         server.ok(&create(top));
         (0..5).for_each(|name| _ = server.ok(&create(&format!("{top}/{name}"))));
     }
-    for (step, path) in
-        ["/a/1/x", "/b/1/x", "/b/1/x/y", "/b/1/x/y/z", "/a/1/x/y", "/c", "/b/2/x"].into_iter().enumerate()
+    for (step, path) in ["/a/1/x", "/b/1/x", "/b/1/x/y", "/b/1/x/y/z", "/a/1/x/y", "/c", "/b/2/x"]
+        .into_iter()
+        .enumerate()
     {
         server.ok(&create(path));
         assert_eq!(server.tree.get("/").unwrap().descendant_count(), 3 + 12 + step + 1);
         server.tree.check();
     }
-    for path in ["/b/1/x/y/z", "/b/1/x/y", "/a/1/x/y", "/b/1/x", "/a/1/x", "/b/2/x", "/b/2", "/c"] {
+    for path in [
+        "/b/1/x/y/z",
+        "/b/1/x/y",
+        "/a/1/x/y",
+        "/b/1/x",
+        "/a/1/x",
+        "/b/2/x",
+        "/b/2",
+        "/c",
+    ] {
         server.ok(&delete(path, -1));
         server.tree.check();
     }

@@ -174,7 +174,17 @@ impl Tree {
         let (parent, _) = path::split(node_path);
         let parent = self.find(parent).expect("built-in parents come first");
         let hashes = self.hasher().node(node_path, Some(b""), &stat);
-        self.attach(parent, NewNode { path: node_path, hashes, data: Some(b""), shared: None, acl, stat });
+        self.attach(
+            parent,
+            NewNode {
+                path: node_path,
+                hashes,
+                data: Some(b""),
+                shared: None,
+                acl,
+                stat,
+            },
+        );
     }
 
     /// Hash of a path, for [`Tree::find_hashed`].
@@ -195,7 +205,10 @@ impl Tree {
             return self.index.find(&self.slab, short_hash(path_hash), node_path, None);
         }
         let here = self.deep_cursor.find(&self.slab, node_path);
-        here.or_else(|| self.index.find(&self.slab, short_hash(path_hash), node_path, Some(&self.deep_cursor)))
+        here.or_else(|| {
+            self.index
+                .find(&self.slab, short_hash(path_hash), node_path, Some(&self.deep_cursor))
+        })
     }
 
     /// Returns the zxid of the last applied transaction, including failed writes.
@@ -266,12 +279,16 @@ impl Tree {
 
     /// Returns all sessions and their timeouts in milliseconds, ordered by id.
     pub fn sessions(&self) -> impl ExactSizeIterator<Item = (SessionId, i32)> {
-        self.sessions.iter().map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
+        self.sessions
+            .iter()
+            .map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
     }
 
     /// Like [`Tree::sessions`], but skips the ids below `first`.
     pub fn sessions_from(&self, first: SessionId) -> impl Iterator<Item = (SessionId, i32)> {
-        self.sessions.range(first.to_i64()..).map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
+        self.sessions
+            .range(first.to_i64()..)
+            .map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
     }
 
     /// Returns whether a session was created by a transaction and has not been closed.
@@ -305,15 +322,20 @@ impl Tree {
 
     /// Returns the slot, owner and path of each ephemeral from slot `first` on. A node never changes its slot.
     pub fn ephemerals_from(&self, first: u32) -> impl Iterator<Item = (u32, SessionId, String)> {
-        core::iter::successors(self.ephemeral_ids.next_from(first), |id| self.ephemeral_ids.next_from(id + 1))
-            .map(|id| (id, SessionId::new(self.slab[id].owner), self.path_of(id)))
+        core::iter::successors(self.ephemeral_ids.next_from(first), |id| {
+            self.ephemeral_ids.next_from(id + 1)
+        })
+        .map(|id| (id, SessionId::new(self.slab[id].owner), self.path_of(id)))
     }
 
     /// Returns the paths of the ephemerals of `session` that start with `prefix` (compared as strings, not by
     /// component).
     pub fn ephemerals_of(&self, session: SessionId, prefix: &str) -> impl Iterator<Item = String> {
         let ids = self.ephemerals.get(&session.to_i64()).map(|own| &own.ids);
-        ids.into_iter().flatten().map(|&id| self.path_of(id)).filter(move |node_path| node_path.starts_with(prefix))
+        ids.into_iter()
+            .flatten()
+            .map(|&id| self.path_of(id))
+            .filter(move |node_path| node_path.starts_with(prefix))
     }
 
     /// Returns the seed of the path hash.
@@ -378,7 +400,10 @@ impl Tree {
 
     /// Undoes [`Tree::attach`]. The node must have no children.
     pub(crate) fn detach(&mut self, id: NodeId, node_path: &str) -> Node {
-        assert!(id != ROOT && self.slab[id].child_count() == 0, "only a leaf can be removed");
+        assert!(
+            id != ROOT && self.slab[id].child_count() == 0,
+            "only a leaf can be removed"
+        );
         self.before_change(id);
         self.digest_subtract(id);
         self.disown(id, node_path);
@@ -394,7 +419,10 @@ impl Tree {
             prev => self.slab[prev].next = next,
         }
         let inner = self.slab[parent].extra_mut();
-        inner.child_count = inner.child_count.checked_sub(1).expect("the parent's child count includes this node");
+        inner.child_count = inner
+            .child_count
+            .checked_sub(1)
+            .expect("the parent's child count includes this node");
         self.pending_counts.count(&mut self.slab, parent, -1);
         self.index.remove(self.slab[id].hash, id);
         let node = self.slab.remove(id);
@@ -409,7 +437,10 @@ impl Tree {
     /// Returns the number of descendants of `id`.
     pub(crate) fn descendants(&self, id: NodeId) -> u32 {
         let uncounted = self.pending_counts.pending_for(&self.slab, id);
-        self.slab[id].descendants().checked_add_signed(uncounted).expect("a descendant count never goes negative")
+        self.slab[id]
+            .descendants()
+            .checked_add_signed(uncounted)
+            .expect("a descendant count never goes negative")
     }
 
     /// Replaces a node's data, leaving the stat to the caller. Computes `content_crc` if it is not given.
@@ -451,7 +482,10 @@ impl Tree {
         self.before_change(id);
         self.digest_subtract(id);
         change(self);
-        debug_assert!(digest.is_none_or(|digest| digest == self.digest_of(id)), "prep predicted another digest");
+        debug_assert!(
+            digest.is_none_or(|digest| digest == self.digest_of(id)),
+            "prep predicted another digest"
+        );
         self.digest = self.digest.wrapping_add(digest.unwrap_or_else(|| self.digest_of(id)));
     }
 
@@ -468,7 +502,9 @@ impl Tree {
         if let Some(node_path) = self.saved.has_views().then(|| self.path_of(id))
             && self.saved.needs(&node_path)
         {
-            let node = self.get(&node_path).map(|node| SavedNode::new(node.stat(), node.data(), node.acl()));
+            let node = self
+                .get(&node_path)
+                .map(|node| SavedNode::new(node.stat(), node.data(), node.acl()));
             self.saved.save(&node_path, node);
         }
     }
@@ -507,7 +543,10 @@ impl Tree {
         match self.options.owners.classify(self.slab[id].owner) {
             Owner::None => {}
             Owner::Session(session) => {
-                let own = self.ephemerals.get_mut(&session).expect("an ephemeral is in its session's set");
+                let own = self
+                    .ephemerals
+                    .get_mut(&session)
+                    .expect("an ephemeral is in its session's set");
                 assert!(own.ids.remove(&id), "an ephemeral is in its session's set");
                 own.weight -= ephemeral_weight(node_path);
                 if own.ids.is_empty() {
@@ -522,12 +561,17 @@ impl Tree {
 
     /// Returns a hasher for this tree.
     pub fn hasher(&self) -> NodeHasher {
-        NodeHasher { seed: self.seed, options: self.options }
+        NodeHasher {
+            seed: self.seed,
+            options: self.options,
+        }
     }
 
     /// Returns the node that prep found for a transaction, unless this tree has another node under its id.
     pub(crate) fn changed_node(&self, hashes: Option<NodeHashes>) -> Option<ChangedNode> {
-        hashes?.changed.filter(|changed| self.slab.get(changed.id).is_some_and(|node| node.hash == changed.hash))
+        hashes?
+            .changed
+            .filter(|changed| self.slab.get(changed.id).is_some_and(|node| node.hash == changed.hash))
     }
 
     /// Returns whether a client that has seen the zxid `seen` has seen a state that is not part of this tree's history.
@@ -554,6 +598,10 @@ pub(crate) fn short_hash(path_hash: u64) -> u32 {
 /// Returns a node's size as Java counts it: the path length in UTF-16 units (equal to characters in a valid path) plus
 /// the data length in bytes.
 pub(crate) fn size_of_node(node_path: &str, data_len: usize) -> u64 {
-    let path_len = if node_path.is_ascii() { node_path.len() } else { node_path.chars().count() };
+    let path_len = if node_path.is_ascii() {
+        node_path.len()
+    } else {
+        node_path.chars().count()
+    };
     (path_len + data_len) as u64
 }

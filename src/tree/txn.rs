@@ -171,7 +171,10 @@ pub struct SetDataTxn {
 impl TxnOp {
     /// Returns an operation of a multi that changes nothing. No member evaluates a check that is in the log.
     pub(crate) fn no_change(path: &str) -> TxnOp {
-        TxnOp::Check { path: path.into(), version: -1 }
+        TxnOp::Check {
+            path: path.into(),
+            version: -1,
+        }
     }
 
     /// Returns the node's path, if the operation concerns a single node.
@@ -234,9 +237,20 @@ mod tests {
         let create = |data: &Bytes| {
             let (kind, acl) = (CreateKind::Create, AclList::open());
             let (path, data) = ("/a".into(), Some(data.clone()));
-            TxnOp::Create(CreateTxn { kind, path, data, acl, ephemeral: false, parent_cversion: 1, ttl: 0 })
+            TxnOp::Create(CreateTxn {
+                kind,
+                path,
+                data,
+                acl,
+                ephemeral: false,
+                parent_cversion: 1,
+                ttl: 0,
+            })
         };
-        let (large, small) = (Bytes::from(alloc::vec![7; LARGE_DATA_BYTES]), Bytes::from_static(b"small"));
+        let (large, small) = (
+            Bytes::from(alloc::vec![7; LARGE_DATA_BYTES]),
+            Bytes::from_static(b"small"),
+        );
         let mut multi = TxnOp::Multi(alloc::vec![create(&large), create(&small)]);
         let before = multi.clone();
         multi.adopt_large_data();

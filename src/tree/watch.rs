@@ -78,10 +78,15 @@ impl WatcherType {
         match self {
             WatcherType::Children => &[(RegistrationList::Child, STANDARD)],
             WatcherType::Data => &[(RegistrationList::Data, STANDARD)],
-            WatcherType::Any => {
-                &[(RegistrationList::Data, ALL), (RegistrationList::Child, ALL), (RegistrationList::Recursive, ALL)]
-            }
-            WatcherType::Persistent => &[(RegistrationList::Data, PERSISTENT), (RegistrationList::Child, PERSISTENT)],
+            WatcherType::Any => &[
+                (RegistrationList::Data, ALL),
+                (RegistrationList::Child, ALL),
+                (RegistrationList::Recursive, ALL),
+            ],
+            WatcherType::Persistent => &[
+                (RegistrationList::Data, PERSISTENT),
+                (RegistrationList::Child, PERSISTENT),
+            ],
             WatcherType::PersistentRecursive => &[(RegistrationList::Recursive, PERSISTENT)],
         }
     }
@@ -144,7 +149,11 @@ pub(crate) struct WatchedPath {
 
 impl Default for WatchedPath {
     fn default() -> WatchedPath {
-        WatchedPath { path: Box::default(), heads: [NONE; LISTS], data_watchers: 0 }
+        WatchedPath {
+            path: Box::default(),
+            heads: [NONE; LISTS],
+            data_watchers: 0,
+        }
     }
 }
 
@@ -277,7 +286,9 @@ impl Watches {
     /// Removes one registration of a closed connection, so that many can be removed in slices. Returns false if it had
     /// none left.
     pub fn remove_one_of(&mut self, watcher: WatcherId) -> bool {
-        let Some(state) = self.watchers.get_mut(watcher.0 as usize) else { return false };
+        let Some(state) = self.watchers.get_mut(watcher.0 as usize) else {
+            return false;
+        };
         let head = state.head;
         if head == NONE {
             state.is_paused = false;
@@ -298,7 +309,9 @@ impl Watches {
 
     /// Returns whether the watcher has any watch.
     pub fn is_watching(&self, watcher: WatcherId) -> bool {
-        self.watchers.get(watcher.0 as usize).is_some_and(|state| state.head != NONE)
+        self.watchers
+            .get(watcher.0 as usize)
+            .is_some_and(|state| state.head != NONE)
     }
 
     /// Returns whether no watch is registered.
@@ -348,9 +361,13 @@ impl Watches {
         }
         let hash = hash::bytes(self.seed, path.as_bytes());
         self.bytes += memory::of_watched_path(path);
-        let at = self.paths.insert(WatchedPath { path: path.into(), ..WatchedPath::default() });
+        let at = self.paths.insert(WatchedPath {
+            path: path.into(),
+            ..WatchedPath::default()
+        });
         let (paths, seed) = (&self.paths, self.seed);
-        self.by_path.insert(hash, at, |other| hash::bytes(seed, paths[other].path.as_bytes()));
+        self.by_path
+            .insert(hash, at, |other| hash::bytes(seed, paths[other].path.as_bytes()));
         at
     }
 
@@ -411,7 +428,9 @@ impl Watches {
 
     fn unregister(&mut self, at: u32) {
         let gone = self.registrations.remove(at);
-        let Registration { path, watcher, list, .. } = gone;
+        let Registration {
+            path, watcher, list, ..
+        } = gone;
         match gone.path_prev {
             NONE => self.paths[path].heads[list as usize] = gone.path_next,
             prev => self.registrations[prev].path_next = gone.path_next,

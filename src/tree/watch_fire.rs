@@ -114,7 +114,12 @@ impl Watches {
         if self.is_empty() {
             return;
         }
-        let trigger = Trigger { audience, kind: EventKind::of(change.kind), path: change.path, acl: change.acl };
+        let trigger = Trigger {
+            audience,
+            kind: EventKind::of(change.kind),
+            path: change.path,
+            acl: change.acl,
+        };
         self.trigger += 1;
         self.fire_list(RegistrationList::Data, trigger, &mut notify);
         self.fire_recursive(trigger, &mut notify);
@@ -126,7 +131,16 @@ impl Watches {
         }
         self.trigger += 1;
         let (kind, path, acl) = (EventKind::ChildrenChanged, change.parent_path(), change.parent_acl);
-        self.fire_list(RegistrationList::Child, Trigger { audience, kind, path, acl }, &mut notify);
+        self.fire_list(
+            RegistrationList::Child,
+            Trigger {
+                audience,
+                kind,
+                path,
+                acl,
+            },
+            &mut notify,
+        );
     }
 
     /// Notifies the watchers of exactly the trigger's path.
@@ -188,7 +202,12 @@ impl Watches {
         if state.last_trigger != self.trigger {
             state.last_trigger = self.trigger;
             let Trigger { kind, path, acl, .. } = trigger;
-            notify(Notification { watcher: WatcherId(watcher), kind, path, acl });
+            notify(Notification {
+                watcher: WatcherId(watcher),
+                kind,
+                path,
+                acl,
+            });
         }
         self.clear_modes(at, STANDARD);
     }

@@ -11,7 +11,9 @@ impl Watches {
 
     /// Returns the most memory that removing the watcher would free. It frees less if other watchers share its paths.
     pub fn memory_bytes_of(&self, watcher: WatcherId) -> u64 {
-        self.watchers.get(watcher.0 as usize).map_or(0, |state| state.bytes + state.withheld_bytes)
+        self.watchers
+            .get(watcher.0 as usize)
+            .map_or(0, |state| state.bytes + state.withheld_bytes)
     }
 
     /// Counts the memory of the events that the caller keeps for a watcher instead of watches, until it is removed.
@@ -22,16 +24,23 @@ impl Watches {
 
     /// Returns whether the watcher has a watch in the data table, or its last one there has fired.
     pub fn is_reported(&self, watcher: WatcherId) -> bool {
-        self.watchers.get(watcher.0 as usize).is_some_and(|state| state.is_reported)
+        self.watchers
+            .get(watcher.0 as usize)
+            .is_some_and(|state| state.is_reported)
     }
 
     /// Returns each slot from `first` on, with its watch if that is in the data table. A watch never changes its slot. A
     /// watcher's recursive watch and its other watches on the same path have separate slots.
     pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<(WatcherId, &str)>)> {
         (first..self.registrations.bound()).map(|at| {
-            let slot =
-                self.registrations.get(at).filter(|slot| slot.modes != 0 && slot.list != RegistrationList::Child);
-            (at, slot.map(|slot| (WatcherId(slot.watcher), &*self.paths[slot.path].path)))
+            let slot = self
+                .registrations
+                .get(at)
+                .filter(|slot| slot.modes != 0 && slot.list != RegistrationList::Child);
+            (
+                at,
+                slot.map(|slot| (WatcherId(slot.watcher), &*self.paths[slot.path].path)),
+            )
         })
     }
 }
@@ -47,7 +56,10 @@ mod tests {
         watches.add(first, "/shared", Watch::Data);
         watches.add(second, "/shared", Watch::Persistent);
         watches.set_withheld_bytes(second, 1000);
-        assert_eq!([first, second].map(|watcher| watches.memory_bytes_of(watcher)), [104, 2 * 104 + 1000]);
+        assert_eq!(
+            [first, second].map(|watcher| watches.memory_bytes_of(watcher)),
+            [104, 2 * 104 + 1000]
+        );
         assert_eq!(watches.memory_bytes(), 3 * 44 + 60 + 1000);
         watches.remove_watcher(second);
         assert_eq!((watches.memory_bytes(), watches.memory_bytes_of(second)), (104, 0));

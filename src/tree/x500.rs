@@ -95,8 +95,13 @@ fn attribute_type(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
 fn is_object_id(text: &str) -> bool {
     let mut numbers = text.split('.');
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-    let small = |part: Option<&str>| part.filter(|part| is_number(part)).map(|part| part.parse().unwrap_or(u64::MAX));
-    let (Some(first), Some(second)) = (small(numbers.next()), small(numbers.next())) else { return false };
+    let small = |part: Option<&str>| {
+        part.filter(|part| is_number(part))
+            .map(|part| part.parse().unwrap_or(u64::MAX))
+    };
+    let (Some(first), Some(second)) = (small(numbers.next()), small(numbers.next())) else {
+        return false;
+    };
     (first == 2 || (first < 2 && second < 40)) && numbers.all(is_number)
 }
 
@@ -116,7 +121,9 @@ fn is_der(der: &[u8]) -> bool {
     if len & 0x80 == 0 {
         return rest.len() == count;
     }
-    let Some((len, value)) = rest.split_at_checked(count) else { return false };
+    let Some((len, value)) = rest.split_at_checked(count) else {
+        return false;
+    };
     (1..=4).contains(&count) && value.len() == len.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte))
 }
 

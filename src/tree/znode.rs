@@ -89,7 +89,10 @@ pub(crate) struct NodeExtra {
     large: Option<Box<Bytes>>,
 }
 
-const _: () = assert!(size_of::<Node>() == 96, "the documented memory use per znode depends on this size");
+const _: () = assert!(
+    size_of::<Node>() == 96,
+    "the documented memory use per znode depends on this size"
+);
 const _: () = assert!(size_of::<NodeExtra>() == 40);
 
 impl Node {
@@ -115,7 +118,10 @@ impl Node {
 
     /// Creates a node that is not yet linked to a parent.
     pub(crate) fn new(name: &str, data: Option<&[u8]>, shared: Option<&Bytes>, stat: &StatPersisted) -> Node {
-        assert!(name.len() <= NAME_LEN as usize, "a name fits in a frame, which is smaller than 256 MiB");
+        assert!(
+            name.len() <= NAME_LEN as usize,
+            "a name fits in a frame, which is smaller than 256 MiB"
+        );
         let mut node = Node::free(NONE);
         node.meta = name.len() as u32 | NULL_DATA;
         // Allocate the block at its final size.
@@ -187,9 +193,9 @@ impl Node {
             return None;
         }
         match &self.extra {
-            Some(inner) if self.meta & LARGE != 0 => {
-                Some(Data::Shared(inner.large.as_ref().expect("the LARGE flag implies large data")))
-            }
+            Some(inner) if self.meta & LARGE != 0 => Some(Data::Shared(
+                inner.large.as_ref().expect("the LARGE flag implies large data"),
+            )),
             _ => Some(Data::Slice(&self.block[self.name_len()..])),
         }
     }

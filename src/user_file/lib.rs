@@ -41,7 +41,10 @@ impl From<EncodingError> for io::Error {
 pub fn read(path: &Path, len_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if File::open(path)?.take(len_max + 1).read_to_end(&mut bytes)? as u64 > len_max {
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("the file is longer than {len_max} bytes")));
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("the file is longer than {len_max} bytes"),
+        ));
     }
     Ok(bytes)
 }

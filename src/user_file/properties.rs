@@ -41,7 +41,10 @@ pub struct ParseError {
 pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, ParseError> {
     let text = decode(bytes);
     let mut properties = Vec::new();
-    let mut lines = NaturalLines { rest: text.trim_start_matches('\u{feff}'), number: 0 };
+    let mut lines = NaturalLines {
+        rest: text.trim_start_matches('\u{feff}'),
+        number: 0,
+    };
     while let Some((line, start)) = lines.next() {
         let start = start.trim_start_matches(is_space);
         if start.is_empty() || start.starts_with(['#', '!']) {
@@ -62,7 +65,10 @@ pub fn without(bytes: &[u8], is_dropped: impl Fn(&str) -> bool) -> Result<Vec<u8
     let converted = utf16(bytes);
     // Map each byte to one character, so that any encoding round-trips. Keys are ASCII.
     let text = latin1(converted.as_ref().map_or(bytes, |text| text.as_bytes()));
-    let mut lines = NaturalLines { rest: text.trim_start_matches("\u{ef}\u{bb}\u{bf}"), number: 0 };
+    let mut lines = NaturalLines {
+        rest: text.trim_start_matches("\u{ef}\u{bb}\u{bf}"),
+        number: 0,
+    };
     let mut kept = String::with_capacity(text.len());
     loop {
         let before = lines.rest;
@@ -85,7 +91,9 @@ fn decode(bytes: &[u8]) -> Cow<'_, str> {
     }
     // Decode each line separately, so that an old Latin-1 comment does not corrupt a UTF-8 path on another line.
     let lines = bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
-    lines.map(|line| str::from_utf8(line).map_or_else(|_| latin1(line), str::to_owned)).collect()
+    lines
+        .map(|line| str::from_utf8(line).map_or_else(|_| latin1(line), str::to_owned))
+        .collect()
 }
 
 fn latin1(bytes: &[u8]) -> String {
@@ -128,7 +136,11 @@ impl<'a> Iterator for NaturalLines<'a> {
         self.number = self.number.saturating_add(1);
         let end = self.rest.find(['\n', '\r']).unwrap_or(self.rest.len());
         let (line, ending) = self.rest.split_at(end);
-        let ending_bytes = if ending.starts_with("\r\n") { 2 } else { usize::from(!ending.is_empty()) };
+        let ending_bytes = if ending.starts_with("\r\n") {
+            2
+        } else {
+            usize::from(!ending.is_empty())
+        };
         self.rest = &ending[ending_bytes..];
         Some((self.number, line))
     }
@@ -165,8 +177,15 @@ fn split(logical: &str, line: u32) -> Result<Property, ParseError> {
     });
     let (key, rest) = logical.split_at(end.unwrap_or(logical.len()));
     let rest = rest.trim_start_matches(is_space);
-    let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(is_space);
-    Ok(Property { key: unescape(key, line)?, value: unescape(value, line)?, line })
+    let value = rest
+        .strip_prefix(['=', ':'])
+        .unwrap_or(rest)
+        .trim_start_matches(is_space);
+    Ok(Property {
+        key: unescape(key, line)?,
+        value: unescape(value, line)?,
+        line,
+    })
 }
 
 fn unescape(text: &str, line: u32) -> Result<String, ParseError> {
@@ -223,7 +242,11 @@ mod tests {
     use super::*;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
-        parse(text.as_bytes()).unwrap().into_iter().map(|property| (property.key, property.value)).collect()
+        parse(text.as_bytes())
+            .unwrap()
+            .into_iter()
+            .map(|property| (property.key, property.value))
+            .collect()
     }
 
     fn pair(text: &str) -> (String, String) {
@@ -238,7 +261,13 @@ mod tests {
 
     #[test]
     fn every_separator_splits() {
-        for text in ["Truth=Beauty", " Truth:Beauty", "Truth\t\t\t:Beauty", "Truth Beauty", "Truth = Beauty"] {
+        for text in [
+            "Truth=Beauty",
+            " Truth:Beauty",
+            "Truth\t\t\t:Beauty",
+            "Truth Beauty",
+            "Truth = Beauty",
+        ] {
             assert_eq!(pair(text), owned("Truth", "Beauty"), "{text:?}");
         }
         assert_eq!(pair("a==b"), owned("a", "=b"));
@@ -257,7 +286,11 @@ mod tests {
         assert_eq!(pair("a=b\\\n# no comment"), owned("a", "b# no comment"));
         assert_eq!(pairs("a=b\\\\\nc=d"), [owned("a", "b\\"), owned("c", "d")]);
         assert_eq!(pair("a=b\\"), owned("a", "b"));
-        assert_eq!(pairs("a=b\\\n\nc=d"), [owned("a", "b"), owned("c", "d")], "an empty line ends a continuation");
+        assert_eq!(
+            pairs("a=b\\\n\nc=d"),
+            [owned("a", "b"), owned("c", "d")],
+            "an empty line ends a continuation"
+        );
     }
 
     /// Regression: each continuation counted all earlier backslashes again, so a file within the size limit took
@@ -286,7 +319,11 @@ mod tests {
 
     #[test]
     fn lines_are_counted_through_continuations_and_every_line_end() {
-        let lines: Vec<u32> = parse(b"a=1\\\n2\r\nb=2\rc=3\n\nd=4").unwrap().iter().map(|p| p.line).collect();
+        let lines: Vec<u32> = parse(b"a=1\\\n2\r\nb=2\rc=3\n\nd=4")
+            .unwrap()
+            .iter()
+            .map(|p| p.line)
+            .collect();
         assert_eq!(lines, [1, 3, 4, 6]);
     }
 
@@ -307,9 +344,16 @@ mod tests {
             for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
                 let mut bytes: Vec<u8> = units.iter().flat_map(|unit| to_bytes(*unit)).collect();
                 assert_eq!(parse(&bytes).unwrap(), parse(text.as_bytes()).unwrap());
-                assert_eq!(without(&bytes, |key| key == "tickTime").unwrap(), "dir=/d\u{e4}\u{1f600}\r\n".as_bytes());
+                assert_eq!(
+                    without(&bytes, |key| key == "tickTime").unwrap(),
+                    "dir=/d\u{e4}\u{1f600}\r\n".as_bytes()
+                );
                 bytes.push(b'x');
-                assert_eq!(parse(&bytes).unwrap().len(), 2, "an incomplete code unit at the end is ignored");
+                assert_eq!(
+                    parse(&bytes).unwrap().len(),
+                    2,
+                    "an incomplete code unit at the end is ignored"
+                );
             }
         }
         assert!(!is_utf16(b"") && !is_utf16(b"a") && !is_utf16(b"\0\0") && !is_utf16(b"a=b"));
@@ -318,8 +362,14 @@ mod tests {
     #[test]
     fn remaining_lines_are_preserved_byte_for_byte() {
         let text = b"# f\xfcr \xc3\xa4\r\ngone=1\ndir=/d\xc3\xa4";
-        assert_eq!(without(text, |key| key == "gone").unwrap(), b"# f\xfcr \xc3\xa4\r\ndir=/d\xc3\xa4");
-        assert_eq!(without(b"\xef\xbb\xbfgone=1\na=1", |key| key == "gone").unwrap(), b"a=1");
+        assert_eq!(
+            without(text, |key| key == "gone").unwrap(),
+            b"# f\xfcr \xc3\xa4\r\ndir=/d\xc3\xa4"
+        );
+        assert_eq!(
+            without(b"\xef\xbb\xbfgone=1\na=1", |key| key == "gone").unwrap(),
+            b"a=1"
+        );
     }
 
     /// Escapes text as `Properties.store` does.
@@ -331,7 +381,11 @@ mod tests {
             '\u{c}' => "\\f".to_owned(),
             ' ' | '=' | ':' | '#' | '!' | '\\' => format!("\\{c}"),
             c if c.is_ascii() => c.to_string(),
-            c => c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect(),
+            c => c
+                .encode_utf16(&mut [0; 2])
+                .iter()
+                .map(|unit| format!("\\u{unit:04x}"))
+                .collect(),
         });
         escaped.collect()
     }

@@ -59,7 +59,11 @@ pub enum ChangeError {
 }
 
 fn voters_advice(found: usize) -> &'static str {
-    if found == 1 { " unless the servers have standaloneEnabled=false" } else { "" }
+    if found == 1 {
+        " unless the servers have standaloneEnabled=false"
+    } else {
+        ""
+    }
 }
 
 /// The error for a malformed entry in `joining`.
@@ -105,7 +109,12 @@ impl MembershipChange<'_> {
             }
             members.extend(joining.members().clone());
         }
-        Ok(EnsembleConfig::new(version, members, Default::default(), Default::default()))
+        Ok(EnsembleConfig::new(
+            version,
+            members,
+            Default::default(),
+            Default::default(),
+        ))
     }
 }
 
@@ -117,7 +126,10 @@ impl MembershipChange<'_> {
 pub fn check_loadable(config: &EnsembleConfig, voters_min: usize) -> Result<(), ChangeError> {
     let found = config.voters().len();
     if found < voters_min {
-        return Err(ChangeError::Voters { found, needed: voters_min });
+        return Err(ChangeError::Voters {
+            found,
+            needed: voters_min,
+        });
     }
     if config.to_text().len() > TEXT_LEN_MAX {
         return Err(ChangeError::Text("a member list of at most 256 KiB"));
@@ -138,13 +150,18 @@ pub fn check_loadable(config: &EnsembleConfig, voters_min: usize) -> Result<(), 
         return Err(ChangeError::Member(*sid, "has a weight above 2^40"));
     }
     if !config.verifier().is_quorum(|_| true) {
-        return Err(ChangeError::Text("groups and weights with which the participants form a quorum"));
+        return Err(ChangeError::Text(
+            "groups and weights with which the participants form a quorum",
+        ));
     }
     Ok(())
 }
 
 fn parts(list: Option<&str>) -> impl Iterator<Item = &str> {
-    list.unwrap_or_default().split(',').map(str::trim).filter(|part| !part.is_empty())
+    list.unwrap_or_default()
+        .split(',')
+        .map(str::trim)
+        .filter(|part| !part.is_empty())
 }
 
 fn parse(text: &str) -> Result<EnsembleConfig, ChangeError> {
@@ -200,7 +217,12 @@ mod tests {
     #[test]
     fn members_are_added_removed_and_replaced() {
         let joining = Some("4=d:1:2;3,server.1=a:1:2:observer;9");
-        let text = apply(MembershipChange { joining, leaving: Some("2, 9"), members: None }).unwrap();
+        let text = apply(MembershipChange {
+            joining,
+            leaving: Some("2, 9"),
+            members: None,
+        })
+        .unwrap();
         let expected = "server.1=a:1:2:observer;0.0.0.0:9\nserver.3=c:1:2:participant;0.0.0.0:3\n\
                         server.4=d:1:2:participant;0.0.0.0:3\nversion=100000007";
         assert_eq!(text, expected);
@@ -209,21 +231,44 @@ mod tests {
     #[test]
     fn a_complete_list_replaces_the_current_one() {
         let members = Some("server.7=x:1:2,server.8=y:1:2\nserver.9=z:1:2\nversion=99");
-        let text = apply(MembershipChange { members, leaving: Some("7"), joining: None }).unwrap();
-        assert!(text.starts_with("server.7=") && text.ends_with("version=100000007"), "{text}");
+        let text = apply(MembershipChange {
+            members,
+            leaving: Some("7"),
+            joining: None,
+        })
+        .unwrap();
+        assert!(
+            text.starts_with("server.7=") && text.ends_with("version=100000007"),
+            "{text}"
+        );
     }
 
     #[test]
     fn invalid_changes_are_rejected() {
-        let joining =
-            |joining| apply(MembershipChange { joining: Some(joining), ..MembershipChange::default() }).unwrap_err();
-        for wrong in ["server.4=d:1:2", "server.4=d:1;3", "nonsense", "group.1=1", "server.4=d:1:2;3 server.5=e:1:2;3"]
-        {
+        let joining = |joining| {
+            apply(MembershipChange {
+                joining: Some(joining),
+                ..MembershipChange::default()
+            })
+            .unwrap_err()
+        };
+        for wrong in [
+            "server.4=d:1:2",
+            "server.4=d:1;3",
+            "nonsense",
+            "group.1=1",
+            "server.4=d:1:2;3 server.5=e:1:2;3",
+        ] {
             assert!(matches!(joining(wrong), ChangeError::Text(_)), "{wrong}");
         }
         assert_eq!(joining("server.4=a:1:9;3"), ChangeError::Address(Sid::new(4)));
-        let leaving =
-            |leaving| apply(MembershipChange { leaving: Some(leaving), ..MembershipChange::default() }).unwrap_err();
+        let leaving = |leaving| {
+            apply(MembershipChange {
+                leaving: Some(leaving),
+                ..MembershipChange::default()
+            })
+            .unwrap_err()
+        };
         assert_eq!(leaving("2,3"), ChangeError::Voters { found: 1, needed: 2 });
         assert!(matches!(leaving("two"), ChangeError::Text(_)));
     }
@@ -232,9 +277,20 @@ mod tests {
     fn a_client_address_conflicts_only_with_a_quorum_or_election_address() {
         let with_client = |client| {
             let joining = format!("server.4=d:1:2;{client},server.5=e:1:2;{client}");
-            apply(MembershipChange { joining: Some(&joining), ..MembershipChange::default() }).map(drop)
+            apply(MembershipChange {
+                joining: Some(&joining),
+                ..MembershipChange::default()
+            })
+            .map(drop)
         };
-        for shared in ["127.0.0.1:12181", "localhost:3", "[::1]:3", "[0:0:0:0:0:0:0:0]:3", "own-pod:3", "10.0.0.1:3"] {
+        for shared in [
+            "127.0.0.1:12181",
+            "localhost:3",
+            "[::1]:3",
+            "[0:0:0:0:0:0:0:0]:3",
+            "own-pod:3",
+            "10.0.0.1:3",
+        ] {
             assert_eq!(with_client(shared), Ok(()), "{shared}");
         }
         for taken in ["a:1", "d:2", "e:1"] {
@@ -246,9 +302,15 @@ mod tests {
     fn groups_are_changed_as_a_whole() {
         let grouped = "server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2";
         let current = EnsembleConfig::parse(grouped).unwrap();
-        let step = MembershipChange { leaving: Some("1"), ..MembershipChange::default() };
+        let step = MembershipChange {
+            leaving: Some("1"),
+            ..MembershipChange::default()
+        };
         assert_eq!(step.apply(&current, 1, 1), Err(ChangeError::Hierarchical));
-        let whole = MembershipChange { members: Some(grouped), ..MembershipChange::default() };
+        let whole = MembershipChange {
+            members: Some(grouped),
+            ..MembershipChange::default()
+        };
         assert!(whole.apply(&current, 1, 1).unwrap().is_hierarchical());
     }
 

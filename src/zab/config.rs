@@ -76,8 +76,11 @@ impl EnsembleConfig {
         members.values_mut().for_each(|member| member.addresses.sort());
         // An empty group has no text form and no weight.
         groups.retain(|_, members| !members.is_empty());
-        let voters: BTreeSet<Sid> =
-            members.iter().filter(|(_, member)| !member.is_observer).map(|(sid, _)| *sid).collect();
+        let voters: BTreeSet<Sid> = members
+            .iter()
+            .filter(|(_, member)| !member.is_observer)
+            .map(|(sid, _)| *sid)
+            .collect();
         let verifier = if groups.is_empty() && weights.is_empty() {
             QuorumVerifier::majority(voters)
         } else {
@@ -86,7 +89,13 @@ impl EnsembleConfig {
             }
             QuorumVerifier::hierarchical(voters, &groups, &weights)
         };
-        EnsembleConfig { version, members, groups, weights, verifier }
+        EnsembleConfig {
+            version,
+            members,
+            groups,
+            weights,
+            verifier,
+        }
     }
 
     /// Parses the text form. An empty text gives version 0 with no members.
@@ -100,9 +109,16 @@ impl EnsembleConfig {
             if line.is_empty() || line.starts_with(['#', '!']) {
                 continue;
             }
-            lines.parse_line(line).map_err(|expected| ConfigTextError { line: number, expected })?;
+            lines
+                .parse_line(line)
+                .map_err(|expected| ConfigTextError { line: number, expected })?;
         }
-        Ok(EnsembleConfig::new(lines.version, lines.members, lines.groups, lines.weights))
+        Ok(EnsembleConfig::new(
+            lines.version,
+            lines.members,
+            lines.groups,
+            lines.weights,
+        ))
     }
 
     /// Formats the text form as Java does: members in sid order, then the version without a trailing newline.
@@ -118,10 +134,18 @@ impl EnsembleConfig {
             write!(out, "server.{}=", sid.to_u64())?;
             for (at, address) in member.addresses.iter().enumerate() {
                 let separator = if at == 0 { "" } else { "|" };
-                let MemberAddress { host, quorum_port, election_port } = address;
+                let MemberAddress {
+                    host,
+                    quorum_port,
+                    election_port,
+                } = address;
                 write!(out, "{separator}{}:{quorum_port}:{election_port}", Host(host))?;
             }
-            out.push_str(if member.is_observer { ":observer" } else { ":participant" });
+            out.push_str(if member.is_observer {
+                ":observer"
+            } else {
+                ":participant"
+            });
             if let Some((host, port)) = &member.client {
                 write!(out, ";{}:{port}", Host(host))?;
             }
@@ -147,7 +171,10 @@ impl EnsembleConfig {
 
     /// Returns a copy with a different version.
     pub fn with_version(&self, version: u64) -> EnsembleConfig {
-        EnsembleConfig { version, ..self.clone() }
+        EnsembleConfig {
+            version,
+            ..self.clone()
+        }
     }
 
     /// Returns whether members, addresses, groups and weights equal those of `other`, ignoring the version.
@@ -182,7 +209,10 @@ impl EnsembleConfig {
 
     /// Returns the observers.
     pub fn observers(&self) -> impl Iterator<Item = Sid> {
-        self.members.iter().filter(|(_, member)| member.is_observer).map(|(sid, _)| *sid)
+        self.members
+            .iter()
+            .filter(|(_, member)| member.is_observer)
+            .map(|(sid, _)| *sid)
     }
 
     /// Returns all members, by sid.
@@ -201,7 +231,11 @@ struct Host<'a>(&'a str);
 
 impl fmt::Display for Host<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.contains(':') { write!(f, "[{}]", self.0) } else { f.write_str(self.0) }
+        if self.0.contains(':') {
+            write!(f, "[{}]", self.0)
+        } else {
+            f.write_str(self.0)
+        }
     }
 }
 
@@ -220,15 +254,19 @@ impl ConfigParser {
         let (key, value) = split(line).ok_or("key=value without a backslash")?;
         if let Some(id) = key.strip_prefix("server.") {
             let sid = sid(id).ok_or("a server id after \"server.\"")?;
-            self.members.insert(sid, member(value).ok_or("host:port:port[:role][;[host:]port]")?);
+            self.members
+                .insert(sid, member(value).ok_or("host:port:port[:role][;[host:]port]")?);
         } else if let Some(id) = key.strip_prefix("group.") {
             self.group(number(id).ok_or("a number after \"group.\"")?, value)?;
         } else if let Some(id) = key.strip_prefix("weight.") {
             let sid = sid(id).ok_or("a server id after \"weight.\"")?;
-            self.weights.insert(sid, number(value).ok_or("a non-negative integer weight")?);
+            self.weights
+                .insert(sid, number(value).ok_or("a non-negative integer weight")?);
         } else if key == "version" {
             let parsed = u64::from_str_radix(value, 16).ok();
-            self.version = parsed.filter(|version| i64::try_from(*version).is_ok()).ok_or("a version in hex")?;
+            self.version = parsed
+                .filter(|version| i64::try_from(*version).is_ok())
+                .ok_or("a version in hex")?;
         } else {
             return Err("server.N, group.N, weight.N or version");
         }
@@ -258,7 +296,12 @@ fn split(line: &str) -> Option<(&str, &str)> {
     let is_space = [' ', '\t', '\u{c}'];
     let (key, rest) = line.split_at(line.find(['=', ':', ' ', '\t', '\u{c}'])?);
     let rest = rest.trim_start_matches(is_space);
-    Some((key, rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(is_space)))
+    Some((
+        key,
+        rest.strip_prefix(['=', ':'])
+            .unwrap_or(rest)
+            .trim_start_matches(is_space),
+    ))
 }
 
 /// Parses a number without a sign that fits in a Java long.
@@ -274,13 +317,19 @@ fn sid(text: &str) -> Option<Sid> {
 }
 
 fn port(text: &str) -> Option<u16> {
-    number(text.trim()).and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0)
+    number(text.trim())
+        .and_then(|port| u16::try_from(port).ok())
+        .filter(|port| *port > 0)
 }
 
 /// Parses the value after `server.N=`.
 fn member(text: &str) -> Option<MemberSpec> {
     let mut parts = text.split(';');
-    let mut member = MemberSpec { addresses: Vec::new(), is_observer: false, client: None };
+    let mut member = MemberSpec {
+        addresses: Vec::new(),
+        is_observer: false,
+        client: None,
+    };
     for text in parts.next()?.split('|') {
         let (address, is_observer) = address(text.trim())?;
         member.is_observer |= is_observer;
@@ -301,7 +350,16 @@ fn address(text: &str) -> Option<(MemberAddress, bool)> {
     let is_observer = role.eq_ignore_ascii_case("observer");
     let is_known = is_observer || role.eq_ignore_ascii_case("participant");
     let is_whole = is_known && parts.next().is_none() && quorum_port != election_port;
-    is_whole.then(|| (MemberAddress { host: host.into(), quorum_port, election_port }, is_observer))
+    is_whole.then(|| {
+        (
+            MemberAddress {
+                host: host.into(),
+                quorum_port,
+                election_port,
+            },
+            is_observer,
+        )
+    })
 }
 
 fn client(text: &str) -> Option<(Box<str>, u16)> {
@@ -354,7 +412,10 @@ mod tests {
         assert_eq!(six.voters().len(), 5);
         assert_eq!(six.observers().collect::<Vec<_>>(), [Sid::new(5)]);
         assert_eq!(six.member(Sid::new(2)).unwrap().addresses[0].election_port, 32032);
-        assert_eq!(six.with_version(0x1_0000_0002).to_text(), SIX.replace("version=0", "version=100000002"));
+        assert_eq!(
+            six.with_version(0x1_0000_0002).to_text(),
+            SIX.replace("version=0", "version=100000002")
+        );
     }
 
     #[test]
@@ -382,7 +443,11 @@ mod tests {
     fn groups_enable_hierarchical_quorums_with_default_weights() {
         let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2:observer\ngroup.7=2:1\nweight.2=3\nversion=0";
         let config = EnsembleConfig::parse(text).unwrap();
-        assert!(config.to_text().ends_with("observer\ngroup.7=1:2\nweight.1=1\nweight.2=3\nversion=0"));
+        assert!(
+            config
+                .to_text()
+                .ends_with("observer\ngroup.7=1:2\nweight.1=1\nweight.2=3\nversion=0")
+        );
         assert!(config.verifier().contains_quorum([Sid::new(2)]));
         assert!(!config.verifier().contains_quorum([Sid::new(1)]));
         assert_eq!(EnsembleConfig::parse(&config.to_text()).unwrap(), config);
@@ -424,7 +489,10 @@ mod tests {
             assert_eq!(error.line, 2, "{line}");
             assert!(error.to_string().contains("line 2"));
         }
-        assert!(EnsembleConfig::parse("group.1=1:2\ngroup.2=2:3").is_err(), "a server can be in only one group");
+        assert!(
+            EnsembleConfig::parse("group.1=1:2\ngroup.2=2:3").is_err(),
+            "a server can be in only one group"
+        );
     }
 
     proptest! {

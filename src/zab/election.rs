@@ -208,7 +208,10 @@ impl Election {
         candidacy: Candidacy,
         settings: ElectionSettings,
     ) -> Election {
-        assert!(settings.settle_ms >= 0 && settings.resend_min_ms > 0, "settings are validated when they are loaded");
+        assert!(
+            settings.settle_ms >= 0 && settings.resend_min_ms > 0,
+            "settings are validated when they are loaded"
+        );
         let config_text = committed.to_text().into();
         let electorate = Electorate::new(committed, last_seen);
         let mut election = Election {
@@ -237,7 +240,10 @@ impl Election {
             non_voter_window_end: Millis::default(),
             result_waiters: BTreeSet::new(),
         };
-        election.current = Vote { leader: sid_to_wire(me), ..election.history_vote(candidacy) };
+        election.current = Vote {
+            leader: sid_to_wire(me),
+            ..election.history_vote(candidacy)
+        };
         election.proposal = election.initial_vote(candidacy);
         election.check();
         election
@@ -289,7 +295,11 @@ impl Election {
         self.note_survivor(from, notification.holds, now, out);
         // Never adopt another ensemble's member list. A member that is restored late does need the list of those
         // restored earlier.
-        let shares_members = if self.epochs.seed().is_some() { !is_unrelated } else { !is_foreign };
+        let shares_members = if self.epochs.seed().is_some() {
+            !is_unrelated
+        } else {
+            !is_foreign
+        };
         if shares_members && self.report_newer_config(notification, out) {
             return;
         }
@@ -328,7 +338,10 @@ impl Election {
         self.decide_if_ready(now, out);
         let Some(running) = &mut self.running else { return };
         if now >= running.resend_at {
-            running.resend_interval_ms = running.resend_interval_ms.saturating_mul(2).min(self.settings.resend_max_ms);
+            running.resend_interval_ms = running
+                .resend_interval_ms
+                .saturating_mul(2)
+                .min(self.settings.resend_max_ms);
             running.resend_at = now.plus(running.resend_interval_ms);
             running.has_resent = true;
             // Java either reconnects or resends. Doing both is harmless, as a queued vote is replaced by the same vote.
@@ -342,7 +355,10 @@ impl Election {
     pub fn next_deadline(&self) -> Option<Millis> {
         let running = self.running.as_ref()?;
         Some(
-            running.decide_at.filter(|_| !self.awaits_voters).map_or(running.resend_at, |at| at.min(running.resend_at)),
+            running
+                .decide_at
+                .filter(|_| !self.awaits_voters)
+                .map_or(running.resend_at, |at| at.min(running.resend_at)),
         )
     }
 
@@ -384,7 +400,12 @@ impl Election {
         self.unreachable.retain(|sid| electorate.is_voter(*sid));
         self.foreign.retain(|sid| electorate.is_voter(*sid));
         self.survivors.retain(|sid, _| electorate.is_voter(*sid));
-        if let Some(candidacy) = self.running.as_ref().filter(|_| changes).map(|running| running.candidacy) {
+        if let Some(candidacy) = self
+            .running
+            .as_ref()
+            .filter(|_| changes)
+            .map(|running| running.candidacy)
+        {
             self.start(candidacy, now, out);
         }
         self.check();
@@ -453,7 +474,11 @@ impl Election {
 
     /// Accepts `leader` without an election, because a reconfiguration designated it.
     pub fn designate(&mut self, leader: Sid, last: Zxid) {
-        self.current = Vote { epoch: -1, zxid: last.to_wire(), leader: sid_to_wire(leader) };
+        self.current = Vote {
+            epoch: -1,
+            zxid: last.to_wire(),
+            leader: sid_to_wire(leader),
+        };
         self.current_round = -1;
         self.outcome = None;
         self.running = None;
@@ -497,18 +522,36 @@ impl Election {
     /// Returns whether this server's role is participant. A server that is in no configuration is a participant whose
     /// vote is not counted.
     fn is_participant(&self) -> bool {
-        self.electorate.committed().member(self.me).is_none_or(|member| !member.is_observer)
+        self.electorate
+            .committed()
+            .member(self.me)
+            .is_none_or(|member| !member.is_observer)
     }
 
     fn history_vote(&self, candidacy: Candidacy) -> Vote {
         let zxid = candidacy.last.map_or(ABSTAINING, Zxid::to_wire);
-        Vote { epoch: candidacy.current_epoch.to_u32().into(), zxid, leader: Vote::NONE.leader }
+        Vote {
+            epoch: candidacy.current_epoch.to_u32().into(),
+            zxid,
+            leader: Vote::NONE.leader,
+        }
     }
 
     fn initial_vote(&self, candidacy: Candidacy) -> Vote {
-        let own_vote = if self.is_participant() { self.history_vote(candidacy) } else { Vote::NONE };
+        let own_vote = if self.is_participant() {
+            self.history_vote(candidacy)
+        } else {
+            Vote::NONE
+        };
         let is_voter = self.electorate.committed().verifier().is_voter(self.me);
-        Vote { leader: if is_voter { sid_to_wire(self.me) } else { Vote::NONE.leader }, ..own_vote }
+        Vote {
+            leader: if is_voter {
+                sid_to_wire(self.me)
+            } else {
+                Vote::NONE.leader
+            },
+            ..own_vote
+        }
     }
 
     fn state_under(&self, leader: Sid) -> PeerState {
@@ -523,11 +566,17 @@ impl Election {
     /// then continues under that configuration or, if the caller rejects it, with the next notification.
     fn report_newer_config(&mut self, notification: &Notification, out: &mut Vec<ElectionAction>) -> bool {
         let takes_config = self.state == PeerState::Looking && self.settings.takes_newer_config;
-        let Some(text) = notification.config.as_ref().filter(|text| takes_config && **text != self.config_text) else {
+        let Some(text) = notification
+            .config
+            .as_ref()
+            .filter(|text| takes_config && **text != self.config_text)
+        else {
             return false;
         };
         // Ignore an unparsable configuration, but still process the rest of the notification.
-        let Ok(config) = EnsembleConfig::parse(text) else { return false };
+        let Ok(config) = EnsembleConfig::parse(text) else {
+            return false;
+        };
         if config.version() <= self.reported_config_version.max(self.electorate.committed().version()) {
             return false;
         }
@@ -572,13 +621,25 @@ impl Election {
             self.running.is_none() || self.state == PeerState::Looking,
             "an election runs only in the looking state"
         );
-        assert!(self.early.len() <= self.electorate.voters().len(), "early notifications are kept only for voters");
-        assert!(self.unreachable.len() <= self.electorate.voters().len(), "only voters are tracked as unreachable");
+        assert!(
+            self.early.len() <= self.electorate.voters().len(),
+            "early notifications are kept only for voters"
+        );
+        assert!(
+            self.unreachable.len() <= self.electorate.voters().len(),
+            "only voters are tracked as unreachable"
+        );
         if let Some(running) = &self.running {
             let is_voter = |sid: &Sid| self.electorate.is_voter(*sid);
-            assert!(running.received.keys().chain(running.established.keys()).all(is_voter), "only voters are counted");
+            assert!(
+                running.received.keys().chain(running.established.keys()).all(is_voter),
+                "only voters are counted"
+            );
             let own = running.received.get(&self.me);
-            assert!(own.is_none_or(|own| *own == self.own_vote()), "our counted vote is the one that we sent");
+            assert!(
+                own.is_none_or(|own| *own == self.own_vote()),
+                "our counted vote is the one that we sent"
+            );
         }
     }
 }

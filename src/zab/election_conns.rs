@@ -83,18 +83,25 @@ pub struct DialTiming {
 impl DialTiming {
     /// Returns the delay after a failure that follows `earlier` others, in ms.
     pub fn delay_ms(&self, earlier: u32) -> i64 {
-        self.retry_min_ms.saturating_mul(1 << earlier.min(16)).min(self.retry_max_ms)
+        self.retry_min_ms
+            .saturating_mul(1 << earlier.min(16))
+            .min(self.retry_max_ms)
     }
 
     /// Returns the delay after `hangups` consecutive connections were accepted and closed without a reply, in ms.
     pub fn hangup_delay_ms(&self, hangups: u32) -> i64 {
-        hangups.checked_sub(HANGUPS_MAX).map_or(0, |earlier| self.delay_ms(earlier))
+        hangups
+            .checked_sub(HANGUPS_MAX)
+            .map_or(0, |earlier| self.delay_ms(earlier))
     }
 }
 
 impl Default for DialTiming {
     fn default() -> DialTiming {
-        DialTiming { retry_min_ms: 50, retry_max_ms: 1000 }
+        DialTiming {
+            retry_min_ms: 50,
+            retry_max_ms: 1000,
+        }
     }
 }
 
@@ -150,7 +157,12 @@ impl ElectionConnManager {
             0 < timing.retry_min_ms && timing.retry_min_ms <= timing.retry_max_ms,
             "settings are validated when they are loaded"
         );
-        ElectionConnManager { me, timing, is_looking: false, peers: BTreeMap::new() }
+        ElectionConnManager {
+            me,
+            timing,
+            is_looking: false,
+            peers: BTreeMap::new(),
+        }
     }
 
     /// Updates the peers. Disconnects servers that are in neither configuration, and dials those that are only in the
@@ -163,10 +175,17 @@ impl ElectionConnManager {
         out: &mut Vec<ElectionConnAction>,
     ) {
         let mut configured = BTreeMap::<Sid, Vec<DialAddress>>::new();
-        for (sid, member) in committed.members().iter().chain(last_seen.iter().flat_map(|config| config.members())) {
+        for (sid, member) in committed
+            .members()
+            .iter()
+            .chain(last_seen.iter().flat_map(|config| config.members()))
+        {
             let addresses = configured.entry(*sid).or_default();
             for address in &member.addresses {
-                let address = DialAddress { host: address.host.clone(), port: address.election_port };
+                let address = DialAddress {
+                    host: address.host.clone(),
+                    port: address.election_port,
+                };
                 if !addresses.contains(&address) {
                     addresses.push(address);
                 }
@@ -175,7 +194,12 @@ impl ElectionConnManager {
         configured.remove(&self.me);
         self.peers.retain(|sid, peer| {
             let stays = peer.is_unknown() || configured.contains_key(sid);
-            out.extend(peer.link.iter().filter(|_| !stays).map(|link| ElectionConnAction::Close { conn: link.conn }));
+            out.extend(
+                peer.link
+                    .iter()
+                    .filter(|_| !stays)
+                    .map(|link| ElectionConnAction::Close { conn: link.conn }),
+            );
             stays
         });
         for (sid, addresses) in configured {
@@ -221,7 +245,10 @@ impl ElectionConnManager {
 
     /// Dials every server of the configuration that has no connection.
     pub fn connect_all(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        let missing = self.peers.iter().filter(|(_, peer)| peer.link.is_none() && !peer.is_unknown());
+        let missing = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.link.is_none() && !peer.is_unknown());
         let missing: Vec<Sid> = missing.map(|(sid, _)| *sid).collect();
         for sid in missing {
             self.ensure_connected(sid, now, out);
@@ -278,7 +305,9 @@ impl ElectionConnManager {
 
     /// Called when the dial to `sid` was refused or timed out.
     pub fn on_dial_failed(&mut self, sid: Sid, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        let Some(peer) = self.peers.get_mut(&sid).filter(|peer| peer.is_dialling) else { return };
+        let Some(peer) = self.peers.get_mut(&sid).filter(|peer| peer.is_dialling) else {
+            return;
+        };
         peer.is_dialling = false;
         if core::mem::take(&mut peer.has_knocked) {
             self.dial(sid, true, out);
@@ -317,7 +346,11 @@ impl ElectionConnManager {
         if sid > me {
             peer.attach(conn, now, out);
         } else {
-            out.extend(peer.link.take().map(|link| ElectionConnAction::Close { conn: link.conn }));
+            out.extend(
+                peer.link
+                    .take()
+                    .map(|link| ElectionConnAction::Close { conn: link.conn }),
+            );
             out.push(ElectionConnAction::Close { conn });
             if peer.is_dialling {
                 peer.has_knocked = true;
@@ -350,7 +383,11 @@ impl ElectionConnManager {
             peer.report_reachable(sid, false, out);
         }
         let is_settled = now >= link.since.plus(SETTLED_AGE_MS);
-        peer.hangups = if link.is_heard || is_settled { 0 } else { peer.hangups.saturating_add(1) };
+        peer.hangups = if link.is_heard || is_settled {
+            0
+        } else {
+            peer.hangups.saturating_add(1)
+        };
         peer.not_before = peer.not_before.max(now.plus(self.timing.hangup_delay_ms(peer.hangups)));
         if self.is_looking && !peer.is_unknown() {
             // The peer may have replaced a young connection with one that we are about to accept. A knock would destroy
@@ -379,8 +416,12 @@ impl ElectionConnManager {
     fn replace_silent(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let mut given_up = Vec::new();
         for (sid, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_unknown()) {
-            let patience_ms = SILENCE_MIN_MS.saturating_mul(1 << peer.silences.min(16)).min(SILENCE_MAX_MS);
-            let Some(link) = peer.link.as_mut().filter(|link| link.is_unanswered) else { continue };
+            let patience_ms = SILENCE_MIN_MS
+                .saturating_mul(1 << peer.silences.min(16))
+                .min(SILENCE_MAX_MS);
+            let Some(link) = peer.link.as_mut().filter(|link| link.is_unanswered) else {
+                continue;
+            };
             let since = *link.silent_since.get_or_insert(now);
             if now.to_i64() - since.to_i64() >= patience_ms {
                 out.push(ElectionConnAction::Close { conn: link.conn });
@@ -404,7 +445,12 @@ impl ElectionConnManager {
     /// Handles timers. Call this at `next_deadline`; extra calls are harmless.
     pub fn on_tick(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let is_due = |peer: &RemoteServer| peer.retries && peer.not_before <= now;
-        let due: Vec<Sid> = self.peers.iter().filter(|(_, peer)| is_due(peer)).map(|(sid, _)| *sid).collect();
+        let due: Vec<Sid> = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| is_due(peer))
+            .map(|(sid, _)| *sid)
+            .collect();
         for sid in due {
             self.ensure_connected(sid, now, out);
         }
@@ -416,7 +462,11 @@ impl ElectionConnManager {
 
     /// Returns when `on_tick` must next be called, if nothing else happens.
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.peers.values().filter(|peer| peer.retries).map(|peer| peer.not_before).min()
+        self.peers
+            .values()
+            .filter(|peer| peer.retries)
+            .map(|peer| peer.not_before)
+            .min()
     }
 
     /// Dials `sid` unless it is connected, either now or when its backoff ends.
@@ -453,10 +503,16 @@ impl ElectionConnManager {
 
     fn check(&self) {
         assert!(!self.peers.contains_key(&self.me), "a server is never its own peer");
-        assert!(self.peers.values().all(|peer| !(peer.retries && peer.is_dialling)), "one dial at a time");
+        assert!(
+            self.peers.values().all(|peer| !(peer.retries && peer.is_dialling)),
+            "one dial at a time"
+        );
         let unsent =
             |peer: &RemoteServer| peer.queued.is_some() && peer.link.as_ref().is_some_and(|link| !link.is_writing);
-        assert!(!self.peers.values().any(unsent), "an idle connection has no queued notification");
+        assert!(
+            !self.peers.values().any(unsent),
+            "an idle connection has no queued notification"
+        );
     }
 }
 

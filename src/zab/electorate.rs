@@ -36,7 +36,12 @@ impl Electorate {
     /// `committed`.
     pub fn new(committed: Arc<EnsembleConfig>, last_seen: Option<Arc<EnsembleConfig>>) -> Electorate {
         let proposed = last_seen.filter(|last_seen| last_seen.version() > committed.version());
-        let mut electorate = Electorate { committed, reader: None, proposed, voters: BTreeSet::new() };
+        let mut electorate = Electorate {
+            committed,
+            reader: None,
+            proposed,
+            voters: BTreeSet::new(),
+        };
         electorate.count_voters();
         electorate
     }
@@ -66,7 +71,11 @@ impl Electorate {
     /// member's log is kept, because the leader did not truncate it and it is part of that history. The older
     /// configuration is then committed. This member may have received it only inside a snapshot.
     pub fn on_new_leader(&mut self, config: Arc<EnsembleConfig>) {
-        if self.proposed.as_ref().is_some_and(|proposed| config.version() < proposed.version()) {
+        if self
+            .proposed
+            .as_ref()
+            .is_some_and(|proposed| config.version() < proposed.version())
+        {
             self.adopt(config);
         } else if self.reader.is_some() && self.versions().1 != Some(config.version()) {
             self.propose(Some(config));
@@ -83,13 +92,17 @@ impl Electorate {
     /// reconfiguration enabled.
     pub fn begin_versions(&mut self, epoch: Epoch) {
         if self.reader.is_some() && self.committed.version() == 0 && self.proposed.is_none() {
-            self.propose(Some(Arc::new(self.committed.with_version(Zxid::new(epoch, 0).to_u64()))));
+            self.propose(Some(Arc::new(
+                self.committed.with_version(Zxid::new(epoch, 0).to_u64()),
+            )));
         }
     }
 
     /// Activates the proposed configuration if the commit of `upto` includes it. Returns whether it did.
     pub fn activate(&mut self, upto: Zxid) -> bool {
-        let Some(config) = self.proposed.take_if(|proposed| proposed.version() <= upto.to_u64()) else { return false };
+        let Some(config) = self.proposed.take_if(|proposed| proposed.version() <= upto.to_u64()) else {
+            return false;
+        };
         self.committed = config;
         self.count_voters();
         true
@@ -108,12 +121,19 @@ impl Electorate {
 
     /// Drops the proposed configuration if its entry comes after `last`.
     pub fn truncate(&mut self, last: Zxid) {
-        self.propose(self.proposed.clone().filter(|proposed| proposed.version() <= last.to_u64()));
+        self.propose(
+            self.proposed
+                .clone()
+                .filter(|proposed| proposed.version() <= last.to_u64()),
+        );
     }
 
     /// Returns the versions of the committed and proposed configurations, which together identify the electorate.
     pub fn versions(&self) -> (u64, Option<u64>) {
-        (self.committed.version(), self.proposed.as_ref().map(|proposed| proposed.version()))
+        (
+            self.committed.version(),
+            self.proposed.as_ref().map(|proposed| proposed.version()),
+        )
     }
 
     /// Returns whether reconfiguration is enabled.
@@ -152,13 +172,19 @@ impl Electorate {
     /// an established leader, which already needed a quorum of both.
     pub fn may_be_quorum(&self, contains: impl Fn(Sid) -> bool) -> bool {
         self.committed.verifier().is_quorum(&contains)
-            || self.proposed.as_ref().is_some_and(|proposed| proposed.verifier().is_quorum(&contains))
+            || self
+                .proposed
+                .as_ref()
+                .is_some_and(|proposed| proposed.verifier().is_quorum(&contains))
     }
 
     /// Returns whether the servers selected by `contains` are a quorum in both configurations.
     pub fn is_quorum(&self, contains: impl Fn(Sid) -> bool) -> bool {
         self.committed.verifier().is_quorum(&contains)
-            && self.proposed.as_ref().is_none_or(|proposed| proposed.verifier().is_quorum(&contains))
+            && self
+                .proposed
+                .as_ref()
+                .is_none_or(|proposed| proposed.verifier().is_quorum(&contains))
     }
 }
 
@@ -171,7 +197,9 @@ mod tests {
     }
 
     fn reader(entry: &[u8]) -> Option<EnsembleConfig> {
-        EnsembleConfig::parse(str::from_utf8(entry).ok()?).ok().filter(|config| config.version() > 0)
+        EnsembleConfig::parse(str::from_utf8(entry).ok()?)
+            .ok()
+            .filter(|config| config.version() > 0)
     }
 
     #[test]
@@ -185,7 +213,10 @@ mod tests {
         electorate.note(b"server.2=b:1:2\nversion=9");
         assert!(electorate.activate(Zxid::from_u64(9)));
         assert!(!electorate.is_voter(Sid::new(1)) && electorate.is_voter(Sid::new(2)));
-        assert!(!electorate.adopt(config("server.1=a:1:2\nversion=7")), "an older configuration is ignored");
+        assert!(
+            !electorate.adopt(config("server.1=a:1:2\nversion=7")),
+            "an older configuration is ignored"
+        );
     }
 
     #[test]
@@ -228,6 +259,9 @@ mod tests {
         assert!(both.is_voter(Sid::new(1)) && both.is_voter(Sid::new(5)));
         let older = config("server.9=z:1:2\nversion=5");
         let one = Electorate::new(committed, Some(older));
-        assert!(quorum(&one, &[1, 2]) && !one.is_voter(Sid::new(9)), "a proposal with the same version is ignored");
+        assert!(
+            quorum(&one, &[1, 2]) && !one.is_voter(Sid::new(9)),
+            "a proposal with the same version is ignored"
+        );
     }
 }

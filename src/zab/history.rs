@@ -35,7 +35,14 @@ impl History {
     /// durable and, after recovery, as applied.
     pub fn new(last: Zxid) -> History {
         let bytes_max = ZabLimits::default().kept_bytes;
-        History { entries: VecDeque::new(), bytes: 0, bytes_max, before: last, durable: last, committed: last }
+        History {
+            entries: VecDeque::new(),
+            bytes: 0,
+            bytes_max,
+            before: last,
+            durable: last,
+            committed: last,
+        }
     }
 
     /// Sets the maximum size of the cache in bytes.
@@ -85,7 +92,11 @@ impl History {
     /// # Panics
     /// If `upto` was not appended.
     pub fn on_durable(&mut self, upto: Zxid) {
-        assert!(upto <= self.last(), "the disk confirmed {upto}, but only {} was appended", self.last());
+        assert!(
+            upto <= self.last(),
+            "the disk confirmed {upto}, but only {} was appended",
+            self.last()
+        );
         self.durable = self.durable.max(upto);
     }
 
@@ -94,7 +105,11 @@ impl History {
     /// # Panics
     /// If `upto` was not appended.
     pub fn commit(&mut self, upto: Zxid) {
-        assert!(upto <= self.last(), "{upto} is committed, but only {} was appended", self.last());
+        assert!(
+            upto <= self.last(),
+            "{upto} is committed, but only {} was appended",
+            self.last()
+        );
         self.committed = self.committed.max(upto);
         self.evict();
     }
@@ -124,7 +139,11 @@ impl History {
         let distance = usize::try_from(self.last().to_u64().saturating_sub(after.to_u64())).unwrap_or(usize::MAX);
         let guess = self.entries.len().saturating_sub(distance);
         let is_right = guess > 0 && self.entries[guess - 1].0 == after;
-        let start = if is_right { guess } else { self.entries.partition_point(|entry| entry.0 <= after) };
+        let start = if is_right {
+            guess
+        } else {
+            self.entries.partition_point(|entry| entry.0 <= after)
+        };
         self.entries.range(start..)
     }
 
@@ -165,7 +184,12 @@ mod tests {
     #[test]
     fn later_entries_are_found_from_any_zxid() {
         let history = filled(5);
-        let after = |counter| history.after(zxid(counter)).map(|entry| entry.0).collect::<alloc::vec::Vec<_>>();
+        let after = |counter| {
+            history
+                .after(zxid(counter))
+                .map(|entry| entry.0)
+                .collect::<alloc::vec::Vec<_>>()
+        };
         assert_eq!(after(3), [zxid(4), zxid(5)]);
         assert_eq!(after(0).len(), 5);
         assert!(after(5).is_empty());
@@ -179,7 +203,10 @@ mod tests {
         history.on_durable(zxid(5));
         history.commit(zxid(2));
         history.truncate(zxid(3));
-        assert_eq!((history.last(), history.durable(), history.committed()), (zxid(3), zxid(3), zxid(2)));
+        assert_eq!(
+            (history.last(), history.durable(), history.committed()),
+            (zxid(3), zxid(3), zxid(2))
+        );
         history.append(Zxid::new(Epoch::new(2), 1), Bytes::new());
         assert_eq!(history.after(zxid(3)).count(), 1);
     }

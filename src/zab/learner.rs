@@ -118,7 +118,17 @@ pub struct LearnerInit {
 impl Learner {
     /// Starts a term and begins connecting to the leader.
     pub fn new(parts: LearnerInit, limits: ZabLimits, now: Millis, out: &mut Outbox) -> Learner {
-        let LearnerInit { me, electorate, leader, link, wants_all, first_counter, is_new, abstains, rest_ms } = parts;
+        let LearnerInit {
+            me,
+            electorate,
+            leader,
+            link,
+            wants_all,
+            first_counter,
+            is_new,
+            abstains,
+            rest_ms,
+        } = parts;
         let retry_at = (rest_ms > 0).then(|| now.plus(rest_ms));
         if retry_at.is_none() {
             out.push(Action::Connect { to: leader, link });
@@ -181,7 +191,10 @@ impl Learner {
 
     /// Returns whether this member has completed a step of joining, for which the leader may still lack a quorum.
     pub(crate) fn awaits_quorum(&self) -> bool {
-        matches!(self.stage, LearnerStage::Greeting | LearnerStage::Promised | LearnerStage::Acked)
+        matches!(
+            self.stage,
+            LearnerStage::Greeting | LearnerStage::Promised | LearnerStage::Acked
+        )
     }
 
     /// Returns whether a handover is in progress, in which this member may become the leader.
@@ -244,7 +257,11 @@ impl Learner {
             LearnerStage::Connecting { tries, .. } if *tries + 1 >= TRIES_MAX => {
                 self.fail("the leader cannot be reached")
             }
-            LearnerStage::Connecting { retry_at, pause_ms, tries } => {
+            LearnerStage::Connecting {
+                retry_at,
+                pause_ms,
+                tries,
+            } => {
                 *tries += 1;
                 *retry_at = Some(now.plus(*pause_ms));
                 *pause_ms = (*pause_ms * 2).min(self.limits.connect_retry_ms);
@@ -300,7 +317,11 @@ impl Learner {
             }
             (
                 LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving,
-                Packet::InformAndActivate { zxid, designated, entry },
+                Packet::InformAndActivate {
+                    zxid,
+                    designated,
+                    entry,
+                },
             ) => {
                 if self.on_proposal(history, zxid, entry, out) {
                     self.on_activated(history, zxid, designated, out);
@@ -324,7 +345,10 @@ impl Learner {
                 self.failure.as_mut().expect("just set").successor = Some(successor);
             }
             (stage, packet) => {
-                let reason = CloseReason::OutOfTurn { packet: packet.name(), stage: stage.name() };
+                let reason = CloseReason::OutOfTurn {
+                    packet: packet.name(),
+                    stage: stage.name(),
+                };
                 self.abort(reason, "the leader sent an unexpected packet", out);
             }
         }
@@ -337,13 +361,23 @@ impl Learner {
             return;
         }
         if epoch < epochs.accepted {
-            return self.abort(CloseReason::OldEpoch, "the leader's epoch is older than the accepted one", out);
+            return self.abort(
+                CloseReason::OldEpoch,
+                "the leader's epoch is older than the accepted one",
+                out,
+            );
         }
         if epoch == epochs.accepted {
             return self.promise(history, None, out);
         }
         self.stage = LearnerStage::Promising;
-        out.push(Action::SaveEpochs { epochs: Epochs { accepted: epoch, ..epochs }, adopt: false });
+        out.push(Action::SaveEpochs {
+            epochs: Epochs {
+                accepted: epoch,
+                ..epochs
+            },
+            adopt: false,
+        });
     }
 
     /// Sends ACKEPOCH. The promised epoch must already be on disk.
@@ -352,9 +386,10 @@ impl Learner {
         let (last, current_epoch) = match history.last() {
             // An intact member's promise may be needed for the quorum. Overstating its history is safe, and the start of a
             // later epoch can be neither truncated nor continued.
-            _ if self.wants_all && !self.abstains && self.leader_is_ringkeeper && current_epoch.is_some() => {
-                (Zxid::new(Epoch::new(self.epoch.to_u32().saturating_add(1)), 0), current_epoch)
-            }
+            _ if self.wants_all && !self.abstains && self.leader_is_ringkeeper && current_epoch.is_some() => (
+                Zxid::new(Epoch::new(self.epoch.to_u32().saturating_add(1)), 0),
+                current_epoch,
+            ),
             _ if self.wants_all => (Zxid::ZERO, None),
             // Sending 0 here would request a snapshot.
             Zxid::ZERO if self.abstains => (Zxid::from_wire(ABSTAINING), current_epoch),
@@ -387,7 +422,10 @@ impl Learner {
                 out.push(Action::ReceiveSnapshot { link: self.link, last });
             }
             packet => {
-                let reason = CloseReason::OutOfTurn { packet: packet.name(), stage: self.stage.name() };
+                let reason = CloseReason::OutOfTurn {
+                    packet: packet.name(),
+                    stage: self.stage.name(),
+                };
                 self.abort(reason, "the leader sent an unexpected packet", out);
             }
         }
@@ -404,7 +442,9 @@ impl Learner {
 
     /// Called when truncation has finished. `kept` is the log's new end, or `None` if truncation failed.
     pub fn on_truncated(&mut self, history: &mut History, kept: Option<Zxid>, now: Millis, out: &mut Outbox) {
-        let LearnerStage::Truncating { last } = self.stage else { unreachable!("no truncation is pending") };
+        let LearnerStage::Truncating { last } = self.stage else {
+            unreachable!("no truncation is pending")
+        };
         self.heard = now;
         self.electorate.truncate(kept.unwrap_or(history.last()));
         match kept {
@@ -417,7 +457,11 @@ impl Learner {
             kept => {
                 history.truncate(kept.unwrap_or(history.last()));
                 Probe::TruncationFails.reach();
-                self.abort(CloseReason::SyncFailed, "the log could not be truncated to match the leader's", out);
+                self.abort(
+                    CloseReason::SyncFailed,
+                    "the log could not be truncated to match the leader's",
+                    out,
+                );
                 self.failure.as_mut().expect("just set").wants_all = true;
             }
         }
@@ -435,7 +479,11 @@ impl Learner {
                 self.electorate.propose(None);
                 self.stage = LearnerStage::Streaming;
             }
-            None => self.abort(CloseReason::SyncFailed, "the leader's snapshot could not be loaded", out),
+            None => self.abort(
+                CloseReason::SyncFailed,
+                "the leader's snapshot could not be loaded",
+                out,
+            ),
         }
     }
 
@@ -448,7 +496,10 @@ impl Learner {
         let begins_epoch = zxid.epoch() > last.epoch() && zxid.counter() == self.first_counter + 1;
         let follows = last.next() == Some(zxid) || begins_epoch;
         if !follows && !self.is_first {
-            let reason = CloseReason::Gap { after: last, found: zxid };
+            let reason = CloseReason::Gap {
+                after: last,
+                found: zxid,
+            };
             self.abort(reason, "the leader's proposals have a gap", out);
             return false;
         }
@@ -475,8 +526,15 @@ impl Learner {
     fn take_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
         if self.stage == LearnerStage::Syncing && history.durable() == history.last() {
             self.stage = LearnerStage::SavingEpoch;
-            let epochs = Epochs { current: self.epoch, origin: self.origin_to_save(epochs.origin), ..epochs };
-            out.push(Action::SaveEpochs { epochs, adopt: self.is_adopting });
+            let epochs = Epochs {
+                current: self.epoch,
+                origin: self.origin_to_save(epochs.origin),
+                ..epochs
+            };
+            out.push(Action::SaveEpochs {
+                epochs,
+                adopt: self.is_adopting,
+            });
         }
     }
 
@@ -488,7 +546,12 @@ impl Learner {
             LearnerStage::SavingEpoch => {
                 self.is_adopting = false;
                 self.stage = LearnerStage::Acked;
-                self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, out);
+                self.send(
+                    Packet::Ack {
+                        zxid: Zxid::new(self.epoch, 0),
+                    },
+                    out,
+                );
             }
             // This save recorded that the ensemble id is decided.
             LearnerStage::Serving => {}
@@ -500,9 +563,18 @@ impl Learner {
         self.stage = LearnerStage::Serving;
         self.heard = now;
         // A quorum has the history that this member was sent, including any configuration in it.
-        self.electorate.activate(history.committed().max(Zxid::new(self.epoch, 0)));
-        self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, out);
-        out.push(Action::Stand(ServingState::Learning { leader: self.leader, link: self.link }));
+        self.electorate
+            .activate(history.committed().max(Zxid::new(self.epoch, 0)));
+        self.send(
+            Packet::Ack {
+                zxid: Zxid::new(self.epoch, 0),
+            },
+            out,
+        );
+        out.push(Action::Stand(ServingState::Learning {
+            leader: self.leader,
+            link: self.link,
+        }));
         out.push(Action::Tell(ZabEvent::Synced { learner: self.me }));
         self.acked = history.committed().min(history.durable());
         self.acknowledge(history, out);
@@ -539,17 +611,31 @@ impl Learner {
             LearnerStage::Connecting { .. } if now >= self.give_up_at => {
                 self.fail("connecting to the leader timed out")
             }
-            LearnerStage::Connecting { retry_at, pause_ms, tries } => {
+            LearnerStage::Connecting {
+                retry_at,
+                pause_ms,
+                tries,
+            } => {
                 if retry_at.is_some_and(|at| now >= at) {
-                    self.stage = LearnerStage::Connecting { retry_at: None, pause_ms, tries };
-                    out.push(Action::Connect { to: self.leader, link: self.link });
+                    self.stage = LearnerStage::Connecting {
+                        retry_at: None,
+                        pause_ms,
+                        tries,
+                    };
+                    out.push(Action::Connect {
+                        to: self.leader,
+                        link: self.link,
+                    });
                 }
             }
             _ if !self.takes_packets() => self.heard = now,
             _ => {
                 let for_ms = now.to_i64() - self.heard.to_i64();
                 if for_ms > self.silence_limit_ms() {
-                    out.push(Action::Close { link: self.link, reason: CloseReason::Silent { for_ms } });
+                    out.push(Action::Close {
+                        link: self.link,
+                        reason: CloseReason::Silent { for_ms },
+                    });
                     self.fail("the leader stopped responding");
                     self.failure.as_mut().expect("just set").is_suspect = true;
                 }
@@ -561,22 +647,36 @@ impl Learner {
         match (self.is_serving(), self.leader_is_ringkeeper) {
             (true, true) => self.limits.suspect_ms,
             (true, false) => self.limits.sync_ms,
-            (false, true) => self.limits.init_ms.min(self.limits.suspect_ms.saturating_mul(SYNC_TIMEOUT_FACTOR)),
+            (false, true) => self
+                .limits
+                .init_ms
+                .min(self.limits.suspect_ms.saturating_mul(SYNC_TIMEOUT_FACTOR)),
             (false, false) => self.limits.init_ms,
         }
     }
 
     fn send(&self, packet: Packet, out: &mut Outbox) {
-        out.push(Action::Send { link: self.link, packet });
+        out.push(Action::Send {
+            link: self.link,
+            packet,
+        });
     }
 
     fn abort(&mut self, reason: CloseReason, why: &'static str, out: &mut Outbox) {
-        out.push(Action::Close { link: self.link, reason });
+        out.push(Action::Close {
+            link: self.link,
+            reason,
+        });
         self.fail(why);
     }
 
     fn fail(&mut self, reason: &'static str) {
-        self.failure.get_or_insert(LearnerExit { reason, is_suspect: false, wants_all: false, successor: None });
+        self.failure.get_or_insert(LearnerExit {
+            reason,
+            is_suspect: false,
+            wants_all: false,
+            successor: None,
+        });
     }
 }
 

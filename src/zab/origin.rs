@@ -59,13 +59,21 @@ impl DataOrigin {
 
     /// Returns the id if it is decided.
     pub const fn decided(self) -> Option<EnsembleId> {
-        if let DataOrigin::Decided(id) = self { Some(id) } else { None }
+        if let DataOrigin::Decided(id) = self {
+            Some(id)
+        } else {
+            None
+        }
     }
 
     /// Downgrades a decided id to tentative, for a term in which no quorum stores it.
     #[must_use]
     pub const fn to_tentative(self) -> DataOrigin {
-        if let DataOrigin::Decided(id) = self { DataOrigin::Tentative(id) } else { self }
+        if let DataOrigin::Decided(id) = self {
+            DataOrigin::Tentative(id)
+        } else {
+            self
+        }
     }
 
     /// Returns whether both ids are decided and differ.
@@ -105,7 +113,12 @@ mod tests {
     fn only_decided_ids_are_foreign_to_each_other() {
         let (one, two) = (EnsembleId::new(1), EnsembleId::new(2));
         assert!(DataOrigin::Decided(one).is_foreign_to(DataOrigin::Decided(two)));
-        for other in [DataOrigin::Unknown, DataOrigin::Founder, DataOrigin::Tentative(two), DataOrigin::Decided(one)] {
+        for other in [
+            DataOrigin::Unknown,
+            DataOrigin::Founder,
+            DataOrigin::Tentative(two),
+            DataOrigin::Decided(one),
+        ] {
             assert!(!DataOrigin::Decided(one).is_foreign_to(other) && !other.is_foreign_to(DataOrigin::Decided(one)));
         }
         assert_eq!(DataOrigin::Decided(one).to_tentative(), DataOrigin::Tentative(one));

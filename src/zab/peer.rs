@@ -126,11 +126,25 @@ pub struct Peer {
 impl Peer {
     /// Creates a member that has just started. It begins an election at the first tick.
     pub fn new(start: PeerInit) -> Peer {
-        let PeerInit { me, config, seen, reader, election, limits, epochs, last, first_counter, new_id, may_begin } =
-            start;
+        let PeerInit {
+            me,
+            config,
+            seen,
+            reader,
+            election,
+            limits,
+            epochs,
+            last,
+            first_counter,
+            new_id,
+            may_begin,
+        } = start;
         let electorate = Electorate::new(config, seen.filter(|_| reader.is_some())).with_reader(reader);
         let (committed, proposed) = (Arc::clone(electorate.committed()), electorate.proposed().cloned());
-        let candidacy = Candidacy { last: Some(last), current_epoch: epochs.current };
+        let candidacy = Candidacy {
+            last: Some(last),
+            current_epoch: epochs.current,
+        };
         let mut election = Election::new(me, committed, proposed, candidacy, election);
         election.set_holds(epochs.holds(last));
         election.set_epochs(epochs);
@@ -201,7 +215,11 @@ impl Peer {
 
     /// Returns the handler of each learner. Empty unless this member leads.
     pub fn handlers(&self) -> impl Iterator<Item = (LinkId, &LearnerHandler)> {
-        let leader = if let PeerMode::Leading(leader) = &self.mode { Some(leader) } else { None };
+        let leader = if let PeerMode::Leading(leader) = &self.mode {
+            Some(leader)
+        } else {
+            None
+        };
         leader.into_iter().flat_map(|leader| leader.handlers())
     }
 
@@ -248,7 +266,10 @@ impl Peer {
                 learner.on_packet(&mut self.history, self.epochs, packet, now, out);
             }
             PeerMode::Learning(learner) if !learner.is_paused() => {
-                out.push(Action::Close { link, reason: CloseReason::TermEnded });
+                out.push(Action::Close {
+                    link,
+                    reason: CloseReason::TermEnded,
+                });
             }
             PeerMode::Learning(_) | PeerMode::Settling | PeerMode::Looking => self.keep_early(link, packet, now, out),
         }
@@ -268,7 +289,10 @@ impl Peer {
     pub fn on_connected(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
         match &mut self.mode {
             PeerMode::Learning(learner) if learner.link() == link => learner.on_connected(self.epochs, now, out),
-            _ => out.push(Action::Close { link, reason: CloseReason::TermEnded }),
+            _ => out.push(Action::Close {
+                link,
+                reason: CloseReason::TermEnded,
+            }),
         }
     }
 
@@ -379,7 +403,9 @@ impl Peer {
     /// # Panics
     /// If this member is not an active leader, or `zxid` is not a later zxid of its epoch.
     pub fn propose(&mut self, zxid: Zxid, entry: Bytes, now: Millis, out: &mut Outbox) {
-        let PeerMode::Leading(leader) = &mut self.mode else { panic!("only a leader proposes") };
+        let PeerMode::Leading(leader) = &mut self.mode else {
+            panic!("only a leader proposes")
+        };
         leader.propose(&mut self.history, zxid, entry, now, out);
         // The next request of this turn must already see a proposed configuration.
         self.sync_electorate(now, out);
@@ -460,7 +486,10 @@ impl Peer {
             PeerMode::Leading(_) if self.must_reload => Some(ZabEvent::Resigns { reason }),
             PeerMode::Learning(learner) if self.must_reload => {
                 self.wants_snapshot |= learner.failure().is_some_and(|failure| failure.wants_all);
-                Some(ZabEvent::LeftLeader { leader: learner.leader(), reason })
+                Some(ZabEvent::LeftLeader {
+                    leader: learner.leader(),
+                    reason,
+                })
             }
             PeerMode::Leading(leader) => {
                 self.handover_backoff.named_at.take_if(|_| leader.is_active());
@@ -473,12 +502,17 @@ impl Peer {
                 if let Some(failure) = failure {
                     self.wants_snapshot = failure.wants_all;
                     suspect = failure.is_suspect.then(|| learner.leader());
-                    successor = failure.successor.filter(|successor| learner.electorate().is_voter(*successor));
+                    successor = failure
+                        .successor
+                        .filter(|successor| learner.electorate().is_voter(*successor));
                     if learner.is_adopting() {
                         self.fetch_backoff.on_failure(learner.leader(), now);
                     }
                 }
-                failure.map(|failure| ZabEvent::LeftLeader { leader: learner.leader(), reason: failure.reason })
+                failure.map(|failure| ZabEvent::LeftLeader {
+                    leader: learner.leader(),
+                    reason: failure.reason,
+                })
             }
             PeerMode::Settling | PeerMode::Looking => None,
         };
@@ -514,7 +548,10 @@ impl Peer {
     fn end_term(&mut self, successor: Option<Sid>, out: &mut Outbox) {
         // If the same input has activated the term, the caller must not begin to serve: it could no longer propose.
         out.retain(|action| {
-            !matches!(action, Action::Stand(ServingState::Leading { .. } | ServingState::Learning { .. }))
+            !matches!(
+                action,
+                Action::Stand(ServingState::Leading { .. } | ServingState::Learning { .. })
+            )
         });
         self.successor = successor;
         self.first_contact.cancel();
@@ -530,11 +567,18 @@ impl Peer {
                 Probe::SnapshotNotAdopted.reach_if(learner.is_adopting());
                 self.must_reload |= learner.is_adopting();
                 keeps_clients &= learner.is_paused();
-                out.push(Action::Close { link: learner.link(), reason: CloseReason::TermEnded });
+                out.push(Action::Close {
+                    link: learner.link(),
+                    reason: CloseReason::TermEnded,
+                });
             }
             PeerMode::Settling | PeerMode::Looking => {}
         }
-        out.push(Action::Stand(if keeps_clients { ServingState::HandingOver } else { ServingState::Idle }));
+        out.push(Action::Stand(if keeps_clients {
+            ServingState::HandingOver
+        } else {
+            ServingState::Idle
+        }));
     }
 
     /// Makes votes report the epoch in which the ensemble is running (ZOOKEEPER-1732), once this member serves.
@@ -572,10 +616,16 @@ impl Peer {
     }
 
     fn check(&self) {
-        assert!(self.epochs.current <= self.epochs.accepted, "an epoch is accepted before it is current");
+        assert!(
+            self.epochs.current <= self.epochs.accepted,
+            "an epoch is accepted before it is current"
+        );
         assert!(self.history.durable() <= self.history.last() && self.history.committed() <= self.history.last());
         if let PeerMode::Leading(leader) = &self.mode {
-            assert!(!leader.is_active() || leader.epoch() == self.epochs.current, "a leader leads in its epoch");
+            assert!(
+                !leader.is_active() || leader.epoch() == self.epochs.current,
+                "a leader leads in its epoch"
+            );
         }
     }
 }

@@ -23,7 +23,10 @@ enum Rule {
     /// More than half of the voters.
     Majority,
     /// More than half of the weight in more than half of the groups. Groups with zero weight are omitted.
-    Hierarchical { groups: Box<[Group]>, weights: BTreeMap<Sid, u64> },
+    Hierarchical {
+        groups: Box<[Group]>,
+        weights: BTreeMap<Sid, u64>,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,7 +39,10 @@ struct Group {
 impl QuorumVerifier {
     /// Creates a verifier that requires more than half of `voters`. Without voters, there is no quorum.
     pub fn majority(voters: BTreeSet<Sid>) -> QuorumVerifier {
-        QuorumVerifier { voters, rule: Rule::Majority }
+        QuorumVerifier {
+            voters,
+            rule: Rule::Majority,
+        }
     }
 
     /// Creates a verifier for weighted groups. A server missing from `weights` has weight 1. Voters outside all groups
@@ -54,7 +60,13 @@ impl QuorumVerifier {
         };
         let groups: Vec<Group> = groups.values().map(group).filter(|group| group.weight > 0).collect();
         let weights = voters.iter().map(weigh).collect();
-        QuorumVerifier { voters, rule: Rule::Hierarchical { groups: groups.into(), weights } }
+        QuorumVerifier {
+            voters,
+            rule: Rule::Hierarchical {
+                groups: groups.into(),
+                weights,
+            },
+        }
     }
 
     /// Returns whether `sids` contains a quorum. Order, duplicates and non-voters are ignored.
@@ -70,7 +82,10 @@ impl QuorumVerifier {
             Rule::Majority => self.voters.iter().filter(|sid| contains(**sid)).count() > self.voters.len() / 2,
             Rule::Hierarchical { groups, .. } => {
                 let won = groups.iter().filter(|group| {
-                    let ours = group.members.iter().filter(|(sid, _)| self.voters.contains(sid) && contains(*sid));
+                    let ours = group
+                        .members
+                        .iter()
+                        .filter(|(sid, _)| self.voters.contains(sid) && contains(*sid));
                     ours.map(|(_, weight)| u128::from(*weight)).sum::<u128>() > group.weight / 2
                 });
                 won.count() > groups.len() / 2
@@ -119,7 +134,11 @@ mod tests {
 
     fn grouped(groups: &[&[u64]], weights: &[(u64, u64)]) -> QuorumVerifier {
         let voters = sids(groups.iter().copied().flatten().copied());
-        let groups = groups.iter().zip(1..).map(|(group, id)| (id, sids(group.iter().copied()))).collect();
+        let groups = groups
+            .iter()
+            .zip(1..)
+            .map(|(group, id)| (id, sids(group.iter().copied())))
+            .collect();
         let weights = weights.iter().map(|(sid, weight)| (Sid::new(*sid), *weight)).collect();
         QuorumVerifier::hierarchical(voters, &groups, &weights)
     }
@@ -129,7 +148,10 @@ mod tests {
         let four = QuorumVerifier::majority(sids(1..=4));
         assert!(!contains(&four, [1, 2]));
         assert!(contains(&four, [1, 2, 4]));
-        assert!(!contains(&QuorumVerifier::majority(sids([])), []), "there is no quorum without voters");
+        assert!(
+            !contains(&QuorumVerifier::majority(sids([])), []),
+            "there is no quorum without voters"
+        );
     }
 
     #[test]
@@ -175,14 +197,20 @@ mod tests {
     fn verifiers() -> impl Strategy<Value = QuorumVerifier> {
         let majority = btree_set(0u64..8, 0..8).prop_map(|voters| QuorumVerifier::majority(sids(voters)));
         // Each sid is in at most one group. Few groups and weights make ties frequent.
-        let hierarchical =
-            (btree_map(0u64..8, 0u64..3, 0..8), btree_map(0u64..8, 0u64..4, 0..8), btree_set(0u64..8, 0..9));
+        let hierarchical = (
+            btree_map(0u64..8, 0u64..3, 0..8),
+            btree_map(0u64..8, 0u64..4, 0..8),
+            btree_set(0u64..8, 0..9),
+        );
         let hierarchical = hierarchical.prop_map(|(homes, weights, voters)| {
             let mut groups = BTreeMap::<u64, BTreeSet<Sid>>::new();
             for (sid, group) in homes {
                 groups.entry(group).or_default().insert(Sid::new(sid));
             }
-            let weights = weights.into_iter().map(|(sid, weight)| (Sid::new(sid), weight)).collect();
+            let weights = weights
+                .into_iter()
+                .map(|(sid, weight)| (Sid::new(sid), weight))
+                .collect();
             QuorumVerifier::hierarchical(sids(voters), &groups, &weights)
         });
         prop_oneof![majority, hierarchical]

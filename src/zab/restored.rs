@@ -49,7 +49,10 @@ const RANDOM_BITS: u32 = 20;
 const RANDOM_MASK: u64 = (1 << RANDOM_BITS) - 1;
 
 /// The vote of a member that was just restored. It beats only empty members, so members with old data never elect it.
-pub(crate) const CANDIDACY: Candidacy = Candidacy { last: Some(Zxid::from_u64(1)), current_epoch: Epoch::new(0) };
+pub(crate) const CANDIDACY: Candidacy = Candidacy {
+    last: Some(Zxid::from_u64(1)),
+    current_epoch: Epoch::new(0),
+};
 
 impl EnsembleId {
     /// Returns whether the ensemble began with a restore or a recovery.
@@ -69,7 +72,8 @@ impl EnsembleId {
 
     /// Returns the seed that this id was made from, if the ensemble began with a restore.
     pub fn seed(self) -> Option<EnsembleId> {
-        self.is_restored().then(|| EnsembleId::new(self.to_u64() & !RANDOM_MASK))
+        self.is_restored()
+            .then(|| EnsembleId::new(self.to_u64() & !RANDOM_MASK))
     }
 
     /// Returns whether this is the id of restored members that have not had a leader yet.
@@ -93,7 +97,11 @@ impl Epochs {
     pub fn restored(last: Zxid, state_hash: u32, used: Epoch) -> Epochs {
         let origin = DataOrigin::Decided(EnsembleId::new_seed(MARK, state_hash));
         let accepted = Epoch::new(last.epoch().to_u32().saturating_add(EPOCH_GAP)).max(used);
-        Epochs { accepted, current: last.epoch(), origin }
+        Epochs {
+            accepted,
+            current: last.epoch(),
+            origin,
+        }
     }
 
     /// Returns the epochs of this member after its recovery as the only survivor. `used` is the latest epoch that its
@@ -101,12 +109,18 @@ impl Epochs {
     #[must_use]
     pub fn recovered(self, used: Epoch, random: u32) -> Epochs {
         let accepted = Epoch::new(self.accepted.max(used).to_u32().saturating_add(SURVIVOR_EPOCH_GAP));
-        Epochs { accepted, origin: DataOrigin::Decided(EnsembleId::new_seed(RECOVERY_MARK, random)), ..self }
+        Epochs {
+            accepted,
+            origin: DataOrigin::Decided(EnsembleId::new_seed(RECOVERY_MARK, random)),
+            ..self
+        }
     }
 
     /// Returns the seed, if this member was restored and has not synchronised with a leader since.
     pub fn seed(&self) -> Option<EnsembleId> {
-        self.origin.decided().filter(|id| id.is_seed() && predates_restore(self.current, self.accepted))
+        self.origin
+            .decided()
+            .filter(|id| id.is_seed() && predates_restore(self.current, self.accepted))
     }
 
     /// Returns whether this member was just restored, and the sender has or votes for data that does not come from that state.

@@ -73,7 +73,11 @@ pub fn decide(learner: Zxid, base: Zxid, history: &History, is_ringkeeper: bool)
         // Counter 0 is a former leader's epoch marker, and does not show where its log ends. A log also cannot be
         // truncated before its first record, because Java would keep that record.
         let is_cut = learner.counter() != 0 && base != Zxid::ZERO;
-        return if is_cut { SyncPlan::Trunc { last: base } } else { SyncPlan::Snap };
+        return if is_cut {
+            SyncPlan::Trunc { last: base }
+        } else {
+            SyncPlan::Snap
+        };
     }
     if learner < history.before() {
         return SyncPlan::LookUp;
@@ -157,27 +161,50 @@ mod tests {
 
     #[test]
     fn uncommitted_proposals_are_truncated_and_resent() {
-        assert_eq!(decide(zxid(2, 2), zxid(2, 1), &history(), false), SyncPlan::Trunc { last: zxid(2, 1) });
+        assert_eq!(
+            decide(zxid(2, 2), zxid(2, 1), &history(), false),
+            SyncPlan::Trunc { last: zxid(2, 1) }
+        );
     }
 
     #[test]
     fn a_ringkeeper_learner_is_truncated_at_the_end_of_an_epoch() {
-        assert_eq!(decide(zxid(1, 6), zxid(2, 2), &history(), true), SyncPlan::Trunc { last: zxid(1, 5) });
+        assert_eq!(
+            decide(zxid(1, 6), zxid(2, 2), &history(), true),
+            SyncPlan::Trunc { last: zxid(1, 5) }
+        );
         let unknown = zxid(0, 9);
-        let located = LogLookup { floor: Some(zxid(0, 0)), next: Some(zxid(1, 1)), is_long: false };
+        let located = LogLookup {
+            floor: Some(zxid(0, 0)),
+            next: Some(zxid(1, 1)),
+            is_long: false,
+        };
         assert_eq!(decide_from_log(unknown, located, true), SyncPlan::Snap);
     }
 
     #[test]
     fn a_disk_lookup_gives_the_same_decisions() {
-        let located = |floor, next| LogLookup { floor, next, is_long: false };
+        let located = |floor, next| LogLookup {
+            floor,
+            next,
+            is_long: false,
+        };
         let found = located(Some(zxid(1, 1)), Some(zxid(1, 2)));
-        assert_eq!(decide_from_log(zxid(1, 1), found, false), SyncPlan::Diff { after: zxid(1, 1) });
+        assert_eq!(
+            decide_from_log(zxid(1, 1), found, false),
+            SyncPlan::Diff { after: zxid(1, 1) }
+        );
         let between = located(Some(zxid(1, 1)), Some(zxid(1, 3)));
-        assert_eq!(decide_from_log(zxid(1, 2), between, false), SyncPlan::Trunc { last: zxid(1, 1) });
+        assert_eq!(
+            decide_from_log(zxid(1, 2), between, false),
+            SyncPlan::Trunc { last: zxid(1, 1) }
+        );
         let across = located(Some(zxid(1, 1)), Some(zxid(2, 1)));
         assert_eq!(decide_from_log(zxid(1, 2), across, false), SyncPlan::Snap);
         assert_eq!(decide_from_log(zxid(1, 1), located(None, None), false), SyncPlan::Snap);
-        assert_eq!(decide_from_log(zxid(1, 1), LogLookup { is_long: true, ..found }, false), SyncPlan::Snap);
+        assert_eq!(
+            decide_from_log(zxid(1, 1), LogLookup { is_long: true, ..found }, false),
+            SyncPlan::Snap
+        );
     }
 }

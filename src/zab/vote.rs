@@ -27,11 +27,19 @@ pub struct Vote {
 
 impl Vote {
     /// The vote that non-voters send.
-    pub const NONE: Vote = Vote { epoch: NOTHING, zxid: NOTHING, leader: NOTHING };
+    pub const NONE: Vote = Vote {
+        epoch: NOTHING,
+        zxid: NOTHING,
+        leader: NOTHING,
+    };
 
     /// Creates a vote for `leader`, whose history ends at `zxid` and whose current epoch is `epoch`.
     pub fn new(leader: Sid, zxid: Zxid, epoch: Epoch) -> Vote {
-        Vote { epoch: epoch.to_u32().into(), zxid: zxid.to_wire(), leader: sid_to_wire(leader) }
+        Vote {
+            epoch: epoch.to_u32().into(),
+            zxid: zxid.to_wire(),
+            leader: sid_to_wire(leader),
+        }
     }
 
     /// Returns the proposed leader, or `None` for an empty vote.
@@ -123,8 +131,20 @@ pub(crate) struct CountedVote {
 
 impl CountedVote {
     pub fn new(notification: &Notification, version: i32) -> CountedVote {
-        let Notification { state, vote, round, is_ringkeeper, .. } = *notification;
-        CountedVote { vote, round, state, version, is_ringkeeper }
+        let Notification {
+            state,
+            vote,
+            round,
+            is_ringkeeper,
+            ..
+        } = *notification;
+        CountedVote {
+            vote,
+            round,
+            state,
+            version,
+            is_ringkeeper,
+        }
     }
 
     /// Returns whether two votes match.
@@ -150,7 +170,13 @@ mod tests {
     }
 
     fn counted(state: PeerState, vote: Vote, round: i64, version: i32) -> CountedVote {
-        CountedVote { vote, round, state, version, is_ringkeeper: false }
+        CountedVote {
+            vote,
+            round,
+            state,
+            version,
+            is_ringkeeper: false,
+        }
     }
 
     #[test]
@@ -162,7 +188,10 @@ mod tests {
 
     #[test]
     fn empty_and_abstaining_votes_lose_to_all_others() {
-        let abstaining = Vote { zxid: ABSTAINING, ..vote(0, 0, 9) };
+        let abstaining = Vote {
+            zxid: ABSTAINING,
+            ..vote(0, 0, 9)
+        };
         assert!(vote(0, 0, 0) > abstaining && abstaining > Vote::NONE);
         assert_eq!((Vote::NONE.leader(), abstaining.leader()), (None, Some(Sid::new(9))));
     }

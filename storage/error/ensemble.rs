@@ -77,7 +77,11 @@ pub struct GenerationError {
 
 impl GenerationError {
     pub(crate) fn at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> GenerationError {
-        move |source| GenerationError { doing, path: path.to_owned(), source }
+        move |source| GenerationError {
+            doing,
+            path: path.to_owned(),
+            source,
+        }
     }
 }
 
@@ -114,7 +118,11 @@ pub enum RegisterError {
 
 impl RegisterError {
     pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> RegisterError {
-        move |source| RegisterError::Io { doing, path: path.to_owned(), source }
+        move |source| RegisterError::Io {
+            doing,
+            path: path.to_owned(),
+            source,
+        }
     }
 }
 

@@ -42,7 +42,10 @@ fn read_snapshot(snapshots: &Snapshots<MemDisk>) -> (u64, Vec<u8>) {
         }
         Ok(bytes)
     });
-    loaded.unwrap().map(|loaded| (loaded.seq, loaded.state)).unwrap_or_default()
+    loaded
+        .unwrap()
+        .map(|loaded| (loaded.seq, loaded.state))
+        .unwrap_or_default()
 }
 
 fn start(disk: &MemDisk) -> Member {
@@ -65,7 +68,13 @@ fn start(disk: &MemDisk) -> Member {
         // A snapshot without a log is an error here too, because the log is created before the switch.
         let opened = Log::open(disk.clone(), options(&dir, false), state.0, visit, |_, _| ()).await;
         let (log, _) = opened.unwrap();
-        Member { register, number, state, log, seen }
+        Member {
+            register,
+            number,
+            state,
+            log,
+            seen,
+        }
     })
 }
 
@@ -80,7 +89,9 @@ async fn switch(disk: &MemDisk, member: Member, seq: u64) -> Result<(), Generati
     let dir = generation_dir(Path::new(BASE), member.number + 1);
     prepare_generation(disk, &dir).await?;
     write_snapshot(disk, &dir, seq, b"the leader's").await;
-    Log::open(disk.clone(), options(&dir, true), seq, |_, _| Ok(()), |_, _| ()).await.unwrap();
+    Log::open(disk.clone(), options(&dir, true), seq, |_, _| Ok(()), |_, _| ())
+        .await
+        .unwrap();
     member.register.save(&[member.number as u8 + 1]).await.unwrap();
     drop(member.log);
     remove_generation(disk, &generation_dir(Path::new(BASE), member.number)).await
@@ -130,7 +141,11 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
             assert!(image.noted == 0, "{}", what(&image));
             olds += 1;
         } else {
-            let upto = if image.noted == 2 { FOREIGN + 2 } else { member.log.last_seq() };
+            let upto = if image.noted == 2 {
+                FOREIGN + 2
+            } else {
+                member.log.last_seq()
+            };
             assert!(is_new(&member, upto) && upto <= FOREIGN + 2, "{}", what(&image));
             news += 1;
         }
@@ -139,7 +154,15 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
             let was_old = is_old(&member);
             image.disk.images(|second| {
                 let member = start(&second.disk);
-                assert!(if was_old { is_old(&member) } else { is_new(&member, FOREIGN) }, "{}", what(&image));
+                assert!(
+                    if was_old {
+                        is_old(&member)
+                    } else {
+                        is_new(&member, FOREIGN)
+                    },
+                    "{}",
+                    what(&image)
+                );
                 twice += 1;
             });
             if was_old {
@@ -157,7 +180,9 @@ fn the_old_state_is_removed_and_other_files_remain() {
     block_on(async {
         for name in ["lock", "cut.0000000000000001.00001000"] {
             let path = Path::new(BASE).join(name);
-            disk.open(&path, crate::disk::OpenMode::Fresh, crate::disk::Strategy::Buffered).await.unwrap();
+            disk.open(&path, crate::disk::OpenMode::Fresh, crate::disk::Strategy::Buffered)
+                .await
+                .unwrap();
         }
     });
     block_on(switch(&disk, start(&disk), FOREIGN)).unwrap();
@@ -183,7 +208,15 @@ fn leftovers_of_an_earlier_attempt_are_not_part_of_the_new_state() {
         let dir = generation_dir(Path::new(BASE), 1);
         prepare_generation(&disk, &dir).await.unwrap();
         write_snapshot(&disk, &dir, FOREIGN + 50, b"of the first try").await;
-        Log::open(disk.clone(), options(&dir, true), FOREIGN + 50, |_, _| Ok(()), |_, _| ()).await.unwrap();
+        Log::open(
+            disk.clone(),
+            options(&dir, true),
+            FOREIGN + 50,
+            |_, _| Ok(()),
+            |_, _| (),
+        )
+        .await
+        .unwrap();
     });
     let disk_before = disk.recorded();
     block_on(switch(&disk, member, FOREIGN)).unwrap();
@@ -191,7 +224,11 @@ fn leftovers_of_an_earlier_attempt_are_not_part_of_the_new_state() {
     disk.images(|image| {
         if image.ops >= disk_before {
             let member = start(&image.disk);
-            assert!(is_old(&member) && image.noted == 0 || is_new(&member, FOREIGN), "{}", what(&image));
+            assert!(
+                is_old(&member) && image.noted == 0 || is_new(&member, FOREIGN),
+                "{}",
+                what(&image)
+            );
         }
     });
 }

@@ -55,13 +55,19 @@ impl SegmentLock {
         let take = || -> io::Result<SegmentLock> {
             let (file, offset) = (file.try_clone()?, offset_for(path)?);
             byte_lock::lock(&file, offset)?;
-            let lock = SegmentLock { file, offset, writes: Cell::new(0) };
+            let lock = SegmentLock {
+                file,
+                offset,
+                writes: Cell::new(0),
+            };
             match byte_lock::oldest(&lock.file, offset)? {
                 Some(Extent::Wider) => Err(io::Error::other("the lock of another program would hide ours")),
                 Some(Extent::Byte) | None => Ok(lock),
             }
         };
-        take().inspect_err(|error| tracing::debug!(path = %path.display(), %error, "cannot lock the segment")).ok()
+        take()
+            .inspect_err(|error| tracing::debug!(path = %path.display(), %error, "cannot lock the segment"))
+            .ok()
     }
 
     /// Runs a write to the locked file. If it is cancelled, the lock lasts until the kernel has released the file.
@@ -94,7 +100,9 @@ pub(super) fn wait_for_writes(base: &Path) {
     let (waiting, ended) = mpsc::channel();
     thread::scope(|scope| {
         // Without this thread, only the log line is missing.
-        let _ = thread::Builder::new().name("lock-wait".to_owned()).spawn_scoped(scope, move || log_wait(base, &ended));
+        let _ = thread::Builder::new()
+            .name("lock-wait".to_owned())
+            .spawn_scoped(scope, move || log_wait(base, &ended));
         for segments in &logs {
             wait_for_log(segments);
         }
@@ -164,12 +172,18 @@ fn segments_in(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn is_segment(path: &Path) -> bool {
-    path.file_name().and_then(|name| segment::index_of(name.to_str()?)).is_some()
+    path.file_name()
+        .and_then(|name| segment::index_of(name.to_str()?))
+        .is_some()
 }
 
 /// Returns the paths in `dir`, or none if it is not a readable directory.
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(dir).into_iter().flatten().map_while(Result::ok).map(|entry| entry.path())
+    fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .map_while(Result::ok)
+        .map(|entry| entry.path())
 }
 
 #[cfg(test)]

@@ -36,7 +36,11 @@ impl<F: DiskFile> Chunk<F> {
     /// `header`.
     pub fn open(active: &Active<F>, header: Option<Header>, room_len: usize) -> Chunk<F> {
         let before = header.map_or(active.tail.len(), |_| BATCHES_AT as usize);
-        let file_offset = if header.is_some() { 0 } else { block_down(active.cursor.offset) };
+        let file_offset = if header.is_some() {
+            0
+        } else {
+            block_down(active.cursor.offset)
+        };
         let needed = before + BATCH_HEADER_LEN + room_len;
         let mut buffer = active.file.buffer(needed.max(BUFFER_LEN).next_multiple_of(BLOCK));
         match header {

@@ -49,7 +49,9 @@ fn records_found_after_a_failed_sync_survive_a_power_failure() {
         let mut seqs = 1..;
         let mut append_batch = || {
             block_on(log.prepare_next()).unwrap();
-            seqs.by_ref().take(12).for_each(|seq| log.append(seq, &payload(seq)).unwrap());
+            seqs.by_ref()
+                .take(12)
+                .for_each(|seq| log.append(seq, &payload(seq)).unwrap());
         };
         for _ in 0..batches {
             append_batch();
@@ -63,7 +65,11 @@ fn records_found_after_a_failed_sync_survive_a_power_failure() {
         disk.clear_faults();
 
         let (log, recovered, _) = open(&disk);
-        assert_eq!(open(&disk.crash()).2, expected(1..=recovered.last_seq), "{batches}, {skip}");
+        assert_eq!(
+            open(&disk.crash()).2,
+            expected(1..=recovered.last_seq),
+            "{batches}, {skip}"
+        );
         let last = recovered.last_seq + 2;
         write(&log, last - 1..=last);
         assert_eq!(open(&disk.crash()).2, expected(1..=last), "{batches}, {skip}");
@@ -103,8 +109,17 @@ fn full_disk_rejects_writes_until_space_is_freed() {
     assert_eq!(refused, AppendError::NoSpace);
     assert!(acked > 50 && !log.has_room());
     assert!(block_on(log.prepare_next()).is_err());
-    assert_eq!(disk.paths().len(), 1, "a failed preparation leaves no file: {:?}", disk.paths());
-    assert_eq!(open(&disk.crash()).2, expected(1..=acked), "nothing acknowledged is lost");
+    assert_eq!(
+        disk.paths().len(),
+        1,
+        "a failed preparation leaves no file: {:?}",
+        disk.paths()
+    );
+    assert_eq!(
+        open(&disk.crash()).2,
+        expected(1..=acked),
+        "nothing acknowledged is lost"
+    );
     disk.set_free(Some(3 * SEGMENT_LEN));
     block_on(log.prepare_next()).unwrap();
     assert!(log.has_room());
@@ -130,7 +145,14 @@ fn has_room_turns_false_before_a_maximum_length_record_is_rejected() {
 
 #[test]
 fn full_disk_is_detected_at_every_step_of_preparing_a_segment() {
-    for call in [Call::Open, Call::Allocate, Call::Write, Call::Sync, Call::Rename, Call::SyncDir] {
+    for call in [
+        Call::Open,
+        Call::Allocate,
+        Call::Write,
+        Call::Sync,
+        Call::Rename,
+        Call::SyncDir,
+    ] {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
         write(&log, 1..=2);

@@ -65,7 +65,12 @@ impl<D: Disk> Log<D> {
         if self.state.borrow().truncations != truncations {
             return Err(ReadError::Truncated);
         }
-        Ok(LogCursor { view, scan: scan?.0, after: seq, truncations })
+        Ok(LogCursor {
+            view,
+            scan: scan?.0,
+            after: seq,
+            truncations,
+        })
     }
 
     /// Finds a seq among the durable records. Reads up to one segment, and the beginning of the next.
@@ -75,11 +80,18 @@ impl<D: Disk> Log<D> {
     pub fn locate(&self, seq: u64) -> Result<Located, ReadError> {
         let mut cursor = self.read_after(seq)?;
         let at_or_below = cursor.scan.at().last_seq;
-        Ok(Located { at_or_below, above: cursor.next()?.map(|(above, _)| above) })
+        Ok(Located {
+            at_or_below,
+            above: cursor.next()?.map(|(above, _)| above),
+        })
     }
 
     pub(super) fn view(&self) -> LogView<D> {
-        LogView { disk: self.disk.clone(), dir: self.options.dir.clone(), state: Rc::clone(&self.state) }
+        LogView {
+            disk: self.disk.clone(),
+            dir: self.options.dir.clone(),
+            state: Rc::clone(&self.state),
+        }
     }
 }
 
@@ -102,7 +114,10 @@ impl<D: Disk> LogCursor<D> {
     ///
     /// # Errors
     /// See [`ReadError`]. Records returned earlier remain valid. A cursor that has failed keeps failing.
-    #[expect(clippy::should_implement_trait, reason = "the item borrows from the cursor, which an iterator cannot do")]
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "the item borrows from the cursor, which an iterator cannot do"
+    )]
     pub fn next(&mut self) -> Result<Option<(u64, &[u8])>, ReadError> {
         self.check()?;
         let found = loop {
@@ -161,7 +176,9 @@ impl<D: Disk> LogCursor<D> {
             self.scan.position = place;
             return Ok(true);
         }
-        let Some(part) = self.view.segment_after(self.scan.segment.index) else { return Ok(false) };
+        let Some(part) = self.view.segment_after(self.scan.segment.index) else {
+            return Ok(false);
+        };
         if self.view.segment(self.scan.segment.index).is_none() {
             return self.skip_purged(wait).await;
         }
@@ -198,26 +215,35 @@ pub(super) struct LogView<D: Disk> {
 
 impl<D: Disk> LogView<D> {
     fn purged(&self) -> ReadError {
-        ReadError::Purged { oldest: self.state.borrow().oldest() }
+        ReadError::Purged {
+            oldest: self.state.borrow().oldest(),
+        }
     }
 
     /// Returns the segment `index` if it has durable data, with its durable end if it may still grow.
     fn segment(&self, index: u64) -> Option<(SegmentInfo, Option<u64>)> {
         let state = self.state.borrow();
-        let part = state.readable().find(|part| part.index == index && index <= state.durable.index)?;
+        let part = state
+            .readable()
+            .find(|part| part.index == index && index <= state.durable.index)?;
         Some((*part, (index == state.durable.index).then_some(state.durable.offset)))
     }
 
     /// Returns the first segment after `index` that has durable data.
     fn segment_after(&self, index: u64) -> Option<SegmentInfo> {
         let state = self.state.borrow();
-        state.readable().find(|part| part.index > index && part.index <= state.durable.index).copied()
+        state
+            .readable()
+            .find(|part| part.index > index && part.index <= state.durable.index)
+            .copied()
     }
 
     /// Returns the last segment that has durable data and starts at or below `seq`.
     fn segment_containing(&self, seq: u64) -> Option<SegmentInfo> {
         let state = self.state.borrow();
-        let found = state.readable().rfind(|part| part.index <= state.durable.index && part.prev_seq <= seq);
+        let found = state
+            .readable()
+            .rfind(|part| part.index <= state.durable.index && part.prev_seq <= seq);
         found.copied()
     }
 }
@@ -281,14 +307,34 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
         let map = match reach.map(&path, wait).await {
             Ok(map) => Arc::new(map),
             Err(_) if reach.segment(part.index).is_none() => return Err(reach.purged()),
-            Err(source) => return Err(ReadError::Io { doing: "map", path, source }),
+            Err(source) => {
+                return Err(ReadError::Io {
+                    doing: "map",
+                    path,
+                    source,
+                });
+            }
         };
         let shared = Arc::clone(&map);
-        let header = reach.access(&path, wait, move || segment::mapped_header(&*shared)).await?;
+        let header = reach
+            .access(&path, wait, move || segment::mapped_header(&*shared))
+            .await?;
         let salt = reach.state.borrow().active.home.salt;
-        let damaged = |reason| ReadError::Damaged { path: path.clone(), offset: 0, reason };
+        let damaged = |reason| ReadError::Damaged {
+            path: path.clone(),
+            offset: 0,
+            reason,
+        };
         let header = match header {
-            HeaderStatus::Header(header) if header.home == (SegmentId { salt, index: part.index }) => header,
+            HeaderStatus::Header(header)
+                if header.home
+                    == (SegmentId {
+                        salt,
+                        index: part.index,
+                    }) =>
+            {
+                header
+            }
             HeaderStatus::Unreadable => return Err(damaged(UNREADABLE)),
             _ => return Err(damaged("the segment header is corrupt")),
         };
@@ -297,15 +343,33 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
         if limit > map.len() as u64 {
             return Err(damaged("the file is shorter than expected"));
         }
-        let place = ScanPosition { at: Cursor::start(&header), batch: None, closed: false };
-        Ok(Scan { segment: part, path, header, map, limit, grows, position: place, pin })
+        let place = ScanPosition {
+            at: Cursor::start(&header),
+            batch: None,
+            closed: false,
+        };
+        Ok(Scan {
+            segment: part,
+            path,
+            header,
+            map,
+            limit,
+            grows,
+            position: place,
+            pin,
+        })
     }
 }
 
 impl<M: DiskMap> Scan<M> {
     /// Returns a scan at the same position that shares the map and the pin.
     fn share(&self) -> Scan<M> {
-        Scan { path: self.path.clone(), map: Arc::clone(&self.map), pin: Arc::clone(&self.pin), ..*self }
+        Scan {
+            path: self.path.clone(),
+            map: Arc::clone(&self.map),
+            pin: Arc::clone(&self.pin),
+            ..*self
+        }
     }
 
     pub(super) fn index(&self) -> u64 {
@@ -348,7 +412,11 @@ impl<M: DiskMap> Scan<M> {
             }
         }
         let whole = self.position.batch.is_none() && self.grows;
-        if whole || self.ended() { Ok(None) } else { Err(self.damaged("the segment ends before its closing batch")) }
+        if whole || self.ended() {
+            Ok(None)
+        } else {
+            Err(self.damaged("the segment ends before its closing batch"))
+        }
     }
 
     /// Reads the header of a batch.
@@ -363,7 +431,12 @@ impl<M: DiskMap> Scan<M> {
         let closes = batch.flags & FLAG_CLOSES != 0;
         self.position.at.offset = begin;
         let end = begin + u64::from(batch.len);
-        self.update_batch(CurrentBatch { left: batch.count, end, end_chain: batch.end_chain, closes })
+        self.update_batch(CurrentBatch {
+            left: batch.count,
+            end,
+            end_chain: batch.end_chain,
+            closes,
+        })
     }
 
     fn record(&mut self, batch: CurrentBatch) -> Result<(u64, Range<usize>), ReadError> {
@@ -376,8 +449,15 @@ impl<M: DiskMap> Scan<M> {
         let begin = at.offset as usize + record::RECORD_HEADER_LEN;
         let (seq, payload) = (found.seq, begin..begin + found.payload.len());
         let offset = at.offset + record::record_len(found.payload.len()) as u64;
-        self.position.at = Cursor { offset, chain: found.chain, last_seq: seq };
-        self.update_batch(CurrentBatch { left: batch.left - 1, ..batch })?;
+        self.position.at = Cursor {
+            offset,
+            chain: found.chain,
+            last_seq: seq,
+        };
+        self.update_batch(CurrentBatch {
+            left: batch.left - 1,
+            ..batch
+        })?;
         Ok((seq, payload))
     }
 
@@ -400,8 +480,17 @@ impl<M: DiskMap> Scan<M> {
     fn must_follow(&self, before: &Scan<M>) -> Result<(), ReadError> {
         let at = before.position.at;
         let found = (before.segment.index, at.offset, at.chain, at.last_seq);
-        let said = (self.header.prev_index(), self.header.prev_end, self.header.link, self.header.prev_seq);
-        if found == said { Ok(()) } else { Err(self.damaged("it does not follow the segment before it")) }
+        let said = (
+            self.header.prev_index(),
+            self.header.prev_end,
+            self.header.link,
+            self.header.prev_seq,
+        );
+        if found == said {
+            Ok(())
+        } else {
+            Err(self.damaged("it does not follow the segment before it"))
+        }
     }
 
     fn damaged(&self, reason: &'static str) -> ReadError {
@@ -409,7 +498,11 @@ impl<M: DiskMap> Scan<M> {
             Some(offset) => (offset, UNREADABLE),
             None => (self.position.at.offset, reason),
         };
-        ReadError::Damaged { path: self.path.clone(), offset, reason }
+        ReadError::Damaged {
+            path: self.path.clone(),
+            offset,
+            reason,
+        }
     }
 }
 

@@ -79,7 +79,10 @@ impl<F: DiskFile> State<F> {
             "the active segment is the last one"
         );
         State {
-            durable: Position { index: active.home.index, offset: active.cursor.offset },
+            durable: Position {
+                index: active.home.index,
+                offset: active.cursor.offset,
+            },
             durable_seq: active.cursor.last_seq,
             active,
             next: None,
@@ -128,7 +131,11 @@ impl<F: DiskFile> State<F> {
         let active = &mut self.active;
         let chunk = self.open.get_or_insert_with(|| Chunk::open(active, None, len));
         chunk.push(seq, parts, len);
-        active.cursor = Cursor { offset: chunk.end(), chain: chunk.chain, last_seq: seq };
+        active.cursor = Cursor {
+            offset: chunk.end(),
+            chain: chunk.chain,
+            last_seq: seq,
+        };
         self.pending_len += len;
         assert!(
             active.cursor.offset + BATCH_HEADER_LEN as u64 <= active.segment_len,
@@ -139,16 +146,37 @@ impl<F: DiskFile> State<F> {
     /// Closes the active segment and continues in the next one. Returns false if there is none.
     pub(super) fn roll(&mut self, segment_len: u64) -> bool {
         let Some(next) = self.next.take() else { return false };
-        assert_eq!(next.index, self.active.home.index + 1, "segment indices are consecutive");
+        assert_eq!(
+            next.index,
+            self.active.home.index + 1,
+            "segment indices are consecutive"
+        );
         if !self.active.closed {
             let mut last = self.open.take().unwrap_or_else(|| Chunk::open(&self.active, None, 0));
             last.flags |= FLAG_CLOSES;
             self.active.cursor.offset = last.end();
             self.sealed.push_back(last);
         }
-        let Cursor { offset: prev_end, chain: link, last_seq: prev_seq } = self.active.cursor;
-        let home = SegmentId { salt: self.active.home.salt, index: next.index };
-        self.begin(next.file, Header { home, segment_len, prev_seq, prev_end, link, cut: 0 });
+        let Cursor {
+            offset: prev_end,
+            chain: link,
+            last_seq: prev_seq,
+        } = self.active.cursor;
+        let home = SegmentId {
+            salt: self.active.home.salt,
+            index: next.index,
+        };
+        self.begin(
+            next.file,
+            Header {
+                home,
+                segment_len,
+                prev_seq,
+                prev_end,
+                link,
+                cut: 0,
+            },
+        );
         true
     }
 
@@ -158,18 +186,50 @@ impl<F: DiskFile> State<F> {
     /// The truncation takes effect when the newly opened batch is durable. Returns the indices of the dropped segments.
     pub(super) fn truncate(&mut self, index: u64, end: Cursor, segment_len: u64) -> Vec<u64> {
         let next = self.next.take().expect("the caller has prepared the next segment");
-        assert_eq!(next.index, self.active.home.index + 1, "segment indices are consecutive");
-        assert!(self.open.is_none() && self.sealed.is_empty(), "nothing is pending during a truncation");
-        assert!(end.last_seq < self.durable_seq, "a truncation removes at least one record");
-        let dead: Vec<u64> = self.segments.iter().map(|part| part.index).filter(|&other| other > index).collect();
+        assert_eq!(
+            next.index,
+            self.active.home.index + 1,
+            "segment indices are consecutive"
+        );
+        assert!(
+            self.open.is_none() && self.sealed.is_empty(),
+            "nothing is pending during a truncation"
+        );
+        assert!(
+            end.last_seq < self.durable_seq,
+            "a truncation removes at least one record"
+        );
+        let dead: Vec<u64> = self
+            .segments
+            .iter()
+            .map(|part| part.index)
+            .filter(|&other| other > index)
+            .collect();
         self.segments.retain(|part| part.index <= index);
         let last = self.segments.back_mut().expect("at least one segment remains");
         assert_eq!(last.index, index, "the truncation point is in a segment of the log");
         last.cut_at = Some(end.offset);
-        let home = SegmentId { salt: self.active.home.salt, index: next.index };
+        let home = SegmentId {
+            salt: self.active.home.salt,
+            index: next.index,
+        };
         let cut = u32::try_from(next.index - index).expect("a disk cannot hold 2^32 segments");
-        let Cursor { offset: prev_end, chain: link, last_seq: prev_seq } = end;
-        self.begin(next.file, Header { home, segment_len, prev_seq, prev_end, link, cut });
+        let Cursor {
+            offset: prev_end,
+            chain: link,
+            last_seq: prev_seq,
+        } = end;
+        self.begin(
+            next.file,
+            Header {
+                home,
+                segment_len,
+                prev_seq,
+                prev_end,
+                link,
+                cut,
+            },
+        );
         self.durable_seq = prev_seq;
         self.truncations += 1;
         dead
@@ -219,7 +279,9 @@ impl<F: DiskFile> State<F> {
 
     /// Returns whether a cursor has this segment mapped.
     pub fn is_pinned(&self, index: u64) -> bool {
-        self.pins.iter().any(|(pinned, pin)| *pinned == index && pin.strong_count() > 0)
+        self.pins
+            .iter()
+            .any(|(pinned, pin)| *pinned == index && pin.strong_count() > 0)
     }
 
     /// Removes a chunk and completes it for writing. Returns it with the number of bytes to write.
@@ -231,7 +293,11 @@ impl<F: DiskFile> State<F> {
         let len = chunk.seal(self.durable);
         self.pending_len -= chunk.records_len();
         if matches!(take, ChunkKind::Open) {
-            assert_eq!(chunk.end(), self.active.cursor.offset, "the open chunk ends where the log does");
+            assert_eq!(
+                chunk.end(),
+                self.active.cursor.offset,
+                "the open chunk ends where the log does"
+            );
             self.active.tail.clear();
             self.active.tail.extend_from_slice(chunk.tail());
         }
@@ -239,8 +305,15 @@ impl<F: DiskFile> State<F> {
     }
 
     pub(super) fn on_durable(&mut self, done: Position, last_seq: u64, has_records: bool) {
-        assert!(done > self.durable, "the durable position must advance: {done:?} after {:?}", self.durable);
-        assert!(last_seq >= self.durable_seq && last_seq <= self.active.cursor.last_seq, "durable <= appended");
+        assert!(
+            done > self.durable,
+            "the durable position must advance: {done:?} after {:?}",
+            self.durable
+        );
+        assert!(
+            last_seq >= self.durable_seq && last_seq <= self.active.cursor.last_seq,
+            "durable <= appended"
+        );
         self.durable = done;
         self.durable_seq = last_seq;
         self.unproven = has_records;

@@ -40,12 +40,23 @@ pub(crate) fn open_from(disk: &MemDisk, from_seq: u64) -> Result<(Log<MemDisk>, 
 
 /// Opens the log with a segment length that may differ from that of the existing segments.
 fn open_with_segment_len(disk: &MemDisk, segment_len: u64, from_seq: u64) -> (Log<MemDisk>, Seen) {
-    let (log, _, seen) = open_with(disk, LogOptions { segment_len, ..options() }, from_seq).unwrap();
+    let (log, _, seen) = open_with(
+        disk,
+        LogOptions {
+            segment_len,
+            ..options()
+        },
+        from_seq,
+    )
+    .unwrap();
     (log, seen)
 }
 
 pub(crate) fn spares(disk: &MemDisk) -> usize {
-    disk.paths().iter().filter(|path| path.to_string_lossy().contains("/spare.")).count()
+    disk.paths()
+        .iter()
+        .filter(|path| path.to_string_lossy().contains("/spare."))
+        .count()
 }
 
 pub(crate) fn open(disk: &MemDisk) -> (Log<MemDisk>, Recovered, Seen) {
@@ -81,7 +92,10 @@ fn synced_records_are_read_back_in_order() {
     drop(log);
     let (log, recovered, seen) = open(&disk);
     assert_eq!(seen, expected(1..=50));
-    assert_eq!((recovered.last_seq, recovered.created, recovered.cut), (50, false, None));
+    assert_eq!(
+        (recovered.last_seq, recovered.created, recovered.cut),
+        (50, false, None)
+    );
     assert_eq!((log.last_seq(), log.durable_seq()), (50, 50));
 }
 
@@ -112,7 +126,11 @@ fn only_records_after_the_snapshot_are_visited() {
     write(&log, 1..=400);
     let (_, recovered, seen) = open_from(&disk, 390).unwrap();
     assert_eq!(seen, expected(391..=400));
-    assert!(recovered.bytes < 2 * SEGMENT_LEN, "segments below the snapshot are not read: {}", recovered.bytes);
+    assert!(
+        recovered.bytes < 2 * SEGMENT_LEN,
+        "segments below the snapshot are not read: {}",
+        recovered.bytes
+    );
 }
 
 #[test]
@@ -157,7 +175,10 @@ fn maximum_length_record_is_accepted_and_a_longer_one_rejected() {
     let (log, ..) = open(&disk);
     block_on(log.prepare_next()).unwrap();
     let longest = vec![9; options().record_len_max];
-    assert_eq!(log.append(1, &[longest.as_slice(), b"x"].concat()), Err(AppendError::TooLong));
+    assert_eq!(
+        log.append(1, &[longest.as_slice(), b"x"].concat()),
+        Err(AppendError::TooLong)
+    );
     log.append(1, &longest).unwrap();
     block_on(log.sync()).unwrap();
     log.append(2, b"").unwrap();
@@ -256,13 +277,22 @@ fn invalid_options_are_rejected_or_clamped() {
     let disk = MemDisk::new();
     let mut wrong = options();
     wrong.segment_len = 5000;
-    let error = block_on(Log::open(disk, wrong, 0, |_, _| Ok(()), |_, _| ())).err().unwrap();
+    let error = block_on(Log::open(disk, wrong, 0, |_, _| Ok(()), |_, _| ()))
+        .err()
+        .unwrap();
     assert!(matches!(error, OpenError::Options { .. }), "{error}");
     let mapped = LogOptions::new("/log", 1).with_segment_len(1);
     assert!(mapped.check().is_ok(), "{mapped:?}");
     assert!(LogOptions::new("/log", 1).with_segment_len(u64::MAX).check().is_ok());
-    let huge = LogOptions { record_len_max: usize::MAX, ..LogOptions::new("/log", 1) }.with_segment_len(0);
-    assert!(huge.check().is_ok() && huge.record_len_max == RECORD_LEN_MAX, "{huge:?}");
+    let huge = LogOptions {
+        record_len_max: usize::MAX,
+        ..LogOptions::new("/log", 1)
+    }
+    .with_segment_len(0);
+    assert!(
+        huge.check().is_ok() && huge.record_len_max == RECORD_LEN_MAX,
+        "{huge:?}"
+    );
 }
 
 #[test]
@@ -332,7 +362,10 @@ fn required_next_segment_of_another_length_is_kept_until_replaced() {
     let (longer, seen) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 0);
     assert_eq!(seen, expected(1..=last_seq));
     write(&longer, last_seq + 1..=200);
-    assert_eq!(open_with_segment_len(&disk.crash(), 2 * SEGMENT_LEN, 0).1, expected(1..=200));
+    assert_eq!(
+        open_with_segment_len(&disk.crash(), 2 * SEGMENT_LEN, 0).1,
+        expected(1..=200)
+    );
 }
 
 #[test]
@@ -367,7 +400,11 @@ fn filling_stops_when_the_segment_is_needed_soon() {
     };
     let whole = operations(0);
     assert_eq!(operations(LONG / 2 - 20_000), whole);
-    assert_eq!(operations(LONG / 2 + 20_000), whole - 15, "only the first of the sixteen slices");
+    assert_eq!(
+        operations(LONG / 2 + 20_000),
+        whole - 15,
+        "only the first of the sixteen slices"
+    );
 }
 
 #[test]

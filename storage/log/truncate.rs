@@ -54,7 +54,10 @@ impl<D: Disk> Log<D> {
         // rare.
         self.sync().await?;
         let Some((index, end)) = self.truncation_point(seq).await? else {
-            return Ok(Truncated { last_seq: self.last_seq(), removed: false });
+            return Ok(Truncated {
+                last_seq: self.last_seq(),
+                removed: false,
+            });
         };
         self.hurry();
         self.prepare_next().await?;
@@ -71,7 +74,10 @@ impl<D: Disk> Log<D> {
             // The next purge retries, and so does the next start.
             tracing::warn!(%error, "cannot remove the truncated log segments");
         }
-        Ok(Truncated { last_seq: end.last_seq, removed: true })
+        Ok(Truncated {
+            last_seq: end.last_seq,
+            removed: true,
+        })
     }
 
     /// Returns the segment that holds the last record at or below `seq`, and the position after that record. Returns
@@ -87,7 +93,11 @@ impl<D: Disk> Log<D> {
         while let Some(index) = self.first_dead() {
             let path = self.segment_path(index);
             let removed = self.disk.remove(&path).await;
-            removed.map_err(|source| PurgeError { doing: "remove", path, source })?;
+            removed.map_err(|source| PurgeError {
+                doing: "remove",
+                path,
+                source,
+            })?;
             self.state.borrow_mut().dead.retain(|&other| other != index);
         }
         Ok(())

@@ -64,7 +64,12 @@ impl Durable {
     /// Returns the state of a disk on which everything is durable.
     pub(super) fn all(dirs: &BTreeSet<PathBuf>, names: &BTreeMap<PathBuf, FileId>, files: &[Vec<u8>]) -> Durable {
         let files = files.iter().cloned().enumerate().collect();
-        Durable { dirs: dirs.clone(), names: names.clone(), files, unsynced: Vec::new() }
+        Durable {
+            dirs: dirs.clone(),
+            names: names.clone(),
+            files,
+            unsynced: Vec::new(),
+        }
     }
 
     pub(super) fn record(&mut self, op: &Op) {
@@ -169,9 +174,13 @@ fn dir_of(op: &Op) -> Option<&Path> {
 /// Returns the possible outcomes of an operation.
 fn fates(op: &Op, torn: bool) -> &'static [Fate] {
     match op {
-        Op::Write { data, .. } if torn && data.len() > SECTOR => {
-            &[Fate::Whole, Fate::Lost, Fate::FirstHalf, Fate::LastHalf, Fate::EverySecond]
-        }
+        Op::Write { data, .. } if torn && data.len() > SECTOR => &[
+            Fate::Whole,
+            Fate::Lost,
+            Fate::FirstHalf,
+            Fate::LastHalf,
+            Fate::EverySecond,
+        ],
         _ => &[Fate::Whole, Fate::Lost],
     }
 }
@@ -180,7 +189,11 @@ fn fates(op: &Op, torn: bool) -> &'static [Fate] {
 fn choices(ops: &[Op]) -> Vec<Vec<Fate>> {
     let size = |torn| ops.iter().map(|op| fates(op, torn).len()).product::<usize>();
     let torn = size(true) <= IMAGES_MAX;
-    assert!(size(torn) <= IMAGES_MAX, "too many operations without a sync: {}", ops.len());
+    assert!(
+        size(torn) <= IMAGES_MAX,
+        "too many operations without a sync: {}",
+        ops.len()
+    );
     let mut all = vec![Vec::new()];
     for op in ops {
         let longer = |choice: Vec<Fate>| {
@@ -205,8 +218,16 @@ impl MemDisk {
             for choice in choices(&durable.unsynced) {
                 let mut image = durable.clone();
                 let unsynced = std::mem::take(&mut image.unsynced);
-                unsynced.iter().zip(&choice).for_each(|(op, &fate)| image.apply(op, fate));
-                look(Image { ops, noted, disk: image.disk(&inner), choice: format!("{choice:?}") });
+                unsynced
+                    .iter()
+                    .zip(&choice)
+                    .for_each(|(op, &fate)| image.apply(op, fate));
+                look(Image {
+                    ops,
+                    noted,
+                    disk: image.disk(&inner),
+                    choice: format!("{choice:?}"),
+                });
             }
             match inner.history.get(ops) {
                 Some(Op::Note(value)) => noted = *value,
@@ -222,7 +243,10 @@ impl MemDisk {
     /// If the disk has a history.
     pub fn visit_durable(&self, mut look: impl FnMut(&Path, &[u8])) {
         let inner = self.inner.borrow();
-        assert!(inner.forgetful, "only a disk without history keeps its durable state current");
+        assert!(
+            inner.forgetful,
+            "only a disk without history keeps its durable state current"
+        );
         for (path, file) in &inner.base.names {
             look(path, inner.base.files.get(file).map_or(&[], Vec::as_slice));
         }
@@ -241,7 +265,9 @@ impl MemDisk {
         let mut random = seed;
         self.crash_with(|count| {
             // Knuth's multiplicative generator; its high bits are good enough to choose among five.
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            random = random
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (random >> 33) as usize % count
         })
     }

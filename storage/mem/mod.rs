@@ -169,7 +169,12 @@ impl MemDisk {
 
     /// After `skip` more calls of this kind, the next `times` fail with `error`.
     pub fn fail(&self, call: Call, skip: usize, times: usize, error: io::ErrorKind) {
-        self.inner.borrow_mut().faults.push(Fault { call, skip, error, times });
+        self.inner.borrow_mut().faults.push(Fault {
+            call,
+            skip,
+            error,
+            times,
+        });
     }
 
     /// Cancels all planned faults.
@@ -277,13 +282,27 @@ impl MemDisk {
         forgetful: bool,
     ) -> MemDisk {
         let base = Durable::all(&dirs, &names, &files);
-        let inner = Inner { dirs, names, files, base, forgetful, ..Inner::default() };
-        MemDisk { inner: Rc::new(RefCell::new(inner)) }
+        let inner = Inner {
+            dirs,
+            names,
+            files,
+            base,
+            forgetful,
+            ..Inner::default()
+        };
+        MemDisk {
+            inner: Rc::new(RefCell::new(inner)),
+        }
     }
 
     fn begin(&self, call: Call) -> io::Result<()> {
         let inner = &mut *self.inner.borrow_mut();
-        for (at, fault) in inner.faults.iter_mut().enumerate().filter(|(_, fault)| fault.call == call) {
+        for (at, fault) in inner
+            .faults
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, fault)| fault.call == call)
+        {
             if fault.skip > 0 {
                 fault.skip -= 1;
                 continue;
@@ -345,7 +364,10 @@ impl Inner {
     }
 
     fn is_used(&self, dir: &Path) -> bool {
-        self.names.keys().chain(&self.dirs).any(|path| path != dir && path.starts_with(dir))
+        self.names
+            .keys()
+            .chain(&self.dirs)
+            .any(|path| path != dir && path.starts_with(dir))
     }
 }
 
@@ -387,8 +409,15 @@ impl Disk for MemDisk {
         let inside = inner.names.iter().filter(|(path, _)| path.parent() == Some(dir));
         Ok(inside
             .map(|(path, &file)| {
-                let name = path.file_name().expect("files have names").to_string_lossy().into_owned();
-                Entry { name, len: inner.files[file].len() as u64 }
+                let name = path
+                    .file_name()
+                    .expect("files have names")
+                    .to_string_lossy()
+                    .into_owned();
+                Entry {
+                    name,
+                    len: inner.files[file].len() as u64,
+                }
             })
             .collect())
     }
@@ -409,11 +438,17 @@ impl Disk for MemDisk {
                 inner.files.push(Vec::new());
                 let file = inner.files.len() - 1;
                 inner.names.insert(path.to_owned(), file);
-                inner.record(Op::Create { file, path: path.to_owned() });
+                inner.record(Op::Create {
+                    file,
+                    path: path.to_owned(),
+                });
                 file
             }
         };
-        Ok(MemFile { disk: self.clone(), file })
+        Ok(MemFile {
+            disk: self.clone(),
+            file,
+        })
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -421,7 +456,11 @@ impl Disk for MemDisk {
         let inner = &mut *self.inner.borrow_mut();
         let file = inner.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         inner.names.insert(to.to_owned(), file);
-        inner.record(Op::Rename { file, from: from.to_owned(), to: to.to_owned() });
+        inner.record(Op::Rename {
+            file,
+            from: from.to_owned(),
+            to: to.to_owned(),
+        });
         Ok(())
     }
 
@@ -458,15 +497,29 @@ impl Disk for MemDisk {
         self.begin(Call::Map)?;
         let inner = self.inner.borrow();
         let file = *inner.names.get(path).ok_or(io::ErrorKind::NotFound)?;
-        let lost = inner.lost.iter().filter(|(other, _)| *other == file).map(|(_, offset)| *offset as usize);
+        let lost = inner
+            .lost
+            .iter()
+            .filter(|(other, _)| *other == file)
+            .map(|(_, offset)| *offset as usize);
         MemMap::new(&inner.files[file], &lost.collect::<Vec<usize>>())
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         let inner = self.inner.borrow();
         match inner.names.get(path) {
-            Some(&file) => Ok(Metadata { is_dir: false, device: 0, inode: file as u64, created: None }),
-            None if inner.dirs.contains(path) => Ok(Metadata { is_dir: true, device: 0, inode: 0, created: None }),
+            Some(&file) => Ok(Metadata {
+                is_dir: false,
+                device: 0,
+                inode: file as u64,
+                created: None,
+            }),
+            None if inner.dirs.contains(path) => Ok(Metadata {
+                is_dir: true,
+                device: 0,
+                inode: 0,
+                created: None,
+            }),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
@@ -474,8 +527,14 @@ impl Disk for MemDisk {
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
         self.metadata(dir)?;
         let inner = self.inner.borrow();
-        let inside = inner.names.keys().chain(&inner.dirs).filter(|path| path.parent() == Some(dir));
-        Ok(inside.filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned())).collect())
+        let inside = inner
+            .names
+            .keys()
+            .chain(&inner.dirs)
+            .filter(|path| path.parent() == Some(dir));
+        Ok(inside
+            .filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()))
+            .collect())
     }
 
     /// Removes the zeros that fill the last block.
@@ -488,7 +547,11 @@ impl Disk for MemDisk {
     /// Overwrites the old text with zeros, because a file here cannot shrink.
     async fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
         let old_len = self.bytes(path).map(|old| old.len());
-        let mode = if old_len.is_some() { OpenMode::Existing } else { OpenMode::Fresh };
+        let mode = if old_len.is_some() {
+            OpenMode::Existing
+        } else {
+            OpenMode::Fresh
+        };
         let file = self.open(path, mode, Strategy::Buffered).await?;
         let mut bytes = text.as_bytes().to_vec();
         bytes.resize(bytes.len().max(old_len.unwrap_or(0)), 0);
@@ -516,15 +579,24 @@ impl DiskFile for MemFile {
     }
 
     async fn write(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
-        assert!(len.is_multiple_of(BLOCK) && offset.is_multiple_of(BLOCK as u64), "writes are whole blocks");
+        assert!(
+            len.is_multiple_of(BLOCK) && offset.is_multiple_of(BLOCK as u64),
+            "writes are whole blocks"
+        );
         self.disk.begin(Call::Write)?;
         self.disk.check_copy_space(self.file, offset, len)?;
         self.disk.grow(self.file, offset + len as u64)?;
         let inner = &mut *self.disk.inner.borrow_mut();
         let at = usize::try_from(offset).expect("the file has grown to this offset");
         inner.files[self.file][at..at + len].copy_from_slice(&buffer[..len]);
-        inner.lost.retain(|(file, lost)| *file != self.file || !(offset..offset + len as u64).contains(lost));
-        inner.record(Op::Write { file: self.file, offset, data: Rc::from(&buffer[..len]) });
+        inner
+            .lost
+            .retain(|(file, lost)| *file != self.file || !(offset..offset + len as u64).contains(lost));
+        inner.record(Op::Write {
+            file: self.file,
+            offset,
+            data: Rc::from(&buffer[..len]),
+        });
         Ok(())
     }
 

@@ -39,7 +39,11 @@ impl MemDisk {
             return None;
         }
         let bytes = inner.free.into_iter().chain(inner.unused_capacity()).min()?;
-        Some(FreeSpace { bytes, total_bytes: inner.capacity.unwrap_or(u64::MAX), is_copied: inner.is_copy_on_write })
+        Some(FreeSpace {
+            bytes,
+            total_bytes: inner.capacity.unwrap_or(u64::MAX),
+            is_copied: inner.is_copy_on_write,
+        })
     }
 
     /// Fails if an overwrite has no free space for its copy.
@@ -47,7 +51,11 @@ impl MemDisk {
         let inner = self.inner.borrow();
         let is_over = offset < inner.files[file].len() as u64;
         let has_room = inner.free.is_none_or(|free| free >= len as u64);
-        if inner.is_copy_on_write && is_over && !has_room { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if inner.is_copy_on_write && is_over && !has_room {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Waits until a write of this length has free space for its copy.

@@ -180,7 +180,9 @@ impl OsFile {
             None => slot.insert(WriteMap::open(&self.path)?),
         };
         let at = usize::try_from(offset).map_err(io::Error::other)?;
-        let target = map.get_mut(at..at + bytes.len()).ok_or_else(|| io::Error::from(io::ErrorKind::WriteZero))?;
+        let target = map
+            .get_mut(at..at + bytes.len())
+            .ok_or_else(|| io::Error::from(io::ErrorKind::WriteZero))?;
         target.copy_from_slice(bytes);
         map.check()
     }
@@ -200,12 +202,20 @@ impl DiskFile for OsFile {
     fn buffer(&self, len: usize) -> OsBuffer {
         let padding = if is_direct(self.strategy) { BLOCK } else { 0 };
         let len = len.next_multiple_of(BLOCK) + padding;
-        let memory = self.spare.borrow_mut().pop().filter(|memory| memory.len() >= len).unwrap_or_else(|| vec![0; len]);
+        let memory = self
+            .spare
+            .borrow_mut()
+            .pop()
+            .filter(|memory| memory.len() >= len)
+            .unwrap_or_else(|| vec![0; len]);
         if !is_direct(self.strategy) {
             return OsBuffer::Heap(memory);
         }
         let start = memory.as_ptr().addr().next_multiple_of(BLOCK) - memory.as_ptr().addr();
-        OsBuffer::Direct(AlignedBuffer { aligned: start..start + memory.len() - padding, memory })
+        OsBuffer::Direct(AlignedBuffer {
+            aligned: start..start + memory.len() - padding,
+            memory,
+        })
     }
 
     async fn write(&self, buffer: OsBuffer, len: usize, offset: u64) -> io::Result<()> {

@@ -47,8 +47,16 @@ impl SpaceTracker {
         }
         let is_copied = self.is_copied.get() || is_copying(found);
         let block_len = u64::try_from(found.f_bsize).unwrap_or(0);
-        let bytes = if self.waiting.get() > 0 { 0 } else { found.f_bavail.saturating_mul(block_len) };
-        Some(FreeSpace { bytes, total_bytes: found.f_blocks.saturating_mul(block_len), is_copied })
+        let bytes = if self.waiting.get() > 0 {
+            0
+        } else {
+            found.f_bavail.saturating_mul(block_len)
+        };
+        Some(FreeSpace {
+            bytes,
+            total_bytes: found.f_blocks.saturating_mul(block_len),
+            is_copied,
+        })
     }
 
     /// Sleeps before a write to `path` is retried. On the first wait of a write, logs an error and stores a guard in
@@ -79,12 +87,17 @@ impl Drop for Waiting<'_> {
 
 /// Returns whether `path`, which need not exist yet, is on a copy-on-write file system.
 pub(super) fn is_copy_on_write(path: &Path) -> bool {
-    path.parent().is_some_and(|dir| statfs(dir).is_ok_and(|found| is_copying(&found)))
+    path.parent()
+        .is_some_and(|dir| statfs(dir).is_ok_and(|found| is_copying(&found)))
 }
 
 /// Returns whether `dir`, which need not exist yet, is on ext4. XFS shares the blocks of a file with its copies.
 pub(super) fn never_shares_blocks(dir: &Path) -> bool {
-    Path::new(".").join(dir).ancestors().find_map(|dir| statfs(dir).ok()).is_some_and(|found| magic(&found) == EXT4)
+    Path::new(".")
+        .join(dir)
+        .ancestors()
+        .find_map(|dir| statfs(dir).ok())
+        .is_some_and(|found| magic(&found) == EXT4)
 }
 
 fn is_copying(found: &StatFs) -> bool {

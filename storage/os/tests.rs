@@ -36,12 +36,19 @@ async fn run(dir: &Path, strategy: Strategy) {
             Ok(())
         };
         let from = if round == 2 { last - 5 } else { 0 };
-        let (log, recovered) =
-            Log::open(OsDisk::new(), options(dir, strategy), from, visit, |_, _| ()).await.expect("open");
+        let (log, recovered) = Log::open(OsDisk::new(), options(dir, strategy), from, visit, |_, _| ())
+            .await
+            .expect("open");
         assert_eq!(recovered.last_seq, last);
-        assert_eq!(seen, (from + 1..=last).map(|seq| (seq, seq as usize * 83 % 9000)).collect::<Vec<_>>());
+        assert_eq!(
+            seen,
+            (from + 1..=last)
+                .map(|seq| (seq, seq as usize * 83 % 9000))
+                .collect::<Vec<_>>()
+        );
         for seq in last + 1..=last + 200 {
-            log.append(seq, &vec![seq as u8; seq as usize * 83 % 9000]).expect("append");
+            log.append(seq, &vec![seq as u8; seq as usize * 83 % 9000])
+                .expect("append");
             if seq % 3 == 0 {
                 assert_eq!(log.sync().await.expect("sync"), seq);
                 log.prepare_next().await.expect("prepare");
@@ -59,7 +66,9 @@ async fn run(dir: &Path, strategy: Strategy) {
 /// log is truncated and continued.
 async fn run_member(dir: &Path, strategy: Strategy) {
     let payload = |seq: u64| vec![seq as u8; seq as usize * 83 % 9000];
-    let (log, _) = Log::open(OsDisk::new(), options(dir, strategy), 0, |_, _| Ok(()), |_, _| ()).await.expect("open");
+    let (log, _) = Log::open(OsDisk::new(), options(dir, strategy), 0, |_, _| Ok(()), |_, _| ())
+        .await
+        .expect("open");
     let write = async |from: u64, to: u64| {
         for seq in from..=to {
             log.prepare_next().await.expect("prepare");
@@ -78,9 +87,16 @@ async fn run_member(dir: &Path, strategy: Strategy) {
         assert_eq!((seq, bytes), (next, payload(next).as_slice()), "{strategy:?}");
         next += 1;
     }
-    assert!((100..300).contains(&next), "the cursor reads to the end of its segment, not beyond: {next}");
+    assert!(
+        (100..300).contains(&next),
+        "the cursor reads to the end of its segment, not beyond: {next}"
+    );
     for seq in 401..=700 {
-        assert_eq!(tail.next().expect("readable"), Some((seq, payload(seq).as_slice())), "{strategy:?}");
+        assert_eq!(
+            tail.next().expect("readable"),
+            Some((seq, payload(seq).as_slice())),
+            "{strategy:?}"
+        );
     }
     assert!(tail.next().expect("readable").is_none());
     assert_eq!(log.truncate_after(555).await.expect("truncate").last_seq, 555);
@@ -88,12 +104,17 @@ async fn run_member(dir: &Path, strategy: Strategy) {
     write(556, 560).await;
     let oldest = log.oldest();
     drop(log);
-    let (log, recovered) =
-        Log::open(OsDisk::new(), options(dir, strategy), oldest, |_, _| Ok(()), |_, _| ()).await.expect("open");
+    let (log, recovered) = Log::open(OsDisk::new(), options(dir, strategy), oldest, |_, _| Ok(()), |_, _| ())
+        .await
+        .expect("open");
     assert_eq!((recovered.last_seq, recovered.records), (560, 560 - oldest));
     let mut cursor = log.read_after(550).expect("a cursor");
     for seq in 551..=560 {
-        assert_eq!(cursor.next().expect("readable"), Some((seq, payload(seq).as_slice())), "{strategy:?}");
+        assert_eq!(
+            cursor.next().expect("readable"),
+            Some((seq, payload(seq).as_slice())),
+            "{strategy:?}"
+        );
     }
 }
 
@@ -107,7 +128,14 @@ fn every_strategy_reads_back_and_truncates() {
 #[test]
 fn records_are_read_in_the_background_across_segments_until_a_truncation() {
     on_each_driver(async |dir| {
-        let opened = Log::open(OsDisk::new(), options(dir, Strategy::Buffered), 0, |_, _| Ok(()), |_, _| ()).await;
+        let opened = Log::open(
+            OsDisk::new(),
+            options(dir, Strategy::Buffered),
+            0,
+            |_, _| Ok(()),
+            |_, _| (),
+        )
+        .await;
         let (log, _) = opened.expect("open");
         let record = |seq: u64| (seq, vec![seq as u8; 1000]);
         let last = 3 * log.options().segment_len / 1000;
@@ -143,13 +171,23 @@ fn register_and_generations_on_real_files() {
         register.save(b"one").await.expect("save");
         register.save(b"two").await.expect("save");
         drop(register);
-        assert_eq!(Register::open(&disk, &path).await.expect("a register").1, Some(b"two".to_vec()));
+        assert_eq!(
+            Register::open(&disk, &path).await.expect("a register").1,
+            Some(b"two".to_vec())
+        );
         let next = generation_dir(dir, 1);
         prepare_generation(&disk, &next).await.expect("make");
-        let made =
-            LogOptions { may_create_after_snapshot: true, dir: next.clone(), ..options(&next, Strategy::Buffered) };
-        Log::open(disk.clone(), made, 9, |_, _| Ok(()), |_, _| ()).await.expect("a log");
-        remove_generation(&disk, dir).await.expect("a directory without a generation is no error");
+        let made = LogOptions {
+            may_create_after_snapshot: true,
+            dir: next.clone(),
+            ..options(&next, Strategy::Buffered)
+        };
+        Log::open(disk.clone(), made, 9, |_, _| Ok(()), |_, _| ())
+            .await
+            .expect("a log");
+        remove_generation(&disk, dir)
+            .await
+            .expect("a directory without a generation is no error");
         assert!(next.exists() && path.exists());
         remove_generation(&disk, &next).await.expect("remove");
         assert!(!next.exists());
@@ -170,7 +208,10 @@ fn every_strategy_keeps_what_it_acknowledged() {
 fn direct_writes_can_overwrite_a_file() {
     on_each_driver(async |dir| {
         for open in [OpenMode::Fresh, OpenMode::Existing] {
-            let file = OsDisk::new().open(&dir.join("file"), open, Strategy::Direct).await.unwrap();
+            let file = OsDisk::new()
+                .open(&dir.join("file"), open, Strategy::Direct)
+                .await
+                .unwrap();
             write_zeros(&file, 0, BLOCK as u64).await.unwrap();
             file.sync().await.unwrap();
             assert_eq!(fs::read(dir.join("file")).unwrap(), [0; BLOCK]);
@@ -182,8 +223,9 @@ fn direct_writes_can_overwrite_a_file() {
 fn strategy_may_change_between_starts() {
     on_each_driver(async |dir| {
         for (at, strategy) in Strategy::ALL.into_iter().cycle().take(9).enumerate() {
-            let (log, recovered) =
-                Log::open(OsDisk::new(), options(dir, strategy), 0, |_, _| Ok(()), |_, _| ()).await.unwrap();
+            let (log, recovered) = Log::open(OsDisk::new(), options(dir, strategy), 0, |_, _| Ok(()), |_, _| ())
+                .await
+                .unwrap();
             assert_eq!(recovered.last_seq, at as u64);
             log.append(at as u64 + 1, b"payload").unwrap();
             log.sync_by([Wait::Async, Wait::Blocking][at % 2]).await.unwrap();
@@ -212,7 +254,10 @@ fn snapshot_is_written_and_read_with_real_files() {
 #[test]
 fn a_buffer_is_reused_unless_it_is_very_large() {
     on_each_driver(async |dir| {
-        let file = OsDisk::new().open(&dir.join("file"), OpenMode::Fresh, Strategy::Buffered).await.unwrap();
+        let file = OsDisk::new()
+            .open(&dir.join("file"), OpenMode::Fresh, Strategy::Buffered)
+            .await
+            .unwrap();
         for (len, next_len) in [(1 << 20, 1 << 20), (8 << 20, BLOCK)] {
             file.write(file.buffer(len), BLOCK, 0).await.unwrap();
             assert_eq!(file.buffer(BLOCK).as_ref().len(), next_len);
@@ -225,7 +270,11 @@ fn kernel_errors_keep_their_kind() {
     on_each_driver(async |dir| {
         let missing = dir.join("missing");
         for strategy in Strategy::ALL {
-            let error = OsDisk::new().open(&missing, OpenMode::Existing, strategy).await.err().unwrap();
+            let error = OsDisk::new()
+                .open(&missing, OpenMode::Existing, strategy)
+                .await
+                .err()
+                .unwrap();
             assert_eq!(error.kind(), io::ErrorKind::NotFound, "{strategy:?}: {error}");
         }
     });
@@ -234,7 +283,9 @@ fn kernel_errors_keep_their_kind() {
 #[test]
 fn file_system_without_direct_io_is_served_through_the_page_cache() {
     // /dev/shm is a tmpfs, where some kernels reject O_DIRECT and others ignore it.
-    let Ok(dir) = tempfile::tempdir_in("/dev/shm") else { return };
+    let Ok(dir) = tempfile::tempdir_in("/dev/shm") else {
+        return;
+    };
     Executor::new(None).unwrap().run(run(dir.path(), Strategy::DirectDsync));
 }
 
@@ -244,12 +295,18 @@ fn a_large_file_is_unlinked_at_once_and_its_space_freed_gradually() {
     let path = dir.path().join("large");
     fs::write(&path, vec![1; 3 * RECLAIM_STEP_BYTES as usize]).expect("written");
     let held = fs::File::open(&path).expect("it is there");
-    Executor::new(None).unwrap().run(OsDisk::new().remove_large(&path)).expect("removed");
+    Executor::new(None)
+        .unwrap()
+        .run(OsDisk::new().remove_large(&path))
+        .expect("removed");
     assert!(!path.exists());
     while held.metadata().expect("still open").len() > 0 {
         thread::sleep(Duration::from_millis(1));
     }
-    let missing = Executor::new(None).unwrap().run(OsDisk::new().remove_large(&path)).expect_err("it has gone");
+    let missing = Executor::new(None)
+        .unwrap()
+        .run(OsDisk::new().remove_large(&path))
+        .expect_err("it has gone");
     assert_eq!(missing.kind(), io::ErrorKind::NotFound);
 }
 
@@ -270,7 +327,10 @@ fn stalled_reads_do_not_delay_a_sync() {
         disk.sync_dir(dir).await.expect("sync");
         drop(releases);
         for read in reads {
-            assert_eq!(read.await.expect("reads are queued"), Err(mpsc::RecvTimeoutError::Disconnected));
+            assert_eq!(
+                read.await.expect("reads are queued"),
+                Err(mpsc::RecvTimeoutError::Disconnected)
+            );
         }
     });
 }

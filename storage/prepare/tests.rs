@@ -27,7 +27,10 @@ fn open_by(disk: &MemDisk, options: LogOptions) -> (Log<MemDisk>, Vec<(u64, Vec<
 fn segment_is_filled_to_its_end_where_nothing_can_be_allocated() {
     // Filling normally stops early when the segment is needed soon. Without preallocation, that would leave the file
     // too short.
-    let options = LogOptions { segment_len: 16 * SEGMENT_LEN, ..options() };
+    let options = LogOptions {
+        segment_len: 16 * SEGMENT_LEN,
+        ..options()
+    };
     let disk = MemDisk::new();
     disk.fail(Call::Allocate, 0, usize::MAX, io::ErrorKind::Unsupported);
     let (log, _) = open_by(&disk, options.clone());
@@ -36,7 +39,10 @@ fn segment_is_filled_to_its_end_where_nothing_can_be_allocated() {
         block_on(log.sync()).unwrap();
     }
     block_on(log.prepare_next()).unwrap();
-    assert_eq!(disk.bytes(&log.segment_path(2)).unwrap().len() as u64, options.segment_len);
+    assert_eq!(
+        disk.bytes(&log.segment_path(2)).unwrap().len() as u64,
+        options.segment_len
+    );
     let last = log.last_seq() + 1000;
     write(&log, log.last_seq() + 1..=last);
     assert_eq!(log.state.borrow().active.home.index, 2);
@@ -47,12 +53,19 @@ fn segment_is_filled_to_its_end_where_nothing_can_be_allocated() {
 #[test]
 fn record_that_waits_for_the_next_segment_ends_the_throttled_fill() {
     let segment_len = 16 * SEGMENT_LEN;
-    let options = LogOptions { segment_len, record_len_max: segment_len as usize, ..options() };
+    let options = LogOptions {
+        segment_len,
+        record_len_max: segment_len as usize,
+        ..options()
+    };
     let (log, _) = open_by(&MemDisk::new(), options);
     log.append(1, &vec![1; segment_len as usize / 3]).unwrap();
     block_on(log.sync()).unwrap();
     assert!(block_on(log.pace_filling(0)));
-    assert_eq!(log.append(2, &vec![2; segment_len as usize * 3 / 4]), Err(AppendError::NoSpace));
+    assert_eq!(
+        log.append(2, &vec![2; segment_len as usize * 3 / 4]),
+        Err(AppendError::NoSpace)
+    );
     assert!(!block_on(log.pace_filling(0)));
 }
 
@@ -75,7 +88,10 @@ fn batch_waits_for_copy_on_write_space_and_further_writes_are_rejected() {
     disk.copy_on_write();
     disk.set_free(Some(options().pending_len_max as u64 - 1));
     assert!(log.check_free_space(), "the free space must be checked periodically");
-    assert!(log.is_low_on_space() && !log.has_room(), "the maximum pending data would not fit");
+    assert!(
+        log.is_low_on_space() && !log.has_room(),
+        "the maximum pending data would not fit"
+    );
     // Another process fills the disk after the check.
     disk.set_free(Some(0));
     log.append(4, &payload(4)).unwrap();
@@ -92,7 +108,10 @@ fn batch_waits_for_copy_on_write_space_and_further_writes_are_rejected() {
 
 #[test]
 fn oversized_record_gets_its_own_segment() {
-    let options = LogOptions { record_len_max: LONG, ..options() };
+    let options = LogOptions {
+        record_len_max: LONG,
+        ..options()
+    };
     let disk = MemDisk::new();
     let (log, _) = open_by(&disk, options.clone());
     write(&log, 1..=5);
@@ -104,11 +123,18 @@ fn oversized_record_gets_its_own_segment() {
         seen.extend(expected(seen.len() as u64 + 1..seq));
         block_on(log.prepare_next()).unwrap();
         assert_eq!(log.append(seq, &long), Err(AppendError::NoSpace));
-        assert!(block_on(poll_once(log.next_wanted())).is_some(), "a longer segment is requested");
+        assert!(
+            block_on(poll_once(log.next_wanted())).is_some(),
+            "a longer segment is requested"
+        );
         block_on(log.prepare_next()).unwrap();
         assert!(block_on(poll_once(log.next_wanted())).is_none());
         log.append(seq, &long).unwrap();
-        assert_eq!(log.append(seq + 1, &[0; 100]), Err(AppendError::Busy), "no other record may be pending with it");
+        assert_eq!(
+            log.append(seq + 1, &[0; 100]),
+            Err(AppendError::Busy),
+            "no other record may be pending with it"
+        );
         assert_eq!(block_on(log.sync()).unwrap(), seq);
         seen.push((seq, long));
         assert!(open_by(&disk.crash(), options.clone()).1 == seen, "{seq}");
@@ -129,7 +155,10 @@ fn oversized_record_gets_its_own_segment() {
 
 #[test]
 fn crash_around_an_oversized_record_keeps_acknowledged_records() {
-    let options = LogOptions { record_len_max: LONG, ..options() };
+    let options = LogOptions {
+        record_len_max: LONG,
+        ..options()
+    };
     for seed in 0..100 {
         let disk = MemDisk::new();
         let (log, _) = open_by(&disk, options.clone());
@@ -138,7 +167,10 @@ fn crash_around_an_oversized_record_keeps_acknowledged_records() {
         disk.fail(Call::SyncDir, 0, (seed % 2) as usize + 1, io::ErrorKind::Other);
         // The short prepared segment may have been replaced by now.
         assert!(block_on(log.prepare_next()).is_err());
-        assert!(open_by(&disk.crash_by(seed), options.clone()).1 == expected(1..=5), "{seed}");
+        assert!(
+            open_by(&disk.crash_by(seed), options.clone()).1 == expected(1..=5),
+            "{seed}"
+        );
         disk.clear_faults();
         block_on(log.prepare_next()).unwrap();
         log.append(6, &[7; LONG]).unwrap();

@@ -4,7 +4,10 @@ use super::*;
 
 fn batch() -> Batch {
     Batch {
-        home: SegmentId { salt: 0x1122_3344_5566_7788, index: 7 },
+        home: SegmentId {
+            salt: 0x1122_3344_5566_7788,
+            index: 7,
+        },
         durable: Position { index: 6, offset: 640 },
         len: 40,
         count: 1,
@@ -38,7 +41,14 @@ fn every_bit_flip_in_a_header_is_detected() {
 fn record_is_valid_only_after_its_predecessor() {
     let mut bytes = vec![0xFF; record_len(5)];
     let chain = encode_record(77, 9, &[b"he", b"llo"], &mut bytes);
-    assert_eq!(decode_record(77, &bytes), Some(Record { seq: 9, payload: b"hello", chain }));
+    assert_eq!(
+        decode_record(77, &bytes),
+        Some(Record {
+            seq: 9,
+            payload: b"hello",
+            chain
+        })
+    );
     assert_eq!(decode_record(78, &bytes), None);
 }
 
@@ -60,15 +70,35 @@ fn batch_holds_exactly_its_records() {
     let mut bytes = vec![0; 2 * record_len(3)];
     let first = encode_record(5, 10, &[b"abc"], &mut bytes[..24]);
     let end_chain = encode_record(first, 12, &[b"def"], &mut bytes[24..]);
-    let good = Batch { count: 2, len: 48, end_chain, ..batch() };
-    assert_eq!(check_records(&good, &bytes, 9), Ok(BatchEnd { chain: end_chain, last_seq: 12 }));
+    let good = Batch {
+        count: 2,
+        len: 48,
+        end_chain,
+        ..batch()
+    };
+    assert_eq!(
+        check_records(&good, &bytes, 9),
+        Ok(BatchEnd {
+            chain: end_chain,
+            last_seq: 12
+        })
+    );
     let seqs: Vec<u64> = records(&bytes).map(|(seq, _)| seq).collect();
     assert_eq!(seqs, [10, 12]);
     // Seqs must increase, starting from the one before the batch.
     assert_eq!(check_records(&good, &bytes, 10), Err(BadRecord { offset: 0 }));
-    assert_eq!(check_records(&Batch { count: 1, ..good }, &bytes, 9), Err(BadRecord { offset: 24 }));
-    assert_eq!(check_records(&Batch { count: 3, ..good }, &bytes, 9), Err(BadRecord { offset: 48 }));
-    assert_eq!(check_records(&Batch { end_chain: 1, ..good }, &bytes, 9), Err(BadRecord { offset: 48 }));
+    assert_eq!(
+        check_records(&Batch { count: 1, ..good }, &bytes, 9),
+        Err(BadRecord { offset: 24 })
+    );
+    assert_eq!(
+        check_records(&Batch { count: 3, ..good }, &bytes, 9),
+        Err(BadRecord { offset: 48 })
+    );
+    assert_eq!(
+        check_records(&Batch { end_chain: 1, ..good }, &bytes, 9),
+        Err(BadRecord { offset: 48 })
+    );
     assert_eq!(check_records(&good, &bytes[..40], 9), Err(BadRecord { offset: 24 }));
 }
 

@@ -34,7 +34,12 @@ fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, twice: boo
             image.disk.note(shown);
             image.disk.images(|second| {
                 let (_, _, again) = open_from(&second.disk, from_seq).unwrap_or_else(|error| panic!("{what}: {error}"));
-                check_seen(&again, from_seq, if second.noted > 0 { shown } else { image.noted }, &what);
+                check_seen(
+                    &again,
+                    from_seq,
+                    if second.noted > 0 { shown } else { image.noted },
+                    &what,
+                );
             });
         }
     });
@@ -43,7 +48,11 @@ fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, twice: boo
 
 fn check_seen(seen: &[(u64, Vec<u8>)], from_seq: u64, acked: u64, what: &str) {
     let last = from_seq + seen.len() as u64;
-    assert_eq!(seen, expected(from_seq + 1..=last), "{what}: only what was appended, in order");
+    assert_eq!(
+        seen,
+        expected(from_seq + 1..=last),
+        "{what}: only what was appended, in order"
+    );
     assert!(last >= acked, "{what}: acknowledged up to {acked}, found up to {last}");
 }
 
@@ -214,7 +223,14 @@ impl World {
     fn new() -> World {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
-        World { disk, log: Some(log), model: Vec::new(), acked: 0, snapshot: 0, restarts: 0 }
+        World {
+            disk,
+            log: Some(log),
+            model: Vec::new(),
+            acked: 0,
+            snapshot: 0,
+            restarts: 0,
+        }
     }
 
     fn log(&self) -> &Log<MemDisk> {
@@ -233,7 +249,10 @@ impl World {
             }
             Step::Truncate(part) => {
                 let target = self.target(part);
-                assert_eq!(block_on(self.log().truncate_after(target as u64)).unwrap().last_seq as usize, target);
+                assert_eq!(
+                    block_on(self.log().truncate_after(target as u64)).unwrap().last_seq as usize,
+                    target
+                );
                 self.model.truncate(target);
                 self.acked = target;
                 // From now on, the same seqs get different payloads.
@@ -301,7 +320,12 @@ impl World {
         let (log, recovered, seen) = open_from(&self.disk, self.snapshot as u64).expect("the log opens after a crash");
         let Recovered { last_seq, .. } = recovered;
         let last = last_seq as usize;
-        assert!(last >= self.acked && last <= self.model.len(), "{last} of {} to {}", self.acked, self.model.len());
+        assert!(
+            last >= self.acked && last <= self.model.len(),
+            "{last} of {} to {}",
+            self.acked,
+            self.model.len()
+        );
         self.model.truncate(last);
         let payloads: Vec<&Vec<u8>> = seen.iter().map(|(_, payload)| payload).collect();
         assert_eq!(payloads, self.model[self.snapshot..].iter().collect::<Vec<_>>());

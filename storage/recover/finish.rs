@@ -27,11 +27,24 @@ pub(crate) async fn create<D: Disk>(
 ) -> Result<(), OpenError> {
     let path = join(&options.dir, &segment::name(index));
     let fail = |(doing, source)| OpenError::io(doing, &path)(source);
-    let home = SegmentId { salt: options.salt, index };
-    let header = Header { home, segment_len: options.segment_len, prev_seq, prev_end: 0, link: 0, cut: 0 };
+    let home = SegmentId {
+        salt: options.salt,
+        index,
+    };
+    let header = Header {
+        home,
+        segment_len: options.segment_len,
+        prev_seq,
+        prev_end: 0,
+        link: 0,
+        cut: 0,
+    };
     let batch = Batch {
         home,
-        durable: Position { index, offset: BATCHES_AT },
+        durable: Position {
+            index,
+            offset: BATCHES_AT,
+        },
         len: 0,
         count: 0,
         flags: 0,
@@ -41,7 +54,9 @@ pub(crate) async fn create<D: Disk>(
     let mut bytes = vec![0; 2 * BLOCK];
     header.encode(&mut bytes);
     batch.encode(BATCHES_AT, &mut bytes[BLOCK..]);
-    prepare::make(disk, options, index, &bytes, async |_| true).await.map_err(fail)?;
+    prepare::make(disk, options, index, &bytes, async |_| true)
+        .await
+        .map_err(fail)?;
     Ok(())
 }
 
@@ -55,18 +70,32 @@ pub(super) async fn make_writable<D: Disk>(
 ) -> Result<State<D::File>, OpenError> {
     let Header { home, segment_len, .. } = end.header;
     let path = join(&options.dir, &segment::name(home.index));
-    let file = disk.open(&path, OpenMode::Existing, options.strategy).await.map_err(OpenError::io("open", &path))?;
+    let file = disk
+        .open(&path, OpenMode::Existing, options.strategy)
+        .await
+        .map_err(OpenError::io("open", &path))?;
     let written_from = end.cursor.offset - end.last_write.len() as u64;
     let tail = end.last_write[(block_down(end.cursor.offset) - written_from) as usize..].to_vec();
-    rewrite(&file, &end.last_write, written_from).await.map_err(OpenError::io("rewrite the last batch of", &path))?;
+    rewrite(&file, &end.last_write, written_from)
+        .await
+        .map_err(OpenError::io("rewrite the last batch of", &path))?;
     if let Some(torn_end) = end.torn_end {
         Probe::TornTailWiped.reach();
-        wipe(&file, &tail, end.cursor.offset, torn_end).await.map_err(OpenError::io("wipe the torn tail of", &path))?;
+        wipe(&file, &tail, end.cursor.offset, torn_end)
+            .await
+            .map_err(OpenError::io("wipe the torn tail of", &path))?;
     }
     // This also covers a wipe that the previous process did not live to sync.
     file.sync().await.map_err(OpenError::io("sync", &path))?;
     let (next, spares) = clean_directory(disk, options, &segments, end.closed).await?;
-    let active = Active { file: Rc::new(file), home, segment_len, cursor: end.cursor, closed: end.closed, tail };
+    let active = Active {
+        file: Rc::new(file),
+        home,
+        segment_len,
+        cursor: end.cursor,
+        closed: end.closed,
+        tail,
+    };
     let mut state = State::new(active, segments, end.unproven);
     state.next = next;
     state.spares = spares;
@@ -76,7 +105,11 @@ pub(super) async fn make_writable<D: Disk>(
 /// Writes zeros from `offset` to the end of the block that holds `end`. `tail` holds the bytes from the start of the
 /// first block up to `offset`, which are preserved.
 pub(crate) async fn wipe<F: DiskFile>(file: &F, tail: &[u8], offset: u64, end: u64) -> std::io::Result<()> {
-    assert_eq!(tail.len() as u64, offset - block_down(offset), "the tail starts at its block");
+    assert_eq!(
+        tail.len() as u64,
+        offset - block_down(offset),
+        "the tail starts at its block"
+    );
     if !tail.is_empty() {
         write_padded(file, tail, block_down(offset)).await?;
     }
@@ -120,7 +153,9 @@ async fn clean_directory<D: Disk>(
         ignore_not_found(disk.remove(&path).await).map_err(OpenError::io("remove", &path))?;
     }
     // Always sync, because the previous process may have died between a rename and its directory sync.
-    disk.sync_dir(dir).await.map_err(OpenError::io("sync the directory", dir))?;
+    disk.sync_dir(dir)
+        .await
+        .map_err(OpenError::io("sync the directory", dir))?;
     Ok((next, spares))
 }
 
@@ -132,8 +167,16 @@ async fn take_next<D: Disk>(
     path: &Path,
     index: u64,
 ) -> Result<Prepared<D::File>, OpenError> {
-    let file = disk.open(path, OpenMode::Existing, options.strategy).await.map_err(OpenError::io("open", path))?;
-    write_zeros(&file, 0, BATCHES_AT + BLOCK as u64).await.map_err(OpenError::io("wipe the header of", path))?;
+    let file = disk
+        .open(path, OpenMode::Existing, options.strategy)
+        .await
+        .map_err(OpenError::io("open", path))?;
+    write_zeros(&file, 0, BATCHES_AT + BLOCK as u64)
+        .await
+        .map_err(OpenError::io("wipe the header of", path))?;
     file.sync().await.map_err(OpenError::io("sync", path))?;
-    Ok(Prepared { index, file: Rc::new(file) })
+    Ok(Prepared {
+        index,
+        file: Rc::new(file),
+    })
 }

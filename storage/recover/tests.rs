@@ -33,7 +33,10 @@ fn error(disk: &MemDisk) -> OpenError {
 fn assert_corrupt(disk: &MemDisk, index: u64) {
     let before: Vec<_> = disk.paths().iter().map(|path| disk.bytes(path)).collect();
     let error = error(disk);
-    assert!(matches!(&error, OpenError::Corrupt { path: found, .. } if *found == path(index)), "{error}");
+    assert!(
+        matches!(&error, OpenError::Corrupt { path: found, .. } if *found == path(index)),
+        "{error}"
+    );
     assert!(error.to_string().contains("repair"), "{error}");
     let after: Vec<_> = disk.paths().iter().map(|path| disk.bytes(path)).collect();
     assert!(before == after, "nothing may be changed before the operator decides");
@@ -42,7 +45,9 @@ fn assert_corrupt(disk: &MemDisk, index: u64) {
 /// Returns the start offset of each batch in a segment, and the end offset of the last.
 fn batches(disk: &MemDisk, index: u64) -> Vec<u64> {
     let bytes = disk.bytes(&path(index)).unwrap();
-    let HeaderStatus::Header(header) = segment::header(&bytes) else { panic!("a header") };
+    let HeaderStatus::Header(header) = segment::header(&bytes) else {
+        panic!("a header")
+    };
     let mut cursor = Cursor::start(&header);
     let mut offsets = vec![cursor.offset];
     while let Next::Batch { behind, .. } = segment::next(header.home, &bytes, &cursor, None) {
@@ -94,11 +99,18 @@ fn torn_tail_is_discarded() {
 
 #[test]
 fn torn_tail_is_wiped_on_disk() {
-    let disk = (0..40).map(|seed| torn(10, 11..=30, seed)).find(|disk| open(&disk.copy()).1.cut.is_some()).unwrap();
+    let disk = (0..40)
+        .map(|seed| torn(10, 11..=30, seed))
+        .find(|disk| open(&disk.copy()).1.cut.is_some())
+        .unwrap();
     let (_, recovered, _) = open(&disk);
     let cut = recovered.cut.unwrap();
     let bytes = disk.crash().bytes(&cut.path).unwrap();
-    assert!(bytes[cut.offset as usize..(cut.offset + cut.len) as usize].iter().all(|&byte| byte == 0));
+    assert!(
+        bytes[cut.offset as usize..(cut.offset + cut.len) as usize]
+            .iter()
+            .all(|&byte| byte == 0)
+    );
     assert_eq!(open(&disk).1.cut, None, "the tail is wiped only once");
 }
 
@@ -134,7 +146,12 @@ fn torn_first_batch_of_a_segment_does_not_come_back_under_the_next_header() {
         disk.images(|image| {
             images += 1;
             let seen = open(&image.disk).2;
-            assert!(seen.len() == 13 || seen[13].1 == [b'n'; 3000], "after {}, {}", image.ops, image.choice);
+            assert!(
+                seen.len() == 13 || seen[13].1 == [b'n'; 3000],
+                "after {}, {}",
+                image.ops,
+                image.choice
+            );
         });
     }
     assert!(images > 10, "{images}");
@@ -166,17 +183,37 @@ fn name_that_a_killed_server_did_not_sync_is_made_durable_before_it_is_used() {
 fn purge_is_not_misled_by_a_damaged_header_below_the_snapshot() {
     // A flipped bit, the header of another segment, the header of another log.
     let salt = options().salt;
-    for home in [None, Some(SegmentId { salt, index: 1 }), Some(SegmentId { salt: salt + 1, index: 2 })] {
+    for home in [
+        None,
+        Some(SegmentId { salt, index: 1 }),
+        Some(SegmentId {
+            salt: salt + 1,
+            index: 2,
+        }),
+    ] {
         let disk = written(400);
         disk.corrupt(&path(2), |bytes| match home {
             None => bytes[20] ^= 1,
-            Some(home) => {
-                Header { home, segment_len: SEGMENT_LEN, prev_seq: 1, prev_end: 0, link: 0, cut: 0 }.encode(bytes)
+            Some(home) => Header {
+                home,
+                segment_len: SEGMENT_LEN,
+                prev_seq: 1,
+                prev_end: 0,
+                link: 0,
+                cut: 0,
             }
+            .encode(bytes),
         });
         let (log, ..) = open_from(&disk, 390).unwrap();
-        assert_eq!(block_on(log.purge_before(50)).unwrap(), 0, "{home:?}: the first segment has seq 50");
-        assert!(block_on(log.purge_before(390)).unwrap() >= 2, "{home:?}: covered segments are still purged");
+        assert_eq!(
+            block_on(log.purge_before(50)).unwrap(),
+            0,
+            "{home:?}: the first segment has seq 50"
+        );
+        assert!(
+            block_on(log.purge_before(390)).unwrap() >= 2,
+            "{home:?}: covered segments are still purged"
+        );
     }
 }
 
@@ -231,7 +268,9 @@ fn damage_is_reported_where_it_is() {
     let disk = written(6);
     let offset = batches(&disk, 1)[3] as usize;
     disk.corrupt(&path(1), |bytes| bytes[offset + BATCH_HEADER_LEN + 20] ^= 4);
-    let OpenError::Corrupt { offset: reported, .. } = error(&disk) else { panic!("corrupt") };
+    let OpenError::Corrupt { offset: reported, .. } = error(&disk) else {
+        panic!("corrupt")
+    };
     assert_eq!(reported as usize, offset + BATCH_HEADER_LEN);
 }
 
@@ -240,7 +279,12 @@ fn damage_in_an_older_segment_is_reported_as_corruption() {
     let whole = written(300);
     assert!(in_use(&whole) >= 3);
     let offsets = batches(&whole, 2);
-    for at in [offsets[0], offsets[1] + 30, offsets[offsets.len() - 2], offsets[offsets.len() - 2] + 50] {
+    for at in [
+        offsets[0],
+        offsets[1] + 30,
+        offsets[offsets.len() - 2],
+        offsets[offsets.len() - 2] + 50,
+    ] {
         let disk = whole.copy();
         disk.corrupt(&path(2), |bytes| bytes[at as usize] ^= 8);
         assert_corrupt(&disk, 2);
@@ -289,7 +333,10 @@ fn missing_segment_is_named() {
         let error = error(&disk);
         match index {
             1 => assert!(matches!(error, OpenError::Gap { from_seq: 0, .. }), "{error}"),
-            _ => assert!(matches!(&error, OpenError::Missing { path: found } if *found == path(index)), "{error}"),
+            _ => assert!(
+                matches!(&error, OpenError::Missing { path: found } if *found == path(index)),
+                "{error}"
+            ),
         }
     }
 }
@@ -302,7 +349,10 @@ fn successor_of_a_closed_segment_must_exist() {
     assert!(open_from(&whole.copy(), 0).is_ok(), "a prepared segment may be missing");
     whole.remove_unrecorded(&path(last));
     let error = error(&whole);
-    assert!(matches!(&error, OpenError::Missing { path: found } if *found == path(last)), "{error}");
+    assert!(
+        matches!(&error, OpenError::Missing { path: found } if *found == path(last)),
+        "{error}"
+    );
 }
 
 #[test]
@@ -456,8 +506,16 @@ fn directory_without_permission_is_named() {
 #[test]
 fn io_errors_during_recovery_lose_no_data() {
     let whole = torn(100, 101..=110, 3);
-    let calls =
-        [Call::CreateDir, Call::List, Call::Map, Call::Open, Call::Write, Call::Sync, Call::SyncDir, Call::Remove];
+    let calls = [
+        Call::CreateDir,
+        Call::List,
+        Call::Map,
+        Call::Open,
+        Call::Write,
+        Call::Sync,
+        Call::SyncDir,
+        Call::Remove,
+    ];
     for call in calls {
         for skip in 0..6 {
             let disk = whole.copy();
@@ -472,17 +530,33 @@ fn io_errors_during_recovery_lose_no_data() {
 #[test]
 fn record_rejected_by_the_caller_fails_recovery() {
     let disk = written(5);
-    let visit = |seq, _: &[u8]| if seq == 4 { Err("unknown type 99".into()) } else { Ok(()) };
+    let visit = |seq, _: &[u8]| {
+        if seq == 4 {
+            Err("unknown type 99".into())
+        } else {
+            Ok(())
+        }
+    };
     let error = block_on(Log::open(disk, options(), 0, visit, |_, _| ())).err().unwrap();
     assert!(matches!(error, OpenError::Refused { seq: 4, .. }), "{error}");
-    assert_eq!(std::error::Error::source(&error).unwrap().to_string(), "unknown type 99");
+    assert_eq!(
+        std::error::Error::source(&error).unwrap().to_string(),
+        "unknown type 99"
+    );
 }
 
 #[test]
 fn progress_rises_to_the_total() {
     let disk = written(300);
     let mut calls = Vec::new();
-    block_on(Log::open(disk, options(), 0, |_, _| Ok(()), |done, total| calls.push((done, total)))).unwrap();
+    block_on(Log::open(
+        disk,
+        options(),
+        0,
+        |_, _| Ok(()),
+        |done, total| calls.push((done, total)),
+    ))
+    .unwrap();
     assert!(calls.len() >= 3 && calls.is_sorted(), "{calls:?}");
     let (done, total) = *calls.last().unwrap();
     assert_eq!(done, total);
@@ -492,16 +566,31 @@ fn progress_rises_to_the_total() {
 fn left_overs_of_a_crash_are_removed_and_other_files_are_not() {
     let disk = written(5);
     let dir = PathBuf::from("/log");
-    for name in ["new.0000000000000009", "spare.0000000000000001", "spare.0000000000000002", "lock", "notes.txt"] {
+    for name in [
+        "new.0000000000000009",
+        "spare.0000000000000001",
+        "spare.0000000000000002",
+        "lock",
+        "notes.txt",
+    ] {
         let file = block_on(disk.open(&dir.join(name), OpenMode::Fresh, options().strategy)).unwrap();
         block_on(file.allocate(if name.starts_with("spare") { SEGMENT_LEN } else { 10 })).unwrap();
     }
     open(&disk);
-    let names: Vec<String> =
-        disk.paths().iter().map(|path| path.file_name().unwrap().to_string_lossy().into_owned()).collect();
+    let names: Vec<String> = disk
+        .paths()
+        .iter()
+        .map(|path| path.file_name().unwrap().to_string_lossy().into_owned())
+        .collect();
     assert_eq!(
         names,
-        ["lock", "notes.txt", "segment.0000000000000001", "segment.0000000000000002", "spare.0000000000000001"]
+        [
+            "lock",
+            "notes.txt",
+            "segment.0000000000000001",
+            "segment.0000000000000002",
+            "spare.0000000000000001"
+        ]
     );
 }
 
@@ -509,14 +598,22 @@ fn left_overs_of_a_crash_are_removed_and_other_files_are_not() {
 fn storage_reads_no_clock() {
     // Clock jumps cannot affect code that never reads the time.
     let mut files = vec![PathBuf::from(env!("CARGO_MANIFEST_DIR"))];
-    let clocks = [["Instant", "::"].concat(), ["System", "Time"].concat(), ["time", "::now"].concat()];
+    let clocks = [
+        ["Instant", "::"].concat(),
+        ["System", "Time"].concat(),
+        ["time", "::now"].concat(),
+    ];
     while let Some(path) = files.pop() {
         if path.is_dir() {
             files.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
         } else if path.extension().is_some_and(|ext| ext == "rs") {
             let text = std::fs::read_to_string(&path).unwrap();
             // This file times its syncs with the monotonic clock, which does not jump.
-            let clocks = if path.ends_with("os/file.rs") { &clocks[1..] } else { &clocks[..] };
+            let clocks = if path.ends_with("os/file.rs") {
+                &clocks[1..]
+            } else {
+                &clocks[..]
+            };
             assert!(clocks.iter().all(|clock| !text.contains(clock)), "{}", path.display());
         }
     }

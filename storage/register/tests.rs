@@ -26,7 +26,10 @@ fn value(number: u64) -> Vec<u8> {
 /// Returns the save number of the value that was found, or 0 for none.
 fn number(found: Option<&[u8]>, upto: u64) -> u64 {
     let Some(found) = found else { return 0 };
-    (1..=upto).rev().find(|&number| value(number) == found).expect("a value that was saved")
+    (1..=upto)
+        .rev()
+        .find(|&number| value(number) == found)
+        .expect("a value that was saved")
 }
 
 #[test]
@@ -43,7 +46,11 @@ fn saved_value_survives_a_crash() {
     }
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&[])).unwrap();
-    assert_eq!(open(&disk.crash()).unwrap().1, Some(vec![]), "an empty value is a value");
+    assert_eq!(
+        open(&disk.crash()).unwrap().1,
+        Some(vec![]),
+        "an empty value is a value"
+    );
     block_on(register.save(&[7; VALUE_LEN_MAX])).unwrap();
     assert_eq!(open(&disk.crash()).unwrap().1, Some(vec![7; VALUE_LEN_MAX]));
 }
@@ -73,14 +80,21 @@ fn every_crash_leaves_the_value_before_or_after() {
         let what = format!("operation {}, fates {}", image.ops, image.choice);
         let (register, found) = open(&image.disk).unwrap_or_else(|error| panic!("{what}: {error}"));
         let found = number(found.as_deref(), 4);
-        assert!(found >= image.noted && found <= image.noted + 1, "{what}: {found} after {}", image.noted);
+        assert!(
+            found >= image.noted && found <= image.noted + 1,
+            "{what}: {found} after {}",
+            image.noted
+        );
         // A value that was returned once must survive, and must be durable before the next save overwrites the other
         // slot.
         block_on(register.save(&value(5))).unwrap();
         image.disk.images(|second| {
             let again = number(open(&second.disk).unwrap().1.as_deref(), 5);
             let shown = second.ops > 0 || image.noted > 0;
-            assert!(again == found || again == 5 || !shown && again <= found, "{what}: {found}, then {again}");
+            assert!(
+                again == found || again == 5 || !shown && again <= found,
+                "{what}: {found}, then {again}"
+            );
         });
     });
     assert!(images > 30, "{images}");
@@ -111,9 +125,15 @@ fn a_save_whose_first_write_is_torn_at_any_byte_leaves_the_previous_value() {
         let after = disk.bytes(path).unwrap();
         for len in 0..SLOT_LEN {
             let torn = before.copy();
-            torn.corrupt(path, |bytes| bytes[BLOCK..][..len].copy_from_slice(&after[BLOCK..][..len]));
+            torn.corrupt(path, |bytes| {
+                bytes[BLOCK..][..len].copy_from_slice(&after[BLOCK..][..len])
+            });
             let whole = torn.bytes(path).unwrap()[BLOCK..] == after[BLOCK..];
-            let expected = if whole { Some(value(number)) } else { (number > 1).then(|| value(number - 1)) };
+            let expected = if whole {
+                Some(value(number))
+            } else {
+                (number > 1).then(|| value(number - 1))
+            };
             assert_eq!(open(&torn).unwrap().1, expected, "{len} bytes of number {number}");
         }
     }
@@ -134,7 +154,11 @@ fn damage_to_one_slot_loses_nothing_and_is_repaired() {
             assert_eq!(found, Some(value(2)), "bit {bit} of slot {place}");
             block_on(register.restore_redundancy()).unwrap();
             damaged.corrupt(path, |bytes| bytes[(1 - place) * BLOCK] ^= 1);
-            assert_eq!(open(&damaged).unwrap().1, Some(value(2)), "bit {bit} of slot {place}, and then the other");
+            assert_eq!(
+                open(&damaged).unwrap().1,
+                Some(value(2)),
+                "bit {bit} of slot {place}, and then the other"
+            );
         }
     }
 }
@@ -180,7 +204,10 @@ fn newer_format_is_named() {
         let crc = slot_crc(bytes);
         bytes[12..16].copy_from_slice(&crc.to_le_bytes());
     });
-    assert!(matches!(open(&disk).err().unwrap(), RegisterError::Version { version: 9, .. }));
+    assert!(matches!(
+        open(&disk).err().unwrap(),
+        RegisterError::Version { version: 9, .. }
+    ));
 }
 
 #[test]
@@ -195,7 +222,10 @@ fn failed_or_dropped_save_closes_it() {
             disk.release_syncs();
         } else {
             disk.fail(call, 0, 1, ErrorKind::Other);
-            assert!(matches!(block_on(register.save(&value(2))), Err(RegisterError::Io { .. })));
+            assert!(matches!(
+                block_on(register.save(&value(2))),
+                Err(RegisterError::Io { .. })
+            ));
         }
         assert!(matches!(block_on(register.save(&value(3))), Err(RegisterError::Closed)));
         assert_eq!(register.value(), Some(value(1)));
@@ -217,7 +247,10 @@ fn value_found_after_failed_syncs_survives_a_power_failure() {
     let (register, _) = open(&disk).unwrap();
     disk.fail(Call::Sync, 0, 1, ErrorKind::Other);
     block_on(register.restore_redundancy()).unwrap_err();
-    assert!(matches!(block_on(register.restore_redundancy()), Err(RegisterError::Closed)));
+    assert!(matches!(
+        block_on(register.restore_redundancy()),
+        Err(RegisterError::Closed)
+    ));
     assert!(matches!(block_on(register.save(&value(3))), Err(RegisterError::Closed)));
 
     let (register, found) = open(&disk).unwrap();
@@ -237,7 +270,15 @@ fn opening_an_existing_register_writes_nothing() {
 
 #[test]
 fn failed_open_can_be_tried_again() {
-    for call in [Call::Open, Call::Write, Call::Allocate, Call::Sync, Call::Rename, Call::SyncDir, Call::Map] {
+    for call in [
+        Call::Open,
+        Call::Write,
+        Call::Allocate,
+        Call::Sync,
+        Call::Rename,
+        Call::SyncDir,
+        Call::Map,
+    ] {
         for skip in 0..3 {
             let disk = disk();
             disk.fail(call, skip, 1, ErrorKind::Other);

@@ -33,7 +33,10 @@ fn repaired(disk: &MemDisk, from_seq: u64) -> (Repaired, u64) {
     assert_eq!(seen, expected(from_seq + 1..=recovered.last_seq));
     assert_eq!(recovered.last_seq, report.last_seq);
     write(&log, recovered.last_seq + 1..=recovered.last_seq + 200);
-    assert_eq!(open_from(&disk.crash(), from_seq).unwrap().2, expected(from_seq + 1..=recovered.last_seq + 200));
+    assert_eq!(
+        open_from(&disk.crash(), from_seq).unwrap().2,
+        expected(from_seq + 1..=recovered.last_seq + 200)
+    );
     (report, recovered.last_seq)
 }
 
@@ -41,7 +44,10 @@ fn repaired(disk: &MemDisk, from_seq: u64) -> (Repaired, u64) {
 fn undamaged_log_is_left_unchanged() {
     let disk = written(10);
     let before = disk.recorded();
-    assert!(matches!(block_on(repair(&disk, &options(), 0)), Err(RepairError::NotDamaged)));
+    assert!(matches!(
+        block_on(repair(&disk, &options(), 0)),
+        Err(RepairError::NotDamaged)
+    ));
     assert_eq!(disk.recorded(), before);
 }
 
@@ -54,7 +60,10 @@ fn damage_in_the_last_segment_is_truncated_and_saved() {
     assert!((1..10).contains(&last_seq), "{last_seq}");
     let saved = disk.bytes(report.saved.last().unwrap()).unwrap();
     assert!(saved.len() > 50_000 && saved[..] != whole[whole.len() - saved.len()..]);
-    assert!(saved.windows(100).any(|part| part == &whole[6100..6200]), "the bytes after the damage are saved");
+    assert!(
+        saved.windows(100).any(|part| part == &whole[6100..6200]),
+        "the bytes after the damage are saved"
+    );
 }
 
 #[test]
@@ -99,7 +108,10 @@ fn missing_log_is_not_repaired_by_guessing() {
         block_on(disk.create_dir(Path::new("/log"))).unwrap();
         block_on(repair(&disk, &options(), 5)).unwrap_err()
     };
-    assert!(matches!(error, RepairError::Hopeless(OpenError::NoLog { .. })), "{error}");
+    assert!(
+        matches!(error, RepairError::Hopeless(OpenError::NoLog { .. })),
+        "{error}"
+    );
 }
 
 #[test]
@@ -141,7 +153,9 @@ fn removed_data_survives_a_power_failure_at_any_point() {
     let check = |disk: &MemDisk, what: &str| {
         let files: Vec<Vec<u8>> = disk.paths().iter().map(|path| disk.bytes(path).unwrap()).collect();
         for (number, sample) in samples.iter().enumerate() {
-            let is_kept = files.iter().any(|bytes| bytes.windows(sample.len()).any(|part| part == sample));
+            let is_kept = files
+                .iter()
+                .any(|bytes| bytes.windows(sample.len()).any(|part| part == sample));
             assert!(is_kept, "{what}: of segment {}", number + 2);
         }
     };
@@ -162,17 +176,37 @@ fn second_repair_keeps_the_files_saved_by_the_first() {
     let mut kept: Vec<(PathBuf, Vec<u8>)> = Vec::new();
     let mut begun = HashSet::new();
     for _ in 0..3 {
-        let newest = disk.paths().into_iter().rfind(|path| path.to_string_lossy().contains("/segment.")).unwrap();
-        let used = disk.paths().into_iter().find(|path| path.to_string_lossy().contains("/segment.")).unwrap();
+        let newest = disk
+            .paths()
+            .into_iter()
+            .rfind(|path| path.to_string_lossy().contains("/segment."))
+            .unwrap();
+        let used = disk
+            .paths()
+            .into_iter()
+            .find(|path| path.to_string_lossy().contains("/segment."))
+            .unwrap();
         if newest != used {
             disk.remove_unrecorded(&newest);
         }
         disk.corrupt(&used, |bytes| bytes[20] ^= 1);
-        assert!(begun.insert(used), "an index is never reused, so an old segment cannot replace a new one");
+        assert!(
+            begun.insert(used),
+            "an index is never reused, so an old segment cannot replace a new one"
+        );
         let report = block_on(repair(&disk, &options(), 0)).unwrap();
-        kept.extend(report.saved.iter().map(|path| (path.clone(), disk.bytes(path).unwrap())));
+        kept.extend(
+            report
+                .saved
+                .iter()
+                .map(|path| (path.clone(), disk.bytes(path).unwrap())),
+        );
         write(&open(&disk).0, 1..=10);
     }
     assert!(kept.len() >= 3, "{kept:?}");
-    assert!(kept.iter().all(|(path, bytes)| disk.bytes(path).as_ref() == Some(bytes)), "nothing was overwritten");
+    assert!(
+        kept.iter()
+            .all(|(path, bytes)| disk.bytes(path).as_ref() == Some(bytes)),
+        "nothing was overwritten"
+    );
 }

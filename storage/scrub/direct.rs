@@ -101,9 +101,15 @@ impl<'a> DirectReader<'a> {
         let offset = self.window_end();
         let mut read = self.read_piece(offset);
         // Some file systems accept the flag, but reject the read.
-        if self.has_direct_flag && read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+        if self.has_direct_flag
+            && read
+                .as_ref()
+                .is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
+        {
             (self.has_direct_flag, self.may_use_cache) = (false, true);
-            read = fcntl_setfl(&self.file, OFlags::empty()).map_err(Into::into).and_then(|()| self.read_piece(offset));
+            read = fcntl_setfl(&self.file, OFlags::empty())
+                .map_err(Into::into)
+                .and_then(|()| self.read_piece(offset));
         }
         match read.map_err(|source| failed(self.path, offset, source))? {
             0 => return Err(damaged(self.path, offset, TOO_SHORT)),
@@ -133,5 +139,6 @@ impl<'a> DirectReader<'a> {
 /// Returns whether a read of a single byte is rejected. A disk transfers only whole sectors, so a file system that serves
 /// such a read despite O_DIRECT may be using the page cache.
 fn rejects_unaligned_reads(file: &File) -> bool {
-    file.read_at(&mut [0], 1).is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
+    file.read_at(&mut [0], 1)
+        .is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
 }

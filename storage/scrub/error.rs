@@ -30,15 +30,29 @@ pub enum VerifyError {
 }
 
 pub(super) fn damaged(path: &Path, offset: u64, reason: &str) -> VerifyError {
-    VerifyError::Damaged { path: path.to_owned(), offset, reason: reason.to_owned() }
+    VerifyError::Damaged {
+        path: path.to_owned(),
+        offset,
+        reason: reason.to_owned(),
+    }
 }
 
 /// Classifies a failed system call on the file at `path`.
 pub(super) fn failed(path: &Path, offset: u64, source: io::Error) -> VerifyError {
     // Besides EIO, Linux reports a medium error as ENODATA, and a wrong checksum or structure as one of the next three.
-    const DAMAGE: [Errno; 6] = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ, Errno::UCLEAN, Errno::NOENT];
+    const DAMAGE: [Errno; 6] = [
+        Errno::IO,
+        Errno::NODATA,
+        Errno::BADMSG,
+        Errno::ILSEQ,
+        Errno::UCLEAN,
+        Errno::NOENT,
+    ];
     match Errno::from_io_error(&source) {
         Some(errno) if DAMAGE.contains(&errno) => damaged(path, offset, &format!("cannot read it: {source}")),
-        _ => VerifyError::Io { path: path.to_owned(), source },
+        _ => VerifyError::Io {
+            path: path.to_owned(),
+            source,
+        },
     }
 }

@@ -17,7 +17,10 @@ fn copy(disk: &MemDisk, segment: &DurableSegment, dir: &TempDir, change: impl Fn
     change(&mut bytes);
     let path = dir.path().join("segment");
     fs::write(&path, bytes).expect("the directory is writable");
-    DurableSegment { path, ..segment.clone() }
+    DurableSegment {
+        path,
+        ..segment.clone()
+    }
 }
 
 fn verify(segment: &DurableSegment, previous: Option<Cursor>) -> Result<Cursor, VerifyError> {
@@ -52,7 +55,10 @@ fn closed_truncated_and_open_segments_pass_and_a_change_in_any_used_block_does_n
     write(&log, 400..=450);
     log.append(451, b"not durable").unwrap();
     let ends = verify_all(&disk, &log, &dir);
-    assert_eq!(ends.iter().map(|end| end.last_seq).skip(1).collect::<Vec<_>>(), [180, 450]);
+    assert_eq!(
+        ends.iter().map(|end| end.last_seq).skip(1).collect::<Vec<_>>(),
+        [180, 450]
+    );
     for (segment, end) in log.durable_segments().iter().zip(&ends) {
         for at in (20..end.offset).step_by(BLOCK).chain([end.offset - 1]) {
             let changed = copy(&disk, segment, &dir, |bytes| bytes[at as usize] ^= 1);
@@ -61,7 +67,10 @@ fn closed_truncated_and_open_segments_pass_and_a_change_in_any_used_block_does_n
         }
         let shortened = copy(&disk, segment, &dir, |bytes| bytes.truncate(bytes.len() - 1));
         damage_offset(verify(&shortened, None));
-        assert_eq!(damage_offset(verify(&copy(&disk, segment, &dir, |_| ()), Some(*end))), 0);
+        assert_eq!(
+            damage_offset(verify(&copy(&disk, segment, &dir, |_| ()), Some(*end))),
+            0
+        );
     }
 }
 
@@ -88,11 +97,16 @@ fn a_snapshot_is_read_in_small_pieces_and_a_change_in_any_block_is_found() {
     let (disk, dir) = (MemDisk::new(), TempDir::new().unwrap());
     block_on(async {
         disk.create_dir(Path::new("/snapshots")).await.unwrap();
-        let mut writer = SnapshotWriter::create(disk.clone(), Path::new("/snapshots"), 7).await.unwrap();
+        let mut writer = SnapshotWriter::create(disk.clone(), Path::new("/snapshots"), 7)
+            .await
+            .unwrap();
         writer.write(&vec![1; CHUNK_LEN + 5000]).await.unwrap();
         writer.finish(b"metadata").await.unwrap();
     });
-    let (intact, path) = (disk.map(&disk.paths()[0]).unwrap().to_vec(), dir.path().join("snapshot"));
+    let (intact, path) = (
+        disk.map(&disk.paths()[0]).unwrap().to_vec(),
+        dir.path().join("snapshot"),
+    );
     let verify = |bytes: &[u8], seq| {
         fs::write(&path, bytes).unwrap();
         verify_snapshot(&ScrubTarget::on_disk(&path), seq, &mut |len| assert!(len <= 64 << 10))

@@ -51,9 +51,15 @@ fn names_are_read_exactly_as_they_are_written() {
     assert_eq!(index_of(&name(u64::MAX)), Some(u64::MAX));
     assert_eq!(spare_number_of(&spare_name(7)), Some(7));
     assert_eq!(new_number_of(&new_name(7)), Some(7));
-    for other in
-        ["segment.ab", "segment.00000000000000AB", "segment.+0000000000000ab", "segment.", "spare.0", "lock", ""]
-    {
+    for other in [
+        "segment.ab",
+        "segment.00000000000000AB",
+        "segment.+0000000000000ab",
+        "segment.",
+        "spare.0",
+        "lock",
+        "",
+    ] {
         assert_eq!(index_of(other), None, "{other}");
     }
 }
@@ -68,11 +74,26 @@ fn image() -> (Vec<u8>, Vec<Cursor>) {
         let begin = offset as usize + BATCH_HEADER_LEN;
         let end = begin + record::record_len(10);
         let end_chain = record::encode_record(chain, seq, &[b"0123456789"], &mut bytes[begin..end]);
-        let durable = Position { index: head().home.index, offset };
+        let durable = Position {
+            index: head().home.index,
+            offset,
+        };
         let len = (end - begin) as u32;
-        Batch { home: head().home, durable, len, count: 1, flags: 0, chain, end_chain }
-            .encode(offset, &mut bytes[offset as usize..]);
-        cursors.push(Cursor { offset: end as u64, chain: end_chain, last_seq: seq });
+        Batch {
+            home: head().home,
+            durable,
+            len,
+            count: 1,
+            flags: 0,
+            chain,
+            end_chain,
+        }
+        .encode(offset, &mut bytes[offset as usize..]);
+        cursors.push(Cursor {
+            offset: end as u64,
+            chain: end_chain,
+            last_seq: seq,
+        });
     }
     (bytes, cursors)
 }
@@ -81,7 +102,9 @@ fn image() -> (Vec<u8>, Vec<Cursor>) {
 fn walk_stops_where_nothing_was_written() {
     let (bytes, cursors) = image();
     for pair in cursors.windows(2) {
-        let Next::Batch { behind, .. } = next(head().home, &bytes, &pair[0], None) else { panic!("a batch") };
+        let Next::Batch { behind, .. } = next(head().home, &bytes, &pair[0], None) else {
+            panic!("a batch")
+        };
         assert_eq!(behind, pair[1]);
     }
     assert_eq!(next(head().home, &bytes, &cursors[3], None), Next::Nothing);
@@ -91,18 +114,31 @@ fn walk_stops_where_nothing_was_written() {
 fn walk_rejects_batches_of_another_log_segment_or_chain() {
     let (bytes, cursors) = image();
     let other_log = SegmentId { salt: 4, ..head().home };
-    let other_segment = SegmentId { index: 0xAC, ..head().home };
+    let other_segment = SegmentId {
+        index: 0xAC,
+        ..head().home
+    };
     assert_eq!(next(other_log, &bytes, &cursors[0], None), Next::Nothing);
     assert_eq!(next(other_segment, &bytes, &cursors[0], None), Next::Nothing);
     let other_chain = Cursor { chain: 9, ..cursors[0] };
-    assert!(matches!(next(head().home, &bytes, &other_chain, None), Next::Broken { .. }));
+    assert!(matches!(
+        next(head().home, &bytes, &other_chain, None),
+        Next::Broken { .. }
+    ));
 }
 
 #[test]
 fn proof_of_loss_is_found_for_every_batch_but_the_last() {
     let (bytes, cursors) = image();
     let proof = |at: usize, salt| {
-        proof_of_loss(&bytes, salt, Position { index: head().home.index, offset: cursors[at].offset })
+        proof_of_loss(
+            &bytes,
+            salt,
+            Position {
+                index: head().home.index,
+                offset: cursors[at].offset,
+            },
+        )
     };
     assert_eq!(proof(0, Some(3)).map(|place| place.offset), Some(cursors[1].offset));
     assert_eq!(proof(1, None).map(|place| place.offset), Some(cursors[2].offset));
@@ -113,10 +149,16 @@ fn proof_of_loss_is_found_for_every_batch_but_the_last() {
 #[test]
 fn proof_of_loss_is_found_at_any_offset_among_zeros() {
     let home = head().home;
-    let damage = Position { index: home.index, offset: 8 };
+    let damage = Position {
+        index: home.index,
+        offset: 8,
+    };
     let batch = Batch {
         home,
-        durable: Position { index: home.index, offset: 16 },
+        durable: Position {
+            index: home.index,
+            offset: 16,
+        },
         len: 0,
         count: 0,
         flags: 0,

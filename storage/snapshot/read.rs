@@ -16,8 +16,10 @@ use crate::record::{u32_at, u64_at};
 pub(crate) const TAIL_LEN_MAX: usize = trailer_blocks(METADATA_LEN_MAX) * BLOCK;
 
 /// The damage of a snapshot that has another one's name.
-pub(crate) const OTHER_SEQ: DamageAt =
-    (16, "the seq in its header differs from its name: files were swapped or renamed");
+pub(crate) const OTHER_SEQ: DamageAt = (
+    16,
+    "the seq in its header differs from its name: files were swapped or renamed",
+);
 
 /// Reads a snapshot from the bytes of its file.
 #[derive(Debug)]
@@ -71,7 +73,11 @@ impl<M: DiskMap> SnapshotReader<M> {
         let scan = ChunkScan::new(&bytes, &bytes, bytes.len());
         check_readable(&bytes, path)?;
         let scan = scan.map_err(|wrong| damaged(path, wrong))?;
-        Ok(SnapshotReader { path: path.to_owned(), bytes, scan })
+        Ok(SnapshotReader {
+            path: path.to_owned(),
+            bytes,
+            scan,
+        })
     }
 
     /// Returns the seq of the stored state.
@@ -102,7 +108,9 @@ impl<M: DiskMap> SnapshotReader<M> {
     /// # Errors
     /// The chunk is damaged. Anything derived from earlier pieces must be discarded.
     pub fn next_chunk(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
-        let Some(range) = self.scan.next_range() else { return Ok(None) };
+        let Some(range) = self.scan.next_range() else {
+            return Ok(None);
+        };
         let mut scan = self.scan;
         let payload = scan.check(&self.bytes[range]);
         self.confirm()?;
@@ -125,7 +133,13 @@ impl ChunkScan {
     /// at least its last [`TAIL_LEN_MAX`] bytes, or all of a shorter file.
     pub fn new(head: &[u8], tail: &[u8], len: usize) -> Result<ChunkScan, DamageAt> {
         let frame = frame(head, tail, len)?;
-        Ok(ChunkScan { frame, chunk: 0, chain: frame.header_crc, payload_read: 0, finished: false })
+        Ok(ChunkScan {
+            frame,
+            chunk: 0,
+            chain: frame.header_crc,
+            payload_read: 0,
+            finished: false,
+        })
     }
 
     /// Returns the seq in the header.
@@ -142,7 +156,9 @@ impl ChunkScan {
     /// Verifies the bytes in [`next_range`](ChunkScan::next_range), moves past them, and returns their payload.
     pub fn check<'a>(&mut self, chunk: &'a [u8]) -> Result<&'a [u8], DamageAt> {
         let at = self.next_at();
-        let (header, body) = chunk.split_at_checked(CHUNK_HEADER_LEN).ok_or((at, "a chunk is missing"))?;
+        let (header, body) = chunk
+            .split_at_checked(CHUNK_HEADER_LEN)
+            .ok_or((at, "a chunk is missing"))?;
         let (len, number, flags) = (u32_at(header, 4) as usize, u32_at(header, 8), u32_at(header, 12));
         let (payload, padding) = body.split_at_checked(len).ok_or((at, "a chunk's length is wrong"))?;
         let crc = chunk_crc(self.chain, &header[4..], payload);
@@ -162,7 +178,13 @@ impl ChunkScan {
         } else if CHUNK_HEADER_LEN + len != CHUNK_LEN {
             return Err((at, "a chunk is too short"));
         }
-        *self = ChunkScan { frame: self.frame, chunk: self.chunk + 1, chain: crc, payload_read, finished };
+        *self = ChunkScan {
+            frame: self.frame,
+            chunk: self.chunk + 1,
+            chain: crc,
+            payload_read,
+            finished,
+        };
         Ok(payload)
     }
 
@@ -174,12 +196,20 @@ impl ChunkScan {
 fn check_readable(map: &impl DiskMap, path: &Path) -> Result<(), SnapshotError> {
     match map.lost() {
         None => Ok(()),
-        Some(offset) => Err(SnapshotError::Damaged { path: path.to_owned(), offset, reason: UNREADABLE }),
+        Some(offset) => Err(SnapshotError::Damaged {
+            path: path.to_owned(),
+            offset,
+            reason: UNREADABLE,
+        }),
     }
 }
 
 fn damaged(path: &Path, (offset, reason): DamageAt) -> SnapshotError {
-    SnapshotError::Damaged { path: path.to_owned(), offset: offset as u64, reason }
+    SnapshotError::Damaged {
+        path: path.to_owned(),
+        offset: offset as u64,
+        reason,
+    }
 }
 
 /// Reads header, footer and trailer. No length is used before it is checked against the file's.
@@ -208,7 +238,15 @@ fn frame(head: &[u8], tail: &[u8], len: usize) -> Result<Frame, DamageAt> {
         return Err((trailer_at, "the trailer's checksum is wrong"));
     }
     let (chain, payload_len, chunks) = (u32_at(trailer, 12), u64_at(trailer, 16), u64_at(trailer, 24));
-    Ok(Frame { seq, header_crc, chain, payload_len, chunks, trailer_at, metadata_len })
+    Ok(Frame {
+        seq,
+        header_crc,
+        chain,
+        payload_len,
+        chunks,
+        trailer_at,
+        metadata_len,
+    })
 }
 
 fn header(bytes: &[u8]) -> Result<(u64, u32), DamageAt> {
@@ -243,9 +281,15 @@ pub fn fuzz_snapshot(bytes: &[u8]) {
     let blocks = u32_at(&image, footer + 8) as usize;
     let crc = crc32fast::hash(&image[footer..footer + 12]);
     image[footer + 12..].copy_from_slice(&crc.to_le_bytes());
-    if let Some(at) = image.len().checked_sub(blocks.saturating_mul(BLOCK)).filter(|&at| at < footer) {
+    if let Some(at) = image
+        .len()
+        .checked_sub(blocks.saturating_mul(BLOCK))
+        .filter(|&at| at < footer)
+    {
         image[at..at + 8].copy_from_slice(TRAILER_MAGIC);
-        let end = (at + TRAILER_HEADER_LEN).saturating_add(u32_at(&image, at + 32) as usize).min(footer);
+        let end = (at + TRAILER_HEADER_LEN)
+            .saturating_add(u32_at(&image, at + 32) as usize)
+            .min(footer);
         image[end..footer].fill(0);
         let crc = crc32fast::hash(&image[at + 12..end]);
         image[at + 8..at + 12].copy_from_slice(&crc.to_le_bytes());
@@ -254,7 +298,9 @@ pub fn fuzz_snapshot(bytes: &[u8]) {
 }
 
 fn fuzz_walk(bytes: &[u8]) {
-    let Ok(mut reader) = SnapshotReader::new(bytes, Path::new("fuzz")) else { return };
+    let Ok(mut reader) = SnapshotReader::new(bytes, Path::new("fuzz")) else {
+        return;
+    };
     let mut len = 0;
     while let Ok(Some(chunk)) = reader.next_chunk() {
         len += chunk.len() as u64;

@@ -43,7 +43,9 @@ impl<D: Disk> Snapshots<D> {
     /// # Errors
     /// If a system call fails.
     pub async fn open(disk: D, dir: &Path) -> Result<Snapshots<D>, SnapshotError> {
-        disk.create_dir(dir).await.map_err(SnapshotError::io("create the directory", dir))?;
+        disk.create_dir(dir)
+            .await
+            .map_err(SnapshotError::io("create the directory", dir))?;
         let mut seqs = Vec::new();
         for entry in disk.list(dir).await.map_err(SnapshotError::io("list", dir))? {
             if is_left_over(&entry.name) {
@@ -53,7 +55,11 @@ impl<D: Disk> Snapshots<D> {
             seqs.extend(seq_of(&entry.name));
         }
         seqs.sort_unstable();
-        Ok(Snapshots { disk, dir: dir.to_owned(), seqs })
+        Ok(Snapshots {
+            disk,
+            dir: dir.to_owned(),
+            seqs,
+        })
     }
 
     /// Returns the seqs of the snapshots, oldest first.
@@ -84,7 +90,10 @@ impl<D: Disk> Snapshots<D> {
         }
         match unreadable.is_empty() {
             true => Ok(None),
-            false => Err(SnapshotError::NoneReadable { dir: self.dir.clone(), causes: unreadable }),
+            false => Err(SnapshotError::NoneReadable {
+                dir: self.dir.clone(),
+                causes: unreadable,
+            }),
         }
     }
 
@@ -97,11 +106,18 @@ impl<D: Disk> Snapshots<D> {
         let mut reader = SnapshotReader::open(&self.disk, &path)?;
         if reader.seq() != seq {
             let (offset, reason) = OTHER_SEQ;
-            return Err(SnapshotError::Damaged { path, offset: offset as u64, reason });
+            return Err(SnapshotError::Damaged {
+                path,
+                offset: offset as u64,
+                reason,
+            });
         }
         let state = load(&mut reader).map_err(|error| match error {
             LoadError::Read(error) => error,
-            LoadError::Refused(source) => SnapshotError::Refused { path: path.clone(), source },
+            LoadError::Refused(source) => SnapshotError::Refused {
+                path: path.clone(),
+                source,
+            },
         })?;
         // Also verify the chunks that the caller did not read, or the state might be incomplete.
         while reader.next_chunk()?.is_some() {}
@@ -125,7 +141,11 @@ impl<D: Disk> Snapshots<D> {
         while let Some(&newest) = self.seqs.last().filter(|&&newest| newest > seq) {
             let path = self.path(newest);
             let removed = self.disk.remove(&path).await;
-            removed.map_err(|source| PurgeError { doing: "remove", path, source })?;
+            removed.map_err(|source| PurgeError {
+                doing: "remove",
+                path,
+                source,
+            })?;
             self.seqs.pop();
         }
         self.sync_dir().await?;
@@ -142,7 +162,11 @@ impl<D: Disk> Snapshots<D> {
         while self.seqs.len() > keep.max(1) {
             let path = self.path(self.seqs[0]);
             let removed = ignore_not_found(self.disk.remove_large(&path).await);
-            removed.map_err(|source| PurgeError { doing: "remove", path, source })?;
+            removed.map_err(|source| PurgeError {
+                doing: "remove",
+                path,
+                source,
+            })?;
             self.seqs.remove(0);
         }
         self.sync_dir().await?;
@@ -151,7 +175,11 @@ impl<D: Disk> Snapshots<D> {
 
     async fn sync_dir(&self) -> Result<(), PurgeError> {
         let synced = self.disk.sync_dir(&self.dir).await;
-        synced.map_err(|source| PurgeError { doing: "sync the directory", path: self.dir.clone(), source })
+        synced.map_err(|source| PurgeError {
+            doing: "sync the directory",
+            path: self.dir.clone(),
+            source,
+        })
     }
 }
 

@@ -52,7 +52,17 @@ fn load(disk: &MemDisk) -> Result<Option<Loaded<Vec<u8>>>, SnapshotError> {
 #[test]
 fn every_length_survives_a_round_trip_with_its_metadata() {
     let chunk = CHUNK_LEN - CHUNK_HEADER_LEN;
-    for len in [0, 1, BLOCK, chunk - 1, chunk, chunk + 1, 3 * chunk, 3 * chunk + 4096, 5 * chunk - 16] {
+    for len in [
+        0,
+        1,
+        BLOCK,
+        chunk - 1,
+        chunk,
+        chunk + 1,
+        3 * chunk,
+        3 * chunk + 4096,
+        5 * chunk - 16,
+    ] {
         let disk = disk();
         block_on(write(&disk, 9, &payload(len))).unwrap();
         let mut reader = SnapshotReader::open(&disk, &dir().join(name(9))).unwrap();
@@ -105,7 +115,11 @@ fn unreadable_snapshot_falls_back_to_the_one_before() {
     let loaded = load(&disk).unwrap().unwrap();
     assert_eq!((loaded.seq, loaded.state), (10, payload(10_000)));
     assert_eq!(loaded.unreadable.len(), 2);
-    assert!(loaded.unreadable[0].to_string().contains(&name(30)), "{}", loaded.unreadable[0]);
+    assert!(
+        loaded.unreadable[0].to_string().contains(&name(30)),
+        "{}",
+        loaded.unreadable[0]
+    );
 }
 
 #[test]
@@ -115,7 +129,10 @@ fn damage_in_chunks_that_the_caller_skips_is_detected() {
     block_on(write(&disk, 20, &payload(2 * CHUNK_LEN))).unwrap();
     disk.corrupt(&dir().join(name(20)), |bytes| bytes[BLOCK + CHUNK_LEN + 100] ^= 1);
     let snapshots = block_on(Snapshots::open(disk.clone(), &dir())).unwrap();
-    let loaded = snapshots.load(|reader| Ok(reader.next_chunk()?.is_some())).unwrap().unwrap();
+    let loaded = snapshots
+        .load(|reader| Ok(reader.next_chunk()?.is_some()))
+        .unwrap()
+        .unwrap();
     assert_eq!((loaded.seq, loaded.state), (10, true));
 }
 
@@ -126,7 +143,10 @@ fn no_readable_snapshot_is_an_error_and_none_at_all_is_not() {
     block_on(write(&disk, 10, b"state")).unwrap();
     disk.corrupt(&dir().join(name(10)), |bytes| bytes[BLOCK] ^= 1);
     let error = load(&disk).unwrap_err();
-    assert!(matches!(&error, SnapshotError::NoneReadable { causes, .. } if causes.len() == 1), "{error}");
+    assert!(
+        matches!(&error, SnapshotError::NoneReadable { causes, .. } if causes.len() == 1),
+        "{error}"
+    );
 }
 
 #[test]
@@ -226,7 +246,11 @@ fn purge_keeps_the_newest_and_returns_the_oldest_kept_seq() {
     assert_eq!(block_on(snapshots.purge(3)).unwrap(), Some(30));
     assert_eq!(snapshots.seqs(), [30, 40, 50]);
     let kept = [30, 40, 50].map(|seq| dir().join(name(seq)));
-    assert_eq!(disk.crash().paths(), kept, "the removal must be durable, because the log may be purged next");
+    assert_eq!(
+        disk.crash().paths(),
+        kept,
+        "the removal must be durable, because the log may be purged next"
+    );
     assert_eq!(block_on(snapshots.purge(0)).unwrap(), Some(50));
     assert_eq!(disk.paths(), [dir().join(name(50))]);
 }
@@ -261,7 +285,13 @@ fn crash_images_hold_the_snapshot_whole_or_the_one_before() {
             Some(loaded) => assert_eq!(loaded.state, b"ten"),
             None => {}
         }
-        assert!(image.disk.paths().iter().all(|path| path.extension().is_none_or(|ext| ext != "tmp")));
+        assert!(
+            image
+                .disk
+                .paths()
+                .iter()
+                .all(|path| path.extension().is_none_or(|ext| ext != "tmp"))
+        );
     });
     assert!(images > 50, "{images}");
 }

@@ -35,8 +35,10 @@ impl<D: Disk> SnapshotWriter<D> {
     pub async fn create(disk: D, dir: &Path, seq: u64) -> Result<SnapshotWriter<D>, SnapshotError> {
         let tmp = join(dir, &format!("{}{TMP_SUFFIX}", name(seq)));
         // Bypass the page cache, because gigabytes of dirty pages would delay every sync of the log.
-        let file =
-            disk.open(&tmp, OpenMode::Fresh, Strategy::Direct).await.map_err(SnapshotError::io("create", &tmp))?;
+        let file = disk
+            .open(&tmp, OpenMode::Fresh, Strategy::Direct)
+            .await
+            .map_err(SnapshotError::io("create", &tmp))?;
         let mut header = [0; BLOCK];
         header[0..8].copy_from_slice(MAGIC);
         header[8..12].copy_from_slice(&VERSION.to_le_bytes());
@@ -99,7 +101,11 @@ impl<D: Disk> SnapshotWriter<D> {
     /// # Cancel safety
     /// Cancel safe: the snapshot exists completely or not at all.
     pub async fn finish(mut self, metadata: &[u8]) -> Result<(), SnapshotError> {
-        assert!(metadata.len() <= METADATA_LEN_MAX, "metadata of {} bytes", metadata.len());
+        assert!(
+            metadata.len() <= METADATA_LEN_MAX,
+            "metadata of {} bytes",
+            metadata.len()
+        );
         match self.complete(metadata).await {
             Ok(()) => Ok(()),
             Err(error) => {
@@ -127,11 +133,19 @@ impl<D: Disk> SnapshotWriter<D> {
         self.flush(CHUNK_LAST).await?;
         let trailer_at = BLOCK as u64 + u64::from(self.chunks - 1) * CHUNK_LEN as u64 + block_up(last_used as u64);
         let trailer = self.trailer(metadata);
-        write_padded(&self.file, &trailer, trailer_at).await.map_err(SnapshotError::io("write", &self.tmp))?;
+        write_padded(&self.file, &trailer, trailer_at)
+            .await
+            .map_err(SnapshotError::io("write", &self.tmp))?;
         self.file.sync().await.map_err(SnapshotError::io("sync", &self.tmp))?;
         let path = join(&self.dir, &name(self.seq));
-        self.disk.rename(&self.tmp, &path).await.map_err(SnapshotError::io("rename", &self.tmp))?;
-        self.disk.sync_dir(&self.dir).await.map_err(SnapshotError::io("sync the directory", &self.dir))
+        self.disk
+            .rename(&self.tmp, &path)
+            .await
+            .map_err(SnapshotError::io("rename", &self.tmp))?;
+        self.disk
+            .sync_dir(&self.dir)
+            .await
+            .map_err(SnapshotError::io("sync the directory", &self.dir))
     }
 
     /// Writes the current chunk and starts a new one.
@@ -143,11 +157,18 @@ impl<D: Disk> SnapshotWriter<D> {
         chunk[4..8].copy_from_slice(&(payload_len as u32).to_le_bytes());
         chunk[8..12].copy_from_slice(&self.chunks.to_le_bytes());
         chunk[12..16].copy_from_slice(&flags.to_le_bytes());
-        self.chain = chunk_crc(self.chain, &chunk[4..CHUNK_HEADER_LEN], &chunk[CHUNK_HEADER_LEN..self.used]);
+        self.chain = chunk_crc(
+            self.chain,
+            &chunk[4..CHUNK_HEADER_LEN],
+            &chunk[CHUNK_HEADER_LEN..self.used],
+        );
         chunk[0..4].copy_from_slice(&self.chain.to_le_bytes());
         let full = std::mem::replace(&mut self.buffer, self.file.buffer(CHUNK_LEN));
         let offset = BLOCK as u64 + u64::from(self.chunks) * CHUNK_LEN as u64;
-        self.file.write(full, len, offset).await.map_err(SnapshotError::io("write", &self.tmp))?;
+        self.file
+            .write(full, len, offset)
+            .await
+            .map_err(SnapshotError::io("write", &self.tmp))?;
         self.chunks += 1;
         self.payload_len += payload_len as u64;
         self.used = CHUNK_HEADER_LEN;

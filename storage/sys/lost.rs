@@ -40,7 +40,11 @@ struct MapEntry {
 
 impl MapEntry {
     const fn free() -> MapEntry {
-        MapEntry { start: AtomicUsize::new(0), end: AtomicUsize::new(0), lost: AtomicUsize::new(0) }
+        MapEntry {
+            start: AtomicUsize::new(0),
+            end: AtomicUsize::new(0),
+            lost: AtomicUsize::new(0),
+        }
     }
 
     /// Returns whether the address is in this map.
@@ -56,7 +60,8 @@ impl MapEntry {
     /// Replaces the page at `address` with zeros. Returns false if the kernel has no memory for that.
     fn replace(&self, address: usize, page_len: usize) -> bool {
         let page = address - address % page_len;
-        self.lost.fetch_min(page - self.start.load(Ordering::Relaxed), Ordering::SeqCst);
+        self.lost
+            .fetch_min(page - self.start.load(Ordering::Relaxed), Ordering::SeqCst);
         // SAFETY:
         // - Ownership: the page belongs to a map in the table. The interrupted thread has borrowed that map to read or
         //   write it, so it cannot be unmapped in the meantime. Maps start and end at page boundaries.
@@ -84,9 +89,15 @@ impl MapRegistration {
         let (start, end) = (range.start.expose_provenance(), range.end.addr());
         let take = |place: &&MapEntry| {
             place.start.load(Ordering::Relaxed) == 0
-                && place.start.compare_exchange(0, start, Ordering::AcqRel, Ordering::Relaxed).is_ok()
+                && place
+                    .start
+                    .compare_exchange(0, start, Ordering::AcqRel, Ordering::Relaxed)
+                    .is_ok()
         };
-        let place = TABLE.iter().find(take).ok_or_else(|| io::Error::other("too many files are mapped"))?;
+        let place = TABLE
+            .iter()
+            .find(take)
+            .ok_or_else(|| io::Error::other("too many files are mapped"))?;
         place.lost.store(NONE, Ordering::Relaxed);
         place.end.store(end, Ordering::Release);
         Ok(MapRegistration(place))
@@ -137,7 +148,10 @@ fn install_handler() {
         unsafe {
             let mut action: libc::sigaction = std::mem::zeroed();
             let known = libc::sigaction(libc::SIGBUS, ptr::null(), &raw mut action);
-            HANDLER_CONTEXT.get_or_init(|| HandlerContext { action, page_len: page_len() });
+            HANDLER_CONTEXT.get_or_init(|| HandlerContext {
+                action,
+                page_len: page_len(),
+            });
             let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void) = on_signal;
             let mut ours: libc::sigaction = std::mem::zeroed();
             ours.sa_sigaction = handler as usize;

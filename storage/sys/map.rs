@@ -73,7 +73,13 @@ impl ReadMap {
         //   only make a checksum fail.
         let map = unsafe { Mmap::map(file)? };
         let registration = MapRegistration::register(&map)?;
-        Ok(ReadMap { registration, map: Mapping { map: Some(map), is_unmapped_in_background: false } })
+        Ok(ReadMap {
+            registration,
+            map: Mapping {
+                map: Some(map),
+                is_unmapped_in_background: false,
+            },
+        })
     }
 
     /// Creates a map of `bytes` in which the pages at the offsets `losses` are unreadable, to simulate disk errors in
@@ -134,7 +140,10 @@ impl WriteMap {
         // - There is no aliasing: the log is the segment's only writer and the only owner of this map. Readers check
         //   bounds and checksums.
         let map = unsafe { MmapMut::map_mut(&file)? };
-        Ok(WriteMap { registration: MapRegistration::register(&map)?, map })
+        Ok(WriteMap {
+            registration: MapRegistration::register(&map)?,
+            map,
+        })
     }
 
     /// Checks that all earlier stores have reached the file's pages.
@@ -176,7 +185,13 @@ mod tests {
     fn file(dir: &tempfile::TempDir) -> std::path::PathBuf {
         let path = dir.path().join("file");
         let page_len = page_len();
-        fs::write(&path, (0..PAGES * page_len).map(|at| (at / page_len + 1) as u8).collect::<Vec<u8>>()).unwrap();
+        fs::write(
+            &path,
+            (0..PAGES * page_len)
+                .map(|at| (at / page_len + 1) as u8)
+                .collect::<Vec<u8>>(),
+        )
+        .unwrap();
         path
     }
 
@@ -191,13 +206,29 @@ mod tests {
         let path = file(&dir);
         let (map, other) = (ReadMap::open(&path).unwrap(), ReadMap::open(&path).unwrap());
         cut(&path, 3);
-        assert_eq!((map[3 * page_len - 1], map.lost()), (3, None), "a lost page is reported only after an access");
+        assert_eq!(
+            (map[3 * page_len - 1], map.lost()),
+            (3, None),
+            "a lost page is reported only after an access"
+        );
         assert_eq!((map[6 * page_len + 5], map.lost()), (0, Some(6 * page_len as u64)));
         assert_eq!(map[3 * page_len..].iter().max(), Some(&0));
-        assert_eq!(map.lost(), Some(3 * page_len as u64), "the lowest lost offset is reported");
-        assert_eq!((map[0], other[0], other.lost()), (1, 1, None), "each map tracks its own losses");
+        assert_eq!(
+            map.lost(),
+            Some(3 * page_len as u64),
+            "the lowest lost offset is reported"
+        );
+        assert_eq!(
+            (map[0], other[0], other.lost()),
+            (1, 1, None),
+            "each map tracks its own losses"
+        );
         drop(map);
-        assert_eq!(ReadMap::open(&path).unwrap().lost(), None, "a new map has no losses yet");
+        assert_eq!(
+            ReadMap::open(&path).unwrap().lost(),
+            None,
+            "a new map has no losses yet"
+        );
     }
 
     #[test]
@@ -244,7 +275,10 @@ mod tests {
         for _ in 0..2 * UNMAP_QUEUE_LEN_MAX {
             drop(ReadMap::open(&path).unwrap().unmapped_in_background());
         }
-        let mapped = fs::read_to_string("/proc/self/maps").unwrap().matches(path.to_str().unwrap()).count();
+        let mapped = fs::read_to_string("/proc/self/maps")
+            .unwrap()
+            .matches(path.to_str().unwrap())
+            .count();
         assert!((1..=UNMAP_QUEUE_LEN_MAX).contains(&mapped), "{mapped} maps");
     }
 
@@ -276,7 +310,10 @@ mod tests {
             let other = unsafe { Mmap::map(&File::open(&path).unwrap()).unwrap() };
             cut(&path, 1);
             // Avoid leaving a core file.
-            let none = rustix::process::Rlimit { current: Some(0), maximum: Some(0) };
+            let none = rustix::process::Rlimit {
+                current: Some(0),
+                maximum: Some(0),
+            };
             rustix::process::setrlimit(rustix::process::Resource::Core, none).unwrap();
             assert_eq!(watched.last(), Some(&0));
             std::process::exit(i32::from(*other.last().unwrap()));
@@ -284,6 +321,10 @@ mod tests {
         let name = "sys::map::tests::another_fault_still_ends_the_process";
         let mut command = std::process::Command::new(std::env::current_exe().unwrap());
         let ended = command.args([name, "--exact"]).env(CHILD, "1").output().unwrap().status;
-        assert_eq!(std::os::unix::process::ExitStatusExt::signal(&ended), Some(libc::SIGBUS), "{ended}");
+        assert_eq!(
+            std::os::unix::process::ExitStatusExt::signal(&ended),
+            Some(libc::SIGBUS),
+            "{ended}"
+        );
     }
 }

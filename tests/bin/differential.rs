@@ -15,8 +15,16 @@ use support::differential::{Range, Subject, run_seeds};
 use support::server::Kind;
 
 fn main() -> ExitCode {
-    let mut range = Range { first: 1, seeds: 1, operations: 500, jobs: 2 };
-    let mut subject = Subject { kind: Kind::ZooKeeper395, proxy: None };
+    let mut range = Range {
+        first: 1,
+        seeds: 1,
+        operations: 500,
+        jobs: 2,
+    };
+    let mut subject = Subject {
+        kind: Kind::ZooKeeper395,
+        proxy: None,
+    };
     let mut arguments = env::args().skip(1);
     while let Some(name) = arguments.next() {
         let value = arguments.next().unwrap_or_default();
@@ -40,7 +48,10 @@ fn main() -> ExitCode {
     let mut failed = false;
     run_seeds(&range, &subject, &|seed, found| match found {
         None => println!("seed {seed}: no divergence"),
-        Some(divergence) => println!("{}", describe(&divergence, ["ZooKeeper 3.9.5", "the server under test"])),
+        Some(divergence) => println!(
+            "{}",
+            describe(&divergence, ["ZooKeeper 3.9.5", "the server under test"])
+        ),
     })
     .into_iter()
     .for_each(|_| failed = true);

@@ -108,7 +108,10 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions,
     if plan.faults.is_empty() {
         plan.faults = vec![Fault::Kill, Fault::Stop];
     }
-    plan.ensembles = ensembles.iter().map(|names| Kind::parse_list(names, &ringkeeper)).collect::<Result<_, _>>()?;
+    plan.ensembles = ensembles
+        .iter()
+        .map(|names| Kind::parse_list(names, &ringkeeper))
+        .collect::<Result<_, _>>()?;
     Ok(plan)
 }
 
@@ -120,7 +123,9 @@ impl FailoverOptions {
         );
         for kinds in &self.ensembles {
             let names: Vec<String> = kinds.iter().map(Kind::to_string).collect();
-            let settings = Settings::new().line("tickTime", self.tick_ms).line("syncLimit", self.sync_limit);
+            let settings = Settings::new()
+                .line("tickTime", self.tick_ms)
+                .line("syncLimit", self.sync_limit);
             let mut ensemble = Ensemble::start(kinds, settings);
             let fleet = Writers::start(&ensemble.addresses(), self.clients);
             thread::sleep(WARM_UP);
@@ -128,7 +133,10 @@ impl FailoverOptions {
                 let gaps: Vec<Gap> = (0..self.rounds).map(|_| round(&mut ensemble, &fleet, *fault)).collect();
                 let of = |which: fn(&Gap) -> Duration| spread(gaps.iter().map(which).collect());
                 let (any, slowest) = (of(|gap| gap.all_clients), of(|gap| gap.slowest_client));
-                println!("{}, {fault:?}: all clients {any}, the slowest client {slowest}", names.join(","));
+                println!(
+                    "{}, {fault:?}: all clients {any}, the slowest client {slowest}",
+                    names.join(",")
+                );
             }
             fleet.finish();
         }
@@ -205,8 +213,12 @@ impl Writers {
 
     /// Waits until each client has completed `writes` more writes.
     fn wait(&self, writes: usize) {
-        let goals: Vec<usize> =
-            self.shared.written.iter().map(|count| count.load(Ordering::Relaxed) + writes).collect();
+        let goals: Vec<usize> = self
+            .shared
+            .written
+            .iter()
+            .map(|count| count.load(Ordering::Relaxed) + writes)
+            .collect();
         let deadline = Instant::now() + LIMIT;
         for (count, goal) in self.shared.written.iter().zip(goals) {
             while count.load(Ordering::Relaxed) < goal {
@@ -217,13 +229,20 @@ impl Writers {
     }
 
     fn clear_times(&self) {
-        self.shared.times.iter().for_each(|times| times.lock().expect("the lock is not poisoned").clear());
+        self.shared
+            .times
+            .iter()
+            .for_each(|times| times.lock().expect("the lock is not poisoned").clear());
     }
 
     fn gap(&self) -> Gap {
         let longest = |times: &[Instant]| times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
-        let each: Vec<Vec<Instant>> =
-            self.shared.times.iter().map(|times| times.lock().expect("the lock is not poisoned").clone()).collect();
+        let each: Vec<Vec<Instant>> = self
+            .shared
+            .times
+            .iter()
+            .map(|times| times.lock().expect("the lock is not poisoned").clone())
+            .collect();
         let mut all: Vec<Instant> = each.iter().flatten().copied().collect();
         all.sort_unstable();
         Gap {
@@ -234,7 +253,9 @@ impl Writers {
 
     fn finish(self) {
         self.shared.ending.store(true, Ordering::Relaxed);
-        self.clients.into_iter().for_each(|client| client.join().expect("clients do not panic"));
+        self.clients
+            .into_iter()
+            .for_each(|client| client.join().expect("clients do not panic"));
     }
 }
 
@@ -247,11 +268,19 @@ impl WriterState {
             session = self.connect(member, None);
         }
         let Some(mut session) = session else { return };
-        session.create(&path, b"", 0).expect("the znode does not exist in a new ensemble");
+        session
+            .create(&path, b"", 0)
+            .expect("the znode does not exist in a new ensemble");
         let body = Writer::new().string(&path).buffer(Some(&[7; 100])).int(-1).done();
         while !self.ending.load(Ordering::Relaxed) {
-            if session.try_call(opcode::SET_DATA, &body).is_ok_and(|reply| reply.err == 0) {
-                self.times[index].lock().expect("the lock is not poisoned").push(Instant::now());
+            if session
+                .try_call(opcode::SET_DATA, &body)
+                .is_ok_and(|reply| reply.err == 0)
+            {
+                self.times[index]
+                    .lock()
+                    .expect("the lock is not poisoned")
+                    .push(Instant::now());
                 self.written[index].fetch_add(1, Ordering::Relaxed);
                 continue;
             }

@@ -193,7 +193,11 @@ fn utf8(bytes: &[u8]) -> Vec<u8> {
         };
         match character {
             Some(character) => out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
-            None => out.extend_from_slice(if taken == 1 { std::slice::from_ref(&first) } else { &rest[..taken] }),
+            None => out.extend_from_slice(if taken == 1 {
+                std::slice::from_ref(&first)
+            } else {
+                &rest[..taken]
+            }),
         }
         rest = &rest[taken..];
     }
@@ -228,7 +232,10 @@ fn set<'a>(reader: &mut Reader<'a>, element: impl FnMut(&mut Reader<'a>) -> Opti
 }
 
 fn identity(reader: &mut Reader<'_>) -> Option<Value> {
-    Some(Value::Record(vec![("scheme", bytes(reader)?), ("user", bytes(reader)?)]))
+    Some(Value::Record(vec![
+        ("scheme", bytes(reader)?),
+        ("user", bytes(reader)?),
+    ]))
 }
 
 /// Decodes an ACL list in order, but sorts adjacent digest entries that have the same permissions. Expanding the `auth`
@@ -238,9 +245,13 @@ fn acl(reader: &mut Reader<'_>) -> Option<Value> {
         let perms = Value::Number(reader.int()?.into());
         Some((perms, bytes(reader)?, bytes(reader)?))
     })?;
-    let Some(mut entries) = entries else { return Some(Value::Bytes(None)) };
+    let Some(mut entries) = entries else {
+        return Some(Value::Bytes(None));
+    };
     let digest = Value::Bytes(Some(b"digest".to_vec()));
-    entries.chunk_by_mut(|a, b| a.0 == b.0 && a.1 == digest && b.1 == digest).for_each(<[_]>::sort);
+    entries
+        .chunk_by_mut(|a, b| a.0 == b.0 && a.1 == digest && b.1 == digest)
+        .for_each(<[_]>::sort);
     Some(Value::List(
         entries
             .into_iter()

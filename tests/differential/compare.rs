@@ -32,7 +32,8 @@ impl Mapping {
             return self.frames(&sorted(left), &sorted(right), false);
         }
         for (index, (left, right)) in left.iter().zip(right).enumerate() {
-            self.frame(left, right).map_err(|problem| format!("frame {index}: {problem}"))?;
+            self.frame(left, right)
+                .map_err(|problem| format!("frame {index}: {problem}"))?;
         }
         if left.len() != right.len() {
             return Err(format!("frame counts differ: {} vs {}", left.len(), right.len()));
@@ -48,8 +49,20 @@ impl Mapping {
                 self.zxid("event.zxid", *za, *zb)
             }
             (
-                Frame::Reply { xid: xa, zxid: za, err: ea, body: a, .. },
-                Frame::Reply { xid: xb, zxid: zb, err: eb, body: b, .. },
+                Frame::Reply {
+                    xid: xa,
+                    zxid: za,
+                    err: ea,
+                    body: a,
+                    ..
+                },
+                Frame::Reply {
+                    xid: xb,
+                    zxid: zb,
+                    err: eb,
+                    body: b,
+                    ..
+                },
             ) => {
                 same("xid", xa, xb)?;
                 same("err", ea, eb)?;
@@ -71,8 +84,16 @@ impl Mapping {
             }
             (Value::Password(a, sa), Value::Password(b, sb)) => {
                 for (password, session) in [(a, *sa), (b, *sb)] {
-                    let right = if session == 0 { [0; 16] } else { wire::session_password(session) };
-                    same(&format!("{place} of {session:#x}"), &right.as_slice(), &password.as_slice())?;
+                    let right = if session == 0 {
+                        [0; 16]
+                    } else {
+                        wire::session_password(session)
+                    };
+                    same(
+                        &format!("{place} of {session:#x}"),
+                        &right.as_slice(),
+                        &password.as_slice(),
+                    )?;
                 }
                 Ok(())
             }
@@ -99,16 +120,26 @@ impl Mapping {
             return if *known == right {
                 Ok(())
             } else {
-                Err(format!("{place}: zxid {left:#x} was mapped to {known:#x}, but now corresponds to {right:#x}"))
+                Err(format!(
+                    "{place}: zxid {left:#x} was mapped to {known:#x}, but now corresponds to {right:#x}"
+                ))
             };
         }
         if let Some(known) = self.zxids_back.get(&right) {
-            return Err(format!("{place}: zxid {right:#x} was mapped to {known:#x}, but now corresponds to {left:#x}"));
+            return Err(format!(
+                "{place}: zxid {right:#x} was mapped to {known:#x}, but now corresponds to {left:#x}"
+            ));
         }
-        let below = self.zxids.range(..left).next_back().is_none_or(|(_, below)| *below < right);
+        let below = self
+            .zxids
+            .range(..left)
+            .next_back()
+            .is_none_or(|(_, below)| *below < right);
         let above = self.zxids.range(left..).next().is_none_or(|(_, above)| right < *above);
         if !below || !above {
-            return Err(format!("{place}: zxids {left:#x} and {right:#x} are ordered differently on the two servers"));
+            return Err(format!(
+                "{place}: zxids {left:#x} and {right:#x} are ordered differently on the two servers"
+            ));
         }
         self.zxids.insert(left, right);
         self.zxids_back.insert(right, left);
@@ -124,7 +155,9 @@ impl Mapping {
         if there == right && back == left {
             return Ok(());
         }
-        Err(format!("{place}: session mismatch: {left:#x} was mapped to {there:#x}, and {right:#x} to {back:#x}"))
+        Err(format!(
+            "{place}: session mismatch: {left:#x} was mapped to {there:#x}, and {right:#x} to {back:#x}"
+        ))
     }
 
     /// Checks on one server that a transaction has one timestamp, and that timestamps do not decrease.
@@ -158,5 +191,9 @@ fn sorted(frames: &[Frame]) -> Vec<Frame> {
 }
 
 fn same<T: PartialEq + std::fmt::Debug>(place: &str, left: &T, right: &T) -> Result<(), String> {
-    if left == right { Ok(()) } else { Err(format!("{place}: {left:?} vs {right:?}")) }
+    if left == right {
+        Ok(())
+    } else {
+        Err(format!("{place}: {left:?} vs {right:?}"))
+    }
 }

@@ -17,7 +17,11 @@ pub fn breaks_zookeeper(request: &Request) -> bool {
 /// session while the request is in flight.
 pub fn outlives_its_session(op: &Op) -> bool {
     match op {
-        Op::Create { opcode: opcode::CREATE_CONTAINER, flags: 1 | 3, .. } => true,
+        Op::Create {
+            opcode: opcode::CREATE_CONTAINER,
+            flags: 1 | 3,
+            ..
+        } => true,
         Op::Multi { ops, .. } => ops.iter().any(outlives_its_session),
         _ => false,
     }
@@ -78,7 +82,9 @@ fn quota_node(path: &Path) -> bool {
 }
 
 fn parses(data: &Data) -> bool {
-    let Some(text) = data.as_ref().and_then(|data| str::from_utf8(data).ok()) else { return false };
+    let Some(text) = data.as_ref().and_then(|data| str::from_utf8(data).ok()) else {
+        return false;
+    };
     text.split([',', ';']).filter(|part| !part.is_empty()).all(|part| {
         let mut words = part.split('=');
         words.next().is_some_and(|key| !key.is_empty())

@@ -34,14 +34,20 @@ fn path_of(text: String) -> Path {
 }
 
 fn text_of(path: &Path) -> String {
-    path.as_deref().map(|path| String::from_utf8_lossy(path).into_owned()).unwrap_or_default()
+    path.as_deref()
+        .map(|path| String::from_utf8_lossy(path).into_owned())
+        .unwrap_or_default()
 }
 
 /// Returns whether `op` is a createContainer with an ephemeral mode. That creates a container, but until it is applied
 /// ZooKeeper treats it as ephemeral: it cannot have children and is deleted with its session.
 fn is_half_ephemeral(op: &Op) -> bool {
     match op {
-        Op::Create { opcode: opcode::CREATE_CONTAINER, flags: 1 | 3, .. } => true,
+        Op::Create {
+            opcode: opcode::CREATE_CONTAINER,
+            flags: 1 | 3,
+            ..
+        } => true,
         Op::Multi { ops, .. } => ops.iter().any(is_half_ephemeral),
         _ => false,
     }
@@ -56,8 +62,11 @@ impl Generator {
     /// Creates the generator for a seed.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
-        let profile =
-            Profile { extended_types: random.chance(70), enforce_quota: random.chance(40), skip_acl: random.chance(5) };
+        let profile = Profile {
+            extended_types: random.chance(70),
+            enforce_quota: random.chance(40),
+            skip_acl: random.chance(5),
+        };
         Self {
             random,
             profile,
@@ -72,7 +81,11 @@ impl Generator {
 
     /// Returns an empty plan with this seed's configuration.
     pub fn plan(&self, seed: u64) -> Plan {
-        Plan { seed, profile: self.profile, steps: Vec::new() }
+        Plan {
+            seed,
+            profile: self.profile,
+            steps: Vec::new(),
+        }
     }
 
     /// Returns the next step. The first steps connect each slot.
@@ -126,7 +139,10 @@ impl Generator {
             (_, code::NO_NODE) => self.guess.mark_absent(&path),
             (_, code::OK) => {
                 let stat = body.field("stat");
-                let number = |name| stat.and_then(|stat| stat.number(name)).and_then(|n| i32::try_from(n).ok());
+                let number = |name| {
+                    stat.and_then(|stat| stat.number(name))
+                        .and_then(|n| i32::try_from(n).ok())
+                };
                 if let (Some(version), Some(acl_version)) = (number("version"), number("aversion")) {
                     self.guess.mark_present(&path, None);
                     self.guess.versions(&path, version, acl_version);
@@ -142,18 +158,35 @@ impl Generator {
         hello.password = Password::Right;
         hello.last_zxid = LastZxid::Zero;
         self.slot = slot;
-        Step::Connect { slot, hello, requests: self.batch() }
+        Step::Connect {
+            slot,
+            hello,
+            requests: self.batch(),
+        }
     }
 
     fn step(&mut self) -> Step {
         let slot = self.random.below(SLOTS);
         self.slot = slot;
         match self.random.weighted(&[900, 60, 15, 15, 10]) {
-            0 => Step::Requests { slot, requests: self.batch() },
-            1 => Step::Connect { slot, hello: self.hello(), requests: self.batch_or_none() },
+            0 => Step::Requests {
+                slot,
+                requests: self.batch(),
+            },
+            1 => Step::Connect {
+                slot,
+                hello: self.hello(),
+                requests: self.batch_or_none(),
+            },
             2 => self.raw(slot),
-            3 => Step::Requests { slot, requests: self.closing() },
-            _ => Step::Requests { slot, requests: self.quota() },
+            3 => Step::Requests {
+                slot,
+                requests: self.closing(),
+            },
+            _ => Step::Requests {
+                slot,
+                requests: self.quota(),
+            },
         }
     }
 
@@ -221,15 +254,25 @@ impl Generator {
         }
         if path != "/" {
             create(&format!("{quota_path}/zookeeper_limits"), pool::quota(&mut self.random));
-            create(&format!("{quota_path}/zookeeper_stats"), Some(b"count=0,bytes=0".to_vec()));
+            create(
+                &format!("{quota_path}/zookeeper_stats"),
+                Some(b"count=0,bytes=0".to_vec()),
+            );
         }
         // A multi fails if a parent already exists, so usually send separate requests in one write, unless they would
         // race.
         if self.random.chance(30) || self.profile.enforce_quota {
-            return vec![self.plain(Op::Multi { opcode: opcode::MULTI, ops })];
+            return vec![self.plain(Op::Multi {
+                opcode: opcode::MULTI,
+                ops,
+            })];
         }
         let requests: Vec<Request> = ops.into_iter().map(|op| self.plain(op)).collect();
-        if requests.is_empty() { vec![self.plain(Op::Ping)] } else { requests }
+        if requests.is_empty() {
+            vec![self.plain(Op::Ping)]
+        } else {
+            requests
+        }
     }
 
     fn hello(&mut self) -> HandshakeSpec {
@@ -262,7 +305,11 @@ impl Generator {
             // A partial frame, after which the client disconnects.
             _ => (&[0, 0, 0, 50, 0, 0, 0, 1, 0], false),
         };
-        Step::Raw { slot, bytes: bytes.to_vec(), server_closes }
+        Step::Raw {
+            slot,
+            bytes: bytes.to_vec(),
+            server_closes,
+        }
     }
 
     fn next_xid(&mut self) -> i32 {
@@ -277,12 +324,20 @@ impl Generator {
     }
 
     fn plain(&mut self, op: Op) -> Request {
-        Request { xid: self.next_xid(), op, corruption: Corruption::No }
+        Request {
+            xid: self.next_xid(),
+            op,
+            corruption: Corruption::No,
+        }
     }
 
     fn request(&mut self) -> Request {
         loop {
-            let request = Request { xid: self.next_xid(), op: self.op(), corruption: self.corruption() };
+            let request = Request {
+                xid: self.next_xid(),
+                op: self.op(),
+                corruption: self.corruption(),
+            };
             // Not corrupted: an unknown opcode's body has no defined length, and auth is parsed by another part of the
             // server.
             let whole = request.corruption == Corruption::No || !request.op.must_be_sent_alone();
@@ -318,8 +373,9 @@ impl Generator {
     }
 
     fn op(&mut self) -> Op {
-        const WEIGHTS: [u32; 24] =
-            [200, 25, 60, 60, 70, 110, 35, 40, 60, 20, 20, 110, 30, 35, 45, 6, 25, 25, 40, 25, 30, 12, 4, 4];
+        const WEIGHTS: [u32; 24] = [
+            200, 25, 60, 60, 70, 110, 35, 40, 60, 20, 20, 110, 30, 35, 45, 6, 25, 25, 40, 25, 30, 12, 4, 4,
+        ];
         match self.random.weighted(&WEIGHTS) {
             0 => self.create(),
             1 => self.create_ttl(),
@@ -342,16 +398,27 @@ impl Generator {
             12 => self.multi_read(),
             13 => self.auth(),
             14 => self.set_watches(),
-            15 => Op::Sasl { token: pool::data(&mut self.random) },
+            15 => Op::Sasl {
+                token: pool::data(&mut self.random),
+            },
             16 => Op::GetEphemerals { path: self.path() },
             17 => Op::GetAllChildrenNumber { path: self.path() },
             18 => {
                 let path = self.path();
                 self.note_watch(&path);
-                Op::AddWatch { path, mode: self.random.pick(&[0, 0, 0, 0, 1, 1, 1, 1, 2, -1]) }
+                Op::AddWatch {
+                    path,
+                    mode: self.random.pick(&[0, 0, 0, 0, 1, 1, 1, 1, 2, -1]),
+                }
             }
-            19 => Op::CheckWatches { path: self.watched_path(), kind: self.watcher_type() },
-            20 => Op::RemoveWatches { path: self.watched_path(), kind: self.watcher_type() },
+            19 => Op::CheckWatches {
+                path: self.watched_path(),
+                kind: self.watcher_type(),
+            },
+            20 => Op::RemoveWatches {
+                path: self.watched_path(),
+                kind: self.watcher_type(),
+            },
             21 => Op::WhoAmI,
             22 => self.unknown(),
             _ => self.reconfig(),
@@ -400,7 +467,13 @@ impl Generator {
         };
         let owner = (flags == 1 || flags == 3).then_some(self.slot);
         let (path, data, acl) = self.what_to_create(flags, owner);
-        Op::Create { opcode, path, data, acl, flags }
+        Op::Create {
+            opcode,
+            path,
+            data,
+            acl,
+            flags,
+        }
     }
 
     fn create_ttl(&mut self) -> Op {
@@ -420,7 +493,13 @@ impl Generator {
             i64::MIN,
         ]);
         let (path, data, acl) = self.what_to_create(flags, None);
-        Op::CreateTtl { path, data, acl, flags, ttl }
+        Op::CreateTtl {
+            path,
+            data,
+            acl,
+            flags,
+            ttl,
+        }
     }
 
     fn what_to_create(&mut self, flags: i32, owner: Option<usize>) -> (Path, Data, AclList) {
@@ -475,7 +554,11 @@ impl Generator {
         if path.as_deref() == Some(b"/") && self.random.chance(80) {
             path = Some(b"/a".to_vec());
         }
-        let acl = if self.random.chance(60) { pool::acl(&mut self.random) } else { pool::odd_acl(&mut self.random) };
+        let acl = if self.random.chance(60) {
+            pool::acl(&mut self.random)
+        } else {
+            pool::odd_acl(&mut self.random)
+        };
         let text = text_of(&path);
         let version = pool::version(&mut self.random, self.guess.acl_version(&text));
         Op::SetAcl { path, acl, version }
@@ -483,13 +566,20 @@ impl Generator {
 
     fn get_children(&mut self) -> Op {
         let (path, watch) = self.watchable();
-        Op::GetChildren { opcode: self.random.pick(&[opcode::GET_CHILDREN, opcode::GET_CHILDREN2]), path, watch }
+        Op::GetChildren {
+            opcode: self.random.pick(&[opcode::GET_CHILDREN, opcode::GET_CHILDREN2]),
+            path,
+            watch,
+        }
     }
 
     fn multi(&mut self) -> Op {
         let count = self.random.weighted(&[5, 25, 30, 20, 10, 10]);
         let ops: Vec<Op> = (0..count).map(|_| self.sub_op()).collect();
-        Op::Multi { opcode: opcode::MULTI, ops }
+        Op::Multi {
+            opcode: opcode::MULTI,
+            ops,
+        }
     }
 
     /// Returns an operation for a multi. Occasionally it is one that a multi does not allow.
@@ -497,13 +587,35 @@ impl Generator {
         match self.random.weighted(&[40, 4, 14, 28, 12, 1]) {
             0 => match self.create() {
                 // Invalid flags would fail the whole multi.
-                Op::Create { opcode, path, data, acl, flags } if !(0..=4).contains(&flags) => {
+                Op::Create {
+                    opcode,
+                    path,
+                    data,
+                    acl,
+                    flags,
+                } if !(0..=4).contains(&flags) => {
                     let flags = if self.random.chance(80) { 0 } else { flags };
-                    Op::Create { opcode, path, data, acl, flags }
+                    Op::Create {
+                        opcode,
+                        path,
+                        data,
+                        acl,
+                        flags,
+                    }
                 }
-                Op::Create { path, data, acl, flags: 1 | 3, opcode: opcode::CREATE_CONTAINER } => {
-                    Op::Create { opcode: opcode::CREATE_CONTAINER, path, data, acl, flags: 0 }
-                }
+                Op::Create {
+                    path,
+                    data,
+                    acl,
+                    flags: 1 | 3,
+                    opcode: opcode::CREATE_CONTAINER,
+                } => Op::Create {
+                    opcode: opcode::CREATE_CONTAINER,
+                    path,
+                    data,
+                    acl,
+                    flags: 0,
+                },
                 other => other,
             },
             1 => self.create_ttl(),
@@ -513,7 +625,10 @@ impl Generator {
             _ => match self.random.below(4) {
                 0 => self.set_acl(),
                 1 => self.get_children(),
-                2 => Op::Exists { path: self.path(), watch: 0 },
+                2 => Op::Exists {
+                    path: self.path(),
+                    watch: 0,
+                },
                 _ => Op::Ping,
             },
         }
@@ -529,12 +644,22 @@ impl Generator {
         let count = self.random.below(6);
         let ops = (0..count)
             .map(|_| match self.random.weighted(&[48, 48, 3]) {
-                0 => Op::GetData { path: self.path(), watch: self.watch() },
-                1 => Op::GetChildren { opcode: opcode::GET_CHILDREN, path: self.path(), watch: self.watch() },
+                0 => Op::GetData {
+                    path: self.path(),
+                    watch: self.watch(),
+                },
+                1 => Op::GetChildren {
+                    opcode: opcode::GET_CHILDREN,
+                    path: self.path(),
+                    watch: self.watch(),
+                },
                 _ => self.sub_op(),
             })
             .collect();
-        Op::Multi { opcode: opcode::MULTI_READ, ops }
+        Op::Multi {
+            opcode: opcode::MULTI_READ,
+            ops,
+        }
     }
 
     fn auth(&mut self) -> Op {
@@ -547,7 +672,11 @@ impl Generator {
             4 => Some(""),
             _ => None,
         };
-        Op::Auth { kind: r.pick(&[0, 0, 0, 7, -1]), scheme: scheme.map(str::to_owned), data: pool::auth_data(r) }
+        Op::Auth {
+            kind: r.pick(&[0, 0, 0, 7, -1]),
+            scheme: scheme.map(str::to_owned),
+            data: pool::auth_data(r),
+        }
     }
 
     fn set_watches(&mut self) -> Op {
@@ -575,8 +704,13 @@ impl Generator {
         if self.random.chance(30) {
             return self.check();
         }
-        let opcode = self.random.pick(&[0, -1, 10, 23, 99, 108, 1000, -2, i32::MAX, i32::MIN]);
-        Op::Unknown { opcode, body: vec![0; self.random.below(20)] }
+        let opcode = self
+            .random
+            .pick(&[0, -1, 10, 23, 99, 108, 1000, -2, i32::MAX, i32::MIN]);
+        Op::Unknown {
+            opcode,
+            body: vec![0; self.random.below(20)],
+        }
     }
 
     fn reconfig(&mut self) -> Op {

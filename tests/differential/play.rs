@@ -46,7 +46,10 @@ pub struct Player {
 impl Player {
     /// Creates the clients. Each one connects at its first step.
     pub fn new(address: SocketAddr) -> Self {
-        Self { address, slots: (0..SLOTS).map(|_| Slot::default()).collect() }
+        Self {
+            address,
+            slots: (0..SLOTS).map(|_| Slot::default()).collect(),
+        }
     }
 
     /// Runs one step and returns the frames received.
@@ -61,7 +64,9 @@ impl Player {
                 self.slots[slot].receive(requests, &mut frames);
             }
             Step::Connect { hello, requests, .. } => self.connect(slot, hello, requests, &mut frames),
-            Step::Raw { bytes, server_closes, .. } => {
+            Step::Raw {
+                bytes, server_closes, ..
+            } => {
                 self.ensure_connected(slot, &mut frames);
                 self.slots[slot].send(bytes);
                 if *server_closes {
@@ -118,7 +123,9 @@ impl Player {
         let mut bytes = frame(&handshake.encode());
         bytes.extend(self.encode(slot, requests));
         connection.send(&bytes);
-        let Some(granted) = first_frame(&mut connection, frames) else { return };
+        let Some(granted) = first_frame(&mut connection, frames) else {
+            return;
+        };
         if granted.timeout_ms <= 0 {
             // The session was refused, and the server closes the connection.
             frames.push(end(&mut connection));
@@ -172,7 +179,10 @@ impl Player {
 
     fn encode(&self, slot: usize, requests: &[Request]) -> Vec<u8> {
         let last_zxid = self.slots[slot].last_zxid;
-        requests.iter().flat_map(|request| frame(&request.encode(last_zxid))).collect()
+        requests
+            .iter()
+            .flat_map(|request| frame(&request.encode(last_zxid)))
+            .collect()
     }
 
     /// Sends all fences before awaiting any reply, so that all connections need only one round trip.
@@ -198,8 +208,17 @@ impl Slot {
     /// ZooKeeper 3.9.5 answers setWatches with events for znodes that the client may not read (CVE-2026-59739). Ringkeeper
     /// sends those after an auth packet that allows it. `exists` shows which they are, unless other requests were in the step.
     fn is_compared(&mut self, frame: &Frame, requests: &[Request]) -> bool {
-        let Frame::Event { zxid: MISSED_ZXID, body } = frame else { return true };
-        if !requests.iter().any(|request| matches!(request.op, Op::SetWatches { .. })) {
+        let Frame::Event {
+            zxid: MISSED_ZXID,
+            body,
+        } = frame
+        else {
+            return true;
+        };
+        if !requests
+            .iter()
+            .any(|request| matches!(request.op, Op::SetWatches { .. }))
+        {
             return false;
         }
         body.number("kind") == Some(NODE_DELETED)
@@ -207,7 +226,14 @@ impl Slot {
     }
 
     fn may_read(&mut self, path: &str) -> bool {
-        self.send(&frame(&Writer::new().int(FENCE_XID).int(opcode::EXISTS).string(path).byte(0).done()));
+        self.send(&frame(
+            &Writer::new()
+                .int(FENCE_XID)
+                .int(opcode::EXISTS)
+                .string(path)
+                .byte(0)
+                .done(),
+        ));
         let mut frames = Vec::new();
         self.receive_one(opcode::EXISTS, &mut frames);
         matches!(frames[..], [Frame::Reply { err: code::OK, .. }])
@@ -240,12 +266,21 @@ impl Slot {
                 continue;
             };
             if reply.xid == -1 {
-                frames.push(Frame::Event { zxid: reply.zxid, body: answer::event(&reply.body) });
+                frames.push(Frame::Event {
+                    zxid: reply.zxid,
+                    body: answer::event(&reply.body),
+                });
                 continue;
             }
             self.last_zxid = self.last_zxid.max(reply.zxid);
             let body = answer::decode(op, reply.err, &reply.body);
-            frames.push(Frame::Reply { opcode: op, xid: reply.xid, zxid: reply.zxid, err: reply.err, body });
+            frames.push(Frame::Reply {
+                opcode: op,
+                xid: reply.xid,
+                zxid: reply.zxid,
+                err: reply.err,
+                body,
+            });
             return;
         }
     }
@@ -257,7 +292,11 @@ impl Slot {
     }
 
     fn ended(&mut self, how: Received, frames: &mut Vec<Frame>) {
-        frames.push(if how == Received::Silent { Frame::Silent } else { Frame::Closed });
+        frames.push(if how == Received::Silent {
+            Frame::Silent
+        } else {
+            Frame::Closed
+        });
         self.hang_up();
     }
 
@@ -271,8 +310,18 @@ impl Slot {
 /// Returns whether the server closes the connection after this reply. Until it does, it could still answer a fence.
 fn is_last(frame: &Frame) -> bool {
     match frame {
-        Frame::Reply { opcode: opcode::CLOSE_SESSION, .. } | Frame::Reply { err: code::AUTH_FAILED, .. } => true,
-        Frame::Reply { err: code::UNIMPLEMENTED, zxid, .. } => *zxid == -1,
+        Frame::Reply {
+            opcode: opcode::CLOSE_SESSION,
+            ..
+        }
+        | Frame::Reply {
+            err: code::AUTH_FAILED, ..
+        } => true,
+        Frame::Reply {
+            err: code::UNIMPLEMENTED,
+            zxid,
+            ..
+        } => *zxid == -1,
         _ => false,
     }
 }

@@ -4,7 +4,18 @@ use super::request::{Acl, AclList, Data, Path};
 use crate::random::Random;
 
 /// Valid paths, which may or may not exist.
-const PATHS: [&str; 10] = ["/a", "/a/b", "/a/b/c", "/b", "/b/a", "/c", "/d/a", "/nothing", "/ü/日本", "/d/..."];
+const PATHS: [&str; 10] = [
+    "/a",
+    "/a/b",
+    "/a/b/c",
+    "/b",
+    "/b/a",
+    "/c",
+    "/d/a",
+    "/nothing",
+    "/ü/日本",
+    "/d/...",
+];
 
 /// Paths that sequential creates are likely to produce.
 const SEQUENTIAL: [&str; 8] = [
@@ -102,7 +113,11 @@ pub fn quota(random: &mut Random) -> Data {
     let soft = format!("count={},bytes={}", number(random), number(random));
     let text = match random.below(4) {
         0 => soft,
-        1 => format!("{soft}=;byteHardLimit={};countHardLimit={}", number(random), number(random)),
+        1 => format!(
+            "{soft}=;byteHardLimit={};countHardLimit={}",
+            number(random),
+            number(random)
+        ),
         2 => format!("countHardLimit={}", number(random)),
         _ => format!("byteHardLimit={},count=-1", number(random)),
     };
@@ -163,7 +178,11 @@ pub fn odd_acl(random: &mut Random) -> AclList {
     match random.weighted(&[24, 30, 10, 30, 3, 3]) {
         0 => Some(vec![world(1)]),
         1 => Some(vec![entry(31, "auth", "")]),
-        2 => Some(vec![entry(random.pick(&[1, 2, 4, 8, 16, 30, 29, 27, 23, 15]), "world", "anyone")]),
+        2 => Some(vec![entry(
+            random.pick(&[1, 2, 4, 8, 16, 30, 29, 27, 23, 15]),
+            "world",
+            "anyone",
+        )]),
         3 => {
             let count = 1 + random.below(3);
             Some((0..count).map(|_| any_entry(random)).collect())
@@ -178,7 +197,11 @@ fn world(perms: i32) -> Acl {
 }
 
 fn entry(perms: i32, scheme: &str, id: &str) -> Acl {
-    Acl { perms, scheme: Some(scheme.to_owned()), id: Some(id.to_owned()) }
+    Acl {
+        perms,
+        scheme: Some(scheme.to_owned()),
+        id: Some(id.to_owned()),
+    }
 }
 
 /// A variety of valid and invalid schemes and ids.

@@ -23,8 +23,13 @@ const FINAL_XID: i32 = 0x7e00_0000;
 /// How long the gauges may take to agree. A server notices closed connections asynchronously.
 const GAUGE_LIMIT: Duration = Duration::from_secs(5);
 /// The gauges that must agree once both servers are idle.
-const GAUGES: [&str; 5] =
-    ["zk_approximate_data_size", "zk_znode_count", "zk_watch_count", "zk_ephemerals_count", "zk_global_sessions"];
+const GAUGES: [&str; 5] = [
+    "zk_approximate_data_size",
+    "zk_znode_count",
+    "zk_watch_count",
+    "zk_ephemerals_count",
+    "zk_global_sessions",
+];
 
 /// A difference between the behaviour of two servers.
 #[derive(Debug)]
@@ -46,8 +51,14 @@ pub fn settings(profile: Profile) -> Settings {
         .property("znode.container.checkIntervalMs", 86_400_000)
         .property("zookeeper.DigestAuthenticationProvider.superDigest", pool::SUPER)
         // Only ZooKeeper needs these settings; Ringkeeper has the schemes built in.
-        .property("zookeeper.authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
-        .property("zookeeper.authProvider.x509", "org.apache.zookeeper.server.auth.X509AuthenticationProvider")
+        .property(
+            "zookeeper.authProvider.1",
+            "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+        )
+        .property(
+            "zookeeper.authProvider.x509",
+            "org.apache.zookeeper.server.auth.X509AuthenticationProvider",
+        )
         .property("zookeeper.extendedTypesEnabled", profile.extended_types)
         .property("zookeeper.enforceQuota", profile.enforce_quota)
         .property("zookeeper.skipACL", if profile.skip_acl { "yes" } else { "no" })
@@ -75,7 +86,13 @@ pub fn explore(seed: u64, operations: usize, subject: &Subject) -> Result<(), Bo
 /// # Errors
 /// The first divergence.
 pub fn replay(plan: &Plan, subject: &Subject) -> Result<(), Box<Divergence>> {
-    let mut pair = ServerPair::start(Plan { steps: Vec::new(), ..plan.clone() }, subject);
+    let mut pair = ServerPair::start(
+        Plan {
+            steps: Vec::new(),
+            ..plan.clone()
+        },
+        subject,
+    );
     for step in &plan.steps {
         pair.play(step.clone())?;
     }
@@ -98,17 +115,36 @@ impl ServerPair {
             // Without this port, a client of the proxy has no `ip` identity, which ACLs and whoAmI would show.
             let needs_port = subject.proxy.is_some() && !kind.is_java();
             let settings = settings(said.profile);
-            Server::start(kind, if needs_port { settings.proxy_protocol_port() } else { settings })
+            Server::start(
+                kind,
+                if needs_port {
+                    settings.proxy_protocol_port()
+                } else {
+                    settings
+                },
+            )
         };
         let servers = thread::scope(|scope| {
             let starting = [&Kind::ZooKeeper395, &subject.kind].map(|kind| scope.spawn(move || start(kind)));
             starting.map(|handle| handle.join().expect("the server starts (see the log above)"))
         });
-        let start_proxies = |binary| servers.each_ref().map(|server| Proxy::start(binary, &[server.address()], &[]));
+        let start_proxies = |binary| {
+            servers
+                .each_ref()
+                .map(|server| Proxy::start(binary, &[server.address()], &[]))
+        };
         let proxies = subject.proxy.as_ref().map(start_proxies);
-        let address = proxies.as_ref().map_or(servers[1].address(), |[_, proxy]| proxy.address());
+        let address = proxies
+            .as_ref()
+            .map_or(servers[1].address(), |[_, proxy]| proxy.address());
         let players = [Player::new(servers[0].address()), Player::new(address)];
-        Self { servers, _proxies: proxies, players, mapping: Mapping::default(), sent: said }
+        Self {
+            servers,
+            _proxies: proxies,
+            players,
+            mapping: Mapping::default(),
+            sent: said,
+        }
     }
 
     /// Runs one step on both servers and returns the first server's outcome.
@@ -130,7 +166,12 @@ impl ServerPair {
             return Err(self.divergence(format!("at the end: {problem}"), answers));
         }
         // ZooKeeper overwrites a quota's usage node in place without updating its data size gauge.
-        let quota = self.sent.steps.iter().flat_map(Step::requests).any(|request| touches_quota_usage(&request.op));
+        let quota = self
+            .sent
+            .steps
+            .iter()
+            .flat_map(Step::requests)
+            .any(|request| touches_quota_usage(&request.op));
         compare_gauges(&self.servers, if quota { &GAUGES[1..] } else { &GAUGES })
             .map_err(|problem| self.divergence(problem, [Vec::new(), Vec::new()]))
     }
@@ -139,10 +180,18 @@ impl ServerPair {
         let mut logs = String::new();
         for server in &mut self.servers {
             if let Some(status) = server.ended() {
-                logs = format!("{logs}; a {:?} ended with {status}:\n{}", server.kind(), server.log_tail(30));
+                logs = format!(
+                    "{logs}; a {:?} ended with {status}:\n{}",
+                    server.kind(),
+                    server.log_tail(30)
+                );
             }
         }
-        Box::new(Divergence { plan: self.sent.clone(), problem: problem + &logs, answers })
+        Box::new(Divergence {
+            plan: self.sent.clone(),
+            problem: problem + &logs,
+            answers,
+        })
     }
 }
 
@@ -151,23 +200,44 @@ fn compare(mapping: &mut Mapping, answers: &[Outcome; 2], any_order: bool) -> Re
         if slot != other {
             return Err(format!("slot {slot} is open on one server, slot {other} on the other"));
         }
-        mapping.frames(left, right, any_order).map_err(|problem| format!("slot {slot}: {problem}"))?;
+        mapping
+            .frames(left, right, any_order)
+            .map_err(|problem| format!("slot {slot}: {problem}"))?;
     }
-    if answers[0].len() == answers[1].len() { Ok(()) } else { Err("different slots are open".to_owned()) }
+    if answers[0].len() == answers[1].len() {
+        Ok(())
+    } else {
+        Err("different slots are open".to_owned())
+    }
 }
 
 /// Walks both trees as super user and compares every node.
 fn compare_trees(players: &mut [Player; 2], mapping: &mut Mapping) -> Result<(), (String, [Outcome; 2])> {
-    let ask = |op: Op| Request { xid: FINAL_XID, op, corruption: Corruption::No };
-    let auth = Op::Auth { kind: 0, scheme: Some("digest".to_owned()), data: pool::super_auth() };
+    let ask = |op: Op| Request {
+        xid: FINAL_XID,
+        op,
+        corruption: Corruption::No,
+    };
+    let auth = Op::Auth {
+        kind: 0,
+        scheme: Some("digest".to_owned()),
+        data: pool::super_auth(),
+    };
     let mut queue = VecDeque::from([vec![ask(auth)]]);
     let node = |path: &[u8]| {
         let path = Some(path.to_vec());
         vec![
-            ask(Op::GetData { path: path.clone(), watch: 0 }),
+            ask(Op::GetData {
+                path: path.clone(),
+                watch: 0,
+            }),
             ask(Op::GetAcl { path: path.clone() }),
             ask(Op::GetAllChildrenNumber { path: path.clone() }),
-            ask(Op::GetChildren { opcode: opcode::GET_CHILDREN2, path, watch: 0 }),
+            ask(Op::GetChildren {
+                opcode: opcode::GET_CHILDREN2,
+                path,
+                watch: 0,
+            }),
         ]
     };
     queue.push_back(node(b"/"));
@@ -196,20 +266,34 @@ fn compare_trees(players: &mut [Player; 2], mapping: &mut Mapping) -> Result<(),
 fn children(outcome: &Outcome) -> Vec<Vec<u8>> {
     let frames = outcome.iter().flat_map(|(_, frames)| frames);
     let fields = frames.filter_map(|frame| match frame {
-        Frame::Reply { opcode: opcode::GET_CHILDREN2, body: Value::Record(fields), .. } => Some(fields),
+        Frame::Reply {
+            opcode: opcode::GET_CHILDREN2,
+            body: Value::Record(fields),
+            ..
+        } => Some(fields),
         _ => None,
     });
     let sets = fields.flatten().filter_map(|(name, value)| match value {
         Value::Set(names) if *name == "children" => Some(names),
         _ => None,
     });
-    sets.flatten().filter_map(|name| if let Value::Bytes(name) = name { name.clone() } else { None }).collect()
+    sets.flatten()
+        .filter_map(|name| {
+            if let Value::Bytes(name) = name {
+                name.clone()
+            } else {
+                None
+            }
+        })
+        .collect()
 }
 
 fn touches_quota_usage(op: &Op) -> bool {
     match op {
         Op::Multi { ops, .. } => ops.iter().any(touches_quota_usage),
-        op => op.path().is_some_and(|path| path.as_ref().is_some_and(|path| path.ends_with(b"zookeeper_stats"))),
+        op => op
+            .path()
+            .is_some_and(|path| path.as_ref().is_some_and(|path| path.ends_with(b"zookeeper_stats"))),
     }
 }
 
@@ -288,7 +372,9 @@ fn readable(debug: &str) -> String {
     let mut text = String::new();
     let mut rest = debug;
     while let Some(start) = rest.find("Some([") {
-        let Some(end) = rest[start..].find(']').map(|end| start + end) else { break };
+        let Some(end) = rest[start..].find(']').map(|end| start + end) else {
+            break;
+        };
         let inside = &rest[start + "Some([".len()..end];
         let bytes: Result<Vec<u8>, _> = inside.split(", ").filter(|n| !n.is_empty()).map(str::parse).collect();
         match bytes {

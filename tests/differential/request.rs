@@ -166,7 +166,11 @@ pub struct Request {
 impl Request {
     /// Encodes the header and body. `last_zxid` is the base for `RelativeZxid::Seen`.
     pub fn encode(&self, last_zxid: i64) -> Vec<u8> {
-        Writer::new().int(self.xid).int(self.op.opcode()).raw(&self.body(last_zxid)).done()
+        Writer::new()
+            .int(self.xid)
+            .int(self.op.opcode())
+            .raw(&self.body(last_zxid))
+            .done()
     }
 
     /// Encodes the body and applies the corruption.
@@ -256,7 +260,10 @@ impl Op {
                 | Self::SetAcl { .. }
                 | Self::CloseSession
                 | Self::Reconfig { .. }
-                | Self::Multi { opcode: opcode::MULTI, .. }
+                | Self::Multi {
+                    opcode: opcode::MULTI,
+                    ..
+                }
         )
     }
 
@@ -272,10 +279,16 @@ impl Op {
     fn encode(&self, last_zxid: i64) -> Vec<u8> {
         let w = Writer::new();
         match self {
-            Self::Create { path, data, acl, flags, .. } => put_acl(put(put(w, path), data), acl).int(*flags).done(),
-            Self::CreateTtl { path, data, acl, flags, ttl } => {
-                put_acl(put(put(w, path), data), acl).int(*flags).long(*ttl).done()
-            }
+            Self::Create {
+                path, data, acl, flags, ..
+            } => put_acl(put(put(w, path), data), acl).int(*flags).done(),
+            Self::CreateTtl {
+                path,
+                data,
+                acl,
+                flags,
+                ttl,
+            } => put_acl(put(put(w, path), data), acl).int(*flags).long(*ttl).done(),
             Self::Delete { path, version } | Self::Check { path, version } => put(w, path).int(*version).done(),
             Self::Exists { path, watch } | Self::GetData { path, watch } | Self::GetChildren { path, watch, .. } => {
                 put(w, path).byte(*watch).done()
@@ -306,9 +319,12 @@ impl Op {
             Self::AddWatch { path, mode: number }
             | Self::CheckWatches { path, kind: number }
             | Self::RemoveWatches { path, kind: number } => put(w, path).int(*number).done(),
-            Self::Reconfig { joining, leaving, members, config } => {
-                text(text(text(w, joining), leaving), members).long(*config).done()
-            }
+            Self::Reconfig {
+                joining,
+                leaving,
+                members,
+                config,
+            } => text(text(text(w, joining), leaving), members).long(*config).done(),
             Self::Unknown { body, .. } => w.raw(body).done(),
         }
     }
@@ -325,7 +341,9 @@ fn text(writer: Writer, value: &Option<String>) -> Writer {
 fn put_acl(writer: Writer, list: &AclList) -> Writer {
     let Some(list) = list else { return writer.int(-1) };
     let writer = writer.int(length(list.len()));
-    list.iter().fold(writer, |w, entry| text(text(w.int(entry.perms), &entry.scheme), &entry.id))
+    list.iter().fold(writer, |w, entry| {
+        text(text(w.int(entry.perms), &entry.scheme), &entry.id)
+    })
 }
 
 fn put_paths(writer: Writer, list: &Option<Vec<Path>>) -> Writer {

@@ -31,7 +31,11 @@ pub fn shrink(found: Box<Divergence>, subject: &Subject) -> Box<Divergence> {
                 None => start += chunk,
             }
         }
-        chunk = if chunk > best.plan.steps.len() { best.plan.steps.len() / 2 } else { chunk / 2 };
+        chunk = if chunk > best.plan.steps.len() {
+            best.plan.steps.len() / 2
+        } else {
+            chunk / 2
+        };
     }
     shrink_batches(best, subject, deadline)
 }
@@ -43,7 +47,9 @@ fn shrink_batches(mut best: Box<Divergence>, subject: &Subject, deadline: Instan
         while request < best.plan.steps[index].requests().len() && Instant::now() < deadline {
             let mut steps = best.plan.steps.clone();
             let may_be_empty = matches!(steps[index], Step::Connect { .. });
-            let Some(requests) = steps[index].requests_mut() else { break };
+            let Some(requests) = steps[index].requests_mut() else {
+                break;
+            };
             requests.remove(request);
             if requests.is_empty() && !may_be_empty {
                 break;

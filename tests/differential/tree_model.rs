@@ -37,13 +37,26 @@ impl TreeModel {
     pub fn existing(&self, random: &mut Random) -> String {
         let skip = usize::from(self.0.len() > 1 && random.chance(95));
         let place = skip + random.below(self.0.len() - skip);
-        self.0.keys().nth(place).expect("the index is less than the number of nodes").clone()
+        self.0
+            .keys()
+            .nth(place)
+            .expect("the index is less than the number of nodes")
+            .clone()
     }
 
     /// Picks a znode without children.
     pub fn leaf(&self, random: &mut Random) -> String {
-        let leaves: Vec<&String> = self.0.iter().filter(|(_, node)| node.children == 0).map(|(path, _)| path).collect();
-        if leaves.is_empty() { "/".to_owned() } else { leaves[random.below(leaves.len())].clone() }
+        let leaves: Vec<&String> = self
+            .0
+            .iter()
+            .filter(|(_, node)| node.children == 0)
+            .map(|(path, _)| path)
+            .collect();
+        if leaves.is_empty() {
+            "/".to_owned()
+        } else {
+            leaves[random.below(leaves.len())].clone()
+        }
     }
 
     /// Picks a path to create, under a znode that can have children. The path may already exist.
@@ -77,7 +90,11 @@ impl TreeModel {
     pub fn created(&mut self, path: &str, sequential: bool, owner: Option<usize>) -> String {
         let parent = self.0.get(&parent_of(path));
         let number = parent.map_or(0, |parent| parent.created);
-        let path = if sequential { format!("{path}{number:010}") } else { path.to_owned() };
+        let path = if sequential {
+            format!("{path}{number:010}")
+        } else {
+            path.to_owned()
+        };
         self.mark_present(&path, owner);
         path
     }
@@ -87,16 +104,29 @@ impl TreeModel {
         if self.0.contains_key(path) || !path.starts_with('/') {
             return;
         }
-        let Some(parent) = self.0.get_mut(&parent_of(path)) else { return };
+        let Some(parent) = self.0.get_mut(&parent_of(path)) else {
+            return;
+        };
         parent.created += 1;
         parent.children += 1;
-        self.0.insert(path.to_owned(), Node { owner, ..Node::default() });
+        self.0.insert(
+            path.to_owned(),
+            Node {
+                owner,
+                ..Node::default()
+            },
+        );
     }
 
     /// Records that a znode and its descendants do not exist.
     pub fn mark_absent(&mut self, path: &str) {
         let below = format!("{path}/");
-        let gone: Vec<String> = self.0.keys().filter(|key| *key == path || key.starts_with(&below)).cloned().collect();
+        let gone: Vec<String> = self
+            .0
+            .keys()
+            .filter(|key| *key == path || key.starts_with(&below))
+            .cloned()
+            .collect();
         // Children sort after their parents.
         for path in gone.iter().rev() {
             self.deleted(path);
@@ -124,8 +154,12 @@ impl TreeModel {
 
     /// Records that a slot's session was closed, which deletes its ephemerals.
     pub fn closed(&mut self, slot: usize) {
-        let gone: Vec<String> =
-            self.0.iter().filter(|(_, node)| node.owner == Some(slot)).map(|(path, _)| path.clone()).collect();
+        let gone: Vec<String> = self
+            .0
+            .iter()
+            .filter(|(_, node)| node.owner == Some(slot))
+            .map(|(path, _)| path.clone())
+            .collect();
         for path in gone {
             self.deleted(&path);
         }
@@ -139,7 +173,11 @@ impl Default for TreeModel {
 }
 
 fn join(parent: &str, name: &str) -> String {
-    if parent == "/" { format!("/{name}") } else { format!("{parent}/{name}") }
+    if parent == "/" {
+        format!("/{name}")
+    } else {
+        format!("{parent}/{name}")
+    }
 }
 
 fn parent_of(path: &str) -> String {

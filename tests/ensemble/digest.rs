@@ -17,7 +17,10 @@ const MISMATCH_START: &str = "Digests are not matching. Value is Zxid. Value:";
 const LOADER: &str = "[main]";
 /// Log messages after which a learner's tree may be ahead of the transactions it receives, because it is reloaded from
 /// the leader or from disk.
-const REBUILD_START: [&str; 2] = ["Getting a snapshot from leader", "Truncating log to get in sync with the leader"];
+const REBUILD_START: [&str; 2] = [
+    "Getting a snapshot from leader",
+    "Truncating log to get in sync with the leader",
+];
 /// The log message after which the tree must match again.
 const REBUILD_END: &str = "Learner received NEWLEADER message";
 /// The log message with which a member tells its commit thread to stop, and that thread's last message.
@@ -63,16 +66,31 @@ impl Ensemble {
     pub fn check_digests(&self) {
         for index in 0..self.size() {
             let (member, found) = (self.member(index), self.digest_mismatches(index));
-            assert!(found.is_empty(), "member {index} ({}): {}\n{}", member.kind(), found.join("\n"), member.log());
+            assert!(
+                found.is_empty(),
+                "member {index} ({}): {}\n{}",
+                member.kind(),
+                found.join("\n"),
+                member.log()
+            );
             if !member.kind().is_java() {
                 continue;
             }
-            assert!(member.log().contains(COMMITS_STARTED), "the end of a term is not logged\n{}", member.log());
+            assert!(
+                member.log().contains(COMMITS_STARTED),
+                "the end of a term is not logged\n{}",
+                member.log()
+            );
             if member.log().contains(MISMATCH_START) {
                 let before = self.digest_mismatch_counts();
                 // The dump opens and closes a session, and both transactions have a digest, unless the session is local.
                 self.dump(index);
-                assert_eq!(self.digest_mismatch_counts(), before, "the digest mismatches continue\n{}", member.log());
+                assert_eq!(
+                    self.digest_mismatch_counts(),
+                    before,
+                    "the digest mismatches continue\n{}",
+                    member.log()
+                );
             }
         }
     }
@@ -120,7 +138,11 @@ mod tests {
     /// On a busy host, a test failed because a follower's commit thread ran late after its leader was killed.
     #[test]
     fn a_mismatch_is_legal_until_both_the_commit_thread_and_the_election_have_ended() {
-        for [first, second] in [[COMMITS_STOPPED, ELECTED], [ELECTED, COMMITS_STOPPED], [LOADER, ELECTED]] {
+        for [first, second] in [
+            [COMMITS_STOPPED, ELECTED],
+            [ELECTED, COMMITS_STOPPED],
+            [LOADER, ELECTED],
+        ] {
             let [one, two, three] = [1, 2, 3].map(|zxid| format!("{MISMATCH_START}{zxid}"));
             let log = [COMMITS_STOPPING, &one, first, &two, second, &three].join("\n");
             assert_eq!(mismatches(&log), [three]);

@@ -57,8 +57,10 @@ impl Dump {
         while !left.is_empty() {
             let paths = left.split_off(left.len().saturating_sub(NODES_IN_FLIGHT_MAX));
             let mut request = |path: &String| {
-                let (without_watch, alone) =
-                    (Writer::new().string(path).byte(0).done(), Writer::new().string(path).done());
+                let (without_watch, alone) = (
+                    Writer::new().string(path).byte(0).done(),
+                    Writer::new().string(path).done(),
+                );
                 let reads = [
                     (opcode::GET_DATA, &without_watch),
                     (opcode::GET_ACL, &alone),
@@ -133,8 +135,14 @@ impl Node {
         let data = found.buffer().expect("a buffer").map(<[u8]>::to_vec);
         let stat = Stat::read(&mut found).expect("a Stat");
         let entry = |reader: &mut Reader<'_>| Some((reader.int()?, reader.string()?, reader.string()?));
-        let acl = Reader::new(&acl).vector(entry).flatten().expect("a vector of ACL entries");
-        let names = Reader::new(&names).vector(Reader::string).flatten().expect("a vector of names");
+        let acl = Reader::new(&acl)
+            .vector(entry)
+            .flatten()
+            .expect("a vector of ACL entries");
+        let names = Reader::new(&names)
+            .vector(Reader::string)
+            .flatten()
+            .expect("a vector of names");
         Ok((Self { data, acl, stat }, names))
     }
 
@@ -148,7 +156,10 @@ impl Node {
         };
         let (a, b) = (self.stat, other.stat);
         let text = |data: &Option<Vec<u8>>| {
-            data.as_ref().map_or_else(|| "null".to_owned(), |data| format!("{:?}", String::from_utf8_lossy(data)))
+            data.as_ref().map_or_else(
+                || "null".to_owned(),
+                |data| format!("{:?}", String::from_utf8_lossy(data)),
+            )
         };
         note("data", text(&self.data), text(&other.data));
         note("acl", format!("{:?}", self.acl), format!("{:?}", other.acl));
@@ -177,10 +188,14 @@ impl Node {
 fn ephemerals(dump: &str) -> BTreeMap<i64, BTreeSet<String>> {
     let mut found = BTreeMap::<i64, BTreeSet<String>>::new();
     let mut session = None;
-    let lines = dump.lines().skip_while(|line| !line.starts_with("Sessions with Ephemerals"));
+    let lines = dump
+        .lines()
+        .skip_while(|line| !line.starts_with("Sessions with Ephemerals"));
     for line in lines.take_while(|line| !line.starts_with("Connections")) {
         if let Some(hex) = line.strip_prefix("0x") {
-            session = u64::from_str_radix(hex.trim_end_matches(':'), 16).ok().map(u64::cast_signed);
+            session = u64::from_str_radix(hex.trim_end_matches(':'), 16)
+                .ok()
+                .map(u64::cast_signed);
         } else if let (Some(session), Some(path)) = (session, line.strip_prefix('\t')) {
             found.entry(session).or_default().insert(path.to_owned());
         }
@@ -210,11 +225,20 @@ impl Ensemble {
     /// digest mismatch.
     pub fn check_equal(&self) -> Dump {
         let first = self.dump(0);
-        assert_eq!(first.ephemerals, first.owned(), "member 0: the ephemeral index disagrees with the znodes");
+        assert_eq!(
+            first.ephemerals,
+            first.owned(),
+            "member 0: the ephemeral index disagrees with the znodes"
+        );
         for index in 1..self.size() {
             let kinds = [0, index].map(|index| self.member(index).kind().to_string());
             if let Some(lines) = first.difference(&self.dump(index)) {
-                panic!("member 0 ({}) / member {index} ({}):\n{lines}\n{}", kinds[0], kinds[1], self.logs());
+                panic!(
+                    "member 0 ({}) / member {index} ({}):\n{lines}\n{}",
+                    kinds[0],
+                    kinds[1],
+                    self.logs()
+                );
             }
         }
         self.check_digests();
@@ -240,12 +264,19 @@ mod tests {
             num_children: 0,
             pzxid: 1,
         };
-        Node { data: Some(b"x".to_vec()), acl: Vec::new(), stat }
+        Node {
+            data: Some(b"x".to_vec()),
+            acl: Vec::new(),
+            stat,
+        }
     }
 
     #[test]
     fn a_difference_names_path_and_field() {
-        let dump = |version| Dump { nodes: [("/a".to_owned(), node(version))].into(), ..Dump::default() };
+        let dump = |version| Dump {
+            nodes: [("/a".to_owned(), node(version))].into(),
+            ..Dump::default()
+        };
         assert_eq!(dump(1).difference(&dump(1)), None);
         assert_eq!(dump(1).difference(&dump(2)).as_deref(), Some("/a: version 1 / 2;"));
         let missing = dump(1).difference(&Dump::default());
@@ -258,7 +289,10 @@ mod tests {
                     Sessions with Ephemerals (1):\n0x7:\n\t/a\n\t/b\nConnections dump:\n0x8:\n\tx\n";
         let expected = BTreeMap::from([(7, BTreeSet::from(["/a".to_owned(), "/b".to_owned()]))]);
         assert_eq!(ephemerals(text), expected);
-        let dump = Dump { nodes: [("/a".to_owned(), node(0))].into(), ..Dump::default() };
+        let dump = Dump {
+            nodes: [("/a".to_owned(), node(0))].into(),
+            ..Dump::default()
+        };
         assert_eq!(dump.owned(), BTreeMap::from([(7, BTreeSet::from(["/a".to_owned()]))]));
     }
 }

@@ -31,14 +31,27 @@ impl Ensemble {
         outside.iter().for_each(|index| self.kill(*index));
         // Every running voter must log these writes to commit them. A new session is not enough, as it may be local.
         let mut session = self.session(chosen);
-        session.create("/lead", b"", 0).expect("no other client creates this znode");
+        session
+            .create("/lead", b"", 0)
+            .expect("no other client creates this znode");
         session.delete("/lead", -1).expect("no other client deletes this znode");
         session.close();
-        inside.iter().filter(|index| **index != chosen).for_each(|index| self.kill(*index));
+        inside
+            .iter()
+            .filter(|index| **index != chosen)
+            .for_each(|index| self.kill(*index));
         outside.iter().for_each(|index| self.spawn(*index));
         self.wait_until_serving(chosen);
-        assert_eq!(self.wait_for_leader(), chosen, "the member with the highest zxid must be elected\n{}", self.logs());
-        inside.iter().filter(|index| **index != chosen).for_each(|index| self.spawn(*index));
+        assert_eq!(
+            self.wait_for_leader(),
+            chosen,
+            "the member with the highest zxid must be elected\n{}",
+            self.logs()
+        );
+        inside
+            .iter()
+            .filter(|index| **index != chosen)
+            .for_each(|index| self.spawn(*index));
         self.wait_until_all_serve();
     }
 }

@@ -37,7 +37,12 @@ impl Ensemble {
         let teller = [Some(learner), self.leader()].into_iter().flatten().find(is_java)?;
         let log = self.member(teller).log();
         let since = log.get(self.logs_at_start[learner][teller]..)?;
-        since.lines().find_map(|line| LINES.iter().find(|(text, _)| line.contains(text)).map(|(_, sync)| *sync))
+        since.lines().find_map(|line| {
+            LINES
+                .iter()
+                .find(|(text, _)| line.contains(text))
+                .map(|(_, sync)| *sync)
+        })
     }
 
     /// Checks that a learner first synchronised by one of the `expected` methods. Passes if the method is unknown.

@@ -24,16 +24,26 @@ pub fn fix_snapshot_file(bytes: &mut [u8]) {
     let Some(header) = bytes.get_mut(..BLOCK) else { return };
     put(header, 12, crc(0, &[&header[16..32]]));
     let mut chain = u32_at(header, 12);
-    let Some(footer_at) = bytes.len().checked_sub(FOOTER_LEN).filter(|at| *at >= BLOCK) else { return };
+    let Some(footer_at) = bytes.len().checked_sub(FOOTER_LEN).filter(|at| *at >= BLOCK) else {
+        return;
+    };
     let footer = &mut bytes[footer_at..];
     put(footer, 12, crc(0, &[&footer[..12]]));
     let trailer_len = (u32_at(footer, 8) as usize).saturating_mul(BLOCK);
-    let Some(trailer_at) = bytes.len().checked_sub(trailer_len).filter(|at| (BLOCK..footer_at).contains(at)) else {
+    let Some(trailer_at) = bytes
+        .len()
+        .checked_sub(trailer_len)
+        .filter(|at| (BLOCK..footer_at).contains(at))
+    else {
         return;
     };
     for chunk in bytes[BLOCK..trailer_at].chunks_mut(CHUNK_LEN) {
-        let Some((header, payload)) = chunk.split_at_mut_checked(CHUNK_HEADER_LEN) else { break };
-        let Some(payload) = payload.get(..u32_at(header, 4) as usize) else { break };
+        let Some((header, payload)) = chunk.split_at_mut_checked(CHUNK_HEADER_LEN) else {
+            break;
+        };
+        let Some(payload) = payload.get(..u32_at(header, 4) as usize) else {
+            break;
+        };
         chain = crc(chain, &[&header[4..], payload]);
         put(header, 0, chain);
     }
@@ -41,7 +51,9 @@ pub fn fix_snapshot_file(bytes: &mut [u8]) {
     if trailer.len() >= TRAILER_HEADER_LEN {
         put(trailer, 12, chain);
         let metadata_len = u32_at(trailer, 32) as usize;
-        let Some(covered) = trailer.get(12..TRAILER_HEADER_LEN.saturating_add(metadata_len)) else { return };
+        let Some(covered) = trailer.get(12..TRAILER_HEADER_LEN.saturating_add(metadata_len)) else {
+            return;
+        };
         put(trailer, 8, crc(0, &[covered]));
     }
 }

@@ -25,13 +25,21 @@ pub static TLS12: LazyLock<Tls12CipherSuite> = LazyLock::new(|| {
     let SupportedCipherSuite::Tls12(real) = TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 else {
         unreachable!("it is a TLS 1.2 suite")
     };
-    Tls12CipherSuite { common: CipherSuiteCommon { ..real.common }, aead_alg: &Null(ProtocolVersion::TLSv1_2), ..*real }
+    Tls12CipherSuite {
+        common: CipherSuiteCommon { ..real.common },
+        aead_alg: &Null(ProtocolVersion::TLSv1_2),
+        ..*real
+    }
 });
 
 /// For TLS 1.3.
 pub static TLS13: LazyLock<Tls13CipherSuite> = LazyLock::new(|| {
     let real = TLS13_AES_128_GCM_SHA256.tls13().expect("it is a TLS 1.3 suite");
-    Tls13CipherSuite { common: CipherSuiteCommon { ..real.common }, aead_alg: &Null(ProtocolVersion::TLSv1_3), ..*real }
+    Tls13CipherSuite {
+        common: CipherSuiteCommon { ..real.common },
+        aead_alg: &Null(ProtocolVersion::TLSv1_3),
+        ..*real
+    }
 });
 
 #[derive(Clone, Copy)]
@@ -44,7 +52,11 @@ impl MessageEncrypter for Null {
         let mut payload = PrefixedPayload::with_capacity(self.encrypted_payload_len(message.payload.len()));
         payload.extend_from_chunks(&message.payload);
         payload.extend_from_slice(&[TAG]);
-        Ok(OutboundOpaqueMessage::new(message.typ, ProtocolVersion::TLSv1_2, payload))
+        Ok(OutboundOpaqueMessage::new(
+            message.typ,
+            ProtocolVersion::TLSv1_2,
+            payload,
+        ))
     }
 
     fn encrypted_payload_len(&self, plain_len: usize) -> usize {
@@ -72,7 +84,11 @@ impl Tls12AeadAlgorithm for Null {
     }
 
     fn key_block_shape(&self) -> KeyBlockShape {
-        KeyBlockShape { enc_key_len: KEY_LEN, fixed_iv_len: 0, explicit_nonce_len: 0 }
+        KeyBlockShape {
+            enc_key_len: KEY_LEN,
+            fixed_iv_len: 0,
+            explicit_nonce_len: 0,
+        }
     }
 
     fn extract_keys(&self, _: AeadKey, _: &[u8], _: &[u8]) -> Extracted {

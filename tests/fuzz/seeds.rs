@@ -41,9 +41,17 @@ fn main() {
     write("fuzz_snapshot", &snapshots());
     write("fuzz_zoo_cfg", &zoo_cfgs());
     write("fuzz_quota_text", &quotas());
-    write("fuzz_x500_name", &[br#"CN="x,y" ,O="a\"b""#.to_vec(), b"1.2.840.113549.1.9.1=#160161+C=D\\20E".to_vec()]);
+    write(
+        "fuzz_x500_name",
+        &[
+            br#"CN="x,y" ,O="a\"b""#.to_vec(),
+            b"1.2.840.113549.1.9.1=#160161+C=D\\20E".to_vec(),
+        ],
+    );
     text_seeds();
-    let names = include_str!("../../src/tls/testdata/names.tsv").lines().filter_map(|line| line.split('\t').next());
+    let names = include_str!("../../src/tls/testdata/names.tsv")
+        .lines()
+        .filter_map(|line| line.split('\t').next());
     let byte = |hex: &[u8]| u8::from_str_radix(std::str::from_utf8(hex).expect("ASCII"), 16).expect("hex");
     let bytes = |hex: &str| hex.as_bytes().chunks(2).map(byte).collect();
     write("fuzz_x509_name", &names.map(bytes).collect::<Vec<_>>());
@@ -54,10 +62,19 @@ fn main() {
     let revoked = fs::read_dir(home().join("../../src/tls/testdata/revoked")).expect("the files are there");
     write("fuzz_revocation", &revoked.map(read).collect::<Vec<_>>());
     write("fuzz_tls_records", &fuzz_support::tls_records::seeds());
-    write("fuzz_jks", &[include_bytes!("../../src/tls/testdata/both.jks")[4..].to_vec()]);
-    write("fuzz_script", &[b"\xef\xbb\xbf# note\r\ncreate -p -t 5s /a 'b c' # note\nset /a -- -1\n".to_vec()]);
+    write(
+        "fuzz_jks",
+        &[include_bytes!("../../src/tls/testdata/both.jks")[4..].to_vec()],
+    );
+    write(
+        "fuzz_script",
+        &[b"\xef\xbb\xbf# note\r\ncreate -p -t 5s /a 'b c' # note\nset /a -- -1\n".to_vec()],
+    );
     let exported = br#"{"path":"/a","data":"x","acl":["world:anyone:cdrwa"],"kind":"container"}"#;
-    write("fuzz_exported", &[exported.to_vec(), br#"{"path":"","base64":"AP8=","ttl_ms":7}"#.to_vec()]);
+    write(
+        "fuzz_exported",
+        &[exported.to_vec(), br#"{"path":"","base64":"AP8=","ttl_ms":7}"#.to_vec()],
+    );
     let member = br#"{"serviceEndpoint":{"host":"h","port":1},"status":"ALIVE"}"#;
     let instance =
         br#"{"name":"s","id":"i","address":"::1","port":"80","uriSpec":{"parts":[{"value":"port","variable":true}]}}"#;
@@ -83,17 +100,32 @@ fn main() {
     write("fuzz_record", &[records()]);
     write("fuzz_mirrored", &[mirrored_file()]);
     write("fuzz_register", &[register()]);
-    write("fuzz_snapshot_file", &[snapshot_file(b"some state"), snapshot_file(&[])]);
+    write(
+        "fuzz_snapshot_file",
+        &[snapshot_file(b"some state"), snapshot_file(&[])],
+    );
     fs::write(home().join("corpus/zoo_cfg.dict"), dictionary()).expect("tests/fuzz/corpus is writable");
 }
 
 /// Writes the seeds that are short texts.
 fn text_seeds() {
-    write("fuzz_certificate", &[include_bytes!("../../src/tls/testdata/constrained.der").to_vec()]);
+    write(
+        "fuzz_certificate",
+        &[include_bytes!("../../src/tls/testdata/constrained.der").to_vec()],
+    );
     write("fuzz_manifest", &[br#"{"20261221T142233Z":{"last_zxid":9,"complete_until_ms":1,"snapshots":{"snapshot.5":{"len":1,"crc32":2,"taken_ms":3}},"logs":{"log.5":{"len":100,"last_zxid":9}}}}"#.to_vec()]);
-    write("fuzz_krb5_conf", &[b"[libdefaults]\ndefault_realm = A\nb = {\n}\n".to_vec()]);
-    write("fuzz_auth_to_local", &[b"RULE:[1:$1@$0](.*@A)s/(.*)@A/$1_x/g DEFAULT\nalice@A\nzk/host@B".to_vec()]);
-    write("fuzz_login_file", &[br#"Server { a.B required user_x="y" b=c; };"#.to_vec()]);
+    write(
+        "fuzz_krb5_conf",
+        &[b"[libdefaults]\ndefault_realm = A\nb = {\n}\n".to_vec()],
+    );
+    write(
+        "fuzz_auth_to_local",
+        &[b"RULE:[1:$1@$0](.*@A)s/(.*)@A/$1_x/g DEFAULT\nalice@A\nzk/host@B".to_vec()],
+    );
+    write(
+        "fuzz_login_file",
+        &[br#"Server { a.B required user_x="y" b=c; };"#.to_vec()],
+    );
 }
 
 const PROXY_CONFIG: &str =
@@ -102,23 +134,50 @@ const PROXY_CONFIG: &str =
 fn proxy_headers() -> Vec<Vec<u8>> {
     let header = |address: &str, subject: Option<&str>| {
         let addresses = address.parse().ok().map(|address| (address, address));
-        proto::proxy_protocol::Header { addresses, subject: subject.map(str::to_owned) }.encode()
+        proto::proxy_protocol::Header {
+            addresses,
+            subject: subject.map(str::to_owned),
+        }
+        .encode()
     };
-    vec![header("", None), header("10.0.0.1:2181", None), header("[2001:db8::1]:2181", Some("CN=alice"))]
+    vec![
+        header("", None),
+        header("10.0.0.1:2181", None),
+        header("[2001:db8::1]:2181", Some("CN=alice")),
+    ]
 }
 
 /// A session that sends one request, loses its member, and gets as far as the next member's reply to the sync.
 fn proxy_sessions(requests: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let step = |event: u8, frame: &[u8]| Some([&[event, u8::try_from(frame.len()).ok()?], frame].concat());
-    let response = ConnectResponse { timeout_ms: 9_000, session_id: 1, ..ConnectResponse::refused(None) };
-    let granted = ProxyWelcome { zxid: 1, replays_after: 0, proxy_protocol_port: 0 }.append_to(response);
-    let synced = encode(&ReplyHeader { xid: -9, zxid: 1, err: 0 });
+    let response = ConnectResponse {
+        timeout_ms: 9_000,
+        session_id: 1,
+        ..ConnectResponse::refused(None)
+    };
+    let granted = ProxyWelcome {
+        zxid: 1,
+        replays_after: 0,
+        proxy_protocol_port: 0,
+    }
+    .append_to(response);
+    let synced = encode(&ReplyHeader {
+        xid: -9,
+        zxid: 1,
+        err: 0,
+    });
     let session = |request: &Vec<u8>| {
         let (op, record) = request.split_first()?;
         let op = OpCode::ALL[usize::from(*op) % OpCode::ALL.len()].to_wire();
         let request = [&encode(&RequestHeader { xid: 1, op }), record].concat();
         let opening = [step(0, &handshakes()[0])?, step(1, &granted)?, step(0, &request)?];
-        let moving = [step(4, &[])?, step(0x84, &[])?, step(2, &[])?, step(1, &granted)?, step(1, &synced)?];
+        let moving = [
+            step(4, &[])?,
+            step(0x84, &[])?,
+            step(2, &[])?,
+            step(1, &granted)?,
+            step(1, &synced)?,
+        ];
         Some([opening.concat(), moving.concat()].concat())
     };
     requests.iter().filter_map(session).collect()
@@ -139,7 +198,12 @@ fn write(target: &str, seeds: &[Vec<u8>]) {
 
 fn requests() -> Vec<Request<'static>> {
     let text = Cow::Borrowed;
-    let create = |path| CreateRequest { path: Some(text(path)), data: Some(b"value"), acl: Some(acl()), flags: 0 };
+    let create = |path| CreateRequest {
+        path: Some(text(path)),
+        data: Some(b"value"),
+        acl: Some(acl()),
+        flags: 0,
+    };
     let paths = || Some(vec![Some(text("/a")), None, Some(text("/b/c"))]);
     vec![
         Request::Create(create("/a")),
@@ -151,10 +215,24 @@ fn requests() -> Vec<Request<'static>> {
             flags: 5,
             ttl_ms: 1000,
         }),
-        Request::Delete(DeleteRequest { path: Some(text("/a")), version: -1 }),
-        Request::GetData(GetDataRequest { path: text("/a"), watch: true }),
-        Request::SetData(SetDataRequest { path: Some(text("/a")), data: Some(b"x"), version: 7 }),
-        Request::SetAcl(SetAclRequest { path: Some(text("/a")), acl: Some(acl()), version: 0 }),
+        Request::Delete(DeleteRequest {
+            path: Some(text("/a")),
+            version: -1,
+        }),
+        Request::GetData(GetDataRequest {
+            path: text("/a"),
+            watch: true,
+        }),
+        Request::SetData(SetDataRequest {
+            path: Some(text("/a")),
+            data: Some(b"x"),
+            version: 7,
+        }),
+        Request::SetAcl(SetAclRequest {
+            path: Some(text("/a")),
+            acl: Some(acl()),
+            version: 0,
+        }),
         Request::GetEphemerals(GetEphemeralsRequest { prefix_path: None }),
         Request::Multi(writes()),
         Request::MultiRead(reads()),
@@ -172,8 +250,15 @@ fn requests() -> Vec<Request<'static>> {
             persistent_watches: paths(),
             persistent_recursive_watches: paths(),
         }),
-        Request::AddWatch(AddWatchRequest { path: Some(text("/a")), mode: 1 }),
-        Request::Auth(AuthPacket { auth_type: 0, scheme: Some(text("digest")), auth: Some(b"a:b") }),
+        Request::AddWatch(AddWatchRequest {
+            path: Some(text("/a")),
+            mode: 1,
+        }),
+        Request::Auth(AuthPacket {
+            auth_type: 0,
+            scheme: Some(text("digest")),
+            auth: Some(b"a:b"),
+        }),
         Request::Sasl(SaslRequest { token: Some(b"token") }),
         Request::WhoAmI,
     ]
@@ -185,7 +270,10 @@ fn acl() -> Vec<Acl<'static>> {
 
 /// Returns the index of the request's opcode in `OpCode::ALL`, followed by the request's body.
 fn request_seed(request: &Request<'_>) -> Vec<u8> {
-    let place = OpCode::ALL.iter().position(|op| *op == request.op()).expect("all opcodes are listed");
+    let place = OpCode::ALL
+        .iter()
+        .position(|op| *op == request.op())
+        .expect("all opcodes are listed");
     let mut seed = vec![u8::try_from(place).expect("fewer than 256 opcodes")];
     request.encode(&mut Writer::new(&mut seed));
     seed
@@ -193,7 +281,11 @@ fn request_seed(request: &Request<'_>) -> Vec<u8> {
 
 fn frames(bodies: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let framed = |body: &Vec<u8>| [&(body.len() as u32).to_be_bytes()[..], body].concat();
-    vec![b"ruok".to_vec(), bodies.iter().take(4).flat_map(framed).collect(), framed(&vec![])]
+    vec![
+        b"ruok".to_vec(),
+        bodies.iter().take(4).flat_map(framed).collect(),
+        framed(&vec![]),
+    ]
 }
 
 /// Returns handshakes with and without the readOnly byte: a new session, a resumed session, and the responses.
@@ -207,7 +299,13 @@ fn handshakes() -> Vec<Vec<u8>> {
         password: None,
         read_only: Some(true),
     };
-    let known = ConnectRequest { last_zxid_seen: 9, session_id: 0x1234, password, read_only: None, ..new };
+    let known = ConnectRequest {
+        last_zxid_seen: 9,
+        session_id: 0x1234,
+        password,
+        read_only: None,
+        ..new
+    };
     let granted = ConnectResponse {
         protocol_version: 0,
         timeout_ms: 30_000,
@@ -215,32 +313,83 @@ fn handshakes() -> Vec<Vec<u8>> {
         password,
         read_only: Some(false),
     };
-    vec![encode(&new), encode(&known), encode(&granted), encode(&ConnectResponse::refused(None))]
+    vec![
+        encode(&new),
+        encode(&known),
+        encode(&granted),
+        encode(&ConnectResponse::refused(None)),
+    ]
 }
 
 fn controls() -> Vec<Vec<u8>> {
-    let request =
-        ControlRequest::TransferLeader { successor: 2, draining: vec![3], unchecked: vec![4], is_dry_run: true };
-    let reply = ControlReply::CloseSession { ephemeral_count: 2, ephemerals: vec!["/a".to_owned()] };
+    let request = ControlRequest::TransferLeader {
+        successor: 2,
+        draining: vec![3],
+        unchecked: vec![4],
+        is_dry_run: true,
+    };
+    let reply = ControlReply::CloseSession {
+        ephemeral_count: 2,
+        ephemerals: vec!["/a".to_owned()],
+    };
     let identities = vec![("ip".to_owned(), "127.0.0.1".to_owned())];
-    let caller = ControlCaller { session: 1, ip: "127.0.0.1".to_owned(), identities };
-    let message = ControlMessage::Request { request: request.clone(), caller };
-    let envelope = ControlEnvelope { from: 1, to: 3, number: 7, list_len_max: 4096, message };
-    vec![encode(&request), encode(&reply), encode(&envelope), encode(&envelope.answer(reply))]
+    let caller = ControlCaller {
+        session: 1,
+        ip: "127.0.0.1".to_owned(),
+        identities,
+    };
+    let message = ControlMessage::Request {
+        request: request.clone(),
+        caller,
+    };
+    let envelope = ControlEnvelope {
+        from: 1,
+        to: 3,
+        number: 7,
+        list_len_max: 4096,
+        message,
+    };
+    vec![
+        encode(&request),
+        encode(&reply),
+        encode(&envelope),
+        encode(&envelope.answer(reply)),
+    ]
 }
 
 fn writes() -> MultiRequest<'static> {
     let path = || Some(Cow::Borrowed("/a"));
-    let create = || CreateRequest { path: path(), data: None, acl: Some(acl()), flags: 3 };
+    let create = || CreateRequest {
+        path: path(),
+        data: None,
+        acl: Some(acl()),
+        flags: 3,
+    };
     MultiRequest {
         ops: vec![
             MultiOp::Create(create()),
             MultiOp::Create2(create()),
             MultiOp::CreateContainer(create()),
-            MultiOp::CreateTtl(CreateTtlRequest { path: path(), data: Some(b"d"), acl: None, flags: 6, ttl_ms: 1 }),
-            MultiOp::SetData(SetDataRequest { path: path(), data: Some(b"e"), version: 1 }),
-            MultiOp::Check(CheckVersionRequest { path: path(), version: 2 }),
-            MultiOp::Delete(DeleteRequest { path: path(), version: -1 }),
+            MultiOp::CreateTtl(CreateTtlRequest {
+                path: path(),
+                data: Some(b"d"),
+                acl: None,
+                flags: 6,
+                ttl_ms: 1,
+            }),
+            MultiOp::SetData(SetDataRequest {
+                path: path(),
+                data: Some(b"e"),
+                version: 1,
+            }),
+            MultiOp::Check(CheckVersionRequest {
+                path: path(),
+                version: 2,
+            }),
+            MultiOp::Delete(DeleteRequest {
+                path: path(),
+                version: -1,
+            }),
         ],
     }
 }
@@ -249,8 +398,14 @@ fn reads() -> MultiReadRequest<'static> {
     let path = || Cow::Borrowed("/a");
     MultiReadRequest {
         ops: vec![
-            MultiReadOp::GetData(GetDataRequest { path: path(), watch: false }),
-            MultiReadOp::GetChildren(GetChildrenRequest { path: path(), watch: false }),
+            MultiReadOp::GetData(GetDataRequest {
+                path: path(),
+                watch: false,
+            }),
+            MultiReadOp::GetChildren(GetChildrenRequest {
+                path: path(),
+                watch: false,
+            }),
         ],
     }
 }
@@ -263,19 +418,35 @@ fn multis() -> Vec<Vec<u8>> {
         MultiResult::Error(-101),
     ];
     // A recursive delete of "/a", and in the second half the results of its transaction.
-    let mut keeper =
-        [&b"\0\0\x01\xf7\0\0\0\0\0\0\0\0\x02/a\0\0\0\x09"[..], &encode(&MultiRequest { ops: vec![] })].concat();
+    let mut keeper = [
+        &b"\0\0\x01\xf7\0\0\0\0\0\0\0\0\x02/a\0\0\0\x09"[..],
+        &encode(&MultiRequest { ops: vec![] }),
+    ]
+    .concat();
     let len = 2 * keeper.len();
-    keeper.extend(encode(&MultiResponse { results: vec![MultiResult::Delete, MultiResult::Check] }));
+    keeper.extend(encode(&MultiResponse {
+        results: vec![MultiResult::Delete, MultiResult::Check],
+    }));
     keeper.resize(len, 0);
-    vec![encode(&writes()), encode(&reads()), encode(&MultiResponse { results }), keeper]
+    vec![
+        encode(&writes()),
+        encode(&reads()),
+        encode(&MultiResponse { results }),
+        keeper,
+    ]
 }
 
 /// Reads a test's capture file, which is one line of hex.
 fn captured(path: &Path) -> Vec<u8> {
     let hex = fs::read_to_string(path).expect("a capture is one line of hex");
-    let digit_pairs = hex.trim().as_bytes().chunks(2).map(|pair| str::from_utf8(pair).expect("hex is ASCII"));
-    digit_pairs.map(|pair| u8::from_str_radix(pair, 16).expect("hex")).collect()
+    let digit_pairs = hex
+        .trim()
+        .as_bytes()
+        .chunks(2)
+        .map(|pair| str::from_utf8(pair).expect("hex is ASCII"));
+    digit_pairs
+        .map(|pair| u8::from_str_radix(pair, 16).expect("hex"))
+        .collect()
 }
 
 /// Returns the codec tests' captures whose names contain `part`, sorted by name.
@@ -287,10 +458,12 @@ fn captures(part: &str) -> Vec<Vec<u8>> {
 /// extended form.
 fn elections() -> Vec<Vec<u8>> {
     let notifications = captures_in(&["../../net/proto/testdata"], "_notification_");
-    let connections = captures_in(&["../../net/proto/testdata"], "_initial_").into_iter().map(|initial| {
-        let frames = notifications.iter().flatten().copied();
-        initial.into_iter().chain(frames).collect::<Vec<u8>>()
-    });
+    let connections = captures_in(&["../../net/proto/testdata"], "_initial_")
+        .into_iter()
+        .map(|initial| {
+            let frames = notifications.iter().flatten().copied();
+            initial.into_iter().chain(frames).collect::<Vec<u8>>()
+        });
     let mut ours = Vec::new();
     let mut notification = proto::election::decode_notification(&notifications[0][4..]).expect("a capture");
     notification.capabilities = Some(0);
@@ -307,11 +480,17 @@ fn ensemble_configs() -> Vec<Vec<u8>> {
         let notification = proto::election::decode_notification(&frame[4..]).expect("a capture");
         notification.config.map(|text| text.into_owned().into_bytes())
     };
-    frames.iter().filter_map(config).chain([every.as_bytes().to_vec()]).collect()
+    frames
+        .iter()
+        .filter_map(config)
+        .chain([every.as_bytes().to_vec()])
+        .collect()
 }
 
 fn captures_in(folders: &[&str], part: &str) -> Vec<Vec<u8>> {
-    let listed = folders.iter().flat_map(|folder| fs::read_dir(home().join(folder)).expect("the captures are there"));
+    let listed = folders
+        .iter()
+        .flat_map(|folder| fs::read_dir(home().join(folder)).expect("the captures are there"));
     let mut paths: Vec<PathBuf> = listed.map(|entry| entry.expect("listed").path()).collect();
     paths.sort();
     paths.retain(|path| path.to_string_lossy().contains(part));
@@ -330,9 +509,17 @@ fn quorum() -> Vec<Vec<u8>> {
 fn txns() -> Vec<Vec<u8>> {
     let entry = |packet: Vec<u8>| {
         let mut reader = Reader::new(packet.get(12..).expect("a packet has a header"));
-        reader.buffer().expect("a packet's data is whole").expect("and not null").to_vec()
+        reader
+            .buffer()
+            .expect("a packet's data is whole")
+            .expect("and not null")
+            .to_vec()
     };
-    ["_INFORM_", "_PROPOSAL_"].into_iter().flat_map(captures).map(entry).collect()
+    ["_INFORM_", "_PROPOSAL_"]
+        .into_iter()
+        .flat_map(captures)
+        .map(entry)
+        .collect()
 }
 
 /// Returns snapshot bodies. In a file the body starts after 16 bytes; a stream is only the body.
@@ -364,23 +551,54 @@ fn dictionary() -> String {
     let listed = home().join("../../src/config/load/effective.golden");
     let listed = fs::read_to_string(listed).expect("the list is there");
     let names = listed.lines().filter_map(|line| Some(line.split_once('=')?.0));
-    let words = ["ringkeeper.", "zookeeper.", "server.1=", ":observer", "auto", "true", "false", "dynamicConfigFile="];
-    names.map(|name| format!("\"{name}=\"\n")).chain(words.map(|word| format!("\"{word}\"\n"))).collect()
+    let words = [
+        "ringkeeper.",
+        "zookeeper.",
+        "server.1=",
+        ":observer",
+        "auto",
+        "true",
+        "false",
+        "dynamicConfigFile=",
+    ];
+    names
+        .map(|name| format!("\"{name}=\"\n"))
+        .chain(words.map(|word| format!("\"{word}\"\n")))
+        .collect()
 }
 
 /// Returns a segment of three batches with two records each. The target also accepts batches without a segment header.
 fn segment() -> Vec<u8> {
     let home = SegmentId { salt: 3, index: 1 };
     let mut bytes = vec![0; BATCHES_AT as usize];
-    Header { home, segment_len: 65536, prev_seq: 0, prev_end: 0, link: 5, cut: 0 }.encode(&mut bytes);
+    Header {
+        home,
+        segment_len: 65536,
+        prev_seq: 0,
+        prev_end: 0,
+        link: 5,
+        cut: 0,
+    }
+    .encode(&mut bytes);
     let mut chain = 5;
     for first_seq in [1, 3, 5] {
         let at = bytes.len();
         bytes.resize(at + BATCH_HEADER_LEN, 0);
         let end_chain = append_records(first_seq, chain, &mut bytes);
         let len = u32::try_from(bytes.len() - at - BATCH_HEADER_LEN).expect("a small batch");
-        let durable = Position { index: 1, offset: at as u64 };
-        let batch = Batch { home, durable, len, count: 2, flags: 0, chain, end_chain };
+        let durable = Position {
+            index: 1,
+            offset: at as u64,
+        };
+        let batch = Batch {
+            home,
+            durable,
+            len,
+            count: 2,
+            flags: 0,
+            chain,
+            end_chain,
+        };
         batch.encode(at as u64, &mut bytes[at..]);
         chain = end_chain;
     }
@@ -433,5 +651,6 @@ fn snapshot_file(payload: &[u8]) -> Vec<u8> {
         writer.write(payload).await.expect("memory");
         writer.finish(b"metadata").await.expect("memory");
     });
-    disk.bytes(&dir.join(storage::snapshot::name(9))).expect("a finished snapshot has its name")
+    disk.bytes(&dir.join(storage::snapshot::name(9)))
+        .expect("a finished snapshot has its name")
 }

@@ -54,8 +54,13 @@ pub fn fuzz_tls_records(bytes: &[u8]) {
 /// Returns scripts that forge one record for either side after each flight of the handshake, and then continue.
 pub fn seeds() -> Vec<Vec<u8>> {
     // Half a KeyUpdate, a whole one, a HelloRequest, a warning, and data.
-    let records: [&[u8]; 5] =
-        [&[22, 24, 0, TAG], &[22, 24, 0, 0, 1, 1, TAG], &[22, 0, 0, 0, 0, TAG], &[21, 1, 90, TAG], &[23, 7, TAG]];
+    let records: [&[u8]; 5] = [
+        &[22, 24, 0, TAG],
+        &[22, 24, 0, 0, 1, 1, TAG],
+        &[22, 0, 0, 0, 0, TAG],
+        &[21, 1, 90, TAG],
+        &[23, 7, TAG],
+    ];
     let mut seeds = Vec::new();
     for options in 0..=(USE_TLS13 | FRAGMENT) {
         for side in [CLIENT, SERVER] {
@@ -71,7 +76,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 fn forge(side: u8, record: &[u8]) -> Vec<u8> {
-    [&[side | FORGE, u8::try_from(record.len()).expect("it is short")], record].concat()
+    [
+        &[side | FORGE, u8::try_from(record.len()).expect("it is short")],
+        record,
+    ]
+    .concat()
 }
 
 struct Side {
@@ -87,13 +96,23 @@ struct Side {
 impl Side {
     fn new(session: Session) -> Side {
         let [in_flight, received, written, read] = Default::default();
-        Side { session, in_flight, received, written, read, failure: None }
+        Side {
+            session,
+            in_flight,
+            received,
+            written,
+            read,
+            failure: None,
+        }
     }
 
     /// Decrypts up to the first record that has data, like a connection that writes between two reads.
     fn receive(&mut self, count: usize, outgoing: &mut Vec<u8>) -> bool {
-        self.received.extend(self.in_flight.drain(..count.min(self.in_flight.len())));
-        let (used, opened) = self.session.decrypt(&mut self.received, outgoing, &mut |bytes| self.read.extend(bytes));
+        self.received
+            .extend(self.in_flight.drain(..count.min(self.in_flight.len())));
+        let (used, opened) = self
+            .session
+            .decrypt(&mut self.received, outgoing, &mut |bytes| self.read.extend(bytes));
         self.received.drain(..used);
         let has_data = opened == Ok(Decrypted::Bytes);
         self.failure = opened.err();
@@ -112,13 +131,20 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
     let (client, server) = configs(options);
     let connect = || {
         let name = "localhost".try_into().expect("it is a host name");
-        [Session::client(Arc::clone(&client), name), Session::server(Arc::clone(&server))]
-            .map(|session| Side::new(session.expect("the settings fit")))
+        [
+            Session::client(Arc::clone(&client), name),
+            Session::server(Arc::clone(&server)),
+        ]
+        .map(|session| Side::new(session.expect("the settings fit")))
     };
     let (mut sides, mut is_tampered) = (connect(), false);
     while let Some(&[action, count]) = steps.split_off(..2) {
         let [client, server] = &mut sides;
-        let (side, other) = if action & SERVER == 0 { (client, server) } else { (server, client) };
+        let (side, other) = if action & SERVER == 0 {
+            (client, server)
+        } else {
+            (server, client)
+        };
         let mut forged = || {
             is_tampered = true;
             steps.split_off(..usize::from(count)).unwrap_or_default()
@@ -135,7 +161,11 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
                     side.in_flight = [&[*kind, 3, 3, 0, count - 1], payload, &side.in_flight].concat();
                 }
             }
-            OVERWRITE => side.in_flight.iter_mut().zip(forged()).for_each(|(old, new)| *old = *new),
+            OVERWRITE => side
+                .in_flight
+                .iter_mut()
+                .zip(forged())
+                .for_each(|(old, new)| *old = *new),
             RECONNECT => sides = connect(),
             _ => {}
         }
@@ -150,8 +180,15 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
 
 /// Creates new configurations for each input, so that no input resumes another input's session.
 fn configs(options: u8) -> (Arc<ClientConfig>, Arc<ServerConfig>) {
-    let suite = if options & USE_TLS13 == 0 { (&*TLS12).into() } else { (&*TLS13).into() };
-    let provider = Arc::new(CryptoProvider { cipher_suites: vec![suite], ..aws_lc_rs::default_provider() });
+    let suite = if options & USE_TLS13 == 0 {
+        (&*TLS12).into()
+    } else {
+        (&*TLS13).into()
+    };
+    let provider = Arc::new(CryptoProvider {
+        cipher_suites: vec![suite],
+        ..aws_lc_rs::default_provider()
+    });
     let chain = &STORE.trusted;
     let key = aws_lc_rs::sign::any_supported_type(&STORE.keys[0]).expect("it is P-256");
     let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain.clone(), key)));
@@ -180,8 +217,17 @@ mod tests {
     #[test]
     fn data_arrives_with_every_option() {
         for options in 0..=(USE_TLS13 | FRAGMENT) {
-            let steps = [&ROUND_TRIP.repeat(3)[..], &[CLIENT | WRITE, 200, SERVER | WRITE, 100], &ROUND_TRIP].concat();
-            assert_eq!(play(options, &steps).map(|side| side.read.len()), [100, 200], "options {options}");
+            let steps = [
+                &ROUND_TRIP.repeat(3)[..],
+                &[CLIENT | WRITE, 200, SERVER | WRITE, 100],
+                &ROUND_TRIP,
+            ]
+            .concat();
+            assert_eq!(
+                play(options, &steps).map(|side| side.read.len()),
+                [100, 200],
+                "options {options}"
+            );
         }
     }
 
@@ -197,11 +243,20 @@ mod tests {
     fn buffering_of_a_message_in_tiny_records_is_bounded() {
         let failure_after = |records| {
             // Forged records go to the front: this header of a 60 KiB message arrives first.
-            let message = [forge(SERVER, &[22, 0, TAG]).repeat(records), forge(SERVER, &[22, 24, 0, 240, 0, TAG])];
-            let [_, server] = play(USE_TLS13, &[ROUND_TRIP.repeat(3), message.concat(), ROUND_TRIP.into()].concat());
+            let message = [
+                forge(SERVER, &[22, 0, TAG]).repeat(records),
+                forge(SERVER, &[22, 24, 0, 240, 0, TAG]),
+            ];
+            let [_, server] = play(
+                USE_TLS13,
+                &[ROUND_TRIP.repeat(3), message.concat(), ROUND_TRIP.into()].concat(),
+            );
             server.failure
         };
         assert_eq!(failure_after(18_000), None);
-        assert_eq!(failure_after(19_000), Some(InvalidMessage::HandshakePayloadTooLarge.into()));
+        assert_eq!(
+            failure_after(19_000),
+            Some(InvalidMessage::HandshakePayloadTooLarge.into())
+        );
     }
 }

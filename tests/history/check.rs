@@ -92,17 +92,29 @@ struct Removal {
 
 impl<'a> HistoryIndex<'a> {
     fn new(history: &'a History, end: &'a Dump) -> Self {
-        let mut case = Self { history, end, puts: BTreeMap::new(), removals: BTreeMap::new(), lost: BTreeMap::new() };
+        let mut case = Self {
+            history,
+            end,
+            puts: BTreeMap::new(),
+            removals: BTreeMap::new(),
+            lost: BTreeMap::new(),
+        };
         let seen = SeenZxids::new(history);
         for call in &history.calls {
             match (&call.request, &call.answer) {
                 (Request::Get { .. } | Request::Close, _) | (_, Answer::Refused { .. }) => {}
                 (Request::Delete { path }, Answer::Done { zxid, .. }) => {
                     let above = Some(seen.before(call.invoked));
-                    case.removals.entry(path).or_default().push(Removal { above, upto: *zxid });
+                    case.removals
+                        .entry(path)
+                        .or_default()
+                        .push(Removal { above, upto: *zxid });
                 }
                 (Request::Delete { path }, Answer::Lost) => {
-                    case.removals.entry(path).or_default().push(Removal { above: None, upto: i64::MAX });
+                    case.removals.entry(path).or_default().push(Removal {
+                        above: None,
+                        upto: i64::MAX,
+                    });
                 }
                 (_, Answer::Done { nodes, .. }) => {
                     for (path, stat) in nodes {
@@ -116,26 +128,36 @@ impl<'a> HistoryIndex<'a> {
                 }
             }
         }
-        case.puts.values_mut().for_each(|puts| puts.sort_by_key(|(txn, _)| *txn));
+        case.puts
+            .values_mut()
+            .for_each(|puts| puts.sort_by_key(|(txn, _)| *txn));
         case
     }
 
     /// Returns the zxid of the last acknowledged write to `path` that is at most `upto`.
     fn last_put(&self, path: &str, upto: i64) -> Option<i64> {
         let puts = self.puts.get(path)?;
-        puts[..puts.partition_point(|(txn, _)| *txn <= upto)].last().map(|(txn, _)| *txn)
+        puts[..puts.partition_point(|(txn, _)| *txn <= upto)]
+            .last()
+            .map(|(txn, _)| *txn)
     }
 
     /// Returns whether `path` may have been deleted after the transaction `txn`.
     fn may_be_removed_after(&self, path: &str, txn: i64) -> bool {
-        self.removals.get(path).is_some_and(|removals| removals.iter().any(|removal| removal.upto > txn))
+        self.removals
+            .get(path)
+            .is_some_and(|removals| removals.iter().any(|removal| removal.upto > txn))
     }
 
     /// Returns the highest lower bound among the deletes of `path` that had completed by `upto`. A znode created at or
     /// before that zxid no longer exists.
     fn removed_upto(&self, path: &str, upto: i64) -> Option<i64> {
         let removals = self.removals.get(path)?;
-        removals.iter().filter(|removal| removal.upto <= upto).filter_map(|removal| removal.above).max()
+        removals
+            .iter()
+            .filter(|removal| removal.upto <= upto)
+            .filter_map(|removal| removal.above)
+            .max()
     }
 }
 
@@ -144,8 +166,11 @@ struct SeenZxids(Vec<(Duration, i64)>);
 
 impl SeenZxids {
     fn new(history: &History) -> Self {
-        let mut replies: Vec<(Duration, i64)> =
-            history.calls.iter().filter_map(|call| call.zxid().map(|zxid| (call.returned, zxid))).collect();
+        let mut replies: Vec<(Duration, i64)> = history
+            .calls
+            .iter()
+            .filter_map(|call| call.zxid().map(|zxid| (call.returned, zxid)))
+            .collect();
         replies.sort_unstable();
         let mut highest = 0;
         for (_, zxid) in &mut replies {

@@ -60,7 +60,9 @@ impl Load {
         let (mut first, _) = connect_to_any(addresses, 0, None);
         for folder in ["", "/key", "/sequential", "/ephemeral"] {
             let path = format!("{root}{folder}");
-            first.create(&path, b"", 0).unwrap_or_else(|code| panic!("create {path}: {code}"));
+            first
+                .create(&path, b"", 0)
+                .unwrap_or_else(|code| panic!("create {path}: {code}"));
         }
         first.close();
         let (ending, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
@@ -75,7 +77,12 @@ impl Load {
             })
         };
         let clients = (0..clients).map(spawn).collect();
-        Self { root, ending, answered, clients }
+        Self {
+            root,
+            ending,
+            answered,
+            clients,
+        }
     }
 
     /// Waits until `count` more writes have been acknowledged, across all clients.
@@ -86,7 +93,10 @@ impl Load {
         let goal = self.answered.load(Ordering::Relaxed) + count;
         let deadline = Instant::now() + SEARCH_LIMIT;
         while self.answered.load(Ordering::Relaxed) < goal {
-            assert!(!self.clients.iter().any(JoinHandle::is_finished), "a client thread has exited");
+            assert!(
+                !self.clients.iter().any(JoinHandle::is_finished),
+                "a client thread has exited"
+            );
             assert!(Instant::now() < deadline, "the load makes no progress");
             thread::sleep(Duration::from_millis(5));
         }
@@ -98,7 +108,10 @@ impl Load {
     /// If a client panicked.
     pub fn finish(self) -> (History, Sessions) {
         self.ending.store(true, Ordering::Relaxed);
-        let mut history = History { root: self.root, ..History::default() };
+        let mut history = History {
+            root: self.root,
+            ..History::default()
+        };
         let mut sessions = Vec::new();
         for client in self.clients {
             let client = client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -142,7 +155,20 @@ impl Client {
         let (session, member) = connect_to_any(&addresses, member, None);
         let random = Random::new(seed ^ (index as u64) << 32);
         let (ephemerals, calls, expired) = Default::default();
-        Self { index, root, addresses, random, origin, ending, session, member, next: 0, ephemerals, calls, expired }
+        Self {
+            index,
+            root,
+            addresses,
+            random,
+            origin,
+            ending,
+            session,
+            member,
+            next: 0,
+            ephemerals,
+            calls,
+            expired,
+        }
     }
 
     fn run(&mut self, answered: &AtomicUsize) {
@@ -160,8 +186,15 @@ impl Client {
         }
         // Confirm that the session is still open, which the check of its ephemeral znodes relies on.
         let deadline = Instant::now() + SEARCH_LIMIT;
-        while !self.call(Request::Get { path: format!("{}/key", self.root), is_synced: true }) {
-            assert!(Instant::now() < deadline, "the final read did not succeed: {:?}", self.calls.last());
+        while !self.call(Request::Get {
+            path: format!("{}/key", self.root),
+            is_synced: true,
+        }) {
+            assert!(
+                Instant::now() < deadline,
+                "the final read did not succeed: {:?}",
+                self.calls.last()
+            );
         }
     }
 
@@ -172,17 +205,33 @@ impl Client {
         let root = &self.root;
         let path = format!("{root}/key/{place}");
         match self.random.weighted(&[25, 10, 10, 12, 8, 10, 20, 10, 1]) {
-            0 => Request::Set { path, data, version: -1 },
-            1 => Request::Set { path: path.clone(), data, version: self.version_of(&path) },
+            0 => Request::Set {
+                path,
+                data,
+                version: -1,
+            },
+            1 => Request::Set {
+                path: path.clone(),
+                data,
+                version: self.version_of(&path),
+            },
             2 => Request::Create {
                 path: format!("{root}/sequential/n-"),
                 data,
                 is_ephemeral: false,
                 is_sequential: true,
             },
-            3 => Request::Create { path, data, is_ephemeral: false, is_sequential: false },
+            3 => Request::Create {
+                path,
+                data,
+                is_ephemeral: false,
+                is_sequential: false,
+            },
             4 => Request::Delete { path },
-            5 => Request::SetBoth { paths: [path, format!("{root}/key/{}", (place + step) % KEYS)], data },
+            5 => Request::SetBoth {
+                paths: [path, format!("{root}/key/{}", (place + step) % KEYS)],
+                data,
+            },
             6 => Request::Get { path, is_synced: false },
             7 => Request::Get { path, is_synced: true },
             _ => self.choose_ephemeral(data),
@@ -194,12 +243,19 @@ impl Client {
         match self.random.below(4) {
             0 if !self.ephemerals.is_empty() => {
                 let place = self.random.below(self.ephemerals.len());
-                Request::Delete { path: self.ephemerals.swap_remove(place) }
+                Request::Delete {
+                    path: self.ephemerals.swap_remove(place),
+                }
             }
             1 if self.ephemerals.len() > 2 => Request::Close,
             _ => {
                 let path = format!("{}/ephemeral/{}-{}", self.root, self.index, self.next);
-                Request::Create { path, data, is_ephemeral: true, is_sequential: false }
+                Request::Create {
+                    path,
+                    data,
+                    is_ephemeral: true,
+                    is_sequential: false,
+                }
             }
         }
     }
@@ -207,7 +263,10 @@ impl Client {
     /// Returns the version of `path` that this client saw last, which is often still current.
     fn version_of(&self, path: &str) -> i32 {
         let seen = |call: &Call| match &call.answer {
-            Answer::Done { nodes, .. } => nodes.iter().find(|(name, _)| name == path).map(|(_, stat)| stat.version),
+            Answer::Done { nodes, .. } => nodes
+                .iter()
+                .find(|(name, _)| name == path)
+                .map(|(_, stat)| stat.version),
             _ => None,
         };
         self.calls.iter().rev().take(200).find_map(seen).unwrap_or(0)
@@ -219,11 +278,26 @@ impl Client {
         let answer = ask(&mut self.session, &request).unwrap_or(Answer::Lost);
         let returned = self.origin.elapsed();
         let (is_lost, is_done) = (answer == Answer::Lost, matches!(answer, Answer::Done { .. }));
-        if let (Request::Create { path, is_ephemeral: true, .. }, true) = (&request, is_done) {
+        if let (
+            Request::Create {
+                path,
+                is_ephemeral: true,
+                ..
+            },
+            true,
+        ) = (&request, is_done)
+        {
             self.ephemerals.push(path.clone());
         }
         let is_close = request == Request::Close;
-        self.calls.push(Call { session, member, invoked, returned, request, answer });
+        self.calls.push(Call {
+            session,
+            member,
+            invoked,
+            returned,
+            request,
+            answer,
+        });
         if is_close && is_done {
             self.begin_session();
         } else if is_lost {
@@ -253,13 +327,22 @@ impl Client {
 /// Tries the members in turn, starting at `first`, until one accepts the handshake. When resuming `old`, the returned
 /// session has id 0 if it has expired.
 fn connect_to_any(addresses: &[SocketAddr], first: usize, old: Option<&Session>) -> (Session, usize) {
-    let fresh = || Handshake { timeout_ms: SESSION_TIMEOUT_MS, ..Handshake::default() };
-    let (handshake, deadline) = (old.map_or_else(fresh, Session::resume_handshake), Instant::now() + SEARCH_LIMIT);
+    let fresh = || Handshake {
+        timeout_ms: SESSION_TIMEOUT_MS,
+        ..Handshake::default()
+    };
+    let (handshake, deadline) = (
+        old.map_or_else(fresh, Session::resume_handshake),
+        Instant::now() + SEARCH_LIMIT,
+    );
     for attempt in 0.. {
         let member = (first + attempt) % addresses.len();
         match Session::handshake_within(addresses[member], &handshake, REPLY_TIMEOUT) {
             Ok(session) if old.is_some() || session.id() != 0 => return (session, member),
-            _ => assert!(Instant::now() < deadline, "no member accepted the client within {SEARCH_LIMIT:?}"),
+            _ => assert!(
+                Instant::now() < deadline,
+                "no member accepted the client within {SEARCH_LIMIT:?}"
+            ),
         }
         thread::sleep(Duration::from_millis(10));
     }
@@ -269,9 +352,18 @@ fn connect_to_any(addresses: &[SocketAddr], first: usize, old: Option<&Session>)
 /// Sends a request and reads the reply. Returns `Err` if no reply arrives.
 fn ask(session: &mut Session, request: &Request) -> Result<Answer, Received> {
     let (op, body) = match request {
-        Request::Create { path, data, is_ephemeral, is_sequential } => {
+        Request::Create {
+            path,
+            data,
+            is_ephemeral,
+            is_sequential,
+        } => {
             let flags = i32::from(*is_ephemeral) + 2 * i32::from(*is_sequential);
-            let body = Writer::new().string(path).buffer(Some(data.as_bytes())).open_acl().int(flags);
+            let body = Writer::new()
+                .string(path)
+                .buffer(Some(data.as_bytes()))
+                .open_acl()
+                .int(flags);
             (opcode::CREATE2, body.done())
         }
         Request::Set { path, data, version } => (opcode::SET_DATA, set_data(path, data, *version)),
@@ -279,7 +371,11 @@ fn ask(session: &mut Session, request: &Request) -> Result<Answer, Received> {
         Request::SetBoth { paths, data } => {
             let mut body = Writer::new();
             for path in paths {
-                body = body.int(opcode::SET_DATA).byte(0).int(-1).raw(&set_data(path, data, -1));
+                body = body
+                    .int(opcode::SET_DATA)
+                    .byte(0)
+                    .int(-1)
+                    .raw(&set_data(path, data, -1));
             }
             (opcode::MULTI, body.int(-1).byte(1).int(-1).done())
         }
@@ -287,7 +383,10 @@ fn ask(session: &mut Session, request: &Request) -> Result<Answer, Received> {
             if *is_synced {
                 let reply = session.try_call(opcode::SYNC, &Writer::new().string(path).done())?;
                 if reply.err != 0 {
-                    return Ok(Answer::Refused { zxid: reply.zxid, code: reply.err });
+                    return Ok(Answer::Refused {
+                        zxid: reply.zxid,
+                        code: reply.err,
+                    });
                 }
             }
             (opcode::GET_DATA, Writer::new().string(path).byte(0).done())
@@ -321,9 +420,14 @@ fn decode_reply(request: &Request, body: &[u8]) -> Option<(Outcome, Option<Strin
         Request::Delete { .. } | Request::Close => Vec::new(),
         Request::SetBoth { paths, .. } => return decode_multi(paths, &mut reader).map(|outcome| (outcome, None)),
         Request::Get { path, .. } => {
-            let data = reader.buffer()?.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+            let data = reader
+                .buffer()?
+                .map(|bytes| String::from_utf8_lossy(bytes).into_owned());
             let stat = Stat::read(&mut reader)?;
-            return Some((Outcome::Nodes(vec![(path.clone(), stat)]), Some(data.unwrap_or_default())));
+            return Some((
+                Outcome::Nodes(vec![(path.clone(), stat)]),
+                Some(data.unwrap_or_default()),
+            ));
         }
     };
     Some((Outcome::Nodes(nodes), None))
@@ -347,7 +451,11 @@ fn decode_multi(paths: &[String; 2], reader: &mut Reader<'_>) -> Option<Outcome>
 }
 
 fn set_data(path: &str, data: &str, version: i32) -> Vec<u8> {
-    Writer::new().string(path).buffer(Some(data.as_bytes())).int(version).done()
+    Writer::new()
+        .string(path)
+        .buffer(Some(data.as_bytes()))
+        .int(version)
+        .done()
 }
 
 impl Sessions {
@@ -380,7 +488,11 @@ impl Sessions {
     pub fn close(self, address: SocketAddr) {
         for session in self.0 {
             let (mut moved, _) = connect_to_any(&[address], 0, Some(&session));
-            assert_eq!(moved.id(), session.id(), "the session expired before it could be closed");
+            assert_eq!(
+                moved.id(),
+                session.id(),
+                "the session expired before it could be closed"
+            );
             // A leader change may close the connection first. Then retry, unless the session turns out to be closed.
             while moved.id() != 0 && moved.try_call(opcode::CLOSE_SESSION, &[]).is_err() {
                 (moved, _) = connect_to_any(&[address], 0, Some(&session));

@@ -116,7 +116,13 @@ impl Model for Follower {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let new = |leaders| State { leaders, disk: Disk::default(), term: None, promised: 0, acked: (0, 0) };
+        let new = |leaders| State {
+            leaders,
+            disk: Disk::default(),
+            term: None,
+            promised: 0,
+            acked: (0, 0),
+        };
         Leaders::all().into_iter().map(new).collect()
     }
 
@@ -146,7 +152,13 @@ impl Model for Follower {
             Step::LeaderInfo { epoch, base } => {
                 (epoch >= state.disk.accepted_epoch || self.bug == Some(Bug::FollowsOlderEpoch)).then_some(())?;
                 let log = state.disk.log.clone();
-                next.term = Some(Term { epoch, base, stage: Stage::Promising, log, next_generation: None });
+                next.term = Some(Term {
+                    epoch,
+                    base,
+                    stage: Stage::Promising,
+                    log,
+                    next_generation: None,
+                });
                 // A leader discards the ACKs of an earlier connection. Only what it has committed must stay.
                 if state.acked.0 == epoch {
                     next.acked.1 = state.acked.1.min(base);
@@ -177,12 +189,26 @@ impl Model for Follower {
                 let is_later = |zxid: &Zxid| zxid.epoch().to_u32() > state.disk.current_epoch.into();
                 state.term.is_none() && state.disk.log.iter().any(is_later)
             }),
-            Property::sometimes("a later leader has truncated the history of the current epoch", |_, state: &State| {
-                state.term.is_none() && !state.disk.log.starts_with(state.leaders.history(state.disk.current_epoch))
-            }),
-            Property::sometimes("a snapshot lacks entries that the old generation has", |_, state: &State| {
-                state.term.as_ref().and_then(|term| term.next_generation).is_some_and(|len| len < state.disk.log.len())
-            }),
+            Property::sometimes(
+                "a later leader has truncated the history of the current epoch",
+                |_, state: &State| {
+                    state.term.is_none()
+                        && !state
+                            .disk
+                            .log
+                            .starts_with(state.leaders.history(state.disk.current_epoch))
+                },
+            ),
+            Property::sometimes(
+                "a snapshot lacks entries that the old generation has",
+                |_, state: &State| {
+                    state
+                        .term
+                        .as_ref()
+                        .and_then(|term| term.next_generation)
+                        .is_some_and(|len| len < state.disk.log.len())
+                },
+            ),
             Property::sometimes("the last leader's whole log is acknowledged", |_, state: &State| {
                 state.acked == (EPOCH_MAX, state.leaders.log(EPOCH_MAX).len())
             }),
@@ -192,7 +218,13 @@ impl Model for Follower {
 
 impl Follower {
     fn continue_term(&self, state: &mut State, step: Step) -> Option<()> {
-        let State { leaders, disk, term, promised, acked } = state;
+        let State {
+            leaders,
+            disk,
+            term,
+            promised,
+            acked,
+        } = state;
         let term = term.as_mut()?;
         let durable_len = term.next_generation.unwrap_or(disk.log.len());
         match step {
@@ -230,7 +262,11 @@ impl Follower {
             }
             Step::Ack => {
                 term.adopt(disk);
-                let len = if term.stage == Stage::Acked { durable_len } else { term.base };
+                let len = if term.stage == Stage::Acked {
+                    durable_len
+                } else {
+                    term.base
+                };
                 (term.stage, *acked) = (Stage::Acked, (term.epoch, len));
             }
             Step::LeaderInfo { .. } | Step::Crash => unreachable!("these steps start or end a term"),
@@ -263,7 +299,10 @@ impl State {
     fn has_kept(&self, epoch: u8, len: usize) -> bool {
         let later = epoch + 1..=self.disk.accepted_epoch;
         let survives = |zxid: &&Zxid| later.clone().all(|later| self.leaders.history(later).contains(zxid));
-        self.leaders.log(epoch)[..len].iter().filter(survives).all(|zxid| self.disk.log.contains(zxid))
+        self.leaders.log(epoch)[..len]
+            .iter()
+            .filter(survives)
+            .all(|zxid| self.disk.log.contains(zxid))
     }
 }
 

@@ -121,7 +121,11 @@ impl Model for Members {
 
     fn init_states(&self) -> Vec<Ensemble> {
         let members = [Member::new(self.configured()); _];
-        vec![Ensemble { members, histories: [Log::default(); _], has_recovered: false }]
+        vec![Ensemble {
+            members,
+            histories: [Log::default(); _],
+            has_recovered: false,
+        }]
     }
 
     fn actions(&self, state: &Ensemble, steps: &mut Vec<Step>) {
@@ -133,15 +137,25 @@ impl Model for Members {
             for other in (0..MEMBERS).filter(|other| *other != id) {
                 steps.push(Step::LearnList { id, from: other });
                 if state.member(other).leads() {
-                    steps.extend([false, true].map(|by_snapshot| Step::Join { id, leader: other, by_snapshot }));
+                    steps.extend([false, true].map(|by_snapshot| Step::Join {
+                        id,
+                        leader: other,
+                        by_snapshot,
+                    }));
                 }
             }
             if state.member(id).leads() {
                 steps.push(Step::Commit { leader: id });
-                steps.extend(self.proposals.iter().map(|voters| Step::Propose { leader: id, voters: *voters }));
+                steps.extend(self.proposals.iter().map(|voters| Step::Propose {
+                    leader: id,
+                    voters: *voters,
+                }));
             }
             steps.extend([Step::Copy { id }, Step::AckNewLeader { id }]);
-            steps.push(Step::Restart { id, finds: Finds::CurrentList });
+            steps.push(Step::Restart {
+                id,
+                finds: Finds::CurrentList,
+            });
             if state.member(id).lists != Lists::only(self.configured()) {
                 steps.extend([Finds::Log, Finds::Snapshot].map(|finds| Step::Restart { id, finds }));
             }
@@ -158,10 +172,15 @@ impl Model for Members {
         let mut next = state.clone();
         match step {
             Step::Elect { leader, voters } => self.elect(&mut next, leader, voters)?,
-            Step::Join { id, leader, by_snapshot } => join(&mut next, id, leader, by_snapshot)?,
+            Step::Join {
+                id,
+                leader,
+                by_snapshot,
+            } => join(&mut next, id, leader, by_snapshot)?,
             Step::Copy { id } => {
                 let leader = state.member(state.member(id).leader()?);
-                next.member_mut(id).append(*leader.log.entries().get(usize::from(state.member(id).log.len()))?);
+                next.member_mut(id)
+                    .append(*leader.log.entries().get(usize::from(state.member(id).log.len()))?);
             }
             Step::AckNewLeader { id } => ack_new_leader(&mut next, id)?,
             Step::Commit { leader } => self.commit(&mut next, leader)?,
@@ -177,8 +196,15 @@ impl Model for Members {
             Step::Wipe { id } => {
                 // A wiped member forgets its promise, which is safe only if no other member still has an older epoch.
                 let promised = state.member(id).accepted_epoch;
-                state.members.iter().all(|member| member.accepted_epoch >= promised).then_some(())?;
-                *next.end_term(id) = Member { data: Data::Wiped, ..Member::new(self.configured()) };
+                state
+                    .members
+                    .iter()
+                    .all(|member| member.accepted_epoch >= promised)
+                    .then_some(())?;
+                *next.end_term(id) = Member {
+                    data: Data::Wiped,
+                    ..Member::new(self.configured())
+                };
             }
             Step::Recover { id } => {
                 let survivor = next.end_term(id);
@@ -206,21 +232,38 @@ impl Model for Members {
                 active_leaders(state).any(|(_, leader)| !leader.log.starts_with(state.history_of(leader)))
             }),
             Property::sometimes("a log is copied in part", |_, state: &Ensemble| {
-                state.members.iter().any(|member| member.log.last().epoch > member.current_epoch)
+                state
+                    .members
+                    .iter()
+                    .any(|member| member.log.last().epoch > member.current_epoch)
             }),
         ];
         if self.proposals.iter().any(|voters| *voters != 0) {
             properties.push(Property::sometimes("two lists are committed", |_, state: &Ensemble| {
                 state.histories[0].lists().count() > 1
             }));
-            properties.push(Property::sometimes("a leader inherits a proposed list", |_, state: &Ensemble| {
-                state.members.iter().any(|member| member.role == Role::Elected && member.lists.proposed.is_some())
-            }));
+            properties.push(Property::sometimes(
+                "a leader inherits a proposed list",
+                |_, state: &Ensemble| {
+                    state
+                        .members
+                        .iter()
+                        .any(|member| member.role == Role::Elected && member.lists.proposed.is_some())
+                },
+            ));
         }
         if self.loses_data {
-            properties.push(Property::sometimes("only one member has a committed write", |_, state: &Ensemble| {
-                state.members.iter().filter(|member| member.log.starts_with(&state.histories[0])).count() == 1
-            }));
+            properties.push(Property::sometimes(
+                "only one member has a committed write",
+                |_, state: &Ensemble| {
+                    state
+                        .members
+                        .iter()
+                        .filter(|member| member.log.starts_with(&state.histories[0]))
+                        .count()
+                        == 1
+                },
+            ));
         }
         if self.recovers {
             properties.push(Property::sometimes(
@@ -237,11 +280,18 @@ impl Model for Members {
 
 impl Members {
     fn configured(&self) -> List {
-        List { version: Position::default(), voters: self.first_list }
+        List {
+            version: Position::default(),
+            voters: self.first_list,
+        }
     }
 
     fn is_quorum(&self, lists: Lists, members: MemberSet) -> bool {
-        let lists = if self.bug == Some(Bug::NoJointQuorum) { Lists::only(lists.committed) } else { lists };
+        let lists = if self.bug == Some(Bug::NoJointQuorum) {
+            Lists::only(lists.committed)
+        } else {
+            lists
+        };
         lists.is_quorum(members)
     }
 
@@ -250,14 +300,22 @@ impl Members {
         let leader = *state.member(id);
         let ids = (0..MEMBERS).filter(|voter| voters >> voter & 1 == 1);
         let may_lead = leader.data == Data::Intact && leader.lists.committed.contains(id);
-        (may_lead && ids.clone().all(|voter| self.promise_counts(state.member(voter), &leader))).then_some(())?;
+        (may_lead
+            && ids
+                .clone()
+                .all(|voter| self.promise_counts(state.member(voter), &leader)))
+        .then_some(())?;
         let epoch = ids.clone().map(|voter| state.member(voter).accepted_epoch).max()? + 1;
         (epoch % EPOCH_GAP <= self.epoch_max && self.is_quorum(leader.lists, voters)).then_some(())?;
         ids.for_each(|voter| state.end_term(voter).accepted_epoch = epoch);
         let leader = state.member_mut(id);
         (leader.role, leader.current_epoch) = (Role::Elected, epoch);
         if leader.origin == Origin::Seed {
-            leader.origin = if self.bug == Some(Bug::RecoveryKeepsId) { Origin::Original } else { Origin::Recovered };
+            leader.origin = if self.bug == Some(Bug::RecoveryKeepsId) {
+                Origin::Original
+            } else {
+                Origin::Recovered
+            };
         }
         Some(())
     }
@@ -284,13 +342,20 @@ impl Members {
             Role::Active { committed } => (committed + 1, leader.lists),
             _ => (leader.log.len(), leader.lists),
         };
-        self.is_quorum(lists, state.holders(id, len)).then(|| state.commit(id, len))
+        self.is_quorum(lists, state.holders(id, len))
+            .then(|| state.commit(id, len))
     }
 
     fn propose(&self, leader: &mut Member, id: u8, voters: MemberSet) -> Option<()> {
         let has_room = matches!(leader.role, Role::Active { .. }) && leader.log.len() < self.log_len_max;
         let is_allowed = voters == 0 || (leader.lists.proposed.is_none() && voters != leader.lists.committed.voters);
-        (has_room && is_allowed).then(|| leader.append(Entry { epoch: leader.current_epoch, leader: id, voters }))
+        (has_room && is_allowed).then(|| {
+            leader.append(Entry {
+                epoch: leader.current_epoch,
+                leader: id,
+                voters,
+            })
+        })
     }
 
     fn restart(&self, member: &mut Member, finds: Finds) {
@@ -309,7 +374,9 @@ impl Members {
 }
 
 fn active_leaders(state: &Ensemble) -> impl Iterator<Item = (u8, &Member)> {
-    (0..MEMBERS).zip(&state.members).filter(|(_, member)| matches!(member.role, Role::Active { .. }))
+    (0..MEMBERS)
+        .zip(&state.members)
+        .filter(|(_, member)| matches!(member.role, Role::Active { .. }))
 }
 
 fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Option<()> {
@@ -333,7 +400,9 @@ fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Optio
 }
 
 fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
-    let Role::Copying { leader: leader_id } = state.member(id).role else { return None };
+    let Role::Copying { leader: leader_id } = state.member(id).role else {
+        return None;
+    };
     let leader = *state.member(leader_id);
     let member = state.member_mut(id);
     member.log.starts_with(&leader.base()).then(|| {

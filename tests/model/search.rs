@@ -15,18 +15,33 @@ where
     M: Model<State: Hash + Clone + Debug + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
     M: Send + Sync + 'static,
 {
-    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-    let (invariants, examples): (Vec<_>, Vec<_>) =
-        checker.model().properties().into_iter().partition(|property| property.expectation == Expectation::Always);
+    let checker = model
+        .checker()
+        .finish_when(HasDiscoveries::AnyFailures)
+        .spawn_bfs()
+        .join();
+    let (invariants, examples): (Vec<_>, Vec<_>) = checker
+        .model()
+        .properties()
+        .into_iter()
+        .partition(|property| property.expectation == Expectation::Always);
     for invariant in invariants {
         if let Some(path) = checker.discovery(invariant.name) {
             panic!("\"{}\" is violated after {:?}", invariant.name, path.into_actions());
         }
     }
     for example in examples {
-        assert!(checker.discovery(example.name).is_some(), "\"{}\" is never reached", example.name);
+        assert!(
+            checker.discovery(example.name).is_some(),
+            "\"{}\" is never reached",
+            example.name
+        );
     }
-    assert_eq!(checker.unique_state_count(), states, "the number of states has changed: update README.md too");
+    assert_eq!(
+        checker.unique_state_count(),
+        states,
+        "the number of states has changed: update README.md too"
+    );
 }
 
 /// Asserts that a reachable state violates `invariant`, and prints the shortest path to such a state.
@@ -35,7 +50,13 @@ where
     M: Model<State: Hash + Clone + Debug + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
     M: Send + Sync + 'static,
 {
-    let checker = model.checker().finish_when(HasDiscoveries::AllOf([invariant].into())).spawn_bfs().join();
-    let path = checker.discovery(invariant).unwrap_or_else(|| panic!("\"{invariant}\" holds in every state"));
+    let checker = model
+        .checker()
+        .finish_when(HasDiscoveries::AllOf([invariant].into()))
+        .spawn_bfs()
+        .join();
+    let path = checker
+        .discovery(invariant)
+        .unwrap_or_else(|| panic!("\"{invariant}\" holds in every state"));
     println!("\"{invariant}\" is violated after {:?}", path.into_actions());
 }

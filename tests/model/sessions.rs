@@ -106,9 +106,24 @@ impl Model for Sessions {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let conn = Conn { member: 0, reconnects: 0, moved_after: None, stage: Stage::Open { next: 0 } };
-        let leader = |is_zookeeper| Leader { is_zookeeper, owner: Some(0), ..Leader::default() };
-        self.leader_kinds().map(|kind| State { leader: leader(kind), conns: vec![conn], ..State::default() }).collect()
+        let conn = Conn {
+            member: 0,
+            reconnects: 0,
+            moved_after: None,
+            stage: Stage::Open { next: 0 },
+        };
+        let leader = |is_zookeeper| Leader {
+            is_zookeeper,
+            owner: Some(0),
+            ..Leader::default()
+        };
+        self.leader_kinds()
+            .map(|kind| State {
+                leader: leader(kind),
+                conns: vec![conn],
+                ..State::default()
+            })
+            .collect()
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
@@ -124,18 +139,28 @@ impl Model for Sessions {
             if moves < self.moves_max {
                 steps.push(Step::Move { member });
             }
-            let revalidation =
-                follower.requests.iter().position(|next| matches!(next, Request::Revalidate { after_sync: false, .. }));
+            let revalidation = follower
+                .requests
+                .iter()
+                .position(|next| matches!(next, Request::Revalidate { after_sync: false, .. }));
             let overtaking = revalidation.filter(|index| *index > 0 && state.leader.is_zookeeper);
             let first = (!follower.requests.is_empty()).then_some(0);
-            steps.extend(first.into_iter().chain(overtaking).map(|index| Step::Handle { member, index }));
+            steps.extend(
+                first
+                    .into_iter()
+                    .chain(overtaking)
+                    .map(|index| Step::Handle { member, index }),
+            );
             steps.extend((!follower.replies.is_empty()).then_some(Step::Receive { member }));
         }
         steps.extend((0..state.conns.len() as u8).map(|conn| Step::Read { conn }));
         steps.extend((state.committed().len() < state.leader.log.len()).then_some(Step::Commit));
         if state.leader.epoch < self.elections_max {
             for kept in state.committed().len()..=state.leader.log.len() {
-                steps.extend(self.leader_kinds().map(|is_zookeeper| Step::Elect { kept, is_zookeeper }));
+                steps.extend(
+                    self.leader_kinds()
+                        .map(|is_zookeeper| Step::Elect { kept, is_zookeeper }),
+                );
             }
         }
     }
@@ -145,10 +170,20 @@ impl Model for Sessions {
         let stage = Stage::Connecting;
         match step {
             Step::Reconnect { member } => {
-                next.conns.push(Conn { member, reconnects: state.reconnects() + 1, moved_after: None, stage });
+                next.conns.push(Conn {
+                    member,
+                    reconnects: state.reconnects() + 1,
+                    moved_after: None,
+                    stage,
+                });
             }
             Step::Move { member } => {
-                next.conns.push(Conn { member, reconnects: 0, moved_after: Some(state.proxy_seen), stage });
+                next.conns.push(Conn {
+                    member,
+                    reconnects: 0,
+                    moved_after: Some(state.proxy_seen),
+                    stage,
+                });
             }
             Step::Read { conn } => self.read(&mut next, conn)?,
             Step::Handle { member, index } => self.on_request(&mut next, member, index),
@@ -157,7 +192,13 @@ impl Model for Sessions {
             Step::Elect { kept, is_zookeeper } => {
                 (0..FOLLOWERS).for_each(|member| self.suspend(&mut next, member));
                 let (epoch, log) = (state.leader.epoch + 1, state.leader.log[..kept].to_vec());
-                next.leader = Leader { epoch, is_zookeeper, log, committed: kept as u8, ..Leader::default() };
+                next.leader = Leader {
+                    epoch,
+                    is_zookeeper,
+                    log,
+                    committed: kept as u8,
+                    ..Leader::default()
+                };
             }
             Step::Join { member } => self.join(&mut next, member),
         }
@@ -171,10 +212,16 @@ impl Model for Sessions {
     fn properties(&self) -> Vec<Property<Sessions>> {
         let mut properties = vec![
             Property::always(AT_MOST_ONCE, |_, state: &State| {
-                state.writes().enumerate().all(|(index, write)| !state.writes().take(index).any(|other| other == write))
+                state
+                    .writes()
+                    .enumerate()
+                    .all(|(index, write)| !state.writes().take(index).any(|other| other == write))
             }),
             Property::always(IN_ORDER, |_, state: &State| {
-                let follows = |write: Write| Write { number: write.number + 1, ..write };
+                let follows = |write: Write| Write {
+                    number: write.number + 1,
+                    ..write
+                };
                 let is_next = |(last, write): (Write, Write)| {
                     write == follows(last) || (write.reconnects > last.reconnects && write.number == 0)
                 };
@@ -182,7 +229,10 @@ impl Model for Sessions {
                     && state.writes().zip(state.writes().skip(1)).all(is_next)
             }),
             Property::always(NOT_AFTER_RESUME, |_, state: &State| {
-                !state.committed().iter().any(|txn| matches!(txn, Txn::Write { is_late: true, .. }))
+                !state
+                    .committed()
+                    .iter()
+                    .any(|txn| matches!(txn, Txn::Write { is_late: true, .. }))
             }),
             Property::sometimes("every write takes effect", |model: &Sessions, state: &State| {
                 state.writes().count() == usize::from(model.writes.iter().sum::<u8>())
@@ -191,17 +241,28 @@ impl Model for Sessions {
                 state.committed().iter().any(|txn| matches!(txn, Txn::Refused { .. }))
             }),
             Property::sometimes("a member repeats a write after an election", |_, state: &State| {
-                matches!(state.followers[0].requests[..], [Request::Touch, Request::Write { .. }, ..])
+                matches!(
+                    state.followers[0].requests[..],
+                    [Request::Touch, Request::Write { .. }, ..]
+                )
             }),
         ];
         if self.moves_max > 0 {
-            properties.push(Property::sometimes("a write takes effect after a move", |_, state: &State| {
-                let is_moved = |conn: u8| state.conns[usize::from(conn)].moved_after.is_some();
-                state.committed().iter().any(|txn| matches!(txn, Txn::Write { conn, .. } if is_moved(*conn)))
-            }));
+            properties.push(Property::sometimes(
+                "a write takes effect after a move",
+                |_, state: &State| {
+                    let is_moved = |conn: u8| state.conns[usize::from(conn)].moved_after.is_some();
+                    state
+                        .committed()
+                        .iter()
+                        .any(|txn| matches!(txn, Txn::Write { conn, .. } if is_moved(*conn)))
+                },
+            ));
         } else {
             // Only clients reuse their xids. The proxy assigns its own.
-            properties.push(Property::always(OWN_REPLY, |_, state: &State| !state.may_confuse_replies()));
+            properties.push(Property::always(OWN_REPLY, |_, state: &State| {
+                !state.may_confuse_replies()
+            }));
         }
         properties
     }

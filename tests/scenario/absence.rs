@@ -25,40 +25,54 @@ const STOPPED_FOR: Duration = Duration::from_secs(5);
 pub fn short(run: &Run) {
     // Make the leader keep every transaction in memory, so that it has all that a killed follower lacks.
     let mut ensemble = run.start(Settings::new().line("commitLogCount", 1_000_000));
-    each_leads(&mut ensemble, run, Guarantees { sync_is_strict: true }, |ensemble, load, follower| {
-        let step = StepTimer::begin("short absence");
-        ensemble.kill(follower);
-        load.wait_for_writes(SHORT);
-        ensemble.restart(follower);
-        ensemble.check_first_sync(follower, &[Sync::Diff]);
-        load.wait_for_writes(SHORT);
-        drop(step);
-        let _step = StepTimer::begin("wiped");
-        ensemble.kill(follower);
-        ensemble.wipe(follower);
-        load.wait_for_writes(SHORT);
-        ensemble.restart(follower);
-        // A Java leader sends a snapshot. Ringkeeper sends its log instead if that is smaller.
-        let leader_is_java = ensemble.member(ensemble.wait_for_leader()).kind().is_java();
-        let ways: &[Sync] = if leader_is_java { &[Sync::Snap] } else { &[Sync::Snap, Sync::Diff] };
-        ensemble.check_first_sync(follower, ways);
-        load.wait_for_writes(SHORT);
-    });
+    each_leads(
+        &mut ensemble,
+        run,
+        Guarantees { sync_is_strict: true },
+        |ensemble, load, follower| {
+            let step = StepTimer::begin("short absence");
+            ensemble.kill(follower);
+            load.wait_for_writes(SHORT);
+            ensemble.restart(follower);
+            ensemble.check_first_sync(follower, &[Sync::Diff]);
+            load.wait_for_writes(SHORT);
+            drop(step);
+            let _step = StepTimer::begin("wiped");
+            ensemble.kill(follower);
+            ensemble.wipe(follower);
+            load.wait_for_writes(SHORT);
+            ensemble.restart(follower);
+            // A Java leader sends a snapshot. Ringkeeper sends its log instead if that is smaller.
+            let leader_is_java = ensemble.member(ensemble.wait_for_leader()).kind().is_java();
+            let ways: &[Sync] = if leader_is_java {
+                &[Sync::Snap]
+            } else {
+                &[Sync::Snap, Sync::Diff]
+            };
+            ensemble.check_first_sync(follower, ways);
+            load.wait_for_writes(SHORT);
+        },
+    );
 }
 
 /// Kills a follower for longer than the leader's in-memory history covers. The leader takes snapshots meanwhile.
 pub fn long(run: &Run) {
     let settings = Settings::new().line("snapCount", 300).line("commitLogCount", 500);
     let mut ensemble = run.start(settings);
-    each_leads(&mut ensemble, run, Guarantees { sync_is_strict: true }, |ensemble, load, follower| {
-        let _step = StepTimer::begin("long absence");
-        ensemble.kill(follower);
-        load.wait_for_writes(LONG);
-        ensemble.restart(follower);
-        // Either method is valid, because the leader may read the transactions from its log on disk.
-        ensemble.check_first_sync(follower, &[Sync::Diff, Sync::Snap]);
-        load.wait_for_writes(SHORT);
-    });
+    each_leads(
+        &mut ensemble,
+        run,
+        Guarantees { sync_is_strict: true },
+        |ensemble, load, follower| {
+            let _step = StepTimer::begin("long absence");
+            ensemble.kill(follower);
+            load.wait_for_writes(LONG);
+            ensemble.restart(follower);
+            // Either method is valid, because the leader may read the transactions from its log on disk.
+            ensemble.check_first_sync(follower, &[Sync::Diff, Sync::Snap]);
+            load.wait_for_writes(SHORT);
+        },
+    );
 }
 
 /// Stops a follower until the others consider it failed, and resumes it. Then does the same to the leader.

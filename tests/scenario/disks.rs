@@ -33,7 +33,11 @@ pub fn run(run: &Run) {
 
 fn stall(ensemble: &Ensemble, load: &Load, index: usize) {
     let leads = ensemble.wait_for_agreement() == index;
-    let step = StepTimer::begin(if leads { "the leader's disk is stalled" } else { "a follower's disk is stalled" });
+    let step = StepTimer::begin(if leads {
+        "the leader's disk is stalled"
+    } else {
+        "a follower's disk is stalled"
+    });
     let stall = ensemble.stall_disk(index);
     load.wait_for_writes(WRITES);
     if leads && !ensemble.member(index).kind().is_java() {

@@ -34,7 +34,9 @@ pub fn run(run: &Run) {
     let step = StepTimer::begin("one group is not a quorum");
     without(&mut ensemble, &last, |ensemble| {
         ensemble.wait_for("end of service", |ensemble| {
-            (0..ensemble.size()).all(|index| ensemble.mode(index).is_none()).then_some(())
+            (0..ensemble.size())
+                .all(|index| ensemble.mode(index).is_none())
+                .then_some(())
         });
     });
     drop(step);

@@ -24,7 +24,11 @@ pub fn run(run: &Run) {
     for index in followers.chain([leader]).collect::<Vec<_>>() {
         let helper = (index + 1) % ensemble.voters();
         let sid = (index + 1).to_string();
-        let step = StepTimer::begin(if index == leader { "the first leader leaves" } else { "a member leaves" });
+        let step = StepTimer::begin(if index == leader {
+            "the first leader leaves"
+        } else {
+            "a member leaves"
+        });
         let left = reconfigure(&ensemble, helper, None, Some(&sid));
         assert!(!left.contains(&format!("server.{sid}=")), "{left}");
         ensemble.wait_for("leader among the remaining members", |ensemble| {
@@ -53,7 +57,12 @@ pub fn run(run: &Run) {
 fn reconfigure(ensemble: &Ensemble, through: usize, joining: Option<&str>, leaving: Option<&str>) -> String {
     let text = |text: Option<&str>| text.map(str::as_bytes).map(<[u8]>::to_vec);
     let (joining, leaving) = (text(joining), text(leaving));
-    let body = Writer::new().buffer(joining.as_deref()).buffer(leaving.as_deref()).buffer(None).long(-1).done();
+    let body = Writer::new()
+        .buffer(joining.as_deref())
+        .buffer(leaving.as_deref())
+        .buffer(None)
+        .long(-1)
+        .done();
     ensemble.wait_for("successful reconfiguration", |ensemble| {
         let mut session = ensemble.session(through);
         // The reply can be lost if the leader removes itself. Repeating the request is harmless.

@@ -23,11 +23,16 @@ pub fn run(run: &Run) {
     load.wait_for_writes(WRITES);
     let absent = (ensemble.wait_for_agreement() + 1) % ensemble.size();
     ensemble.kill(absent);
-    let (all, others): (Vec<usize>, Vec<usize>) =
-        ((0..ensemble.size()).collect(), (0..ensemble.size()).filter(|index| *index != absent).collect());
+    let (all, others): (Vec<usize>, Vec<usize>) = (
+        (0..ensemble.size()).collect(),
+        (0..ensemble.size()).filter(|index| *index != absent).collect(),
+    );
     write_large_values(&ensemble, others[0]);
     ensemble.wait_for("snapshot on every running member", |ensemble| {
-        others.iter().all(|index| has_snapshot(&ensemble.member(*index).data_dir())).then_some(())
+        others
+            .iter()
+            .all(|index| has_snapshot(&ensemble.member(*index).data_dir()))
+            .then_some(())
     });
     // This also empties the leader's cache, from which it would send the missed writes.
     crash(&mut ensemble, &others);
@@ -37,7 +42,11 @@ pub fn run(run: &Run) {
     let before = snapshots_sent(&ensemble, &others);
     ensemble.restart(absent);
     let has_java = run.kinds.iter().any(|kind| kind.is_java());
-    assert!(has_java || snapshots_sent(&ensemble, &others) > before, "no snapshot was sent\n{}", ensemble.logs());
+    assert!(
+        has_java || snapshots_sent(&ensemble, &others) > before,
+        "no snapshot was sent\n{}",
+        ensemble.logs()
+    );
     load.wait_for_writes(WRITES);
     drop(step);
 
@@ -60,7 +69,8 @@ fn write_large_values(ensemble: &Ensemble, through: usize) {
 fn has_snapshot(dir: &Path) -> bool {
     fs::read_dir(dir).into_iter().flatten().flatten().any(|entry| {
         let name = entry.file_name().to_string_lossy().into_owned();
-        name.strip_prefix("snapshot.").is_some_and(|end| u64::from_str_radix(end, 16).is_ok())
+        name.strip_prefix("snapshot.")
+            .is_some_and(|end| u64::from_str_radix(end, 16).is_ok())
             || has_snapshot(&entry.path())
     })
 }
@@ -78,7 +88,11 @@ fn snapshots_sent(ensemble: &Ensemble, members: &[usize]) -> u64 {
     let count = |index: &usize| {
         ensemble.wait_for("count of snapshots", |ensemble| {
             let answer = four_letter::ask(ensemble.address(*index), "mntr").ok()?;
-            answer.lines().find_map(|line| line.strip_prefix("zk_snap_count\t"))?.parse::<u64>().ok()
+            answer
+                .lines()
+                .find_map(|line| line.strip_prefix("zk_snap_count\t"))?
+                .parse::<u64>()
+                .ok()
         })
     };
     members.iter().map(count).sum()

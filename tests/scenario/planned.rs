@@ -49,14 +49,22 @@ fn assert_survives(ensemble: &Ensemble, mut session: Session) {
     }
     let body = Writer::new().string("/outlived").buffer(None).int(-1).done();
     let answer = session.try_call(opcode::SET_DATA, &body);
-    assert!(answer.is_ok(), "a client of another member lost its connection: {answer:?}\n{}", ensemble.logs());
+    assert!(
+        answer.is_ok(),
+        "a client of another member lost its connection: {answer:?}\n{}",
+        ensemble.logs()
+    );
     session.close();
 }
 
 /// Starts each epoch near the end of its counter range, so that successive leaders exhaust it.
 pub fn epoch_ends(run: &Run) {
     let ours = run.kinds.iter().position(|kind| !kind.is_java());
-    let first = if ours.is_some() { RINGKEEPER_INITIAL_COUNTER } else { JAVA_INITIAL_COUNTER };
+    let first = if ours.is_some() {
+        RINGKEEPER_INITIAL_COUNTER
+    } else {
+        JAVA_INITIAL_COUNTER
+    };
     let mut ensemble = run.start(Settings::new().property("zookeeper.testingonly.initialZxid", first));
     if has_java(&ensemble)
         && let Some(ours) = ours.filter(|index| *index < ensemble.voters())
@@ -66,7 +74,11 @@ pub fn epoch_ends(run: &Run) {
     let load = load(&ensemble, run);
     let before = epoch(&ensemble);
     // In a mixed ensemble, the next leader may be a Java member, whose limit is much further away.
-    let changes = if ours.is_some() && has_java(&ensemble) { 1 } else { CHANGES as i64 };
+    let changes = if ours.is_some() && has_java(&ensemble) {
+        1
+    } else {
+        CHANGES as i64
+    };
     let step = StepTimer::begin("zxid counters run out");
     while epoch(&ensemble) < before + changes {
         load.wait_for_writes(WRITES);

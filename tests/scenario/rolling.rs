@@ -40,7 +40,9 @@ pub fn run(run: &Run) {
 fn visit_all(ensemble: &Ensemble, mut held: crate::client::Session) -> crate::client::Session {
     for index in 0..ensemble.size() {
         held = ensemble.moved(&held, index);
-        let stat = held.exists("/held", false).unwrap_or_else(|code| panic!("/held at member {index}: {code}"));
+        let stat = held
+            .exists("/held", false)
+            .unwrap_or_else(|code| panic!("/held at member {index}: {code}"));
         assert_eq!(stat.ephemeral_owner, held.id(), "at member {index}");
     }
     held

@@ -44,16 +44,23 @@ fn serve_through_all(ensemble: &Ensemble) {
         let zxid = sessions[writer].last_zxid;
         for (reader, session) in sessions.iter_mut().enumerate() {
             catch_up(ensemble, session, zxid);
-            let (data, _) = session.get(&path, false).unwrap_or_else(|code| panic!("{path} at {reader}: {code}"));
+            let (data, _) = session
+                .get(&path, false)
+                .unwrap_or_else(|code| panic!("{path} at {reader}: {code}"));
             assert_eq!(data.as_deref(), Some(path.as_bytes()), "{path} at member {reader}");
         }
         // A watch set on another member must fire.
         let watcher = (writer + 1) % sessions.len();
         sessions[watcher].exists(&path, true).expect("the znode exists");
-        sessions[writer].delete(&path, 0).expect("no other client deletes this znode");
+        sessions[writer]
+            .delete(&path, 0)
+            .expect("no other client deletes this znode");
         let (zxid, watching) = (sessions[writer].last_zxid, &mut sessions[watcher]);
         catch_up(ensemble, watching, zxid);
-        assert_eq!(watching.events.pop_front().map(|event| (event.kind, event.path)), Some((2, path)));
+        assert_eq!(
+            watching.events.pop_front().map(|event| (event.kind, event.path)),
+            Some((2, path))
+        );
     }
     sessions.into_iter().for_each(Session::close);
 }
@@ -65,7 +72,11 @@ fn catch_up(ensemble: &Ensemble, session: &mut Session, zxid: i64) {
     ensemble.wait_for("catch-up", |_| {
         session.sync();
         let is_there = session.last_zxid >= zxid;
-        assert!(is_there || has_java, "a sync left the member at {:#x}, behind {zxid:#x}", session.last_zxid);
+        assert!(
+            is_there || has_java,
+            "a sync left the member at {:#x}, behind {zxid:#x}",
+            session.last_zxid
+        );
         is_there.then_some(())
     });
 }
@@ -77,15 +88,23 @@ fn move_a_session(ensemble: &Ensemble) {
     session.create("/moving", b"", 1).expect("the znode does not exist yet");
     for index in (0..ensemble.size()).chain(0..ensemble.size()) {
         session = ensemble.moved(&session, index);
-        let stat = session.exists("/moving", false).expect("the ephemeral znode exists while its session is open");
+        let stat = session
+            .exists("/moving", false)
+            .expect("the ephemeral znode exists while its session is open");
         assert_eq!(stat.ephemeral_owner, session.id(), "at member {index}");
-        session.set("/moving", format!("{index}").as_bytes(), -1).expect("the session can write through any member");
+        session
+            .set("/moving", format!("{index}").as_bytes(), -1)
+            .expect("the session can write through any member");
     }
     session.close();
     for index in 0..ensemble.size() {
         // The new session is ordered after the close, so it sees the deletion on any member.
         let mut session = ensemble.session(index);
-        assert_eq!(session.exists("/moving", false), Err(code::NO_NODE), "at member {index}");
+        assert_eq!(
+            session.exists("/moving", false),
+            Err(code::NO_NODE),
+            "at member {index}"
+        );
         session.close();
     }
 }

@@ -27,7 +27,10 @@ pub fn run(run: &Run) {
     let mut ensemble = run.start(settings());
     for leader in 0..ensemble.voters() {
         for writes_between in [false, true] {
-            println!("  member {leader} leads, {} between", if writes_between { "writes" } else { "nothing" });
+            println!(
+                "  member {leader} leads, {} between",
+                if writes_between { "writes" } else { "nothing" }
+            );
             let step = StepTimer::begin("elect the chosen leader");
             ensemble.make_leader(leader);
             drop(step);
@@ -50,7 +53,10 @@ pub fn run(run: &Run) {
                 ensemble.check_first_sync(leader, &[Sync::Trunc, Sync::Snap]);
             }
             let end = ensemble.check_equal();
-            assert!(!end.nodes.contains_key(&path), "{path} exists, although only the old leader had logged it");
+            assert!(
+                !end.nodes.contains_key(&path),
+                "{path} exists, although only the old leader had logged it"
+            );
         }
     }
 }
@@ -63,7 +69,9 @@ pub fn undecided(run: &Run) {
         ensemble.make_leader(leader);
         let path = format!("/undecided-{leader}");
         log_alone(&mut ensemble, leader, &path);
-        (0..ensemble.size()).filter(|index| *index != leader).for_each(|index| ensemble.cont(index));
+        (0..ensemble.size())
+            .filter(|index| *index != leader)
+            .for_each(|index| ensemble.cont(index));
         ensemble.wait_for_leader();
         let load = load(&ensemble, run);
         load.wait_for_writes(50);
@@ -85,11 +93,22 @@ fn settings() -> Settings {
 fn log_alone(ensemble: &mut Ensemble, leader: usize, path: &str) {
     let mut client = ensemble.session(leader);
     client.connection().set_limit(NO_ANSWER);
-    (0..ensemble.size()).filter(|index| *index != leader).for_each(|index| ensemble.stop(index));
-    client.send(opcode::CREATE, &Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done());
-    assert!(client.receive_reply().is_err(), "one of {} voters committed a write alone", ensemble.voters());
+    (0..ensemble.size())
+        .filter(|index| *index != leader)
+        .for_each(|index| ensemble.stop(index));
+    client.send(
+        opcode::CREATE,
+        &Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done(),
+    );
+    assert!(
+        client.receive_reply().is_err(),
+        "one of {} voters committed a write alone",
+        ensemble.voters()
+    );
     let data_dir = ensemble.member(leader).data_dir();
-    ensemble.wait_for("record in the leader's log", |_| contains_bytes(&data_dir, path.as_bytes()).then_some(()));
+    ensemble.wait_for("record in the leader's log", |_| {
+        contains_bytes(&data_dir, path.as_bytes()).then_some(())
+    });
     ensemble.kill(leader);
 }
 

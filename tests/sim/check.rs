@@ -121,11 +121,20 @@ impl Checks {
         }
         match event {
             CheckEvent::Proposed { txn, prev, applied } => {
-                let proposal = Proposal { leader: node, at: now, term_began: self.roles.last_change_of(node), applied };
+                let proposal = Proposal {
+                    leader: node,
+                    at: now,
+                    term_began: self.roles.last_change_of(node),
+                    applied,
+                };
                 self.clients.on_proposed(&txn, now);
                 self.history.propose(txn, prev, proposal, &self.rules)?;
             }
-            CheckEvent::Applied { position, payload, is_committed } => {
+            CheckEvent::Applied {
+                position,
+                payload,
+                is_committed,
+            } => {
                 self.history.check_applied(node, position, payload)?;
                 if is_committed {
                     self.commit(now, node, position.zxid)?;
@@ -174,7 +183,12 @@ impl Checks {
             CheckEvent::Logged(lines) => self.progress.count(now, node, Activity::LogLine, lines)?,
             CheckEvent::LoggedError(text) => alarms::check(node, &text, &self.rules)?,
             CheckEvent::Proxied(conn, event) => {
-                let facts = Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles };
+                let facts = Facts {
+                    now,
+                    rules: &self.rules,
+                    history: &self.history,
+                    roles: &self.roles,
+                };
                 self.clients.on_proxy_event(node, conn, event, facts)?;
             }
         }
@@ -187,7 +201,12 @@ impl Checks {
     /// If it reveals a violation.
     pub fn on_traffic(&mut self, now: Micros, client: NodeId, conn: StreamId, traffic: Traffic) -> Result<(), String> {
         self.check_deadlines(now)?;
-        let facts = Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles };
+        let facts = Facts {
+            now,
+            rules: &self.rules,
+            history: &self.history,
+            roles: &self.roles,
+        };
         self.clients.on_traffic(client, conn, traffic, facts)
     }
 
@@ -220,7 +239,12 @@ impl Checks {
     }
 
     fn facts(&self, now: Micros) -> Facts<'_> {
-        Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles }
+        Facts {
+            now,
+            rules: &self.rules,
+            history: &self.history,
+            roles: &self.roles,
+        }
     }
 
     fn check_deadlines(&mut self, now: Micros) -> Result<(), String> {
@@ -228,7 +252,12 @@ impl Checks {
             return Ok(());
         }
         self.deadlines_at = now + DEADLINE_INTERVAL;
-        let facts = Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles };
+        let facts = Facts {
+            now,
+            rules: &self.rules,
+            history: &self.history,
+            roles: &self.roles,
+        };
         self.progress.check_lasting_faults(facts, &self.quorums)?;
         progress::check_deposed(facts)?;
         self.clients.check_deadlines(facts)?;
@@ -240,7 +269,12 @@ impl Checks {
     fn commit(&mut self, now: Micros, member: NodeId, zxid: Zxid) -> Result<(), String> {
         for zxid in self.history.commit(member, zxid)? {
             self.quorums.check_commit(zxid, &self.history)?;
-            let facts = Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles };
+            let facts = Facts {
+                now,
+                rules: &self.rules,
+                history: &self.history,
+                roles: &self.roles,
+            };
             self.clients.on_committed(self.history.entry(zxid), facts)?;
         }
         Ok(())
@@ -261,7 +295,12 @@ impl Checks {
         self.chores.on_disk(
             member,
             disk,
-            Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles },
+            Facts {
+                now,
+                rules: &self.rules,
+                history: &self.history,
+                roles: &self.roles,
+            },
         );
         self.promises.on_disk(member, disk)?;
         self.promises.check_snapshot(member, &self.history)?;
@@ -284,7 +323,8 @@ impl Checks {
     }
 
     fn on_promise(&mut self, now: Micros, member: NodeId, promise: Promise) -> Result<(), String> {
-        self.progress.count(now, member, Activity::Promise, promise.is_new.into())?;
+        self.progress
+            .count(now, member, Activity::Promise, promise.is_new.into())?;
         self.quorums.on_promise(member, promise);
         self.promises.on_promise(member, promise, &self.history)
     }

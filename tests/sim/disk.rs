@@ -91,7 +91,12 @@ impl SimDisk {
             begun: Vec::new(),
             waiter: None,
         };
-        Self { mem, queue: Rc::new(RefCell::new(queue)), failing: Rc::default(), has_failed: Rc::default() }
+        Self {
+            mem,
+            queue: Rc::new(RefCell::new(queue)),
+            failing: Rc::default(),
+            has_failed: Rc::default(),
+        }
     }
 
     /// Returns the underlying in-memory disk, for inspecting files and injecting faults.
@@ -158,7 +163,14 @@ impl SimDisk {
                 queue.in_flight.insert(id, operation);
             } else if operation.segment_write.is_some() {
                 let latency = queue.random.bits() % ORPHAN_MAX;
-                queue.start(Operation { complete: Box::new(|| ()), is_orphan: true, ..operation }, latency);
+                queue.start(
+                    Operation {
+                        complete: Box::new(|| ()),
+                        is_orphan: true,
+                        ..operation
+                    },
+                    latency,
+                );
             }
         }
     }
@@ -171,7 +183,9 @@ impl SimDisk {
     /// Completes the operation with this id, whose latency has elapsed. Returns false if it was cancelled.
     pub(crate) fn finish(&self, id: u64) -> bool {
         let queue = &mut *self.queue.borrow_mut();
-        let Some(operation) = queue.in_flight.remove(&id) else { return false };
+        let Some(operation) = queue.in_flight.remove(&id) else {
+            return false;
+        };
         queue.steps += 1;
         if let Some(write) = operation.segment_write {
             write();
@@ -226,7 +240,10 @@ impl SimDisk {
         segment_write: Option<Box<dyn FnOnce()>>,
         effect: impl FnOnce(&MemDisk) -> T + 'static,
     ) -> T {
-        let completion = Rc::new(RefCell::new(Completion { result: None, waker: None }));
+        let completion = Rc::new(RefCell::new(Completion {
+            result: None,
+            waker: None,
+        }));
         let receiver = Rc::downgrade(&completion);
         let mem = self.mem.clone();
         let complete = move || {
@@ -238,7 +255,14 @@ impl SimDisk {
         {
             let queue = &mut *self.queue.borrow_mut();
             let latency = queue.draw_latency(latency);
-            queue.start(Operation { complete: Box::new(complete), segment_write, is_orphan: false }, latency);
+            queue.start(
+                Operation {
+                    complete: Box::new(complete),
+                    segment_write,
+                    is_orphan: false,
+                },
+                latency,
+            );
         }
         poll_fn(|context| {
             let completion = &mut *completion.borrow_mut();
@@ -293,17 +317,25 @@ impl Disk for SimDisk {
         let path = path.to_owned();
         let effect = self.exposed(Call::Open, kind, move |mem| block_on(mem.open(&path, open, strategy)));
         let file = self.at_any_time(effect).await?;
-        Ok(SimFile { disk: self.clone(), file: Rc::new(file), kind })
+        Ok(SimFile {
+            disk: self.clone(),
+            file: Rc::new(file),
+            kind,
+        })
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let (from, to) = (from.to_owned(), to.to_owned());
-        self.at_any_time(self.exposed(Call::Rename, FileKind::Other, move |mem| block_on(mem.rename(&from, &to)))).await
+        self.at_any_time(self.exposed(Call::Rename, FileKind::Other, move |mem| {
+            block_on(mem.rename(&from, &to))
+        }))
+        .await
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        self.at_any_time(self.exposed(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path)))).await
+        self.at_any_time(self.exposed(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path))))
+            .await
     }
 
     async fn remove_dir(&self, dir: &Path) -> io::Result<()> {
@@ -313,8 +345,11 @@ impl Disk for SimDisk {
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let dir = dir.to_owned();
-        self.at_end(SYNC_US, self.exposed(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir))))
-            .await
+        self.at_end(
+            SYNC_US,
+            self.exposed(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir))),
+        )
+        .await
     }
 
     fn free(&self, dir: &Path) -> Option<FreeSpace> {
@@ -344,7 +379,8 @@ impl Disk for SimDisk {
     async fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
         let path = path.to_owned();
         let text = text.to_owned();
-        self.at_end(SYNC_US, move |mem| block_on(mem.write_text(&path, &text))).await
+        self.at_end(SYNC_US, move |mem| block_on(mem.write_text(&path, &text)))
+            .await
     }
 
     fn scrub_target(&self, path: &Path) -> ScrubTarget {
@@ -364,7 +400,9 @@ impl SimFile {
     async fn write_once(&self, buffer: Vec<u8>, len: usize, offset: u64, is_durable: bool) -> io::Result<()> {
         let written = Rc::new(RefCell::new(Ok(())));
         let (file, result) = (Rc::clone(&self.file), Rc::clone(&written));
-        let effect = self.disk.exposed(Call::Write, self.kind, move |_| block_on(file.write(buffer, len, offset)));
+        let effect = self.disk.exposed(Call::Write, self.kind, move |_| {
+            block_on(file.write(buffer, len, offset))
+        });
         let mem = self.disk.mem.clone();
         let write = move || *result.borrow_mut() = effect(&mem);
         let mut segment_write: Option<Box<dyn FnOnce()>> = None;
@@ -379,7 +417,9 @@ impl SimFile {
             written.replace(Ok(()))?;
             if is_durable { sync(mem) } else { Ok(()) }
         };
-        self.disk.submit(if is_durable { SYNC_US } else { OTHER_US }, segment_write, end).await
+        self.disk
+            .submit(if is_durable { SYNC_US } else { OTHER_US }, segment_write, end)
+            .await
     }
 }
 
@@ -400,12 +440,22 @@ impl DiskFile for SimFile {
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        self.disk.at_any_time(self.disk.exposed(Call::Allocate, self.kind, move |_| block_on(file.allocate(len)))).await
+        self.disk
+            .at_any_time(
+                self.disk
+                    .exposed(Call::Allocate, self.kind, move |_| block_on(file.allocate(len))),
+            )
+            .await
     }
 
     async fn sync(&self) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        self.disk.at_end(SYNC_US, self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync()))).await
+        self.disk
+            .at_end(
+                SYNC_US,
+                self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync())),
+            )
+            .await
     }
 
     async fn close(self) -> io::Result<()> {
@@ -425,10 +475,20 @@ mod tests {
     fn with_file(name: &str, seed: u64) -> (SimDisk, SimFile) {
         let disk = SimDisk::new(MemDisk::without_history(), Random::new(seed));
         block_on(disk.mem.create_dir("/log".as_ref())).unwrap();
-        let file =
-            block_on(disk.mem.open(&Path::new("/log").join(name), OpenMode::Fresh, Strategy::default())).unwrap();
+        let file = block_on(
+            disk.mem
+                .open(&Path::new("/log").join(name), OpenMode::Fresh, Strategy::default()),
+        )
+        .unwrap();
         block_on(file.allocate(BLOCK as u64)).unwrap();
-        (disk.clone(), SimFile { disk, file: Rc::new(file), kind: FileKind::of(name.as_ref()) })
+        (
+            disk.clone(),
+            SimFile {
+                disk,
+                file: Rc::new(file),
+                kind: FileKind::of(name.as_ref()),
+            },
+        )
     }
 
     #[test]

@@ -317,14 +317,20 @@ impl Fault {
             | Self::FailingCall { node, .. }
             | Self::FailingTruncation { node, .. }
             | Self::FullDisk { node } => 1 << node,
-            Self::OnLeader { servers, fault: LeaderFault::FailingTruncation(_) } => (1 << servers) - 1,
+            Self::OnLeader {
+                servers,
+                fault: LeaderFault::FailingTruncation(_),
+            } => (1 << servers) - 1,
             _ => 0,
         }
     }
 
     /// Returns whether the fault is instantaneous, so that its end time is irrelevant.
     pub fn is_instant(&self) -> bool {
-        matches!(self, Self::Break { .. } | Self::Stop { .. } | Self::Damage { .. } | Self::NewAddress { .. })
+        matches!(
+            self,
+            Self::Break { .. } | Self::Stop { .. } | Self::Damage { .. } | Self::NewAddress { .. }
+        )
     }
 }
 
@@ -333,7 +339,10 @@ struct Nodes(NodeSet);
 impl fmt::Display for Nodes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
-        for (place, node) in (0..NodeSet::BITS as usize).filter(|&node| contains(self.0, node)).enumerate() {
+        for (place, node) in (0..NodeSet::BITS as usize)
+            .filter(|&node| contains(self.0, node))
+            .enumerate()
+        {
             write!(f, "{}n{node}", if place > 0 { " " } else { "" })?;
         }
         f.write_str("}")
@@ -356,7 +365,10 @@ impl fmt::Display for Fault {
                         write!(f, "n{node}: {how} in the middle of a turn, after {count} outputs")
                     }
                     CrashPoint::Aimed(count) => {
-                        write!(f, "n{node}: {how} {count} disk operations into the next critical disk update")
+                        write!(
+                            f,
+                            "n{node}: {how} {count} disk operations into the next critical disk update"
+                        )
                     }
                     CrashPoint::InTruncation(count) => {
                         write!(f, "n{node}: {how} {count} disk operations into the next truncation")
@@ -421,8 +433,11 @@ impl FaultPlan {
     /// Adds the faults of `next`, which begins when all faults of this plan have been over for `pause`.
     pub fn append(&mut self, pause: Micros, next: FaultPlan) {
         let start = self.quiet_from + pause;
-        let delay =
-            |planned: PlannedFault| PlannedFault { begin: planned.begin + start, end: planned.end + start, ..planned };
+        let delay = |planned: PlannedFault| PlannedFault {
+            begin: planned.begin + start,
+            end: planned.end + start,
+            ..planned
+        };
         self.faults.extend(next.faults.into_iter().map(delay));
         self.quiet_from = start + next.quiet_from;
     }

@@ -71,7 +71,12 @@ impl FileReader {
     /// Creates a reader for the server with this `dataDir`.
     pub fn new(data_dir: &Path) -> FileReader {
         let base = format!("{}/version-2/ringkeeper/", data_dir.display());
-        FileReader { register: PathBuf::from(format!("{base}epochs")), base, cursor: None, verified: BTreeSet::new() }
+        FileReader {
+            register: PathBuf::from(format!("{base}epochs")),
+            base,
+            cursor: None,
+            verified: BTreeSet::new(),
+        }
     }
 
     /// Makes the next reading start at the beginning of the segment, because recovery may replace its last batch.
@@ -90,18 +95,36 @@ impl FileReader {
                 let mut slots: Vec<_> = read_slots(bytes).collect();
                 slots.sort_by_key(|(number, _)| *number);
                 epochs = slots.last().map_or(Epochs::default(), |(_, epochs)| *epochs);
-                fallback = slots.iter().rev().nth(1).map_or(Epochs::default(), |(_, epochs)| *epochs);
+                fallback = slots
+                    .iter()
+                    .rev()
+                    .nth(1)
+                    .map_or(Epochs::default(), |(_, epochs)| *epochs);
             }
             "committed-members" => members_version = read_members_version(bytes).unwrap_or(0),
             name => broken_snapshot = broken_snapshot.or(self.verify_once(name, bytes)),
         });
         let (snapshot, last) = self.last_durable(disk, epochs.generation);
         let durable = Stored { epochs, last };
-        let written = disk.bytes(&self.register).and_then(|bytes| read_epochs(&bytes)).unwrap_or(epochs);
+        let written = disk
+            .bytes(&self.register)
+            .and_then(|bytes| read_epochs(&bytes))
+            .unwrap_or(epochs);
         let is_same_state = written.generation == epochs.generation;
-        let last = if is_same_state { durable.last } else { self.last_durable(disk, written.generation).1 };
+        let last = if is_same_state {
+            durable.last
+        } else {
+            self.last_durable(disk, written.generation).1
+        };
         let registered = Stored { epochs: written, last };
-        OnDisk { durable, registered, fallback, members_version, snapshot, broken_snapshot }
+        OnDisk {
+            durable,
+            registered,
+            fallback,
+            members_version,
+            snapshot,
+            broken_snapshot,
+        }
     }
 
     /// Returns the zxid of the file at `path` within the server's directory, if it is a snapshot that is not intact.
@@ -119,7 +142,9 @@ impl FileReader {
 
     /// Returns the path of a file within the server's directory, or "" for any other file.
     fn name_of<'p>(&self, path: &'p Path) -> &'p str {
-        path.to_str().and_then(|path| path.strip_prefix(&self.base)).unwrap_or_default()
+        path.to_str()
+            .and_then(|path| path.strip_prefix(&self.base))
+            .unwrap_or_default()
     }
 
     /// Returns the name of a file, if it is in a directory of this generation.
@@ -138,7 +163,9 @@ impl FileReader {
         let mut log_begins = Zxid::MAX;
         let mut newest = None;
         disk.visit_durable(|path, bytes| {
-            let Some(name) = self.name_in(path, generation) else { return };
+            let Some(name) = self.name_in(path, generation) else {
+                return;
+            };
             if let Some(zxid) = complete_snapshot(name, bytes) {
                 snapshot = snapshot.max(zxid);
             } else if let Some(segment) = Segment::open(bytes).filter(|_| name.starts_with("segment.")) {
@@ -208,7 +235,9 @@ impl<'a> Segment<'a> {
 
 /// Returns the value of the newest valid slot in a register's bytes.
 pub fn read_epochs(register: &[u8]) -> Option<Epochs> {
-    read_slots(register).max_by_key(|(number, _)| *number).map(|(_, epochs)| epochs)
+    read_slots(register)
+        .max_by_key(|(number, _)| *number)
+        .map(|(_, epochs)| epochs)
 }
 
 /// Returns the number and the value of each valid slot.
@@ -222,7 +251,11 @@ fn read_slots(register: &[u8]) -> impl Iterator<Item = (u64, Epochs)> {
     };
     slots.filter(is_valid).map(|slot| {
         let value = &slot[SLOT_VALUE_AT..];
-        let epochs = Epochs { accepted: u32_at(value, 1), current: u32_at(value, 5), generation: u64_at(value, 9) };
+        let epochs = Epochs {
+            accepted: u32_at(value, 1),
+            current: u32_at(value, 5),
+            generation: u64_at(value, 9),
+        };
         (u64_at(slot, 16), epochs)
     })
 }
@@ -239,7 +272,10 @@ fn zxid_in_name(snapshot: &str) -> Option<Zxid> {
 
 fn complete_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
     let zxid = zxid_in_name(name)?;
-    bytes.last_chunk::<SNAPSHOT_FOOTER_LEN>()?.starts_with(b"ringfoot").then_some(zxid)
+    bytes
+        .last_chunk::<SNAPSHOT_FOOTER_LEN>()?
+        .starts_with(b"ringfoot")
+        .then_some(zxid)
 }
 
 /// Returns the last zxid of a batch, or `before` if it is empty. Returns `None` if it is torn.

@@ -26,14 +26,20 @@ use sim::paxos::trial::PaxosTrial;
 use sim::run::{Failure, Range, Summary, Trial, play, run_seeds, shrink};
 use sim::trace::{Detail, TAIL_LINES};
 
-const DETAILS: [(&str, Detail); 3] =
-    [("none", Detail::Nothing), ("notes", Detail::Notes), ("messages", Detail::Messages)];
+const DETAILS: [(&str, Detail); 3] = [
+    ("none", Detail::Nothing),
+    ("notes", Detail::Notes),
+    ("messages", Detail::Messages),
+];
 
 const CLIENT_BUGS: [(&str, ClientBug); 4] = [
     ("TornRead", ClientBug::TornRead),
     ("NoFencing", ClientBug::NoFencing),
     ("RepeatsBlindly", ClientBug::Session(InjectedClientBug::RepeatsBlindly)),
-    ("WatchesTheParent", ClientBug::Session(InjectedClientBug::WatchesTheParent)),
+    (
+        "WatchesTheParent",
+        ClientBug::Session(InjectedClientBug::WatchesTheParent),
+    ),
 ];
 
 /// Runs seeds in the deterministic simulator. See tests/sim/README.md.
@@ -117,7 +123,13 @@ impl Protocol {
 fn main() -> ExitCode {
     let options = Options::parse();
     let prints_probes = options.probes || options.sweep;
-    let result = options.check().and_then(|()| if options.sweep { options.run_all() } else { options.run() });
+    let result = options.check().and_then(|()| {
+        if options.sweep {
+            options.run_all()
+        } else {
+            options.run()
+        }
+    });
     if prints_probes {
         print_probes();
     }
@@ -159,9 +171,19 @@ impl Options {
         let mut has_passed = true;
         let mut seed = self.seed;
         for profile in Profile::ALL {
-            for &protocol in Protocol::value_variants().iter().filter(|it| **it != Protocol::Paxos && it.has(profile)) {
+            for &protocol in Protocol::value_variants()
+                .iter()
+                .filter(|it| **it != Protocol::Paxos && it.has(profile))
+            {
                 let seeds = self.seeds.map(|seeds| seeds.div_ceil(protocol.cost(profile)));
-                let options = Options { protocol, profile, seed, seeds, keep_going: true, ..self.clone() };
+                let options = Options {
+                    protocol,
+                    profile,
+                    seed,
+                    seeds,
+                    keep_going: true,
+                    ..self.clone()
+                };
                 options.check()?;
                 has_passed &= options.run()? == ExitCode::SUCCESS;
                 seed += seeds.unwrap_or(1);
@@ -172,7 +194,11 @@ impl Options {
             outln!("FAILED, no seed has reached the probe {probe:?}");
             has_passed = false;
         }
-        Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if has_passed {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        })
     }
 
     fn run(self) -> Result<ExitCode, String> {
@@ -182,30 +208,46 @@ impl Options {
                 match self.bug([ServerBug::ForgedConfirmation, ServerBug::TrustsStaleList].map(with_name))? {
                     None => self.play(&EnsembleTrial { profile }),
                     Some(bug) => {
-                        let profile = if bug == ServerBug::TrustsStaleList { Profile::Members } else { profile };
+                        let profile = if bug == ServerBug::TrustsStaleList {
+                            Profile::Members
+                        } else {
+                            profile
+                        };
                         Options { profile, ..self }.play(&ServerBugTrial { profile, bug })
                     }
                 }
             }
             Protocol::Disaster => self.play(&DisasterTrial { profile }),
-            Protocol::Recipes => self.play(&RecipeTrial { recipe, profile, mistake: self.bug(CLIENT_BUGS)? }),
+            Protocol::Recipes => self.play(&RecipeTrial {
+                recipe,
+                profile,
+                mistake: self.bug(CLIENT_BUGS)?,
+            }),
             Protocol::Proxy => self.play(&ProxyTrial::new(profile, self.bug(ProxyBug::ALL.map(with_name))?)),
             Protocol::Keeper => self.play(&KeeperTrial::new(profile, self.bug(ProxyBug::KEEPER.map(with_name))?)),
-            Protocol::Overload => Options { profile: Profile::Calm, ..self }.play(&OverloadTrial),
-            Protocol::Paxos => {
-                self.play(&PaxosTrial { profile, bug: self.bug(Bug::ALL.map(with_name))?.unwrap_or_default() })
+            Protocol::Overload => Options {
+                profile: Profile::Calm,
+                ..self
             }
+            .play(&OverloadTrial),
+            Protocol::Paxos => self.play(&PaxosTrial {
+                profile,
+                bug: self.bug(Bug::ALL.map(with_name))?.unwrap_or_default(),
+            }),
         })
     }
 
     /// Returns the one of the protocol's `bugs` that `--bug` names.
     fn bug<T: Copy, const N: usize>(&self, bugs: [(impl AsRef<str>, T); N]) -> Result<Option<T>, String> {
         let Some(name) = &self.bug else { return Ok(None) };
-        choose(name, bugs).map(Some).map_err(|expected| format!("this --protocol has no --bug {name}: {expected}"))
+        choose(name, bugs)
+            .map(Some)
+            .map_err(|expected| format!("this --protocol has no --bug {name}: {expected}"))
     }
 
     fn play(&self, trial: &impl Trial) -> ExitCode {
-        self.seeds.map_or_else(|| self.play_one(trial), |seeds| self.play_range(trial, seeds))
+        self.seeds
+            .map_or_else(|| self.play_one(trial), |seeds| self.play_range(trial, seeds))
     }
 
     /// Runs one seed and prints its trace.
@@ -214,17 +256,34 @@ impl Options {
         outln!("faults of seed {seed}, {}:\n{plan}", self.profile.name());
         let outcome = play(trial, seed, plan, self.detail);
         outln!("{}", outcome.trace);
-        let verdict = outcome.result.as_ref().map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
+        let verdict = outcome
+            .result
+            .as_ref()
+            .map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
         let (events, fingerprint) = (outcome.trace.events(), outcome.trace.fingerprint());
         outln!("seed {seed}: {verdict}; {events} events, fingerprint {fingerprint:016x}");
-        if outcome.result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        if outcome.result.is_ok() {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        }
     }
 
     /// Runs a range of seeds and reports the failures.
     fn play_range(&self, trial: &impl Trial, seeds: u64) -> ExitCode {
         let begun = Instant::now();
-        let range = Range { first: self.seed, seeds, jobs: self.jobs, keeps_going: self.keep_going };
-        let Summary { played, events, fingerprint, failures } = run_seeds(trial, &range);
+        let range = Range {
+            first: self.seed,
+            seeds,
+            jobs: self.jobs,
+            keeps_going: self.keep_going,
+        };
+        let Summary {
+            played,
+            events,
+            fingerprint,
+            failures,
+        } = run_seeds(trial, &range);
         let seconds = begun.elapsed().as_secs_f64();
         let (options, rate) = (self.to_arguments(), played as f64 / seconds);
         outln!(
@@ -237,17 +296,33 @@ impl Options {
                 self.report(&shrink(trial, *seed));
             }
         }
-        if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        if failures.is_empty() {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        }
     }
 
     fn report(&self, failure: &Failure) {
-        let Failure { seed, message, plan, dropped, trace } = failure;
+        let Failure {
+            seed,
+            message,
+            plan,
+            dropped,
+            trace,
+        } = failure;
         if self.detail > Detail::Nothing {
             trace.tail(TAIL_LINES).for_each(|line| outln!("{line}"));
         }
         outln!("\nFAILED: {message}");
-        outln!("reproduced with {} faults ({dropped} others were not needed):\n{plan}", plan.faults.len());
-        outln!("for the full trace, run: sim {} --seed {seed} --story messages", self.to_arguments());
+        outln!(
+            "reproduced with {} faults ({dropped} others were not needed):\n{plan}",
+            plan.faults.len()
+        );
+        outln!(
+            "for the full trace, run: sim {} --seed {seed} --story messages",
+            self.to_arguments()
+        );
     }
 
     /// Returns the arguments that select the runs, apart from their seeds.
@@ -263,7 +338,9 @@ impl Options {
 fn choose<T: Copy, const N: usize>(name: &str, choices: [(impl AsRef<str>, T); N]) -> Result<T, String> {
     let names = choices.each_ref().map(|(name, _)| name.as_ref());
     let index = names.iter().position(|known| *known == name);
-    index.map(|index| choices[index].1).ok_or_else(|| format!("expected one of {}", names.join(", ")))
+    index
+        .map(|index| choices[index].1)
+        .ok_or_else(|| format!("expected one of {}", names.join(", ")))
 }
 
 /// Pairs a variant with its name in the source code.

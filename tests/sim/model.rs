@@ -48,8 +48,15 @@ impl Data {
 impl fmt::Debug for Data {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN_MAX: usize = 24;
-        let Some(bytes) = &self.0 else { return f.write_str("null") };
-        write!(f, "\"{}\"({})", bytes[..bytes.len().min(SHOWN_MAX)].escape_ascii(), bytes.len())
+        let Some(bytes) = &self.0 else {
+            return f.write_str("null");
+        };
+        write!(
+            f,
+            "\"{}\"({})",
+            bytes[..bytes.len().min(SHOWN_MAX)].escape_ascii(),
+            bytes.len()
+        )
     }
 }
 

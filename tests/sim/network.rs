@@ -112,7 +112,11 @@ impl Network {
     fn pairs(&self, from: NodeSet, to: NodeSet) -> impl Iterator<Item = (NodeId, NodeId)> + use<> {
         let nodes = self.nodes;
         let sources = (0..nodes).filter(move |&node| contains(from, node));
-        sources.flat_map(move |source| (0..nodes).filter(move |&node| contains(to, node)).map(move |to| (source, to)))
+        sources.flat_map(move |source| {
+            (0..nodes)
+                .filter(move |&node| contains(to, node))
+                .map(move |to| (source, to))
+        })
     }
 
     /// Cuts every direction from a node in `from` to a node in `to`. A node can always reach itself.
@@ -181,7 +185,10 @@ impl Network {
         }
         let loss = (self.quality.loss_percent + self.extra_loss_percent).min(100);
         let first = (!self.random.chance(loss)).then(|| self.latency(from, to));
-        let second = self.random.chance(self.quality.duplicate_percent).then(|| self.latency(from, to));
+        let second = self
+            .random
+            .chance(self.quality.duplicate_percent)
+            .then(|| self.latency(from, to));
         [first, second]
     }
 }
@@ -205,7 +212,9 @@ mod tests {
     #[test]
     fn a_datagram_may_be_lost_or_come_twice() {
         let mut network = Network::new(2, NetworkQuality::ROUGH, Random::new(7));
-        let arrived: Vec<usize> = (0..2000).map(|_| network.datagram_delays(0, 1).iter().flatten().count()).collect();
+        let arrived: Vec<usize> = (0..2000)
+            .map(|_| network.datagram_delays(0, 1).iter().flatten().count())
+            .collect();
         for count in 0..3 {
             assert!(arrived.contains(&count), "no datagram arrived {count} times");
         }

@@ -188,7 +188,11 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             version: 0,
             durable: 0,
             waiting: VecDeque::new(),
-            round_seen: if bug == Bug::ForgetRound { 0 } else { record.promised.round },
+            round_seen: if bug == Bug::ForgetRound {
+                0
+            } else {
+                record.promised.round
+            },
             attempt: None,
             decided: None,
         }
@@ -204,11 +208,20 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         let has_ballot = self.record.round > 0 && self.round_seen <= self.record.round;
         let keeps = self.bug == Bug::ReuseBallot && has_ballot;
         let round = self.round_seen.max(self.record.round) + u64::from(!keeps);
-        let ballot = Ballot { round, member: self.member };
+        let ballot = Ballot {
+            round,
+            member: self.member,
+        };
         self.round_seen = round;
         self.record.round = round;
         self.persist(out);
-        self.attempt = Some(Attempt { ballot, preferred: wish, votes: BTreeSet::new(), accepted: None, value: None });
+        self.attempt = Some(Attempt {
+            ballot,
+            preferred: wish,
+            votes: BTreeSet::new(),
+            accepted: None,
+            value: None,
+        });
         for index in 0..self.members.len() {
             self.send_when_durable(self.members[index], Message::Prepare(ballot), out);
         }
@@ -233,7 +246,11 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
 
     /// Called when this version of the record, or a later one, is durable.
     pub fn on_durable(&mut self, version: u64, out: &mut Vec<Action>) {
-        assert!(version <= self.version, "the disk confirmed version {version}, but the latest is {}", self.version);
+        assert!(
+            version <= self.version,
+            "the disk confirmed version {version}, but the latest is {}",
+            self.version
+        );
         self.durable = self.durable.max(version);
         while let Some(&(needs, to, message)) = self.waiting.front()
             && needs <= self.durable
@@ -246,7 +263,14 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     fn on_prepare(&mut self, from: Member, ballot: Ballot, out: &mut Vec<Action>) {
         self.round_seen = self.round_seen.max(ballot.round);
         if ballot < self.record.promised && self.bug != Bug::PromiseBelow {
-            return self.send_when_durable(from, Message::Refuse { ballot, promised: self.record.promised }, out);
+            return self.send_when_durable(
+                from,
+                Message::Refuse {
+                    ballot,
+                    promised: self.record.promised,
+                },
+                out,
+            );
         }
         if ballot != self.record.promised {
             self.record.promised = ballot;
@@ -258,7 +282,14 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     fn on_accept(&mut self, from: Member, ballot: Ballot, value: Value, out: &mut Vec<Action>) {
         self.round_seen = self.round_seen.max(ballot.round);
         if ballot < self.record.promised && self.bug != Bug::AcceptBelowPromise {
-            return self.send_when_durable(from, Message::Refuse { ballot, promised: self.record.promised }, out);
+            return self.send_when_durable(
+                from,
+                Message::Refuse {
+                    ballot,
+                    promised: self.record.promised,
+                },
+                out,
+            );
         }
         if self.record.accepted != Some((ballot, value)) {
             // Accepting implies a promise, which matters if this acceptor missed the Prepare.
@@ -270,7 +301,9 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     }
 
     fn on_promise(&mut self, from: Member, ballot: Ballot, told: Option<(Ballot, Value)>, out: &mut Vec<Action>) {
-        let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.ballot == ballot) else { return };
+        let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.ballot == ballot) else {
+            return;
+        };
         if attempt.value.is_some() {
             return; // A quorum has already promised, and Accept was sent.
         }
@@ -293,7 +326,9 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
 
     fn on_accepted(&mut self, from: Member, ballot: Ballot, out: &mut Vec<Action>) {
         let any = self.bug == Bug::CountAnyBallot;
-        let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.ballot == ballot || any) else { return };
+        let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.ballot == ballot || any) else {
+            return;
+        };
         let Some(value) = attempt.value else { return };
         attempt.votes.insert(from);
         if (self.is_quorum)(&attempt.votes) {
@@ -327,7 +362,11 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     }
 
     fn check(&self) {
-        assert!(self.durable <= self.version, "version {} is durable but was never recorded", self.durable);
+        assert!(
+            self.durable <= self.version,
+            "version {} is durable but was never recorded",
+            self.durable
+        );
         if self.bug == Bug::None {
             let accepted = self.record.accepted.map(|(ballot, _)| ballot);
             assert!(

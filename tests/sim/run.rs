@@ -120,15 +120,22 @@ pub fn assert_passes(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) {
 
 /// Runs `seeds` on this thread until one fails, and returns it with the violation.
 pub fn first_failure(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
-    seeds.into_iter().find_map(|seed| Some((seed, play(trial, seed, trial.plan(seed), Detail::Nothing).result.err()?)))
+    seeds
+        .into_iter()
+        .find_map(|seed| Some((seed, play(trial, seed, trial.plan(seed), Detail::Nothing).result.err()?)))
 }
 
 /// Runs one seed, and converts a panic into an error.
 pub fn play(trial: &impl Trial, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
     catch_unwind(AssertUnwindSafe(|| trial.play(seed, plan, detail))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        Outcome { result: Err(format!("panicked: {text}")), trace: Trace::of_panicked_run() }
+        let text = text
+            .or_else(|| panic.downcast_ref::<&str>().copied())
+            .unwrap_or("no message");
+        Outcome {
+            result: Err(format!("panicked: {text}")),
+            trace: Trace::of_panicked_run(),
+        }
     })
 }
 
@@ -152,7 +159,13 @@ pub fn shrink(trial: &impl Trial, seed: u64) -> Failure {
     }
     let Outcome { result, trace } = play(trial, seed, plan.clone(), Detail::Messages);
     let message = result.expect_err("a run is deterministic, so it fails again");
-    Failure { seed, message, dropped: planned - plan.faults.len(), plan, trace }
+    Failure {
+        seed,
+        message,
+        dropped: planned - plan.faults.len(),
+        plan,
+        trace,
+    }
 }
 
 /// Returns the name of the check with which a message starts.

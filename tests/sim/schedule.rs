@@ -59,7 +59,12 @@ impl<E> Ord for Entry<E> {
 impl<E> Schedule<E> {
     /// Creates an empty schedule at time zero.
     pub fn new(random: Random) -> Self {
-        Self { now: 0, queue: BinaryHeap::new(), random, serial: 0 }
+        Self {
+            now: 0,
+            queue: BinaryHeap::new(),
+            random,
+            serial: 0,
+        }
     }
 
     /// Returns the current virtual time.
@@ -72,7 +77,10 @@ impl<E> Schedule<E> {
         self.serial += 1;
         let draw = (self.random.bits() >> 48) as u16;
         let at = self.now.saturating_add(delay);
-        self.queue.push(Reverse(Entry { key: (at, draw, self.serial), event }));
+        self.queue.push(Reverse(Entry {
+            key: (at, draw, self.serial),
+            event,
+        }));
     }
 
     /// Returns the next event that is due by `until`, and advances the clock to it. If there is none, advances the
@@ -83,7 +91,12 @@ impl<E> Schedule<E> {
             return None;
         }
         let Reverse(entry) = self.queue.pop().expect("the queue is not empty");
-        assert!(entry.key.0 >= self.now, "time went backwards from {} to {}", self.now, entry.key.0);
+        assert!(
+            entry.key.0 >= self.now,
+            "time went backwards from {} to {}",
+            self.now,
+            entry.key.0
+        );
         self.now = entry.key.0;
         Some(entry.event)
     }

@@ -172,7 +172,13 @@ impl Streams {
     /// Creates the state for `nodes` machines, without any connections.
     pub fn new(nodes: usize, random: Random) -> Self {
         let hosts = vec![Host::default(); nodes];
-        Self { conns: Vec::new(), live: BTreeSet::new(), hosts, random, outcome: Outcome::default() }
+        Self {
+            conns: Vec::new(),
+            live: BTreeSet::new(),
+            hosts,
+            random,
+            outcome: Outcome::default(),
+        }
     }
 
     /// Returns the state of a machine.
@@ -193,8 +199,12 @@ impl Streams {
     /// Returns the number of bytes that `node` has sent and that have not arrived. This is zero once the connection has
     /// ended.
     pub fn unsent_len(&self, node: NodeId, conn: StreamId) -> usize {
-        let Some(entry) = self.conns.get(conn.0 as usize) else { return 0 };
-        entry.side_of(node).map_or(0, |side| entry.flows[side as usize].unsent_len())
+        let Some(entry) = self.conns.get(conn.0 as usize) else {
+            return 0;
+        };
+        entry
+            .side_of(node)
+            .map_or(0, |side| entry.flows[side as usize].unsent_len())
     }
 
     /// Starts to connect. The dialer gets `Opened` or `Closed` within `timeout`.
@@ -203,12 +213,26 @@ impl Streams {
         let conn = self.next_conn();
         let process = self.hosts[from].process.expect("the dialing node is running");
         let ends = [
-            End { node: from, process, is_open: true },
+            End {
+                node: from,
+                process,
+                is_open: true,
+            },
             // The accepting process is determined when the SYN arrives.
-            End { node: to, process: 0, is_open: false },
+            End {
+                node: to,
+                process: 0,
+                is_open: false,
+            },
         ];
         let flows = [Flow::default(), Flow::default()];
-        self.conns.push(Conn { ends, flows, port, is_dialing: true, is_broken: false });
+        self.conns.push(Conn {
+            ends,
+            flows,
+            port,
+            is_dialing: true,
+            is_broken: false,
+        });
         self.live.insert(conn);
         let latency = network.latency(from, to);
         self.outcome.later.push((latency, StreamEvent::Syn(conn)));
@@ -270,7 +294,9 @@ impl Streams {
         host.ports.clear();
         host.held_len = 0;
         for conn in self.live.clone() {
-            let Some(side) = self.conns[conn.0 as usize].open_side_of(node) else { continue };
+            let Some(side) = self.conns[conn.0 as usize].open_side_of(node) else {
+                continue;
+            };
             if goes_off {
                 let entry = &mut self.conns[conn.0 as usize];
                 entry.ends[side as usize].is_open = false;
@@ -300,7 +326,9 @@ impl Streams {
                 let late = self.random.chance(20);
                 let most = if late { 30 * SECOND } else { 300 * MILLI };
                 let delay = self.random.bits() % most;
-                self.outcome.later.push((delay, StreamEvent::End(conn, side, CloseCause::Reset, Via::Middlebox)));
+                self.outcome
+                    .later
+                    .push((delay, StreamEvent::End(conn, side, CloseCause::Reset, Via::Middlebox)));
             }
         }
     }
@@ -383,8 +411,14 @@ impl Streams {
             self.outcome.later.push((latency, event));
             return;
         };
-        self.conns[conn.0 as usize].ends[1] = End { node: to, process, is_open: true };
-        self.outcome.notices.push((to, conn, StreamNotice::Accepted { from, port }));
+        self.conns[conn.0 as usize].ends[1] = End {
+            node: to,
+            process,
+            is_open: true,
+        };
+        self.outcome
+            .notices
+            .push((to, conn, StreamNotice::Accepted { from, port }));
         self.outcome.later.push((latency, StreamEvent::SynAck(conn)));
     }
 
@@ -423,10 +457,15 @@ impl Streams {
         let reads = host.held_len < WINDOW;
         if network.is_cut(from, to) || host.is_off || !reads || (is_back_cut && flow.is_window_full()) {
             // The kernel's retransmission timeout is usually longer than a run, but sometimes only a few seconds.
-            let patience = self.random.chance(40).then(|| 3 * SECOND + self.random.bits() % (17 * SECOND));
+            let patience = self
+                .random
+                .chance(40)
+                .then(|| 3 * SECOND + self.random.bits() % (17 * SECOND));
             let stall = flow.stall();
             if let Some(patience) = patience.filter(|_| !flow.is_empty()) {
-                self.outcome.later.push((patience, StreamEvent::GiveUp(conn, side, stall)));
+                self.outcome
+                    .later
+                    .push((patience, StreamEvent::GiveUp(conn, side, stall)));
             }
             return;
         }
@@ -451,7 +490,9 @@ impl Streams {
             self.outcome.notices.push((from, conn, StreamNotice::Drained));
         }
         if is_end {
-            self.outcome.notices.push((to, conn, StreamNotice::Closed(CloseCause::Eof)));
+            self.outcome
+                .notices
+                .push((to, conn, StreamNotice::Closed(CloseCause::Eof)));
         }
     }
 
@@ -459,7 +500,10 @@ impl Streams {
     fn reset_other(&mut self, network: &mut Network, conn: StreamId, side: Side) {
         let [from, to] = self.nodes_from(conn, side);
         let latency = network.latency(from, to);
-        self.outcome.later.push((latency, StreamEvent::End(conn, side.other(), CloseCause::Reset, Via::Wire)));
+        self.outcome.later.push((
+            latency,
+            StreamEvent::End(conn, side.other(), CloseCause::Reset, Via::Wire),
+        ));
     }
 
     /// Notifies a side that the connection has ended. Its undelivered data is discarded.
@@ -487,7 +531,9 @@ impl Streams {
 
 impl Conn {
     fn side_of(&self, node: NodeId) -> Option<Side> {
-        [Side::Dialer, Side::Acceptor].into_iter().find(|&side| self.ends[side as usize].node == node)
+        [Side::Dialer, Side::Acceptor]
+            .into_iter()
+            .find(|&side| self.ends[side as usize].node == node)
     }
 
     fn open_side_of(&self, node: NodeId) -> Option<Side> {

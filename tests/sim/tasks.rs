@@ -39,7 +39,11 @@ impl<T> Tasks<T> {
     pub fn spawn(&mut self, future: impl Future<Output = T> + 'static) {
         let woken = Arc::new(Flag(AtomicBool::new(true)));
         let waker = Waker::from(Arc::clone(&woken));
-        self.tasks.push(Task { future: Box::pin(future), woken, waker });
+        self.tasks.push(Task {
+            future: Box::pin(future),
+            woken,
+            waker,
+        });
     }
 
     /// Polls until no future can make progress, and returns the outputs of those that completed.

@@ -25,7 +25,11 @@ pub struct Clock {
 impl Clock {
     /// Creates the clocks of a machine whose monotonic clock reads `uptime` at the true time `now`.
     pub fn new(now: Micros, uptime: Micros, drift_ppm: i64) -> Self {
-        Self { drift_ppm, base: (now, uptime), wall_offset_ms: 0 }
+        Self {
+            drift_ppm,
+            base: (now, uptime),
+            wall_offset_ms: 0,
+        }
     }
 
     /// Returns the monotonic clock in microseconds.

@@ -42,7 +42,12 @@ pub struct Trace {
 impl Trace {
     /// Creates an empty trace.
     pub fn new(detail: Detail) -> Self {
-        Self { detail, lines: VecDeque::new(), fingerprint: Fingerprint(0), events: 0 }
+        Self {
+            detail,
+            lines: VecDeque::new(),
+            fingerprint: Fingerprint(0),
+            events: 0,
+        }
     }
 
     /// Takes the trace of the run whose panic this thread has just caught. It is empty if the run had not begun.
@@ -66,7 +71,8 @@ impl Trace {
             self.lines.pop_front();
         }
         let who = node.map_or_else(|| "  *".to_owned(), |node| format!("{:>3}", format!("n{node}")));
-        self.lines.push_back(format!("{:>7}.{:03} {who}  {}", at / MILLI, at % MILLI, line()));
+        self.lines
+            .push_back(format!("{:>7}.{:03} {who}  {}", at / MILLI, at % MILLI, line()));
     }
 
     /// Returns whether lines of this level of detail are recorded.
@@ -86,7 +92,10 @@ impl Trace {
 
     /// Returns the last `count` lines.
     pub fn tail(&self, count: usize) -> impl Iterator<Item = &str> {
-        self.lines.iter().skip(self.lines.len().saturating_sub(count)).map(String::as_str)
+        self.lines
+            .iter()
+            .skip(self.lines.len().saturating_sub(count))
+            .map(String::as_str)
     }
 }
 
@@ -99,7 +108,10 @@ thread_local! {
 impl Drop for Trace {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let kept = Trace { lines: std::mem::take(&mut self.lines), ..*self };
+            let kept = Trace {
+                lines: std::mem::take(&mut self.lines),
+                ..*self
+            };
             // Dropping an earlier trace now would run this method again.
             std::mem::forget(UNWOUND.replace(Some(kept)));
         }
@@ -165,7 +177,9 @@ mod tests {
     #[test]
     fn lines_are_formatted_only_when_recorded() {
         let mut story = Trace::new(Detail::Notes);
-        story.note(Detail::Messages, 1, None, || unreachable!("this level of detail is not recorded"));
+        story.note(Detail::Messages, 1, None, || {
+            unreachable!("this level of detail is not recorded")
+        });
         story.note(Detail::Notes, 12_345, Some(3), || "votes".to_owned());
         assert_eq!(story.to_string(), "     12.345  n3  votes\n");
     }

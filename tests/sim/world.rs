@@ -414,7 +414,10 @@ impl<N: Node> World<N> {
             self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
         }
         self.in_context(node, |process, _, context| {
-            process.as_mut().expect("events are only delivered to running nodes").on_event(event, context);
+            process
+                .as_mut()
+                .expect("events are only delivered to running nodes")
+                .on_event(event, context);
         });
     }
 
@@ -454,12 +457,21 @@ impl<N: Node> World<N> {
         }
         slot.process += 1;
         let process = slot.process;
-        *self.streams.host_mut(node) = Host { process: Some(process), ..Host::default() };
+        *self.streams.host_mut(node) = Host {
+            process: Some(process),
+            ..Host::default()
+        };
         self.streams.resume();
         self.trace.mark(self.schedule.now(), &(node, process));
-        self.trace.note(Detail::Notes, self.schedule.now(), Some(node), || format!("boots ({process})"));
+        self.trace.note(Detail::Notes, self.schedule.now(), Some(node), || {
+            format!("boots ({process})")
+        });
         self.in_context(node, |place, setup, context| *place = Some(N::boot(setup, context)));
-        self.machines[node].faults.clone().iter().for_each(|fault| self.tell_process(node, fault, true));
+        self.machines[node]
+            .faults
+            .clone()
+            .iter()
+            .for_each(|fault| self.tell_process(node, fault, true));
     }
 
     /// Applies the outputs of a node's turn, and triggers a planned crash if it is due.
@@ -488,7 +500,10 @@ impl<N: Node> World<N> {
         self.outputs = outputs;
         self.schedule_disk_operations(node);
         let slot = &self.machines[node];
-        if let Some((fault, _)) = slot.at_operation.filter(|(_, operation)| slot.disk.operations() >= *operation) {
+        if let Some((fault, _)) = slot
+            .at_operation
+            .filter(|(_, operation)| slot.disk.operations() >= *operation)
+        {
             crash = Some(fault);
         }
         if let Some(fault) = crash {
@@ -513,22 +528,48 @@ impl<N: Node> World<N> {
         match output {
             Output::Timer { delay, token } => {
                 let delay = self.machines[node].clock.true_time(delay);
-                self.schedule.after(delay, ScheduledEvent::Timer { node, process: self.machines[node].process, token });
+                self.schedule.after(
+                    delay,
+                    ScheduledEvent::Timer {
+                        node,
+                        process: self.machines[node].process,
+                        token,
+                    },
+                );
             }
             Output::Datagram { to, message } => {
                 let [first, second] = self.network.datagram_delays(node, to);
                 if let Some(delay) = second {
-                    self.schedule.after(delay, ScheduledEvent::Datagram { from: node, to, message: message.clone() });
+                    self.schedule.after(
+                        delay,
+                        ScheduledEvent::Datagram {
+                            from: node,
+                            to,
+                            message: message.clone(),
+                        },
+                    );
                 }
                 if let Some(delay) = first {
-                    self.schedule.after(delay, ScheduledEvent::Datagram { from: node, to, message });
+                    self.schedule.after(
+                        delay,
+                        ScheduledEvent::Datagram {
+                            from: node,
+                            to,
+                            message,
+                        },
+                    );
                 }
             }
             Output::Listen { port } => {
                 self.streams.host_mut(node).ports.insert(port);
             }
             Output::StopListening { port } => _ = self.streams.host_mut(node).ports.remove(&port),
-            Output::Dial { conn, to, port, timeout } => {
+            Output::Dial {
+                conn,
+                to,
+                port,
+                timeout,
+            } => {
                 let timeout = self.machines[node].clock.true_time(timeout);
                 let dialed = self.streams.dial(&mut self.network, node, to, port, timeout);
                 assert_eq!(dialed, conn, "connections are numbered in the order of dialing");
@@ -539,13 +580,15 @@ impl<N: Node> World<N> {
             Output::Abort { conn } => self.streams.abort(&mut self.network, node, conn),
             Output::Report(report) => {
                 self.trace.mark(now, &(node, &report));
-                self.trace.note(Detail::Notes, now, Some(node), || format!("{report:?}"));
+                self.trace
+                    .note(Detail::Notes, now, Some(node), || format!("{report:?}"));
                 self.reports.push_back((node, CheckerInput::Report(report)));
             }
             Output::CriticalUpdate(update) => self.on_critical_update(node, update),
             Output::Note(line) => self.trace.note(Detail::Notes, now, Some(node), || line),
             Output::Exit { why } => {
-                self.trace.note(Detail::Notes, now, Some(node), || format!("exits: {why}"));
+                self.trace
+                    .note(Detail::Notes, now, Some(node), || format!("exits: {why}"));
                 return true;
             }
         }

@@ -16,15 +16,18 @@ use crate::under_test;
 
 fn start(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();
-    let settings =
-        Settings::new().admin_port(admin).line("DigestAuthenticationProvider.superDigest", "super:nobodys-business");
+    let settings = Settings::new()
+        .admin_port(admin)
+        .line("DigestAuthenticationProvider.superDigest", "super:nobodys-business");
     (Server::start(kind, settings), admin)
 }
 
 /// Starts a server that does not limit the rate of snapshots and restores.
 fn start_unlimited(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();
-    let settings = Settings::new().admin_port(admin).property("zookeeper.admin.rateLimiterIntervalInMS", 0);
+    let settings = Settings::new()
+        .admin_port(admin)
+        .property("zookeeper.admin.rateLimiterIntervalInMS", 0);
     (Server::start(kind, settings), admin)
 }
 
@@ -70,12 +73,17 @@ fn command_responses_have_the_same_fields_as_zookeepers() {
     });
     let [java, ours] = servers.each_ref().map(|(_, admin)| *admin);
     let list = get(java, "/commands").1;
-    let names: Vec<&str> =
-        list.lines().filter_map(|line| line.strip_suffix("</a>")?.rsplit_once('>')).map(|(_, name)| name).collect();
+    let names: Vec<&str> = list
+        .lines()
+        .filter_map(|line| line.strip_suffix("</a>")?.rsplit_once('>'))
+        .map(|(_, name)| name)
+        .collect();
     assert!(names.len() > 25, "{list}");
     assert_eq!(get(ours, "/commands").1.trim(), list.trim());
     let mut found = Vec::new();
-    for name in names.into_iter().filter(|name| !["snapshot", "restore"].contains(name) && !JVM_COMMANDS.contains(name))
+    for name in names
+        .into_iter()
+        .filter(|name| !["snapshot", "restore"].contains(name) && !JVM_COMMANDS.contains(name))
     {
         let answers = [java, ours].map(|address| {
             let (status, body) = get(address, &format!("/commands/{name}?traceMask=7"));
@@ -87,12 +95,16 @@ fn command_responses_have_the_same_fields_as_zookeepers() {
     assert_eq!(found, [""; 0]);
     assert!(get(ours, "/commands/nonsense").1.contains("Unknown command: nonsense"));
     let shown = get(ours, "/commands/icfg").1;
-    assert!(shown.contains("tickTime=") && !shown.contains("nobodys-business"), "{shown}");
+    assert!(
+        shown.contains("tickTime=") && !shown.contains("nobodys-business"),
+        "{shown}"
+    );
 }
 
 /// Returns the value of a response header.
 fn header(head: &str, name: &str) -> Option<String> {
-    head.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
+    head.lines()
+        .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
 }
 
 #[test]
@@ -109,8 +121,17 @@ fn snapshot_authorization_matches_zookeeper() {
                 }
             };
             let is_one = body.starts_with(b"ZKSN") && header(&head, "snapshot_size") == Some(body.len().to_string());
-            let error = serde_json::from_slice::<Value>(&body).ok().map(|body| body["error"].clone());
-            (auth, status, error, is_one, header(&head, "last_zxid"), header(&head, "content-type"))
+            let error = serde_json::from_slice::<Value>(&body)
+                .ok()
+                .map(|body| body["error"].clone());
+            (
+                auth,
+                status,
+                error,
+                is_one,
+                header(&head, "last_zxid"),
+                header(&head, "content-type"),
+            )
         })
     });
     assert_eq!(ours, java);
@@ -141,7 +162,10 @@ fn restoring_an_uploaded_snapshot_replaces_the_tree() {
         session.create("/gone", b"", 0).expect("it serves");
         let (status, body) = post(admin, "/commands/restore", &snapshot);
         let body: Value = serde_json::from_str(&body).expect("JSON");
-        assert!(status == 200 && body["last_zxid"].is_number() && body["error"].is_null(), "{kind}: {status} {body}");
+        assert!(
+            status == 200 && body["last_zxid"].is_number() && body["error"].is_null(),
+            "{kind}: {status} {body}"
+        );
         until("the old state is gone", || {
             let connection = Session::handshake_within(server.address(), &Handshake::default(), Duration::from_secs(5));
             connection.is_ok_and(|mut session| {
@@ -163,9 +187,18 @@ fn no_write_to_the_old_tree_is_acknowledged_after_a_restore() {
     let mut session = Session::open(server.address());
     assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
     let set_root = Writer::new().string("/").buffer(Some(b"late")).int(-1).done();
-    assert!(session.try_call(opcode::SET_DATA, &set_root).is_err(), "the old connection must be closed");
+    assert!(
+        session.try_call(opcode::SET_DATA, &set_root).is_err(),
+        "the old connection must be closed"
+    );
     server.wait_until_serving().expect("it starts again");
-    assert_ne!(Session::open(server.address()).get("/", false).expect("the root exists").0, Some(b"late".to_vec()));
+    assert_ne!(
+        Session::open(server.address())
+            .get("/", false)
+            .expect("the root exists")
+            .0,
+        Some(b"late".to_vec())
+    );
 }
 
 /// A disconnect used to cancel the restart but not the restore, which then discarded all later writes at the next start.
@@ -175,14 +208,20 @@ fn a_restore_whose_caller_disconnects_takes_effect_at_once() {
     let mut session = Session::open(server.address());
     // Enough data that saving it outlasts the connection.
     for number in 0..20 {
-        session.create(&format!("/large{number}"), &vec![7; 500_000], 0).expect("it serves");
+        session
+            .create(&format!("/large{number}"), &vec![7; 500_000], 0)
+            .expect("it serves");
     }
     let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some("ip"));
     session.create("/later", b"", 0).expect("it serves");
     let mut stream = TcpStream::connect(admin).expect("it listens");
-    let head =
-        format!("POST /commands/restore HTTP/1.1\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n", snapshot.len());
-    stream.write_all(&[head.as_bytes(), &snapshot].concat()).expect("it reads");
+    let head = format!(
+        "POST /commands/restore HTTP/1.1\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n",
+        snapshot.len()
+    );
+    stream
+        .write_all(&[head.as_bytes(), &snapshot].concat())
+        .expect("it reads");
     let saved = |name: &str| server.data_dir().join("version-2").join(name).exists();
     until("the restore begins", || {
         ["ringkeeper.importing", "ringkeeper.restored", "ringkeeper.replaced"].map(saved) != [false; 3]
@@ -191,7 +230,11 @@ fn a_restore_whose_caller_disconnects_takes_effect_at_once() {
     until("the restored tree is served", || {
         let connection = Session::handshake_within(server.address(), &Handshake::default(), Duration::from_secs(5));
         let exists = Writer::new().string("/later").byte(0).done();
-        connection.is_ok_and(|mut session| session.try_call(opcode::EXISTS, &exists).is_ok_and(|reply| reply.err != 0))
+        connection.is_ok_and(|mut session| {
+            session
+                .try_call(opcode::EXISTS, &exists)
+                .is_ok_and(|reply| reply.err != 0)
+        })
     });
 }
 
@@ -204,8 +247,17 @@ fn zookeeper_restores_our_snapshot_at_its_zxid() {
     let zxid = session.exists("/kept", false).expect("it exists").czxid;
     let (_, _, snapshot) = get_as(our_admin, "/commands/snapshot", Some("ip"));
     let (status, body) = post(java_admin, "/commands/restore", &snapshot);
-    assert_eq!((status, serde_json::from_str::<Value>(&body).expect("JSON")["last_zxid"].as_i64()), (200, Some(zxid)));
-    assert_eq!(Session::open(java.address()).get("/kept", false).expect("it exists").0, Some(b"1".to_vec()));
+    assert_eq!(
+        (
+            status,
+            serde_json::from_str::<Value>(&body).expect("JSON")["last_zxid"].as_i64()
+        ),
+        (200, Some(zxid))
+    );
+    assert_eq!(
+        Session::open(java.address()).get("/kept", false).expect("it exists").0,
+        Some(b"1".to_vec())
+    );
 }
 
 #[test]
@@ -213,7 +265,9 @@ fn metrics_are_in_prometheus_format_and_health_probes_respond() {
     let (server, admin) = start(&under_test());
     let mut session = Session::open(server.address());
     session.create("/zookeeper/quota/a", b"", 0).expect("it serves");
-    session.create("/zookeeper/quota/a/zookeeper_limits", b"count=5,bytes=-1", 0).expect("it serves");
+    session
+        .create("/zookeeper/quota/a/zookeeper_limits", b"count=5,bytes=-1", 0)
+        .expect("it serves");
     let (status, text) = get(admin, "/metrics");
     assert_eq!(status, 200);
     let (mut kinds, mut current) = (BTreeSet::new(), String::new());
@@ -237,7 +291,10 @@ fn metrics_are_in_prometheus_format_and_health_probes_respond() {
     ] {
         assert!(kinds.contains(kind), "{kind} is missing in\n{text}");
     }
-    assert!(text.contains("\nquota_count_limit_per_namespace{key=\"a\",} 5.0\n"), "{text}");
+    assert!(
+        text.contains("\nquota_count_limit_per_namespace{key=\"a\",} 5.0\n"),
+        "{text}"
+    );
     assert_eq!(get(admin, "/live").0, 200);
     assert_eq!(get(admin, "/ready"), (200, "standalone\n".to_owned()));
     assert_eq!(get(admin, "/etc/passwd").0, 404);

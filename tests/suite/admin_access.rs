@@ -71,9 +71,12 @@ const LOGINS: &str = "Server { a.DigestLoginModule required user_bob=\"pw\"; };"
 const MADE_UP: &str = "digest mallory:anything";
 
 fn routes() -> BTreeMap<String, Level> {
-    let paths = PATHS.iter().flat_map(|(level, all)| all.split(", ").map(|route| (route.to_owned(), *level)));
-    let commands =
-        COMMANDS.iter().flat_map(|(level, all)| all.split(' ').map(|name| (format!("GET /commands/{name}"), *level)));
+    let paths = PATHS
+        .iter()
+        .flat_map(|(level, all)| all.split(", ").map(|route| (route.to_owned(), *level)));
+    let commands = COMMANDS
+        .iter()
+        .flat_map(|(level, all)| all.split(' ').map(|name| (format!("GET /commands/{name}"), *level)));
     paths.chain(commands).collect()
 }
 
@@ -86,7 +89,10 @@ struct Caller {
 
 impl Caller {
     fn with(authorization: &str) -> Caller {
-        Caller { authorization: Some(authorization.to_owned()), ..Caller::default() }
+        Caller {
+            authorization: Some(authorization.to_owned()),
+            ..Caller::default()
+        }
     }
 
     fn browser(password: &str) -> Caller {
@@ -94,7 +100,10 @@ impl Caller {
     }
 
     fn at(self, host: &'static str) -> Caller {
-        Caller { host: Some(host), ..self }
+        Caller {
+            host: Some(host),
+            ..self
+        }
     }
 
     /// Uses HTTPS, with the client certificate `name` if there is one.
@@ -102,18 +111,35 @@ impl Caller {
         let stores = authority.settings("zookeeper.ssl.", name.unwrap_or("alice"));
         let mut defines: Vec<Define> = stores.map(|(name, value)| Define { name, value }).collect();
         defines.push(Define::parse("secureClientPort=1"));
-        let stores =
-            config::load(None, &defines).expect("the stores are valid").config.local.tls.expect("TLS is on").stores;
-        let anonymous = StoreContents { identities: Vec::new(), trusted: stores.contents.trusted.clone() };
+        let stores = config::load(None, &defines)
+            .expect("the stores are valid")
+            .config
+            .local
+            .tls
+            .expect("TLS is on")
+            .stores;
+        let anonymous = StoreContents {
+            identities: Vec::new(),
+            trusted: stores.contents.trusted.clone(),
+        };
         let contents = if name.is_some() { &*stores.contents } else { &anonymous };
-        Caller { tls: Some(tls::client(contents, &stores.rules, false).expect("the key is valid").into()), ..self }
+        Caller {
+            tls: Some(
+                tls::client(contents, &stores.rules, false)
+                    .expect("the key is valid")
+                    .into(),
+            ),
+            ..self
+        }
     }
 
     /// Sends a request. The response is empty if the server closes the connection without one.
     fn send(&self, admin: SocketAddr, route: &str, body: &str) -> String {
         let host = self.host.map_or_else(|| admin.to_string(), str::to_owned);
-        let authorization =
-            self.authorization.as_ref().map_or_else(String::new, |it| format!("Authorization: {it}\r\n"));
+        let authorization = self
+            .authorization
+            .as_ref()
+            .map_or_else(String::new, |it| format!("Authorization: {it}\r\n"));
         let request = format!(
             "{route} HTTP/1.0\r\nHost: {host}\r\n{authorization}Content-Type: application/json\r\nringkeeper-page: 1\r\n\
              Content-Length: {}\r\n\r\n{body}",
@@ -142,23 +168,34 @@ impl Caller {
         };
         let is_wrong = |(route, level): &(String, Level)| is_admitted(route) != (Some(*level) <= highest);
         let wrong: Vec<_> = routes().into_iter().filter(is_wrong).collect();
-        assert!(wrong.is_empty(), "{:?} must reach exactly {highest:?}: {wrong:?}", self.authorization);
+        assert!(
+            wrong.is_empty(),
+            "{:?} must reach exactly {highest:?}: {wrong:?}",
+            self.authorization
+        );
     }
 }
 
 fn exchange(mut stream: impl Read + Write, request: &str) -> String {
     let mut response = Vec::new();
     // A rejected handshake appears as an error from either call.
-    let _ = stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_end(&mut response));
+    let _ = stream
+        .write_all(request.as_bytes())
+        .and_then(|()| stream.read_to_end(&mut response));
     String::from_utf8_lossy(&response).into_owned()
 }
 
 fn base(admin: SocketAddr) -> Settings {
-    Settings::new().admin_port(admin).line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST).logged()
+    Settings::new()
+        .admin_port(admin)
+        .line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
+        .logged()
 }
 
 fn with_stores(settings: Settings, authority: &Authority, prefix: &str) -> Settings {
-    authority.settings(prefix, "server").fold(settings, |settings, (key, value)| settings.line(&key, value))
+    authority
+        .settings(prefix, "server")
+        .fold(settings, |settings, (key, value)| settings.line(&key, value))
 }
 
 /// Starts a server whose client port the harness may not be able to use.
@@ -186,11 +223,20 @@ fn without_required_authentication_the_root_acl_decides() {
     Caller::default().reaches(admin, Some(Data));
     Caller::with("nonsense").reaches(admin, Some(Data));
     Caller::with("ip").reaches(admin, Some(Root));
-    cli(&server, &["setAcl", "/", &format!("world:anyone:r,digest:{}:cdrwa", digest("backup:pw"))]);
+    cli(
+        &server,
+        &[
+            "setAcl",
+            "/",
+            &format!("world:anyone:r,digest:{}:cdrwa", digest("backup:pw")),
+        ],
+    );
     Caller::with("ip").reaches(admin, Some(Data));
     Caller::with(MADE_UP).reaches(admin, Some(Data));
     Caller::with("digest backup:pw").reaches(admin, Some(Root));
-    Caller::with("digest backup:pw").at("alias.example").reaches(admin, Some(Root));
+    Caller::with("digest backup:pw")
+        .at("alias.example")
+        .reaches(admin, Some(Root));
     // A browser adds this header to requests that other sites cause.
     Caller::browser("backup:pw").reaches(admin, Some(Data));
 }
@@ -200,15 +246,29 @@ fn without_required_authentication_the_root_acl_decides() {
 fn an_unknown_host_name_reaches_only_public_routes() {
     let admin = free_address();
     let _server = start(base(admin).line("ringkeeper.admin.hostNames", "*.zk.example"));
-    for caller in [Caller::default(), Caller::with("ip"), Caller::with(MADE_UP), Caller::browser("a:b")] {
+    for caller in [
+        Caller::default(),
+        Caller::with("ip"),
+        Caller::with(MADE_UP),
+        Caller::browser("a:b"),
+    ] {
         caller.at("rebound.example:8080").reaches(admin, Some(Public));
     }
     Caller::with("ip").at("zookeeper:8080").reaches(admin, Some(Status));
     let cross_site = Caller::with("ip\r\nSec-Fetch-Site: cross-site");
-    for route in ["GET /commands/stmk?traceMask=5", "GET /commands/srst", "GET /commands/snapshot"] {
-        assert!(cross_site.send(admin, route, "").contains("cross-site requests"), "{route}");
+    for route in [
+        "GET /commands/stmk?traceMask=5",
+        "GET /commands/srst",
+        "GET /commands/snapshot",
+    ] {
+        assert!(
+            cross_site.send(admin, route, "").contains("cross-site requests"),
+            "{route}"
+        );
     }
-    Caller::with(SUPER).at("rebound.example:8080").reaches(admin, Some(Root));
+    Caller::with(SUPER)
+        .at("rebound.example:8080")
+        .reaches(admin, Some(Root));
     Caller::with("ip").at("one.zk.example:8080").reaches(admin, Some(Root));
 }
 
@@ -217,8 +277,9 @@ fn required_sasl_applies_to_the_admin_port() {
     let (admin, folder) = (free_address(), tempfile::tempdir().expect("a temporary directory"));
     let logins = folder.path().join("logins.conf");
     fs::write(&logins, LOGINS).expect("it is writable");
-    let settings =
-        base(admin).line("ringkeeper.loginFile", logins.display()).line("sessionRequireClientSASLAuth", true);
+    let settings = base(admin)
+        .line("ringkeeper.loginFile", logins.display())
+        .line("sessionRequireClientSASLAuth", true);
     let server = start(settings);
     for header in ["ip", MADE_UP, "sasl bob:wrong", "sasl eve:pw", "x509"] {
         Caller::with(header).reaches(admin, Some(Status));
@@ -228,12 +289,25 @@ fn required_sasl_applies_to_the_admin_port() {
     Caller::browser("bob:pw").reaches(admin, Some(Data));
     Caller::with("sasl bob:pw").reaches(admin, Some(Root));
     Caller::with(SUPER).reaches(admin, Some(Root));
-    assert!(Caller::default().send(admin, "GET /", "").contains("www-authenticate: Basic"));
+    assert!(
+        Caller::default()
+            .send(admin, "GET /", "")
+            .contains("www-authenticate: Basic")
+    );
 
-    let report = ringkeeper(&["doctor", "--auth", "sasl:bob:pw", "--output", "-"], Some(&server.config_path()));
-    assert!(report.expect_success("doctor").stdout.contains("ms since 1970)\n\n["), "doctor must get the warnings");
+    let report = ringkeeper(
+        &["doctor", "--auth", "sasl:bob:pw", "--output", "-"],
+        Some(&server.config_path()),
+    );
+    assert!(
+        report.expect_success("doctor").stdout.contains("ms since 1970)\n\n["),
+        "doctor must get the warnings"
+    );
 
-    cli(&server, &["--auth", "sasl:bob:pw", "create", "/bobs", "private", "sasl:bob:cdrwa"]);
+    cli(
+        &server,
+        &["--auth", "sasl:bob:pw", "create", "/bobs", "private", "sasl:bob:cdrwa"],
+    );
     let node = Caller::browser("bob:pw").send(admin, "POST /page/node", r#"{"path":"/bobs"}"#);
     assert!(node.contains(r#""text":"private""#), "{node}");
     cli(&server, &["--auth", "sasl:bob:pw", "setAcl", "/", "sasl:alice:cdrwa"]);
@@ -243,7 +317,11 @@ fn required_sasl_applies_to_the_admin_port() {
 #[test]
 fn an_enforced_digest_applies_to_the_admin_port() {
     let admin = free_address();
-    let _server = start(base(admin).line("enforce.auth.enabled", true).line("enforce.auth.schemes", "digest"));
+    let _server = start(
+        base(admin)
+            .line("enforce.auth.enabled", true)
+            .line("enforce.auth.schemes", "digest"),
+    );
     Caller::default().reaches(admin, Some(Status));
     Caller::with("ip").reaches(admin, Some(Status));
     Caller::with(MADE_UP).reaches(admin, Some(Root));
@@ -253,11 +331,23 @@ fn an_enforced_digest_applies_to_the_admin_port() {
 fn required_client_certificates_apply_to_the_admin_port() {
     let authority = authority();
     let tls_only = |admin| with_stores(base(admin), &authority, "ssl.").line("secureClientPort", free_address().port());
-    let enforced = |admin| tls_only(admin).line("enforce.auth.enabled", true).line("enforce.auth.schemes", "x509");
+    let enforced = |admin| {
+        tls_only(admin)
+            .line("enforce.auth.enabled", true)
+            .line("enforce.auth.schemes", "x509")
+    };
     let [first, second, third] = [(); 3].map(|()| free_address());
-    for (settings, admin) in [(tls_only(first).without_plain_port(), first), (enforced(second), second)] {
+    for (settings, admin) in [
+        (tls_only(first).without_plain_port(), first),
+        (enforced(second), second),
+    ] {
         let _server = start_by_admin_port(settings, admin);
-        for caller in [Caller::default(), Caller::with("ip"), Caller::with(MADE_UP), Caller::with("x509")] {
+        for caller in [
+            Caller::default(),
+            Caller::with("ip"),
+            Caller::with(MADE_UP),
+            Caller::with("x509"),
+        ] {
             caller.reaches(admin, Some(Status));
         }
         Caller::with(SUPER).reaches(admin, Some(Root));
@@ -276,14 +366,23 @@ fn need_client_auth_protects_data_even_where_plain_http_is_accepted() {
     for switch in [None, Some("admin.portUnification"), Some("admin.forceHttps")] {
         let admin = free_address();
         let settings = with_stores(base(admin), &authority, "ssl.quorum.").line("admin.needClientAuth", true);
-        let server = start(switch.into_iter().fold(settings, |settings, key| settings.line(key, true)));
+        let server = start(
+            switch
+                .into_iter()
+                .fold(settings, |settings, key| settings.line(key, true)),
+        );
         let is_forced = switch == Some("admin.forceHttps");
         for caller in [Caller::with("ip"), Caller::with(SUPER)] {
             caller.reaches(admin, (!is_forced).then_some(Status));
         }
         // The log is written in the background, and the warning precedes the driver's line.
         server.drivers();
-        assert_eq!(server.log().contains("set admin.forceHttps=true"), !is_forced, "{}", server.log());
+        assert_eq!(
+            server.log().contains("set admin.forceHttps=true"),
+            !is_forced,
+            "{}",
+            server.log()
+        );
         if switch.is_some() {
             alice.clone().at("alias.example").reaches(admin, Some(Root));
             Caller::with("ip").over_tls(&authority, None).reaches(admin, None);
@@ -297,15 +396,23 @@ fn a_certificate_gives_an_identity_only_if_the_client_port_accepts_it() {
     let (members, clients) = (authority(), authority());
     for (client_authority, highest) in [(&clients, Status), (&members, Root)] {
         let admin = free_address();
-        let settings = with_stores(with_stores(base(admin), &members, "ssl.quorum."), client_authority, "ssl.")
-            .line("secureClientPort", free_address().port())
-            .without_plain_port()
-            .line("X509AuthenticationProvider.superUser", "CN=alice,O=Example")
-            .line("admin.portUnification", true)
-            .line("admin.needClientAuth", true);
+        let settings = with_stores(
+            with_stores(base(admin), &members, "ssl.quorum."),
+            client_authority,
+            "ssl.",
+        )
+        .line("secureClientPort", free_address().port())
+        .without_plain_port()
+        .line("X509AuthenticationProvider.superUser", "CN=alice,O=Example")
+        .line("admin.portUnification", true)
+        .line("admin.needClientAuth", true);
         let _server = start_by_admin_port(settings, admin);
-        Caller::with("x509").over_tls(&members, Some("alice")).reaches(admin, Some(highest));
-        Caller::with(SUPER).over_tls(&members, Some("bob")).reaches(admin, Some(Root));
+        Caller::with("x509")
+            .over_tls(&members, Some("alice"))
+            .reaches(admin, Some(highest));
+        Caller::with(SUPER)
+            .over_tls(&members, Some("bob"))
+            .reaches(admin, Some(Root));
     }
 }
 
@@ -323,8 +430,12 @@ fn a_certificate_and_sasl_are_both_needed_where_clients_need_both() {
         .line("admin.needClientAuth", true);
     let _server = start_by_admin_port(settings, admin);
     Caller::with("sasl bob:pw").reaches(admin, Some(Status));
-    Caller::with("x509").over_tls(&authority, Some("alice")).reaches(admin, Some(Status));
-    Caller::with("sasl bob:pw").over_tls(&authority, Some("alice")).reaches(admin, Some(Root));
+    Caller::with("x509")
+        .over_tls(&authority, Some("alice"))
+        .reaches(admin, Some(Status));
+    Caller::with("sasl bob:pw")
+        .over_tls(&authority, Some("alice"))
+        .reaches(admin, Some(Root));
 }
 
 #[test]
@@ -332,8 +443,11 @@ fn the_metrics_port_has_only_public_routes() {
     let metrics = free_address();
     let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
     let settings = Settings::new().line("metricsProvider.className", provider);
-    let _server =
-        start(settings.line("metricsProvider.httpHost", metrics.ip()).line("metricsProvider.httpPort", metrics.port()));
+    let _server = start(
+        settings
+            .line("metricsProvider.httpHost", metrics.ip())
+            .line("metricsProvider.httpPort", metrics.port()),
+    );
     for (route, level) in routes() {
         let response = Caller::with("ip").send(metrics, &route, "");
         let is_absent = matches!(response.split(' ').nth(1), Some("404" | "405"));
@@ -354,21 +468,30 @@ fn an_exposed_admin_port_logs_a_warning_while_the_root_acl_is_open() {
     // The check runs on the admin thread, and reads the root's ACL before this request is handled.
     assert_eq!(get_as(admin, "/ready", None).0, 200);
     assert_eq!(get_as(admin, "/commands/snapshot", Some(SUPER)).0, 200);
-    until("the request is logged", || server.log().contains("snapshot request succeeded"));
+    until("the request is logged", || {
+        server.log().contains("snapshot request succeeded")
+    });
     assert_eq!(server.log().matches(WARNING).count(), 1, "{}", server.log());
 }
 
 #[test]
 fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
     let admin = free_address();
-    let server = start(base(admin).line("audit.enable", true).line("ringkeeper.audit.file", "audit.log"));
+    let server = start(
+        base(admin)
+            .line("audit.enable", true)
+            .line("ringkeeper.audit.file", "audit.log"),
+    );
     let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some(SUPER));
     assert_eq!(get_as(admin, "/log?after=0x0", Some("digest backup:hunter2")).0, 200);
     assert_eq!(get_as(admin, "/log?after=0x0", None).0, 401);
     assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
     let audit = fs::read_to_string(server.directory().join("audit.log")).expect("the server wrote it");
-    let lines: Vec<&str> =
-        audit.lines().filter(|line| line.contains("\tip=")).filter_map(|line| line.split(": ").nth(1)).collect();
+    let lines: Vec<&str> = audit
+        .lines()
+        .filter(|line| line.contains("\tip="))
+        .filter_map(|line| line.split(": ").nth(1))
+        .collect();
     let line = |user: &str, operation: &str, result: &str| {
         format!("user={user}127.0.0.1\tip=127.0.0.1\toperation={operation}\tresult={result}")
     };
@@ -379,7 +502,9 @@ fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
         line("", "restore", "success"),
     ];
     assert_eq!(lines, expected);
-    until("the restore is logged", || server.log().contains("restore request succeeded"));
+    until("the restore is logged", || {
+        server.log().contains("restore request succeeded")
+    });
     let log = server.log();
     assert!(
         log.contains("log request failed") && log.contains("backup,127.0.0.1") && !log.contains("hunter2"),
@@ -391,9 +516,14 @@ fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
 fn digest(password: &str) -> String {
     needs::programs(&["openssl"]);
     let page = include_str!("../../docs/operating/security.md");
-    let command = page.lines().find(|line| line.starts_with("printf")).expect("the page has the command");
+    let command = page
+        .lines()
+        .find(|line| line.starts_with("printf"))
+        .expect("the page has the command");
     let script = command.replace("super:PASSWORD", password);
-    let hash = run(Command::new("sh").args(["-c", &script]), Duration::from_secs(60)).expect_success("openssl").stdout;
+    let hash = run(Command::new("sh").args(["-c", &script]), Duration::from_secs(60))
+        .expect_success("openssl")
+        .stdout;
     format!("{}:{}", password.split(':').next().unwrap_or_default(), hash.trim())
 }
 
@@ -408,8 +538,15 @@ fn the_short_super_digest_key_works_and_stays_secret() {
         assert!(!Caller::default().send(admin, route, "").contains(&hash), "{route}");
     }
     let checked = ringkeeper(
-        &["check-config", "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:secret"],
+        &[
+            "check-config",
+            "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:secret",
+        ],
         Some(&server.config_path()),
     );
-    assert!(format!("{}{}", checked.stdout, checked.stderr).contains("matches no password"), "{}", checked.stdout);
+    assert!(
+        format!("{}{}", checked.stdout, checked.stderr).contains("matches no password"),
+        "{}",
+        checked.stdout
+    );
 }

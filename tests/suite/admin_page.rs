@@ -29,20 +29,25 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// Prepares three members with admin ports. Their member lists include the client addresses.
 fn prepare_three() -> Ensemble {
     // The load of a starting browser must not replace the leader.
-    let settings = ensemble::Settings::new().admin_port().line("ringkeeper.suspectAfterMs", 60_000);
+    let settings = ensemble::Settings::new()
+        .admin_port()
+        .line("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let lines: Vec<String> = (0..3).map(|index| ensemble.line(index)).collect();
     for index in 0..3 {
         let own = lines.iter().filter_map(|line| line.split_once('='));
-        ensemble
-            .change_settings(index, |settings| own.fold(settings, |settings, (key, value)| settings.line(key, value)));
+        ensemble.change_settings(index, |settings| {
+            own.fold(settings, |settings, (key, value)| settings.line(key, value))
+        });
     }
     ensemble
 }
 
 /// Waits until the page's status headline contains all of `parts`.
 fn wait_for_headline(browser: &mut Browser, parts: &[&str]) {
-    browser.wait_for(&format!("{parts:?}.every((part) => document.querySelector('h1').textContent.includes(part))"));
+    browser.wait_for(&format!(
+        "{parts:?}.every((part) => document.querySelector('h1').textContent.includes(part))"
+    ));
 }
 
 #[test]
@@ -61,7 +66,10 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     let name = |index: usize| format!("erver {} ", index + 1);
     let directory = ensemble.member(here).directory().join("browser");
     let mut browser = Browser::open(&directory, &format!("http://{}/", ensemble.admin_address(here)));
-    wait_for_headline(&mut browser, &[&name(leader), "is the leader. All 3 members are serving."]);
+    wait_for_headline(
+        &mut browser,
+        &[&name(leader), "is the leader. All 3 members are serving."],
+    );
     assert_eq!(browser.take_errors(), [""; 0]);
 
     let page = ensemble.admin_address(here);
@@ -83,7 +91,10 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     ensemble.kill(other);
     wait_for_headline(
         &mut browser,
-        &["has had no leader since ", ". It serves no clients. 1 of 3 voting members is responding."],
+        &[
+            "has had no leader since ",
+            ". It serves no clients. 1 of 3 voting members is responding.",
+        ],
     );
 
     ensemble.restart(leader);
@@ -110,7 +121,12 @@ fn open(server: &Server, page: SocketAddr, hash: &str) -> Browser {
 /// Creates a znode that only this identity may read.
 fn create_for(session: &mut Session, path: &str, scheme: &str, id: &str) {
     let acl = Writer::new().int(1).int(31).string(scheme).string(id).done();
-    let body = Writer::new().string(path).buffer(Some(b"a secret")).raw(&acl).int(0).done();
+    let body = Writer::new()
+        .string(path)
+        .buffer(Some(b"a secret"))
+        .raw(&acl)
+        .int(0)
+        .done();
     session.call(opcode::CREATE, &body).expect("the path is free");
 }
 
@@ -120,7 +136,9 @@ fn user_data_is_never_rendered_as_markup() {
     let mut session = Session::open(server.address());
     let name = "<img src=x onerror=alert(1)>";
     let data = "</pre><script>document.title='owned'</script>";
-    session.create(&format!("/{name}"), data.as_bytes(), 0).expect("markup is a name like any other");
+    session
+        .create(&format!("/{name}"), data.as_bytes(), 0)
+        .expect("markup is a name like any other");
     session.create("/binary", &[0, 255, b'a'], 0).expect("the path is free");
     let mut browser = open(&server, page, "#tree=/");
     let link = format!("[...document.querySelectorAll('#children a')].find((link) => link.textContent === {name:?})");
@@ -128,7 +146,10 @@ fn user_data_is_never_rendered_as_markup() {
     browser.wait_for(&format!("document.querySelector('#data').textContent === {data:?}"));
     browser.value("location.hash = '#tree=/binary'");
     browser.wait_for("document.querySelector('#data').textContent.includes('00 ff 61')");
-    assert_eq!(browser.value("document.querySelectorAll('img, pre *, #children script').length"), 0);
+    assert_eq!(
+        browser.value("document.querySelectorAll('img, pre *, #children script').length"),
+        0
+    );
     assert_eq!(browser.take_errors(), [""; 0]);
 }
 
@@ -141,19 +162,34 @@ fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
     create_for(&mut session, "/bob", "digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=");
     let mut browser = open(&server, page, "#tree=/here");
     let problem = "document.querySelector('#problem').textContent";
-    browser.wait_for(&format!("{problem}.includes('does not allow this user to read the node')"));
+    browser.wait_for(&format!(
+        "{problem}.includes('does not allow this user to read the node')"
+    ));
     let mut change = |path: &str, user: &str, what: Value| {
         let body = json!({ "path": path, "user": user, "what": what }).to_string();
         let headers = json!({ "content-type": "application/json", "ringkeeper-page": "1" });
         let request = json!({ "method": "POST", "headers": headers, "body": body });
-        browser.value(&format!("fetch('/page/change', {request}).then((answer) => answer.json())"))["problem"].clone()
+        browser.value(&format!(
+            "fetch('/page/change', {request}).then((answer) => answer.json())"
+        ))["problem"]
+            .clone()
     };
     let set = json!({ "set": { "data": "mine", "version": 0 } });
     let denied = "does not allow this user to make the change";
     for user in ["", "bob:wrong"] {
-        assert!(change("/bob", user, set.clone()).as_str().expect("the change is rejected").contains(denied));
+        assert!(
+            change("/bob", user, set.clone())
+                .as_str()
+                .expect("the change is rejected")
+                .contains(denied)
+        );
     }
-    assert!(change("/here", "", set.clone()).as_str().expect("the change is rejected").contains(denied));
+    assert!(
+        change("/here", "", set.clone())
+            .as_str()
+            .expect("the change is rejected")
+            .contains(denied)
+    );
     assert_eq!(change("/bob", "bob:pw", set.clone()), Value::Null);
     assert!(
         change("/bob", "bob:pw", set)
@@ -178,7 +214,10 @@ fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
 
 /// Sends a request that another site's script or an older browser could send. Returns the status and the response text.
 fn request(page: SocketAddr, head: &str, body: &str) -> (u16, String) {
-    let text = format!("{head}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let text = format!(
+        "{head}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
     let (status, head, body) = support::http::exchange(page, text.as_bytes());
     (status, head + &String::from_utf8_lossy(&body))
 }
@@ -188,17 +227,38 @@ fn other_sites_learn_nothing_and_change_nothing() {
     let (_server, page) = start_one(Settings::new());
     let question = r#"{"path":"/"}"#;
     let json = "Content-Type: application/json\r\nringkeeper-page: 1";
-    assert_eq!(request(page, &format!("GET /page/now HTTP/1.1\r\nHost: {page}"), "").0, 200);
-    assert_eq!(request(page, &format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\n{json}"), question).0, 200);
+    assert_eq!(
+        request(page, &format!("GET /page/now HTTP/1.1\r\nHost: {page}"), "").0,
+        200
+    );
+    assert_eq!(
+        request(
+            page,
+            &format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\n{json}"),
+            question
+        )
+        .0,
+        200
+    );
     // DNS rebinding: another site's name resolves to this address.
-    assert_eq!(request(page, "GET /page/now HTTP/1.1\r\nHost: rebound.example", "").0, 403);
+    assert_eq!(
+        request(page, "GET /page/now HTTP/1.1\r\nHost: rebound.example", "").0,
+        403
+    );
     // A request that an HTML form can send.
     let form = format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\nContent-Type: text/plain");
     assert_eq!(request(page, &form, question).0, 403);
     let (status, answer) = request(page, &format!("OPTIONS /page/node HTTP/1.1\r\nHost: {page}"), "");
-    assert!(status == 404 && !answer.to_lowercase().contains("access-control"), "{answer}");
+    assert!(
+        status == 404 && !answer.to_lowercase().contains("access-control"),
+        "{answer}"
+    );
     let change = r#"{"path":"/a","user":"","what":{"create":{"data":""}}}"#;
-    let (status, answer) = request(page, &format!("POST /page/change HTTP/1.1\r\nHost: {page}\r\n{json}"), change);
+    let (status, answer) = request(
+        page,
+        &format!("POST /page/change HTTP/1.1\r\nHost: {page}\r\n{json}"),
+        change,
+    );
     assert!(status == 403 && answer.contains("ringkeeper.page.writable"), "{answer}");
 }
 
@@ -225,7 +285,10 @@ fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
         browser.call("Emulation.setEmulatedMedia", json!({ "features": [feature] }));
         let found = browser.value(CONTRAST);
         assert_eq!(found["isDark"], scheme == "dark");
-        assert!(found["least"].as_f64().is_some_and(|least| least >= 4.5), "{scheme}: {found}");
+        assert!(
+            found["least"].as_f64().is_some_and(|least| least >= 4.5),
+            "{scheme}: {found}"
+        );
     }
     // The tree is loaded when it becomes visible.
     browser.wait_for("document.querySelector('#tree').scrollIntoView({ behavior: 'instant' }), !document.querySelector('#node').hidden");
@@ -236,11 +299,19 @@ fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
         let focus = browser.value(
             "(({ id, name, type, hash, role }) => ({ what: hash || id || name || type || role, ring: getComputedStyle(document.activeElement).outlineStyle }))(document.activeElement)",
         );
-        assert!(focus["ring"] != "none" || focus["what"].is_null(), "no focus ring: {focus}");
+        assert!(
+            focus["ring"] != "none" || focus["what"].is_null(),
+            "no focus ring: {focus}"
+        );
         reached.push(focus["what"].as_str().unwrap_or_default().to_owned());
     }
-    for what in ["#members", "#tree", "window", "slider", "path", "user", "submit", "data"] {
-        assert!(reached.iter().any(|one| one == what), "{what} is not reached: {reached:?}");
+    for what in [
+        "#members", "#tree", "window", "slider", "path", "user", "submit", "data",
+    ] {
+        assert!(
+            reached.iter().any(|one| one == what),
+            "{what} is not reached: {reached:?}"
+        );
     }
 }
 
@@ -256,7 +327,9 @@ fn the_page_changes_nodes_where_clients_need_tls() {
         page.ip(),
         page.port()
     );
-    authority.settings("ssl.", "server").for_each(|(key, value)| text.push_str(&format!("{key}={value}\n")));
+    authority
+        .settings("ssl.", "server")
+        .for_each(|(key, value)| text.push_str(&format!("{key}={value}\n")));
     let file = folder.path().join("zoo.cfg");
     std::fs::write(&file, text).expect("it is ours");
     let mut server = Command::new(env!("CARGO_BIN_EXE_ringkeeper"))

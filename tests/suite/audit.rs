@@ -12,7 +12,10 @@ use crate::under_test;
 const LOGGER: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
 
 fn settings(kind: &Kind) -> Settings {
-    let settings = Settings::new().line("audit.enable", true).line("extendedTypesEnabled", true).logged();
+    let settings = Settings::new()
+        .line("audit.enable", true)
+        .line("extendedTypesEnabled", true)
+        .logged();
     match kind {
         Kind::Ringkeeper(_) => settings,
         _ => settings.property(&format!("org.slf4j.simpleLogger.log.{LOGGER}"), "info"),
@@ -24,21 +27,46 @@ fn send_audited_requests(server: &Server) {
     let mut session = Session::open(server.address());
     let bob = Writer::new().int(0).string("digest").buffer(Some(b"bob:secret")).done();
     assert!(session.call(opcode::AUTH, &bob).is_ok());
-    for (path, flags) in
-        [("/p", 0), ("/e", 1), ("/p/s", 2), ("/es", 3), ("/c", 4), ("/no/x", 0), ("/p", 0), ("/a\tb", 0)]
-    {
+    for (path, flags) in [
+        ("/p", 0),
+        ("/e", 1),
+        ("/p/s", 2),
+        ("/es", 3),
+        ("/c", 4),
+        ("/no/x", 0),
+        ("/p", 0),
+        ("/a\tb", 0),
+    ] {
         let _ = session.create(path, b"", flags);
     }
-    let ttl = Writer::new().string("/t").buffer(Some(b"")).open_acl().int(5).long(60_000).done();
+    let ttl = Writer::new()
+        .string("/t")
+        .buffer(Some(b""))
+        .open_acl()
+        .int(5)
+        .long(60_000)
+        .done();
     assert!(session.call(opcode::CREATE_TTL, &ttl).is_ok());
     assert!(session.set("/p", b"x", -1).is_ok() && session.set("/p", b"x", 77).is_err());
-    let acl = Writer::new().string("/c").int(2).int(31).string("world").string("anyone");
+    let acl = Writer::new()
+        .string("/c")
+        .int(2)
+        .int(31)
+        .string("world")
+        .string("anyone");
     let acl = acl.int(5).string("ip").string("10.0.0.0/8").int(-1).done();
     assert!(session.call(opcode::SET_ACL, &acl).is_ok());
     assert!(session.delete("/t", -1).is_ok() && session.delete("/p", -1).is_err());
     let end = |multi: Writer| multi.int(-1).byte(1).int(-1).done();
     let create = |multi: Writer, path: &str| {
-        multi.int(opcode::CREATE).byte(0).int(-1).string(path).buffer(Some(b"")).open_acl().int(0)
+        multi
+            .int(opcode::CREATE)
+            .byte(0)
+            .int(-1)
+            .string(path)
+            .buffer(Some(b""))
+            .open_acl()
+            .int(0)
     };
     let delete = |multi: Writer, path: &str| multi.int(opcode::DELETE).byte(0).int(-1).string(path).int(-1);
     let good = end(delete(create(create(Writer::new(), "/m1"), "/m2"), "/m1"));
@@ -54,9 +82,18 @@ fn events(text: &str) -> Vec<String> {
     let begin = |line: &str| line.find("session=0x").or_else(|| line.find("user="));
     let audited = text.lines().filter(|line| line.contains("Slf4jAuditLogger"));
     let event = |line: &str| {
-        let level = ["INFO", "ERROR"].into_iter().find(|level| line.contains(level)).unwrap_or_default();
+        let level = ["INFO", "ERROR"]
+            .into_iter()
+            .find(|level| line.contains(level))
+            .unwrap_or_default();
         let fields = line[begin(line).expect("each has a user")..].split('\t');
-        let fields = fields.map(|field| if field.starts_with("session=") { "session=…" } else { field });
+        let fields = fields.map(|field| {
+            if field.starts_with("session=") {
+                "session=…"
+            } else {
+                field
+            }
+        });
         format!("{level} {}", fields.collect::<Vec<_>>().join("\t"))
     };
     let mut events: Vec<String> = audited.map(event).collect();
@@ -74,16 +111,24 @@ fn audit_lines_match_zookeeper() {
     let [said, expected] = [&ours, &theirs].map(|kind| {
         let mut server = Server::start(kind, settings(kind));
         send_audited_requests(&server);
-        until("both ephemerals are gone", || server.log().matches("OnSessionClose").count() == 2);
+        until("both ephemerals are gone", || {
+            server.log().matches("OnSessionClose").count() == 2
+        });
         server.terminate();
         events(&server.log())
     });
     // ZooKeeper lists users in arbitrary order, and does not escape a tab in a path.
     let expected: Vec<String> = expected
         .iter()
-        .map(|line| line.replace("user=127.0.0.1,bob", "user=bob,127.0.0.1").replace("/a\tb", "/a\\u0009b"))
+        .map(|line| {
+            line.replace("user=127.0.0.1,bob", "user=bob,127.0.0.1")
+                .replace("/a\tb", "/a\\u0009b")
+        })
         .collect();
-    let said: Vec<String> = said.iter().map(|line| line.replace("user=127.0.0.1,bob", "user=bob,127.0.0.1")).collect();
+    let said: Vec<String> = said
+        .iter()
+        .map(|line| line.replace("user=127.0.0.1,bob", "user=bob,127.0.0.1"))
+        .collect();
     assert!(expected.len() > 20, "{expected:#?}");
     assert_eq!(said, expected);
 }
@@ -114,8 +159,11 @@ fn a_file_can_be_rotated() {
     server.terminate();
     let [first, second] = [&old, &file].map(|file| events(&fs::read_to_string(file).expect("it is a file")));
     let operations = |events: &[String]| {
-        let field =
-            |event: &String| event.split('\t').find_map(|field| field.strip_prefix("operation=").map(str::to_owned));
+        let field = |event: &String| {
+            event
+                .split('\t')
+                .find_map(|field| field.strip_prefix("operation=").map(str::to_owned))
+        };
         events.iter().filter_map(field).collect::<Vec<_>>()
     };
     assert_eq!(operations(&first), ["serverStart", "create"]);

@@ -30,8 +30,12 @@ const SESSION_TIMEOUT_MS: i32 = 3_600_000;
 pub fn start(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();
     let settings = Settings::new().property("zookeeper.admin.serverAddress", admin.ip());
-    let settings = settings.line("admin.enableServer", true).line("admin.serverPort", admin.port());
-    let settings = settings.line("minSessionTimeout", SESSION_TIMEOUT_MS).line("maxSessionTimeout", SESSION_TIMEOUT_MS);
+    let settings = settings
+        .line("admin.enableServer", true)
+        .line("admin.serverPort", admin.port());
+    let settings = settings
+        .line("minSessionTimeout", SESSION_TIMEOUT_MS)
+        .line("maxSessionTimeout", SESSION_TIMEOUT_MS);
     (Server::start(kind, settings.property(EXTENDED_TYPES, true)), admin)
 }
 
@@ -45,14 +49,23 @@ pub fn backup(admin: SocketAddr, dir: &Path) -> Finished {
 
 pub fn zxid(server: &Server) -> String {
     let report = support::four_letter::ask(server.address(), "srvr").expect("it serves");
-    let zxid = report.lines().find_map(|line| line.strip_prefix("Zxid: ")).expect("it has one");
+    let zxid = report
+        .lines()
+        .find_map(|line| line.strip_prefix("Zxid: "))
+        .expect("it has one");
     zxid.to_owned()
 }
 
 /// Returns every file and directory under `dir`, sorted.
 pub fn paths_below(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut paths: Vec<PathBuf> = entries.flat_map(|path| [paths_below(&path), vec![path]].concat()).collect();
+    let entries = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    let mut paths: Vec<PathBuf> = entries
+        .flat_map(|path| [paths_below(&path), vec![path]].concat())
+        .collect();
     paths.sort();
     paths
 }
@@ -70,7 +83,13 @@ pub fn restore_elsewhere(backups: &Path, at: &str, lines: &str) -> Finished {
 /// Runs a `cli` command on a backup.
 pub fn cli_on_backup(backups: &Path, words: &str) -> Finished {
     let dir = backups.display().to_string();
-    ringkeeper(&["cli", "--backup", &dir].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), None)
+    ringkeeper(
+        &["cli", "--backup", &dir]
+            .into_iter()
+            .chain(words.split(' '))
+            .collect::<Vec<_>>(),
+        None,
+    )
 }
 
 /// Deletes the server's data, restores the backup's state at `at`, and returns the resulting tree.
@@ -96,19 +115,33 @@ fn each_state_of_a_backup_can_be_restored() {
     let (before, at) = (dump(&server), zxid(&server));
     session.set("/later", b"2", 0).expect("it serves");
     let second = backup(admin, &backups).expect_success("a backup");
-    assert!(!second.stdout.contains("snapshot") && second.stderr.is_empty(), "{}{}", second.stdout, second.stderr);
+    assert!(
+        !second.stdout.contains("snapshot") && second.stderr.is_empty(),
+        "{}{}",
+        second.stdout,
+        second.stderr
+    );
     let newest = dump(&server);
     let look = |words: &str| cli_on_backup(&backups, words);
     assert_eq!(look("get /later").stdout, "2\n");
     assert_eq!(look(&format!("get /later @{at}")).stdout, "1\n");
     assert_eq!(look(&format!("diff / @{at} @newest")).stdout, "~ /later  data\n");
-    assert!(look("set /later 3").stderr.contains("read-only"), "{}", look("set /later 3").stderr);
+    assert!(
+        look("set /later 3").stderr.contains("read-only"),
+        "{}",
+        look("set /later 3").stderr
+    );
     let proof = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
     assert!(proof.stdout.contains("digests, all match"), "{}", proof.stdout);
 
     assert_eq!(restore(&mut server, &backups, &at).difference(&before), None);
-    Session::open(server.address()).create("/another-history", b"", 0).expect("the restored server accepts writes");
-    assert!(zxid(&server).len() > at.len(), "a zxid that a client may have seen must not be reused");
+    Session::open(server.address())
+        .create("/another-history", b"", 0)
+        .expect("the restored server accepts writes");
+    assert!(
+        zxid(&server).len() > at.len(),
+        "a zxid that a client may have seen must not be reused"
+    );
     let other = dump(&server);
     let third = backup(admin, &backups).expect_success("a backup");
     assert!(third.stderr.contains("a new timeline begins"), "{}", third.stderr);
@@ -119,7 +152,10 @@ fn each_state_of_a_backup_can_be_restored() {
 
 /// Returns the zxid that the command reports having reached.
 fn reached_zxid(finished: &Finished) -> String {
-    let last = finished.stdout.lines().find_map(|line| line.strip_prefix("reached    zxid "));
+    let last = finished
+        .stdout
+        .lines()
+        .find_map(|line| line.strip_prefix("reached    zxid "));
     last.expect("the output has the zxid").to_owned()
 }
 
@@ -129,8 +165,15 @@ pub struct Following(Child);
 impl Following {
     pub fn start(servers: impl ToString, dir: &Path) -> Following {
         let mut command = Command::new(binary());
-        command.args(["backup", "--follow", "--server", &servers.to_string()]).arg(dir);
-        Following(without_host_env(&mut command).stderr(Stdio::null()).spawn().expect("it is there"))
+        command
+            .args(["backup", "--follow", "--server", &servers.to_string()])
+            .arg(dir);
+        Following(
+            without_host_env(&mut command)
+                .stderr(Stdio::null())
+                .spawn()
+                .expect("it is there"),
+        )
     }
 }
 
@@ -144,20 +187,33 @@ impl Drop for Following {
 #[test]
 fn an_ensemble_is_restored_member_by_member() {
     let kinds = [under_test(), under_test(), under_test()];
-    let mut ensemble = Ensemble::start(&kinds, ensemble::Settings::new().admin_port().property(EXTENDED_TYPES, true));
-    let (backups, operators) = (TempDir::new().expect("a temporary directory can be made"), ensemble.admin_address(0));
+    let mut ensemble = Ensemble::start(
+        &kinds,
+        ensemble::Settings::new().admin_port().property(EXTENDED_TYPES, true),
+    );
+    let (backups, operators) = (
+        TempDir::new().expect("a temporary directory can be made"),
+        ensemble.admin_address(0),
+    );
     let following = Following::start(operators, backups.path());
     // A state from before the first snapshot could not be restored.
-    until("the backup has a snapshot", || cli_on_backup(backups.path(), "ls /").status.success());
+    until("the backup has a snapshot", || {
+        cli_on_backup(backups.path(), "ls /").status.success()
+    });
     // A timeline that ends at zxid 0 is not continued, so the backup needs a transaction before its source is killed.
     let mut session = long_session(ensemble.address(1));
     session.create("/first", b"", 0).expect("it serves");
-    until("the backup has a transaction", || cli_on_backup(backups.path(), "ls /first").status.success());
+    until("the backup has a transaction", || {
+        cli_on_backup(backups.path(), "ls /first").status.success()
+    });
     fill(&mut session);
     drop(session);
     ensemble.kill(0);
     ensemble.wait_for_leader();
-    ensemble.session(1).create("/without-the-first", b"", 0).expect("two are a quorum");
+    ensemble
+        .session(1)
+        .create("/without-the-first", b"", 0)
+        .expect("two are a quorum");
     ensemble.restart(0);
     ensemble.wait_until_all_serve();
     let (before, at) = (ensemble.check_equal(), zxid(ensemble.member(0)));
@@ -190,7 +246,10 @@ fn an_ensemble_is_restored_member_by_member() {
     assert!(!continued.stderr.contains("shares no node"), "{}", continued.stderr);
     assert_eq!(reached_zxid(&continued), at);
     assert_eq!(ensemble.check_equal().difference(&before), None);
-    ensemble.session(0).create("/later", b"", 0).expect("the restored ensemble accepts writes");
+    ensemble
+        .session(0)
+        .create("/later", b"", 0)
+        .expect("the restored ensemble accepts writes");
 }
 
 /// ZooKeeper can use a timeline as its data directory, and its own snapshots can be backed up.
@@ -200,12 +259,18 @@ fn zookeeper_can_be_backed_up_and_can_start_from_a_backup() {
     let backups = server.directory().join("backups");
     fill(&mut long_session(server.address()));
     backup(admin, &backups).expect_success("a backup");
-    Session::open(server.address()).create("/later", b"", 0).expect("it serves");
+    Session::open(server.address())
+        .create("/later", b"", 0)
+        .expect("it serves");
     backup(admin, &backups).expect_success("a backup");
     let before = dump(&server);
     server.kill();
     fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
-    let timeline = fs::read_dir(&backups).expect("there").flatten().find(|entry| entry.path().is_dir()).expect("one");
+    let timeline = fs::read_dir(&backups)
+        .expect("there")
+        .flatten()
+        .find(|entry| entry.path().is_dir())
+        .expect("one");
     fs::rename(timeline.path().join("version-2"), server.data_dir().join("version-2")).expect("on one file system");
     server.set_kind(&Kind::ZooKeeper395);
     server.restart();
@@ -230,17 +295,31 @@ fn a_backup_requires_all_permissions_on_the_root() {
         .int(31)
         .string("digest")
         .string("user:tpUq/4Pn5A64fVZyQ0gOJ8ZWqkY=");
-    Session::open(server.address()).call(support::wire::opcode::SET_ACL, &body.int(-1).done()).expect("it is open");
+    Session::open(server.address())
+        .call(support::wire::opcode::SET_ACL, &body.int(-1).done())
+        .expect("it is open");
     let refused = backup(admin, &backups);
-    assert!(!refused.status.success() && refused.stderr.contains("--auth digest:"), "{}", refused.stderr);
+    assert!(
+        !refused.status.success() && refused.stderr.contains("--auth digest:"),
+        "{}",
+        refused.stderr
+    );
     let address = admin.to_string();
     for (auth, is_right) in [("digest:user:wrong", false), ("digest:user:password", true)] {
         let done = ringkeeper(&["backup", "--auth", auth, "--server", &address], Some(&backups));
         assert_eq!(done.status.success(), is_right, "{auth}: {}", done.stderr);
         let file = server.directory().join("backup.auth");
         fs::write(&file, format!("{auth}\n")).expect("it is ours");
-        let done =
-            ringkeeper(&["backup", "--auth-file", &file.display().to_string(), "--server", &address], Some(&backups));
+        let done = ringkeeper(
+            &[
+                "backup",
+                "--auth-file",
+                &file.display().to_string(),
+                "--server",
+                &address,
+            ],
+            Some(&backups),
+        );
         assert_eq!(done.status.success(), is_right, "{auth} in a file: {}", done.stderr);
     }
 }
@@ -271,10 +350,17 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     session.set("/a", b"2", -1).expect("it serves");
     let missed = now();
     let check_refused = |reason: &str| {
-        for refused in [cli_on_backup(&backups, &format!("get /a @{missed}")), restore_elsewhere(&backups, &missed, "")]
-        {
+        for refused in [
+            cli_on_backup(&backups, &format!("get /a @{missed}")),
+            restore_elsewhere(&backups, &missed, ""),
+        ] {
             let is_explained = refused.stderr.contains(reason) && refused.stderr.contains(&format!("--at {last} "));
-            assert!(!refused.status.success() && is_explained, "{}{}", refused.stdout, refused.stderr);
+            assert!(
+                !refused.status.success() && is_explained,
+                "{}{}",
+                refused.stdout,
+                refused.stderr
+            );
         }
     };
     check_refused("after the end of the backup");
@@ -284,7 +370,11 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     check_refused("in a gap");
     assert_eq!(cli_on_backup(&backups, &format!("get /a @{idle}")).stdout, "1\n");
     let between = restore_elsewhere(&backups, "0xffff", "");
-    assert!(!between.status.success() && between.stderr.contains("in a gap"), "{}", between.stderr);
+    assert!(
+        !between.status.success() && between.stderr.contains("in a gap"),
+        "{}",
+        between.stderr
+    );
 }
 
 /// Each member used to compute the age from the start of its own restore, and so got a different state.
@@ -294,8 +384,12 @@ fn an_age_is_refused_for_a_member_and_translated_to_a_zxid() {
     let backups = server.directory().join("backups");
     long_session(server.address()).create("/a", b"", 0).expect("it serves");
     let _following = Following::start(admin, &backups);
-    until("the backup covers two seconds ago", || restore_elsewhere(&backups, "2s", "").status.success());
-    let members: String = (1..=3).map(|id| format!("server.{id}=127.0.0.1:{id}1:{id}2\n")).collect();
+    until("the backup covers two seconds ago", || {
+        restore_elsewhere(&backups, "2s", "").status.success()
+    });
+    let members: String = (1..=3)
+        .map(|id| format!("server.{id}=127.0.0.1:{id}1:{id}2\n"))
+        .collect();
     let members = format!("initLimit=5\nsyncLimit=2\n{members}");
     until("the zxid is named", || {
         let refused = restore_elsewhere(&backups, "2s", &members);
@@ -319,7 +413,10 @@ fn a_backup_is_private_whatever_the_umask() {
     Session::open(server.address()).create("/a", b"", 0).expect("it serves");
     let parent = server.directory().join("parent");
     let mut command = Command::new("sh");
-    command.args(["-c", "umask 0; exec \"$@\"", "-"]).arg(binary()).args(["backup", "--server", &admin.to_string()]);
+    command
+        .args(["-c", "umask 0; exec \"$@\"", "-"])
+        .arg(binary())
+        .args(["backup", "--server", &admin.to_string()]);
     support::command::run(command.arg(parent.join("backups")), Duration::from_secs(60)).expect_success("a backup");
     assert_private(&parent);
 }
@@ -329,7 +426,10 @@ fn a_backup_is_private_whatever_the_umask() {
 pub fn unpack_saved_backup(dir: &Path) -> PathBuf {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/backups/381aade.tar.gz");
     let mut tar = Command::new("tar");
-    tar.args(["--extract", "--gzip", "--no-same-owner", "--file"]).arg(archive).arg("-C").arg(dir);
+    tar.args(["--extract", "--gzip", "--no-same-owner", "--file"])
+        .arg(archive)
+        .arg("-C")
+        .arg(dir);
     assert!(tar.status().expect("tar is installed").success());
     dir.join("backup")
 }
@@ -341,18 +441,36 @@ fn a_backup_without_a_manifest_is_verified_restored_and_continued() {
     let backups = unpack_saved_backup(server.directory());
     let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
     assert!(verified.stdout.contains("zxid 0x19 to 0x105\n"), "{}", verified.stdout);
-    assert!(restore_elsewhere(&backups, "newest", "").expect_success("restore").stdout.contains("nodes      245\n"));
+    assert!(
+        restore_elsewhere(&backups, "newest", "")
+            .expect_success("restore")
+            .stdout
+            .contains("nodes      245\n")
+    );
     assert_eq!(cli_on_backup(&backups, "get /step @0x19").stdout, "one\n");
-    assert_eq!(cli_on_backup(&backups, "get /step @2026-12-25T20:49:58Z").stdout, "two\n");
+    assert_eq!(
+        cli_on_backup(&backups, "get /step @2026-12-25T20:49:58Z").stdout,
+        "two\n"
+    );
 
     server.restart();
-    long_session(server.address()).set("/step", b"four", -1).expect("it serves");
+    long_session(server.address())
+        .set("/step", b"four", -1)
+        .expect("it serves");
     // The saved snapshots keep their dates, so the default interval would make a new one due.
     let words = ["backup", "--snapshot-every", "1000y", "--server", &admin.to_string()];
     let continued = ringkeeper(&words, Some(&backups)).expect_success("a backup");
-    assert!(!continued.stdout.contains("snapshot") && continued.stderr.is_empty(), "{}", continued.stderr);
+    assert!(
+        !continued.stdout.contains("snapshot") && continued.stderr.is_empty(),
+        "{}",
+        continued.stderr
+    );
     let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
-    assert!(verified.stdout.contains("zxid 0x19 to 0x107\n") && verified.stderr.is_empty(), "{}", verified.stderr);
+    assert!(
+        verified.stdout.contains("zxid 0x19 to 0x107\n") && verified.stderr.is_empty(),
+        "{}",
+        verified.stderr
+    );
     assert_private(&backups);
     let before = dump(&server);
     assert_eq!(restore(&mut server, &backups, "newest").difference(&before), None);
@@ -364,7 +482,9 @@ fn a_backup_of_an_empty_server_is_continued() {
     let (server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
     assert_eq!(reached_zxid(&backup(admin, &backups).expect_success("a backup")), "0x0");
-    Session::open(server.address()).create("/a", b"1", 0).expect("it serves");
+    Session::open(server.address())
+        .create("/a", b"1", 0)
+        .expect("it serves");
     assert_eq!(backup(admin, &backups).expect_success("a backup").stderr, "");
     assert_eq!(cli_on_backup(&backups, "get /a").stdout, "1\n");
 }

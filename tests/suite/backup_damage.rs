@@ -28,7 +28,12 @@ enum Damage {
 }
 
 impl Damage {
-    const ALL: [Damage; 4] = [Damage::Missing, Damage::Truncated, Damage::ZeroedPage, Damage::FlippedBit];
+    const ALL: [Damage; 4] = [
+        Damage::Missing,
+        Damage::Truncated,
+        Damage::ZeroedPage,
+        Damage::FlippedBit,
+    ];
 
     /// Damages a file, and returns what it then contains.
     fn apply(self, path: &Path) -> Option<Vec<u8>> {
@@ -37,9 +42,11 @@ impl Damage {
         match self {
             Damage::Missing => return fs::remove_file(path).map(|()| None).expect("it is ours"),
             Damage::Truncated => bytes.truncate(middle),
-            Damage::ZeroedPage => {
-                bytes.iter_mut().skip(middle / PAGE_LEN * PAGE_LEN).take(PAGE_LEN).for_each(|byte| *byte = 0)
-            }
+            Damage::ZeroedPage => bytes
+                .iter_mut()
+                .skip(middle / PAGE_LEN * PAGE_LEN)
+                .take(PAGE_LEN)
+                .for_each(|byte| *byte = 0),
             Damage::FlippedBit => bytes.iter_mut().skip(middle).take(1).for_each(|byte| *byte ^= 4),
         }
         fs::write(path, &bytes).expect("it is ours");
@@ -62,8 +69,18 @@ impl Fixture {
         let backups = server.directory().join("backups");
         let write_and_back_up = |server: &Server, prefix: &str, snapshot_every: &str| {
             let mut session = long_session(server.address());
-            (0..30).for_each(|n| _ = session.create(&format!("/{prefix}{n}"), &[b'x'; 500], 0).expect("it serves"));
-            let words = ["backup", "--snapshot-every", snapshot_every, "--server", &admin.to_string()];
+            (0..30).for_each(|n| {
+                _ = session
+                    .create(&format!("/{prefix}{n}"), &[b'x'; 500], 0)
+                    .expect("it serves")
+            });
+            let words = [
+                "backup",
+                "--snapshot-every",
+                snapshot_every,
+                "--server",
+                &admin.to_string(),
+            ];
             ringkeeper(&words, Some(&backups)).expect_success("a backup");
         };
         write_and_back_up(&server, "old", "1d");
@@ -73,30 +90,50 @@ impl Fixture {
         }
         let full = summary(&restore_elsewhere(&backups, "newest", "").expect_success("restore"));
         assert!(full.contains(&format!("reached    zxid {}", zxid(&server))), "{full:?}");
-        Fixture { server, admin, backups, full }
+        Fixture {
+            server,
+            admin,
+            backups,
+            full,
+        }
     }
 
     fn copy(&self) -> TempDir {
         let copy = TempDir::new().expect("a temporary directory can be made");
-        let status = Command::new("cp").arg("-aT").arg(&self.backups).arg(copy.path()).status();
+        let status = Command::new("cp")
+            .arg("-aT")
+            .arg(&self.backups)
+            .arg(copy.path())
+            .status();
         assert!(status.expect("cp is installed").success());
         copy
     }
 
     fn assert_restores(&self, backups: &Path, case: &str) {
-        assert_eq!(summary(&restore_elsewhere(backups, "newest", "").expect_success(case)), self.full, "{case}");
+        assert_eq!(
+            summary(&restore_elsewhere(backups, "newest", "").expect_success(case)),
+            self.full,
+            "{case}"
+        );
     }
 }
 
 /// Returns what `restore` reports about the state, regardless of the files that it came from.
 fn summary(restored: &Finished) -> Vec<String> {
-    let is_state = |line: &&str| ["nodes", "sessions", "reached", "digest"].iter().any(|key| line.starts_with(key));
+    let is_state = |line: &&str| {
+        ["nodes", "sessions", "reached", "digest"]
+            .iter()
+            .any(|key| line.starts_with(key))
+    };
     restored.stdout.lines().filter(is_state).map(str::to_owned).collect()
 }
 
 /// Returns the paths under `dir` whose name starts with `prefix`, oldest first.
 fn named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
-    let is_named = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix));
+    let is_named = |path: &PathBuf| {
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
+    };
     let mut paths: Vec<PathBuf> = paths_below(dir).into_iter().filter(is_named).collect();
     paths.retain(|path| !path.starts_with(dir.join("damaged")));
     paths.sort_by_key(|path| (path.parent().map(Path::to_owned), path.as_os_str().len()));
@@ -107,16 +144,25 @@ fn named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
 fn assert_explained(failed: &Finished, path: &Path, case: &str) {
     let text = &failed.stderr;
     assert_eq!(failed.status.code(), Some(1), "{case}: {}{text}", failed.stdout);
-    assert!(text.contains(&format!("{}: ", path.display())) && text.contains("Replace it from"), "{case}: {text}");
+    assert!(
+        text.contains(&format!("{}: ", path.display())) && text.contains("Replace it from"),
+        "{case}: {text}"
+    );
     if let Some((_, advice)) = text.split_once("`ringkeeper restore --at ") {
         let words: Vec<&str> = advice.split(' ').collect();
         let restored = restore_elsewhere(Path::new(words[1]), words[0], "").expect_success(case);
-        assert!(restored.stdout.contains(&format!("reached    zxid {}\n", words[0])), "{case}: {}", restored.stdout);
+        assert!(
+            restored.stdout.contains(&format!("reached    zxid {}\n", words[0])),
+            "{case}: {}",
+            restored.stdout
+        );
     }
 }
 
 fn assert_kept(backups: &Path, bytes: &[u8], case: &str) {
-    let is_kept = paths_below(backups).iter().any(|path| fs::read(path).is_ok_and(|found| found == bytes));
+    let is_kept = paths_below(backups)
+        .iter()
+        .any(|path| fs::read(path).is_ok_and(|found| found == bytes));
     assert!(is_kept, "{case}: the damaged file was changed or removed");
 }
 
@@ -124,11 +170,27 @@ fn assert_kept(backups: &Path, bytes: &[u8], case: &str) {
 #[test]
 fn each_file_survives_each_kind_of_damage_or_is_named() {
     let fixture = Fixture::new();
-    let files: Vec<PathBuf> = paths_below(&fixture.backups).into_iter().filter(|path| path.is_file()).collect();
-    assert_eq!((named(&fixture.backups, "snapshot.").len(), named(&fixture.backups, "log.").len()), (3, 3));
+    let files: Vec<PathBuf> = paths_below(&fixture.backups)
+        .into_iter()
+        .filter(|path| path.is_file())
+        .collect();
+    assert_eq!(
+        (
+            named(&fixture.backups, "snapshot.").len(),
+            named(&fixture.backups, "log.").len()
+        ),
+        (3, 3)
+    );
     for (file, damage) in files.iter().flat_map(|file| Damage::ALL.map(|damage| (file, damage))) {
-        let (copy, file) = (fixture.copy(), file.strip_prefix(&fixture.backups).expect("it is below"));
-        let (backups, path, case) = (copy.path(), copy.path().join(file), format!("{} {damage:?}", file.display()));
+        let (copy, file) = (
+            fixture.copy(),
+            file.strip_prefix(&fixture.backups).expect("it is below"),
+        );
+        let (backups, path, case) = (
+            copy.path(),
+            copy.path().join(file),
+            format!("{} {damage:?}", file.display()),
+        );
         let has_data = !file.ends_with("lock") && !file.ends_with("in-manifest");
         let damaged = damage.apply(&path).filter(|_| has_data);
         let verified = ringkeeper(&["verify"], Some(backups));
@@ -145,13 +207,23 @@ fn each_file_survives_each_kind_of_damage_or_is_named() {
         }
 
         let continued = backup(fixture.admin, backups);
-        assert!(restored.status.success() || continued.stderr.contains(&*path.to_string_lossy()), "{case}");
-        assert!(restored.status.success() || !continued.status.success(), "{case}: damage is an error");
+        assert!(
+            restored.status.success() || continued.stderr.contains(&*path.to_string_lossy()),
+            "{case}"
+        );
+        assert!(
+            restored.status.success() || !continued.status.success(),
+            "{case}: damage is an error"
+        );
         damaged.iter().for_each(|bytes| assert_kept(backups, bytes, &case));
         fixture.assert_restores(backups, &case);
         // Damage that the backup has reported is also repaired, as the server still has the whole log.
         let verified = ringkeeper(&["verify"], Some(backups));
-        assert!(continued.status.success() || verified.status.success(), "{case}: {}", verified.stderr);
+        assert!(
+            continued.status.success() || verified.status.success(),
+            "{case}: {}",
+            verified.stderr
+        );
         // Older damaged files can be set aside as advised, and the newest state remains.
         if let Some((_, advice)) = verified.stderr.split_once("`ringkeeper backup --set-aside ") {
             let what = advice.split(' ').next().expect("it names something");
@@ -210,7 +282,9 @@ fn a_log_that_is_removed_under_a_following_backup_is_fetched_again() {
     let mut session = long_session(fixture.server.address());
     for path in ["/before", "/after"] {
         session.create(path, b"", 0).expect("it serves");
-        until("the backup has the node", || cli_on_backup(&fixture.backups, &format!("get {path}")).status.success());
+        until("the backup has the node", || {
+            cli_on_backup(&fixture.backups, &format!("get {path}")).status.success()
+        });
         fs::remove_file(named(&fixture.backups, "log.").pop().expect("there is one")).expect("it is ours");
     }
     let second = backup(fixture.admin, &fixture.backups);
@@ -220,8 +294,12 @@ fn a_log_that_is_removed_under_a_following_backup_is_fetched_again() {
 #[test]
 fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     let fixture = Fixture::new();
-    let prune =
-        |backups: &Path| ringkeeper(&["backup", "--keep", "0s", "--server", &fixture.admin.to_string()], Some(backups));
+    let prune = |backups: &Path| {
+        ringkeeper(
+            &["backup", "--keep", "0s", "--server", &fixture.admin.to_string()],
+            Some(backups),
+        )
+    };
     let copy = fixture.copy();
     until("the old files are pruned", || {
         prune(copy.path()).expect_success("a backup");
@@ -255,8 +333,15 @@ fn damage_within_a_backup_without_a_manifest_is_found() {
         let folder = TempDir::new().expect("a temporary directory can be made");
         let backups = unpack_saved_backup(folder.path());
         damage.apply(&named(&backups, name)[0]);
-        for failed in [ringkeeper(&["verify"], Some(&backups)), restore_elsewhere(&backups, at, "")] {
-            assert!(!failed.status.success() && failed.stderr.contains("log"), "{name} {damage:?}: {}", failed.stdout);
+        for failed in [
+            ringkeeper(&["verify"], Some(&backups)),
+            restore_elsewhere(&backups, at, ""),
+        ] {
+            assert!(
+                !failed.status.success() && failed.stderr.contains("log"),
+                "{name} {damage:?}: {}",
+                failed.stdout
+            );
         }
     }
 }
@@ -264,16 +349,34 @@ fn damage_within_a_backup_without_a_manifest_is_found() {
 /// `verify` used to stop at the oldest damage, and advised restoring the state before it.
 #[test]
 fn damage_in_an_old_file_leaves_the_later_states_of_its_timeline() {
-    for (name, later) in [("log.19", "0x70"), ("log.5b", "0xba"), ("snapshot.19", "0x70"), ("snapshot.70", "0x19")] {
+    for (name, later) in [
+        ("log.19", "0x70"),
+        ("log.5b", "0xba"),
+        ("snapshot.19", "0x70"),
+        ("snapshot.70", "0x19"),
+    ] {
         let folder = TempDir::new().expect("a temporary directory can be made");
         let backups = unpack_saved_backup(folder.path());
         let path = named(&backups, name).remove(0);
         Damage::ZeroedPage.apply(&path);
-        let (verified, range) = (ringkeeper(&["verify"], Some(&backups)), format!("zxid {later} to 0x105\n"));
-        assert!(!verified.status.success() && verified.stdout.contains(&range), "{name}: {}", verified.stdout);
+        let (verified, range) = (
+            ringkeeper(&["verify"], Some(&backups)),
+            format!("zxid {later} to 0x105\n"),
+        );
+        assert!(
+            !verified.status.success() && verified.stdout.contains(&range),
+            "{name}: {}",
+            verified.stdout
+        );
         assert!(!verified.stderr.contains("restore --at"), "{}", verified.stderr);
         ringkeeper(&["backup", "--set-aside", &path.to_string_lossy()], Some(&backups)).expect_success(name);
-        assert!(ringkeeper(&["verify"], Some(&backups)).expect_success(name).stdout.contains(&range), "{name}");
+        assert!(
+            ringkeeper(&["verify"], Some(&backups))
+                .expect_success(name)
+                .stdout
+                .contains(&range),
+            "{name}"
+        );
     }
 }
 
@@ -285,7 +388,11 @@ fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     fs::remove_dir_all(fixture.server.data_dir().join("version-2")).expect("it is ours");
     fixture.server.restart();
     let refused = backup(fixture.admin, &fixture.backups);
-    assert!(!refused.status.success() && refused.stderr.contains("--allow-older"), "{}", refused.stderr);
+    assert!(
+        !refused.status.success() && refused.stderr.contains("--allow-older"),
+        "{}",
+        refused.stderr
+    );
     fixture.assert_restores(&fixture.backups, "refused");
 
     let words = ["backup", "--allow-older", "--server", &fixture.admin.to_string()];
@@ -293,7 +400,9 @@ fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     let restored = restore_elsewhere(&fixture.backups, "newest", "").expect_success("restore");
     assert!(restored.stderr.contains("an older one reaches"), "{}", restored.stderr);
     let store = backup::store::BackupStore::open(&fixture.backups).expect("no backup runs");
-    store.prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600)).expect("nothing is damaged");
+    store
+        .prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600))
+        .expect("nothing is damaged");
     fixture.assert_restores(&named(&fixture.backups, "20")[1], "pruned");
 }
 
@@ -304,20 +413,30 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
     let backups = server.directory().join("backups");
     let prune = || {
         let store = backup::store::BackupStore::open(&backups).expect("no backup runs");
-        store.prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600)).expect("nothing is damaged");
+        store
+            .prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600))
+            .expect("nothing is damaged");
     };
-    let warns =
-        || restore_elsewhere(&backups, "newest", "").expect_success("restore").stderr.contains("shares no node");
+    let warns = || {
+        restore_elsewhere(&backups, "newest", "")
+            .expect_success("restore")
+            .stderr
+            .contains("shares no node")
+    };
     // The real node is only in the log.
     backup(admin, &backups).expect_success("a backup");
-    long_session(server.address()).create("/a", b"real", 0).expect("it serves");
+    long_session(server.address())
+        .create("/a", b"real", 0)
+        .expect("it serves");
     backup(admin, &backups).expect_success("a backup");
     let (real, at) = (named(&backups, "20").remove(0), zxid(&server));
     server.kill();
     fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
     server.restart();
     let mut session = long_session(server.address());
-    ["/a", "/b", "/c"].iter().for_each(|path| _ = session.create(path, b"", 0).expect("it serves"));
+    ["/a", "/b", "/c"]
+        .iter()
+        .for_each(|path| _ = session.create(path, b"", 0).expect("it serves"));
     let taken = backup(admin, &backups).expect_success("a backup");
     prune();
     assert_eq!(cli_on_backup(&real, "get /a").stdout, "real\n");
@@ -331,7 +450,10 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
     restore(&mut server, &real, &at);
     backup(admin, &backups).expect_success("a backup");
     prune();
-    assert!(!real.exists() && !warns(), "the restored server continues the first history");
+    assert!(
+        !real.exists() && !warns(),
+        "the restored server continues the first history"
+    );
 }
 
 /// A snapshot that did not fit used to block both the log and pruning.
@@ -341,17 +463,38 @@ fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
     let run = |options: &[&str]| {
         // Files are limited to 32 KiB, which is less than a snapshot.
         let mut command = Command::new("sh");
-        command.args(["-c", "trap '' XFSZ; ulimit -f 64; exec \"$@\"", "-"]).arg(crate::commands::binary());
-        command.args(["backup", "--snapshot-every", "0s", "--server", &fixture.admin.to_string()]).args(options);
+        command
+            .args(["-c", "trap '' XFSZ; ulimit -f 64; exec \"$@\"", "-"])
+            .arg(crate::commands::binary());
+        command
+            .args([
+                "backup",
+                "--snapshot-every",
+                "0s",
+                "--server",
+                &fixture.admin.to_string(),
+            ])
+            .args(options);
         support::command::run(command.arg(&fixture.backups), std::time::Duration::from_secs(60))
     };
-    let words = ["backup", "--snapshot-every", "0s", "--server", &fixture.admin.to_string()];
+    let words = [
+        "backup",
+        "--snapshot-every",
+        "0s",
+        "--server",
+        &fixture.admin.to_string(),
+    ];
     let mut session = long_session(fixture.server.address());
     session.create("/new", b"", 0).expect("it serves");
     ringkeeper(&words, Some(&fixture.backups)).expect_success("a backup that starts a short log");
     session.set("/new", b"1", -1).expect("it serves");
     let failed = run(&[]);
-    assert_eq!(cli_on_backup(&fixture.backups, "get /new").stdout, "1\n", "{}", failed.stderr);
+    assert_eq!(
+        cli_on_backup(&fixture.backups, "get /new").stdout,
+        "1\n",
+        "{}",
+        failed.stderr
+    );
     assert!(
         !failed.status.success() && failed.stderr.contains(&*fixture.backups.to_string_lossy()),
         "{}",
@@ -372,14 +515,24 @@ fn only_a_file_of_this_backup_can_be_set_aside() {
     let backups = unpack_saved_backup(folder.path());
     let timeline = named(&backups, "20").remove(0);
     let name = timeline.file_name().expect("it has one").to_string_lossy();
-    let files = || [named(folder.path(), "log."), named(folder.path(), "snapshot."), named(&timeline, "lock")];
+    let files = || {
+        [
+            named(folder.path(), "log."),
+            named(folder.path(), "snapshot."),
+            named(&timeline, "lock"),
+        ]
+    };
     let (before, typo) = (files(), folder.path().join("typo"));
     let unknown = ["log.30", "log.19.bad", "log.1"].map(|file| format!("{name}/version-2/{file}"));
     let foreign = [format!("copy/{name}"), format!("{}/damaged/{name}", backups.display())];
     let cases = unknown.iter().chain(&foreign).map(|what| (what.as_str(), &backups));
     for (what, dir) in cases.chain([(&*name, &typo), (&*name, &timeline)]) {
         let refused = ringkeeper(&["backup", "--set-aside", what], Some(dir));
-        assert!(!refused.status.success() && files() == before && !typo.exists(), "{what}: {}", refused.stdout);
+        assert!(
+            !refused.status.success() && files() == before && !typo.exists(),
+            "{what}: {}",
+            refused.stdout
+        );
     }
     // `verify` names a log that was lost before there was a manifest.
     let lost = named(&backups, "log.5b").remove(0);
@@ -396,6 +549,10 @@ fn a_snapshot_that_the_newest_state_needs_is_not_set_aside() {
     Damage::ZeroedPage.apply(&named(&backups, "log.5b")[0]);
     let snapshot = named(&backups, "snapshot.ba").remove(0);
     let refused = ringkeeper(&["backup", "--set-aside", &snapshot.to_string_lossy()], Some(&backups));
-    assert!(!refused.status.success() && refused.stderr.contains("needs that file"), "{}", refused.stdout);
+    assert!(
+        !refused.status.success() && refused.stderr.contains("needs that file"),
+        "{}",
+        refused.stdout
+    );
     restore_elsewhere(&backups, "newest", "").expect_success("restore");
 }

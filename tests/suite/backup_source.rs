@@ -20,7 +20,12 @@ use crate::under_test;
 const SYNC_LIMIT_TICKS: u32 = 1000;
 
 fn assert_cut_off(failed: &Finished) {
-    assert!(!failed.status.success() && failed.stderr.contains("leader"), "{}{}", failed.stdout, failed.stderr);
+    assert!(
+        !failed.status.success() && failed.stderr.contains("leader"),
+        "{}{}",
+        failed.stdout,
+        failed.stderr
+    );
 }
 
 fn assert_one_timeline(backups: &Path) {
@@ -32,7 +37,9 @@ fn assert_one_timeline(backups: &Path) {
 #[test]
 fn a_follower_that_is_cut_off_from_a_java_leader_is_skipped() {
     network::within(3, |network| {
-        let settings = ensemble::Settings::new().on(network).line("syncLimit", SYNC_LIMIT_TICKS);
+        let settings = ensemble::Settings::new()
+            .on(network)
+            .line("syncLimit", SYNC_LIMIT_TICKS);
         let settings = settings.each(|each| each.admin_port(([0, 0, 0, 0], 8080).into()));
         let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
         ensemble.make_leader(2);
@@ -45,11 +52,17 @@ fn a_follower_that_is_cut_off_from_a_java_leader_is_skipped() {
             network.cut(0, other);
             network.cut(other, 0);
         }
-        ensemble.session(1).create("/during", b"acknowledged", 0).expect("two are a quorum");
+        ensemble
+            .session(1)
+            .create("/during", b"acknowledged", 0)
+            .expect("two are a quorum");
         assert_cut_off(&backup(first, backups.path()));
         assert_eq!(ensemble.wait_for("role", |ensemble| ensemble.mode(0)), Mode::Follower);
-        ringkeeper(&["backup", "--server", &format!("{first},{second}")], Some(backups.path()))
-            .expect_success("failover");
+        ringkeeper(
+            &["backup", "--server", &format!("{first},{second}")],
+            Some(backups.path()),
+        )
+        .expect_success("failover");
         assert_eq!(cli_on_backup(backups.path(), "get /during").stdout, "acknowledged\n");
         assert_one_timeline(backups.path());
     });
@@ -57,7 +70,9 @@ fn a_follower_that_is_cut_off_from_a_java_leader_is_skipped() {
 
 #[test]
 fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
-    let settings = ensemble::Settings::new().admin_port().line("syncLimit", SYNC_LIMIT_TICKS);
+    let settings = ensemble::Settings::new()
+        .admin_port()
+        .line("syncLimit", SYNC_LIMIT_TICKS);
     let settings = settings.line("ringkeeper.suspectAfterMs", 500_000);
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let backups = TempDir::new().expect("a temporary directory can be made");
@@ -69,13 +84,21 @@ fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
 
     [first, second].into_iter().for_each(|index| ensemble.stop(index));
     assert_cut_off(&backup(admin, backups.path()));
-    assert_eq!(ensemble.wait_for("role", |ensemble| ensemble.mode(leader)), Mode::Leader);
+    assert_eq!(
+        ensemble.wait_for("role", |ensemble| ensemble.mode(leader)),
+        Mode::Leader
+    );
     [first, second].into_iter().for_each(|index| ensemble.cont(index));
 
     let following = Following::start(format!("{},{admin}", ensemble.admin_address(first)), backups.path());
     let write_and_wait = |ensemble: &Ensemble, path: &str| {
-        ensemble.session(leader).create(path, b"", 0).expect("there is a quorum");
-        until("the backup has the node", || cli_on_backup(backups.path(), &format!("get {path}")).status.success());
+        ensemble
+            .session(leader)
+            .create(path, b"", 0)
+            .expect("there is a quorum");
+        until("the backup has the node", || {
+            cli_on_backup(backups.path(), &format!("get {path}")).status.success()
+        });
     };
     write_and_wait(&ensemble, "/before");
     ensemble.kill(first);
@@ -90,16 +113,28 @@ fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
     ensemble.kill(leader);
     (0..3).for_each(|index| ensemble.spawn(index));
     ensemble.wait_until_all_serve();
-    let created = ensemble.session(leader).exists("/after", false).expect("it was acknowledged").czxid;
+    let created = ensemble
+        .session(leader)
+        .exists("/after", false)
+        .expect("it was acknowledged")
+        .czxid;
     backup(admin, backups.path()).expect_success("a backup");
     let refused = cli_on_backup(backups.path(), &format!("ls / @0x{:x}", created + 0xffff));
-    assert!(!refused.status.success() && refused.stderr.contains("there was no transaction"), "{}", refused.stderr);
+    assert!(
+        !refused.status.success() && refused.stderr.contains("there was no transaction"),
+        "{}",
+        refused.stderr
+    );
 }
 
 /// Takes a backup, writes until the server has purged snapshots and would have purged several segments, and takes another.
 fn fall_behind(settings: Settings) -> (Server, impl Fn() -> Finished, Finished) {
     let admin = free_address();
-    let settings = settings.admin_port(admin).logged().property("jute.maxbuffer", 65_536).line("snapCount", 20);
+    let settings = settings
+        .admin_port(admin)
+        .logged()
+        .property("jute.maxbuffer", 65_536)
+        .line("snapCount", 20);
     let server = Server::start(&under_test(), settings.line("ringkeeper.log.segmentSizeKb", 2048));
     let backups = server.directory().join("backups");
     let take = move || backup(admin, &backups).expect_success("a backup");
@@ -124,14 +159,19 @@ fn the_server_keeps_the_log_for_a_backup_until_it_is_fetched() {
     assert!(second.stderr.is_empty(), "{}", second.stderr);
     take();
     let is_segment = |path: &&std::path::PathBuf| path.to_string_lossy().contains("/segment.");
-    until("the log is purged", || paths_below(&server.data_dir()).iter().filter(is_segment).count() <= 3);
+    until("the log is purged", || {
+        paths_below(&server.data_dir()).iter().filter(is_segment).count() <= 3
+    });
 }
 
 #[test]
 fn the_log_that_is_kept_for_a_backup_is_bounded() {
     let (server, _, second) = fall_behind(Settings::new().line("ringkeeper.backup.retainLogMb", 4));
     assert!(second.stderr.contains("a new timeline begins"), "{}", second.stderr);
-    assert_eq!(cli_on_backup(&server.directory().join("backups"), "get /a").stdout, "\n");
+    assert_eq!(
+        cli_on_backup(&server.directory().join("backups"), "get /a").stdout,
+        "\n"
+    );
 }
 
 #[test]
@@ -143,7 +183,10 @@ fn a_full_disk_keeps_the_log_for_a_running_backup_and_frees_itself_afterwards() 
     let mut session = long_session(server.address());
     session.create("/a", b"", 0).expect("it serves");
     backup(admin, &backups).expect_success("a backup");
-    assert!((0..300).any(|_| session.set("/a", &vec![7; 1_000_000], -1).is_err()), "the log was purged");
+    assert!(
+        (0..300).any(|_| session.set("/a", &vec![7; 1_000_000], -1).is_err()),
+        "the log was purged"
+    );
     let refusal = || support::four_letter::metric(server.address(), "zk_writes_refused");
     until("the cause is visible", || refusal() == HELD_BY_BACKUP);
     // A backup reports its position with the request after the one that fetched the log.
@@ -158,8 +201,10 @@ fn a_full_disk_keeps_the_log_for_a_running_backup_and_frees_itself_afterwards() 
 #[test]
 fn a_backup_of_a_busy_zookeeper_can_be_restored() {
     let admin = free_address();
-    let server =
-        Server::start(&Kind::ZooKeeper395, Settings::new().admin_port(admin).property("zookeeper.forceSync", "no"));
+    let server = Server::start(
+        &Kind::ZooKeeper395,
+        Settings::new().admin_port(admin).property("zookeeper.forceSync", "no"),
+    );
     let mut session = long_session(server.address());
     (0..500).for_each(|n| _ = session.create(&format!("/n{n}"), &[7; 10_000], 0).expect("it serves"));
     let is_done = AtomicBool::new(false);

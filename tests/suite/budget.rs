@@ -21,14 +21,25 @@ const OUTSTANDING: usize = 10;
 
 pub(crate) fn rss_mib(server: &Server) -> usize {
     let status = fs::read_to_string(format!("/proc/{}/status", server.process_id().expect("it runs"))).expect("Linux");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a process has memory");
-    line.split_whitespace().next().and_then(|kib| kib.parse::<usize>().ok()).expect("a number") / 1024
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))
+        .expect("a process has memory");
+    line.split_whitespace()
+        .next()
+        .and_then(|kib| kib.parse::<usize>().ok())
+        .expect("a number")
+        / 1024
 }
 
 /// Keeps the log busy with large writes while `act` runs. `act` receives the count of answered writes.
 fn among_large_writers(server: &Server, act: impl FnOnce(&AtomicUsize)) {
     let (answers, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let body = Writer::new().string("/large").buffer(Some(&vec![7; LARGE])).int(-1).done();
+    let body = Writer::new()
+        .string("/large")
+        .buffer(Some(&vec![7; LARGE]))
+        .int(-1)
+        .done();
     thread::scope(|scope| {
         for _ in 0..WRITERS {
             scope.spawn(|| {
@@ -104,7 +115,14 @@ fn with_small_budget() -> Settings {
 /// Checks that a client with small requests is still served.
 fn assert_served(session: &mut Session) {
     session.set("/small", b"1", -1).expect("a small write is answered");
-    assert_eq!(session.get("/small", false).expect("a small read is answered").0.as_deref(), Some(&b"1"[..]));
+    assert_eq!(
+        session
+            .get("/small", false)
+            .expect("a small read is answered")
+            .0
+            .as_deref(),
+        Some(&b"1"[..])
+    );
 }
 
 #[test]
@@ -119,7 +137,11 @@ fn partial_frames_share_one_budget() {
         session.connection().send(&half);
         assert_served(&mut small);
     }
-    assert!(grown(&server, before) < BUDGET_MIB + OVERHEAD_MIB, "{} MiB more", grown(&server, before));
+    assert!(
+        grown(&server, before) < BUDGET_MIB + OVERHEAD_MIB,
+        "{} MiB more",
+        grown(&server, before)
+    );
     // Stalled connections are closed to make room for active ones.
     let large = vec![7; 900_000];
     small.set("/small", &large, -1).expect("a large write finds room");
@@ -134,7 +156,9 @@ fn a_large_first_frame_closes_the_connection() {
         connection.send(&length.to_be_bytes());
         assert!(connection.closes(), "a first frame of {length} bytes");
     }
-    until("the server logs the reason", || server.log().contains("that did not start with a ConnectRequest"));
+    until("the server logs the reason", || {
+        server.log().contains("that did not start with a ConnectRequest")
+    });
 }
 
 #[test]
@@ -158,7 +182,10 @@ fn watchers_that_do_not_read_share_one_budget() {
     }
     assert!(most < BUDGET_MIB + OVERHEAD_MIB, "{most} MiB more");
     assert!(metric(server.address(), "zk_connections_let_go") > 0);
-    assert_eq!(metric(server.address(), "zk_connection_memory_limit_bytes"), (BUDGET_MIB as i64) << 20);
+    assert_eq!(
+        metric(server.address(), "zk_connection_memory_limit_bytes"),
+        (BUDGET_MIB as i64) << 20
+    );
     assert_served(&mut small);
 }
 
@@ -191,7 +218,9 @@ fn unread_replies_share_one_budget() {
         // On a busy machine this client may become the heaviest before it reads anything. It is then closed and
         // retries.
         let mut reader = Session::open(server.address());
-        reader.try_call(opcode::MULTI_READ, &body).is_ok_and(|reply| reply.body.len() > 900 * VALUE)
+        reader
+            .try_call(opcode::MULTI_READ, &body)
+            .is_ok_and(|reply| reply.body.len() > 900 * VALUE)
     });
     assert!(most < 64 + OVERHEAD_MIB, "{most} MiB more");
 }
@@ -206,9 +235,19 @@ fn a_long_multi_read_sees_one_consistent_state() {
     // Both znodes change in one transaction, and the multiRead does far more than one turn's work between them.
     let both = |value: u32| {
         let set = |writer: Writer, path: &str| {
-            writer.int(opcode::SET_DATA).byte(0).int(-1).string(path).buffer(Some(&value.to_be_bytes())).int(-1)
+            writer
+                .int(opcode::SET_DATA)
+                .byte(0)
+                .int(-1)
+                .string(path)
+                .buffer(Some(&value.to_be_bytes()))
+                .int(-1)
         };
-        set(set(Writer::new(), "/first"), "/last").int(-1).byte(1).int(-1).done()
+        set(set(Writer::new(), "/first"), "/last")
+            .int(-1)
+            .byte(1)
+            .int(-1)
+            .done()
     };
     let paths: Vec<&str> = [&["/first"][..], &["/middle"; 5_000], &["/last"]].concat();
     let body = multi_read(&paths);
@@ -251,13 +290,20 @@ fn sessions_live_while_the_server_does_not_read_them() {
 fn check_sessions_survive_a_stalled_disk(settings: Settings) {
     let server = start(settings.disk_that_stalls());
     let of = |timeout_ms| {
-        let handshake = Handshake { timeout_ms, ..Handshake::default() };
+        let handshake = Handshake {
+            timeout_ms,
+            ..Handshake::default()
+        };
         Session::handshake(server.address(), &handshake).expect("a session")
     };
     let mut writer = of(60_000);
     writer.create("/large", b"", 0).expect("a fresh server");
     let (mut held, _silent) = (of(4_000), of(16_000));
-    let body = Writer::new().string("/large").buffer(Some(&vec![7; LARGE])).int(-1).done();
+    let body = Writer::new()
+        .string("/large")
+        .buffer(Some(&vec![7; LARGE]))
+        .int(-1)
+        .done();
     // Freezing first flushes the file system, which can take longer than the session's timeout.
     let disk = thread::scope(|scope| {
         let freezing = scope.spawn(|| server.disk().expect("the server has its own disk").stall());
@@ -269,18 +315,24 @@ fn check_sessions_survive_a_stalled_disk(settings: Settings) {
     });
     // Send more writes than may be queued for the disk.
     let asked: Vec<i32> = (0..6).map(|_| writer.send(opcode::SET_DATA, &body)).collect();
-    until("the server stops reading the writer", || metric(server.address(), "zk_connections_not_read") > 0);
+    until("the server stops reading the writer", || {
+        metric(server.address(), "zk_connections_not_read") > 0
+    });
     held.send(opcode::SET_DATA, &body);
     // This session's pings are queued after a request that the server does not read. Another session, with four times
     // its timeout, sends nothing.
     until("the silent session expires", || {
-        held.connection().send_frame(&Writer::new().int(-2).int(opcode::PING).done());
+        held.connection()
+            .send_frame(&Writer::new().int(-2).int(opcode::PING).done());
         metric(server.address(), "zk_stale_sessions_expired") > 0
     });
     drop(disk);
     assert_eq!(held.receive_reply().expect("the session is still alive").err, code::OK);
     for _ in asked {
-        assert_eq!(writer.receive_reply().expect("the session is still alive").err, code::OK);
+        assert_eq!(
+            writer.receive_reply().expect("the session is still alive").err,
+            code::OK
+        );
     }
 }
 
@@ -293,9 +345,21 @@ fn memory_is_released_after_large_replies() {
     for first in (0..CHILDREN).step_by(1000) {
         let child = |writer: Writer, number: usize| {
             let path = format!("/l/{number:026}");
-            writer.int(opcode::CREATE).byte(0).int(-1).string(&path).buffer(None).open_acl().int(0)
+            writer
+                .int(opcode::CREATE)
+                .byte(0)
+                .int(-1)
+                .string(&path)
+                .buffer(None)
+                .open_acl()
+                .int(0)
         };
-        let multi = (first..first + 1000).fold(Writer::new(), child).int(-1).byte(1).int(-1).done();
+        let multi = (first..first + 1000)
+            .fold(Writer::new(), child)
+            .int(-1)
+            .byte(1)
+            .int(-1)
+            .done();
         session.call(opcode::MULTI, &multi).expect("all are new");
     }
     let before = rss_mib(&server);

@@ -24,7 +24,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 fn cli(server: &Server) -> Command {
     let mut command = Command::new(binary());
-    command.args(["cli", "-server", &server.connect_string()]).stdin(Stdio::null());
+    command
+        .args(["cli", "-server", &server.connect_string()])
+        .stdin(Stdio::null());
     command
 }
 
@@ -35,16 +37,27 @@ fn run_cli(server: &Server, words: &[&str]) -> Finished {
 fn run_with_input(server: &Server, words: &[&str], input: &[u8]) -> Finished {
     let path = server.directory().join("input");
     fs::write(&path, input).expect("it is ours");
-    run_with_stdin(cli(server).args(words), File::open(path).expect("it was written"), LIMIT)
+    run_with_stdin(
+        cli(server).args(words),
+        File::open(path).expect("it was written"),
+        LIMIT,
+    )
 }
 
 #[track_caller]
 fn refused(finished: &Finished, reason: &str) {
-    assert!(finished.status.code() == Some(1) && finished.stderr.contains(reason), "{reason}: {finished:?}");
+    assert!(
+        finished.status.code() == Some(1) && finished.stderr.contains(reason),
+        "{reason}: {finished:?}"
+    );
 }
 
 fn stdout_of(server: &Server, words: &[&str]) -> String {
-    run_cli(server, words).expect_success(&words.join(" ")).stdout.trim_end().to_owned()
+    run_cli(server, words)
+        .expect_success(&words.join(" "))
+        .stdout
+        .trim_end()
+        .to_owned()
 }
 
 /// Removes the lines that are specific to zkCli: its greeting, its connection event, and its list of commands.
@@ -55,7 +68,11 @@ fn without_zkcli_banner(golden: &str) -> String {
             || line.contains("type:None")
             || ["Welcome to ZooKeeper!", "JLine support is disabled"].contains(line)
     };
-    golden.lines().filter(|line| !is_own(line)).map(|line| format!("{line}\n")).collect()
+    golden
+        .lines()
+        .filter(|line| !is_own(line))
+        .map(|line| format!("{line}\n"))
+        .collect()
 }
 
 #[test]
@@ -91,10 +108,18 @@ fn exit_codes_and_json_output_suit_scripts() {
         ]),
         LIMIT,
     );
-    assert!(json.stdout.starts_with(r#"{"data":"one two","path":"/a","stat":{"#), "{}", json.stdout);
+    assert!(
+        json.stdout.starts_with(r#"{"data":"one two","path":"/a","stat":{"#),
+        "{}",
+        json.stdout
+    );
     let mut nobody = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     let nobody = run(nobody.args(["cli", "--server", "127.0.0.1:1", "ls", "/"]), LIMIT);
-    assert!(nobody.status.code() == Some(1) && nobody.stderr.contains("refused"), "{}", nobody.stderr);
+    assert!(
+        nobody.status.code() == Some(1) && nobody.stderr.contains("refused"),
+        "{}",
+        nobody.stderr
+    );
 }
 
 fn fill(server: &Server) {
@@ -112,10 +137,19 @@ fn fill(server: &Server) {
 fn subtrees_can_be_inspected_copied_and_moved() {
     let server = start(Settings::new());
     fill(&server);
-    assert_eq!(stdout_of(&server, &["tree", "/a"]), "/a  4 B\n  b  1 B\n    c  4 B\n  d  11 B");
+    assert_eq!(
+        stdout_of(&server, &["tree", "/a"]),
+        "/a  4 B\n  b  1 B\n    c  4 B\n  d  11 B"
+    );
     let used = stdout_of(&server, &["du", "/a"]);
-    assert!(used.ends_with("20          4  /a") && used.contains("5          2  /a/b"), "{used}");
-    assert_eq!(stdout_of(&server, &["find", "-name", "?", "-size", "+3", "/a"]), "/a\n/a/b/c\n/a/d");
+    assert!(
+        used.ends_with("20          4  /a") && used.contains("5          2  /a/b"),
+        "{used}"
+    );
+    assert_eq!(
+        stdout_of(&server, &["find", "-name", "?", "-size", "+3", "/a"]),
+        "/a\n/a/b/c\n/a/d"
+    );
     assert_eq!(stdout_of(&server, &["grep", "-i", "NEED", "/"]), "/a/d: needle");
     assert_eq!(run_cli(&server, &["grep", "absent", "/"]).status.code(), Some(1));
     stdout_of(&server, &["cp", "-r", "/a", "/x/copy"]);
@@ -124,9 +158,16 @@ fn subtrees_can_be_inspected_copied_and_moved() {
     stdout_of(&server, &["deleteall", "/x/copy/b"]);
     stdout_of(&server, &["create", "/x/copy/new"]);
     let differs = run_cli(&server, &["diff", "/a", "/x/copy"]);
-    assert_eq!((differs.stdout.as_str(), differs.status.code()), ("- /b/…\n~ /d  data\n+ /new\n", Some(1)));
+    assert_eq!(
+        (differs.stdout.as_str(), differs.status.code()),
+        ("- /b/…\n~ /d  data\n+ /new\n", Some(1))
+    );
     let refused = run_cli(&server, &["cp", "-r", "/a", "/x/copy"]);
-    assert!(refused.stderr.contains("/x/copy/d already exists with different data"), "{}", refused.stderr);
+    assert!(
+        refused.stderr.contains("/x/copy/d already exists with different data"),
+        "{}",
+        refused.stderr
+    );
     stdout_of(&server, &["cp", "-r", "-f", "/a", "/x/copy"]);
     stdout_of(&server, &["mv", "/x/copy", "/y"]);
     assert_eq!(stdout_of(&server, &["ls", "/x"]), "[]");
@@ -173,16 +214,32 @@ struct InteractiveCli {
 
 impl InteractiveCli {
     fn open(server: &Server) -> InteractiveCli {
-        let line = format!("{} cli -server {}", env!("CARGO_BIN_EXE_ringkeeper"), server.connect_string());
+        let line = format!(
+            "{} cli -server {}",
+            env!("CARGO_BIN_EXE_ringkeeper"),
+            server.connect_string()
+        );
         let mut script = needs::program("script");
         script
             .args(["-qec", &line, "/dev/null"])
             .env("NO_COLOR", "1")
             .env("TERM", "xterm")
             .env("HOME", server.directory());
-        let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("every Debian has it");
-        let (keys, screen) = (script.stdin.take().expect("a pipe"), script.stdout.take().expect("a pipe"));
-        InteractiveCli { script, keys, screen, seen: String::new() }
+        let mut script = script
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("every Debian has it");
+        let (keys, screen) = (
+            script.stdin.take().expect("a pipe"),
+            script.stdout.take().expect("a pipe"),
+        );
+        InteractiveCli {
+            script,
+            keys,
+            screen,
+            seen: String::new(),
+        }
     }
 
     /// Waits until `when` appears on the screen after the previous match, then types `keys`.
@@ -220,29 +277,58 @@ fn the_interactive_shell_prompts_completes_and_exits() {
     person.type_after("run help to list the commands", "");
     person.type_after("(CONNECTED) 4]", "\x04");
     let status = person.script.wait().expect("it is ours");
-    assert_eq!(status.code(), Some(127), "the exit code must be that of the last command");
-    assert!(!person.seen.contains("\x1b[2m"), "NO_COLOR is honoured: {:?}", person.seen);
+    assert_eq!(
+        status.code(),
+        Some(127),
+        "the exit code must be that of the last command"
+    );
+    assert!(
+        !person.seen.contains("\x1b[2m"),
+        "NO_COLOR is honoured: {:?}",
+        person.seen
+    );
     let kept = fs::read_to_string(server.directory().join(".local/state/ringkeeper/history")).expect("lines are kept");
     assert!(kept.contains("get -w /a/b"), "{kept}");
 }
 
 #[test]
 fn status_reports_the_leader_and_fails_for_a_dead_member() {
-    let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], support::ensemble::Settings::new());
+    let mut ensemble = Ensemble::start(
+        &[under_test(), under_test(), under_test()],
+        support::ensemble::Settings::new(),
+    );
     let leader = ensemble.wait_for_leader();
     let all: Vec<String> = ensemble.addresses().iter().map(ToString::to_string).collect();
     let status = |words: &[&str]| {
-        run(Command::new(env!("CARGO_BIN_EXE_ringkeeper")).args(["status", "--server"]).args(words), LIMIT)
+        run(
+            Command::new(env!("CARGO_BIN_EXE_ringkeeper"))
+                .args(["status", "--server"])
+                .args(words),
+            LIMIT,
+        )
     };
-    let told = status(&[&all.join(",")]).expect_success("an ensemble that serves").stdout;
+    let told = status(&[&all.join(",")])
+        .expect_success("an ensemble that serves")
+        .stdout;
     let line = |text: &str, at: usize| text.lines().find(|line| line.starts_with(&all[at])).map(str::to_owned);
-    assert!(line(&told, leader).is_some_and(|line| line.contains("leader")), "{told}");
+    assert!(
+        line(&told, leader).is_some_and(|line| line.contains("leader")),
+        "{told}"
+    );
     assert_eq!(told.matches("follower").count(), 2, "{told}");
     // The members run on one host and differ only in their client ports, which their member lists do not include.
     let known = status(&[&all[0], "--all", "--json"]);
     assert_eq!(known.status.code(), Some(1), "{known:?}");
-    assert!(known.stdout.lines().count() == 1 && known.stderr.contains("list them in --server"), "{}", known.stderr);
+    assert!(
+        known.stdout.lines().count() == 1 && known.stderr.contains("list them in --server"),
+        "{}",
+        known.stderr
+    );
     ensemble.kill(leader);
     let told = status(&[&all[leader]]);
-    assert!(told.status.code() == Some(1) && told.stdout.contains("not responding"), "{}", told.stdout);
+    assert!(
+        told.status.code() == Some(1) && told.stdout.contains("not responding"),
+        "{}",
+        told.stdout
+    );
 }

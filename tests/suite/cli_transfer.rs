@@ -31,13 +31,27 @@ fn cli(server: &str, words: &[&str]) -> Finished {
 
 #[track_caller]
 fn refused(finished: &Finished, reason: &str) {
-    assert!(finished.status.code() == Some(1) && finished.stderr.contains(reason), "{reason}: {finished:?}");
+    assert!(
+        finished.status.code() == Some(1) && finished.stderr.contains(reason),
+        "{reason}: {finished:?}"
+    );
 }
 
 /// Creates `root` with the children `n000`, `n001` and so on.
 fn fill(session: &mut Session, root: &str, children: usize) {
-    for path in [root.to_owned()].into_iter().chain((0..children).map(|number| format!("{root}/n{number:03}"))) {
-        session.send(opcode::CREATE, &Writer::new().string(&path).buffer(Some(b"old")).open_acl().int(0).done());
+    for path in [root.to_owned()]
+        .into_iter()
+        .chain((0..children).map(|number| format!("{root}/n{number:03}")))
+    {
+        session.send(
+            opcode::CREATE,
+            &Writer::new()
+                .string(&path)
+                .buffer(Some(b"old"))
+                .open_acl()
+                .int(0)
+                .done(),
+        );
     }
     (0..=children).for_each(|_| drop(session.receive_reply().expect("the server answers")));
 }
@@ -93,12 +107,18 @@ fn overlapping_subtrees_are_refused_under_any_name() {
     let (here, mut session) = (server.connect_string(), Session::open(server.address()));
     fill(&mut session, "/app", 2);
     fill(&mut session, "/app/n000/n000", 0);
-    let (alias, chroot) = (proxy(server.address(), opcode::RECONFIG, || false), format!("{here}/app"));
+    let (alias, chroot) = (
+        proxy(server.address(), opcode::RECONFIG, || false),
+        format!("{here}/app"),
+    );
     let before = dump(&server);
     for (connect, words) in [
         (&here, ["mv", "-r", "/app", &format!("{here}/app")]),
         (&here, ["mv", "-r", "/app", &format!("{alias}/app")]),
-        (&here, ["mv", "-f", &format!("{alias}/app"), &format!("{here}/app/n001/below")]),
+        (
+            &here,
+            ["mv", "-f", &format!("{alias}/app"), &format!("{here}/app/n001/below")],
+        ),
         (&chroot, ["mv", "-f", "/", &format!("{alias}/app")]),
         (&here, ["mv", "-f", "/app/n000", &format!("{alias}/app")]),
         (&here, ["mv", "-f", "/app/n000", "/app"]),
@@ -112,7 +132,10 @@ fn overlapping_subtrees_are_refused_under_any_name() {
     refused(&cli(&here, &["cp", "/none", "/x/y"]), "Node does not exist: /none");
     assert_eq!(dump(&server).difference(&before), None);
     cli(&here, &["mv", "/app", &format!("{alias}/apple")]).expect_success("a sibling with a longer name");
-    assert_eq!((count(&mut session, "/app"), count(&mut session, "/apple")), (None, Some(2)));
+    assert_eq!(
+        (count(&mut session, "/app"), count(&mut session, "/apple")),
+        (None, Some(2))
+    );
 }
 
 /// The original and the copy have the same metadata in every znode.
@@ -125,14 +148,28 @@ fn a_copy_of_an_ensemble_is_another_ensemble() {
     let files = original.directory().join("exported").display().to_string();
     ringkeeper(&["export", &original.config_path().display().to_string(), &files], None).expect_success("export");
     let zoo_cfg = copy.directory().join("import.cfg");
-    fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=1\n", copy.data_dir().display())).expect("it is ours");
+    fs::write(
+        &zoo_cfg,
+        format!("dataDir={}\nclientPort=1\n", copy.data_dir().display()),
+    )
+    .expect("it is ours");
     ringkeeper(&["import", &files], Some(&zoo_cfg)).expect_success("import");
     original.restart();
     copy.restart();
     let mut session = Session::open(original.address());
     session.delete("/app/n001", -1).expect("it exists");
-    cli(&copy.connect_string(), &["mv", "/app", &format!("{}/app", original.connect_string())]).expect_success("mv");
-    assert_eq!((count(&mut session, "/app"), count(&mut Session::open(copy.address()), "/app")), (Some(2), None));
+    cli(
+        &copy.connect_string(),
+        &["mv", "/app", &format!("{}/app", original.connect_string())],
+    )
+    .expect_success("mv");
+    assert_eq!(
+        (
+            count(&mut session, "/app"),
+            count(&mut Session::open(copy.address()), "/app")
+        ),
+        (Some(2), None)
+    );
 }
 
 /// A write to a znode that the command has already read. Returns the path of the changed or created znode.
@@ -144,7 +181,9 @@ fn set(session: &mut Session, path: &str) -> String {
 }
 
 fn add_child(session: &mut Session, path: &str) -> String {
-    session.create(&format!("{path}/late"), b"new", 0).expect("its parent is still there")
+    session
+        .create(&format!("{path}/late"), b"new", 0)
+        .expect("its parent is still there")
 }
 
 fn recreate(session: &mut Session, path: &str) -> String {
@@ -153,8 +192,16 @@ fn recreate(session: &mut Session, path: &str) -> String {
 }
 
 fn set_acl(session: &mut Session, path: &str) -> String {
-    let read_only = Writer::new().string(path).int(1).int(1).string("world").string("anyone").int(-1);
-    session.call(opcode::SET_ACL, &read_only.done()).expect("it is still there");
+    let read_only = Writer::new()
+        .string(path)
+        .int(1)
+        .int(1)
+        .string("world")
+        .string("anyone")
+        .int(-1);
+    session
+        .call(opcode::SET_ACL, &read_only.done())
+        .expect("it is still there");
     path.to_owned()
 }
 
@@ -178,16 +225,35 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
         let (from, to) = (format!("/from{number}"), format!("/to{number}"));
         fill(&mut session, &from, children);
         let (victim, (sender, changed)) = (format!("{from}/n000"), std::sync::mpsc::channel());
-        let through = proxy(address, op, move || sender.send(change(&mut Session::open(address), &victim)).is_err());
-        refused(&cli(&through, &["mv", &from, &to]), &format!("another client changed {from}/n000"));
+        let through = proxy(address, op, move || {
+            sender.send(change(&mut Session::open(address), &victim)).is_err()
+        });
+        refused(
+            &cli(&through, &["mv", &from, &to]),
+            &format!("another client changed {from}/n000"),
+        );
         let changed = changed.try_recv().expect("the hook has run");
-        let (data, _) = session.get(&changed, false).expect("the changed node is still in the source");
+        let (data, _) = session
+            .get(&changed, false)
+            .expect("the changed node is still in the source");
         if op == opcode::CREATE || children < LARGE {
-            assert_eq!(count(&mut session, &from), Some(children), "case {number}: nothing was deleted");
+            assert_eq!(
+                count(&mut session, &from),
+                Some(children),
+                "case {number}: nothing was deleted"
+            );
         }
         cli(&server.connect_string(), &["mv", "-f", &from, &to]).expect_success("the advised command");
-        assert_eq!(session.get(&changed.replace(&from, &to), false).map(|node| node.0), Ok(data), "case {number}");
-        assert_eq!((count(&mut session, &from), count(&mut session, &to)), (None, Some(children)), "case {number}");
+        assert_eq!(
+            session.get(&changed.replace(&from, &to), false).map(|node| node.0),
+            Ok(data),
+            "case {number}"
+        );
+        assert_eq!(
+            (count(&mut session, &from), count(&mut session, &to)),
+            (None, Some(children)),
+            "case {number}"
+        );
     }
 }
 
@@ -198,13 +264,19 @@ fn a_move_continues_after_a_lost_reply() {
     fill(&mut session, "/a", LARGE);
     for (op, from, to) in [(opcode::MULTI, "/a", "/b"), (opcode::CREATE, "/b", "/c")] {
         cli(&proxy(server.address(), op, || true), &["mv", from, to]).expect_success("mv");
-        assert_eq!((count(&mut session, from), count(&mut session, to)), (None, Some(LARGE)));
+        assert_eq!(
+            (count(&mut session, from), count(&mut session, to)),
+            (None, Some(LARGE))
+        );
     }
 }
 
 #[test]
 fn a_node_that_cannot_be_copied_stops_a_move_before_any_delete() {
-    let (server, other) = (start(Settings::new()), start(Settings::new().property("jute.maxbuffer", 100_000)));
+    let (server, other) = (
+        start(Settings::new()),
+        start(Settings::new().property("jute.maxbuffer", 100_000)),
+    );
     let (mut session, mut theirs) = (Session::open(server.address()), Session::open(other.address()));
     let (here, there) = (server.connect_string(), format!("{}/app", other.connect_string()));
     fill(&mut session, "/app", LARGE);
@@ -234,7 +306,11 @@ fn a_move_ends_when_the_other_ensemble_stops_answering() {
         true
     });
     let finished = cli(&server.connect_string(), &["mv", "/app", &format!("{through}/app")]);
-    assert_eq!((finished.status.code(), count(&mut session, "/app")), (Some(1), Some(2)), "{finished:?}");
+    assert_eq!(
+        (finished.status.code(), count(&mut session, "/app")),
+        (Some(1), Some(2)),
+        "{finished:?}"
+    );
 }
 
 /// A misspelled `acl` key used to create a znode with the open ACL.
@@ -242,12 +318,20 @@ fn a_move_ends_when_the_other_ensemble_stops_answering() {
 fn import_refuses_a_bad_line_before_it_changes_anything() {
     let server = start(Settings::new());
     let (here, file) = (server.connect_string(), server.directory().join("nodes.jsonl"));
-    let valid: String = (0..150).map(|number| format!("{{\"path\":\"/n{number}\"}}\n")).collect();
+    let valid: String = (0..150)
+        .map(|number| format!("{{\"path\":\"/n{number}\"}}\n"))
+        .collect();
     let before = dump(&server);
     for (fields, reason) in [
         (r#""ACL":["world:anyone:r"]"#, r#"unknown key "ACL""#),
-        (r#""acl":["world:anyone:r"],"acl":["world:anyone:cdrwa"]"#, r#"duplicate key "acl""#),
-        (r#""acl":[{"scheme":"world","id":"anyone","perms":"r"}]"#, r#""acl" must be"#),
+        (
+            r#""acl":["world:anyone:r"],"acl":["world:anyone:cdrwa"]"#,
+            r#"duplicate key "acl""#,
+        ),
+        (
+            r#""acl":[{"scheme":"world","id":"anyone","perms":"r"}]"#,
+            r#""acl" must be"#,
+        ),
         (r#""acl":null"#, r#""acl" must be"#),
         (r#""acl":[]"#, r#""acl" must be"#),
         (r#""data":{"text":"x"}"#, r#""data" must be"#),
@@ -255,17 +339,31 @@ fn import_refuses_a_bad_line_before_it_changes_anything() {
         (r#""kind":true"#, r#""kind" must be"#),
         (r#""kind":"container","ttl_ms":60"#, r#""kind" and "ttl_ms""#),
     ] {
-        fs::write(&file, format!("{{\"path\":\"\"}}\n{valid}{{\"path\":\"/bad\",{fields}}}\n")).expect("it is ours");
-        refused(&cli(&here, &["import", &file.display().to_string(), "/x/y"]), &format!("line 152: {reason}"));
+        fs::write(
+            &file,
+            format!("{{\"path\":\"\"}}\n{valid}{{\"path\":\"/bad\",{fields}}}\n"),
+        )
+        .expect("it is ours");
+        refused(
+            &cli(&here, &["import", &file.display().to_string(), "/x/y"]),
+            &format!("line 152: {reason}"),
+        );
     }
     let other = server.directory().join("other.jsonl");
-    for (path, reason) in [("/n7", "duplicate path"), ("/no/parent", "/x/no does not exist"), ("", "must come first")] {
+    for (path, reason) in [
+        ("/n7", "duplicate path"),
+        ("/no/parent", "/x/no does not exist"),
+        ("", "must come first"),
+    ] {
         fs::write(&other, format!("{valid}{{\"path\":\"{path}\"}}\n")).expect("it is ours");
         refused(&cli(&here, &["import", &other.display().to_string(), "/x"]), reason);
     }
     let mut piped = Command::new(binary());
     piped.args(["cli", "--server", &here, "import", "-", "/x/y"]);
-    refused(&run_with_stdin(&mut piped, fs::File::open(&file).expect("it was written"), LIMIT), "line 152");
+    refused(
+        &run_with_stdin(&mut piped, fs::File::open(&file).expect("it was written"), LIMIT),
+        "line 152",
+    );
     refused(&run(piped.stdin(Stdio::null()), LIMIT), "contains no nodes");
     refused(&cli(&here, &["export", "/none"]), "Node does not exist: /none");
     assert_eq!(dump(&server).difference(&before), None);
@@ -288,8 +386,14 @@ fn import_reads_a_byte_order_mark_a_comma_in_an_id_and_a_file_without_its_top_no
 fn import_waits_for_a_slow_pipe() {
     let server = start(Settings::new());
     let script = r#"(sleep 6; echo '{"path":""}') | "$0" cli --server "$1" import - /slow"#;
-    run(Command::new("sh").args(["-c", script]).arg(binary()).arg(server.connect_string()), LIMIT)
-        .expect_success("import");
+    run(
+        Command::new("sh")
+            .args(["-c", script])
+            .arg(binary())
+            .arg(server.connect_string()),
+        LIMIT,
+    )
+    .expect_success("import");
     assert_eq!(count(&mut Session::open(server.address()), "/slow"), Some(0));
 }
 
@@ -297,16 +401,29 @@ fn import_waits_for_a_slow_pipe() {
 #[test]
 fn the_root_is_compared_and_overwritten_like_any_other_node() {
     let (server, other) = (start(Settings::new()), start(Settings::new()));
-    let (here, there, file) = (server.connect_string(), other.connect_string(), server.directory().join("root.jsonl"));
+    let (here, there, file) = (
+        server.connect_string(),
+        other.connect_string(),
+        server.directory().join("root.jsonl"),
+    );
     let line = r#"{"acl":["world:anyone:cdra"],"data":"top","path":""}"#;
     fs::write(&file, format!("{line}\n{{\"path\":\"/a\"}}\n")).expect("it is ours");
     let name = file.display().to_string();
-    refused(&cli(&here, &["import", &name, "/"]), "/ already exists with different data");
+    refused(
+        &cli(&here, &["import", &name, "/"]),
+        "/ already exists with different data",
+    );
     cli(&here, &["import", "-f", &name, "/"]).expect_success("import");
-    refused(&cli(&here, &["cp", "-r", "/", &there]), "/ already exists with different data");
+    refused(
+        &cli(&here, &["cp", "-r", "/", &there]),
+        "/ already exists with different data",
+    );
     cli(&here, &["cp", "-rf", "/", &there]).expect_success("cp");
     let exported = cli(&there, &["export", "/"]).stdout;
-    assert!(exported.starts_with(line) && exported.contains(r#""path":"/a""#), "{exported}");
+    assert!(
+        exported.starts_with(line) && exported.contains(r#""path":"/a""#),
+        "{exported}"
+    );
 }
 
 #[test]
@@ -315,7 +432,10 @@ fn a_refused_move_creates_no_ancestors() {
     let (here, mut session) = (server.connect_string(), Session::open(server.address()));
     fill(&mut session, "/kept", 1);
     set_acl(&mut session, "/kept");
-    refused(&cli(&here, &["mv", "/kept/n000", "/deep/er/a"]), "Insufficient permission : /kept/n000");
+    refused(
+        &cli(&here, &["mv", "/kept/n000", "/deep/er/a"]),
+        "Insufficient permission : /kept/n000",
+    );
     assert_eq!(count(&mut session, "/deep"), None);
     fill(&mut session, "/free", 1);
     cli(&here, &["mv", "/free", "/deep/er/a"]).expect_success("mv");

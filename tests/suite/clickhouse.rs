@@ -61,19 +61,31 @@ fn a_multi_read_may_exceed_the_limits_of_the_proxy() {
 
 #[test]
 fn a_table_that_is_too_large_for_a_recursive_delete_is_dropped() {
-    let server = start(Settings::new().property(SETTING, "all").property("jute.maxbuffer", 65_536));
+    let server = start(
+        Settings::new()
+            .property(SETTING, "all")
+            .property("jute.maxbuffer", 65_536),
+    );
     let mut clickhouse = ClickHouse::start(server.address(), &["s3_queue"]);
     clickhouse.run_until(Some("S3Queue DROP"));
     // These paths exceed the limit together, but not in ClickHouse's own batches of 100 deletes.
     let mut session = Session::open(server.address());
     for file in 0..200 {
-        session.create(&format!("/clickhouse/queues/queue/processed/{file:0400}"), b"", 0).unwrap();
+        session
+            .create(&format!("/clickhouse/queues/queue/processed/{file:0400}"), b"", 0)
+            .unwrap();
     }
     clickhouse.start_statement();
     clickhouse.finish_statement("S3Queue DROP");
     let requests = clickhouse.finish();
-    assert!(requests["S3Queue DROP"] > 100, "ClickHouse did not walk the tree: {requests:?}");
-    assert_eq!(Session::open(server.address()).children("/clickhouse/queues", false), Ok(Vec::new()));
+    assert!(
+        requests["S3Queue DROP"] > 100,
+        "ClickHouse did not walk the tree: {requests:?}"
+    );
+    assert_eq!(
+        Session::open(server.address()).children("/clickhouse/queues", false),
+        Ok(Vec::new())
+    );
 }
 
 /// ClickHouse sends a `CreateIfNotExists` for each ancestor of its znodes, including `/clickhouse`.
@@ -83,7 +95,13 @@ fn clickhouse_needs_no_permission_to_create_existing_ancestors() {
         let server = start(Settings::new().property(SETTING, extensions));
         let mut session = Session::open(server.address());
         session.create("/clickhouse", b"", 0).unwrap();
-        let read_only = Writer::new().string("/").int(1).int(1).string("world").string("anyone").int(-1);
+        let read_only = Writer::new()
+            .string("/")
+            .int(1)
+            .int(1)
+            .string("world")
+            .string("anyone")
+            .int(-1);
         session.call(opcode::SET_ACL, &read_only.done()).unwrap();
         ClickHouse::start(server.address(), &["s3_queue"]).finish();
     }
@@ -92,7 +110,10 @@ fn clickhouse_needs_no_permission_to_create_existing_ancestors() {
 #[test]
 fn the_script_passes_the_type_checker() {
     let (script, mut checker) = (script(), peers::tool("ty"));
-    checker.args(["check", "--error-on-warning", "--python"]).arg(script.get_program()).args(script.get_args());
+    checker
+        .args(["check", "--error-on-warning", "--python"])
+        .arg(script.get_program())
+        .args(script.get_args());
     command::run(&mut checker, LIMIT).expect_success("ty");
 }
 
@@ -105,7 +126,9 @@ enum Route {
 
 /// Runs the usual statements on three members, and kills the leader while `statement` waits for a reply.
 fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
-    let settings = ensemble::Settings::new().line("syncLimit", 120).property("ringkeeper.suspectAfterMs", 60_000);
+    let settings = ensemble::Settings::new()
+        .line("syncLimit", 120)
+        .property("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::start(&vec![under_test(); 3], settings.property(SETTING, extensions));
     let leader = ensemble.wait_for_agreement();
     let proxy = (route == Route::ProxyToLeader).then(|| proxy_that_prefers(&ensemble, leader));
@@ -118,9 +141,14 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
     let others = [(member + 1) % 3, (member + 2) % 3];
     others.into_iter().for_each(|other| ensemble.stop(other));
     clickhouse.start_statement();
-    ensemble.wait_for("waiting request", |ensemble| has_waiting_request(ensemble.address(member)).then_some(()));
+    ensemble.wait_for("waiting request", |ensemble| {
+        has_waiting_request(ensemble.address(member)).then_some(())
+    });
     ensemble.kill(leader);
-    others.into_iter().filter(|other| *other != leader).for_each(|other| ensemble.cont(other));
+    others
+        .into_iter()
+        .filter(|other| *other != leader)
+        .for_each(|other| ensemble.cont(other));
     clickhouse.finish_statement(statement);
 
     let requests = clickhouse.finish();
@@ -128,7 +156,12 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
         // There are at least 100 rows or files. ClickHouse's background threads add a few requests.
         assert_eq!(requests[name] < 100, is_batched, "{name}: {requests:?}");
     };
-    for name in ["KeeperMap INSERT", "KeeperMap SELECT", "KeeperMap BACKUP", "S3Queue SELECT again"] {
+    for name in [
+        "KeeperMap INSERT",
+        "KeeperMap SELECT",
+        "KeeperMap BACKUP",
+        "S3Queue SELECT again",
+    ] {
         assert_batched(name, extensions != "off");
     }
     assert_batched("S3Queue DROP", extensions == "all");
@@ -138,16 +171,22 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
 fn proxy_that_prefers(ensemble: &Ensemble, member: usize) -> Proxy {
     let [first, second, third] = [0, 1, 2].map(|offset| ensemble.address((member + offset) % 3));
     let members = format!("--server={first}=1000,{second},{third}");
-    let proxy =
-        Proxy::spawn(Command::new(binary()), &[[members.as_str(), "--policy=round-robin"], PROXY_OPTIONS].concat());
-    proxy.wait_for("all members are in step", |proxy| proxy.sum("member_status", "in_step") == 3);
+    let proxy = Proxy::spawn(
+        Command::new(binary()),
+        &[[members.as_str(), "--policy=round-robin"], PROXY_OPTIONS].concat(),
+    );
+    proxy.wait_for("all members are in step", |proxy| {
+        proxy.sum("member_status", "in_step") == 3
+    });
     proxy
 }
 
 fn has_waiting_request(member: SocketAddr) -> bool {
     let connections = four_letter::ask(member, "cons").expect("the member serves");
     let connection = connections.lines().find(|line| line.contains(SESSION_TIMEOUT));
-    !connection.expect("ClickHouse is connected to this member").contains("(queued=0,")
+    !connection
+        .expect("ClickHouse is connected to this member")
+        .contains("(queued=0,")
 }
 
 /// Reads one table with a request above `jute.maxbuffer`, and one with a reply above 64 MiB.
@@ -174,10 +213,18 @@ struct ClickHouse {
 impl ClickHouse {
     fn start(address: SocketAddr, scenarios: &[&str]) -> Self {
         let mut script = script();
-        script.arg(address.to_string()).args(scenarios).stdin(Stdio::piped()).stdout(Stdio::piped());
+        script
+            .arg(address.to_string())
+            .args(scenarios)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut child = script.spawn().expect("Python can be started");
         let lines = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
-        Self { child, lines, requests: BTreeMap::new() }
+        Self {
+            child,
+            lines,
+            requests: BTreeMap::new(),
+        }
     }
 
     /// Runs the statements before the one named `end`, or all of them.
@@ -194,7 +241,8 @@ impl ClickHouse {
 
     fn finish_statement(&mut self, name: &str) {
         let count = self.next_line().and_then(|line| line.split_once(' ')?.0.parse().ok());
-        self.requests.insert(name.to_owned(), count.unwrap_or_else(|| panic!("{name} failed")));
+        self.requests
+            .insert(name.to_owned(), count.unwrap_or_else(|| panic!("{name} failed")));
     }
 
     /// Runs the remaining statements, and returns the number of requests of each statement.

@@ -57,7 +57,10 @@ fn log_files(server: &Server, prefix: &str) -> Vec<PathBuf> {
     let folder = server.data_dir().join("version-2/ringkeeper/log");
     let entries = fs::read_dir(folder).expect("the server has made its log");
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("listed").path()).collect();
-    paths.retain(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix)));
+    paths.retain(|path| {
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
+    });
     paths.sort();
     paths
 }
@@ -69,7 +72,11 @@ fn node(number: usize) -> String {
 /// Overwrites the middle of the first segment's contents. Returns the segment's path and the damaged offset.
 pub fn damage_log(server: &Server) -> (PathBuf, u64) {
     let path = log_files(server, "segment.").remove(0);
-    let used = fs::read(&path).expect("readable").iter().rposition(|byte| *byte != 0).expect("something was written");
+    let used = fs::read(&path)
+        .expect("readable")
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .expect("something was written");
     let at = used as u64 / 2;
     let file = fs::File::options().write(true).open(&path).expect("writable");
     file.write_all_at(&DAMAGE, at).expect("writable");
@@ -91,8 +98,15 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     let refused = ringkeeper(&["server"], Some(&server.config_path()));
     assert_eq!(refused.status.code(), Some(1), "{}", refused.stderr);
     let said = format!("{} at byte ", path.display());
-    let (_, rest) = refused.stderr.split_once(&said).unwrap_or_else(|| panic!("{said} in\n{}", refused.stderr));
-    let offset: u64 = rest.split(':').next().and_then(|digits| digits.parse().ok()).expect("an offset in bytes");
+    let (_, rest) = refused
+        .stderr
+        .split_once(&said)
+        .unwrap_or_else(|| panic!("{said} in\n{}", refused.stderr));
+    let offset: u64 = rest
+        .split(':')
+        .next()
+        .and_then(|digits| digits.parse().ok())
+        .expect("an offset in bytes");
     let way_out = format!("ringkeeper repair {}", server.config_path().display());
     assert!(refused.stderr.contains(&way_out), "{way_out} in\n{}", refused.stderr);
     // The reported offset is the start of the record or batch in which the damage begins.
@@ -102,26 +116,43 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     assert!(repaired.stdout.contains(&said), "{}", repaired.stdout);
     let saved = log_files(&server, "cut.");
     assert_eq!(saved.len(), 1, "{saved:?}");
-    assert!(repaired.stdout.contains(&format!("saved      {}", saved[0].display())), "{}", repaired.stdout);
+    assert!(
+        repaired.stdout.contains(&format!("saved      {}", saved[0].display())),
+        "{}",
+        repaired.stdout
+    );
     let saved = fs::read(&saved[0]).expect("readable");
-    assert!(saved.windows(DAMAGE.len()).any(|bytes| bytes == DAMAGE), "the damaged bytes must be saved too");
+    assert!(
+        saved.windows(DAMAGE.len()).any(|bytes| bytes == DAMAGE),
+        "the damaged bytes must be saved too"
+    );
 
     let again = ringkeeper(&["repair"], Some(&server.config_path())).expect_success("a second repair");
     assert!(again.stdout.contains("the log is not damaged"), "{}", again.stdout);
 
     server.restart();
     let mut session = Session::open(server.address());
-    let kept = (0..NODES).take_while(|number| session.exists(&node(*number), false).is_ok()).count();
-    assert!((NODES / 4..NODES).contains(&kept), "the znodes before the damage must be served: {kept} of {NODES}");
+    let kept = (0..NODES)
+        .take_while(|number| session.exists(&node(*number), false).is_ok())
+        .count();
+    assert!(
+        (NODES / 4..NODES).contains(&kept),
+        "the znodes before the damage must be served: {kept} of {NODES}"
+    );
     for number in kept..NODES {
         assert!(
             session.exists(&node(number), false).is_err(),
             "{} was written after the damaged position",
             node(number)
         );
-        session.create(&node(number), b"again", 0).expect("the repaired server accepts writes");
+        session
+            .create(&node(number), b"again", 0)
+            .expect("the repaired server accepts writes");
         let made = session.exists(&node(number), false).expect("just made").czxid;
-        assert!(made > seen, "zxid 0x{made:x} is reused: zxids up to 0x{seen:x} were issued before the repair");
+        assert!(
+            made > seen,
+            "zxid 0x{made:x} is reused: zxids up to 0x{seen:x} were issued before the repair"
+        );
     }
 }
 
@@ -131,14 +162,20 @@ fn repair_refuses_the_directory_of_a_running_server() {
     let refused = ringkeeper(&["repair"], Some(&server.config_path()));
     assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
     assert!(refused.stderr.contains("is locked by process"), "{}", refused.stderr);
-    Session::open(server.address()).create("/a", b"", 0).expect("the server still serves");
+    Session::open(server.address())
+        .create("/a", b"", 0)
+        .expect("the server still serves");
 }
 
 #[test]
 fn check_config_shows_settings_with_their_origin() {
     let (folder, path) = zoo_cfg("");
     let data_dir = folder.path().join("data");
-    fs::write(&path, format!("tickTime=1500\ndataDir={}\nclientPort=2181\n", data_dir.display())).expect("ours");
+    fs::write(
+        &path,
+        format!("tickTime=1500\ndataDir={}\nclientPort=2181\n", data_dir.display()),
+    )
+    .expect("ours");
     let shown = ringkeeper(&["check-config", "-Djute.maxbuffer=4194304"], Some(&path)).expect_success("check-config");
     let file = path.display();
     let lines = [
@@ -148,7 +185,11 @@ fn check_config_shows_settings_with_their_origin() {
         "maxClientCnxns=60  (default)".to_owned(),
     ];
     for line in lines {
-        assert!(shown.stdout.lines().any(|shown| shown == line), "{line} in\n{}", shown.stdout);
+        assert!(
+            shown.stdout.lines().any(|shown| shown == line),
+            "{line} in\n{}",
+            shown.stdout
+        );
     }
     assert!(!data_dir.exists(), "check-config must not create the data directory");
 }
@@ -172,7 +213,11 @@ fn check_config_shows_the_members_of_an_ensemble() {
         format!("server.3=c:2888:3888:observer;2181  ({file}:7)"),
         "fastleader.maxNotificationInterval=60000  (default)".to_owned(),
     ] {
-        assert!(shown.stdout.lines().any(|shown| shown == line), "{line} in\n{}", shown.stdout);
+        assert!(
+            shown.stdout.lines().any(|shown| shown == line),
+            "{line} in\n{}",
+            shown.stdout
+        );
     }
 }
 
@@ -201,12 +246,21 @@ fn invalid_settings_are_reported_and_fail_every_command() {
 #[test]
 fn version_names_the_commit_of_a_checkout() {
     let printed = ringkeeper(&["version"], None).expect_success("version").stdout;
-    let rest = printed.strip_prefix(&format!("ringkeeper {}", env!("CARGO_PKG_VERSION"))).expect("it has the version");
+    let rest = printed
+        .strip_prefix(&format!("ringkeeper {}", env!("CARGO_PKG_VERSION")))
+        .expect("it has the version");
     let git = |words: &[&str]| {
-        Command::new("git").args(["--git-dir", ".git"]).args(words).current_dir(env!("CARGO_MANIFEST_DIR")).output()
+        Command::new("git")
+            .args(["--git-dir", ".git"])
+            .args(words)
+            .current_dir(env!("CARGO_MANIFEST_DIR"))
+            .output()
     };
     if git(&["rev-parse", "HEAD"]).is_ok_and(|output| output.status.success()) {
-        let commit = rest.strip_prefix(" (commit ").and_then(|rest| rest.strip_suffix(")\n")).expect("it has a commit");
+        let commit = rest
+            .strip_prefix(" (commit ")
+            .and_then(|rest| rest.strip_suffix(")\n"))
+            .expect("it has a commit");
         assert_eq!(git(&["cat-file", "-t", commit]).expect("git runs").stdout, b"commit\n");
     } else {
         assert_eq!(rest, "\n");
@@ -225,7 +279,11 @@ fn version_and_help_go_to_stdout_and_usage_errors_to_stderr() {
         let refused = ringkeeper(words, None);
         assert_eq!(refused.status.code(), Some(2), "{words:?}: {}", refused.stderr);
         assert_eq!(refused.stdout, "", "{words:?}");
-        assert!(refused.stderr.contains("Usage: ringkeeper"), "{words:?}: {}", refused.stderr);
+        assert!(
+            refused.stderr.contains("Usage: ringkeeper"),
+            "{words:?}: {}",
+            refused.stderr
+        );
     }
 }
 
@@ -238,7 +296,10 @@ fn sigterm_and_sigint_stop_the_server_cleanly_without_loss() {
         let status = server.signal(signal);
         assert_eq!(status.code(), Some(0), "SIG{signal}\n{}", server.log_tail(20));
         server.restart();
-        assert!(Session::open(server.address()).exists("/kept", false).is_ok(), "SIG{signal}");
+        assert!(
+            Session::open(server.address()).exists("/kept", false).is_ok(),
+            "SIG{signal}"
+        );
     }
 }
 
@@ -264,7 +325,9 @@ fn a_write_during_shutdown_gets_a_closed_connection_instead_of_an_error() {
     assert!(server.terminate().success(), "{}", server.log_tail(20));
     let answered = asking.join().expect("every answer is a success");
     server.restart();
-    let (_, stat) = Session::open(server.address()).get("/counted", false).expect("it is there");
+    let (_, stat) = Session::open(server.address())
+        .get("/counted", false)
+        .expect("it is there");
     assert!(stat.version >= answered, "{} of {answered} writes", stat.version);
 }
 
@@ -275,6 +338,12 @@ fn a_second_server_on_the_same_data_reports_the_locking_process() {
     let refused = ringkeeper(&["server"], Some(&server.config_path()));
     assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
     let owner = server.process_id().expect("it runs");
-    assert!(refused.stderr.contains(&format!("lock is locked by process {owner}:")), "{}", refused.stderr);
-    Session::open(server.address()).create("/a", b"", 0).expect("the first server still serves");
+    assert!(
+        refused.stderr.contains(&format!("lock is locked by process {owner}:")),
+        "{}",
+        refused.stderr
+    );
+    Session::open(server.address())
+        .create("/a", b"", 0)
+        .expect("the first server still serves");
 }

@@ -35,7 +35,14 @@ struct Running(Child);
 
 impl Running {
     fn start(command: &mut Command) -> Running {
-        Running(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"))
+        Running(
+            command
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .expect("it starts"),
+        )
     }
 }
 
@@ -56,29 +63,47 @@ fn write_configs(name: &str, folder: &Path) -> Vec<Member> {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/config");
     let text = fs::read_to_string(files.join(format!("{name}.cfg"))).expect("each name has its file");
     let list = fs::read_to_string(files.join(format!("{name}.cfg.dynamic"))).unwrap_or_default();
-    let listed = text.lines().chain(list.lines()).filter_map(|line| line.strip_prefix("server.")?.split_once('='));
+    let listed = text
+        .lines()
+        .chain(list.lines())
+        .filter_map(|line| line.strip_prefix("server.")?.split_once('='));
     let mut ids: Vec<&str> = listed.map(|(id, _)| id).collect();
     if ids.is_empty() {
         ids.push("1");
     }
-    let ports: BTreeMap<&str, Ports> = ids.iter().map(|id| (*id, [(); 3].map(|()| free_address().port()))).collect();
+    let ports: BTreeMap<&str, Ports> = ids
+        .iter()
+        .map(|id| (*id, [(); 3].map(|()| free_address().port())))
+        .collect();
     let member = |id: &&str| {
         let home = folder.join(id);
-        let adapt = |text: &str| text.lines().map(|line| adapted(line, id, &ports, &home) + "\n").collect::<String>();
+        let adapt = |text: &str| {
+            text.lines()
+                .map(|line| adapted(line, id, &ports, &home) + "\n")
+                .collect::<String>()
+        };
         let (config, text) = (home.join("zoo.cfg"), adapt(&text));
-        let data = text.lines().find_map(|line| line.strip_prefix("dataDir=")).expect("every server has one");
+        let data = text
+            .lines()
+            .find_map(|line| line.strip_prefix("dataDir="))
+            .expect("every server has one");
         fs::create_dir_all(data).expect("our own directory is writable");
         fs::write(Path::new(data).join("myid"), id).expect("our own directory is writable");
         fs::write(home.join("zoo.cfg.dynamic"), adapt(&list)).expect("our own directory is writable");
         fs::write(&config, &text).expect("our own directory is writable");
-        Member { config, client: (Ipv4Addr::LOCALHOST, ports[id][0]).into() }
+        Member {
+            config,
+            client: (Ipv4Addr::LOCALHOST, ports[id][0]).into(),
+        }
     };
     ids.iter().map(member).collect()
 }
 
 /// Adapts one line of a distribution's file to this test's member `id`.
 fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> String {
-    let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with('#')) else { return line.to_owned() };
+    let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with('#')) else {
+        return line.to_owned();
+    };
     let value = match key {
         "dataDir" | "dataLogDir" | "dynamicConfigFile" => {
             let name = Path::new(value).file_name().expect("a path with a name");
@@ -101,8 +126,13 @@ fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> 
 
 /// Rewrites `host:port:port[:role][;[address:]port]` to use this host and the given ports.
 fn listed(value: &str, [client, quorum, election]: &Ports) -> String {
-    let (servers, clients) = value.split_once(';').map_or((value, None), |(servers, clients)| (servers, Some(clients)));
-    let role = servers.splitn(4, ':').nth(3).map_or_else(String::new, |role| format!(":{role}"));
+    let (servers, clients) = value
+        .split_once(';')
+        .map_or((value, None), |(servers, clients)| (servers, Some(clients)));
+    let role = servers
+        .splitn(4, ':')
+        .nth(3)
+        .map_or_else(String::new, |role| format!(":{role}"));
     let clients = clients.map_or_else(String::new, |clients| match clients.rsplit_once(':') {
         Some((address, _)) => format!(";{address}:{client}"),
         None => format!(";{client}"),
@@ -153,7 +183,10 @@ fn configurations_from_distributions_serve() {
         let folder = folder();
         let members = write_configs(name, folder.path());
         // Only one distribution uses TLS.
-        for (store, used) in [("server.p12", "cluster.keystore.p12"), ("trust.p12", "cluster.truststore.p12")] {
+        for (store, used) in [
+            ("server.p12", "cluster.keystore.p12"),
+            ("trust.p12", "cluster.truststore.p12"),
+        ] {
             fs::copy(authority.path(store), folder.path().join(used)).expect("our own directory is writable");
         }
         // Only one distribution uses SASL between members.
@@ -167,7 +200,12 @@ fn configurations_from_distributions_serve() {
         let tuned = ringkeeper(&[&["tune"], defines].concat(), Some(&members[0].config));
         assert!(matches!(tuned.status.code(), Some(0 | 1)), "{name}: {}", tuned.stderr);
         let start = |member: &Member| {
-            Running::start(under_test().command(iter::empty(), false).args(defines).arg(&member.config))
+            Running::start(
+                under_test()
+                    .command(iter::empty(), false)
+                    .args(defines)
+                    .arg(&member.config),
+            )
         };
         let mut running: Vec<Running> = members.iter().map(start).collect();
         until(&format!("{name} serves"), || {
@@ -184,10 +222,17 @@ fn every_command_reports_the_files_that_a_configuration_lacks() {
         // Its key stores are created by its Kubernetes operator.
         (
             "strimzi",
-            &["ssl.keyStore.location: /", "cluster.keystore.p12: No such file", "ssl.quorum.keyStore.location: /"],
+            &[
+                "ssl.keyStore.location: /",
+                "cluster.keystore.p12: No such file",
+                "ssl.quorum.keyStore.location: /",
+            ],
         ),
         // Its login file is set by a JVM option.
-        ("charm", &["quorum.auth.enableSasl: needs a login file, as in ringkeeper.loginFile="]),
+        (
+            "charm",
+            &["quorum.auth.enableSasl: needs a login file, as in ringkeeper.loginFile="],
+        ),
     ];
     for (name, causes) in cases {
         let folder = folder();
@@ -196,7 +241,11 @@ fn every_command_reports_the_files_that_a_configuration_lacks() {
             let said = ringkeeper(&[command], Some(&members[0].config));
             assert_eq!(said.status.code(), Some(2), "{name}, {command}: {}", said.stderr);
             for cause in causes {
-                assert!(said.stderr.contains(cause), "{name}, {command}: {cause} in\n{}", said.stderr);
+                assert!(
+                    said.stderr.contains(cause),
+                    "{name}, {command}: {cause} in\n{}",
+                    said.stderr
+                );
             }
         }
     }
@@ -211,7 +260,10 @@ fn a_server_listens_on_every_address_of_a_name() {
     let namespace = Namespace::hold(Separate::Mount, r#"mount --bind "$1" /etc/hosts"#, &[hosts.as_os_str()]);
     let (port, config) = (free_address().port(), folder.path().join("zoo.cfg"));
     let data = folder.path().join("data");
-    let text = format!("dataDir={}\nclientPort={port}\nclientPortAddress=twofold\n", data.display());
+    let text = format!(
+        "dataDir={}\nclientPort={port}\nclientPortAddress=twofold\n",
+        data.display()
+    );
     fs::write(&config, text).expect("our own directory is writable");
     let mut command = under_test().command(iter::empty(), false);
     let _running = Running::start(&mut namespace.inside(command.arg(&config)));

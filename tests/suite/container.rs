@@ -43,8 +43,9 @@ struct Container {
 impl Container {
     fn new() -> Container {
         needs::root();
-        let container =
-            Container { folder: TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made") };
+        let container = Container {
+            folder: TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made"),
+        };
         run(Command::new("chmod").arg("755").arg(container.folder.path()), LIMIT).expect_success("chmod");
         fs::create_dir(container.path("bin")).expect("the folder is ours");
         let entry_point = container.path("docker-entrypoint.sh");
@@ -67,11 +68,15 @@ impl Container {
     /// Returns a command that bypasses the entry point, as `docker exec` and health checks do.
     fn exec(&self, program: &Path, variables: &[(&str, &str)], words: &[&str]) -> Command {
         let mut command = Command::new(program);
-        command
-            .args(words)
-            .env_clear()
-            .env("PATH", format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("bin").display()));
-        for (variable, place) in [("ZOO_CONF_DIR", "conf"), ("ZOO_DATA_DIR", "data"), ("ZOO_DATA_LOG_DIR", "datalog")] {
+        command.args(words).env_clear().env(
+            "PATH",
+            format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("bin").display()),
+        );
+        for (variable, place) in [
+            ("ZOO_CONF_DIR", "conf"),
+            ("ZOO_DATA_DIR", "data"),
+            ("ZOO_DATA_LOG_DIR", "datalog"),
+        ] {
             command.env(variable, self.path(place));
         }
         command.env("ZOO_USER", USER).envs(variables.iter().copied());
@@ -93,7 +98,10 @@ impl Container {
 fn without_variables_the_server_is_standalone() {
     let container = Container::new();
     let said = container.run_with_stub(&[], &["ringkeeper", "server"]);
-    assert_eq!(said.stdout, format!("{USER}\nserver {}\n", container.path("conf/zoo.cfg").display()));
+    assert_eq!(
+        said.stdout,
+        format!("{USER}\nserver {}\n", container.path("conf/zoo.cfg").display())
+    );
     assert_eq!(container.text("data/myid"), "1\n");
     let (data, log) = (container.path("data"), container.path("datalog"));
     let expected = format!(
@@ -125,8 +133,14 @@ fn every_variable_becomes_a_setting_and_jvm_flags_reach_the_server() {
         ("JVMFLAGS", "-Xmx1g -server -Dzookeeper.forceSync=no"),
     ];
     let said = container.run_with_stub(&variables, &["zkServer.sh", "start-foreground"]);
-    let called = format!("server -Xmx1g -Dzookeeper.forceSync=no {}\n", container.path("conf/zoo.cfg").display());
-    assert!(said.stdout.ends_with(&called) && said.stderr.contains("-server has no effect"), "{said:?}");
+    let called = format!(
+        "server -Xmx1g -Dzookeeper.forceSync=no {}\n",
+        container.path("conf/zoo.cfg").display()
+    );
+    assert!(
+        said.stdout.ends_with(&called) && said.stderr.contains("-server has no effect"),
+        "{said:?}"
+    );
     assert_eq!(container.text("data/myid"), "2\n");
     let written = container.text("conf/zoo.cfg");
     for line in [
@@ -146,13 +160,19 @@ fn every_variable_becomes_a_setting_and_jvm_flags_reach_the_server() {
     ] {
         assert!(written.lines().any(|found| found == line), "{line} in\n{written}");
     }
-    assert!(!written.contains("clientPort="), "the server list already has the client port:\n{written}");
+    assert!(
+        !written.contains("clientPort="),
+        "the server list already has the client port:\n{written}"
+    );
 }
 
 #[test]
 fn servers_without_a_client_port_get_the_default() {
     let container = Container::new();
-    container.run_with_stub(&[("ZOO_SERVERS", "server.1=a:2888:3888 server.2=b:2888:3888")], &["ringkeeper", "server"]);
+    container.run_with_stub(
+        &[("ZOO_SERVERS", "server.1=a:2888:3888 server.2=b:2888:3888")],
+        &["ringkeeper", "server"],
+    );
     assert!(container.text("conf/zoo.cfg").starts_with("clientPort=2181\n"));
 }
 
@@ -171,7 +191,11 @@ fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
         let container = Container::new();
         container.run_with_stub(variables, &["ringkeeper", "server"]);
         let written = container.text("conf/zoo.cfg");
-        assert_eq!(written.contains(";2181") || written.contains("clientPort=2181"), is_open, "{written}");
+        assert_eq!(
+            written.contains(";2181") || written.contains("clientPort=2181"),
+            is_open,
+            "{written}"
+        );
     }
 }
 
@@ -180,14 +204,26 @@ fn import_gets_both_volumes_and_runs_as_the_user() {
     let container = Container::new();
     let said = container.run_with_stub(&[("JVMFLAGS", "-Da=b")], &["ringkeeper", "import"]);
     let (data, zoo_cfg) = (container.path("data"), container.path("conf/zoo.cfg"));
-    assert_eq!(said.stdout, format!("{USER}\nimport -Da=b {} {}\n", data.display(), zoo_cfg.display()));
-    let said = container.run_with_stub(&[], &["ringkeeper", "import", "--log", "/old"]);
-    assert_eq!(said.stdout, format!("{USER}\nimport --log /old {} {}\n", data.display(), zoo_cfg.display()));
     assert_eq!(
-        container.run_with_stub(&[], &["ringkeeper", "import", "/a", "b.cfg"]).stdout,
+        said.stdout,
+        format!("{USER}\nimport -Da=b {} {}\n", data.display(), zoo_cfg.display())
+    );
+    let said = container.run_with_stub(&[], &["ringkeeper", "import", "--log", "/old"]);
+    assert_eq!(
+        said.stdout,
+        format!("{USER}\nimport --log /old {} {}\n", data.display(), zoo_cfg.display())
+    );
+    assert_eq!(
+        container
+            .run_with_stub(&[], &["ringkeeper", "import", "/a", "b.cfg"])
+            .stdout,
         "root\nimport /a b.cfg\n"
     );
-    assert!(container.text("conf/zoo.cfg").contains(&format!("dataLogDir={}\n", container.path("datalog").display())));
+    assert!(
+        container
+            .text("conf/zoo.cfg")
+            .contains(&format!("dataLogDir={}\n", container.path("datalog").display()))
+    );
 }
 
 #[test]
@@ -197,15 +233,24 @@ fn an_existing_zoo_cfg_and_myid_are_kept() {
         fs::create_dir(container.path(name).parent().expect("it has one")).expect("the folder is ours");
         fs::write(container.path(name), text).expect("the folder is ours");
     }
-    container.run_with_stub(&[("ZOO_MY_ID", "1"), ("ZOO_TICK_TIME", "1000")], &["ringkeeper", "server"]);
-    assert_eq!((container.text("conf/zoo.cfg"), container.text("data/myid")), ("dataDir=/mine\n".into(), "3\n".into()));
+    container.run_with_stub(
+        &[("ZOO_MY_ID", "1"), ("ZOO_TICK_TIME", "1000")],
+        &["ringkeeper", "server"],
+    );
+    assert_eq!(
+        (container.text("conf/zoo.cfg"), container.text("data/myid")),
+        ("dataDir=/mine\n".into(), "3\n".into())
+    );
 }
 
 #[test]
 fn other_commands_are_just_run() {
     let container = Container::new();
     assert_eq!(container.run_with_stub(&[], &["echo", "a  b"]).stdout, "a  b\n");
-    assert_eq!(container.run_with_stub(&[], &["zkCli.sh", "-server", "a"]).stdout, "root\ncli -server a\n");
+    assert_eq!(
+        container.run_with_stub(&[], &["zkCli.sh", "-server", "a"]).stdout,
+        "root\ncli -server a\n"
+    );
     assert!(!container.path("conf").exists());
 }
 
@@ -214,37 +259,60 @@ fn the_configuration_file_may_be_named() {
     let container = Container::new();
     let (zoo_cfg, other) = (container.path("conf/zoo.cfg"), container.path("conf/other.cfg"));
     let (zoo_cfg, other) = (zoo_cfg.to_str().unwrap(), other.to_str().unwrap());
-    let started = |words: &[&str]| container.run_with_stub(&[], words).stdout.replace(&format!("{USER}\nserver "), "");
+    let started = |words: &[&str]| {
+        container
+            .run_with_stub(&[], words)
+            .stdout
+            .replace(&format!("{USER}\nserver "), "")
+    };
     assert_eq!(started(&["ringkeeper", "server", zoo_cfg]), format!("{zoo_cfg}\n"));
-    assert_eq!(started(&["ringkeeper", "server", "--log-level", "warn"]), format!("--log-level warn {zoo_cfg}\n"));
+    assert_eq!(
+        started(&["ringkeeper", "server", "--log-level", "warn"]),
+        format!("--log-level warn {zoo_cfg}\n")
+    );
     let admin = "-Dzookeeper.admin.serverAddress";
     assert_eq!(
         started(&["zkServer.sh", "start-foreground", "other.cfg"]),
         format!("{admin}=0.0.0.0 -Dringkeeper.admin.loopbackOnly=true {other}\n")
     );
     let chosen = format!("{admin}=127.0.0.1");
-    assert_eq!(started(&["ringkeeper", "server", &chosen, other]), format!("{chosen} {other}\n"));
+    assert_eq!(
+        started(&["ringkeeper", "server", &chosen, other]),
+        format!("{chosen} {other}\n")
+    );
     assert!(!Path::new(other).exists(), "only the default file is generated");
 }
 
 #[test]
 fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
     let (container, address, admin) = (Container::new(), free_address(), free_address());
-    install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
+    install(
+        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+        &container.path("bin/ringkeeper"),
+    );
     let (zoo_cfg, data) = (container.path("conf/zoo.cfg"), container.path("data"));
     fs::create_dir(container.path("conf")).unwrap();
-    let text =
-        format!("dataDir={}\nclientPort={}\nadmin.serverPort={}\n", data.display(), address.port(), admin.port());
+    let text = format!(
+        "dataDir={}\nclientPort={}\nadmin.serverPort={}\n",
+        data.display(),
+        address.port(),
+        admin.port()
+    );
     fs::write(&zoo_cfg, text).unwrap();
     let mut entry = container.command(&[], &["ringkeeper", "server", zoo_cfg.to_str().unwrap()]);
     let running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
     // A port that listens only on 127.0.0.1 refuses this address, like that of a pod.
     let probed = ([127, 0, 0, 2], admin.port()).into();
-    until("it is ready", || TcpStream::connect(probed).is_ok() && support::http::get(probed, "/ready").0 == 200);
+    until("it is ready", || {
+        TcpStream::connect(probed).is_ok() && support::http::get(probed, "/ready").0 == 200
+    });
 
     let exec = |name: &str, words: &[&str]| run(&mut container.exec(&container.path(name), &[], words), LIMIT);
     let list = |path| exec("bin/zkCli.sh", &["-server", &address.to_string(), "ls", path]);
-    let found = format!("Client port found: {}. Client address: 127.0.0.1. Client SSL: false.\n", address.port());
+    let found = format!(
+        "Client port found: {}. Client address: 127.0.0.1. Client SSL: false.\n",
+        address.port()
+    );
     assert_eq!(
         exec("bin/zkServer.sh", &["status"]).expect_success("status").stdout,
         format!("{found}Mode: standalone\n")
@@ -255,7 +323,10 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
 
     drop(running);
     let down = exec("bin/zkServer.sh", &["status"]);
-    assert_eq!(down.stdout, format!("{found}Error contacting service. It is probably not running.\n"));
+    assert_eq!(
+        down.stdout,
+        format!("{found}Error contacting service. It is probably not running.\n")
+    );
     assert_eq!(down.status.code(), Some(1));
 }
 
@@ -265,18 +336,38 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
     needs::root();
     needs::programs(&["ip"]);
     // The network namespace has only its loopback interface. A caller with the second address counts as another host.
-    let network = Namespace::hold(Kind::Net, "ip link set lo up && ip address add 192.0.2.1/32 dev lo", &[]);
+    let network = Namespace::hold(
+        Kind::Net,
+        "ip link set lo up && ip address add 192.0.2.1/32 dev lo",
+        &[],
+    );
     let (container, port) = (Container::new(), free_address().port());
-    install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
+    install(
+        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+        &container.path("bin/ringkeeper"),
+    );
     fs::create_dir(container.path("conf")).unwrap();
-    let text = format!("dataDir={}\nclientPort=2181\nadmin.serverPort={port}\n", container.path("data").display());
+    let text = format!(
+        "dataDir={}\nclientPort=2181\nadmin.serverPort={port}\n",
+        container.path("data").display()
+    );
     fs::write(container.path("conf/zoo.cfg"), text).unwrap();
     let mut entry = network.inside(&container.command(&[], &["ringkeeper", "server"]));
     let _running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
     let request = |source: &str, route: &str| {
         let (method, path) = route.split_once(' ').unwrap();
         let mut curl = needs::program("curl");
-        curl.args(["-s", "--noproxy", "*", "-w", "%{stderr}%{http_code}", "-H", "Authorization: ip", "-X", method]);
+        curl.args([
+            "-s",
+            "--noproxy",
+            "*",
+            "-w",
+            "%{stderr}%{http_code}",
+            "-H",
+            "Authorization: ip",
+            "-X",
+            method,
+        ]);
         curl.args(["--interface", source, &format!("http://127.0.0.1:{port}{path}")]);
         run(&mut network.inside(&curl), LIMIT)
     };
@@ -285,7 +376,10 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
         let response = request("192.0.2.1", &route);
         let is_public = ["GET /live", "GET /ready", "GET /metrics", "GET /commands/ruok"].contains(&&*route);
         assert_eq!(response.stderr, if is_public { "200" } else { "403" }, "{route}");
-        assert!(is_public || response.stdout.contains("ringkeeper.admin.loopbackOnly"), "{response:?}");
+        assert!(
+            is_public || response.stdout.contains("ringkeeper.admin.loopbackOnly"),
+            "{response:?}"
+        );
     }
     for route in ["GET /", "GET /commands/dump", "POST /commands/undrain"] {
         assert_eq!(request("127.0.0.1", route).stderr, "200", "{route}");
@@ -296,32 +390,47 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
 fn the_generated_file_does_not_override_an_admin_address_in_jvm_flags() {
     let (container, flag) = (Container::new(), "-Dzookeeper.admin.serverAddress=127.0.0.1");
     let said = container.run_with_stub(&[("JVMFLAGS", flag)], &["ringkeeper", "server"]);
-    assert_eq!(said.stdout, format!("{USER}\nserver {flag} {}\n", container.path("conf/zoo.cfg").display()));
+    assert_eq!(
+        said.stdout,
+        format!("{USER}\nserver {flag} {}\n", container.path("conf/zoo.cfg").display())
+    );
     assert!(!container.text("conf/zoo.cfg").contains("admin.serverAddress"));
 }
 
 #[test]
 fn the_image_has_the_scripts_and_the_kerberos_library() {
     let text = fs::read_to_string(package_file("Containerfile")).unwrap();
-    for part in
-        ["/docker-entrypoint.sh /usr/bin/zkServer.sh", "/docker-entrypoint.sh /usr/bin/zkCli.sh", "libgssapi-krb5-2"]
-    {
+    for part in [
+        "/docker-entrypoint.sh /usr/bin/zkServer.sh",
+        "/docker-entrypoint.sh /usr/bin/zkCli.sh",
+        "libgssapi-krb5-2",
+    ] {
         assert!(text.contains(part), "{part}");
     }
 }
 
 /// Returns the arguments of each instruction of this kind in the Containerfile.
 fn instructions(kind: &str) -> Vec<String> {
-    let text = fs::read_to_string(package_file("Containerfile")).expect("it exists").replace("\\\n", "");
-    text.lines().filter_map(|line| Some(line.strip_prefix(kind)?.trim().to_owned())).collect()
+    let text = fs::read_to_string(package_file("Containerfile"))
+        .expect("it exists")
+        .replace("\\\n", "");
+    text.lines()
+        .filter_map(|line| Some(line.strip_prefix(kind)?.trim().to_owned()))
+        .collect()
 }
 
 #[test]
 fn the_images_variables_equal_the_entry_points_defaults() {
     let (container, text) = (Container::new(), instructions("ENV").join(" "));
-    let (paths, values): (Vec<_>, Vec<_>) =
-        text.split(' ').filter_map(|word| word.split_once('=')).partition(|(name, _)| name.ends_with("DIR"));
-    assert_eq!((paths.len(), values.len()), (5, 7), "the official image's variables, except the purge interval");
+    let (paths, values): (Vec<_>, Vec<_>) = text
+        .split(' ')
+        .filter_map(|word| word.split_once('='))
+        .partition(|(name, _)| name.ends_with("DIR"));
+    assert_eq!(
+        (paths.len(), values.len()),
+        (5, 7),
+        "the official image's variables, except the purge interval"
+    );
     container.run_with_stub(&[], &["ringkeeper", "server"]);
     let by_default = container.text("conf/zoo.cfg");
     fs::remove_file(container.path("conf/zoo.cfg")).unwrap();
@@ -333,22 +442,33 @@ fn the_images_variables_equal_the_entry_points_defaults() {
 #[test]
 fn the_images_health_check_passes_before_any_name_resolves() {
     let container = Container::new();
-    install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
+    install(
+        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+        &container.path("bin/ringkeeper"),
+    );
     let script = r#"echo hosts: files >"$1" && chmod 644 "$1" && mount --bind "$1" /etc/nsswitch.conf"#;
     let dns = Namespace::hold(Kind::Mount, script, &[container.path("nsswitch.conf").as_os_str()]);
     let port = || free_address().port();
-    let servers =
-        [1, 2, 3].map(|id| format!("server.{id}=zoo{id}.invalid:{}:{};{}", port(), port(), free_address())).join(" ");
-    let variables =
-        [("ZOO_SERVERS", &*servers), ("ZOO_CFG_EXTRA", "admin.enableServer=false quorumListenOnAllIPs=true")];
+    let servers = [1, 2, 3]
+        .map(|id| format!("server.{id}=zoo{id}.invalid:{}:{};{}", port(), port(), free_address()))
+        .join(" ");
+    let variables = [
+        ("ZOO_SERVERS", &*servers),
+        ("ZOO_CFG_EXTRA", "admin.enableServer=false quorumListenOnAllIPs=true"),
+    ];
     let command = |words: &[&str]| dns.inside(&container.command(&variables, words));
     let exit_code = |words: &[&str]| run(&mut command(words), LIMIT).status.code();
     let instruction = instructions("HEALTHCHECK").remove(0);
     let check: Vec<&str> = serde_json::from_str(instruction.split_once("CMD").unwrap().1).unwrap();
 
     let running = Running(command(&["ringkeeper", "server"]).stdin(Stdio::null()).spawn().unwrap());
-    until("it is healthy", || container.path("data/version-2").exists() && exit_code(&check[1..]) == Some(0));
-    assert_eq!((exit_code(&["healthcheck"]), exit_code(&["zkServer.sh", "status"])), (Some(1), Some(1)));
+    until("it is healthy", || {
+        container.path("data/version-2").exists() && exit_code(&check[1..]) == Some(0)
+    });
+    assert_eq!(
+        (exit_code(&["healthcheck"]), exit_code(&["zkServer.sh", "status"])),
+        (Some(1), Some(1))
+    );
     assert_eq!(exit_code(&check[1..]), Some(0));
     drop(running);
     assert_eq!(exit_code(&check[1..]), Some(1));
@@ -377,19 +497,29 @@ fn a_server_starts_from_the_variables_under_the_engines_defaults() {
 /// Starts the entry point with these options of confined.py, and checks the server's health.
 fn start_confined(options: &[&str]) {
     let container = Container::new();
-    install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
+    install(
+        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+        &container.path("bin/ringkeeper"),
+    );
     let address = free_address();
     let servers = format!("server.1=localhost:2888:3888;{}", address.port());
     let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
     let entry = container.command(&variables, &["ringkeeper", "server"]);
     let mut confined = Command::new(peers::python().get_program());
     // Start as root, which changes the directories' owner and then switches user. The profile must allow that too.
-    confined.arg(peers::sources().join("confined.py")).args(options).args(["/", "root"]);
+    confined
+        .arg(peers::sources().join("confined.py"))
+        .args(options)
+        .args(["/", "root"]);
     confined.arg(package_file("seccomp.json"));
     confined.arg(entry.get_program()).args(entry.get_args()).env_clear();
-    confined.envs(entry.get_envs().filter_map(|(name, value)| Some((name, value?)))).stdin(Stdio::null());
+    confined
+        .envs(entry.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .stdin(Stdio::null());
     let _running = Running(without_host_env(&mut confined).spawn().expect("python is there"));
-    until("it serves", || Session::handshake(address, &support::client::Handshake::default()).is_ok());
+    until("it serves", || {
+        Session::handshake(address, &support::client::Handshake::default()).is_ok()
+    });
     run(&mut container.command(&variables, &["healthcheck"]), LIMIT).expect_success("the health check");
 }
 
@@ -397,10 +527,17 @@ fn start_confined(options: &[&str]) {
 fn the_health_check_follows_a_tls_only_server() {
     let authority = Authority::new();
     authority.issue("server", "/CN=localhost", "subjectAltName=DNS:localhost");
-    run(Command::new("chmod").args(["-R", "a+rX"]).arg(authority.path("")), LIMIT).expect_success("chmod");
+    run(
+        Command::new("chmod").args(["-R", "a+rX"]).arg(authority.path("")),
+        LIMIT,
+    )
+    .expect_success("chmod");
     for has_admin_port in [true, false] {
         let (container, secure, admin) = (Container::new(), free_address(), free_address());
-        install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
+        install(
+            Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+            &container.path("bin/ringkeeper"),
+        );
         let mut extra = format!(
             "secureClientPort={} secureClientPortAddress={} admin.enableServer={has_admin_port} admin.serverPort={} \
              admin.serverAddress={}",
@@ -409,7 +546,9 @@ fn the_health_check_follows_a_tls_only_server() {
             admin.port(),
             admin.ip()
         );
-        authority.settings("ssl.", "server").for_each(|(key, value)| extra += &format!(" {key}={value}"));
+        authority
+            .settings("ssl.", "server")
+            .for_each(|(key, value)| extra += &format!(" {key}={value}"));
         let variables = [("ZOO_CFG_EXTRA", &*extra)];
         let mut entry = container.command(&variables, &["ringkeeper", "server"]);
         let running = Running(entry.stdin(Stdio::null()).spawn().expect("the script is executable"));

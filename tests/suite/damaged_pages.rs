@@ -37,8 +37,13 @@ const DISK_ERROR: &str = "the disk cannot read this page";
 /// open.
 fn files(server: &Server, folder: &str, prefix: &str) -> Vec<PathBuf> {
     let folder = server.data_dir_from_here().join("version-2/ringkeeper").join(folder);
-    let entries = fs::read_dir(folder).expect("the server has made it").map(|entry| entry.expect("listed").path());
-    let named = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix));
+    let entries = fs::read_dir(folder)
+        .expect("the server has made it")
+        .map(|entry| entry.expect("listed").path());
+    let named = |path: &PathBuf| {
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
+    };
     let mut found: Vec<PathBuf> = entries.filter(named).collect();
     found.sort();
     found
@@ -53,8 +58,13 @@ fn ballast(server: &Server) -> PathBuf {
 fn lose_page(server: &Server, file: &Path, offset: u64) {
     let (offset, len) = (offset.to_string(), PAGE.to_string());
     let mut punch = Command::new("fallocate");
-    run(punch.args(["--punch-hole", "--offset", &offset, "--length", &len]).arg(file), LIMIT)
-        .expect_success("fallocate");
+    run(
+        punch
+            .args(["--punch-hole", "--offset", &offset, "--length", &len])
+            .arg(file),
+        LIMIT,
+    )
+    .expect_success("fallocate");
     let mut ballast = File::create(ballast(server)).expect("an empty file needs no space");
     while ballast.write_all(&[1; PAGE as usize]).is_ok() {}
 }
@@ -62,7 +72,11 @@ fn lose_page(server: &Server, file: &Path, offset: u64) {
 /// Returns the offset after the file's last non-zero byte.
 fn used(file: &Path) -> u64 {
     let bytes = fs::read(file).expect("readable");
-    bytes.iter().rposition(|byte| *byte != 0).expect("something was written") as u64 + 1
+    bytes
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .expect("something was written") as u64
+        + 1
 }
 
 fn node(number: usize) -> String {
@@ -89,7 +103,10 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
         let said = &server.log()[before..];
         assert!(ended.contains("exit status: 1"), "{ended}\n{said}");
         let name = log.file_name().expect("a segment").to_string_lossy();
-        for part in [format!("{name} at byte {at}: {DISK_ERROR}"), "ringkeeper repair ".to_owned()] {
+        for part in [
+            format!("{name} at byte {at}: {DISK_ERROR}"),
+            "ringkeeper repair ".to_owned(),
+        ] {
             assert!(said.contains(&part), "{part} in\n{said}");
         }
     }
@@ -98,12 +115,20 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
     // zeros.
     fs::remove_file(ballast(&server)).expect("it is ours");
     let mut repair = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    let mut repair = server.disk().expect("it has one").inside(repair.arg("repair").arg(server.config_path()));
+    let mut repair = server
+        .disk()
+        .expect("it has one")
+        .inside(repair.arg("repair").arg(server.config_path()));
     run(&mut repair, LIMIT).expect_success("repair");
     server.restart();
     let mut session = Session::open(server.address());
-    let kept = (0..NODES).take_while(|number| session.exists(&node(*number), false).is_ok()).count();
-    assert!((NODES / 4..NODES).contains(&kept), "the znodes before the page must be served: {kept} of {NODES}");
+    let kept = (0..NODES)
+        .take_while(|number| session.exists(&node(*number), false).is_ok())
+        .count();
+    assert!(
+        (NODES / 4..NODES).contains(&kept),
+        "the znodes before the page must be served: {kept} of {NODES}"
+    );
 }
 
 #[test]
@@ -113,7 +138,10 @@ fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
     create(&mut session, 0..NODES);
     let complete = |server: &Server| {
         let names = files(server, "snapshots", "snapshot.");
-        names.into_iter().filter(|path| path.extension().is_some_and(|name| name != "tmp")).collect::<Vec<_>>()
+        names
+            .into_iter()
+            .filter(|path| path.extension().is_some_and(|name| name != "tmp"))
+            .collect::<Vec<_>>()
     };
     until("there are two snapshots", || {
         session.set(&node(0), &[8; 100_000], -1).expect("it serves");
@@ -130,17 +158,25 @@ fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
     lose_page(&server, &newest, PAGE);
     let before = server.log().len();
     server.restart();
-    until("the fallback is logged", || server.log()[before..].contains("falling back to the previous snapshot"));
+    until("the fallback is logged", || {
+        server.log()[before..].contains("falling back to the previous snapshot")
+    });
     let said = &server.log()[before..];
     let name = newest.file_name().expect("a snapshot").to_string_lossy();
-    assert!(said.contains(&format!("{name} is damaged at byte {PAGE}: {DISK_ERROR}")), "{name} in\n{said}");
+    assert!(
+        said.contains(&format!("{name} is damaged at byte {PAGE}: {DISK_ERROR}")),
+        "{name} in\n{said}"
+    );
     let mut session = Session::open(server.address());
     assert!((0..NODES).all(|number| session.exists(&node(number), false).is_ok()));
 }
 
 /// Starts three members, each with its own in-memory disk.
 fn members() -> Vec<Server> {
-    let mut settings = Settings::new().disk_mib(DISK_MIB).line("initLimit", 20).line("syncLimit", 10);
+    let mut settings = Settings::new()
+        .disk_mib(DISK_MIB)
+        .line("initLimit", 20)
+        .line("syncLimit", 10);
     // A pause on a busy machine must not replace the leader.
     settings = settings.line("ringkeeper.suspectAfterMs", 60_000);
     for member in 1..=3 {
@@ -177,25 +213,46 @@ fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
     let others: Vec<usize> = (0..members.len()).filter(|member| *member != learner).collect();
     create(&mut Session::open(members[others[0]].address()), 50..NODES);
     others.iter().for_each(|member| members[*member].kill());
-    others.iter().for_each(|member| members[*member].spawn().expect("it starts"));
-    others.iter().for_each(|member| members[*member].wait_until_serving().expect("it serves"));
+    others
+        .iter()
+        .for_each(|member| members[*member].spawn().expect("it starts"));
+    others
+        .iter()
+        .for_each(|member| members[*member].wait_until_serving().expect("it serves"));
 
-    let leader = *others.iter().find(|member| leads(&members[**member])).expect("one of them leads");
+    let leader = *others
+        .iter()
+        .find(|member| leads(&members[**member]))
+        .expect("one of them leads");
     let mut session = Session::open(members[leader].address());
     // Wait until the next segment is fully allocated. A failed allocation would free its space again.
     until("the next segment is allocated", || {
-        let others = files(&members[leader], "log", "").into_iter().filter(|path| *path != log(&members[leader]));
+        let others = files(&members[leader], "log", "")
+            .into_iter()
+            .filter(|path| *path != log(&members[leader]));
         others
             .filter_map(|path| path.metadata().ok())
             .any(|file| file.len() > PAGE && file.blocks() * 512 >= file.len())
     });
-    lose_page(&members[leader], &log(&members[leader]), known[leader].next_multiple_of(PAGE) + 10 * PAGE);
+    lose_page(
+        &members[leader],
+        &log(&members[leader]),
+        known[leader].next_multiple_of(PAGE) + 10 * PAGE,
+    );
     members[learner].restart();
     let mut at_learner = Session::open(members[learner].address());
     at_learner.sync();
     assert!((0..NODES).all(|number| at_learner.exists(&node(number), false).is_ok()));
-    assert_eq!(members[leader].ended(), None, "the leader exited, and another member took over");
-    until("the leader logs the disk error", || members[leader].log().contains(DISK_ERROR));
-    session.set(&node(0), b"it leads on", -1).expect("the same session at the same leader");
+    assert_eq!(
+        members[leader].ended(),
+        None,
+        "the leader exited, and another member took over"
+    );
+    until("the leader logs the disk error", || {
+        members[leader].log().contains(DISK_ERROR)
+    });
+    session
+        .set(&node(0), b"it leads on", -1)
+        .expect("the same session at the same leader");
     assert!(leads(&members[leader]));
 }

@@ -19,15 +19,26 @@ const BATCH: usize = 128;
 
 /// Creates a batch of sequential znodes, and returns whether all succeeded.
 fn create_batch(session: &mut Session, prefix: &str, len: usize) -> bool {
-    let create = Writer::new().string(prefix).buffer(Some(&vec![7; len])).int(1).int(31).string("world");
+    let create = Writer::new()
+        .string(prefix)
+        .buffer(Some(&vec![7; len]))
+        .int(1)
+        .int(31)
+        .string("world");
     let create = create.string("anyone").int(SEQUENTIAL).done();
     (0..BATCH).for_each(|_| _ = session.send(opcode::CREATE, &create));
-    (0..BATCH).filter(|_| session.receive_reply().expect("it stays connected").err == code::OK).count() == BATCH
+    (0..BATCH)
+        .filter(|_| session.receive_reply().expect("it stays connected").err == code::OK)
+        .count()
+        == BATCH
 }
 
 fn fill(server: &Server, len: usize) -> Session {
     let mut session = Session::open(server.address());
-    assert!((0..2_000).any(|_| !create_batch(&mut session, "/n", len)), "no create was rejected");
+    assert!(
+        (0..2_000).any(|_| !create_batch(&mut session, "/n", len)),
+        "no create was rejected"
+    );
     session
 }
 
@@ -40,7 +51,10 @@ fn the_estimate_covers_the_memory_of_a_full_tree() {
         fill(&server, len);
         let grown = rss_mib(&server) - before;
         // The rest of the 70 % in `auto`.
-        assert!((LIMIT_MIB / 2..=LIMIT_MIB * 10 / 7).contains(&grown), "{grown} MiB with values of {len} B");
+        assert!(
+            (LIMIT_MIB / 2..=LIMIT_MIB * 10 / 7).contains(&grown),
+            "{grown} MiB with values of {len} B"
+        );
     }
 }
 
@@ -52,12 +66,18 @@ fn the_limit_outlasts_a_restart_and_is_reloaded() {
         server.kill();
         server.restart();
         let mut session = Session::open(server.address());
-        assert_eq!(session.create("/more", &[0; 10_000], 0), Err(code::SYSTEM_ERROR), "{layout}");
+        assert_eq!(
+            session.create("/more", &[0; 10_000], 0),
+            Err(code::SYSTEM_ERROR),
+            "{layout}"
+        );
 
         let text = fs::read_to_string(server.config_path()).unwrap();
         fs::write(server.config_path(), text.replace(&format!("{KEY}=1"), "")).unwrap();
         server.send_signal("HUP");
-        until("auto applies", || metric(server.address(), "zk_data_memory_limit_bytes") > 1 << 20);
+        until("auto applies", || {
+            metric(server.address(), "zk_data_memory_limit_bytes") > 1 << 20
+        });
         session.create("/more", &[0; 10_000], 0).unwrap();
     });
 }
@@ -73,10 +93,17 @@ fn long_child_lists_are_counted_and_logged_once() {
         assert!((0..count / BATCH).all(|_| create_batch(&mut session, &prefix, 0)));
         (0..2).for_each(|_| assert_eq!(session.children(parent, false).unwrap().len(), count));
     }
-    assert_eq!(["zk_long_child_list_count", "zk_wide_znode_count"].map(|name| metric(server.address(), name)), [4, 1]);
+    assert_eq!(
+        ["zk_long_child_list_count", "zk_wide_znode_count"].map(|name| metric(server.address(), name)),
+        [4, 1]
+    );
     server.wait_for_log("a child list has 720900 bytes");
     let counts = ["/long", "/many", "/short", "has 16384 children"].map(|text| {
-        server.log().lines().filter(|line| line.contains("a Java client cannot") && line.contains(text)).count()
+        server
+            .log()
+            .lines()
+            .filter(|line| line.contains("a Java client cannot") && line.contains(text))
+            .count()
     });
     assert_eq!(counts, [1, 2, 0, 1]);
 }
@@ -92,7 +119,9 @@ fn commands_handle_a_child_list_that_exceeds_the_memory_of_connections() {
     assert!((0..CHILDREN / 500).all(|_| session.create_many(&prefix, b"", 500)));
     let cli = |words: &[&str]| {
         let address = server.connect_string();
-        ringkeeper(&[&["cli", "--server", &address], words].concat(), None).expect_success(words[0]).stdout
+        ringkeeper(&[&["cli", "--server", &address], words].concat(), None)
+            .expect_success(words[0])
+            .stdout
     };
     let names: Vec<String> = serde_json::from_str(&cli(&["--json", "ls", "/leak"])).unwrap();
     assert!(names.len() == CHILDREN && names.is_sorted_by(|a, b| a < b));
@@ -114,9 +143,20 @@ fn status_names_the_limit_and_keeps_its_exit_code() {
     let status =
         || ringkeeper(&["status", "--server", &server.connect_string(), "--json"], None).expect_success("status");
     let refused = status();
-    assert!(refused.stderr.contains("refuses writes: the data has reached its memory limit"), "{refused:?}");
-    assert!(refused.stdout.contains(r#""writes_refused":"the data has"#), "{refused:?}");
+    assert!(
+        refused
+            .stderr
+            .contains("refuses writes: the data has reached its memory limit"),
+        "{refused:?}"
+    );
+    assert!(
+        refused.stdout.contains(r#""writes_refused":"the data has"#),
+        "{refused:?}"
+    );
     assert_eq!(metric(server.address(), "zk_writes_refused"), 5);
     (0..10).for_each(|number| session.delete(&format!("/n{number:010}"), -1).unwrap());
-    assert_eq!((status().stderr.as_str(), metric(server.address(), "zk_writes_refused")), ("", 0));
+    assert_eq!(
+        (status().stderr.as_str(), metric(server.address(), "zk_writes_refused")),
+        ("", 0)
+    );
 }

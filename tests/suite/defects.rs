@@ -22,9 +22,14 @@ fn still_serves_and_restarts(mut server: Server) {
     assert_eq!(server.ended(), None, "{}", server.log_tail(40));
     server.kill();
     server.restart();
-    let mut again = other.reattach(server.address()).expect("the session outlives the crash");
+    let mut again = other
+        .reattach(server.address())
+        .expect("the session outlives the crash");
     assert_eq!(again.id(), other.id());
-    assert_eq!(again.get("/still", false).map(|(data, _)| data), Ok(Some(b"here".to_vec())));
+    assert_eq!(
+        again.get("/still", false).map(|(data, _)| data),
+        Ok(Some(b"here".to_vec()))
+    );
     assert_eq!(again.create("/more", b"", PERSISTENT), Ok("/more".to_owned()));
 }
 
@@ -40,8 +45,18 @@ fn defect_1_create_ttl_without_a_ttl_mode_is_refused() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
     let mut session = Session::open(server.address());
     for flags in 0..=4 {
-        let body = Writer::new().string("/x").buffer(Some(b"")).open_acl().int(flags).long(-1).done();
-        assert_eq!(session.call(opcode::CREATE_TTL, &body), Err(code::BAD_ARGUMENTS), "flags {flags}");
+        let body = Writer::new()
+            .string("/x")
+            .buffer(Some(b""))
+            .open_acl()
+            .int(flags)
+            .long(-1)
+            .done();
+        assert_eq!(
+            session.call(opcode::CREATE_TTL, &body),
+            Err(code::BAD_ARGUMENTS),
+            "flags {flags}"
+        );
     }
     assert_eq!(session.exists("/x", false), Err(code::NO_NODE));
     still_serves_and_restarts(server);
@@ -75,18 +90,35 @@ fn defect_3_a_limits_node_outside_the_quota_tree_is_a_plain_node() {
 fn set_quota(session: &mut Session, limits: &[u8]) {
     assert!(session.create("/q", b"", PERSISTENT).is_ok());
     assert!(session.create("/zookeeper/quota/q", b"", PERSISTENT).is_ok());
-    assert!(session.create("/zookeeper/quota/q/zookeeper_limits", limits, PERSISTENT).is_ok());
-    assert!(session.create("/zookeeper/quota/q/zookeeper_stats", b"", PERSISTENT).is_ok());
+    assert!(
+        session
+            .create("/zookeeper/quota/q/zookeeper_limits", limits, PERSISTENT)
+            .is_ok()
+    );
+    assert!(
+        session
+            .create("/zookeeper/quota/q/zookeeper_stats", b"", PERSISTENT)
+            .is_ok()
+    );
 }
 
 #[test]
 fn defect_4_usage_that_does_not_parse_counts_as_none() {
-    for usage in [None, Some(&b"nonsense"[..]), Some(b""), Some(b"count=,bytes=x"), Some(b"count=99999999999999999999")]
-    {
+    for usage in [
+        None,
+        Some(&b"nonsense"[..]),
+        Some(b""),
+        Some(b"count=,bytes=x"),
+        Some(b"count=99999999999999999999"),
+    ] {
         let server = start(Settings::new());
         let mut session = Session::open(server.address());
         set_quota(&mut session, b"count=10,bytes=1000");
-        let body = Writer::new().string("/zookeeper/quota/q/zookeeper_stats").buffer(usage).int(-1).done();
+        let body = Writer::new()
+            .string("/zookeeper/quota/q/zookeeper_stats")
+            .buffer(usage)
+            .int(-1)
+            .done();
         assert!(session.call(opcode::SET_DATA, &body).is_ok());
         assert!(session.create("/q/a", b"12345", PERSISTENT).is_ok(), "{usage:?}");
         assert!(session.set("/q/a", b"1", -1).is_ok());
@@ -100,7 +132,11 @@ fn defect_5_clients_cannot_send_delete_container() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
     assert!(session.create("/plain", b"", PERSISTENT).is_ok());
-    assert_unknown_opcode(&mut session, opcode::DELETE_CONTAINER, &Writer::new().string("/plain").done());
+    assert_unknown_opcode(
+        &mut session,
+        opcode::DELETE_CONTAINER,
+        &Writer::new().string("/plain").done(),
+    );
     let mut session = session.reattach(server.address()).expect("the session lives on");
     assert!(session.exists("/plain", false).is_ok());
     still_serves_and_restarts(server);
@@ -111,7 +147,10 @@ fn defect_6_clients_cannot_send_create_session() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
     assert_unknown_opcode(&mut session, opcode::CREATE_SESSION, &Writer::new().int(30_000).done());
-    assert_eq!(session.reattach(server.address()).expect("the session lives on").id(), session.id());
+    assert_eq!(
+        session.reattach(server.address()).expect("the session lives on").id(),
+        session.id()
+    );
     still_serves_and_restarts(server);
 }
 
@@ -134,7 +173,10 @@ fn defect_7_an_undecodable_write_does_not_block_other_clients() {
         for body in [&[][..], &[0, 0, 0, 9, b'/'], &[0x7f, 0xff, 0xff, 0xff], &[0xff; 3]] {
             let answer = session.call(op, body);
             let disabled = op == opcode::RECONFIG && answer == Err(code::RECONFIG_DISABLED);
-            assert!(answer == Err(code::MARSHALLING_ERROR) || disabled, "opcode {op}, {body:02x?}: {answer:?}");
+            assert!(
+                answer == Err(code::MARSHALLING_ERROR) || disabled,
+                "opcode {op}, {body:02x?}: {answer:?}"
+            );
         }
         let path = format!("/after-{op}");
         assert_eq!(other.create(&path, b"", PERSISTENT), Ok(path));
@@ -147,7 +189,11 @@ fn defect_8_a_wrong_password_does_not_disconnect_the_owner() {
     let server = start(Settings::new());
     let mut owner = Session::open(server.address());
     for password in [Some(vec![7; 16]), Some(vec![]), None] {
-        let thief = Handshake { session_id: owner.id(), password, ..Handshake::default() };
+        let thief = Handshake {
+            session_id: owner.id(),
+            password,
+            ..Handshake::default()
+        };
         let refused = Session::handshake(server.address(), &thief);
         match refused {
             Ok(mut refused) => {
@@ -164,7 +210,14 @@ fn defect_8_a_wrong_password_does_not_disconnect_the_owner() {
 
 #[test]
 fn defect_10_limits_that_do_not_parse_limit_nothing() {
-    for limits in [&b"nonsense"[..], b"", b"count=", b"count=x,bytes=y", b"countHardLimit=1.5", b"\xff\xfe"] {
+    for limits in [
+        &b"nonsense"[..],
+        b"",
+        b"count=",
+        b"count=x,bytes=y",
+        b"countHardLimit=1.5",
+        b"\xff\xfe",
+    ] {
         let server = start(Settings::new().line("enforceQuota", true));
         let mut session = Session::open(server.address());
         set_quota(&mut session, limits);
@@ -180,12 +233,19 @@ fn defect_11_a_container_flag_outside_multi_makes_a_persistent_node() {
     let mut session = Session::open(server.address());
     assert!(session.create("/plain", b"", CONTAINER).is_ok());
     assert!(session.create("/plain/child", b"", PERSISTENT).is_ok());
-    let body = Writer::new().string("/container").buffer(Some(b"")).open_acl().int(CONTAINER).done();
+    let body = Writer::new()
+        .string("/container")
+        .buffer(Some(b""))
+        .open_acl()
+        .int(CONTAINER)
+        .done();
     assert!(session.call(opcode::CREATE_CONTAINER, &body).is_ok());
     assert!(session.create("/container/child", b"", PERSISTENT).is_ok());
     assert_eq!(session.delete("/plain/child", -1), Ok(()));
     assert_eq!(session.delete("/container/child", -1), Ok(()));
-    support::wait::until("the real container is reaped", || session.exists("/container", false).is_err());
+    support::wait::until("the real container is reaped", || {
+        session.exists("/container", false).is_err()
+    });
     assert!(
         session.exists("/plain", false).is_ok(),
         "/plain became empty before the container did, and must still exist"
@@ -197,7 +257,12 @@ fn defect_11_a_container_flag_outside_multi_makes_a_persistent_node() {
 fn defect_13_a_refused_multi_read_has_no_body() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
-    let create = Writer::new().string("/x").buffer(Some(b"")).open_acl().int(PERSISTENT).done();
+    let create = Writer::new()
+        .string("/x")
+        .buffer(Some(b""))
+        .open_acl()
+        .int(PERSISTENT)
+        .done();
     let read = Writer::new().string("/").byte(0).done();
     let body = Writer::new()
         .int(opcode::GET_DATA)

@@ -42,9 +42,18 @@ impl Dev {
         let output = File::create(folder.path().join("output")).expect("the folder is ours");
         let mut command = Command::new(wrapper[0]);
         command.args(&wrapper[1..]).arg(binary());
-        command.args(["dev", "-Dringkeeper.suspectAfterMs=8000"]).args(words).env("TMPDIR", temporary);
-        command.stdin(Stdio::null()).stdout(output.try_clone().expect("it can be duplicated")).stderr(output);
-        Dev { process: without_host_env(&mut command).spawn().expect("it starts"), folder }
+        command
+            .args(["dev", "-Dringkeeper.suspectAfterMs=8000"])
+            .args(words)
+            .env("TMPDIR", temporary);
+        command
+            .stdin(Stdio::null())
+            .stdout(output.try_clone().expect("it can be duplicated"))
+            .stderr(output);
+        Dev {
+            process: without_host_env(&mut command).spawn().expect("it starts"),
+            folder,
+        }
     }
 
     fn start(words: &[&str]) -> Dev {
@@ -67,9 +76,11 @@ impl Dev {
 
     fn rows(&self) -> Vec<Row> {
         let row = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [_, clients, pid, page] if page.starts_with("http://") => {
-                Some(Row { clients: clients.into(), pid: pid.into(), page: page.into() })
-            }
+            [_, clients, pid, page] if page.starts_with("http://") => Some(Row {
+                clients: clients.into(),
+                pid: pid.into(),
+                page: page.into(),
+            }),
             _ => None,
         };
         self.output().lines().filter_map(row).collect()
@@ -93,7 +104,12 @@ impl Dev {
 
     fn assert_nothing_is_left(&self) {
         assert!(!self.has_members());
-        assert_eq!(fs::read_dir(self.folder.path().join("tmp \\ é")).expect("it is there").count(), 0);
+        assert_eq!(
+            fs::read_dir(self.folder.path().join("tmp \\ é"))
+                .expect("it is there")
+                .count(),
+            0
+        );
     }
 }
 
@@ -113,10 +129,20 @@ fn operator_commands_need_no_credentials() {
     let server = &dev.rows()[0].clients;
     for words in [&["transfer-leader"][..], &["cli", "top"]] {
         // A member may still be catching up.
-        until(words[0], || ringkeeper(&[words, &["--server", server]].concat(), None).status.success());
+        until(words[0], || {
+            ringkeeper(&[words, &["--server", server]].concat(), None)
+                .status
+                .success()
+        });
     }
-    until("all serve", || ringkeeper(&["status", "--all", "--server", server], None).status.success());
-    let list = ringkeeper(&["reconfig", "--remove", "3", "--server", server], None).expect_success("reconfig").stdout;
+    until("all serve", || {
+        ringkeeper(&["status", "--all", "--server", server], None)
+            .status
+            .success()
+    });
+    let list = ringkeeper(&["reconfig", "--remove", "3", "--server", server], None)
+        .expect_success("reconfig")
+        .stdout;
     assert_eq!(list.matches("server.").count(), 2, "{list}");
 }
 
@@ -126,9 +152,17 @@ fn one_member_serves_next_to_a_taken_port_and_every_signal_cleans_up() {
     let port = taken.local_addr().expect("it is bound").port().to_string();
     for name in ["TERM", "HUP"] {
         let mut dev = Dev::start(&["--members", "1", "--port", &port]);
-        assert!(dev.output().contains(&format!("port {port} is not available")), "{}", dev.output());
+        assert!(
+            dev.output().contains(&format!("port {port} is not available")),
+            "{}",
+            dev.output()
+        );
         let address = dev.rows()[0].clients.parse().expect("it is an address");
-        assert!(ask(address, "mntr").expect("it serves").contains("zk_server_state\tleader"));
+        assert!(
+            ask(address, "mntr")
+                .expect("it serves")
+                .contains("zk_server_state\tleader")
+        );
         dev.signal(name);
         assert!(dev.wait().success(), "{}", dev.output());
         dev.assert_nothing_is_left();
@@ -143,7 +177,12 @@ fn a_property_takes_effect_or_causes_a_warning() {
     let address = dev.rows()[0].clients.parse().unwrap();
     assert!(ask(address, "conf").unwrap().contains("tickTime=500\n"));
     assert!(ask(address, "mntr").unwrap().contains("not in the whitelist"));
-    assert!(dev.output().contains("warning: -Dzookeeper.admin.serverPort: has no effect"), "{}", dev.output());
+    assert!(
+        dev.output()
+            .contains("warning: -Dzookeeper.admin.serverPort: has no effect"),
+        "{}",
+        dev.output()
+    );
 }
 
 #[test]
@@ -170,15 +209,28 @@ fn a_failed_start_reports_the_log_and_cleans_up() {
     let mut dev = Dev::spawn(&["--port", "0", "-Dringkeeper.runtime=none"]);
     assert_eq!(dev.wait().code(), Some(1));
     let output = dev.output();
-    assert!(output.contains("did not start") && output.contains("ringkeeper.runtime"), "{output}");
+    assert!(
+        output.contains("did not start") && output.contains("ringkeeper.runtime"),
+        "{output}"
+    );
     dev.assert_nothing_is_left();
 }
 
 #[test]
 fn a_port_that_stays_taken_ends_the_attempts() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let port = format!("-Dringkeeper.proxyProtocolPort={}", taken.local_addr().expect("it is bound").port());
-    let mut dev = Dev::spawn(&["--members", "1", "--port", "0", &port, "-Dringkeeper.proxyProtocolSenders=127.0.0.1"]);
+    let port = format!(
+        "-Dringkeeper.proxyProtocolPort={}",
+        taken.local_addr().expect("it is bound").port()
+    );
+    let mut dev = Dev::spawn(&[
+        "--members",
+        "1",
+        "--port",
+        "0",
+        &port,
+        "-Dringkeeper.proxyProtocolSenders=127.0.0.1",
+    ]);
     assert_eq!(dev.wait().code(), Some(1));
     assert!(dev.output().contains("Address already in use"), "{}", dev.output());
     dev.assert_nothing_is_left();
@@ -188,6 +240,9 @@ fn a_port_that_stays_taken_ends_the_attempts() {
 fn a_bad_count_is_a_usage_error() {
     for count in ["0", "10", "-1", "three", "999"] {
         let finished = ringkeeper(&["dev", "--port", "0", &format!("--members={count}")], None);
-        assert!(finished.status.code() == Some(2) && finished.stderr.contains("--members"), "{finished:?}");
+        assert!(
+            finished.status.code() == Some(2) && finished.stderr.contains("--members"),
+            "{finished:?}"
+        );
     }
 }

@@ -13,12 +13,24 @@ use crate::{number, under_test};
 
 #[test]
 fn random_sequences_get_the_same_answers() {
-    assert_no_divergence(&Subject { kind: under_test(), proxy: None }, 20);
+    assert_no_divergence(
+        &Subject {
+            kind: under_test(),
+            proxy: None,
+        },
+        20,
+    );
 }
 
 #[test]
 fn random_sequences_get_the_same_answers_through_the_proxy() {
-    assert_no_divergence(&Subject { kind: under_test(), proxy: Some(binary()) }, 6);
+    assert_no_divergence(
+        &Subject {
+            kind: under_test(),
+            proxy: Some(binary()),
+        },
+        6,
+    );
 }
 
 fn assert_no_divergence(subject: &Subject, default_seeds: u64) {
@@ -30,7 +42,13 @@ fn assert_no_divergence(subject: &Subject, default_seeds: u64) {
     };
     let failed = run_seeds(&range, subject, &|seed, found| match found {
         None => println!("seed {seed}: no divergence"),
-        Some(divergence) => println!("{}", describe(&divergence, ["ZooKeeper 3.9.5", "the server under test"])),
+        Some(divergence) => println!(
+            "{}",
+            describe(&divergence, ["ZooKeeper 3.9.5", "the server under test"])
+        ),
     });
-    assert!(failed.is_empty(), "seeds that diverge, each described above: {failed:?}");
+    assert!(
+        failed.is_empty(),
+        "seeds that diverge, each described above: {failed:?}"
+    );
 }

@@ -77,7 +77,10 @@ fn adding_or_removing_a_log_directory_requires_moving_the_log() {
     let log_dir = server.directory().join("it's new");
     server.change_settings(|settings| settings.line("dataLogDir", log_dir.display()));
     let said = refused(&mut server);
-    assert!(said.contains("and no dataLogDir"), "the message must name the setting to remove: {said}");
+    assert!(
+        said.contains("and no dataLogDir"),
+        "the message must name the setting to remove: {said}"
+    );
 
     // The first fix: restore the previous setting.
     server.change_settings(|settings| settings.without("dataLogDir"));
@@ -125,8 +128,11 @@ fn a_disk_that_is_not_mounted_yet_prevents_the_start() {
     }
     // When the directories are swapped, neither holds what it should.
     let data_dir = server.data_dir();
-    let swapped =
-        |settings: Settings| settings.line("dataDir", log_dir.display()).line("dataLogDir", data_dir.display());
+    let swapped = |settings: Settings| {
+        settings
+            .line("dataDir", log_dir.display())
+            .line("dataLogDir", data_dir.display())
+    };
     server.change_settings(swapped);
     let said = refused(&mut server);
     let right = format!("to dataDir={} and dataLogDir={}", data_dir.display(), log_dir.display());
@@ -197,7 +203,12 @@ fn another_members_data_is_refused_but_a_standalone_server_can_become_a_member()
     put(&server, "/alone");
     server.kill();
     let my_id = server.data_dir().join("myid");
-    let alone = |settings: Settings| settings.without("server.1").without("server.2").without("standaloneEnabled");
+    let alone = |settings: Settings| {
+        settings
+            .without("server.1")
+            .without("server.2")
+            .without("standaloneEnabled")
+    };
     let member = |id: u32| {
         let line = format!("127.0.0.1:{}:{}", free_address().port(), free_address().port());
         let key = format!("server.{id}");
@@ -218,7 +229,9 @@ fn another_members_data_is_refused_but_a_standalone_server_can_become_a_member()
     let said = refused(&mut server);
     assert!(said.contains("holds the data of member 1"), "{said}");
     let (_, command) = said.rsplit_once("write it back: ").expect("a command");
-    let command = command.split_once("; or better").map_or(command, |(command, _)| command);
+    let command = command
+        .split_once("; or better")
+        .map_or(command, |(command, _)| command);
     run(Command::new("sh").args(["-c", command]), LIMIT).expect_success("the suggested command");
     server.change_settings(member(1));
     server.restart();
@@ -252,7 +265,10 @@ fn a_lost_log_is_abandoned_only_with_accept_loss() {
     let mut last = 0;
     let snapshots = below(&server.data_dir(), "snapshots");
     let newest = || {
-        let names = fs::read_dir(&snapshots).expect("ours").flatten().map(|entry| entry.file_name());
+        let names = fs::read_dir(&snapshots)
+            .expect("ours")
+            .flatten()
+            .map(|entry| entry.file_name());
         let zxids = names.filter_map(|name| i64::from_str_radix(name.to_str()?.strip_prefix("snapshot.")?, 16).ok());
         zxids.max()
     };
@@ -271,24 +287,47 @@ fn a_lost_log_is_abandoned_only_with_accept_loss() {
     fs::rename(&log, &lost).expect("ours");
 
     let said = refused(&mut server);
-    assert!(said.contains(&format!("ringkeeper repair {}", server.config_path().display())), "{said}");
+    assert!(
+        said.contains(&format!("ringkeeper repair {}", server.config_path().display())),
+        "{said}"
+    );
     let asked = repair(&server, &[]);
     assert_eq!(asked.status.code(), Some(1), "{}{}", asked.stdout, asked.stderr);
-    assert!(asked.stdout.contains(&format!("every transaction after zxid 0x{kept:x}")), "{}", asked.stdout);
-    assert!(asked.stderr.contains("--accept-loss") && asked.stderr.contains("nothing was changed"), "{}", asked.stderr);
+    assert!(
+        asked
+            .stdout
+            .contains(&format!("every transaction after zxid 0x{kept:x}")),
+        "{}",
+        asked.stdout
+    );
+    assert!(
+        asked.stderr.contains("--accept-loss") && asked.stderr.contains("nothing was changed"),
+        "{}",
+        asked.stderr
+    );
     refused(&mut server);
 
     repair(&server, &["--accept-loss"]).expect_success("repair");
-    assert_eq!(repair(&server, &["--accept-loss"]).status.code(), Some(1), "there is nothing to repair any more");
+    assert_eq!(
+        repair(&server, &["--accept-loss"]).status.code(),
+        Some(1),
+        "there is nothing to repair any more"
+    );
     server.restart();
     // A client that has seen lost transactions can reconnect, and no zxid that it has seen is reused.
-    let again = Handshake { last_zxid_seen: seen, ..Handshake::default() };
+    let again = Handshake {
+        last_zxid_seen: seen,
+        ..Handshake::default()
+    };
     let mut session = Session::handshake(server.address(), &again).expect("the client is accepted");
     assert!(session.exists("/node1", false).is_ok());
     assert!(session.exists("/lost", false).is_err());
     session.create("/after", b"", 0).expect("it serves");
     let made = session.exists("/after", false).expect("just made").czxid;
-    assert!(made > seen, "zxid 0x{made:x} is reused: zxids up to 0x{seen:x} were issued before");
+    assert!(
+        made > seen,
+        "zxid 0x{made:x} is reused: zxids up to 0x{seen:x} were issued before"
+    );
     server.kill();
     server.restart();
     assert!(has(&server, "/after"));
@@ -310,7 +349,11 @@ fn repairing_a_missing_directory_changes_nothing() {
     server.restart();
     let mut session = Session::open(server.address());
     session.create("/first", b"", 0).expect("it serves");
-    assert!(session.last_zxid < 10, "0x{:x}: a server that lost nothing must not skip zxids", session.last_zxid);
+    assert!(
+        session.last_zxid < 10,
+        "0x{:x}: a server that lost nothing must not skip zxids",
+        session.last_zxid
+    );
 }
 
 #[test]
@@ -322,7 +365,11 @@ fn a_complete_log_is_enough_without_the_data_directory() {
     refused(&mut server);
     assert_eq!(repair(&server, &[]).status.code(), Some(1));
     let repaired = repair(&server, &["--accept-loss"]).expect_success("repair");
-    assert!(repaired.stdout.contains("the log is complete from its beginning"), "{}", repaired.stdout);
+    assert!(
+        repaired.stdout.contains("the log is complete from its beginning"),
+        "{}",
+        repaired.stdout
+    );
     server.restart();
     assert!(has(&server, "/kept"));
 }

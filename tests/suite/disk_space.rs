@@ -23,7 +23,11 @@ fn writes_wait_while_a_segment_is_made() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         Session::open(server.address()).create("/large", b"", 0).unwrap();
-        let body = Writer::new().string("/large").buffer(Some(&vec![7; LARGE])).int(-1).done();
+        let body = Writer::new()
+            .string("/large")
+            .buffer(Some(&vec![7; LARGE]))
+            .int(-1)
+            .done();
         thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
@@ -71,19 +75,36 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
         fs::write(&ballast, vec![0; 25 << 20]).expect("the disk has this much");
         let mut session = Session::open(server.address());
         let refused = write_until_refused(&mut session, 0);
-        assert!(refused > 200, "{layout}: refused {refused} though two segments hold more");
+        assert!(
+            refused > 200,
+            "{layout}: refused {refused} though two segments hold more"
+        );
         assert_eq!(metric(server.address(), "zk_log_has_room"), 0, "{layout}");
-        assert!(metric(server.address(), "zk_writes_refused_no_space_count") > 0, "{layout}");
+        assert!(
+            metric(server.address(), "zk_writes_refused_no_space_count") > 0,
+            "{layout}"
+        );
         assert_holds(&mut session, refused);
         session.sync();
         assert_eq!(session.delete("/n0", -1), Err(code::SYSTEM_ERROR), "{layout}");
-        assert_eq!(Session::handshake(server.address(), &Handshake::default()).unwrap_err(), Received::Closed);
+        assert_eq!(
+            Session::handshake(server.address(), &Handshake::default()).unwrap_err(),
+            Received::Closed
+        );
 
         fs::remove_file(&ballast).expect("it is ours");
-        until("writes are accepted again", || metric(server.address(), "zk_log_has_room") == 1);
+        until("writes are accepted again", || {
+            metric(server.address(), "zk_log_has_room") == 1
+        });
         // The session and its last seen zxid are still valid after the disk was full.
-        assert_eq!(session.exists(&format!("/n{refused}"), false), Err(code::NO_NODE), "{layout}");
-        session.create(&format!("/n{refused}"), &vec![refused as u8; 100_000], 0).expect(layout);
+        assert_eq!(
+            session.exists(&format!("/n{refused}"), false),
+            Err(code::NO_NODE),
+            "{layout}"
+        );
+        session
+            .create(&format!("/n{refused}"), &vec![refused as u8; 100_000], 0)
+            .expect(layout);
         Session::open(server.address()).close();
         server.kill();
         server.restart();
@@ -98,7 +119,10 @@ fn many_sessions_that_expire_at_once_are_all_closed() {
     const SESSIONS: usize = 800;
     const EPHEMERALS: usize = 20;
     let mut server = start(Settings::new());
-    let handshake = Handshake { timeout_ms: 6_000, ..Handshake::default() };
+    let handshake = Handshake {
+        timeout_ms: 6_000,
+        ..Handshake::default()
+    };
     let name = "e".repeat(1000);
     for number in 0..SESSIONS {
         let mut session = Session::handshake(server.address(), &handshake).expect("it grants sessions");
@@ -108,7 +132,9 @@ fn many_sessions_that_expire_at_once_are_all_closed() {
             multi = multi.int(opcode::CREATE).byte(0).int(-1);
             multi = multi.string(&path).buffer(None).open_acl().int(EPHEMERAL);
         }
-        session.call(opcode::MULTI, &multi.int(-1).byte(1).int(-1).done()).expect("all paths are new");
+        session
+            .call(opcode::MULTI, &multi.int(-1).byte(1).int(-1).done())
+            .expect("all paths are new");
     }
     // After a restart, all sessions start their full timeout at the same time.
     server.kill();

@@ -27,7 +27,9 @@ const PAGES: [&str; 10] = [
 fn documented_commands_print_the_documented_output() {
     for page in PAGES {
         let server = start(Settings::new());
-        Transcript::page(env!("CARGO_BIN_EXE_ringkeeper"), page).server(server.connect_string()).finish();
+        Transcript::page(env!("CARGO_BIN_EXE_ringkeeper"), page)
+            .server(server.connect_string())
+            .finish();
     }
 }
 
@@ -35,16 +37,32 @@ fn documented_commands_print_the_documented_output() {
 #[test]
 fn the_python_lock_example_shares_its_fencing_tokens_with_the_command() {
     let program = include_str!("../../docs/examples/lock.py");
-    assert!(include_str!("../../docs/applications/locks.md").contains(program), "the page lacks docs/examples/lock.py");
+    assert!(
+        include_str!("../../docs/applications/locks.md").contains(program),
+        "the page lacks docs/examples/lock.py"
+    );
     let server = start(Settings::new());
     let token_of_program = || {
         let mut python = peers::python();
-        python.args(["-c", program]).env("RINGKEEPER_CONNECT", server.connect_string());
-        last_number(&command::run(&mut python, Duration::from_secs(120)).expect_success("lock.py").stdout)
+        python
+            .args(["-c", program])
+            .env("RINGKEEPER_CONNECT", server.connect_string());
+        last_number(
+            &command::run(&mut python, Duration::from_secs(120))
+                .expect_success("lock.py")
+                .stdout,
+        )
     };
     let token_of_command = || {
-        let words =
-            ["lock", "--server", &server.connect_string(), "/billing/lock", "--", "printenv", "RINGKEEPER_FENCE"];
+        let words = [
+            "lock",
+            "--server",
+            &server.connect_string(),
+            "/billing/lock",
+            "--",
+            "printenv",
+            "RINGKEEPER_FENCE",
+        ];
         last_number(&ringkeeper(&words, None).expect_success("lock").stdout)
     };
     let tokens = [token_of_program(), token_of_command(), token_of_program()];
@@ -52,5 +70,9 @@ fn the_python_lock_example_shares_its_fencing_tokens_with_the_command() {
 }
 
 fn last_number(output: &str) -> u64 {
-    output.split_whitespace().last().and_then(|word| word.parse().ok()).expect("the output ends with a number")
+    output
+        .split_whitespace()
+        .last()
+        .and_then(|word| word.parse().ok())
+        .expect("the output ends with a number")
 }

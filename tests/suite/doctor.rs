@@ -11,19 +11,26 @@ use crate::under_test;
 
 fn doctor_report(server: &Server) -> String {
     let output = server.directory().join("told.txt");
-    ringkeeper(&["doctor", "--output", &output.display().to_string()], Some(&server.config_path()))
-        .expect_success("doctor");
+    ringkeeper(
+        &["doctor", "--output", &output.display().to_string()],
+        Some(&server.config_path()),
+    )
+    .expect_success("doctor");
     fs::read_to_string(&output).expect("it was written")
 }
 
 #[test]
 fn doctor_reports_on_running_and_stopped_servers() {
-    let settings = Settings::new().admin_port(free_address()).property("zookeeper.no.such.key", 1);
+    let settings = Settings::new()
+        .admin_port(free_address())
+        .property("zookeeper.no.such.key", 1);
     let mut server = Server::start(
         &under_test(),
         settings.line("DigestAuthenticationProvider.superDigest", "super:nobodys-business"),
     );
-    Session::open(server.address()).create("/a", b"of-a-customer", 0).expect("it serves");
+    Session::open(server.address())
+        .create("/a", b"of-a-customer", 0)
+        .expect("it serves");
     server.send_signal("USR1");
     until("the signal is handled", || server.log().contains("ignoring SIGUSR1"));
     let text = doctor_report(&server);
@@ -39,11 +46,17 @@ fn doctor_reports_on_running_and_stopped_servers() {
     ] {
         assert!(text.contains(part), "{part} is missing in\n{text}");
     }
-    assert!(!text.contains("nobodys-business") && !text.contains("of-a-customer"), "{text}");
+    assert!(
+        !text.contains("nobodys-business") && !text.contains("of-a-customer"),
+        "{text}"
+    );
 
     server.kill();
     let text = doctor_report(&server);
-    assert!(text.contains("request failed: ") && text.contains("clientPort="), "{text}");
+    assert!(
+        text.contains("request failed: ") && text.contains("clientPort="),
+        "{text}"
+    );
     fs::write(server.config_path(), "clientPort=many\n").expect("ours");
     assert!(doctor_report(&server).contains("==== configuration errors\n"));
 }

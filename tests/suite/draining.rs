@@ -43,7 +43,14 @@ fn standalone_with_two_frontends() -> (Server, SocketAddr) {
     let (admin, cpus) = (free_address(), tuning::Machine::read().cpus().to_vec());
     let (first, last) = (cpus[0].id, cpus[cpus.len() - 1].id);
     let layout = format!("replica+log+serve={first}/serve={last}");
-    (start(server::Settings::new().admin_port(admin).property("ringkeeper.layout", layout)), admin)
+    (
+        start(
+            server::Settings::new()
+                .admin_port(admin)
+                .property("ringkeeper.layout", layout),
+        ),
+        admin,
+    )
 }
 
 /// Opens a session as `ringkeeper proxy` does.
@@ -68,7 +75,10 @@ fn is_open(connection: &mut Connection) -> bool {
 }
 
 fn count_open(sessions: &mut [Session]) -> usize {
-    sessions.iter_mut().map(|session| usize::from(is_open(session.connection()))).sum()
+    sessions
+        .iter_mut()
+        .map(|session| usize::from(is_open(session.connection())))
+        .sum()
 }
 
 fn drain(admin: SocketAddr, options: &[&str]) -> Finished {
@@ -77,7 +87,10 @@ fn drain(admin: SocketAddr, options: &[&str]) -> Finished {
 
 #[track_caller]
 fn assert_fails(finished: &Finished, reason: &str) {
-    assert!(finished.status.code() == Some(1) && finished.stderr.contains(reason), "{finished:?}");
+    assert!(
+        finished.status.code() == Some(1) && finished.stderr.contains(reason),
+        "{finished:?}"
+    );
 }
 
 fn gauge(address: SocketAddr, name: &str) -> u64 {
@@ -101,16 +114,30 @@ fn shed_connections_closes_a_share_of_the_direct_connections() {
         (&" ".repeat(4097), "Invalid JSON or failed to read request body"),
     ] {
         let (status, response) = shed("shed", body);
-        assert!(status == 400 && response["error"].as_str().unwrap().starts_with(error), "{response}");
+        assert!(
+            status == 400 && response["error"].as_str().unwrap().starts_with(error),
+            "{response}"
+        );
     }
     let none =
         json!({ "command": "shed_connections", "error": null, "connections_shed": 0, "percentage_requested": 0 });
     assert_eq!(shed("shed", r#"{"percentage": 0}"#), (200, none));
 
-    let half = shed("shed_connections", r#"{"percentage": "50"}"#).1["connections_shed"].as_u64().unwrap() as usize;
-    assert!((1..64).contains(&half) && count_open(&mut sessions) == 64 - half, "{half}");
-    assert_eq!(shed("shed_connections", r#"{"percentage": 100}"#).1["connections_shed"], 64 - half);
-    assert_eq!((count_open(&mut sessions), gauge(server.address(), "connections_shed")), (0, 64));
+    let half = shed("shed_connections", r#"{"percentage": "50"}"#).1["connections_shed"]
+        .as_u64()
+        .unwrap() as usize;
+    assert!(
+        (1..64).contains(&half) && count_open(&mut sessions) == 64 - half,
+        "{half}"
+    );
+    assert_eq!(
+        shed("shed_connections", r#"{"percentage": 100}"#).1["connections_shed"],
+        64 - half
+    );
+    assert_eq!(
+        (count_open(&mut sessions), gauge(server.address(), "connections_shed")),
+        (0, 64)
+    );
     assert!(proxied.iter_mut().all(is_open));
     assert_eq!(sessions[0].reattach(server.address()).unwrap().id(), sessions[0].id());
 }
@@ -132,9 +159,15 @@ fn a_drain_closes_health_checks_first_and_proxied_connections_last() {
             let direct_closed = 10 - count_open(&mut direct);
             let is_any_health_open = health.iter_mut().any(is_open);
             let elapsed = began.elapsed();
-            assert!(proxied_closed == 0 || direct_closed == 10 && elapsed >= Duration::from_secs(4), "{elapsed:?}");
+            assert!(
+                proxied_closed == 0 || direct_closed == 10 && elapsed >= Duration::from_secs(4),
+                "{elapsed:?}"
+            );
             let earliest = Duration::from_millis(1000 + 100 * direct_closed as u64);
-            assert!(direct_closed == 0 || !is_any_health_open && elapsed >= earliest, "{direct_closed}, {elapsed:?}");
+            assert!(
+                direct_closed == 0 || !is_any_health_open && elapsed >= earliest,
+                "{direct_closed}, {elapsed:?}"
+            );
             proxied_closed == 2
         });
         command.join().unwrap().expect_success("drain");
@@ -145,23 +178,47 @@ fn a_drain_closes_health_checks_first_and_proxied_connections_last() {
 fn a_drained_leader_follows_and_refuses_clients_until_the_drain_is_undone() {
     let mut ensemble = three(Settings::new());
     let leader = ensemble.wait_for_agreement();
-    let (address, admin, other) = (ensemble.address(leader), ensemble.admin_address(leader), (leader + 1) % 3);
+    let (address, admin, other) = (
+        ensemble.address(leader),
+        ensemble.admin_address(leader),
+        (leader + 1) % 3,
+    );
     let (mut own, mut bystander) = (ensemble.session(leader), ensemble.session(other));
     own.create("/ephemeral", b"", 1).unwrap();
 
-    assert!(drain(admin, &[]).expect_success("drain").stdout.ends_with("is drained\n"));
+    assert!(
+        drain(admin, &[])
+            .expect_success("drain")
+            .stdout
+            .ends_with("is drained\n")
+    );
     assert_ne!(ensemble.wait_for_agreement(), leader);
     assert!(own.connection().closes());
     assert!(matches!(own.reattach(address), Err(Received::Closed)));
-    assert!(matches!(Session::handshake(address, &Handshake::default()), Err(Received::Closed)));
+    assert!(matches!(
+        Session::handshake(address, &Handshake::default()),
+        Err(Received::Closed)
+    ));
     ensemble.moved(&own, other).exists("/ephemeral", false).unwrap();
-    bystander.create("/after", b"", 0).expect("the clients of other members stay connected");
+    bystander
+        .create("/after", b"", 0)
+        .expect("the clients of other members stay connected");
 
-    assert_eq!((get_as(admin, "/ready", None).0, get_as(admin, "/live", None).0), (503, 200));
+    assert_eq!(
+        (get_as(admin, "/ready", None).0, get_as(admin, "/live", None).0),
+        (503, 200)
+    );
     assert_eq!(gauge(address, "draining"), 1);
-    assert!(String::from_utf8(get_as(admin, "/metrics", None).2).unwrap().contains("\ndraining 1"));
+    assert!(
+        String::from_utf8(get_as(admin, "/metrics", None).2)
+            .unwrap()
+            .contains("\ndraining 1")
+    );
     let status = ringkeeper(&["status", "--server", &address.to_string()], None);
-    assert!(status.stdout.contains("follower (draining)") && !status.status.success(), "{status:?}");
+    assert!(
+        status.stdout.contains("follower (draining)") && !status.status.success(),
+        "{status:?}"
+    );
 
     drain(admin, &["--undo"]).expect_success("undo");
     assert_eq!((get_as(admin, "/ready", None).0, gauge(address, "draining")), (200, 0));
@@ -182,7 +239,9 @@ fn a_drain_ends_when_the_last_member_that_accepts_clients_fails() {
     }
     ensemble.kill(2);
     until("a drained member accepts clients", || {
-        [0, 1].iter().any(|index| Session::handshake(ensemble.address(*index), &Handshake::default()).is_ok())
+        [0, 1]
+            .iter()
+            .any(|index| Session::handshake(ensemble.address(*index), &Handshake::default()).is_ok())
     });
 }
 
@@ -191,7 +250,9 @@ fn a_server_without_snapshot_and_restore_routes_cannot_be_drained_unless_that_is
     let admin = free_address();
     let closed = || {
         let settings = server::Settings::new().admin_port(admin);
-        settings.line("admin.snapshot.enabled", false).line("admin.restore.enabled", false)
+        settings
+            .line("admin.snapshot.enabled", false)
+            .line("admin.restore.enabled", false)
     };
     let server = start(closed());
     assert_fails(&drain(admin, &["--force"]), "ringkeeper.admin.balance.enabled");
@@ -209,14 +270,21 @@ fn leadership_ends_at_the_only_member_that_is_not_draining() {
     let (lower, higher) = (others[0], others[1]);
     drain(ensemble.admin_address(higher), &["--force"]).expect_success("drain of a follower");
     drain(ensemble.admin_address(first), &["--force"]).expect_success("drain of the leader");
-    ensemble.wait_for("handover", |ensemble| ensemble.leader().filter(|leader| *leader == lower));
+    ensemble.wait_for("handover", |ensemble| {
+        ensemble.leader().filter(|leader| *leader == lower)
+    });
 
     let last = ensemble.admin_address(lower);
     assert_fails(&drain(last, &[]), "no other member is known to accept clients");
     assert_eq!(get_as(last, "/ready", None).0, 200);
-    assert_fails(&drain(last, &["--force", "--timeout", "2"]), "leadership not handed over");
+    assert_fails(
+        &drain(last, &["--force", "--timeout", "2"]),
+        "leadership not handed over",
+    );
 
     // The member is still draining, and hands over as soon as another can lead.
     drain(ensemble.admin_address(first), &["--undo"]).expect_success("undo");
-    ensemble.wait_for("handover", |ensemble| ensemble.leader().filter(|leader| *leader == first));
+    ensemble.wait_for("handover", |ensemble| {
+        ensemble.leader().filter(|leader| *leader == first)
+    });
 }

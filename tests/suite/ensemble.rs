@@ -30,7 +30,10 @@ fn env_or(name: &str, default: &str) -> String {
 /// Returns the path of the Ringkeeper binary: this build, unless `RINGKEEPER_SERVER` names another one.
 fn ringkeeper() -> PathBuf {
     let ours = env!("CARGO_BIN_EXE_ringkeeper");
-    env::var("RINGKEEPER_SERVER").ok().filter(|name| Path::new(name).exists()).map_or(ours.into(), PathBuf::from)
+    env::var("RINGKEEPER_SERVER")
+        .ok()
+        .filter(|name| Path::new(name).exists())
+        .map_or(ours.into(), PathBuf::from)
 }
 
 fn run_scenarios(members: &str, other: Option<&str>, scenarios: &str) {
@@ -52,7 +55,10 @@ fn run_with_observers(members: &str, observers: usize, other: Option<&str>, scen
 /// Runs the scenarios on which durability depends, with one Ringkeeper member for each of `drivers`.
 fn run_on_drivers(drivers: [Driver; 3]) {
     let kinds = drivers.map(|_| Kind::Ringkeeper(ringkeeper()));
-    let run = Run { drivers: drivers.to_vec(), ..Run::new(&kinds, number("RINGKEEPER_SEED", 1)) };
+    let run = Run {
+        drivers: drivers.to_vec(),
+        ..Run::new(&kinds, number("RINGKEEPER_SEED", 1))
+    };
     run_each(&run, &format!("{drivers:?}"), "smoke,outage,undecided,slow-disk");
 }
 
@@ -73,7 +79,11 @@ fn configured_members_survive_the_scenarios() {
 
 #[test]
 fn three_members_survive_crashes_and_restarts() {
-    run_scenarios("ringkeeper,ringkeeper,ringkeeper", None, "smoke,short-absence,uncommitted,undecided");
+    run_scenarios(
+        "ringkeeper,ringkeeper,ringkeeper",
+        None,
+        "smoke,short-absence,uncommitted,undecided",
+    );
 }
 
 #[test]
@@ -141,7 +151,12 @@ fn membership_changes_beside_a_zookeeper_member() {
 
 #[test]
 fn observers_of_both_kinds_keep_up_with_a_ringkeeper_leader() {
-    run_with_observers("ringkeeper,ringkeeper,ringkeeper,ringkeeper,zookeeper395", 2, None, "smoke,short-absence");
+    run_with_observers(
+        "ringkeeper,ringkeeper,ringkeeper,ringkeeper,zookeeper395",
+        2,
+        None,
+        "smoke,short-absence",
+    );
 }
 
 #[test]

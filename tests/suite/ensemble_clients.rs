@@ -17,8 +17,10 @@ const LIMIT: Duration = Duration::from_secs(900);
 
 fn start() -> Ensemble {
     let kind = under_test();
-    let ensemble =
-        Ensemble::start(&[kind.clone(), kind.clone(), kind], Settings::new().line("extendedTypesEnabled", true));
+    let ensemble = Ensemble::start(
+        &[kind.clone(), kind.clone(), kind],
+        Settings::new().line("extendedTypesEnabled", true),
+    );
     ensemble.wait_for_leader();
     for index in 0..ensemble.size() {
         ensemble.session(index).close();
@@ -71,7 +73,10 @@ fn zkcli_sees_the_same_data_through_every_member() {
     let ensemble = start();
     let run = |index: usize, lines: &str| {
         let mut command = peers::java(128, None);
-        command.arg("org.apache.zookeeper.ZooKeeperMain").arg("-server").arg(ensemble.address(index).to_string());
+        command
+            .arg("org.apache.zookeeper.ZooKeeperMain")
+            .arg("-server")
+            .arg(ensemble.address(index).to_string());
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -84,7 +89,10 @@ fn zkcli_sees_the_same_data_through_every_member() {
         let output = child.wait_with_output().expect("the child is ours to wait for");
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    run(0, "create /cli first\ncreate /cli/below second\nsetAcl /cli/below world:anyone:cdrwa\nquit\n");
+    run(
+        0,
+        "create /cli first\ncreate /cli/below second\nsetAcl /cli/below world:anyone:cdrwa\nquit\n",
+    );
     for index in 0..ensemble.size() {
         let told = run(index, "sync /cli\nget /cli\nls /cli\nget /cli/below\nconfig\nquit\n");
         for expected in ["first", "[below]", "second", "server.1=", "version=0"] {

@@ -24,7 +24,10 @@ const STRATEGIES: [&str; 2] = ["buffered", "blocking"];
 /// Starts a server, and returns it with a session that has created `/kept`.
 fn start(settings: Settings, strategy: &str) -> (Server, Session) {
     println!("strategy {strategy}");
-    let server = Server::start(&Kind::Ringkeeper(binary()), settings.property("ringkeeper.log.strategy", strategy));
+    let server = Server::start(
+        &Kind::Ringkeeper(binary()),
+        settings.property("ringkeeper.log.strategy", strategy),
+    );
     let mut session = Session::open(server.address());
     session.create("/kept", b"before", 0).expect("the disk works");
     (server, session)
@@ -32,9 +35,15 @@ fn start(settings: Settings, strategy: &str) -> (Server, Session) {
 
 /// Sends a write, and checks that the server exits without acknowledging it.
 fn write_and_expect_exit(server: &mut Server, session: &mut Session) {
-    let reply =
-        session.try_call(opcode::SET_DATA, &Writer::new().string("/kept").buffer(Some(b"after")).int(-1).done());
-    assert!(!reply.is_ok_and(|reply| reply.err == 0), "the write was acknowledged\n{}", server.log());
+    let reply = session.try_call(
+        opcode::SET_DATA,
+        &Writer::new().string("/kept").buffer(Some(b"after")).int(-1).done(),
+    );
+    assert!(
+        !reply.is_ok_and(|reply| reply.err == 0),
+        "the write was acknowledged\n{}",
+        server.log()
+    );
     let mut status = None;
     until("the server exits", || {
         status = server.ended();
@@ -49,8 +58,10 @@ on_each_driver!(a_disk_that_fails_stops_the_server);
 
 fn a_disk_that_fails_stops_the_server(driver: Driver) {
     for strategy in STRATEGIES.into_iter().chain(["direct-dsync"]) {
-        let (mut server, mut session) =
-            start(Settings::new().driver(driver).file_system(FileSystem::Ext4, 512), strategy);
+        let (mut server, mut session) = start(
+            Settings::new().driver(driver).file_system(FileSystem::Ext4, 512),
+            strategy,
+        );
         server.disk().expect("it has its own").fail();
         write_and_expect_exit(&mut server, &mut session);
     }
@@ -60,16 +71,36 @@ fn a_disk_that_fails_stops_the_server(driver: Driver) {
 /// server, and records the calls in the file `trace` in the server's directory.
 fn inject(server: &Server, system_call: &str, fault: &str) -> Child {
     let log_dir = fs::canonicalize(server.data_dir().join("version-2/ringkeeper/log")).expect("it has a log");
-    let segments = fs::read_dir(log_dir).expect("it is readable").map(|entry| entry.expect("listed").path());
-    let first = segments.filter(|path| path.to_string_lossy().contains("/segment.")).min().expect("it has one");
+    let segments = fs::read_dir(log_dir)
+        .expect("it is readable")
+        .map(|entry| entry.expect("listed").path());
+    let first = segments
+        .filter(|path| path.to_string_lossy().contains("/segment."))
+        .min()
+        .expect("it has one");
     let mut strace = needs::program("strace");
-    strace.args(["-f", "-e", &format!("trace={system_call}"), "-e", &format!("inject={system_call}:{fault}")]);
-    strace.arg("-o").arg(server.directory().join("trace")).arg("-P").arg(first);
+    strace.args([
+        "-f",
+        "-e",
+        &format!("trace={system_call}"),
+        "-e",
+        &format!("inject={system_call}:{fault}"),
+    ]);
+    strace
+        .arg("-o")
+        .arg(server.directory().join("trace"))
+        .arg("-P")
+        .arg(first);
     strace.args(["-p", &server.process_id().expect("it runs").to_string()]);
-    let mut strace = strace.stderr(Stdio::piped()).spawn().expect("tests/setup installs strace");
+    let mut strace = strace
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("tests/setup installs strace");
     // The pipe stays open, because strace also reports each new thread.
     let mut message = String::new();
-    BufReader::new(strace.stderr.as_mut().expect("it is piped")).read_line(&mut message).expect("it is text");
+    BufReader::new(strace.stderr.as_mut().expect("it is piped"))
+        .read_line(&mut message)
+        .expect("it is text");
     assert!(message.contains("attached"), "{message}");
     strace
 }
@@ -109,7 +140,10 @@ fn an_interrupted_write_is_retried() {
         let trace = fs::read_to_string(server.directory().join("trace")).expect("strace has written it");
         assert!(trace.contains("INJECTED"), "{trace}");
         server.restart();
-        assert!(Session::open(server.address()).exists("/retried", false).is_ok(), "{fault}");
+        assert!(
+            Session::open(server.address()).exists("/retried", false).is_ok(),
+            "{fault}"
+        );
     }
 }
 

@@ -30,7 +30,9 @@ fn value(number: usize) -> Vec<u8> {
 
 /// Returns settings with short segments, so that a few writes fill one.
 fn settings(system: FileSystem) -> Settings {
-    let settings = Settings::new().property("jute.maxbuffer", 65_536).property("ringkeeper.log.segmentSizeKb", 2048);
+    let settings = Settings::new()
+        .property("jute.maxbuffer", 65_536)
+        .property("ringkeeper.log.segmentSizeKb", 2048);
     settings.file_system(system, DISK_MIB)
 }
 
@@ -68,7 +70,10 @@ fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system()
         (0..50).for_each(|number| drop(session.create(&path(number), &value(number), 0).expect("there is room")));
         if system == FileSystem::Ramfs {
             crash(&mut server);
-            assert_holds(&mut session.reattach(server.address()).expect("sessions survive a crash"), 50);
+            assert_holds(
+                &mut session.reattach(server.address()).expect("sessions survive a crash"),
+                50,
+            );
             continue;
         }
         let ballast = server.disk().expect("it has its own").fill();
@@ -82,17 +87,27 @@ fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system()
         let refused = write_until_refused(&mut session, refused);
 
         fs::remove_file(&ballast).expect("it is ours");
-        until("writes are accepted again", || metric(server.address(), "zk_log_has_room") == 1);
-        session.create(&path(refused), &value(refused), 0).expect("there is room");
+        until("writes are accepted again", || {
+            metric(server.address(), "zk_log_has_room") == 1
+        });
+        session
+            .create(&path(refused), &value(refused), 0)
+            .expect("there is room");
         crash(&mut server);
-        assert_holds(&mut session.reattach(server.address()).expect("sessions survive a crash"), refused + 1);
+        assert_holds(
+            &mut session.reattach(server.address()).expect("sessions survive a crash"),
+            refused + 1,
+        );
     }
 }
 
 /// Regression: the disk rejected direct writes of 4 KiB, so the server could not create its log.
 #[test]
 fn a_disk_with_large_sectors_is_written_through_the_page_cache() {
-    let mut server = Server::prepare(&under_test(), settings(FileSystem::XfsLargeSectors).line("snapCount", 10));
+    let mut server = Server::prepare(
+        &under_test(),
+        settings(FileSystem::XfsLargeSectors).line("snapCount", 10),
+    );
     let mut count = 0;
     for strategy in ["auto", "direct", "direct-dsync", "mapped"] {
         server.change_settings(|settings| settings.property("ringkeeper.log.strategy", strategy));
@@ -122,14 +137,21 @@ fn a_snapshotted_btrfs_fills_up_and_recovers() {
     let disk = server.disk().expect("it has its own");
     disk.run(r#"btrfs -q subvolume snapshot "$1" "$1/snapshot""#);
     let ballast = disk.fill();
-    until("it sees that the disk is full", || metric(server.address(), "zk_log_has_room") == 0);
+    until("it sees that the disk is full", || {
+        metric(server.address(), "zk_log_has_room") == 0
+    });
     assert_eq!(session.create(&path(50), b"", 0), Err(code::SYSTEM_ERROR));
     assert_holds(&mut session, 50);
     fs::remove_file(&ballast).expect("it is ours");
-    until("writes are accepted again", || metric(server.address(), "zk_log_has_room") == 1);
+    until("writes are accepted again", || {
+        metric(server.address(), "zk_log_has_room") == 1
+    });
     session.create(&path(50), &value(50), 0).expect("there is room");
     crash(&mut server);
-    assert_holds(&mut session.reattach(server.address()).expect("sessions survive a crash"), 51);
+    assert_holds(
+        &mut session.reattach(server.address()).expect("sessions survive a crash"),
+        51,
+    );
 }
 
 /// A server that allowed 50 MB requests used to need 764 MiB of disk to start.
@@ -137,7 +159,9 @@ fn a_snapshotted_btrfs_fills_up_and_recovers() {
 fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {
     const LONG: usize = 30_000_000;
     on_each_layout(|layout, settings| {
-        let settings = settings.property("jute.maxbuffer", 50_000_000).file_system(FileSystem::Ext4, 512);
+        let settings = settings
+            .property("jute.maxbuffer", 50_000_000)
+            .file_system(FileSystem::Ext4, 512);
         let mut server = start(settings);
         let mut session = Session::open(server.address());
         session.create("/small", b"before", 0).expect(layout);
@@ -147,15 +171,27 @@ fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {
                 let mut session = Session::open(server.address());
                 scope.spawn(move || {
                     session.set("/small", b"beside", -1).expect(layout);
-                    session.create(&format!("/long-{writer}"), &vec![writer; LONG / 4], 0).expect(layout);
+                    session
+                        .create(&format!("/long-{writer}"), &vec![writer; LONG / 4], 0)
+                        .expect(layout);
                 });
             }
         });
         crash(&mut server);
         let mut session = session.reattach(server.address()).expect("sessions survive a crash");
-        assert!(session.get("/long", false).expect(layout).0 == Some(vec![7; LONG]), "{layout}");
-        assert_eq!(session.get("/small", false).expect(layout).0, Some(b"beside".to_vec()), "{layout}");
-        assert!((0..3).all(|writer| session.exists(&format!("/long-{writer}"), false).is_ok()), "{layout}");
+        assert!(
+            session.get("/long", false).expect(layout).0 == Some(vec![7; LONG]),
+            "{layout}"
+        );
+        assert_eq!(
+            session.get("/small", false).expect(layout).0,
+            Some(b"beside".to_vec()),
+            "{layout}"
+        );
+        assert!(
+            (0..3).all(|writer| session.exists(&format!("/long-{writer}"), false).is_ok()),
+            "{layout}"
+        );
     });
 }
 
@@ -163,9 +199,13 @@ fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {
 #[test]
 fn a_member_answers_reads_while_its_disk_stalls() {
     for strategy in ["auto", "buffered"] {
-        let settings = ensemble::Settings::new().disks_that_stall().line("ringkeeper.log.strategy", strategy);
-        let ensemble =
-            Ensemble::start(&[under_test(), under_test(), under_test()], settings.line("ringkeeper.layout", "single"));
+        let settings = ensemble::Settings::new()
+            .disks_that_stall()
+            .line("ringkeeper.log.strategy", strategy);
+        let ensemble = Ensemble::start(
+            &[under_test(), under_test(), under_test()],
+            settings.line("ringkeeper.layout", "single"),
+        );
         let leader = ensemble.wait_for_agreement();
         let follower = (leader + 1) % 3;
         let (mut writer, mut reader) = (ensemble.session(leader), ensemble.session(follower));
@@ -174,7 +214,9 @@ fn a_member_answers_reads_while_its_disk_stalls() {
         thread::sleep(Duration::from_secs(1));
         for number in 0..3 {
             writer.create(&path(number), b"", 0).expect("two disks work");
-            until("the follower has the znode", || reader.exists(&path(number), false).is_ok());
+            until("the follower has the znode", || {
+                reader.exists(&path(number), false).is_ok()
+            });
         }
     }
 }

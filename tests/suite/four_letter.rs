@@ -35,7 +35,11 @@ impl Pair {
         let original = Server::start(&Kind::ZooKeeper395, settings.clone());
         let ours = Server::start(&under_test(), settings);
         let sessions = [history(&original), history(&ours)];
-        Self { zookeeper: original, ours, sessions }
+        Self {
+            zookeeper: original,
+            ours,
+            sessions,
+        }
     }
 
     /// Returns both servers' output for a command, with each session id replaced by the session's index.
@@ -47,7 +51,10 @@ impl Pair {
             }
             text
         };
-        [one(&self.zookeeper, &self.sessions[0]), one(&self.ours, &self.sessions[1])]
+        [
+            one(&self.zookeeper, &self.sessions[0]),
+            one(&self.ours, &self.sessions[1]),
+        ]
     }
 
     /// Repeats a command until both outputs are equal after `mask`. The servers notice closed connections at different
@@ -92,9 +99,12 @@ pub fn masked(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let hex =
-            rest.strip_prefix("0x").map(|tail| tail.find(|c: char| !c.is_ascii_hexdigit()).unwrap_or(tail.len()) + 2);
-        let decimal = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
+        let hex = rest
+            .strip_prefix("0x")
+            .map(|tail| tail.find(|c: char| !c.is_ascii_hexdigit()).unwrap_or(tail.len()) + 2);
+        let decimal = rest
+            .find(|c: char| !c.is_ascii_digit() && c != '.')
+            .unwrap_or(rest.len());
         let length = match hex {
             Some(length) if length > 2 => length,
             _ if first.is_ascii_digit() => decimal,
@@ -113,7 +123,9 @@ pub fn masked(text: &str) -> String {
 
 /// Returns the key of each line, which is the part before `separator`.
 fn keys(text: &str, separator: char) -> Vec<&str> {
-    text.lines().filter_map(|line| line.split_once(separator).map(|(key, _)| key)).collect()
+    text.lines()
+        .filter_map(|line| line.split_once(separator).map(|(key, _)| key))
+        .collect()
 }
 
 #[test]
@@ -156,7 +168,10 @@ fn srvr_and_stat_have_the_same_form_and_counts() {
         });
         let version = answers[1].lines().next().unwrap_or_default();
         let number = version.strip_prefix("Zookeeper version: ").unwrap_or_default();
-        assert!(number.starts_with("3.9.") && number.contains(", built on "), "{version}");
+        assert!(
+            number.starts_with("3.9.") && number.contains(", built on "),
+            "{version}"
+        );
         assert!(answers[1].ends_with('\n'));
     }
 }
@@ -174,12 +189,17 @@ fn sorted_clients(mut lines: Vec<String>) -> String {
 #[test]
 fn conf_has_the_same_lines() {
     let pair = Pair::start();
-    let ports = [pair.zookeeper.address().port().to_string(), pair.ours.address().port().to_string()];
+    let ports = [
+        pair.zookeeper.address().port().to_string(),
+        pair.ours.address().port().to_string(),
+    ];
     let directories = [pair.zookeeper.data_dir(), pair.ours.data_dir()];
     let answers = pair.ask("conf");
     let mut masked = Vec::new();
     for ((text, port), directory) in answers.iter().zip(ports).zip(directories) {
-        let text = text.replace(&directory.display().to_string(), "<data>").replace(&port, "<port>");
+        let text = text
+            .replace(&directory.display().to_string(), "<data>")
+            .replace(&port, "<port>");
         let lines = text.lines().map(|line| match line.split_once('=') {
             Some((key @ ("dataDirSize" | "dataLogSize"), size)) => {
                 assert!(size.parse::<u64>().is_ok(), "{line}");
@@ -201,7 +221,9 @@ fn cons_has_the_same_fields() {
     let exact = ["queued", "recved", "sent", "sid", "lop", "to", "lcxid", "lzxid"];
     let answers = pair.agree("cons", |text| {
         let lines = text.lines().map(|line| {
-            let Some((head, fields)) = line.split_once('(') else { return line.to_owned() };
+            let Some((head, fields)) = line.split_once('(') else {
+                return line.to_owned();
+            };
             let fields: Vec<String> = fields
                 .trim_end_matches(')')
                 .split(',')
@@ -234,7 +256,11 @@ fn dump_lists_sessions_and_ephemerals() {
             }
             // The connection block includes the connection that sent `dump`, and others that are still closing.
             let counted = line.contains(" Sets (") || line.starts_with("Session Sets");
-            lines.push(if counted { masked(line) } else { format!("{section} {}", masked(line)) });
+            lines.push(if counted {
+                masked(line)
+            } else {
+                format!("{section} {}", masked(line))
+            });
         }
         let connections = |line: &String| line.contains("ip: /");
         let kept: BTreeSet<String> = lines.into_iter().filter(|line| !connections(line)).collect();
@@ -253,19 +279,35 @@ fn dump_lists_sessions_and_ephemerals() {
 
 /// Returns when the connection without a session expires, in seconds since midnight.
 fn dump_connection_expiry(dump: &str) -> i32 {
-    let (before, _) = dump.split_once(" sessionId: 0x0\n").expect("the dump lists its own connection");
-    let (_, date) = before.rsplit_once(" expire at ").expect("the connection has an expiry time");
+    let (before, _) = dump
+        .split_once(" sessionId: 0x0\n")
+        .expect("the dump lists its own connection");
+    let (_, date) = before
+        .rsplit_once(" expire at ")
+        .expect("the connection has an expiry time");
     let time = date.split(' ').nth(3).expect("a date has a time");
-    time.split(':').fold(0, |sum, part| sum * 60 + part.parse::<i32>().expect("a number"))
+    time.split(':')
+        .fold(0, |sum, part| sum * 60 + part.parse::<i32>().expect("a number"))
 }
 
 /// Checks that a date has the format `EEE MMM dd HH:mm:ss zzz yyyy`.
 fn check_date(date: &str) {
     let words: Vec<&str> = date.split(' ').collect();
-    let [day, month, number, time, zone, year] = words[..] else { panic!("no date: {date}") };
-    assert!(["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"].contains(&day), "{date}");
-    assert!("JanFebMarAprMayJunJulAugSepOctNovDec".contains(month) && month.len() == 3, "{date}");
-    assert!(number.len() == 2 && time.len() == 8 && !zone.is_empty() && year.len() == 4, "{date}");
+    let [day, month, number, time, zone, year] = words[..] else {
+        panic!("no date: {date}")
+    };
+    assert!(
+        ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"].contains(&day),
+        "{date}"
+    );
+    assert!(
+        "JanFebMarAprMayJunJulAugSepOctNovDec".contains(month) && month.len() == 3,
+        "{date}"
+    );
+    assert!(
+        number.len() == 2 && time.len() == 8 && !zone.is_empty() && year.len() == 4,
+        "{date}"
+    );
 }
 
 #[test]
@@ -278,7 +320,12 @@ fn watch_reports_name_the_same_watches() {
         sessions[0].set("/b", b"", -1).expect("it exists");
         let [mut removing, mut of_children] = [(); 2].map(|()| Session::open(server.address()));
         removing.get("/a", true).expect("it exists");
-        removing.call(opcode::REMOVE_WATCHES, &Writer::new().string("/a").int(ANY_WATCH).done()).expect("it is set");
+        removing
+            .call(
+                opcode::REMOVE_WATCHES,
+                &Writer::new().string("/a").int(ANY_WATCH).done(),
+            )
+            .expect("it is set");
         of_children.children("/a", true).expect("it exists");
         sessions.extend([removing, of_children]);
     }
@@ -368,14 +415,19 @@ fn mntr_has_every_zookeeper_metric() {
         "zk_num_alive_connections",
     ];
     let answers = pair.agree("mntr", |text| {
-        let lines = text.lines().filter(|line| exact.contains(&line.split('\t').next().unwrap_or_default()));
+        let lines = text
+            .lines()
+            .filter(|line| exact.contains(&line.split('\t').next().unwrap_or_default()));
         let mut lines: Vec<&str> = lines.collect();
         lines.sort_unstable();
         lines.join("\n")
     });
     let [original, ours] = [keys(&answers[0], '\t'), keys(&answers[1], '\t')];
     let absent = |key: &str| ABSENT.iter().any(|part| key.contains(part));
-    let missing: Vec<_> = original.iter().filter(|key| !ours.contains(key) && !absent(key)).collect();
+    let missing: Vec<_> = original
+        .iter()
+        .filter(|key| !ours.contains(key) && !absent(key))
+        .collect();
     assert!(missing.is_empty(), "missing: {missing:?}");
     assert_eq!(ours[..2], ["zk_version", "zk_server_state"]);
     for line in answers[1].lines().skip(2) {
@@ -389,7 +441,9 @@ fn a_dropped_connection_is_counted_and_a_closed_session_is_not() {
     let server = start(Settings::new());
     Session::open(server.address()).close();
     drop(Session::open(server.address()));
-    until("both are gone", || metric(server.address(), "zk_num_alive_connections") == 1);
+    until("both are gone", || {
+        metric(server.address(), "zk_num_alive_connections") == 1
+    });
     assert_eq!(metric(server.address(), "zk_connection_drop_count"), 1);
 }
 
@@ -400,8 +454,11 @@ fn envi_keeps_what_tools_read() {
     assert!(answers[1].starts_with("Environment:\n"), "{}", answers[1]);
     assert_eq!(keys(&answers[1], '='), keys(&answers[0], '='));
     for key in ["os.name", "os.arch", "os.version", "user.name", "user.home"] {
-        let value =
-            |text: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).map(str::to_owned);
+        let value = |text: &str| {
+            text.lines()
+                .find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+                .map(str::to_owned)
+        };
         assert_eq!(value(&answers[1]), value(&answers[0]), "{key}");
     }
 }
@@ -439,13 +496,22 @@ fn dirs_and_hash_have_zookeepers_format() {
 fn only_listed_commands_are_executed() {
     let refused = |command: &str| format!("{command} is not executed because it is not in the whitelist.\n");
     let server = start(Settings::new().line("4lw.commands.whitelist", "ruok, mntr"));
-    for command in ["stat", "conf", "cons", "dump", "envi", "wchs", "wchc", "wchp", "dirs", "isro", "gtmk", "hash"] {
+    for command in [
+        "stat", "conf", "cons", "dump", "envi", "wchs", "wchc", "wchp", "dirs", "isro", "gtmk", "hash",
+    ] {
         assert_eq!(ask(server.address(), command).expect("an answer"), refused(command));
     }
-    assert_eq!(ask(server.address(), "stmk").expect("an answer"), refused("stmk"), "the mask is not awaited");
+    assert_eq!(
+        ask(server.address(), "stmk").expect("an answer"),
+        refused("stmk"),
+        "the mask is not awaited"
+    );
     assert_eq!(ask(server.address(), "ruok").expect("an answer"), "imok");
     assert!(ask(server.address(), "mntr").expect("an answer").contains("zk_version"));
-    assert!(ask(server.address(), "srvr").expect("an answer").contains("Mode: "), "srvr is always allowed");
+    assert!(
+        ask(server.address(), "srvr").expect("an answer").contains("Mode: "),
+        "srvr is always allowed"
+    );
     // Four letters that are not a command are read as a frame length, which is too large.
     for command in ["nope", "RUOK", "GET "] {
         assert_eq!(ask(server.address(), command).unwrap_or_default(), "");

@@ -19,7 +19,9 @@ const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
 /// Returns three stopped servers without any member list.
 fn servers() -> Ensemble {
-    let settings = Settings::new().line("syncLimit", 60).line("ringkeeper.suspectAfterMs", 10_000);
+    let settings = Settings::new()
+        .line("syncLimit", 60)
+        .line("ringkeeper.suspectAfterMs", 10_000);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let unlisted = |own: server::Settings| (1..=3).fold(own, |own, sid| own.without(&format!("server.{sid}")));
     (0..3).for_each(|index| ensemble.change_settings(index, unlisted));
@@ -33,14 +35,24 @@ fn start_member(ensemble: &mut Ensemble, index: usize) {
     ensemble.change_settings(index, |own| {
         let own = own.line("standaloneEnabled", false).line("reconfigEnabled", true);
         let own = own.line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
-        lines.iter().filter_map(|line| line.split_once('=')).fold(own, |own, (key, value)| own.line(key, value))
+        lines
+            .iter()
+            .filter_map(|line| line.split_once('='))
+            .fold(own, |own, (key, value)| own.line(key, value))
     });
     ensemble.restart(index);
 }
 
 fn reconfig(ensemble: &Ensemble, words: &[&str]) -> Finished {
     let server = ensemble.address(0).to_string();
-    ringkeeper(&[&["reconfig", "--server", &server, "--auth", "digest:super:secret"], words].concat(), None)
+    ringkeeper(
+        &[
+            &["reconfig", "--server", &server, "--auth", "digest:super:secret"],
+            words,
+        ]
+        .concat(),
+        None,
+    )
 }
 
 /// Counts up the version of `/counter` on one connection, until the sender is dropped. Every write must succeed.
@@ -69,14 +81,20 @@ fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_writ
     .varying("version=[0-9a-f]+|[0-9]+ transactions");
     ensemble.spawn(0);
     ensemble.session(0).create("/counter", b"", 0).expect("it serves");
-    let patient = Handshake { timeout_ms: 120_000, ..Handshake::default() };
+    let patient = Handshake {
+        timeout_ms: 120_000,
+        ..Handshake::default()
+    };
     let mut session = Session::handshake(ensemble.address(0), &patient).expect("it serves");
     session.create("/ephemeral", b"", EPHEMERAL).expect("it serves");
     // The error used to name only reconfigEnabled, which does not help a standalone server.
     for options in [&["--remove", "1"][..], &["--remove", "1", "--dry-run"]] {
         let Finished { status, stdout, stderr } = reconfig(&ensemble, options);
         let text = stdout + &stderr;
-        assert!(status.code() == Some(1) && text.contains("first restart it as an ensemble of one"), "{text}");
+        assert!(
+            status.code() == Some(1) && text.contains("first restart it as an ensemble of one"),
+            "{text}"
+        );
     }
 
     ensemble.terminate(0);
@@ -96,7 +114,10 @@ fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_writ
     let mut session = ensemble.moved(&session, 2);
     session.sync();
     assert_eq!(session.exists("/counter", false).map(|stat| stat.version), Ok(version));
-    assert_eq!(session.exists("/ephemeral", false).map(|stat| stat.ephemeral_owner), Ok(session.id()));
+    assert_eq!(
+        session.exists("/ephemeral", false).map(|stat| stat.ephemeral_owner),
+        Ok(session.id())
+    );
 }
 
 /// A dry run used to reject every list with one voter, and some reasons were only in the leader's log.
@@ -106,10 +127,23 @@ fn reconfig_explains_its_refusals_and_allows_a_single_voter() {
     start_member(&mut ensemble, 0);
     let second = ensemble.line(1);
     let early = reconfig(&ensemble, &["--add", &second, "--dry-run"]);
-    assert!(early.status.code() == Some(1) && early.stdout.contains("is not connected: start it first"), "{early:?}");
-    assert!(reconfig(&ensemble, &["--add", &second]).stderr.contains("start the missing members first"));
-    let without_client = reconfig(&ensemble, &["--add", second.split(';').next().expect("there is a first part")]);
-    assert!(without_client.stderr.contains("with all three ports"), "{without_client:?}");
+    assert!(
+        early.status.code() == Some(1) && early.stdout.contains("is not connected: start it first"),
+        "{early:?}"
+    );
+    assert!(
+        reconfig(&ensemble, &["--add", &second])
+            .stderr
+            .contains("start the missing members first")
+    );
+    let without_client = reconfig(
+        &ensemble,
+        &["--add", second.split(';').next().expect("there is a first part")],
+    );
+    assert!(
+        without_client.stderr.contains("with all three ports"),
+        "{without_client:?}"
+    );
     reconfig(&ensemble, &["--add", &second.replace(';', ":observer;"), "--dry-run"]).expect_success("an observer");
 
     start_member(&mut ensemble, 1);

@@ -27,8 +27,12 @@ fn three() -> [Kind; 3] {
 
 /// Returns settings with the smallest log segments, and with which only a killed leader is replaced.
 fn settings() -> Settings {
-    let settings = Settings::new().line("syncLimit", 120).line("ringkeeper.suspectAfterMs", 20_000);
-    settings.property("jute.maxbuffer", 8192).property("ringkeeper.log.segmentSizeKb", 1152)
+    let settings = Settings::new()
+        .line("syncLimit", 120)
+        .line("ringkeeper.suspectAfterMs", 20_000);
+    settings
+        .property("jute.maxbuffer", 8192)
+        .property("ringkeeper.log.segmentSizeKb", 1152)
 }
 
 fn base(ensemble: &Ensemble, index: usize) -> PathBuf {
@@ -43,7 +47,10 @@ fn first_segment(dir: &Path) -> PathBuf {
 fn damage_log(ensemble: &Ensemble, index: usize) -> Vec<u8> {
     // A ZooKeeper leader may send a snapshot to a new member, which begins a new generation.
     let paths = ["history-1", "log"].map(|name| first_segment(&base(ensemble, index).join(name)));
-    let path = paths.into_iter().find(|path| path.exists()).expect("the member has a log");
+    let path = paths
+        .into_iter()
+        .find(|path| path.exists())
+        .expect("the member has a log");
     let mut bytes = fs::read(&path).expect("the member has a log");
     bytes[4096..8192].fill(0);
     fs::write(&path, &bytes).expect("the file is ours");
@@ -65,9 +72,15 @@ fn spawn_damaged(ensemble: &mut Ensemble, index: usize) {
     let before = ensemble.member(index).log().len();
     ensemble.spawn(index);
     ensemble.wait_for("election", |ensemble| {
-        ensemble.member(index).log()[before..].contains("looking for a leader").then_some(())
+        ensemble.member(index).log()[before..]
+            .contains("looking for a leader")
+            .then_some(())
     });
-    assert!(ensemble.member(index).log()[before..].contains(DAMAGED), "{}", ensemble.logs());
+    assert!(
+        ensemble.member(index).log()[before..].contains(DAMAGED),
+        "{}",
+        ensemble.logs()
+    );
 }
 
 fn assert_not_serving(ensemble: &Ensemble, index: usize) {
@@ -81,15 +94,22 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
     let mut ensemble = stopped_with_one_behind(settings().admin_port());
     let damaged = damage_log(&ensemble, 0);
     let mut export = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    export.arg("export").arg(ensemble.member(0).config_path()).arg(ensemble.member(0).directory().join("export"));
+    export
+        .arg("export")
+        .arg(ensemble.member(0).config_path())
+        .arg(ensemble.member(0).directory().join("export"));
     let errors = String::from_utf8(export.output().unwrap().stderr).unwrap();
-    assert!(errors.contains("the log is damaged"), "only the server starts with an empty state: {errors}");
+    assert!(
+        errors.contains("the log is damaged"),
+        "only the server starts with an empty state: {errors}"
+    );
     ensemble.change_settings(0, |settings| settings.property("readonlymode.enabled", true));
     for _ in 0..2 {
         let waits = ensemble.member(0).log().matches(WAITING).count();
         [0, 2].into_iter().for_each(|index| ensemble.spawn(index));
-        ensemble
-            .wait_for(WAITING, |ensemble| (ensemble.member(0).log().matches(WAITING).count() > waits).then_some(()));
+        ensemble.wait_for(WAITING, |ensemble| {
+            (ensemble.member(0).log().matches(WAITING).count() > waits).then_some(())
+        });
         let get = |path: &str| support::http::get(ensemble.admin_address(0), path).1;
         assert!(get("/ready").contains("data is damaged") && get("/metrics").contains("\nself_heal_waiting 1"));
         for index in [0, 2] {
@@ -100,13 +120,23 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
     (0..3).for_each(|index| ensemble.spawn(index));
     ensemble.wait_until_all_serve();
     assert!(ensemble.check_equal().nodes.contains_key("/kept"));
-    assert_eq!(fs::read(first_segment(&base(&ensemble, 0).join("damaged"))).ok(), Some(damaged));
-    assert!(ask(ensemble.address(0), "mntr").unwrap().contains("zk_self_heal_count\t1\n"));
+    assert_eq!(
+        fs::read(first_segment(&base(&ensemble, 0).join("damaged"))).ok(),
+        Some(damaged)
+    );
+    assert!(
+        ask(ensemble.address(0), "mntr")
+            .unwrap()
+            .contains("zk_self_heal_count\t1\n")
+    );
 
     ensemble.kill(1);
     ensemble.kill(0);
     ensemble.restart(0);
-    assert!(ensemble.session(0).exists("/kept", false).is_ok(), "it has the data, and votes again");
+    assert!(
+        ensemble.session(0).exists("/kept", false).is_ok(),
+        "it has the data, and votes again"
+    );
 }
 
 /// Such a log is valid, but shorter. The member used to win the election with it, because its epoch is the latest, and the
@@ -124,7 +154,10 @@ fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     ensemble.kill(0);
     for command in [&["recover", "--dry-run"][..], &["detach"]] {
         let refused = crate::commands::ringkeeper(command, Some(&ensemble.member(0).config_path()));
-        assert!(refused.status.code() == Some(3) && refused.stderr.contains("had already reached"), "{refused:?}");
+        assert!(
+            refused.status.code() == Some(3) && refused.stderr.contains("had already reached"),
+            "{refused:?}"
+        );
     }
     assert!(fs::read(&segment).unwrap() == bytes, "the damaged file was changed");
 

@@ -49,13 +49,21 @@ impl StoppedThread {
         needs::root();
         needs::ptrace();
         let process = ensemble.member(index).process_id().expect("the member is running");
-        let mut threads = fs::read_dir(format!("/proc/{process}/task")).expect("the member is running").flatten();
+        let mut threads = fs::read_dir(format!("/proc/{process}/task"))
+            .expect("the member is running")
+            .flatten();
         let has_role = |thread: &fs::DirEntry| {
             fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.contains(role))
         };
         let mut tracer = peers::python();
-        tracer.args(["-c", STOP_THREAD]).arg(threads.find(has_role).expect("a thread has the role").file_name());
-        let mut tracer = tracer.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Python is installed");
+        tracer
+            .args(["-c", STOP_THREAD])
+            .arg(threads.find(has_role).expect("a thread has the role").file_name());
+        let mut tracer = tracer
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("Python is installed");
         assert_eq!(first_line(&mut tracer), "stopped\n", "ptrace requires root");
         StoppedThread(tracer)
     }
@@ -70,7 +78,9 @@ impl Drop for StoppedThread {
 
 /// Returns settings for one executor, with a `syncLimit` that no test reaches.
 fn patient() -> Settings {
-    Settings::new().line("syncLimit", 200).property("ringkeeper.layout", "single")
+    Settings::new()
+        .line("syncLimit", 200)
+        .property("ringkeeper.layout", "single")
 }
 
 fn start(members: usize, settings: Settings) -> Ensemble {
@@ -79,7 +89,9 @@ fn start(members: usize, settings: Settings) -> Ensemble {
 
 /// Returns how many elections each member has logged.
 fn elections(ensemble: &Ensemble) -> Vec<usize> {
-    (0..ensemble.size()).map(|index| ensemble.member(index).log().matches("looking for a leader").count()).collect()
+    (0..ensemble.size())
+        .map(|index| ensemble.member(index).log().matches("looking for a leader").count())
+        .collect()
 }
 
 /// Stalls `role` on member `index`, and checks that no member has started an election and that all still serve their clients.
@@ -91,7 +103,11 @@ fn survives_a_stall(ensemble: &Ensemble, index: usize, role: &str) {
     thread::sleep(STALL);
     assert_eq!(elections(ensemble), before, "{}", ensemble.logs());
     ensemble.wait_for("log line about the stall", |ensemble| {
-        ensemble.member(index).log().contains("this member is stalled: sending heartbeats").then_some(())
+        ensemble
+            .member(index)
+            .log()
+            .contains("this member is stalled: sending heartbeats")
+            .then_some(())
     });
     drop(stopped);
     for session in &mut sessions {
@@ -114,7 +130,9 @@ fn stalled_members_keep_their_roles_with_quorum_tls() {
     let authority = tls::authority();
     let lines = tls::member_lines(&authority).into_iter();
     both_roles_survive(
-        lines.fold(patient().line("sslQuorum", true), |all, (key, value)| all.line(&key, value)),
+        lines.fold(patient().line("sslQuorum", true), |all, (key, value)| {
+            all.line(&key, value)
+        }),
         "replica",
     );
 }
@@ -130,13 +148,19 @@ fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
     drop(stopped);
     assert!(session.set("/", b"", -1).is_ok(), "{}", ensemble.logs());
     assert_eq!(elections(&ensemble), before, "{}", ensemble.logs());
-    assert!(!ensemble.member(0).log().contains("sending heartbeats"), "{}", ensemble.logs());
+    assert!(
+        !ensemble.member(0).log().contains("sending heartbeats"),
+        "{}",
+        ensemble.logs()
+    );
 }
 
 /// Each copy or checksum of such a value is one long turn.
 #[test]
 fn values_of_40_mb_cost_no_client_its_connection() {
-    let settings = patient().property("jute.maxbuffer", 41_000_000).property("ringkeeper.log.segmentSizeKb", 131_072);
+    let settings = patient()
+        .property("jute.maxbuffer", 41_000_000)
+        .property("ringkeeper.log.segmentSizeKb", 131_072);
     let ensemble = start(3, settings);
     ensemble.wait_for_agreement();
     let mut sessions = [0, 1, 2].map(|index| ensemble.session(index));

@@ -51,7 +51,14 @@ fn with_fault(words: &[&str], call: &str, fault: &str, nth: usize) -> Option<Fin
     // full disk, and an injected error would kill it.
     let is_main_thread_only = call == "write" && fault.starts_with("error");
     command.args((!is_main_thread_only).then_some("-f"));
-    command.args(["-qq", "-e", &format!("trace={call}"), "-e", &format!("inject={call}:{fault}:when={nth}"), "-o"]);
+    command.args([
+        "-qq",
+        "-e",
+        &format!("trace={call}"),
+        "-e",
+        &format!("inject={call}:{fault}:when={nth}"),
+        "-o",
+    ]);
     let finished = run(command.arg(trace.path()).arg(binary()).args(words), LIMIT);
     let was_hit = finished.status.signal() == Some(9)
         || fs::read_to_string(trace.path()).is_ok_and(|trace| trace.contains("(INJECTED)"));
@@ -66,7 +73,9 @@ fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(
         for nth in 1..CALLS_MAX {
             let words = prepare();
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let Some(finished) = with_fault(&words, call, fault, nth) else { break };
+            let Some(finished) = with_fault(&words, call, fault, nth) else {
+                break;
+            };
             let again = ringkeeper(&words, None);
             let at = format!("{fault} at {call} {nth}:\n{}\nthen\n{}", finished.stderr, again.stderr);
             // The first run may have been interrupted after it finished its work.
@@ -78,7 +87,10 @@ fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(
             steps += 1;
         }
     }
-    assert!(steps > 10, "only {steps} calls were found: does the binary use other system calls?");
+    assert!(
+        steps > 10,
+        "only {steps} calls were found: does the binary use other system calls?"
+    );
 }
 
 /// A server with an admin port, some data, and a backup of that data.
@@ -93,10 +105,16 @@ fn source(values: usize) -> Source {
     let server = Server::start(&under_test(), Settings::new().admin_port(operators));
     let mut session = Session::open(server.address());
     for number in 0..values {
-        session.create(&format!("/n{number}"), &vec![number as u8; VALUE_LEN], 0).expect("it serves");
+        session
+            .create(&format!("/n{number}"), &vec![number as u8; VALUE_LEN], 0)
+            .expect("it serves");
     }
     let backups = server.directory().join("backups");
-    let source = Source { server, admin: operators.to_string(), backups };
+    let source = Source {
+        server,
+        admin: operators.to_string(),
+        backups,
+    };
     source.backup(&source.backups);
     source
 }
@@ -110,8 +128,10 @@ impl Source {
     fn new_config(&self, folder: &Path) -> String {
         let _ = fs::remove_dir_all(folder.join("data"));
         let path = folder.join("zoo.cfg");
-        let text =
-            format!("dataDir={}\nclientPort=1\nringkeeper.log.segmentSizeKb=17408\n", folder.join("data").display());
+        let text = format!(
+            "dataDir={}\nclientPort=1\nringkeeper.log.segmentSizeKb=17408\n",
+            folder.join("data").display()
+        );
         fs::write(&path, text).expect("our own directory is writable");
         path.display().to_string()
     }
@@ -143,7 +163,13 @@ fn text(path: &Path) -> String {
 #[test]
 fn a_restore_that_is_interrupted_begins_again() {
     let (source, folder) = (source(3), TempDir::new().expect("a temporary directory can be made"));
-    let prepare = || vec!["restore".to_owned(), text(&source.backups), source.new_config(folder.path())];
+    let prepare = || {
+        vec![
+            "restore".to_owned(),
+            text(&source.backups),
+            source.new_config(folder.path()),
+        ]
+    };
     let zoo_cfg = text(&folder.path().join("zoo.cfg"));
     let words = prepare();
     ringkeeper(&[&words[0], &words[1], &words[2]], None).expect_success("restore");
@@ -166,9 +192,15 @@ fn an_export_that_is_interrupted_begins_again() {
         vec!["export".to_owned(), zoo_cfg.clone(), text(&target)]
     };
     at_each_step(prepare, |at| {
-        let files = fs::read_dir(target.join("version-2")).expect("it was made").flatten().map(|entry| entry.path());
+        let files = fs::read_dir(target.join("version-2"))
+            .expect("it was made")
+            .flatten()
+            .map(|entry| entry.path());
         let snapshots: Vec<PathBuf> = files.filter(|path| text(path).contains("/snapshot.")).collect();
-        assert!(snapshots.len() == 1 && fs::read(&snapshots[0]).expect("readable") == whole, "{at}");
+        assert!(
+            snapshots.len() == 1 && fs::read(&snapshots[0]).expect("readable") == whole,
+            "{at}"
+        );
     });
 }
 
@@ -177,7 +209,14 @@ fn a_backup_that_is_interrupted_continues() {
     let (source, backups) = (source(3), TempDir::new().expect("a temporary directory can be made"));
     let mut session = Session::open(source.server.address());
     let mut rounds = 0;
-    let words = || vec!["backup".to_owned(), "--server".to_owned(), source.admin.clone(), text(backups.path())];
+    let words = || {
+        vec![
+            "backup".to_owned(),
+            "--server".to_owned(),
+            source.admin.clone(),
+            text(backups.path()),
+        ]
+    };
     // Alternate between a first backup and one that continues an existing backup.
     let prepare = || {
         rounds += 1;
@@ -185,16 +224,27 @@ fn a_backup_that_is_interrupted_continues() {
             fs::remove_dir_all(backups.path()).expect("it is ours");
             fs::create_dir(backups.path()).expect("it was ours");
         }
-        session.set("/n0", format!("{rounds}").as_bytes(), -1).expect("it serves");
+        session
+            .set("/n0", format!("{rounds}").as_bytes(), -1)
+            .expect("it serves");
         words()
     };
     at_each_step(prepare, |at| {
         let proof = ringkeeper(&["verify"], Some(backups.path()));
-        assert!(proof.status.success() && proof.stdout.matches("timeline ").count() == 1, "{at}\n{}", proof.stderr);
+        assert!(
+            proof.status.success() && proof.stdout.matches("timeline ").count() == 1,
+            "{at}\n{}",
+            proof.stderr
+        );
     });
     let reached = |words: &[&str], dir: &Path| {
         let finished = ringkeeper(words, Some(dir)).expect_success("the command");
-        finished.stdout.lines().rfind(|line| line.contains("zxid")).expect("the output has the zxid").to_owned()
+        finished
+            .stdout
+            .lines()
+            .rfind(|line| line.contains("zxid"))
+            .expect("the output has the zxid")
+            .to_owned()
     };
     let last = reached(&["backup", "--server", &source.admin], backups.path());
     let last = last.rsplit(' ').next().expect("a zxid");

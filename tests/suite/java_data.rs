@@ -20,14 +20,22 @@ fn import(server: &Server, has_digest: bool) {
     let data_dir = server.data_dir().display().to_string();
     let define = format!("-D{EXTENDED_TYPES}=true");
     let done = ringkeeper(&["import", &define, &data_dir], Some(&server.config_path()));
-    let digest = if has_digest { "matches the recorded digest" } else { "none was recorded" };
+    let digest = if has_digest {
+        "matches the recorded digest"
+    } else {
+        "none was recorded"
+    };
     assert!(done.stdout.contains(digest), "{}{}", done.stdout, done.stderr);
     assert!(done.status.success(), "{}", done.stderr);
 }
 
 /// With these settings off, the files look like those of ZooKeeper 3.4: no digests, and no list of deleted znodes in a
 /// closeSession.
-const AS_3_4: [&str; 3] = ["digest.enabled", "serializeLastProcessedZxid.enabled", "closeSessionTxn.enabled"];
+const AS_3_4: [&str; 3] = [
+    "digest.enabled",
+    "serializeLastProcessedZxid.enabled",
+    "closeSessionTxn.enabled",
+];
 
 fn round_trip(java: &Kind, compression: &str, absent: &[&str]) {
     let settings = Settings::new().property(EXTENDED_TYPES, true).line("snapCount", 100);
@@ -38,7 +46,9 @@ fn round_trip(java: &Kind, compression: &str, absent: &[&str]) {
     // ZooKeeper takes a snapshot when it starts.
     server.kill();
     server.restart();
-    Session::open(server.address()).create("/behind-the-snapshot", b"", 0).expect("it serves");
+    Session::open(server.address())
+        .create("/behind-the-snapshot", b"", 0)
+        .expect("it serves");
     let before = dump(&server);
     server.kill();
 
@@ -49,11 +59,16 @@ fn round_trip(java: &Kind, compression: &str, absent: &[&str]) {
     import(&server, absent.is_empty());
     server.restart();
     assert_eq!(dump(&server).difference(&before), None, "{java}, {compression}");
-    Session::open(server.address()).create("/ours", b"", 0).expect("the server accepts writes");
+    Session::open(server.address())
+        .create("/ours", b"", 0)
+        .expect("the server accepts writes");
     let before = dump(&server);
     server.kill();
 
-    let (zoo_cfg, target) = (server.config_path().display().to_string(), server.directory().join("back"));
+    let (zoo_cfg, target) = (
+        server.config_path().display().to_string(),
+        server.directory().join("back"),
+    );
     let define = format!("-D{EXTENDED_TYPES}=true");
     let done = ringkeeper(&["export", &define, &zoo_cfg], Some(&target));
     assert!(done.status.success(), "{}", done.stderr);
@@ -62,7 +77,9 @@ fn round_trip(java: &Kind, compression: &str, absent: &[&str]) {
     server.set_kind(java);
     server.restart();
     assert_eq!(dump(&server).difference(&before), None, "{java}, after the export");
-    Session::open(server.address()).create("/java-again", b"", 0).expect("the server accepts writes");
+    Session::open(server.address())
+        .create("/java-again", b"", 0)
+        .expect("the server accepts writes");
 }
 
 #[test]
@@ -74,7 +91,9 @@ fn zookeeper_data_survives_import_and_export() {
 
 #[test]
 fn each_member_imports_its_own_data() {
-    let settings = ensemble::Settings::new().property(EXTENDED_TYPES, true).line("snapCount", 100);
+    let settings = ensemble::Settings::new()
+        .property(EXTENDED_TYPES, true)
+        .line("snapCount", 100);
     let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper395, Kind::ZooKeeper395], settings);
     fill(&mut long_session(ensemble.address(0)));
     let before = ensemble.check_equal();
@@ -86,5 +105,8 @@ fn each_member_imports_its_own_data() {
     }
     ensemble.wait_until_all_serve();
     assert_eq!(ensemble.check_equal().difference(&before), None);
-    ensemble.session(0).create("/ours", b"", 0).expect("the ensemble accepts writes");
+    ensemble
+        .session(0)
+        .create("/ours", b"", 0)
+        .expect("the ensemble accepts writes");
 }

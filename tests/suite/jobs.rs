@@ -45,8 +45,13 @@ impl JobDir {
     /// Returns the command `ringkeeper WORDS -- sh -c SCRIPT`, with the default handling of all signals.
     pub fn command(&self, server: &str, words: &str, script: &str) -> Command {
         let mut command = Command::new("env");
-        command.args(["--default-signal", env!("CARGO_BIN_EXE_ringkeeper")]).args(words.split(' '));
-        command.args(["--server", server, "--", "sh", "-c", script]).current_dir(&self.0).stdin(Stdio::null());
+        command
+            .args(["--default-signal", env!("CARGO_BIN_EXE_ringkeeper")])
+            .args(words.split(' '));
+        command
+            .args(["--server", server, "--", "sh", "-c", script])
+            .current_dir(&self.0)
+            .stdin(Stdio::null());
         command
     }
 
@@ -56,7 +61,13 @@ impl JobDir {
 
     /// Waits until the named process has started, and returns its id.
     pub fn pid(&self, name: &str) -> u32 {
-        wait::value(name, || fs::read_to_string(self.file(&format!("{name}.pid"))).ok()?.trim().parse().ok())
+        wait::value(name, || {
+            fs::read_to_string(self.file(&format!("{name}.pid")))
+                .ok()?
+                .trim()
+                .parse()
+                .ok()
+        })
     }
 
     fn create(&self, name: &str) {
@@ -84,7 +95,11 @@ impl Drop for Holder {
 /// Returns the process's state letter, as in ps(1), or `None` if it has exited.
 pub fn state(pid: u32) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    stat.rsplit_once(") ")?.1.chars().next().filter(|state| !"ZX".contains(*state))
+    stat.rsplit_once(") ")?
+        .1
+        .chars()
+        .next()
+        .filter(|state| !"ZX".contains(*state))
 }
 
 fn signal(pid: u32, name: &str) {
@@ -92,7 +107,10 @@ fn signal(pid: u32, name: &str) {
 }
 
 fn assert_ended(pids: &[u32], case: &str) {
-    assert!(pids.iter().all(|pid| state(*pid).is_none()), "{case}: one of {pids:?} still runs");
+    assert!(
+        pids.iter().all(|pid| state(*pid).is_none()),
+        "{case}: one of {pids:?} still runs"
+    );
 }
 
 /// Deletes the children of `path`, as an operator does to break a lock.
@@ -106,7 +124,9 @@ fn delete_children(server: &Server, path: &str) {
 
 fn ringkeeper(server: &Server, words: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    command.args(words.split(' ')).env("RINGKEEPER_CONNECT", server.connect_string());
+    command
+        .args(words.split(' '))
+        .env("RINGKEEPER_CONNECT", server.connect_string());
     run(&mut command, LIMIT).expect_success(words).stdout
 }
 
@@ -114,11 +134,21 @@ fn ringkeeper(server: &Server, words: &str) -> String {
 fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
     needs::root();
     let server = start(Settings::new());
-    for (name, number) in [("TERM", 15), ("HUP", 1), ("USR1", 10), ("USR2", 12), ("ALRM", 14), ("INT", 2), ("QUIT", 3)]
-    {
+    for (name, number) in [
+        ("TERM", 15),
+        ("HUP", 1),
+        ("USR1", 10),
+        ("USR2", 12),
+        ("ALRM", 14),
+        ("INT", 2),
+        ("QUIT", 3),
+    ] {
         let place = JobDir::new();
         // A shell starts its background processes with SIGINT and SIGQUIT ignored.
-        let script = format!("ulimit -c 0; {}", FAMILY.replace("sh work", "env --default-signal sh work"));
+        let script = format!(
+            "ulimit -c 0; {}",
+            FAMILY.replace("sh work", "env --default-signal sh work")
+        );
         let mut holder = place.spawn(&server.connect_string(), "lock /l --timeout 0", &script);
         let pids = FAMILY_NAMES.map(|name| place.pid(name));
         signal(holder.0.id(), name);
@@ -131,8 +161,16 @@ fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
 fn a_signal_that_nohup_ignores_stays_ignored() {
     let (server, place) = (start(Settings::new()), JobDir::new());
     let mut command = Command::new("nohup");
-    command.args([env!("CARGO_BIN_EXE_ringkeeper"), "lock", "/l", "--server", &server.connect_string()]);
-    command.args(["--", "sh", "-c", "kill -HUP $$ $PPID; exit 3"]).current_dir(&place.0);
+    command.args([
+        env!("CARGO_BIN_EXE_ringkeeper"),
+        "lock",
+        "/l",
+        "--server",
+        &server.connect_string(),
+    ]);
+    command
+        .args(["--", "sh", "-c", "kill -HUP $$ $PPID; exit 3"])
+        .current_dir(&place.0);
     assert_eq!(run(&mut command, LIMIT).status.code(), Some(3));
 }
 
@@ -162,8 +200,11 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
             scope.spawn(move || {
                 let (place, words) = (JobDir::new(), format!("lock /{name} --session-timeout 4000"));
                 // The change of user cancels the signal that the kernel sends when a parent ends.
-                let holder =
-                    place.spawn(&address, &words, &format!("({FAMILY}) & exec setpriv --reuid=65534 sh work first"));
+                let holder = place.spawn(
+                    &address,
+                    &words,
+                    &format!("({FAMILY}) & exec setpriv --reuid=65534 sh work first"),
+                );
                 let pids = [&FAMILY_NAMES.map(|name| place.pid(name))[..], &[place.pid("first")]].concat();
                 signal(holder.0.id(), name);
                 let _next = place.spawn(&address, &words, "sh work next");
@@ -178,9 +219,16 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
 fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
     needs::root();
     let (server, place) = (start(Settings::new()), JobDir::new());
-    let inner = place.command(&server.connect_string(), "lock /l", &format!("echo $PPID > parent.pid; {FAMILY}"));
+    let inner = place.command(
+        &server.connect_string(),
+        "lock /l",
+        &format!("echo $PPID > parent.pid; {FAMILY}"),
+    );
     let mut outer = Command::new("sh");
-    outer.args(["-c", "sh work unrelated & exec env \"$@\"", "sh"]).args(inner.get_args()).current_dir(&place.0);
+    outer
+        .args(["-c", "sh work unrelated & exec env \"$@\"", "sh"])
+        .args(inner.get_args())
+        .current_dir(&place.0);
     let mut holder = Holder(outer.spawn().expect("there is a shell"));
     let (pids, unrelated) = (FAMILY_NAMES.map(|name| place.pid(name)), place.pid("unrelated"));
     signal(place.pid("parent"), "KILL");
@@ -194,14 +242,26 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
 fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
     needs::root();
     let (server, place) = (start(Settings::new()), JobDir::new());
-    let inner = place.command(&server.connect_string(), "lock /l", "setpriv --reuid=65534 sh work user");
+    let inner = place.command(
+        &server.connect_string(),
+        "lock /l",
+        "setpriv --reuid=65534 sh work user",
+    );
     let mut outer = Command::new("setpriv");
-    outer.args(["--bounding-set=-kill", "--inh-caps=-kill", "env"]).args(inner.get_args()).current_dir(&place.0);
+    outer
+        .args(["--bounding-set=-kill", "--inh-caps=-kill", "env"])
+        .args(inner.get_args())
+        .current_dir(&place.0);
     outer.stderr(fs::File::create(place.file("errors")).expect("it is ours"));
     let mut holder = Holder(outer.spawn().expect("util-linux is installed"));
     let report = format!("not permitted to kill process {}", place.pid("user"));
     delete_children(&server, "/l");
-    wait::value(&report, || fs::read_to_string(place.file("errors")).ok()?.contains(&report).then_some(()));
+    wait::value(&report, || {
+        fs::read_to_string(place.file("errors"))
+            .ok()?
+            .contains(&report)
+            .then_some(())
+    });
     assert!(state(holder.0.id()).is_some());
     place.create("stop");
     assert_ne!(holder.code(), Some(0));
@@ -223,14 +283,21 @@ fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
     ] {
         let place = JobDir::new();
         // The command itself has succeeded by then.
-        let mut holder = place.spawn(&server.connect_string(), words, &format!("trap '' TERM; ({FAMILY}) & exit 0"));
+        let mut holder = place.spawn(
+            &server.connect_string(),
+            words,
+            &format!("trap '' TERM; ({FAMILY}) & exit 0"),
+        );
         let pids = FAMILY_NAMES.map(|name| place.pid(name));
         delete_children(&server, parent);
         assert_eq!(holder.code(), Some(125), "{words}");
         assert_ended(&pids, words);
     }
     assert_eq!(ringkeeper(&server, "queue pop /q --timeout 0"), "item\n");
-    assert_eq!(ringkeeper(&server, "topic subscribe /t --as r --count 1 --timeout 0"), "message\n");
+    assert_eq!(
+        ringkeeper(&server, "topic subscribe /t --as r --count 1 --timeout 0"),
+        "message\n"
+    );
 }
 
 #[test]
@@ -265,7 +332,12 @@ fn a_consumer_that_lost_its_claim_leaves_the_next_claim_alone() {
 #[test]
 fn a_command_that_holds_nothing_may_leave_a_daemon_running() {
     let (server, place) = (start(Settings::new()), JobDir::new());
-    assert_eq!(place.spawn(&server.connect_string(), "group join /g", "sh work daemon &").code(), Some(0));
+    assert_eq!(
+        place
+            .spawn(&server.connect_string(), "group join /g", "sh work daemon &")
+            .code(),
+        Some(0)
+    );
     assert!(state(place.pid("daemon")).is_some());
 }
 
@@ -273,7 +345,11 @@ fn a_command_that_holds_nothing_may_leave_a_daemon_running() {
 fn an_item_goes_back_when_a_signal_ends_the_work_that_its_command_left_running() {
     let (server, place) = (start(Settings::new()), JobDir::new());
     ringkeeper(&server, "queue push /q item");
-    let mut taker = place.spawn(&server.connect_string(), "queue take /q", "sh work child & echo $$ > command.pid");
+    let mut taker = place.spawn(
+        &server.connect_string(),
+        "queue take /q",
+        "sh work child & echo $$ > command.pid",
+    );
     let (command, _) = (place.pid("command"), place.pid("child"));
     wait::value("the command's end", || state(command).is_none().then_some(()));
     signal(taker.0.id(), "TERM");
@@ -305,8 +381,13 @@ fn commands_run_through_the_loader_and_without_proc_if_they_hold_nothing() {
     needs::namespaces();
     let (server, binary) = (start(Settings::new()), env!("CARGO_BIN_EXE_ringkeeper"));
     let libraries = run(needs::program("ldd").arg(binary), LIMIT).stdout;
-    let loader = libraries.split_whitespace().find(|word| word.starts_with('/') && word.contains("/ld-"));
-    for (before, words) in [(loader.expect("it is linked dynamically"), "lock /l"), ("unshare -pf", "group join /g")] {
+    let loader = libraries
+        .split_whitespace()
+        .find(|word| word.starts_with('/') && word.contains("/ld-"));
+    for (before, words) in [
+        (loader.expect("it is linked dynamically"), "lock /l"),
+        ("unshare -pf", "group join /g"),
+    ] {
         let mut command = Command::new("env");
         command.args(before.split(' ')).arg(binary).args(words.split(' '));
         command.args(["--server", &server.connect_string(), "--", "sh", "-c", "exit 3", ""]);

@@ -15,7 +15,9 @@ const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/examples");
 fn kazoo_works_unchanged() {
     let server = start(Settings::new());
     let mut suite = peers::python();
-    suite.arg(peers::sources().join("kazoo_suite.py")).arg(server.connect_string());
+    suite
+        .arg(peers::sources().join("kazoo_suite.py"))
+        .arg(server.connect_string());
     let finished = command::run(&mut suite, Duration::from_secs(600)).expect_success("kazoo");
     print!("{}", finished.stdout);
 }
@@ -31,14 +33,34 @@ fn kazoos_security_tests_pass() {
     let mut suite = peers::system_python();
     // Python finds the plugin in the working directory.
     suite.current_dir(peers::sources());
-    suite.args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "kazoo_ordering", "--pyargs"]);
+    suite.args([
+        "-m",
+        "pytest",
+        "-q",
+        "-p",
+        "no:cacheprovider",
+        "-p",
+        "kazoo_ordering",
+        "--pyargs",
+    ]);
     suite.args(["kazoo.tests.test_sasl", "kazoo.tests.test_client::TestSSLClient"]);
-    suite.env("PATH", format!("{}:{search}", peers::sources().display())).env("RINGKEEPER", server);
-    suite.env("ZOOKEEPER_VERSION", "3.9.5").env("ZOOKEEPER_PATH", "/nowhere");
+    suite
+        .env("PATH", format!("{}:{search}", peers::sources().display()))
+        .env("RINGKEEPER", server);
+    suite
+        .env("ZOOKEEPER_VERSION", "3.9.5")
+        .env("ZOOKEEPER_PATH", "/nowhere");
     // Use ports below those of the other tests.
-    suite.env("ZOOKEEPER_PORT_OFFSET", "11000").env("KRB5_TEST_ENV", realm.path(""));
+    suite
+        .env("ZOOKEEPER_PORT_OFFSET", "11000")
+        .env("KRB5_TEST_ENV", realm.path(""));
     let finished = command::run(realm.inside(&mut suite, "client.keytab"), Duration::from_secs(600));
-    assert!(finished.stdout.contains("7 passed"), "{}{}", finished.stdout, finished.stderr);
+    assert!(
+        finished.stdout.contains("7 passed"),
+        "{}{}",
+        finished.stdout,
+        finished.stderr
+    );
 }
 
 #[test]
@@ -46,7 +68,9 @@ fn python_sources_pass_ruff() {
     for words in [&["check"][..], &["format", "--check"]] {
         let mut ruff = peers::tool("ruff");
         // With --config, the current directory decides which imports are our own.
-        ruff.current_dir(peers::sources()).args(words).args(["--config", "ruff.toml", ".", EXAMPLES]);
+        ruff.current_dir(peers::sources())
+            .args(words)
+            .args(["--config", "ruff.toml", ".", EXAMPLES]);
         command::run(&mut ruff, Duration::from_secs(60)).expect_success("ruff");
     }
 }
@@ -54,6 +78,9 @@ fn python_sources_pass_ruff() {
 #[test]
 fn the_python_examples_pass_the_type_checker() {
     let mut checker = peers::tool("ty");
-    checker.args(["check", "--error-on-warning", "--python"]).arg(peers::python().get_program()).arg(EXAMPLES);
+    checker
+        .args(["check", "--error-on-warning", "--python"])
+        .arg(peers::python().get_program())
+        .arg(EXAMPLES);
     command::run(&mut checker, Duration::from_secs(60)).expect_success("ty");
 }

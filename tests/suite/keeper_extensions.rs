@@ -54,7 +54,10 @@ fn filtered(path: &str, kind: u8) -> Op {
 }
 
 fn create(op: i32, path: &str, flags: i32) -> Op {
-    (op, Writer::new().string(path).string("new").open_acl().int(flags).done())
+    (
+        op,
+        Writer::new().string(path).string("new").open_acl().int(flags).done(),
+    )
 }
 
 /// Encodes an operation that has a path, and a version or a limit.
@@ -64,7 +67,9 @@ fn numbered(op: i32, path: &str, number: i32) -> Op {
 
 /// Encodes a multi or its reply from operations with their error codes.
 fn with_codes(ops: impl IntoIterator<Item = (Op, i32)>) -> Vec<u8> {
-    let all = ops.into_iter().fold(Writer::new(), |all, ((op, record), err)| all.int(op).byte(0).int(err).raw(&record));
+    let all = ops.into_iter().fold(Writer::new(), |all, ((op, record), err)| {
+        all.int(op).byte(0).int(err).raw(&record)
+    });
     all.int(-1).byte(1).int(-1).done()
 }
 
@@ -78,17 +83,33 @@ fn errors(codes: &[i32]) -> Vec<u8> {
 }
 
 fn add_children(session: &mut Session, parent: &str, count: usize) {
-    let paths = [parent.to_owned()].into_iter().chain((0..count).map(|number| format!("{parent}/{number}")));
-    session.call(opcode::MULTI, &batch(paths.map(|path| create(opcode::CREATE, &path, 0)))).expect("it serves");
+    let paths = [parent.to_owned()]
+        .into_iter()
+        .chain((0..count).map(|number| format!("{parent}/{number}")));
+    session
+        .call(
+            opcode::MULTI,
+            &batch(paths.map(|path| create(opcode::CREATE, &path, 0))),
+        )
+        .expect("it serves");
 }
 
 /// Encodes a setACL that gives everyone these permissions.
 fn permissions(path: &str, bits: i32) -> Vec<u8> {
-    Writer::new().string(path).int(1).int(bits).string("world").string("anyone").int(-1).done()
+    Writer::new()
+        .string(path)
+        .int(1)
+        .int(bits)
+        .string("world")
+        .string("anyone")
+        .int(-1)
+        .done()
 }
 
 fn set_permissions(session: &mut Session, path: &str, bits: i32) {
-    session.call(opcode::SET_ACL, &permissions(path, bits)).expect("the znode allows it");
+    session
+        .call(opcode::SET_ACL, &permissions(path, bits))
+        .expect("the znode allows it");
 }
 
 #[test]
@@ -98,14 +119,23 @@ fn the_setting_decides_what_is_offered() {
     assert_eq!(data(&mut session, FLAGS), Err(code::NO_NODE));
     assert_eq!(call(&mut session, filtered("/", 0)), Err(code::UNIMPLEMENTED));
 
-    for (server, path, announced) in
-        [(crate::start(Settings::new()), FLAGS, &READS[..]), (start(Settings::new()), "/keeper/api_version", b"2")]
-    {
+    for (server, path, announced) in [
+        (crate::start(Settings::new()), FLAGS, &READS[..]),
+        (start(Settings::new()), "/keeper/api_version", b"2"),
+    ] {
         let mut session = Session::open(server.address());
-        session.call(opcode::AUTH, &Writer::new().int(0).string("digest").string("a:b").done()).unwrap();
+        session
+            .call(
+                opcode::AUTH,
+                &Writer::new().int(0).string("digest").string("a:b").done(),
+            )
+            .unwrap();
         assert_eq!(data(&mut session, path), Ok(announced.into()));
         assert!(call(&mut session, filtered("/", 0)).is_ok());
-        assert_eq!(call(&mut session, numbered(REMOVE_RECURSIVE, "/a", 1)), Err(code::UNIMPLEMENTED));
+        assert_eq!(
+            call(&mut session, numbered(REMOVE_RECURSIVE, "/a", 1)),
+            Err(code::UNIMPLEMENTED)
+        );
     }
 }
 
@@ -119,7 +149,10 @@ fn a_client_that_does_not_begin_with_the_flags_sees_no_extension() {
         let mut multi_read = |op| session.call(opcode::MULTI_READ, &batch([read(op, "/none")]));
         assert_eq!(multi_read(opcode::GET_DATA), Ok(errors(&[code::NO_NODE])));
         assert_eq!(multi_read(opcode::EXISTS), Err(code::MARSHALLING_ERROR));
-        assert_eq!(session.call(opcode::MULTI, &batch([numbered(op, "/a", 1)])), Err(code::MARSHALLING_ERROR));
+        assert_eq!(
+            session.call(opcode::MULTI, &batch([numbered(op, "/a", 1)])),
+            Err(code::MARSHALLING_ERROR)
+        );
         assert_eq!(call(&mut session, numbered(op, "/a", 1)), Err(code::UNIMPLEMENTED));
     }
 }
@@ -134,7 +167,10 @@ fn a_proxy_that_does_not_know_the_extensions_gets_none() {
 fn an_ordinary_znode_hides_the_flags_with_a_warning() {
     let server = start(Settings::new().logged());
     let mut owner = Session::open(server.address());
-    owner.create("/keeper", b"", 0).and_then(|_| owner.create(FLAGS, b"own", 0)).unwrap();
+    owner
+        .create("/keeper", b"", 0)
+        .and_then(|_| owner.create(FLAGS, b"own", 0))
+        .unwrap();
     let mut session = Session::open(server.address());
     assert_eq!(data(&mut session, FLAGS), Ok(b"own".into()));
     assert_eq!(call(&mut session, filtered("/", 0)), Err(code::UNIMPLEMENTED));

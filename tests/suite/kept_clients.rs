@@ -19,7 +19,9 @@ const KILLS_MAX: usize = 100;
 
 /// Starts an ensemble in which only kills cause elections, however busy the host is.
 fn start(kinds: &[Kind], observers: usize) -> Ensemble {
-    let settings = Settings::new().line("syncLimit", 120).property("ringkeeper.suspectAfterMs", 60_000);
+    let settings = Settings::new()
+        .line("syncLimit", 120)
+        .property("ringkeeper.suspectAfterMs", 60_000);
     Ensemble::start(kinds, settings.observers(observers))
 }
 
@@ -34,7 +36,12 @@ fn recover(ensemble: &mut Ensemble, killed: usize, member: usize, clients: &mut 
     }
     clients.expect_progress(ensemble, &marker);
     ensemble.restart(killed);
-    assert_eq!(ensemble.wait_for_agreement(), leader, "a restart must not cause an election\n{}", ensemble.logs());
+    assert_eq!(
+        ensemble.wait_for_agreement(),
+        leader,
+        "a restart must not cause an election\n{}",
+        ensemble.logs()
+    );
     leader
 }
 
@@ -58,7 +65,10 @@ fn kill_leaders_until(ensemble: &mut Ensemble, member: usize, is_done: impl Fn(&
         }
         let mut clients = Libraries::start(&programs, ensemble, ensemble.address(member));
         while !ends_connections(ensemble, leader) && !is_done(&elections) {
-            assert!(elections.len() < KILLS_MAX, "the elections lack a required outcome: {elections:?}");
+            assert!(
+                elections.len() < KILLS_MAX,
+                "the elections lack a required outcome: {elections:?}"
+            );
             ensemble.kill(leader);
             let successor = recover(ensemble, leader, member, &mut clients);
             elections.push((leader, successor));
@@ -83,7 +93,10 @@ fn the_same_clients_of_a_follower_go_through_twenty_leader_kills() {
         ensemble.stop(follower);
         ensemble.kill(leader);
         leader = recover(&mut ensemble, leader, follower, &mut clients);
-        assert_eq!(ensemble.wait_for("role", |ensemble| ensemble.mode(follower)), Mode::Follower);
+        assert_eq!(
+            ensemble.wait_for("role", |ensemble| ensemble.mode(follower)),
+            Mode::Follower
+        );
     }
     clients.finish(&ensemble);
 }
@@ -108,9 +121,15 @@ fn clients_stay_connected_when_a_reloaded_priority_moves_leadership() {
     let (preferred, programs) = ((leader + 1) % 3, Programs::compile());
     let mut clients = Libraries::start(&programs, &ensemble, ensemble.address(leader));
     let path = ensemble.member(preferred).config_path();
-    fs::write(&path, fs::read_to_string(&path).unwrap() + "\nringkeeper.leaderPriority=2\n").unwrap();
+    fs::write(
+        &path,
+        fs::read_to_string(&path).unwrap() + "\nringkeeper.leaderPriority=2\n",
+    )
+    .unwrap();
     ensemble.member(preferred).send_signal("HUP");
-    ensemble.wait_for("the preferred leader", |ensemble| (ensemble.leader() == Some(preferred)).then_some(()));
+    ensemble.wait_for("the preferred leader", |ensemble| {
+        (ensemble.leader() == Some(preferred)).then_some(())
+    });
     let marker = clients.write_marker(&ensemble, preferred);
     clients.expect_progress(&ensemble, &marker);
     clients.finish(&ensemble);

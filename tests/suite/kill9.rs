@@ -66,9 +66,13 @@ struct WriterSession {
 impl WriterSession {
     fn new(index: usize, mut session: Session, seed: u64) -> Self {
         for name in ["counter", "left", "right"] {
-            session.create(&format!("/{name}{index}"), b"0", 0).expect("a fresh server");
+            session
+                .create(&format!("/{name}{index}"), b"0", 0)
+                .expect("a fresh server");
         }
-        session.create(&format!("/ephemeral{index}"), b"", 1).expect("a fresh server");
+        session
+            .create(&format!("/ephemeral{index}"), b"", 1)
+            .expect("a fresh server");
         Self {
             index,
             session,
@@ -104,15 +108,22 @@ impl WriterSession {
         match self.random.below(4) {
             0 if !self.kept.is_empty() => {
                 let place = self.random.below(self.kept.len());
-                let path = self.kept.keys().nth(place).expect("the place lies below the count").clone();
+                let path = self
+                    .kept
+                    .keys()
+                    .nth(place)
+                    .expect("the place lies below the count")
+                    .clone();
                 // From now on the znode may be gone.
                 self.kept.remove(&path);
-                self.session.send(opcode::DELETE, &Writer::new().string(&path).int(-1).done());
+                self.session
+                    .send(opcode::DELETE, &Writer::new().string(&path).int(-1).done());
                 Sent::Delete(path)
             }
             1 => {
                 self.counter.1 = number;
-                self.session.send(opcode::SET_DATA, &set_data(&format!("/counter{}", self.index), &text));
+                self.session
+                    .send(opcode::SET_DATA, &set_data(&format!("/counter{}", self.index), &text));
                 Sent::Counter(number)
             }
             2 => {
@@ -127,7 +138,12 @@ impl WriterSession {
             }
             _ => {
                 let value = format!("{}:{number}", self.index);
-                let body = Writer::new().string("/numbers/n-").buffer(Some(value.as_bytes())).open_acl().int(2).done();
+                let body = Writer::new()
+                    .string("/numbers/n-")
+                    .buffer(Some(value.as_bytes()))
+                    .open_acl()
+                    .int(2)
+                    .done();
                 self.session.send(opcode::CREATE, &body);
                 Sent::Sequential(value)
             }
@@ -167,16 +183,31 @@ impl WriterSession {
     fn check(&mut self) {
         let index = self.index;
         let read = |session: &mut Session, name: &str| {
-            let (data, _) = session.get(&format!("/{name}{index}"), false).expect("made before the first kill");
-            String::from_utf8(data.unwrap_or_default()).ok().and_then(|text| text.parse::<u64>().ok())
+            let (data, _) = session
+                .get(&format!("/{name}{index}"), false)
+                .expect("made before the first kill");
+            String::from_utf8(data.unwrap_or_default())
+                .ok()
+                .and_then(|text| text.parse::<u64>().ok())
         };
         let counter = read(&mut self.session, "counter").expect("a number was written");
-        assert!((self.counter.0..=self.counter.1).contains(&counter), "counter {counter}, known {:?}", self.counter);
+        assert!(
+            (self.counter.0..=self.counter.1).contains(&counter),
+            "counter {counter}, known {:?}",
+            self.counter
+        );
         let (left, right) = (read(&mut self.session, "left"), read(&mut self.session, "right"));
         assert_eq!(left, right, "a multi is torn");
         let pair = left.expect("a number was written");
-        assert!((self.pair.0..=self.pair.1).contains(&pair), "pair {pair}, known {:?}", self.pair);
-        let owner = self.session.exists(&format!("/ephemeral{index}"), false).map(|stat| stat.ephemeral_owner);
+        assert!(
+            (self.pair.0..=self.pair.1).contains(&pair),
+            "pair {pair}, known {:?}",
+            self.pair
+        );
+        let owner = self
+            .session
+            .exists(&format!("/ephemeral{index}"), false)
+            .map(|stat| stat.ephemeral_owner);
         assert_eq!(owner, Ok(self.session.id()), "the ephemeral of writer {index}");
         // All earlier writes are now decided, so the values just read are the new baseline.
         self.counter = (counter, counter);
@@ -194,7 +225,10 @@ fn check_numbers(session: &mut Session, writers: &mut [WriterSession]) {
     for name in session.children("/numbers", false).expect("made before the first kill") {
         let path = format!("/numbers/{name}");
         let (data, _) = session.get(&path, false).expect("no writer is deleting now");
-        found.insert(path, String::from_utf8(data.unwrap_or_default()).expect("text was written"));
+        found.insert(
+            path,
+            String::from_utf8(data.unwrap_or_default()).expect("text was written"),
+        );
     }
     let mut explained = BTreeSet::new();
     let mut given = BTreeSet::new();
@@ -243,8 +277,9 @@ fn kills_lose_nothing_that_was_acknowledged(driver: Driver) {
     let mut server = start(Settings::new().line("snapCount", 500).driver(driver));
     let mut judge = Session::open(server.address());
     judge.create("/numbers", b"", 0).expect("a fresh server");
-    let mut writers: Vec<WriterSession> =
-        (0..WRITERS).map(|index| WriterSession::new(index, Session::open(server.address()), seed)).collect();
+    let mut writers: Vec<WriterSession> = (0..WRITERS)
+        .map(|index| WriterSession::new(index, Session::open(server.address()), seed))
+        .collect();
     for round in 0..rounds {
         let pause = Duration::from_millis(random.below(KILL_AFTER_MAX_MS) as u64);
         thread::scope(|scope| {
@@ -259,10 +294,20 @@ fn kills_lose_nothing_that_was_acknowledged(driver: Driver) {
             server.kill_during_start(Duration::from_millis(random.below(150) as u64));
         }
         server.restart();
-        judge = judge.reattach(server.address()).expect("the checking session is still alive");
+        judge = judge
+            .reattach(server.address())
+            .expect("the checking session is still alive");
         for writer in &mut writers {
-            let again = writer.session.reattach(server.address()).expect("the restarted server accepts the session");
-            assert_eq!(again.id(), writer.session.id(), "round {round}: the session of writer {}", writer.index);
+            let again = writer
+                .session
+                .reattach(server.address())
+                .expect("the restarted server accepts the session");
+            assert_eq!(
+                again.id(),
+                writer.session.id(),
+                "round {round}: the session of writer {}",
+                writer.index
+            );
             writer.session = again;
             writer.check();
         }

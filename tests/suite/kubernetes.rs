@@ -31,7 +31,9 @@ fn validate(manifest: &Path) -> Finished {
 
 /// Returns the manifest's headless service, client service, disruption budget and StatefulSet.
 fn resources() -> [Value; 4] {
-    let json = validate(&package_file("kubernetes.yaml")).expect_success("validation").stdout;
+    let json = validate(&package_file("kubernetes.yaml"))
+        .expect_success("validation")
+        .stdout;
     serde_json::from_str(&json).expect("there are four resources")
 }
 
@@ -49,10 +51,17 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
     let (spec, labels) = (&set["spec"], &set["spec"]["template"]["metadata"]["labels"]);
     let apart =
         &spec["template"]["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
-    for selector in [&spec["selector"], &budget["spec"]["selector"], &apart[0]["labelSelector"]] {
+    for selector in [
+        &spec["selector"],
+        &budget["spec"]["selector"],
+        &apart[0]["labelSelector"],
+    ] {
         assert_eq!(&selector["matchLabels"], labels);
     }
-    assert_eq!([&headless["spec"]["selector"], &clients["spec"]["selector"]], [labels; 2]);
+    assert_eq!(
+        [&headless["spec"]["selector"], &clients["spec"]["selector"]],
+        [labels; 2]
+    );
     assert_eq!(spec["serviceName"], headless["metadata"]["name"]);
     // Without either of these, no pod ever becomes ready.
     assert_eq!(spec["podManagementPolicy"], "Parallel");
@@ -68,8 +77,10 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
 #[test]
 fn the_validation_rejects_a_broken_manifest() {
     let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
-    let (manifest, broken) =
-        (fs::read_to_string(package_file("kubernetes.yaml")).unwrap(), folder.path().join("broken"));
+    let (manifest, broken) = (
+        fs::read_to_string(package_file("kubernetes.yaml")).unwrap(),
+        folder.path().join("broken"),
+    );
     for (right, wrong, named) in [
         ("readinessProbe", "readynessProbe", "readynessProbe"),
         ("replicas: 3", "replicas: three", "three"),
@@ -77,7 +88,10 @@ fn the_validation_rejects_a_broken_manifest() {
     ] {
         fs::write(&broken, manifest.replace(right, wrong)).unwrap();
         let refused = validate(&broken);
-        assert!(refused.stderr.contains("is invalid") && refused.stderr.contains(named), "{refused:?}");
+        assert!(
+            refused.stderr.contains("is invalid") && refused.stderr.contains(named),
+            "{refused:?}"
+        );
         assert_eq!(refused.status.code(), Some(1));
     }
 }
@@ -98,13 +112,21 @@ impl Cluster {
         assert_eq!(set["spec"]["replicas"], 3);
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         install(&binary(), &folder.path().join("ringkeeper"));
-        install(&package_file("docker-entrypoint.sh"), &folder.path().join("docker-entrypoint.sh"));
+        install(
+            &package_file("docker-entrypoint.sh"),
+            &folder.path().join("docker-entrypoint.sh"),
+        );
         let script = r#"cd "$1" && echo 127.0.0.1 localhost > hosts && echo hosts: files > nsswitch.conf && chmod 644 hosts *.conf &&
             mount --bind hosts /etc/hosts && mount --bind nsswitch.conf /etc/nsswitch.conf &&
             for pod in 0 1 2; do mkdir -p $pod/conf $pod/data; done && chown -R "$2" ."#;
         let user = set["spec"]["template"]["spec"]["securityContext"]["runAsUser"].to_string();
         let dns = Namespace::hold(Kind::Mount, script, &[folder.path().as_os_str(), user.as_ref()]);
-        Cluster { set, folder, dns, addresses: [(); 3].map(|()| [(); 4].map(|()| free_address())) }
+        Cluster {
+            set,
+            folder,
+            dns,
+            addresses: [(); 3].map(|()| [(); 4].map(|()| free_address())),
+        }
     }
 
     fn container(&self) -> &Value {
@@ -120,7 +142,10 @@ impl Cluster {
     }
 
     fn publish_names(&self) {
-        let mut hosts = fs::File::options().append(true).open(self.folder.path().join("hosts")).expect("it exists");
+        let mut hosts = fs::File::options()
+            .append(true)
+            .open(self.folder.path().join("hosts"))
+            .expect("it exists");
         (0..3).for_each(|pod| writeln!(hosts, "127.0.0.1 {}", self.host_name(pod)).expect("there is room"));
     }
 
@@ -134,7 +159,10 @@ impl Cluster {
             "ZOO_SERVERS" => (0..3).fold(value.to_owned(), |servers, pod| {
                 let (host, [quorum, election, client, _]) =
                     (self.host_name(pod), self.addresses[pod].map(|at| at.port()));
-                servers.replace(&format!("={host}:2888:3888;2181"), &format!("={host}:{quorum}:{election};{client}"))
+                servers.replace(
+                    &format!("={host}:2888:3888;2181"),
+                    &format!("={host}:{quorum}:{election};{client}"),
+                )
             }),
             "ZOO_CFG_EXTRA" => format!("{value} admin.serverPort={}", self.addresses[pod][3].port()),
             "ZOO_DATA_LOG_DIR" => format!("{}/{pod}{value}", self.folder.path().display()),
@@ -149,11 +177,18 @@ impl Cluster {
         let mut command = Command::new("setpriv");
         command.args(["--reuid", &user, "--regid", &user, "--clear-groups", "env", "-i"]);
         command.arg(format!("PATH={root}:/usr/bin:/bin"));
-        command.args([format!("ZOO_CONF_DIR={root}/{pod}/conf"), format!("ZOO_DATA_DIR={root}/{pod}/data")]);
+        command.args([
+            format!("ZOO_CONF_DIR={root}/{pod}/conf"),
+            format!("ZOO_DATA_DIR={root}/{pod}/data"),
+        ]);
         for variable in list(&self.container()["env"]) {
             command.arg(format!("{}={}", text(&variable["name"]), self.value(pod, variable)));
         }
-        command.args(words.into_iter().map(|word| word.replace("/docker-entry", &format!("{root}/docker-entry"))));
+        command.args(
+            words
+                .into_iter()
+                .map(|word| word.replace("/docker-entry", &format!("{root}/docker-entry"))),
+        );
         self.dns.inside(&command)
     }
 
@@ -163,7 +198,10 @@ impl Cluster {
     }
 
     fn passes(&self, pod: usize, probe: &str) -> bool {
-        let (admin, path) = (self.addresses[pod][3], text(&self.container()[probe]["httpGet"]["path"]));
+        let (admin, path) = (
+            self.addresses[pod][3],
+            text(&self.container()[probe]["httpGet"]["path"]),
+        );
         TcpStream::connect(admin).is_ok() && support::http::get(admin, path).0 == 200
     }
 
@@ -172,7 +210,10 @@ impl Cluster {
     }
 
     fn status(&self, pod: usize) -> Finished {
-        run(&mut self.exec(pod, ["/docker-entrypoint.sh", "zkServer.sh", "status"]), LIMIT)
+        run(
+            &mut self.exec(pod, ["/docker-entrypoint.sh", "zkServer.sh", "status"]),
+            LIMIT,
+        )
     }
 }
 
@@ -181,21 +222,32 @@ fn the_pods_start_before_dns_knows_them_and_survive_a_rolling_update() {
     let cluster = Cluster::new();
     let mut pods = [0, 1, 2].map(|pod| cluster.start(pod));
     for pod in 0..3 {
-        until("the pod is live", || cluster.passes(pod, "startupProbe") && cluster.passes(pod, "livenessProbe"));
+        until("the pod is live", || {
+            cluster.passes(pod, "startupProbe") && cluster.passes(pod, "livenessProbe")
+        });
         assert!(!cluster.passes(pod, "readinessProbe"));
     }
     assert_eq!(cluster.status(0).status.code(), Some(1));
     cluster.publish_names();
     cluster.wait_until_ready();
-    let settings =
-        run(&mut cluster.exec(0, ["sh", "-c", "ringkeeper check-config $ZOO_CONF_DIR/zoo.cfg"]), LIMIT).stdout;
+    let settings = run(
+        &mut cluster.exec(0, ["sh", "-c", "ringkeeper check-config $ZOO_CONF_DIR/zoo.cfg"]),
+        LIMIT,
+    )
+    .stdout;
     assert!(settings.contains("\nringkeeper.admin.loopbackOnly=true "), "{settings}");
     assert!(four_letter::ask(cluster.addresses[0][2], "mntr").is_ok_and(|text| !text.contains("whitelist")));
-    until("a pod leads", || (0..3).any(|pod| cluster.status(pod).stdout.ends_with("\nMode: leader\n")));
+    until("a pod leads", || {
+        (0..3).any(|pod| cluster.status(pod).stdout.ends_with("\nMode: leader\n"))
+    });
 
     for (pod, running) in pods.iter_mut().enumerate().rev() {
         run(kill().arg(running.0.id().to_string()), LIMIT).expect_success("kill");
-        assert_eq!(running.0.wait().unwrap().code(), Some(0), "the server must be the container's main process");
+        assert_eq!(
+            running.0.wait().unwrap().code(),
+            Some(0),
+            "the server must be the container's main process"
+        );
         // A new pod has an empty /conf.
         fs::remove_file(cluster.folder.path().join(format!("{pod}/conf/zoo.cfg"))).unwrap();
         *running = cluster.start(pod);

@@ -30,18 +30,27 @@ const MEMBERS: usize = 3;
 
 /// Returns how many elections a member's log reports, after the first one has ended.
 fn elections(member: &Server) -> usize {
-    member.wait_for_log("serving clients").matches("looking for a leader").count()
+    member
+        .wait_for_log("serving clients")
+        .matches("looking for a leader")
+        .count()
 }
 
 fn write(mut session: Session, path: &str) {
     session.connection().set_limit(ensemble::LIMIT);
     session.create(path, b"", 0).expect("the name is new");
-    let body = Writer::new().string(path).buffer(Some(&vec![7; VALUE_LEN])).int(-1).done();
+    let body = Writer::new()
+        .string(path)
+        .buffer(Some(&vec![7; VALUE_LEN]))
+        .int(-1)
+        .done();
     for _ in 0..REQUESTS {
         session.send(opcode::SET_DATA, &body);
     }
     for _ in 0..REQUESTS {
-        let reply = session.receive_reply().unwrap_or_else(|end| panic!("{path}: {end:?} instead of a reply"));
+        let reply = session
+            .receive_reply()
+            .unwrap_or_else(|end| panic!("{path}: {end:?} instead of a reply"));
         assert_eq!(reply.err, 0, "{path}");
     }
 }
@@ -68,7 +77,10 @@ fn many_megabyte_writes_do_not_disconnect_a_follower() {
     let mut session = ensemble.session(slow);
     session.connection().set_limit(ensemble::LIMIT);
     session.sync();
-    assert_eq!(session.children("/", false).expect("the root is there").len(), WRITERS + 1);
+    assert_eq!(
+        session.children("/", false).expect("the root is there").len(),
+        WRITERS + 1
+    );
     assert_eq!(counts(&ensemble), before, "{}", ensemble.logs());
 }
 
@@ -81,8 +93,10 @@ fn slow_proxy(to: SocketAddr) -> SocketAddr {
             let Ok(called) = TcpStream::connect(to) else { continue };
             let pair = [(&caller, &called), (&called, &caller)];
             for (source, target) in pair.map(|(from, to)| (from.try_clone(), to.try_clone())) {
-                let (source, target) =
-                    (source.expect("the socket can be duplicated"), target.expect("the socket can be duplicated"));
+                let (source, target) = (
+                    source.expect("the socket can be duplicated"),
+                    target.expect("the socket can be duplicated"),
+                );
                 thread::spawn(move || trickle(source, target));
             }
         }
@@ -101,7 +115,10 @@ fn trickle(mut source: TcpStream, mut target: TcpStream) {
         }
     }
     // Shut down both sides. Ignore errors, because one may already be closed.
-    let _ = (source.shutdown(std::net::Shutdown::Both), target.shutdown(std::net::Shutdown::Both));
+    let _ = (
+        source.shutdown(std::net::Shutdown::Both),
+        target.shutdown(std::net::Shutdown::Both),
+    );
 }
 
 /// Starts members that reach each other's quorum port through slow proxies.
@@ -114,8 +131,10 @@ fn far_members() -> Vec<Server> {
             let mut settings = Settings::new().logged().line("initLimit", 40).line("syncLimit", 20);
             for (other, way) in ways.iter().enumerate() {
                 let port = if other == me { quorum[me] } else { *way };
-                settings =
-                    settings.line(&format!("server.{}", other + 1), format!("{port}:{}", election[other].port()));
+                settings = settings.line(
+                    &format!("server.{}", other + 1),
+                    format!("{port}:{}", election[other].port()),
+                );
             }
             let member = Server::prepare(&under_test(), settings);
             fs::create_dir_all(member.data_dir()).expect("the directory is ours");
@@ -123,9 +142,13 @@ fn far_members() -> Vec<Server> {
             member
         })
         .collect();
-    members.iter_mut().for_each(|member| member.spawn().unwrap_or_else(|problem| panic!("{problem}")));
+    members
+        .iter_mut()
+        .for_each(|member| member.spawn().unwrap_or_else(|problem| panic!("{problem}")));
     for member in &mut members {
-        member.wait_until_serving().unwrap_or_else(|problem| panic!("{problem}\n{}", member.log_tail(30)));
+        member
+            .wait_until_serving()
+            .unwrap_or_else(|problem| panic!("{problem}\n{}", member.log_tail(30)));
     }
     members
 }

@@ -52,7 +52,11 @@ fn sessions(server: &Server) -> Vec<Session> {
 }
 
 fn value_of(session: &mut Session, path: &str) -> Vec<u8> {
-    session.get(path, false).expect("the node is there").0.expect("it has a value")
+    session
+        .get(path, false)
+        .expect("the node is there")
+        .0
+        .expect("it has a value")
 }
 
 #[test]
@@ -64,7 +68,9 @@ fn a_write_is_visible_to_other_sessions_after_a_sync() {
         for round in 0..ROUNDS {
             let writer = round % SESSIONS;
             let text = round.to_string();
-            sessions[writer].set("/counter", text.as_bytes(), i32::try_from(round).unwrap()).expect(layout);
+            sessions[writer]
+                .set("/counter", text.as_bytes(), i32::try_from(round).unwrap())
+                .expect(layout);
             let reader = &mut sessions[(round * 5 + 1) % SESSIONS];
             reader.sync();
             assert_eq!(value_of(reader, "/counter"), text.as_bytes(), "{layout}, round {round}");
@@ -84,7 +90,11 @@ fn requests_of_one_connection_are_answered_in_their_order() {
             let bad = support::wire::Writer::new().string("/node").done();
             let mut asked = Vec::new();
             for round in 0..ROUNDS {
-                let set = support::wire::Writer::new().string("/node").buffer(Some(b"x")).int(-1).done();
+                let set = support::wire::Writer::new()
+                    .string("/node")
+                    .buffer(Some(b"x"))
+                    .int(-1)
+                    .done();
                 asked.push((session.send(opcode::SET_DATA, &set), 0));
                 asked.push((session.send(opcode::GET_DATA, &get), 0));
                 if round % 7 == 0 {
@@ -120,7 +130,11 @@ fn watchers_on_every_core_are_notified_before_they_can_see_the_change() {
                 session.sync();
                 assert_eq!(value_of(session, "/watched"), text.as_bytes(), "{layout}");
                 let event = session.events.pop_front();
-                assert_eq!(event.expect("the notification arrives before the reply").path, "/watched", "{layout}");
+                assert_eq!(
+                    event.expect("the notification arrives before the reply").path,
+                    "/watched",
+                    "{layout}"
+                );
                 assert!(session.events.is_empty(), "{layout}: notified twice");
             }
         }
@@ -141,7 +155,11 @@ fn a_session_moves_between_cores_and_its_old_connection_ends() {
             let mut moved = session.reattach(server.address()).expect("the session lives");
             assert_eq!(moved.id(), session.id(), "{layout}");
             assert_eq!(value_of(&mut moved, "/mine"), text.as_bytes(), "{layout}");
-            assert_eq!(session.connection().receive(), Received::Closed, "{layout}: the old connection");
+            assert_eq!(
+                session.connection().receive(),
+                Received::Closed,
+                "{layout}: the old connection"
+            );
             session = moved;
         }
         session.close();
@@ -163,15 +181,27 @@ fn a_silent_session_expires_for_every_core() {
             session.exists("/ephemeral", true).expect(layout);
         }
         // The timeout becomes short only after the watches are set, which may take any time.
-        let short = Handshake { timeout_ms: 1000, ..owner.resume_handshake() };
+        let short = Handshake {
+            timeout_ms: 1000,
+            ..owner.resume_handshake()
+        };
         let mut silent = Session::handshake(server.address(), &short).expect("the session lives");
-        assert_eq!(silent.connection().receive(), Received::Closed, "{layout}: an expired session's connection");
+        assert_eq!(
+            silent.connection().receive(),
+            Received::Closed,
+            "{layout}: an expired session's connection"
+        );
         for session in &mut sessions {
-            until("the ephemeral is deleted", || session.exists("/ephemeral", false) == Err(code::NO_NODE));
+            until("the ephemeral is deleted", || {
+                session.exists("/ephemeral", false) == Err(code::NO_NODE)
+            });
             assert_eq!(session.events.len(), 1, "{layout}");
         }
         let refused = silent.reattach(server.address()).expect("an answer");
-        assert_eq!(refused.granted.timeout_ms, 0, "{layout}: an expired session must not be resumed");
+        assert_eq!(
+            refused.granted.timeout_ms, 0,
+            "{layout}: an expired session must not be resumed"
+        );
     });
 }
 
@@ -184,11 +214,16 @@ fn sequence_numbers_are_unique_across_cores() {
                 .map(|_| {
                     scope.spawn(|| {
                         let mut session = Session::open(server.address());
-                        (0..50).map(|_| session.create("/s-", b"", SEQUENTIAL).unwrap()).collect::<Vec<_>>()
+                        (0..50)
+                            .map(|_| session.create("/s-", b"", SEQUENTIAL).unwrap())
+                            .collect::<Vec<_>>()
                     })
                 })
                 .collect();
-            workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect::<std::collections::BTreeSet<_>>()
+            workers
+                .into_iter()
+                .flat_map(|worker| worker.join().unwrap())
+                .collect::<std::collections::BTreeSet<_>>()
         });
         assert_eq!(names.len(), SESSIONS * 50, "{layout}");
         let last = format!("/s-{:010}", SESSIONS * 50 - 1);
@@ -209,7 +244,9 @@ fn limits_count_the_connections_of_all_cores() {
         });
         assert!(connect().is_err(), "{layout}: one too many");
         sessions.pop().expect("there are several").close();
-        until("a new connection is accepted after one has closed", || connect().is_ok());
+        until("a new connection is accepted after one has closed", || {
+            connect().is_ok()
+        });
     });
 }
 
@@ -225,7 +262,9 @@ fn four_letter_reports_cover_all_cores() {
         }
         let ask = |word: &str| ask(server.address(), word).unwrap();
         let own = format!("zk_num_alive_connections\t{}\n", SESSIONS + 1);
-        until("the connections of earlier commands are closed", || ask("mntr").contains(&own));
+        until("the connections of earlier commands are closed", || {
+            ask("mntr").contains(&own)
+        });
         let mntr = ask("mntr");
         for expected in [
             format!("zk_watch_count\t{SESSIONS}\n"),
@@ -241,9 +280,15 @@ fn four_letter_reports_cover_all_cores() {
         assert_eq!(count("wchp", |line| line.starts_with("\t0x")), SESSIONS, "{layout}");
         assert_eq!(count("wchc", |line| line.starts_with("0x")), SESSIONS, "{layout}");
         assert_eq!(count("cons", |line| line.contains("sid=0x")), SESSIONS, "{layout}");
-        assert!(count("dump", |line| line.contains("sessionId: 0x")) >= SESSIONS, "{layout}");
+        assert!(
+            count("dump", |line| line.contains("sessionId: 0x")) >= SESSIONS,
+            "{layout}"
+        );
         assert_eq!(ask("srst"), "Server stats reset.\n", "{layout}");
-        assert!(ask("srvr").contains("Received: 1\n"), "{layout}: every core has reset its counts");
+        assert!(
+            ask("srvr").contains("Received: 1\n"),
+            "{layout}: every core has reset its counts"
+        );
         assert_eq!(ask("crst"), "Connection stats reset.\n", "{layout}");
         // An earlier command's connection may still be listed, without a session.
         let is_reset = |line: &str| line.contains("sid=0x") && line.contains("recved=0,");
@@ -269,25 +314,36 @@ fn what_was_acknowledged_survives_a_kill_and_a_stop() {
                             (0..30)
                                 .map(|at| {
                                     let path = format!("/r{round}w{worker}n{at}");
-                                    session.create(&path, if at % 5 == 0 { &large } else { b"small" }, 0).unwrap()
+                                    session
+                                        .create(&path, if at % 5 == 0 { &large } else { b"small" }, 0)
+                                        .unwrap()
                                 })
                                 .collect::<Vec<_>>()
                         })
                     })
                     .collect();
-                workers.into_iter().for_each(|worker| kept.extend(worker.join().unwrap()));
+                workers
+                    .into_iter()
+                    .for_each(|worker| kept.extend(worker.join().unwrap()));
             });
             if round % 2 == 0 {
                 server.kill();
             } else {
-                assert!(server.terminate().success(), "{layout}: SIGTERM ends with 0\n{}", server.log_tail(20));
+                assert!(
+                    server.terminate().success(),
+                    "{layout}: SIGTERM ends with 0\n{}",
+                    server.log_tail(20)
+                );
             }
             server.restart();
             owner = owner.reattach(server.address()).expect("sessions survive");
             assert!(owner.exists("/owned", false).is_ok(), "{layout}: with their ephemerals");
             let mut reader = Session::open(server.address());
             for path in &kept {
-                assert!(reader.exists(path, false).is_ok(), "{layout}: {path} was acknowledged and is gone");
+                assert!(
+                    reader.exists(path, false).is_ok(),
+                    "{layout}: {path} was acknowledged and is gone"
+                );
             }
         }
     });
@@ -303,11 +359,16 @@ fn a_second_server_on_the_same_port_does_not_start() {
         let data = first.directory().join("second");
         std::fs::write(
             &config,
-            format!("dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n", data.display()),
+            format!(
+                "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n",
+                data.display()
+            ),
         )
         .unwrap();
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-        command.args(["server", &format!("-Dringkeeper.layout={layout}")]).arg(config);
+        command
+            .args(["server", &format!("-Dringkeeper.layout={layout}")])
+            .arg(config);
         let output = support::command::without_host_env(&mut command).output().unwrap();
         let log = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{layout}: {log}");
@@ -326,7 +387,11 @@ fn many_small_requests_on_every_core_do_not_deadlock() {
                     let mut session = Session::open(server.address());
                     session.sync();
                     session.connection().set_limit(Duration::from_secs(60));
-                    let body = support::wire::Writer::new().string("/busy").buffer(Some(&[1; 2000])).int(-1).done();
+                    let body = support::wire::Writer::new()
+                        .string("/busy")
+                        .buffer(Some(&[1; 2000]))
+                        .int(-1)
+                        .done();
                     for _ in 0..20 {
                         (0..200).for_each(|_| {
                             session.send(opcode::SET_DATA, &body);
@@ -357,8 +422,12 @@ fn every_one_of_many_watchers_is_notified() {
         writer.set("/watched", b"new", -1).unwrap();
         // No watcher sends a request, which would start another turn.
         for watcher in &mut watchers {
-            let Received::Frame(frame) = watcher.connection().receive() else { panic!("{layout}: no notification") };
-            let event = Reply::decode(&frame).and_then(|reply| reply.as_event()).expect("no reply is outstanding");
+            let Received::Frame(frame) = watcher.connection().receive() else {
+                panic!("{layout}: no notification")
+            };
+            let event = Reply::decode(&frame)
+                .and_then(|reply| reply.as_event())
+                .expect("no reply is outstanding");
             assert_eq!((event.kind, event.path.as_str()), (3, "/watched"), "{layout}");
         }
     });

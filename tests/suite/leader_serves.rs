@@ -21,11 +21,21 @@ fn a_leader_leaves_clients_to_the_others() {
     sessions[0].create("/before", b"", 0).expect("a follower forwards it");
     ensemble.terminate(first);
     let next = ensemble.wait_for_leader();
-    let at = others.iter().position(|index| *index == next).expect("one of the others leads");
+    let at = others
+        .iter()
+        .position(|index| *index == next)
+        .expect("one of the others leads");
     let (mut left, mut kept) = (sessions.remove(at), sessions.remove(0));
-    assert!(left.connection().closes(), "the new leader must close its client connections");
-    kept.create("/after", b"", 0).expect("a follower keeps its clients when the leader changes");
+    assert!(
+        left.connection().closes(),
+        "the new leader must close its client connections"
+    );
+    kept.create("/after", b"", 0)
+        .expect("a follower keeps its clients when the leader changes");
     let mut moved = ensemble.moved(&left, others[1 - at]);
     moved.sync();
-    assert_eq!(moved.children("/", false).expect("the root"), ["after", "before", "zookeeper"]);
+    assert_eq!(
+        moved.children("/", false).expect("the root"),
+        ["after", "before", "zookeeper"]
+    );
 }

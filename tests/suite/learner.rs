@@ -20,12 +20,27 @@ const HEADS_LEN: usize = INFO_LEN + 20;
 /// Connects as an observer without data, and sends the handshake that makes the leader send its whole state.
 fn connect_as_observer(leader: SocketAddr, sid: u64) -> TcpStream {
     let mut learner = TcpStream::connect(leader).expect("a leader listens");
-    learner.set_read_timeout(Some(Duration::from_secs(60))).expect("the timeout is not zero");
+    learner
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .expect("the timeout is not zero");
     let (sid, accepted_epoch) = (Sid::new(sid), Epoch::new(0));
-    let hello = Hello { sid, is_observer: true, accepted_epoch, config_version: 0, is_ringkeeper: false, origin: None };
+    let hello = Hello {
+        sid,
+        is_observer: true,
+        accepted_epoch,
+        config_version: 0,
+        is_ringkeeper: false,
+        origin: None,
+    };
     let mut said = Vec::new();
     encode(&PeerPacket::Zab(Packet::Hello(hello)), &mut said);
-    encode(&PeerPacket::Zab(Packet::AckEpoch { last: Zxid::ZERO, current_epoch: None }), &mut said);
+    encode(
+        &PeerPacket::Zab(Packet::AckEpoch {
+            last: Zxid::ZERO,
+            current_epoch: None,
+        }),
+        &mut said,
+    );
     learner.write_all(&said).expect("the leader reads");
     learner
 }

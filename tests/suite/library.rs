@@ -35,7 +35,10 @@ use crate::start;
 const LIMIT: Duration = Duration::from_secs(100);
 
 fn config(servers: &str) -> Config {
-    Config::new(servers).expect("it is well formed").session_timeout(LIMIT).connect_timeout(LIMIT)
+    Config::new(servers)
+        .expect("it is well formed")
+        .session_timeout(LIMIT)
+        .connect_timeout(LIMIT)
 }
 
 fn connect(server: &Server) -> Client {
@@ -61,9 +64,15 @@ fn the_examples_run_and_the_docs_show_them() {
     let mut session = Session::open(server.address());
     assert_eq!(session.children("/shop/orders", false).unwrap(), ["shipped"]);
     assert_eq!(session.children("/billing", false).unwrap().len(), 2);
-    for example in [include_str!("../../docs/examples/znodes.rs"), include_str!("../../docs/examples/lock.rs")] {
+    for example in [
+        include_str!("../../docs/examples/znodes.rs"),
+        include_str!("../../docs/examples/lock.rs"),
+    ] {
         let (_header, code) = example.split_once("\n\n").unwrap();
-        assert!(include_str!("../../docs/applications/rust.md").contains(code), "the page lacks this example:\n{code}");
+        assert!(
+            include_str!("../../docs/applications/rust.md").contains(code),
+            "the page lacks this example:\n{code}"
+        );
     }
 }
 
@@ -78,7 +87,9 @@ fn tokio_tasks_on_several_threads_share_one_client() {
         let write =
             |client: Client| async move { client.create_znode("/all/", b"", CreateMode::EphemeralSequential).await };
         let tasks: Vec<_> = (0..1_100).map(|_| runtime.spawn(write(client.clone()))).collect();
-        tasks.into_iter().for_each(|task| drop(runtime.block_on(task).unwrap().unwrap()));
+        tasks
+            .into_iter()
+            .for_each(|task| drop(runtime.block_on(task).unwrap().unwrap()));
     };
     thread::scope(|scope| (0..3).for_each(|_| drop(scope.spawn(many_tasks))));
     let mut session = Session::open(server.address());
@@ -95,7 +106,11 @@ fn each_client_has_its_own_tls_credentials_and_acl() {
     let (settings, secure) = crate::tls::settings(&authority);
     let server = start(settings);
     let with_tls = |user: &str| {
-        let tls = ::tls::files::client(&authority.path("ca.pem"), Some(&authority.path(&format!("{user}.pem"))), None);
+        let tls = ::tls::files::client(
+            &authority.path("ca.pem"),
+            Some(&authority.path(&format!("{user}.pem"))),
+            None,
+        );
         config(&format!("localhost:{}", secure.port())).tls(tls.unwrap())
     };
     let plain = config(&server.connect_string()).credentials("digest", "carol:secret");
@@ -106,11 +121,22 @@ fn each_client_has_its_own_tls_credentials_and_acl() {
     for (index, client) in clients.iter().enumerate() {
         let path = create(client, &format!("/{index}"), CreateMode::Persistent).unwrap();
         let (acl, _) = block_on(client.get_acl(&path)).unwrap().unwrap();
-        assert!(acl[0].id.id.as_ref().unwrap().contains(["alice", "bob", "carol"][index]), "{acl:?}");
+        assert!(
+            acl[0]
+                .id
+                .id
+                .as_ref()
+                .unwrap()
+                .contains(["alice", "bob", "carol"][index]),
+            "{acl:?}"
+        );
         let other = &clients[(index + 1) % clients.len()];
         let error = block_on(other.get(&path, false)).unwrap_err();
         assert_eq!(error.code(), code::NO_AUTH);
-        assert!(!error.to_string().contains("--"), "the library names no command-line option: {error}");
+        assert!(
+            !error.to_string().contains("--"),
+            "the library names no command-line option: {error}"
+        );
         block_on(client.set_acl(&path, &[Acl::open()], Some(0))).unwrap();
         block_on(other.get(&path, false)).unwrap();
     }
@@ -122,9 +148,15 @@ fn no_path_leaves_the_chroot() {
     let root = connect(&server);
     let app = root.chroot("/a").unwrap().chroot("/app").unwrap();
     block_on(app.ensure("/", CreateMode::Persistent)).unwrap();
-    assert_eq!(create(&app, "/", CreateMode::PersistentSequential).unwrap(), "/0000000000");
+    assert_eq!(
+        create(&app, "/", CreateMode::PersistentSequential).unwrap(),
+        "/0000000000"
+    );
     for path in ["x", "/../x", ""] {
-        assert!(create(&app, path, CreateMode::Persistent).is_err() && app.chroot(path).is_err(), "{path:?}");
+        assert!(
+            create(&app, path, CreateMode::Persistent).is_err() && app.chroot(path).is_err(),
+            "{path:?}"
+        );
     }
     assert_eq!(block_on(root.children("/a", false)).unwrap().unwrap(), ["app"]);
 
@@ -142,8 +174,14 @@ fn no_path_leaves_the_chroot() {
 fn a_failed_transaction_names_its_operation_and_changes_nothing() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
     let client = connect(&server);
-    let transaction = client.transaction().create("/a", b"", CreateMode::Container).delete("/missing", None);
-    assert_eq!(block_on(transaction.commit()), Err(ClientError::refused(code::NO_NODE, "/missing")));
+    let transaction = client
+        .transaction()
+        .create("/a", b"", CreateMode::Container)
+        .delete("/missing", None);
+    assert_eq!(
+        block_on(transaction.commit()),
+        Err(ClientError::refused(code::NO_NODE, "/missing"))
+    );
     assert_eq!(block_on(client.exists("/a", false)), Ok(None));
     let with_ttl = |mode: CreateMode| block_on(client.create_znode("/t", b"", CreateOptions::from(mode).ttl(LIMIT)));
     assert!(with_ttl(CreateMode::Ephemeral).unwrap_err().is(Code::BadArguments));
@@ -151,14 +189,23 @@ fn a_failed_transaction_names_its_operation_and_changes_nothing() {
     assert!(block_on(client.delete("/t", Some(1))).unwrap_err().is(Code::BadVersion));
     block_on(client.delete("/t", Some(0))).unwrap();
     block_on(client.close());
-    assert_eq!(create(&client, "/late", CreateMode::Persistent), Err(ClientError::SessionExpired));
+    assert_eq!(
+        create(&client, "/late", CreateMode::Persistent),
+        Err(ClientError::SessionExpired)
+    );
 }
 
 #[test]
 fn connecting_ends_with_the_cause_if_no_server_responds() {
-    assert!(matches!(Config::new("one:two"), Err(ClientError::InvalidConnectString(_))));
+    assert!(matches!(
+        Config::new("one:two"),
+        Err(ClientError::InvalidConnectString(_))
+    ));
     let config = config(&free_address().to_string()).connect_timeout(Duration::from_millis(100));
-    assert!(matches!(block_on(Client::connect(config)), Err(ClientError::Unreachable { .. })));
+    assert!(matches!(
+        block_on(Client::connect(config)),
+        Err(ClientError::Unreachable { .. })
+    ));
 }
 
 #[test]
@@ -196,7 +243,19 @@ fn a_frozen_server_in_the_list_is_passed_over() {
     let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
     let servers = format!("{},{}", frozen.local_addr().unwrap(), server.address());
     for count in 1..=8 {
-        let added = ringkeeper(&["counter", "add", "/n", "1", "--session-timeout", "100s", "--server", &servers], None);
+        let added = ringkeeper(
+            &[
+                "counter",
+                "add",
+                "/n",
+                "1",
+                "--session-timeout",
+                "100s",
+                "--server",
+                &servers,
+            ],
+            None,
+        );
         assert_eq!(added.expect_success("counter add").stdout, format!("{count}\n"));
     }
 }
@@ -207,10 +266,18 @@ fn a_write_above_the_size_limit_fails_with_the_cause() {
     let server = start(Settings::new().property("jute.maxbuffer", 4_096));
     let (large, address) = (format!("key={}", "x".repeat(5_000)), server.connect_string());
     for [command, action] in [["queue", "push"], ["topic", "publish"], ["config", "set"]] {
-        let run =
-            |value: &str| ringkeeper(&[command, action, &format!("/{command}"), value, "--server", &address], None);
+        let run = |value: &str| {
+            ringkeeper(
+                &[command, action, &format!("/{command}"), value, "--server", &address],
+                None,
+            )
+        };
         let refused = run(&large);
-        assert!(refused.status.code() == Some(1) && refused.stderr.contains("jute.maxbuffer"), "{}", refused.stderr);
+        assert!(
+            refused.status.code() == Some(1) && refused.stderr.contains("jute.maxbuffer"),
+            "{}",
+            refused.stderr
+        );
         run("key=small").expect_success(command);
     }
 }

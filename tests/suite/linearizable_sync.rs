@@ -14,7 +14,10 @@ const NEVER_MS: i32 = 600_000;
 
 /// Opens a session on `member`, and creates `/value` with the data `old`.
 fn reader(ensemble: &Ensemble, member: usize) -> Session {
-    let handshake = Handshake { timeout_ms: NEVER_MS, ..Handshake::default() };
+    let handshake = Handshake {
+        timeout_ms: NEVER_MS,
+        ..Handshake::default()
+    };
     let mut session = Session::handshake(ensemble.address(member), &handshake).expect("it serves");
     session.create("/value", b"old", 0).expect("it is new");
     session
@@ -46,18 +49,35 @@ fn a_java_follower_confirms_the_leader_and_no_write_overtakes_a_sync() {
     let mut ensemble = Ensemble::prepare(&[Kind::ZooKeeper395, under_test()], settings);
     (0..2).for_each(|index| ensemble.spawn(index));
     ensemble.wait_until_all_serve();
-    assert_eq!(ensemble.wait_for_leader(), 1, "of two empty members, the one with the higher id wins");
+    assert_eq!(
+        ensemble.wait_for_leader(),
+        1,
+        "of two empty members, the one with the higher id wins"
+    );
     for member in 0..2 {
         let mut session = reader(&ensemble, member);
         session.sync();
         let values: Vec<String> = (0..100).map(|number| number.to_string()).collect();
         for value in &values {
             send_sync_and_get(&mut session);
-            session
-                .send(opcode::SET_DATA, &Writer::new().string("/value").buffer(Some(value.as_bytes())).int(-1).done());
+            session.send(
+                opcode::SET_DATA,
+                &Writer::new()
+                    .string("/value")
+                    .buffer(Some(value.as_bytes()))
+                    .int(-1)
+                    .done(),
+            );
         }
-        for before in std::iter::once("old").chain(values.iter().map(String::as_str)).take(values.len()) {
-            assert_eq!(receive_sync_and_get(&mut session).as_deref(), Some(before), "on member {member}");
+        for before in std::iter::once("old")
+            .chain(values.iter().map(String::as_str))
+            .take(values.len())
+        {
+            assert_eq!(
+                receive_sync_and_get(&mut session).as_deref(),
+                Some(before),
+                "on member {member}"
+            );
             session.receive_reply().expect("the write is answered");
         }
         session.delete("/value", -1).expect("it exists");

@@ -110,7 +110,10 @@ fn load(stub: &Stub, pace: Pace, time: Duration) -> Load {
 }
 
 fn gets(stub: &Stub, pace: Pace, time: Duration) -> MixResult {
-    load(stub, pace, time).run(&|_| {}).expect("the stub answers everything").remove(0)
+    load(stub, pace, time)
+        .run(&|_| {})
+        .expect("the stub answers everything")
+        .remove(0)
 }
 
 #[test]
@@ -132,13 +135,22 @@ fn a_known_delay_is_reported_and_no_answer_is_missing() {
 /// stall.
 #[test]
 fn a_stall_counts_for_the_requests_that_it_delayed() {
-    let stall = |number| if number == 200 { Duration::from_millis(500) } else { Duration::ZERO };
+    let stall = |number| {
+        if number == 200 {
+            Duration::from_millis(500)
+        } else {
+            Duration::ZERO
+        }
+    };
     let stub = Stub::start(stall);
     let outcome = gets(&stub, Pace::Even(1_000.0), Duration::from_secs(1));
     let latencies = &outcome.of(Operation::Get).latencies;
     assert_eq!((latencies.len(), stub.gets.load(Ordering::Relaxed)), (1_000, 1_000));
     let slow = latencies.count_between(100_000_000, u64::MAX);
-    assert!(slow >= 399, "only {slow} of the requests due in the stall's first 400 ms waited for 100 ms or more");
+    assert!(
+        slow >= 399,
+        "only {slow} of the requests due in the stall's first 400 ms waited for 100 ms or more"
+    );
 }
 
 /// The stub handles at most 500 requests per second. At 600 per second for half a second, the last request would wait
@@ -149,7 +161,11 @@ fn the_rate_search_does_not_exceed_the_servers_capacity() {
     let mut load = load(&stub, Pace::Even(400.0), Duration::from_millis(500));
     load.p99_max = Some(Duration::from_millis(50));
     let found = load.run(&|_| {}).expect("the stub answers everything");
-    assert!(found.first().is_none_or(|found| matches!(found.pace, Pace::Even(rate) if rate < 600.0)));
+    assert!(
+        found
+            .first()
+            .is_none_or(|found| matches!(found.pace, Pace::Even(rate) if rate < 600.0))
+    );
 }
 
 /// Requests that cannot be sent are queued in memory. With values this long, that would take gigabytes.
@@ -170,18 +186,37 @@ fn a_load_of_every_operation_leaves_the_tree_unchanged() {
     let before = session.children("/", false);
     let all: Vec<&str> = Operation::ALL.iter().map(|operation| operation.name()).collect();
     let mix = format!("--mix={}", all.join(","));
-    let words = ["--rate=600", "--time=1", "--warm-up=0", "--nodes=50", "--sessions=3", "--idle=5", &mix];
+    let words = [
+        "--rate=600",
+        "--time=1",
+        "--warm-up=0",
+        "--nodes=50",
+        "--sessions=3",
+        "--idle=5",
+        &mix,
+    ];
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     let result = server.directory().join("result.json");
-    let command = command.args(["bench", "--server", &address, "--json"]).arg(&result).args(words);
+    let command = command
+        .args(["bench", "--server", &address, "--json"])
+        .arg(&result)
+        .args(words);
     let told = run(command, LIMIT).expect_success("a load");
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     let again = run(command.args(["bench", "report"]).arg(&result), LIMIT).expect_success("a report");
     for operation in all {
         assert!(again.stdout.contains(operation), "{}", again.stdout);
-        let row = told.stdout.lines().find(|line| line.split_whitespace().next() == Some(operation));
+        let row = told
+            .stdout
+            .lines()
+            .find(|line| line.split_whitespace().next() == Some(operation));
         let figures: Vec<&str> = row.expect(&told.stdout).split_whitespace().collect();
-        assert_eq!(figures[3..5], ["0", "0"], "no request may be refused or lost: {}", told.stdout);
+        assert_eq!(
+            figures[3..5],
+            ["0", "0"],
+            "no request may be refused or lost: {}",
+            told.stdout
+        );
     }
     assert_eq!(session.children("/", false), before);
     session.close();
@@ -216,12 +251,24 @@ fn a_server_restart_is_reported_as_a_gap() {
     thread::sleep(away);
     server.restart();
     let outcome = loading.join().expect("the load ends");
-    assert!(outcome.sessions.iter().all(|one| one.losses >= 1 && one.expiries == 0 && one.gap.longest >= away));
+    assert!(
+        outcome
+            .sessions
+            .iter()
+            .all(|one| one.losses >= 1 && one.expiries == 0 && one.gap.longest >= away)
+    );
     assert!(outcome.count.gap.longest >= away);
     let lost: u64 = outcome.count.tallies.iter().map(|tally| tally.lost).sum();
-    assert_eq!(outcome.answered() + lost, 600, "every request must be answered or counted as lost");
+    assert_eq!(
+        outcome.answered() + lost,
+        600,
+        "every request must be answered or counted as lost"
+    );
     let mut session = Session::open(address);
-    assert!(session.exists(&parent, false).is_err(), "the load must delete its znodes");
+    assert!(
+        session.exists(&parent, false).is_err(),
+        "the load must delete its znodes"
+    );
     session.close();
 }
 
@@ -253,5 +300,9 @@ fn a_closed_loop_sends_its_queued_request_when_it_reconnects() {
 fn an_unreachable_server_is_an_error() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     let told = run(command.args(["bench", "--server", "127.0.0.1:1"]), LIMIT);
-    assert!(told.status.code() == Some(1) && told.stderr.contains("127.0.0.1:1: "), "{}", told.stderr);
+    assert!(
+        told.status.code() == Some(1) && told.stderr.contains("127.0.0.1:1: "),
+        "{}",
+        told.stderr
+    );
 }

@@ -37,8 +37,12 @@ const LAYOUT_CHECK: &str = "<script>
 #[test]
 fn a_browser_shows_tables_and_charts_without_clipping() {
     let server = start(Settings::new());
-    let load =
-        Load { nodes: 10, warm_up: Duration::ZERO, time: Duration::from_secs(2), ..Load::of(vec![server.address()]) };
+    let load = Load {
+        nodes: 10,
+        warm_up: Duration::ZERO,
+        time: Duration::from_secs(2),
+        ..Load::of(vec![server.address()])
+    };
     let outcomes = load.run(&|_| {}).expect("the server answers");
     let report = Report {
         command: "ringkeeper bench".to_owned(),
@@ -50,8 +54,11 @@ fn a_browser_shows_tables_and_charts_without_clipping() {
     fs::write(&path, html.replace("</body>", &format!("{LAYOUT_CHECK}</body>")))
         .expect("a test's own directory is writable");
     let mut browser: Command = peers::browser(&server.directory().join("browser"));
-    let told =
-        run(browser.arg("--dump-dom").arg(format!("file://{}", path.display())), LIMIT).expect_success("a browser");
+    let told = run(
+        browser.arg("--dump-dom").arg(format!("file://{}", path.display())),
+        LIMIT,
+    )
+    .expect_success("a browser");
     // The rows are two operations for each of two runs. The charts are two percentile curves and two timelines.
     assert!(told.stdout.contains("rows 4 charts 4 cut []"), "{}", told.stdout);
 }
@@ -60,16 +67,22 @@ fn a_browser_shows_tables_and_charts_without_clipping() {
 #[test]
 fn the_latency_axis_has_round_ticks() {
     let server = start(Settings::new());
-    let load =
-        Load { nodes: 10, warm_up: Duration::ZERO, time: Duration::from_secs(1), ..Load::of(vec![server.address()]) };
+    let load = Load {
+        nodes: 10,
+        warm_up: Duration::ZERO,
+        time: Duration::from_secs(1),
+        ..Load::of(vec![server.address()])
+    };
     let mut report = Report {
         command: String::new(),
         host: Host::read(None, Duration::ZERO).unwrap(),
         measurements: load.run(&|_| {}).unwrap().iter().map(Measurement::from).collect(),
     };
-    for (from_us, to_us, ticks) in
-        [(9_000, 400_000, "10 20 50 100 200"), (9, 400_000, "0.01 0.1 1 10 100"), (1_050, 1_450, "1.1 1.2 1.3 1.4")]
-    {
+    for (from_us, to_us, ticks) in [
+        (9_000, 400_000, "10 20 50 100 200"),
+        (9, 400_000, "0.01 0.1 1 10 100"),
+        (1_050, 1_450, "1.1 1.2 1.3 1.4"),
+    ] {
         for figures in report.measurements[0].operations.values_mut() {
             figures.curve_ns = vec![(0.5, from_us * 1000), (0.99, to_us * 1000)];
         }
@@ -88,18 +101,35 @@ fn the_report_of_one_run_has_no_placeholder_and_marks_lost_connections() {
     // The run ends with the interrupt, so it cannot end before the fault.
     let fault = format!("1s=kill -9 {}; sleep 5; kill -INT $PPID", server.process_id().unwrap());
     let mut bench = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    bench.args(["bench", "--server", &server.connect_string(), "--fault", &fault, "--html"]).arg(&path);
+    bench
+        .args([
+            "bench",
+            "--server",
+            &server.connect_string(),
+            "--fault",
+            &fault,
+            "--html",
+        ])
+        .arg(&path);
     bench.args("--sessions 1 --nodes 10 --rate 100 --warm-up 0 --time 100s --keep".split(' '));
     run(bench.arg("--disk").arg(server.directory()), LIMIT).expect_success("bench");
 
-    let mut browser = Browser::open(&server.directory().join("browser"), &format!("file://{}", path.display()));
+    let mut browser = Browser::open(
+        &server.directory().join("browser"),
+        &format!("file://{}", path.display()),
+    );
     assert_eq!(browser.value("/\\bresult\\b/.test(document.body.innerText)"), false);
-    assert_eq!(browser.value("document.querySelector('svg').textContent.includes('1 connection lost')"), true);
+    assert_eq!(
+        browser.value("document.querySelector('svg').textContent.includes('1 connection lost')"),
+        true
+    );
     let phone = json!({ "width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", phone);
     browser.wait_for("innerWidth === 390 && document.documentElement.scrollWidth <= innerWidth");
     let visible = "[...document.querySelectorAll('th')].filter((cell) => cell.offsetWidth && cell.getBoundingClientRect().right <= 375)";
-    let columns = browser.value(&format!("{visible}.slice(0, 5).map((cell) => cell.textContent).join(' ')"));
+    let columns = browser.value(&format!(
+        "{visible}.slice(0, 5).map((cell) => cell.textContent).join(' ')"
+    ));
     assert_eq!(columns, "operation answers/s lost p50, ms p99, ms");
     assert_eq!(
         browser.value("/\\d µs/.test(document.body.innerText) && !/\\d us\\b/.test(document.body.innerText)"),

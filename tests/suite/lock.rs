@@ -30,13 +30,21 @@ fn log(server: &Server) -> PathBuf {
 }
 
 fn lines(log: &Path) -> Vec<String> {
-    fs::read_to_string(log).expect("readable").lines().map(str::to_owned).collect()
+    fs::read_to_string(log)
+        .expect("readable")
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns a `lock` command with these options that runs `script`. The script finds the shared file in `$LOG`.
 fn lock(server: &str, options: &[&str], log: &Path, script: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    command.args(["lock", LOCK, "--server", server]).args(options).args(["--", "sh", "-c", script]).env("LOG", log);
+    command
+        .args(["lock", LOCK, "--server", server])
+        .args(options)
+        .args(["--", "sh", "-c", script])
+        .env("LOG", log);
     command
 }
 
@@ -57,13 +65,18 @@ fn the_lock_excludes_curator_and_kazoo() {
     let classes = peers::compile_java("CuratorTurns.java");
     let (mut curator, mut kazoo) = (peers::java(64, Some(&classes)), peers::python());
     curator.args(["CuratorTurns", &address]);
-    kazoo.arg(peers::sources().join("kazoo_suite.py")).args([&address, "turns"]);
+    kazoo
+        .arg(peers::sources().join("kazoo_suite.py"))
+        .args([&address, "turns"]);
     let mut others = [curator, kazoo];
     for other in &mut others {
         other.arg(LOCK).arg(&log).arg(TURNS.to_string());
     }
     thread::scope(|scope| {
-        let mut all: Vec<_> = others.iter_mut().map(|other| scope.spawn(|| run(other, LIMIT))).collect();
+        let mut all: Vec<_> = others
+            .iter_mut()
+            .map(|other| scope.spawn(|| run(other, LIMIT)))
+            .collect();
         // The libraries' exclusive locks used to ignore a shared holder.
         for options in [&[][..], &["--shared"]] {
             all.push(scope.spawn(|| {
@@ -82,7 +95,8 @@ fn the_lock_excludes_curator_and_kazoo() {
                 turn()
             }));
         }
-        all.into_iter().for_each(|one| drop(one.join().expect("it ends").expect_success("a participant")));
+        all.into_iter()
+            .for_each(|one| drop(one.join().expect("it ends").expect_success("a participant")));
     });
     let lines = lines(&log);
     assert_eq!(lines.len(), 4 * TURNS * 2);
@@ -96,7 +110,10 @@ fn the_lock_excludes_curator_and_kazoo() {
                 (ours, last) = (true, fence);
             }
             None if ours => {
-                assert_eq!(line, "out", "no other holder may enter while ours holds the lock: {lines:?}");
+                assert_eq!(
+                    line, "out",
+                    "no other holder may enter while ours holds the lock: {lines:?}"
+                );
                 ours = false;
             }
             None => libraries += if line == "in" { 1 } else { -1 },
@@ -109,14 +126,20 @@ fn the_exit_code_is_the_commands_or_identifies_the_failure() {
     let server = start(Settings::new());
     let (log, address) = (log(&server), server.connect_string());
     assert_eq!(code(&run(&mut lock(&address, &[], &log, "exit 3"), LIMIT)), Some(3));
-    assert_eq!(code(&run(&mut lock(&address, &[], &log, "kill -9 $$"), LIMIT)), Some(128 + 9));
+    assert_eq!(
+        code(&run(&mut lock(&address, &[], &log, "kill -9 $$"), LIMIT)),
+        Some(128 + 9)
+    );
     let mut missing = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     missing.args(["lock", LOCK, "--server", &address, "--", "/no/such/program"]);
     assert_eq!(code(&run(&mut missing, LIMIT)), Some(127));
     let mut holder = Holder::start(&address, &[], &log);
     let late = run(&mut lock(&address, &["--timeout", "0"], &log, "exit 3"), LIMIT);
     assert_eq!(code(&late), Some(124), "{}", late.stderr);
-    let shared = run(&mut lock(&address, &["--timeout", "0", "--shared"], &log, "exit 3"), LIMIT);
+    let shared = run(
+        &mut lock(&address, &["--timeout", "0", "--shared"], &log, "exit 3"),
+        LIMIT,
+    );
     assert_eq!(code(&shared), Some(124), "readers wait for a writer");
     // The holder's znodes are deleted when its session expires.
     holder.0.kill().expect("it runs");
@@ -148,8 +171,17 @@ fn readers_share_the_lock() {
     let server = start(Settings::new());
     let (log, address) = (log(&server), server.connect_string());
     let _reader = Holder::start(&address, &["--shared"], &log);
-    assert_eq!(code(&run(&mut lock(&address, &["--timeout", "0", "--shared"], &log, "exit 3"), LIMIT)), Some(3));
-    assert_eq!(code(&run(&mut lock(&address, &["--timeout", "0"], &log, "exit 3"), LIMIT)), Some(124));
+    assert_eq!(
+        code(&run(
+            &mut lock(&address, &["--timeout", "0", "--shared"], &log, "exit 3"),
+            LIMIT
+        )),
+        Some(3)
+    );
+    assert_eq!(
+        code(&run(&mut lock(&address, &["--timeout", "0"], &log, "exit 3"), LIMIT)),
+        Some(124)
+    );
 }
 
 /// Prints which of kazoo's locks can be acquired at once.
@@ -170,8 +202,15 @@ zk.stop()
 fn kazoo_waits_for_a_shared_holder_unless_its_readers_are_admitted() {
     let server = start(Settings::new());
     let address = server.connect_string();
-    for (options, admitted) in [(&["--shared"][..], ""), (&["--shared", "--kazoo-readers"], "Lock\nReadLock\n")] {
-        let _reader = Holder::start(&address, &[options, &["--session-timeout", "100s"]].concat(), &log(&server));
+    for (options, admitted) in [
+        (&["--shared"][..], ""),
+        (&["--shared", "--kazoo-readers"], "Lock\nReadLock\n"),
+    ] {
+        let _reader = Holder::start(
+            &address,
+            &[options, &["--session-timeout", "100s"]].concat(),
+            &log(&server),
+        );
         let tries = run(peers::python().args(["-c", KAZOO_TRIES, &address, LOCK]), LIMIT).expect_success("kazoo");
         assert_eq!(tries.stdout, admitted);
         ringkeeper(&["cli", "--server", &address, "deleteall", LOCK], None).expect_success("deleteall");
@@ -183,28 +222,47 @@ fn show_lists_the_holders_and_then_the_waiters() {
     let server = start(Settings::new());
     let address = server.connect_string();
     let show = |format: &[&str]| {
-        ringkeeper(&[&["lock", LOCK, "--show", "--server", &address], format].concat(), None).expect_success("--show")
+        ringkeeper(
+            &[&["lock", LOCK, "--show", "--server", &address], format].concat(),
+            None,
+        )
+        .expect_success("--show")
     };
     assert!(show(&[]).stderr.contains("does not exist"));
-    let start =
-        |options: &[&str]| lock(&address, options, &log(&server), "exec sleep 100").spawn().map(Holder).unwrap();
+    let start = |options: &[&str]| {
+        lock(&address, options, &log(&server), "exec sleep 100")
+            .spawn()
+            .map(Holder)
+            .unwrap()
+    };
     let mut all = Vec::new();
     for options in [&["--shared"][..], &["--shared"], &[], &["--shared"]] {
         all.push(start(&[options, &["--session-timeout", "100s"]].concat()));
-        until("it has joined the queue", || show(&["--json"]).stdout.lines().count() == all.len());
+        until("it has joined the queue", || {
+            show(&["--json"]).stdout.lines().count() == all.len()
+        });
     }
     let listed = show(&["--json"]).stdout;
     let expected = [(true, true), (true, true), (false, false), (false, true)];
     for ((line, process), (holds, shared)) in listed.lines().zip(&all).zip(expected) {
         let listed: serde_json::Value = serde_json::from_str(line).unwrap();
         assert!(listed["holds"] == holds && listed["shared"] == shared, "{line}");
-        assert!(listed["owner"].as_str().unwrap().ends_with(&format!(" {}", process.0.id())), "{line}");
+        assert!(
+            listed["owner"]
+                .as_str()
+                .unwrap()
+                .ends_with(&format!(" {}", process.0.id())),
+            "{line}"
+        );
     }
     assert!(show(&[]).stdout.lines().nth(3).unwrap().starts_with("waits  exclusive"));
 
     let striped = |more: &[&str]| ringkeeper(&[&["lock", "/striped", "--server", &address], more].concat(), None);
     striped(&["--stripes", "4", "--key", "a", "--", "true"]).expect_success("a striped lock");
-    assert!(striped(&["--show"]).stderr.contains("--stripes 4"), "it must not look like a free lock");
+    assert!(
+        striped(&["--show"]).stderr.contains("--stripes 4"),
+        "it must not look like a free lock"
+    );
 }
 
 #[test]

@@ -28,7 +28,11 @@ fn ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> E
     let kinds = [followers.clone(), followers.clone(), Kind::ZooKeeper395];
     let mut ensemble = Ensemble::prepare(&kinds, Settings::new().on(network));
     for index in [LEADER, 0, 1] {
-        let limit = if index == LEADER { SYNC_LIMIT_TICKS } else { followers_sync_limit };
+        let limit = if index == LEADER {
+            SYNC_LIMIT_TICKS
+        } else {
+            followers_sync_limit
+        };
         ensemble.change_settings(index, |settings| settings.line("syncLimit", limit));
         ensemble.spawn(index);
         // Of two empty members, the one with the higher id wins.
@@ -52,7 +56,9 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
         places.iter().map(spawn).collect()
     };
     let holders = start(member, "trap '' TERM; sh work first");
-    places.iter().for_each(|(_, place)| assert!(state(place.pid("first")).is_some()));
+    places
+        .iter()
+        .for_each(|(_, place)| assert!(state(place.pid("first")).is_some()));
     for peer in (0..3).filter(|peer| *peer != member) {
         network.cut(member, peer);
         network.cut(peer, member);
@@ -70,19 +76,31 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
 fn cut_off_a_follower(kind: &Kind) {
     network::within(3, |network| {
         let ensemble = ensemble(network, kind, SYNC_LIMIT_TICKS);
-        let (place, both) = (JobDir::new(), format!("{},{}", ensemble.address(0), ensemble.address(1)));
-        let _mover =
-            place.spawn(&both, &format!("lock /m --session-timeout {}", MOVER_TIMEOUT.as_millis()), "sh work job");
+        let (place, both) = (
+            JobDir::new(),
+            format!("{},{}", ensemble.address(0), ensemble.address(1)),
+        );
+        let _mover = place.spawn(
+            &both,
+            &format!("lock /m --session-timeout {}", MOVER_TIMEOUT.as_millis()),
+            "sh work job",
+        );
         let job = place.pid("job");
         let mut session = ensemble.session(LEADER);
         let name = session.children("/m", false).expect("it is held").remove(0);
         // A session's id starts with the id of the member that created it.
-        let owner = session.exists(&format!("/m/{name}"), false).expect("it is held").ephemeral_owner;
+        let owner = session
+            .exists(&format!("/m/{name}"), false)
+            .expect("it is held")
+            .ephemeral_owner;
         let member = usize::try_from(owner >> 56).expect("a small id") - 1;
         let cut_at = assert_one_holder(&ensemble, network, member, LEADER);
         thread::sleep((MOVER_TIMEOUT * 5 / 4).saturating_sub(cut_at.elapsed()));
         assert!(state(job).is_some(), "a holder that knows another member moves there");
-        assert_eq!(ensemble.session(LEADER).children("/m", false).expect("it exists").len(), 3);
+        assert_eq!(
+            ensemble.session(LEADER).children("/m", false).expect("it exists").len(),
+            3
+        );
     });
 }
 
@@ -130,10 +148,16 @@ fn a_holder_on_a_slow_link_keeps_its_lock() {
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = relay.local_addr().expect("it is bound").to_string();
     let mut holder = place.spawn(&address, "lock /l --session-timeout 8000", "sleep 9");
-    let (near, far) =
-        (relay.accept().expect("it connects").0, TcpStream::connect(server.address()).expect("it serves"));
+    let (near, far) = (
+        relay.accept().expect("it connects").0,
+        TcpStream::connect(server.address()).expect("it serves"),
+    );
     let latency = Duration::from_millis(250);
-    delay(near.try_clone().expect("it is open"), far.try_clone().expect("it is open"), latency);
+    delay(
+        near.try_clone().expect("it is open"),
+        far.try_clone().expect("it is open"),
+        latency,
+    );
     delay(far, near, latency);
     assert_eq!(holder.code(), Some(0));
 }

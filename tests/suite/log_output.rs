@@ -53,14 +53,20 @@ impl LoggingServer {
         );
         fs::write(&path, text).expect("our own directory is writable");
         let mut command = Command::new(binary());
-        command.args(["server", "-Dringkeeper.log.segmentSizeKb=17408"]).arg(path);
+        command
+            .args(["server", "-Dringkeeper.log.segmentSizeKb=17408"])
+            .arg(path);
         let child = without_host_env(&mut command)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(stderr)
             .spawn()
             .expect("it starts");
-        let mut server = LoggingServer { child, address, _folder: folder };
+        let mut server = LoggingServer {
+            child,
+            address,
+            _folder: folder,
+        };
         until("it serves", || {
             assert_eq!(server.child.try_wait().expect("it is ours"), None, "the server ended");
             server.serves()
@@ -102,7 +108,10 @@ fn a_closed_log_pipe_does_not_stop_the_server() {
     drop(server.child.stderr.take());
     (0..3).for_each(|_| server.log(1));
     assert!(server.serves());
-    let lost = |line: &str| line.strip_prefix("zk_log_messages_dropped\t").is_some_and(|count| count != "0");
+    let lost = |line: &str| {
+        line.strip_prefix("zk_log_messages_dropped\t")
+            .is_some_and(|count| count != "0")
+    };
     until("mntr counts the dropped messages", || {
         ask(server.address, "mntr").is_ok_and(|answer| answer.lines().any(lost))
     });
@@ -116,7 +125,10 @@ fn a_stalled_log_reader_does_not_block_the_server_and_the_loss_is_reported() {
     (0..10).for_each(|_| server.log(LONG));
     assert!(server.serves());
     let mut lines = BufReader::new(stderr).lines().map(|line| line.expect("it is text"));
-    assert!(lines.any(|line| line.contains("messages were lost")), "the log does not report the lost messages");
+    assert!(
+        lines.any(|line| line.contains("messages were lost")),
+        "the log does not report the lost messages"
+    );
     assert!(server.serves());
     drop(lines);
     assert!(server.end().success());
@@ -134,7 +146,10 @@ fn a_server_exits_although_its_log_is_not_read() {
 fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let disk = SmallDisk::mount(folder.path(), 1);
-    let (log, ballast) = (disk.outside(&folder.path().join("log")), disk.outside(&folder.path().join("ballast")));
+    let (log, ballast) = (
+        disk.outside(&folder.path().join("log")),
+        disk.outside(&folder.path().join("ballast")),
+    );
     let server = LoggingServer::start(File::create(&log).expect("the disk is empty").into());
     // Write more than fits, to fill the disk.
     let _ = fs::write(&ballast, vec![1; 2 << 20]);
@@ -149,8 +164,14 @@ fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
     });
     assert!(server.end().success());
     let text = text();
-    assert!(text.contains("stopped"), "the last line must be written before the exit: {text}");
-    assert!(text.lines().all(|line| line.matches(" ringkeeper::").count() <= 1), "two messages share a line: {text}");
+    assert!(
+        text.contains("stopped"),
+        "the last line must be written before the exit: {text}"
+    );
+    assert!(
+        text.lines().all(|line| line.matches(" ringkeeper::").count() <= 1),
+        "two messages share a line: {text}"
+    );
 }
 
 /// Regression: each attempt was logged, so a client in a retry loop filled the log's disk.
@@ -160,18 +181,32 @@ fn refused_clients_cannot_flood_the_log() {
     const PAUSE_SECONDS: usize = 10;
     let mut server = Server::start(&Kind::Ringkeeper(binary()), Settings::new());
     let began = Instant::now();
-    let ahead = Handshake { last_zxid_seen: 1 << 40, ..Handshake::default() };
-    let unknown = Handshake { session_id: 7, ..Handshake::default() };
+    let ahead = Handshake {
+        last_zxid_seen: 1 << 40,
+        ..Handshake::default()
+    };
+    let unknown = Handshake {
+        session_id: 7,
+        ..Handshake::default()
+    };
     for _ in 0..3 * BURST {
         assert!(Session::handshake(server.address(), &ahead).is_err());
-        assert_eq!(Session::handshake(server.address(), &unknown).map(|session| session.id()).ok(), Some(0));
+        assert_eq!(
+            Session::handshake(server.address(), &unknown)
+                .map(|session| session.id())
+                .ok(),
+            Some(0)
+        );
         let mut session = Session::open(server.address());
         session.connection().send(&i32::MAX.to_be_bytes());
         assert!(session.connection().closes());
     }
     assert!(server.terminate().success());
     let (log, lines_max) = (server.log(), BURST + began.elapsed().as_secs() as usize / PAUSE_SECONDS);
-    assert!((BURST..=lines_max).contains(&log.matches("session refused").count()), "{log}");
+    assert!(
+        (BURST..=lines_max).contains(&log.matches("session refused").count()),
+        "{log}"
+    );
     for message in ["has seen a later state", "invalid frame length"] {
         assert!((1..BURST).contains(&log.matches(message).count()), "{message}:\n{log}");
     }
@@ -182,11 +217,16 @@ fn refused_clients_cannot_flood_the_log() {
 fn every_session_of_a_mass_expiry_is_logged() {
     const SESSIONS: usize = 200;
     let server = Server::start(&Kind::Ringkeeper(binary()), Settings::new().line("tickTime", 100));
-    let short = Handshake { timeout_ms: 200, ..Handshake::default() };
+    let short = Handshake {
+        timeout_ms: 200,
+        ..Handshake::default()
+    };
     for _ in 0..SESSIONS {
         drop(Session::handshake(server.address(), &short).expect("it serves"));
     }
-    until("all expiries are logged", || server.log().matches("session expired").count() >= SESSIONS);
+    until("all expiries are logged", || {
+        server.log().matches("session expired").count() >= SESSIONS
+    });
 }
 
 /// Starts the last of three members.
@@ -204,7 +244,11 @@ fn a_stranger_cannot_forge_a_log_line() {
     const INITIAL_MESSAGE_VERSION: i64 = -65_536;
     let ensemble = lone_member();
     // The host is not a valid name, so the resolver sends no query.
-    let initial = Writer::new().long(INITIAL_MESSAGE_VERSION).long(1).string("127.0.0.1\nFORGED LINE:1").done();
+    let initial = Writer::new()
+        .long(INITIAL_MESSAGE_VERSION)
+        .long(1)
+        .string("127.0.0.1\nFORGED LINE:1")
+        .done();
     let mut connection = Connection::open(ensemble.election_address(2));
     connection.send(&initial);
     let log = ensemble.member(2).wait_for_log("FORGED");
@@ -224,29 +268,48 @@ fn strangers_on_the_election_port_cannot_flood_the_log() {
     }
     ensemble.terminate(2);
     let (log, lines_max) = (ensemble.member(2).log(), BURST + began.elapsed().as_secs() as usize);
-    assert!((BURST..=lines_max).contains(&log.matches("closing an election connection").count()), "{log}");
+    assert!(
+        (BURST..=lines_max).contains(&log.matches("closing an election connection").count()),
+        "{log}"
+    );
 }
 
 #[test]
 fn unwritable_command_output_is_an_error_and_not_a_panic() {
     let server = LoggingServer::start(Stdio::null());
-    let ask = format!("{} reconfig --server {} --remove 3 --dry-run", binary().display(), server.address);
+    let ask = format!(
+        "{} reconfig --server {} --remove 3 --dry-run",
+        binary().display(),
+        server.address
+    );
     let full = run(Command::new("sh").args(["-c", &format!("{ask} >/dev/full")]), END_LIMIT);
     assert_eq!(
-        (full.status.code(), full.stderr.contains("cannot write to standard output")),
+        (
+            full.status.code(),
+            full.stderr.contains("cannot write to standard output")
+        ),
         (Some(1), true),
         "{full:?}"
     );
-    let closed = run(Command::new("sh").args(["-c", &format!("({ask}; echo $? >&2) | true")]), END_LIMIT);
+    let closed = run(
+        Command::new("sh").args(["-c", &format!("({ask}; echo $? >&2) | true")]),
+        END_LIMIT,
+    );
     assert!(!closed.stderr.contains("panicked"), "{closed:?}");
-    let mute = run(Command::new("sh").args(["-c", &format!("{ask} 2>/dev/full >/dev/full")]), END_LIMIT);
+    let mute = run(
+        Command::new("sh").args(["-c", &format!("{ask} 2>/dev/full >/dev/full")]),
+        END_LIMIT,
+    );
     assert_eq!(mute.status.code(), Some(1), "{mute:?}");
 }
 
 /// The server is a crate of its own, so its modules are not really below `ringkeeper::`.
 #[test]
 fn log_filters_and_lines_name_modules_below_ringkeeper() {
-    for (format, expected) in [("text", " ringkeeper::server::"), ("json", r#""target":"ringkeeper::server::"#)] {
+    for (format, expected) in [
+        ("text", " ringkeeper::server::"),
+        ("json", r#""target":"ringkeeper::server::"#),
+    ] {
         let folder = TempDir::new().expect("there is a temporary directory");
         let (config, log) = (folder.path().join("zoo.cfg"), folder.path().join("log"));
         let port = free_address().port();
@@ -254,7 +317,15 @@ fn log_filters_and_lines_name_modules_below_ringkeeper() {
             format!("clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\ndataDir=data\n");
         fs::write(&config, settings).expect("it is writable");
         let mut command = Command::new(binary());
-        command.args(["server", "--log-level", "off,ringkeeper::server=debug", "--log-format", format]).arg(&config);
+        command
+            .args([
+                "server",
+                "--log-level",
+                "off,ringkeeper::server=debug",
+                "--log-format",
+                format,
+            ])
+            .arg(&config);
         let stderr = File::create(&log).expect("it is writable");
         let mut server = without_host_env(&mut command)
             .current_dir(&folder)
@@ -265,6 +336,10 @@ fn log_filters_and_lines_name_modules_below_ringkeeper() {
         let text = || fs::read_to_string(&log).expect("it is text");
         let waited = std::panic::catch_unwind(|| until("the server logs a line", || text().contains('\n')));
         server.kill().and_then(|()| server.wait()).expect("it is our child");
-        assert!(waited.is_ok() && text().lines().all(|line| line.contains(expected)), "{}", text());
+        assert!(
+            waited.is_ok() && text().lines().all(|line| line.contains(expected)),
+            "{}",
+            text()
+        );
     }
 }

@@ -142,7 +142,9 @@ fn start(settings: Settings) -> Server {
 /// Reads a number from an environment variable. This allows longer runs than the default ones in CI.
 fn number(name: &str, default: u64) -> u64 {
     match env::var(name) {
-        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")),
+        Ok(text) => text
+            .parse()
+            .unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")),
         Err(_) => default,
     }
 }

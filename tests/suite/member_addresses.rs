@@ -32,7 +32,9 @@ fn fails_over(ensemble: &mut Ensemble) {
 
 /// Returns a server that resolves names with the file `hosts` in `dir`, and then with a name server on loopback.
 fn with_own_resolver(dir: &Path) -> Kind {
-    let Kind::Ringkeeper(binary) = under_test() else { panic!("this test is for Ringkeeper") };
+    let Kind::Ringkeeper(binary) = under_test() else {
+        panic!("this test is for Ringkeeper")
+    };
     let files = [
         ("hosts", "127.0.0.1 node.test m1.test m2.test m3.test\n"),
         ("resolv.conf", "nameserver 127.0.0.1\noptions timeout:30 attempts:5\n"),
@@ -43,11 +45,17 @@ fn with_own_resolver(dir: &Path) -> Kind {
         fs::write(dir.join(name), text).expect("the directory is ours");
         mounts += &format!("mount --bind {} /etc/{name} && ", dir.join(name).display());
     }
-    let script =
-        format!("#!/bin/sh\nexec unshare --mount sh -c '{mounts}exec \"$@\"' sh {} \"$@\"\n", binary.display());
+    let script = format!(
+        "#!/bin/sh\nexec unshare --mount sh -c '{mounts}exec \"$@\"' sh {} \"$@\"\n",
+        binary.display()
+    );
     fs::write(dir.join("script"), script).expect("the directory is ours");
     // A file that this process has written could still be open in a forked child, and could then not be executed.
-    run(Command::new("install").args(["script", "server"]).current_dir(dir), LIMIT).expect_success("install");
+    run(
+        Command::new("install").args(["script", "server"]).current_dir(dir),
+        LIMIT,
+    )
+    .expect_success("install");
     Kind::Ringkeeper(dir.join("server"))
 }
 
@@ -55,7 +63,11 @@ fn with_own_resolver(dir: &Path) -> Kind {
 fn listed_by_name(dir: &Path, settings: Settings) -> Ensemble {
     let mut ensemble = three(&with_own_resolver(dir), settings);
     for (index, other) in (0..3).flat_map(|index| (0..3).map(move |other| (index, other))) {
-        let (sid, quorum, election) = (other + 1, ensemble.quorum_address(other), ensemble.election_address(other));
+        let (sid, quorum, election) = (
+            other + 1,
+            ensemble.quorum_address(other),
+            ensemble.election_address(other),
+        );
         let line = format!("m{sid}.test:{}:{}", quorum.port(), election.port());
         ensemble.change_settings(index, |settings| settings.line(&format!("server.{sid}"), line));
     }
@@ -79,7 +91,9 @@ fn members_listen_on_the_address_to_which_their_name_has_moved() {
             }
         }
         let warning = "cannot listen on 192.0.2.13";
-        ensemble.wait_for(warning, |ensemble| ensemble.member(2).log().contains(warning).then_some(()));
+        ensemble.wait_for(warning, |ensemble| {
+            ensemble.member(2).log().contains(warning).then_some(())
+        });
         TcpStream::connect(ensemble.election_address(2)).expect("it keeps its address");
         ensemble.kill(2);
         assert!(ensemble.session(ensemble.wait_for_leader()).set("/", b"", -1).is_ok());
@@ -109,7 +123,10 @@ fn a_leader_is_replaced_with_quorum_tls_while_dns_hangs() {
     authority.issue("node", "/CN=node", "subjectAltName=DNS:node.test");
     let settings = Settings::new().line("sslQuorum", true).line("fips-mode", false);
     let lines = authority.settings("ssl.quorum.", "node");
-    fails_over_without_dns(lines.fold(settings, |settings, (key, value)| settings.line(&key, value)), true);
+    fails_over_without_dns(
+        lines.fold(settings, |settings, (key, value)| settings.line(&key, value)),
+        true,
+    );
 }
 
 /// Accepts and closes connections on `address` for a few seconds, and checks that they come with backoff and that `member`
@@ -124,7 +141,11 @@ fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
     for _ in 0..CONNECTIONS {
         ensemble.wait_for("connection", |_| proxy.accept().ok());
     }
-    assert!(begun.elapsed() > Duration::from_secs(1), "{CONNECTIONS} connections in {:?}", begun.elapsed());
+    assert!(
+        begun.elapsed() > Duration::from_secs(1),
+        "{CONNECTIONS} connections in {:?}",
+        begun.elapsed()
+    );
     let line = format!("{address}: connections are accepted and closed without a reply");
     let lines = ensemble.wait_for(&line, |ensemble| {
         Some(ensemble.member(member).log().matches(&line).count()).filter(|lines| *lines > 0)
@@ -146,13 +167,16 @@ fn a_proxy_on_the_quorum_port_of_the_leader_is_redialled_with_backoff() {
     (1..3).for_each(|index| ensemble.spawn(index));
     let leader = ensemble.wait_for_leader();
     let (proxy, election) = (free_address(), ensemble.election_address(leader).port());
-    ensemble
-        .change_settings(0, |settings| settings.line(&format!("server.{}", leader + 1), format!("{proxy}:{election}")));
+    ensemble.change_settings(0, |settings| {
+        settings.line(&format!("server.{}", leader + 1), format!("{proxy}:{election}"))
+    });
     expect_backoff(&mut ensemble, proxy, 0);
 }
 
 fn reconfigurable() -> Ensemble {
-    let settings = Settings::new().line("reconfigEnabled", true).line("standaloneEnabled", false);
+    let settings = Settings::new()
+        .line("reconfigEnabled", true)
+        .line("standaloneEnabled", false);
     let mut ensemble = three(&under_test(), settings.property("zookeeper.skipACL", "yes"));
     start_all(&mut ensemble);
     ensemble
@@ -175,7 +199,9 @@ fn moved_lines(ensemble: &Ensemble) -> Vec<String> {
 /// Returns the file that a member's zoo.cfg names as its member list.
 fn list_file(ensemble: &Ensemble, index: usize) -> Option<String> {
     let text = fs::read_to_string(ensemble.member(index).config_path()).ok()?;
-    text.lines().find_map(|line| line.strip_prefix("dynamicConfigFile=")).map(str::to_owned)
+    text.lines()
+        .find_map(|line| line.strip_prefix("dynamicConfigFile="))
+        .map(str::to_owned)
 }
 
 /// Waits until member `index` has saved exactly `lines`.
@@ -187,10 +213,15 @@ fn wait_until_saved(ensemble: &Ensemble, index: usize, lines: &[String]) {
 
 /// Replaces the member list with `reconfig`, and waits until all members have saved it.
 fn reconfigure(ensemble: &Ensemble, lines: &[String]) {
-    let (server, list) = (ensemble.address(ensemble.wait_for_leader()), ensemble.member(0).directory().join("next"));
+    let (server, list) = (
+        ensemble.address(ensemble.wait_for_leader()),
+        ensemble.member(0).directory().join("next"),
+    );
     fs::write(&list, lines.join("\n")).expect("the directory is ours");
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    command.args(["reconfig", "--server", &server.to_string(), "--members"]).arg(list);
+    command
+        .args(["reconfig", "--server", &server.to_string(), "--members"])
+        .arg(list);
     run(&mut command, LIMIT).expect_success("reconfig");
     (0..3).for_each(|index| wait_until_saved(ensemble, index, lines));
 }
@@ -198,7 +229,9 @@ fn reconfigure(ensemble: &Ensemble, lines: &[String]) {
 /// Returns a stopped ensemble whose data contains a reconfiguration, and the lines of that change.
 fn stopped_after_a_reconfig() -> (Ensemble, Vec<String>) {
     let mut ensemble = reconfigurable();
-    let mut lines: Vec<String> = (0..3).map(|index| ensemble.line(index).replace(';', ":participant;")).collect();
+    let mut lines: Vec<String> = (0..3)
+        .map(|index| ensemble.line(index).replace(';', ":participant;"))
+        .collect();
     lines[2] = moved_lines(&ensemble).remove(2);
     reconfigure(&ensemble, &lines);
     for index in 0..3 {
@@ -211,7 +244,10 @@ fn stopped_after_a_reconfig() -> (Ensemble, Vec<String>) {
 
 /// Makes `lines` the member list of a stopped member, in a file without a version.
 fn edit(ensemble: &Ensemble, index: usize, lines: &[String]) {
-    let (file, list) = (ensemble.member(index).config_path(), ensemble.member(index).directory().join("members"));
+    let (file, list) = (
+        ensemble.member(index).config_path(),
+        ensemble.member(index).directory().join("members"),
+    );
     fs::write(&list, lines.join("\n")).expect("the directory is ours");
     let text = fs::read_to_string(&file).expect("the member has run");
     let saved = list_file(ensemble, index).expect("the member has saved a list");
@@ -219,9 +255,15 @@ fn edit(ensemble: &Ensemble, index: usize, lines: &[String]) {
 }
 
 fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
-    let (data, _) = ensemble.session(index).get("/zookeeper/config", false).expect("it is world-readable");
+    let (data, _) = ensemble
+        .session(index)
+        .get("/zookeeper/config", false)
+        .expect("it is world-readable");
     let text = String::from_utf8(data.expect("it has data")).expect("it is text");
-    text.lines().filter(|line| line.starts_with("server.")).map(str::to_owned).collect()
+    text.lines()
+        .filter(|line| line.starts_with("server."))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[test]
@@ -242,13 +284,25 @@ fn a_reconfig_moves_the_quorum_and_election_ports() {
 fn a_member_takes_its_new_port_once_that_is_free() {
     let ensemble = reconfigurable();
     let follower = (ensemble.wait_for_leader() + 1) % 3;
-    let (old, taken) =
-        (ensemble.quorum_address(follower), TcpListener::bind(free_address()).expect("the port is free"));
-    let taken = taken.local_addr().map(|address| (address.to_string(), taken)).expect("it is bound");
-    let line = |index| ensemble.line(index).replace(';', ":participant;").replace(&old.to_string(), &taken.0);
+    let (old, taken) = (
+        ensemble.quorum_address(follower),
+        TcpListener::bind(free_address()).expect("the port is free"),
+    );
+    let taken = taken
+        .local_addr()
+        .map(|address| (address.to_string(), taken))
+        .expect("it is bound");
+    let line = |index| {
+        ensemble
+            .line(index)
+            .replace(';', ":participant;")
+            .replace(&old.to_string(), &taken.0)
+    };
     reconfigure(&ensemble, &[0, 1, 2].map(line));
     let line = format!("cannot listen on {}", taken.0);
-    ensemble.wait_for(&line, |ensemble| ensemble.member(follower).log().contains(&line).then_some(()));
+    ensemble.wait_for(&line, |ensemble| {
+        ensemble.member(follower).log().contains(&line).then_some(())
+    });
     let (address, listener) = taken;
     drop(listener);
     ensemble.wait_for("open port", |_| TcpStream::connect(&address).ok());
@@ -262,8 +316,9 @@ fn a_survivor_that_is_listed_alone_serves() {
         edit(&ensemble, 0, &lines[..1]);
         ensemble.restart(0);
         assert_eq!(served_list(&ensemble, 0), lines[..1]);
-        ensemble
-            .wait_for("saved member list", |ensemble| list_file(ensemble, 0).filter(|file| file.contains(".dynamic.")));
+        ensemble.wait_for("saved member list", |ensemble| {
+            list_file(ensemble, 0).filter(|file| file.contains(".dynamic."))
+        });
         ensemble.kill(0);
     }
     // The saved list can also be edited in place.

@@ -67,7 +67,9 @@ fn start() -> Both {
             let mut session = ensemble.session(member(&ensemble, mode));
             let path = format!("/{mode:?}");
             session.create(&path, b"value", 0).expect("a fresh ensemble");
-            session.create(&format!("{path}/ephemeral"), b"", 1).expect("a fresh ensemble");
+            session
+                .create(&format!("{path}/ephemeral"), b"", 1)
+                .expect("a fresh ensemble");
             session.set(&path, &[0; 100], 0).expect("it is there");
             session.close();
         }
@@ -76,7 +78,9 @@ fn start() -> Both {
 }
 
 fn member(ensemble: &Ensemble, mode: Mode) -> usize {
-    ensemble.wait_for("member", |ensemble| (0..ensemble.size()).find(|index| ensemble.mode(*index) == Some(mode)))
+    ensemble.wait_for("member", |ensemble| {
+        (0..ensemble.size()).find(|index| ensemble.mode(*index) == Some(mode))
+    })
 }
 
 fn command_output(ensemble: &Ensemble, index: usize, word: &str) -> String {
@@ -92,7 +96,12 @@ fn agree(both: &Both, what: &str, look: impl Fn(&Ensemble) -> Vec<String>) {
             return;
         }
         if Instant::now() > deadline {
-            assert_eq!(ours, original, "{what}: the server under test, then ZooKeeper\n{}", both[1].logs());
+            assert_eq!(
+                ours,
+                original,
+                "{what}: the server under test, then ZooKeeper\n{}",
+                both[1].logs()
+            );
         }
         thread::sleep(POLL);
     }
@@ -111,7 +120,9 @@ fn summary(text: &str) -> Vec<String> {
 
 fn metrics(text: &str) -> Vec<(&str, &str)> {
     let metric = |line| -> Option<(&str, &str)> { str::strip_prefix(line, "zk_")?.split_once('\t') };
-    text.lines().map(|line| metric(line).unwrap_or_else(|| panic!("not a metric: {line:?}"))).collect()
+    text.lines()
+        .map(|line| metric(line).unwrap_or_else(|| panic!("not a metric: {line:?}")))
+        .collect()
 }
 
 /// Returns the state lines that follow the version at the start of `mntr`.
@@ -157,7 +168,9 @@ fn monitoring_output_matches_zookeeper_for_every_role() {
         ensemble.kill(leader);
     }
     let alone = |ensemble: &Ensemble, word| {
-        let index = (0..ensemble.size()).find(|index| ensemble.is_running(*index)).expect("two of them run");
+        let index = (0..ensemble.size())
+            .find(|index| ensemble.is_running(*index))
+            .expect("two of them run");
         command_output(ensemble, index, word)
     };
     let is_read_only = |ensemble: &Ensemble| alone(ensemble, "isro") == "ro";
@@ -180,7 +193,10 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
                     "{mode:?}: {name} is {ours:?}, which is not the same type as {value:?}"
                 );
                 let is_lived = ROLE_DEPENDENT.contains(name);
-                assert!(!is_lived || (ours == "0") == (*value == "0"), "{mode:?}: {name} is {ours}, not {value}");
+                assert!(
+                    !is_lived || (ours == "0") == (*value == "0"),
+                    "{mode:?}: {name} is {ours}, not {value}"
+                );
             }
             None => assert!(!monitoring_agents::is_read(name), "{mode:?}: {name} is missing"),
         }
@@ -192,7 +208,10 @@ fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
     for (name, value) in ours {
         let is_text = TEXTS.iter().any(|text| name.ends_with(text));
         assert!(is_text || kind_of(value) != "text", "{mode:?}: {name} is {value:?}");
-        assert!(value.trim() == *value && !value.is_empty(), "{mode:?}: {name} is {value:?}");
+        assert!(
+            value.trim() == *value && !value.is_empty(),
+            "{mode:?}: {name} is {value:?}"
+        );
     }
 }
 
@@ -202,7 +221,12 @@ fn check_reset(both: &Both) {
         let leader = member(ensemble, Mode::Leader);
         let reset = command_output(ensemble, leader, "srst");
         let text = command_output(ensemble, leader, "mntr");
-        let names = ["last_proposal_size", "looking_count", "proposal_count", "cnt_election_time"];
+        let names = [
+            "last_proposal_size",
+            "looking_count",
+            "proposal_count",
+            "cnt_election_time",
+        ];
         let mut left: Vec<String> = metrics(&text)
             .into_iter()
             .filter(|(name, _)| names.contains(name))
@@ -216,7 +240,10 @@ fn check_reset(both: &Both) {
 /// Learners used to be sampled only by a timer, so their series were missing immediately after an election or a reset.
 #[test]
 fn a_leader_has_metrics_for_each_learner_that_it_counts() {
-    let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new().observers(1));
+    let ensemble = Ensemble::start(
+        &[under_test(), under_test(), under_test()],
+        Settings::new().observers(1),
+    );
     let leader = member(&ensemble, Mode::Leader);
     // The timer may fire between the two commands, but not in every iteration.
     for _ in 0..10 {
@@ -261,15 +288,33 @@ impl ZonedServer {
         let log = File::create(folder.path().join("log")).expect("our own directory is writable");
         let mut command = kind.command(zone.into_iter(), true);
         command.arg(path).current_dir(folder.path()).env("TZ", tz);
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().expect("it starts");
-        let mut server = ZonedServer { child, folder, date: String::new() };
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log)
+            .spawn()
+            .expect("it starts");
+        let mut server = ZonedServer {
+            child,
+            folder,
+            date: String::new(),
+        };
         until("it serves", || {
-            assert_eq!(server.child.try_wait().expect("it is ours"), None, "the server ended: {}", server.log());
+            assert_eq!(
+                server.child.try_wait().expect("it is ours"),
+                None,
+                "the server ended: {}",
+                server.log()
+            );
             // ZooKeeper never answers a command that arrives while its threads start, so use a short timeout and retry.
             ask_bytes(address, b"srvr", PROBE_LIMIT).is_ok_and(|answer| answer.contains("Mode: "))
         });
         let dump = ask(address, "dump").expect("it serves");
-        let date = dump.lines().find_map(|line| line.split_once(" expire at ")).expect("our own connection").1;
+        let date = dump
+            .lines()
+            .find_map(|line| line.split_once(" expire at "))
+            .expect("our own connection")
+            .1;
         date.trim_end_matches(':').clone_into(&mut server.date);
         server
     }
@@ -281,9 +326,14 @@ impl ZonedServer {
     /// Returns the date's zone name, and its day and time in minutes.
     fn zone(&self) -> (String, i64) {
         let words: Vec<&str> = self.date.split(' ').collect();
-        let [_, _, day, time, zone, _] = words[..] else { panic!("no date: {}", self.date) };
+        let [_, _, day, time, zone, _] = words[..] else {
+            panic!("no date: {}", self.date)
+        };
         let time: Vec<i64> = time.split(':').map(|part| part.parse().expect("a number")).collect();
-        (zone.to_owned(), (day.parse::<i64>().expect("a number") * 24 + time[0]) * 60 + time[1])
+        (
+            zone.to_owned(),
+            (day.parse::<i64>().expect("a number") * 24 + time[0]) * 60 + time[1],
+        )
     }
 }
 
@@ -294,6 +344,11 @@ fn dates_follow_tz_as_javas_do() {
         let [(zone, minutes), (our_zone, our_minutes)] = [&original, &ours].map(ZonedServer::zone);
         assert_eq!(our_zone, zone, "TZ={tz}");
         // The day is the day of the month, and a month may end between the two requests.
-        assert!((our_minutes - minutes).abs() < 5 || our_minutes < 2880, "TZ={tz}: {} {}", original.date, ours.date);
+        assert!(
+            (our_minutes - minutes).abs() < 5 || our_minutes < 2880,
+            "TZ={tz}: {} {}",
+            original.date,
+            ours.date
+        );
     }
 }

@@ -60,7 +60,9 @@ struct Reader {
 /// Returns whether `names` contains this metric, or the summary that it belongs to in `mntr`.
 fn is_among(name: &str, names: &str) -> bool {
     let summary = STATISTICS.iter().find_map(|statistic| name.strip_prefix(statistic));
-    names.split_whitespace().any(|other| other == name || Some(other) == summary)
+    names
+        .split_whitespace()
+        .any(|other| other == name || Some(other) == summary)
 }
 
 fn is_lacking(name: &str) -> bool {
@@ -69,8 +71,11 @@ fn is_lacking(name: &str) -> bool {
 
 /// Returns whether any tool reads this `mntr` metric, unless it is listed as lacking.
 pub fn is_read(name: &str) -> bool {
-    let reads =
-        |reader: &Reader| [&reader.number, &reader.whole, &reader.leader].iter().any(|names| is_among(name, names));
+    let reads = |reader: &Reader| {
+        [&reader.number, &reader.whole, &reader.leader]
+            .iter()
+            .any(|names| is_among(name, names))
+    };
     !is_lacking(name) && READS.reader.iter().any(reads)
 }
 
@@ -98,12 +103,18 @@ fn fields(question: &str, answer: &str) -> Fields {
     let mut found = Fields::new();
     match question {
         "mntr" => {
-            let fields = answer.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
+            let fields = answer
+                .lines()
+                .filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
             found.extend(fields.map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
         "/metrics" => samples(answer, &mut found),
         _ if question.starts_with('/') => {
-            flatten("", &serde_json::from_str(answer).expect("it answers in JSON"), &mut found);
+            flatten(
+                "",
+                &serde_json::from_str(answer).expect("it answers in JSON"),
+                &mut found,
+            );
         }
         _ => {}
     }
@@ -112,13 +123,22 @@ fn fields(question: &str, answer: &str) -> Fields {
 
 /// Collects the Prometheus samples. A summary counts as present only if its quantiles, sum and count all are.
 fn samples(answer: &str, found: &mut Fields) {
-    for (sample, value) in answer.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '))
+    for (sample, value) in answer
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.rsplit_once(' '))
     {
         let name = sample.split('{').next().unwrap_or(sample);
         found.insert(name.to_owned(), value.to_owned());
     }
-    for name in answer.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" summary")) {
-        if !["sum", "count"].iter().all(|part| found.contains_key(&format!("{name}_{part}"))) {
+    for name in answer
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" summary"))
+    {
+        if !["sum", "count"]
+            .iter()
+            .all(|part| found.contains_key(&format!("{name}_{part}")))
+        {
             found.remove(name);
         }
     }
@@ -129,7 +149,11 @@ fn flatten(name: &str, value: &Value, found: &mut Fields) {
     match value {
         Value::Object(object) => {
             for (key, value) in object {
-                let name = if name.is_empty() { key.clone() } else { format!("{name}.{key}") };
+                let name = if name.is_empty() {
+                    key.clone()
+                } else {
+                    format!("{name}.{key}")
+                };
                 flatten(&name, value, found);
             }
         }
@@ -162,7 +186,10 @@ impl Reader {
         let fields = fields(&self.asks, read.map_or(&*answer, |(lines, _)| lines));
         self.check_fields(&fields, asked.role == "leader", &mut complaints);
         let of_whom = format!("{} ({}), {} at a {}", self.tool, self.source, self.asks, asked.role);
-        complaints.iter().map(|complaint| format!("{of_whom}: {complaint}")).collect()
+        complaints
+            .iter()
+            .map(|complaint| format!("{of_whom}: {complaint}"))
+            .collect()
     }
 
     fn check_fields(&self, fields: &Fields, is_leader: bool, complaints: &mut Vec<String>) {
@@ -184,7 +211,9 @@ impl Reader {
         check(&self.text, |value| !value.is_empty());
         if is_leader {
             // Prometheus has no integer type.
-            check(&self.leader, |value| value.trim_end_matches(".0").parse::<i64>().is_ok());
+            check(&self.leader, |value| {
+                value.trim_end_matches(".0").parse::<i64>().is_ok()
+            });
         }
     }
 }
@@ -193,12 +222,27 @@ impl Reader {
 fn monitoring_made_for_zookeeper_finds_what_it_reads() {
     let (kind, operators) = (under_test(), free_address());
     let alone = Server::start(&kind, server::Settings::new().admin_port(operators));
-    let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], Settings::new().observers(1).admin_port());
-    let mut servers = vec![MonitoredServer { role: "standalone", clients: alone.address(), admin: operators }];
-    for (mode, role) in [(Mode::Leader, "leader"), (Mode::Follower, "follower"), (Mode::Observer, "observer")] {
+    let ensemble = Ensemble::start(
+        &[kind.clone(), kind.clone(), kind],
+        Settings::new().observers(1).admin_port(),
+    );
+    let mut servers = vec![MonitoredServer {
+        role: "standalone",
+        clients: alone.address(),
+        admin: operators,
+    }];
+    for (mode, role) in [
+        (Mode::Leader, "leader"),
+        (Mode::Follower, "follower"),
+        (Mode::Observer, "observer"),
+    ] {
         let member = |ensemble: &Ensemble| (0..ensemble.size()).find(|index| ensemble.mode(*index) == Some(mode));
         let index = ensemble.wait_for(role, member);
-        servers.push(MonitoredServer { role, clients: ensemble.address(index), admin: ensemble.admin_address(index) });
+        servers.push(MonitoredServer {
+            role,
+            clients: ensemble.address(index),
+            admin: ensemble.admin_address(index),
+        });
     }
     // Some tools read the servers' per-client statistics.
     let mut sessions: Vec<Session> = servers.iter().map(|asked| Session::open(asked.clients)).collect();
@@ -213,5 +257,8 @@ fn monitoring_made_for_zookeeper_finds_what_it_reads() {
 
     let mut metrics = fields("/metrics", &servers[1].answer("/metrics"));
     metrics.retain(|name, _| is_lacking(name));
-    assert!(metrics.is_empty(), "no longer lacking, so take them out of reads.toml: {metrics:?}");
+    assert!(
+        metrics.is_empty(),
+        "no longer lacking, so take them out of reads.toml: {metrics:?}"
+    );
 }

@@ -12,7 +12,9 @@ use crate::{start, under_test};
 /// Returns the sorted `mntr` lines of all namespaces but `zookeeper`, which ZooKeeper itself reads.
 fn lines(server: &Server) -> Vec<String> {
     let text = ask(server.address(), "mntr").expect("it serves");
-    let lines = text.lines().filter(|line| line.contains("_per_namespace") && !line.contains("zookeeper"));
+    let lines = text
+        .lines()
+        .filter(|line| line.contains("_per_namespace") && !line.contains("zookeeper"));
     let mut lines: Vec<String> = lines.map(str::to_owned).collect();
     lines.sort();
     lines
@@ -27,29 +29,51 @@ fn end(writer: Writer) -> Vec<u8> {
 }
 
 fn create_many(session: &mut Session, paths: impl Iterator<Item = String>) {
-    let create = |body, path: String| header(body, opcode::CREATE).string(&path).buffer(None).open_acl().int(0);
-    session.call(opcode::MULTI, &end(paths.fold(Writer::new(), create))).expect("the paths are new");
+    let create = |body, path: String| {
+        header(body, opcode::CREATE)
+            .string(&path)
+            .buffer(None)
+            .open_acl()
+            .int(0)
+    };
+    session
+        .call(opcode::MULTI, &end(paths.fold(Writer::new(), create)))
+        .expect("the paths are new");
 }
 
 /// Includes requests that fail, and replies that are built in slices.
 fn send_requests(server: &Server) {
     let mut session = Session::open(server.address());
-    for (path, flags) in [("/shop", 0), ("/shop/cart", 0), ("/shopping", 0), ("/shopping/ephemeral", 1)] {
+    for (path, flags) in [
+        ("/shop", 0),
+        ("/shop/cart", 0),
+        ("/shopping", 0),
+        ("/shopping/ephemeral", 1),
+    ] {
         session.create(path, b"value", flags).expect("it is new");
     }
     session.set("/shop/cart", &[0; 9000], -1).expect("it exists");
     create_many(&mut session, (0..1100).map(|number| format!("/shopping/{number}")));
     for path in ["/", "/shop", "/shop/cart", "/shopping", "/shop/missing", "/missing"] {
-        let _ = (session.get(path, false), session.exists(path, false), session.children(path, false));
+        let _ = (
+            session.get(path, false),
+            session.exists(path, false),
+            session.children(path, false),
+        );
     }
     for count in [2, 300] {
         let read = |body, op| header(body, op).string("/shop").byte(0);
         let ops = [opcode::GET_DATA, opcode::GET_CHILDREN].into_iter().cycle().take(count);
-        session.call(opcode::MULTI_READ, &end(ops.fold(Writer::new(), read))).expect("it is valid");
+        session
+            .call(opcode::MULTI_READ, &end(ops.fold(Writer::new(), read)))
+            .expect("it is valid");
     }
     session.create("/shop", b"", 0).expect_err("it exists");
     let delete = |body, path: &str| header(body, opcode::DELETE).string(path).int(-1);
-    let _ = session.call(opcode::MULTI, &end(["/shop/cart", "/missing"].into_iter().fold(Writer::new(), delete)));
+    let _ = session.call(
+        opcode::MULTI,
+        &end(["/shop/cart", "/missing"].into_iter().fold(Writer::new(), delete)),
+    );
     session.delete("/shop/cart", -1).expect("the multi has failed");
     session.close();
 }
@@ -60,13 +84,26 @@ fn the_values_are_zookeepers_with_any_number_of_frontends() {
     send_requests(&original);
     assert_eq!(lines(&original).len(), 20);
     let allowed = rustix::thread::sched_getaffinity(None).expect("the process has CPUs");
-    let cpu = (0..rustix::thread::CpuSet::MAX_CPU).find(|cpu| allowed.is_set(*cpu)).expect("there is one");
-    for layout in ["single".to_owned(), format!("replica+log={cpu}/serve={cpu}/serve={cpu}")] {
-        let ours =
-            Server::start(&under_test(), Settings::new().line("ringkeeper.layout", &layout).line("ringkeeper.spin", 0));
+    let cpu = (0..rustix::thread::CpuSet::MAX_CPU)
+        .find(|cpu| allowed.is_set(*cpu))
+        .expect("there is one");
+    for layout in [
+        "single".to_owned(),
+        format!("replica+log={cpu}/serve={cpu}/serve={cpu}"),
+    ] {
+        let ours = Server::start(
+            &under_test(),
+            Settings::new()
+                .line("ringkeeper.layout", &layout)
+                .line("ringkeeper.spin", 0),
+        );
         send_requests(&ours);
         // The frontend that records the writes may apply the last one later than the client's frontend.
-        let writes = |server| lines(server).into_iter().find(|line| line.starts_with("zk_cnt_shopping_write"));
+        let writes = |server| {
+            lines(server)
+                .into_iter()
+                .find(|line| line.starts_with("zk_cnt_shopping_write"))
+        };
         until("the last write is recorded", || writes(&ours) == writes(&original));
         assert_eq!(lines(&ours), lines(&original), "{layout}");
     }
@@ -77,7 +114,9 @@ fn prometheus_has_a_summary_with_a_key() {
     let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
     let settings = Settings::new().line("metricsProvider.className", provider);
     let server = start(
-        settings.line("metricsProvider.httpHost", "127.0.0.1").line("metricsProvider.httpPort", free_address().port()),
+        settings
+            .line("metricsProvider.httpHost", "127.0.0.1")
+            .line("metricsProvider.httpPort", free_address().port()),
     );
     let mut session = Session::open(server.address());
     // These two names have the same key.
@@ -95,10 +134,20 @@ fn prometheus_has_a_summary_with_a_key() {
 #[test]
 fn a_quota_keeps_a_name_that_cannot_break_a_line() {
     let server = start(Settings::new());
-    let paths = ["/app:prod", "/zookeeper/quota/app:prod", "/zookeeper/quota/app:prod/zookeeper_limits"];
+    let paths = [
+        "/app:prod",
+        "/zookeeper/quota/app:prod",
+        "/zookeeper/quota/app:prod/zookeeper_limits",
+    ];
     let mut session = Session::open(server.address());
-    paths.iter().for_each(|path| drop(session.create(path, b"", 0).expect("it serves")));
-    assert!(lines(&server).iter().any(|line| line.starts_with("zk_app:prod_quota_count_limit_per_namespace")));
+    paths
+        .iter()
+        .for_each(|path| drop(session.create(path, b"", 0).expect("it serves")));
+    assert!(
+        lines(&server)
+            .iter()
+            .any(|line| line.starts_with("zk_app:prod_quota_count_limit_per_namespace"))
+    );
 }
 
 #[test]
@@ -107,17 +156,26 @@ fn names_are_escaped_and_bounded() {
     let mut session = Session::open(server.address());
     let forged = "znode_count 0 \u{2028}é\"}";
     let quota = format!("/zookeeper/quota/{forged}");
-    create_many(&mut session, [format!("/{forged}"), format!("{quota}/zookeeper_limits"), quota].into_iter().rev());
+    create_many(
+        &mut session,
+        [format!("/{forged}"), format!("{quota}/zookeeper_limits"), quota]
+            .into_iter()
+            .rev(),
+    );
     create_many(&mut session, [format!("/{}", "x".repeat(5000))].into_iter());
     create_many(&mut session, (0..300).map(|number| format!("/{number}")));
     let all = lines(&server);
     let plain = Regex::new(r"^zk_[A-Za-z0-9_.-]{1,100}\t-?[0-9.]+$").expect("it is valid");
     assert!(all.iter().all(|line| plain.is_match(line)), "{all:?}");
     // `zookeeper` and the first two names leave room for 253 more.
-    for expected in
-        ["zk_cnt__other_write_per_namespace\t47", &format!("zk_cnt_{}_write_per_namespace\t1", "x".repeat(64))]
-    {
-        assert!(all.iter().any(|line| line == expected), "{expected} is missing in {all:?}");
+    for expected in [
+        "zk_cnt__other_write_per_namespace\t47",
+        &format!("zk_cnt_{}_write_per_namespace\t1", "x".repeat(64)),
+    ] {
+        assert!(
+            all.iter().any(|line| line == expected),
+            "{expected} is missing in {all:?}"
+        );
     }
     ask(server.address(), "srst").expect("it serves");
     assert!(lines(&server).iter().all(|line| line.contains("quota")));

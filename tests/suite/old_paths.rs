@@ -143,7 +143,10 @@ mod api_check {
     #[test]
     fn breaks_are_reported_and_additions_are_allowed() {
         let mut python = peers::python();
-        python.current_dir(SOURCES).env_remove("CARGO_TARGET_DIR").args(["-B", "test_check.py"]);
+        python
+            .current_dir(SOURCES)
+            .env_remove("CARGO_TARGET_DIR")
+            .args(["-B", "test_check.py"]);
         run(&mut python, LIMIT).expect_success("the tests of the API check");
     }
 

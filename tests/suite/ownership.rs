@@ -19,7 +19,9 @@ use crate::commands::{binary, damage_log};
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn settings() -> Settings {
-    Settings::new().property(support::driver::SETTING, "auto").sandbox(Sandbox::new(IoUring::NotPermitted))
+    Settings::new()
+        .property(support::driver::SETTING, "auto")
+        .sandbox(Sandbox::new(IoUring::NotPermitted))
 }
 
 /// Runs the binary as root. In `words`, `CFG` is the server's zoo.cfg.
@@ -32,7 +34,10 @@ fn sudo(server: &Server, words: &str) -> Finished {
 #[track_caller]
 fn assert_keeps_the_owner(server: &Server, words: &str) {
     sudo(server, words).expect_success(words);
-    let found = run(Command::new("find").arg(server.data_dir()).args(["-user", "root"]), LIMIT);
+    let found = run(
+        Command::new("find").arg(server.data_dir()).args(["-user", "root"]),
+        LIMIT,
+    );
     assert_eq!(found.expect_success("find").stdout, "", "after {words}");
 }
 
@@ -65,15 +70,28 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
     assert_keeps_the_owner(&server, &format!("import --allow-incomplete {private}/export CFG"));
 
     // `install -d -o USER` gives only the last directory of a path to that user.
-    let (restore, uid) = (format!("restore {private}/backup CFG"), version_dir.metadata().expect("it exists").uid());
+    let (restore, uid) = (
+        format!("restore {private}/backup CFG"),
+        version_dir.metadata().expect("it exists").uid(),
+    );
     remove(&version_dir);
     let mut install = Command::new("install");
-    run(install.args(["-d", "-o", &uid.to_string()]).arg(version_dir.join("ringkeeper")), LIMIT)
-        .expect_success("install");
+    run(
+        install
+            .args(["-d", "-o", &uid.to_string()])
+            .arg(version_dir.join("ringkeeper")),
+        LIMIT,
+    )
+    .expect_success("install");
     let assert_refused = || {
         let refused = sudo(&server, &restore);
         assert_eq!(refused.status.code(), Some(3), "{refused:?}");
-        assert!(refused.stderr.contains(&format!("sudo chown {uid} {}\n", version_dir.display())), "{refused:?}");
+        assert!(
+            refused
+                .stderr
+                .contains(&format!("sudo chown {uid} {}\n", version_dir.display())),
+            "{refused:?}"
+        );
     };
     assert_refused();
     // Only the owner of dataDir reveals the server's user.
@@ -86,9 +104,16 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
 
     // Nothing reveals the server's user.
     let zoo_cfg = folder.path().join("zoo.cfg");
-    fs::write(&zoo_cfg, format!("dataDir={private}/new\nclientPort={}\n", free_address().port())).unwrap();
+    fs::write(
+        &zoo_cfg,
+        format!("dataDir={private}/new\nclientPort={}\n", free_address().port()),
+    )
+    .unwrap();
     let restored = sudo(&server, &format!("restore {private}/backup {private}/zoo.cfg")).expect_success("restore");
-    assert!(restored.stderr.contains(&format!("sudo chown -R USER {private}/new\n")), "{restored:?}");
+    assert!(
+        restored.stderr.contains(&format!("sudo chown -R USER {private}/new\n")),
+        "{restored:?}"
+    );
 }
 
 #[test]
@@ -100,12 +125,20 @@ fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
     let _session = ensemble.session(0);
     // A member can reply before its own log has the write, so it must not be killed.
     (0..3).for_each(|index| ensemble.terminate(index));
-    run(Command::new("chown").args(["-R", "65534"]).arg(ensemble.member(0).directory()), LIMIT).expect_success("chown");
+    run(
+        Command::new("chown")
+            .args(["-R", "65534"])
+            .arg(ensemble.member(0).directory()),
+        LIMIT,
+    )
+    .expect_success("chown");
     assert_keeps_the_owner(ensemble.member(0), "recover --yes CFG");
 
     ensemble.spawn(0);
     let version_dir = ensemble.member(0).data_dir().join("version-2");
-    ensemble.member(0).wait_for_log(&format!("sudo chown -R 65534 {}", version_dir.display()));
+    ensemble
+        .member(0)
+        .wait_for_log(&format!("sudo chown -R 65534 {}", version_dir.display()));
 }
 
 #[test]
@@ -117,5 +150,8 @@ fn root_can_work_on_a_copy_that_its_owner_cannot_reach() {
     let text = format!("dataDir={}\nclientPort={}\n", copy.display(), free_address().port());
     fs::write(&zoo_cfg, text).expect("the folder is ours");
     let detached = sudo(&server, &format!("detach {}", zoo_cfg.display())).expect_success("detach");
-    assert!(detached.stderr.contains("new files will belong to root"), "{detached:?}");
+    assert!(
+        detached.stderr.contains("new files will belong to root"),
+        "{detached:?}"
+    );
 }

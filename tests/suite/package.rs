@@ -36,17 +36,24 @@ static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
     lock.lock().expect("the file system supports locks");
     let (packages, run_id) = (here.join("target/package"), env::var("NEXTEST_RUN_ID").ok());
     if run_id.is_none() || fs::read_to_string(packages.join("run-id")).ok() != run_id {
-        run(Command::new(here.join("tuning/package/build")).args(["--program", program]), LIMIT)
-            .expect_success("build");
+        run(
+            Command::new(here.join("tuning/package/build")).args(["--program", program]),
+            LIMIT,
+        )
+        .expect_success("build");
         fs::write(packages.join("run-id"), run_id.unwrap_or_default()).expect("it is ours");
     }
     packages
 });
 
 fn package(kind: &str) -> PathBuf {
-    let files = fs::read_dir(&*PACKAGES).expect("it was made").map(|entry| entry.expect("listed").path());
+    let files = fs::read_dir(&*PACKAGES)
+        .expect("it was made")
+        .map(|entry| entry.expect("listed").path());
     let mut found = files.filter(|path| path.extension().is_some_and(|extension| extension == kind));
-    found.next().unwrap_or_else(|| panic!("no {kind} in {}", PACKAGES.display()))
+    found
+        .next()
+        .unwrap_or_else(|| panic!("no {kind} in {}", PACKAGES.display()))
 }
 
 /// A private copy of the minimal Debian root.
@@ -56,7 +63,14 @@ impl Root {
     fn new() -> Root {
         needs::namespaces();
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-        run(Command::new("cp").arg("-aT").arg(peers::clean_root()).arg(folder.path()), LIMIT).expect_success("cp");
+        run(
+            Command::new("cp")
+                .arg("-aT")
+                .arg(peers::clean_root())
+                .arg(folder.path()),
+            LIMIT,
+        )
+        .expect_success("cp");
         Root(folder)
     }
 
@@ -71,7 +85,10 @@ impl Root {
     /// Runs a shell script on the host, with the root's path in `$ROOT`.
     fn run(&self, script: &str) -> Finished {
         let mut command = Command::new("sh");
-        command.args(["-ec", script]).env("ROOT", self.0.path()).env("DEBIAN_FRONTEND", "noninteractive");
+        command
+            .args(["-ec", script])
+            .env("ROOT", self.0.path())
+            .env("DEBIAN_FRONTEND", "noninteractive");
         run(command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), LIMIT).expect_success(script)
     }
 
@@ -83,12 +100,18 @@ impl Root {
     /// Edits the configuration as an operator would, to give the server a free port.
     fn configure(&self) {
         let port = free_address().port();
-        let text = self.text(ZOO_CFG).replace("clientPort=2181", &format!("clientPort={port}"));
+        let text = self
+            .text(ZOO_CFG)
+            .replace("clientPort=2181", &format!("clientPort={port}"));
         fs::write(self.path(ZOO_CFG), format!("{text}admin.enableServer=false\n")).expect("it is there");
     }
 
     fn unit_value(&self, key: &str) -> String {
-        self.text(UNIT).lines().find_map(|line| line.strip_prefix(key)).expect("the unit has it").to_owned()
+        self.text(UNIT)
+            .lines()
+            .find_map(|line| line.strip_prefix(key))
+            .expect("the unit has it")
+            .to_owned()
     }
 
     /// Returns a command that runs `line` with the unit's user and system call filter.
@@ -102,8 +125,15 @@ impl Root {
             r#"mount -t proc proc "$1/proc" && mount -t sysfs sys "$1/sys" && shift && exec "$@""#,
             "sh",
         ]);
-        command.arg(self.0.path()).arg(peers::python().get_program()).arg(peers::sources().join("confined.py"));
-        command.arg(self.0.path()).arg(self.unit_value("User=")).arg(self.path(UNIT)).args(line.split(' '));
+        command
+            .arg(self.0.path())
+            .arg(peers::python().get_program())
+            .arg(peers::sources().join("confined.py"));
+        command
+            .arg(self.0.path())
+            .arg(self.unit_value("User="))
+            .arg(self.path(UNIT))
+            .args(line.split(' '));
         command
     }
 
@@ -115,7 +145,11 @@ impl Root {
         run(Command::new("chmod").arg("777").arg(&socket), LIMIT).expect_success("chmod");
         let mut command = self.as_service(&self.unit_value("ExecStart="));
         command.env("NOTIFY_SOCKET", "/run/notify").stdin(Stdio::null());
-        let service = Service(without_host_env(&mut command).spawn().expect("unshare is in util-linux"));
+        let service = Service(
+            without_host_env(&mut command)
+                .spawn()
+                .expect("unshare is in util-linux"),
+        );
         ready.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
         let mut said = [0; 64];
         let length = ready.recv(&mut said).expect("the server reports readiness");
@@ -126,7 +160,10 @@ impl Root {
     /// Opens a session on the configured client port.
     fn session(&self) -> Session {
         let text = self.text(ZOO_CFG);
-        let port = text.lines().find_map(|line| line.strip_prefix("clientPort=")).expect("it was set");
+        let port = text
+            .lines()
+            .find_map(|line| line.strip_prefix("clientPort="))
+            .expect("it was set");
         Session::open(format!("127.0.0.1:{port}").parse().expect("an address"))
     }
 }
@@ -151,13 +188,19 @@ impl Drop for Service {
 /// Installs the package, serves, reinstalls it over the changed files, and removes it. The data must survive.
 fn check_package_life_cycle(root: &Root, install: &str, again: &str, remove: &str) {
     root.run(install);
-    let owned = root.run("chroot $ROOT stat -c '%U:%G:%a' /var/lib/ringkeeper /etc/ringkeeper").stdout;
+    let owned = root
+        .run("chroot $ROOT stat -c '%U:%G:%a' /var/lib/ringkeeper /etc/ringkeeper")
+        .stdout;
     assert_eq!(owned, "ringkeeper:ringkeeper:750\nroot:ringkeeper:775\n");
     root.configure();
     let service = root.start();
-    root.session().create("/kept", b"", 0).expect("the server accepts clients once it is ready");
+    root.session()
+        .create("/kept", b"", 0)
+        .expect("the server accepts clients once it is ready");
     // The minimal root has no /bin/kill.
-    let reload = root.unit_value("ExecReload=").replace("$MAINPID", &service.0.id().to_string());
+    let reload = root
+        .unit_value("ExecReload=")
+        .replace("$MAINPID", &service.0.id().to_string());
     run(&mut root.as_service(&reload), LIMIT).expect_success("reload");
     service.stop();
 
@@ -180,7 +223,10 @@ fn the_deb_package_keeps_data_and_configuration() {
     let install = "chroot $ROOT apt-get install -y /ringkeeper.deb";
     let remove = "chroot $ROOT apt-get remove -y ringkeeper";
     check_package_life_cycle(&root, install, &format!("{install} --reinstall"), remove);
-    assert!(root.text(ZOO_CFG).contains("admin.enableServer=false"), "only a purge may remove the configuration");
+    assert!(
+        root.text(ZOO_CFG).contains("admin.enableServer=false"),
+        "only a purge may remove the configuration"
+    );
     let said = root.run("chroot $ROOT apt-get purge -y ringkeeper").stdout;
     assert!(said.contains("its data stays in /var/lib/ringkeeper"), "{said}");
     assert!(!root.path("etc/ringkeeper").exists() && root.path(DATA).join("version-2/ringkeeper").exists());
@@ -214,9 +260,17 @@ fn the_rpm_package_keeps_data_and_configuration() {
     root.run("rpm --root $ROOT --initdb");
     // The dependencies are installed, but this root's rpm database does not list them.
     let install = "rpm --root $ROOT --nodeps -U $ROOT/ringkeeper.rpm";
-    check_package_life_cycle(&root, install, &format!("{install} --replacepkgs"), "rpm --root $ROOT -e ringkeeper");
+    check_package_life_cycle(
+        &root,
+        install,
+        &format!("{install} --replacepkgs"),
+        "rpm --root $ROOT -e ringkeeper",
+    );
     let saved = root.text("etc/ringkeeper/zoo.cfg.rpmsave");
-    assert!(saved.contains("admin.enableServer=false"), "the edited configuration must be kept");
+    assert!(
+        saved.contains("admin.enableServer=false"),
+        "the edited configuration must be kept"
+    );
 }
 
 #[test]
@@ -257,7 +311,10 @@ fn shell_scripts_pass_shellcheck() {
         "rpm/post",
         "rpm/preun",
     ];
-    let package = package.into_iter().chain(["rpm/postun"]).map(|name| here.join("tuning/package").join(name));
+    let package = package
+        .into_iter()
+        .chain(["rpm/postun"])
+        .map(|name| here.join("tuning/package").join(name));
     let others = [
         "tests/setup",
         "tests/run",

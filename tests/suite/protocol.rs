@@ -59,10 +59,21 @@ fn connect(server: &support::server::Server, handshake: &Handshake) -> Result<Se
 fn the_answer_to_a_handshake_depends_on_the_read_only_byte(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let new = connect(&server, &Handshake::default()).expect("a session").granted;
-    assert_eq!((new.protocol_version, new.timeout_ms, new.read_only), (0, TIMEOUT_MS, Some(0)));
-    let old = Handshake { read_only: None, protocol_version: 7, ..Handshake::default() };
+    assert_eq!(
+        (new.protocol_version, new.timeout_ms, new.read_only),
+        (0, TIMEOUT_MS, Some(0))
+    );
+    let old = Handshake {
+        read_only: None,
+        protocol_version: 7,
+        ..Handshake::default()
+    };
     assert_eq!(connect(&server, &old).expect("a session").granted.read_only, None);
-    let null = Handshake { password: None, read_only: Some(true), ..Handshake::default() };
+    let null = Handshake {
+        password: None,
+        read_only: Some(true),
+        ..Handshake::default()
+    };
     assert_eq!(connect(&server, &null).expect("a session").granted.read_only, Some(0));
 }
 
@@ -71,17 +82,38 @@ fn session_ids_count_up_and_their_passwords_follow_from_them(driver: Driver) {
     let first = Session::open(server.address());
     let second = Session::open(server.address());
     assert_eq!(second.id(), first.id() + 1);
-    assert_eq!(first.id() >> 56, 1, "a standalone server uses 1 for its id: {:#x}", first.id());
+    assert_eq!(
+        first.id() >> 56,
+        1,
+        "a standalone server uses 1 for its id: {:#x}",
+        first.id()
+    );
     for session in [&first, &second] {
         assert_eq!(session.granted.password, wire::session_password(session.id()));
     }
 }
 
 fn timeouts_are_clamped_on_every_attach(driver: Driver) {
-    let settings = Settings::new().line("minSessionTimeout", -1).line("maxSessionTimeout", -1).line("tickTime", 2000);
+    let settings = Settings::new()
+        .line("minSessionTimeout", -1)
+        .line("maxSessionTimeout", -1)
+        .line("tickTime", 2000);
     let server = start(settings.driver(driver));
-    for (asked, granted) in [(0, 4000), (-9, 4000), (i32::MIN, 4000), (5555, 5555), (i32::MAX, 40_000)] {
-        let session = connect(&server, &Handshake { timeout_ms: asked, ..Handshake::default() }).expect("a session");
+    for (asked, granted) in [
+        (0, 4000),
+        (-9, 4000),
+        (i32::MIN, 4000),
+        (5555, 5555),
+        (i32::MAX, 40_000),
+    ] {
+        let session = connect(
+            &server,
+            &Handshake {
+                timeout_ms: asked,
+                ..Handshake::default()
+            },
+        )
+        .expect("a session");
         assert_eq!(session.granted.timeout_ms, granted, "asked for {asked}");
         let again = Handshake {
             session_id: session.id(),
@@ -89,13 +121,19 @@ fn timeouts_are_clamped_on_every_attach(driver: Driver) {
             timeout_ms: 7777,
             ..Handshake::default()
         };
-        assert_eq!(connect(&server, &again).expect("the same session").granted.timeout_ms, 7777);
+        assert_eq!(
+            connect(&server, &again).expect("the same session").granted.timeout_ms,
+            7777
+        );
     }
 }
 
 fn a_client_that_has_seen_a_later_zxid_is_refused(driver: Driver) {
     let server = start(Settings::new().driver(driver));
-    let future = Handshake { last_zxid_seen: 0x1_0000, ..Handshake::default() };
+    let future = Handshake {
+        last_zxid_seen: 0x1_0000,
+        ..Handshake::default()
+    };
     assert_eq!(connect(&server, &future).expect_err("no session"), Received::Closed);
     let session = Session::open(server.address());
     let future = Handshake {
@@ -115,10 +153,18 @@ fn unknown_sessions_and_wrong_passwords_are_refused(driver: Driver) {
     let (id, password) = (session.id(), session.granted.password.clone());
     let wrong: Vec<u8> = password.iter().map(|byte| byte ^ 0x80).collect();
     let unknown = wire::session_password(id + 1_000_000).to_vec();
-    for (session_id, password) in
-        [(id + 1_000_000, unknown), (id, wrong), (id, vec![0; 16]), (id, vec![]), (-1, password)]
-    {
-        let thief = Handshake { session_id, password: Some(password), ..Handshake::default() };
+    for (session_id, password) in [
+        (id + 1_000_000, unknown),
+        (id, wrong),
+        (id, vec![0; 16]),
+        (id, vec![]),
+        (-1, password),
+    ] {
+        let thief = Handshake {
+            session_id,
+            password: Some(password),
+            ..Handshake::default()
+        };
         let mut refused = connect(&server, &thief).expect("a refusal is an answer");
         let expected = ConnectResponse {
             protocol_version: 0,
@@ -141,22 +187,43 @@ fn attaching_again_closes_the_older_connection(driver: Driver) {
     let mut second = first.reattach(server.address()).expect("the session lives on");
     assert_eq!(second.id(), first.id());
     assert!(first.connection().closes());
-    assert_eq!(second.exists("/e", false).map(|stat| stat.ephemeral_owner), Ok(first.id()));
+    assert_eq!(
+        second.exists("/e", false).map(|stat| stat.ephemeral_owner),
+        Ok(first.id())
+    );
     second.set("/e", b"1", -1).expect("it is there");
-    assert!(second.events.is_empty(), "watches belong to the connection that set them");
+    assert!(
+        second.events.is_empty(),
+        "watches belong to the connection that set them"
+    );
 }
 
 fn requests_pipelined_after_the_handshake_are_answered_in_order(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let mut connection = Connection::open(server.address());
     let mut bytes = frame(&Handshake::default().encode());
-    let auth = Writer::new().int(-4).int(opcode::AUTH).int(0).string("digest").string("bob:pw").done();
+    let auth = Writer::new()
+        .int(-4)
+        .int(opcode::AUTH)
+        .int(0)
+        .string("digest")
+        .string("bob:pw")
+        .done();
     bytes.extend(frame(&auth));
     for xid in 1..=50 {
-        let create = Writer::new().int(xid).int(opcode::CREATE).string(&format!("/n{xid}")).buffer(None);
+        let create = Writer::new()
+            .int(xid)
+            .int(opcode::CREATE)
+            .string(&format!("/n{xid}"))
+            .buffer(None);
         bytes.extend(frame(&create.open_acl().int(0).done()));
         bytes.extend(frame(
-            &Writer::new().int(1000 + xid).int(opcode::EXISTS).string(&format!("/n{xid}")).byte(0).done(),
+            &Writer::new()
+                .int(1000 + xid)
+                .int(opcode::EXISTS)
+                .string(&format!("/n{xid}"))
+                .byte(0)
+                .done(),
         ));
     }
     connection.send(&bytes);
@@ -164,37 +231,77 @@ fn requests_pipelined_after_the_handshake_are_answered_in_order(driver: Driver) 
         Received::Frame(bytes) => Some(bytes),
         _ => None,
     });
-    let granted =
-        frames.next().and_then(|bytes| ConnectResponse::decode(&bytes)).expect("the handshake's answer is first");
+    let granted = frames
+        .next()
+        .and_then(|bytes| ConnectResponse::decode(&bytes))
+        .expect("the handshake's answer is first");
     assert!(granted.timeout_ms > 0);
-    let mut replies: Vec<Reply> = frames.by_ref().take(101).filter_map(|bytes| Reply::decode(&bytes)).collect();
+    let mut replies: Vec<Reply> = frames
+        .by_ref()
+        .take(101)
+        .filter_map(|bytes| Reply::decode(&bytes))
+        .collect();
     // Only the auth reply may arrive out of order.
-    let auth = replies.iter().position(|reply| reply.xid == -4).expect("auth is answered");
+    let auth = replies
+        .iter()
+        .position(|reply| reply.xid == -4)
+        .expect("auth is answered");
     let auth = replies.remove(auth);
     assert_eq!((auth.zxid, auth.err), (0, 0));
     let expected: Vec<(i32, i32)> = (1..=50).flat_map(|xid| [(xid, 0), (1000 + xid, 0)]).collect();
-    assert_eq!(replies.iter().map(|reply| (reply.xid, reply.err)).collect::<Vec<_>>(), expected);
+    assert_eq!(
+        replies.iter().map(|reply| (reply.xid, reply.err)).collect::<Vec<_>>(),
+        expected
+    );
 }
 
 fn the_longest_frame_is_accepted_and_a_longer_one_closes_the_connection(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
     // The length of the header, path, value length, ACL and flags. The rest of the frame is left for the value.
-    let around = Writer::new().int(0).int(opcode::CREATE).string("/big").int(0).open_acl().int(0).done().len();
+    let around = Writer::new()
+        .int(0)
+        .int(opcode::CREATE)
+        .string("/big")
+        .int(0)
+        .open_acl()
+        .int(0)
+        .done()
+        .len();
     let value = vec![b'v'; FRAME_LEN_MAX - around];
     assert_eq!(session.create("/big", &value, 0), Ok("/big".to_owned()));
-    assert_eq!(session.get("/big", false).map(|(data, _)| data), Ok(Some(value.clone())));
+    assert_eq!(
+        session.get("/big", false).map(|(data, _)| data),
+        Ok(Some(value.clone()))
+    );
     let longer = [value.as_slice(), b"v"].concat();
-    session.send(opcode::CREATE, &Writer::new().string("/big").buffer(Some(&longer)).open_acl().int(0).done());
+    session.send(
+        opcode::CREATE,
+        &Writer::new()
+            .string("/big")
+            .buffer(Some(&longer))
+            .open_acl()
+            .int(0)
+            .done(),
+    );
     assert_eq!(session.receive_reply().expect_err("no reply"), Received::Closed);
-    assert!(session.reattach(server.address()).expect("the session lives on").exists("/big", false).is_ok());
+    assert!(
+        session
+            .reattach(server.address())
+            .expect("the session lives on")
+            .exists("/big", false)
+            .is_ok()
+    );
 }
 
 fn a_smaller_jute_maxbuffer_is_enforced(driver: Driver) {
     let server = start(Settings::new().property("jute.maxbuffer", 2000).driver(driver));
     let mut session = Session::open(server.address());
     assert!(session.create("/a", &[0; 1900], 0).is_ok());
-    session.send(opcode::SET_DATA, &Writer::new().string("/a").buffer(Some(&[0; 2000])).int(-1).done());
+    session.send(
+        opcode::SET_DATA,
+        &Writer::new().string("/a").buffer(Some(&[0; 2000])).int(-1).done(),
+    );
     assert_eq!(session.receive_reply().expect_err("no reply"), Received::Closed);
 }
 
@@ -249,7 +356,11 @@ fn unknown_opcodes_are_answered_and_end_the_connection(driver: Driver) {
     for op in [0, -1, 10, 13, 23, 99, 108, i32::MAX, i32::MIN] {
         let body = Writer::new().string("/").int(-1).done();
         let reply = session.try_call(op, &body).expect("a header");
-        assert_eq!((reply.zxid, reply.err, reply.body.len()), (-1, code::UNIMPLEMENTED, 0), "opcode {op}");
+        assert_eq!(
+            (reply.zxid, reply.err, reply.body.len()),
+            (-1, code::UNIMPLEMENTED, 0),
+            "opcode {op}"
+        );
         assert!(session.connection().closes());
         session = session.reattach(server.address()).expect("the session lives on");
     }
@@ -263,10 +374,20 @@ fn xids_are_echoed_whatever_they_are(driver: Driver) {
         session.connection().send_frame(&request);
         assert_eq!(session.receive_reply().expect("a reply").xid, xid);
     }
-    session.connection().send_frame(&Writer::new().int(44).int(opcode::PING).done());
+    session
+        .connection()
+        .send_frame(&Writer::new().int(44).int(opcode::PING).done());
     let ping = session.receive_reply().expect("a reply");
     assert_eq!((ping.xid, ping.err, ping.body.len()), (-2, 0, 0));
-    session.connection().send_frame(&Writer::new().int(45).int(opcode::AUTH).int(0).string("ip").string("").done());
+    session.connection().send_frame(
+        &Writer::new()
+            .int(45)
+            .int(opcode::AUTH)
+            .int(0)
+            .string("ip")
+            .string("")
+            .done(),
+    );
     let auth = session.receive_reply().expect("a reply");
     assert_eq!((auth.xid, auth.zxid, auth.err), (45, 0, 0));
 }
@@ -274,7 +395,11 @@ fn xids_are_echoed_whatever_they_are(driver: Driver) {
 fn a_refused_auth_ends_the_connection_and_not_the_session(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let mut session = Session::open(server.address());
-    for (scheme, data) in [("nosuch", Some(&b"x"[..])), ("world", Some(b"anyone")), ("digest", None)] {
+    for (scheme, data) in [
+        ("nosuch", Some(&b"x"[..])),
+        ("world", Some(b"anyone")),
+        ("digest", None),
+    ] {
         let reply = session.try_call(opcode::AUTH, &Writer::new().int(0).string(scheme).buffer(data).done());
         let reply = reply.expect("a header");
         assert_eq!((reply.zxid, reply.err), (0, code::AUTH_FAILED), "{scheme}");
@@ -292,7 +417,9 @@ fn close_session_is_answered_before_the_connection_closes(driver: Driver) {
     watcher.exists("/e1", true).expect("just created");
     watcher.children("/", true).expect("always there");
     let mut bytes = frame(&Writer::new().int(1).int(opcode::CLOSE_SESSION).done());
-    bytes.extend(frame(&Writer::new().int(2).int(opcode::EXISTS).string("/").byte(0).done()));
+    bytes.extend(frame(
+        &Writer::new().int(2).int(opcode::EXISTS).string("/").byte(0).done(),
+    ));
     session.connection().send(&bytes);
     let reply = session.receive_reply().expect("closing is answered");
     assert_eq!((reply.xid, reply.err, reply.body.len()), (1, 0, 0));
@@ -302,7 +429,11 @@ fn close_session_is_answered_before_the_connection_closes(driver: Driver) {
     }
     watcher.sync();
     assert_eq!(watcher.exists("/e1", false), Err(code::NO_NODE));
-    let mut events: Vec<_> = watcher.events.iter().map(|event| (event.kind, event.path.as_str(), event.zxid)).collect();
+    let mut events: Vec<_> = watcher
+        .events
+        .iter()
+        .map(|event| (event.kind, event.path.as_str(), event.zxid))
+        .collect();
     events.sort_unstable();
     assert_eq!(
         events,
@@ -315,7 +446,10 @@ fn close_session_is_answered_before_the_connection_closes(driver: Driver) {
 
 fn sessions_expire_after_silence_and_not_before(driver: Driver) {
     let server = start(Settings::new().driver(driver));
-    let handshake = Handshake { timeout_ms: 4000, ..Handshake::default() };
+    let handshake = Handshake {
+        timeout_ms: 4000,
+        ..Handshake::default()
+    };
     let mut silent = connect(&server, &handshake).expect("a session");
     let mut pinging = connect(&server, &handshake).expect("a session");
     let mut watcher = Session::open(server.address());
@@ -326,15 +460,28 @@ fn sessions_expire_after_silence_and_not_before(driver: Driver) {
         pinging.call(opcode::PING, &[]).expect("a living session");
         watcher.exists("/silent", false) == Err(code::NO_NODE)
     });
-    assert!(touched.elapsed() >= Duration::from_millis(4000), "it expired after {:?}", touched.elapsed());
+    assert!(
+        touched.elapsed() >= Duration::from_millis(4000),
+        "it expired after {:?}",
+        touched.elapsed()
+    );
     assert!(watcher.exists("/pinging", false).is_ok(), "pings keep a session alive");
-    assert!(silent.connection().closes(), "the connection of an expired session must be closed without a message");
-    assert_eq!(silent.reattach(server.address()).expect("an answer").granted.timeout_ms, 0);
+    assert!(
+        silent.connection().closes(),
+        "the connection of an expired session must be closed without a message"
+    );
+    assert_eq!(
+        silent.reattach(server.address()).expect("an answer").granted.timeout_ms,
+        0
+    );
 }
 
 fn sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it(driver: Driver) {
     let mut server = start(Settings::new().driver(driver));
-    let handshake = Handshake { timeout_ms: 4000, ..Handshake::default() };
+    let handshake = Handshake {
+        timeout_ms: 4000,
+        ..Handshake::default()
+    };
     let mut lost = connect(&server, &handshake).expect("a session");
     let mut kept = connect(&server, &handshake).expect("a session");
     lost.create("/lost", b"", 1).expect("a fresh server");
@@ -343,8 +490,13 @@ fn sessions_and_their_ephemerals_outlive_a_crash_and_expire_after_it(driver: Dri
     server.restart();
     let mut kept = kept.reattach(server.address()).expect("an answer");
     assert_eq!(kept.granted.timeout_ms, 4000, "the session must survive the crash");
-    until("the abandoned session expires", || kept.exists("/lost", false) == Err(code::NO_NODE));
-    assert_eq!(kept.exists("/kept", false).map(|stat| stat.ephemeral_owner), Ok(kept.id()));
+    until("the abandoned session expires", || {
+        kept.exists("/lost", false) == Err(code::NO_NODE)
+    });
+    assert_eq!(
+        kept.exists("/kept", false).map(|stat| stat.ephemeral_owner),
+        Ok(kept.id())
+    );
 }
 
 fn connections_without_a_handshake_are_closed(driver: Driver) {
@@ -353,14 +505,21 @@ fn connections_without_a_handshake_are_closed(driver: Driver) {
     let opened = Instant::now();
     let mut connection = Connection::open(server.address());
     assert!(connection.closes());
-    assert!(opened.elapsed() >= Duration::from_millis(2900), "after {:?}", opened.elapsed());
+    assert!(
+        opened.elapsed() >= Duration::from_millis(2900),
+        "after {:?}",
+        opened.elapsed()
+    );
     // This timeout does not apply to the older connection, which has a session.
     session.connection().set_limit(Duration::from_millis(700));
     assert_eq!(session.connection().receive(), Received::Silent);
 }
 
 fn too_many_connections_are_closed_at_once(driver: Driver) {
-    for settings in [Settings::new().line("maxClientCnxns", 3), Settings::new().line("maxCnxns", 3)] {
+    for settings in [
+        Settings::new().line("maxClientCnxns", 3),
+        Settings::new().line("maxCnxns", 3),
+    ] {
         let server = start(settings.driver(driver));
         // The readiness probes may still be closing, so retry until three connections are accepted.
         let mut kept = Vec::new();
@@ -370,12 +529,17 @@ fn too_many_connections_are_closed_at_once(driver: Driver) {
             }
             kept.len() == 3
         });
-        assert_eq!(connect(&server, &Handshake::default()).expect_err("no session"), Received::Closed);
+        assert_eq!(
+            connect(&server, &Handshake::default()).expect_err("no session"),
+            Received::Closed
+        );
         for session in &mut kept {
             assert!(session.exists("/", false).is_ok());
         }
         kept.pop().expect("three were kept").close();
-        until("a connection slot is free again", || connect(&server, &Handshake::default()).is_ok());
+        until("a connection slot is free again", || {
+            connect(&server, &Handshake::default()).is_ok()
+        });
     }
 }
 
@@ -421,7 +585,9 @@ fn enforced_authentication_closes_unauthenticated_connections(driver: Driver) {
         .property("zookeeper.enforce.auth.schemes", "digest");
     let server = start(settings.driver(driver));
     let mut session = Session::open(server.address());
-    let reply = session.try_call(opcode::EXISTS, &Writer::new().string("/").byte(0).done()).expect("a header");
+    let reply = session
+        .try_call(opcode::EXISTS, &Writer::new().string("/").byte(0).done())
+        .expect("a header");
     assert_eq!((reply.zxid, reply.err), (0, -124));
     assert!(session.connection().closes());
     let mut session = session.reattach(server.address()).expect("the session lives on");
@@ -432,20 +598,38 @@ fn enforced_authentication_closes_unauthenticated_connections(driver: Driver) {
 
 fn the_super_user_passes_every_acl(driver: Driver) {
     let digest = support::differential::pool::SUPER;
-    let server =
-        start(Settings::new().property("zookeeper.DigestAuthenticationProvider.superDigest", digest).driver(driver));
+    let server = start(
+        Settings::new()
+            .property("zookeeper.DigestAuthenticationProvider.superDigest", digest)
+            .driver(driver),
+    );
     let mut session = Session::open(server.address());
-    let nobody = Writer::new().string("/locked").buffer(Some(b"x")).int(1).int(0).string("world").string("anyone");
+    let nobody = Writer::new()
+        .string("/locked")
+        .buffer(Some(b"x"))
+        .int(1)
+        .int(0)
+        .string("world")
+        .string("anyone");
     assert!(session.call(opcode::CREATE, &nobody.int(0).done()).is_ok());
     assert_eq!(session.get("/locked", false).map(|_| ()), Err(code::NO_AUTH));
     let auth = Writer::new().int(0).string("digest").string("super:duper").done();
     assert!(session.call(opcode::AUTH, &auth).is_ok());
     assert!(session.get("/locked", false).is_ok());
     let who = session.call(opcode::WHO_AM_I, &[]).expect("always possible");
-    let mut who = Reader::new(&who).vector(|reader| Some((reader.string()?, reader.string()?))).flatten();
+    let mut who = Reader::new(&who)
+        .vector(|reader| Some((reader.string()?, reader.string()?)))
+        .flatten();
     who.as_mut().expect("a vector of pairs").sort();
     let pair = |scheme: &str, user: &str| (scheme.to_owned(), user.to_owned());
-    assert_eq!(who, Some(vec![pair("digest", "super"), pair("ip", "127.0.0.1"), pair("super", "")]));
+    assert_eq!(
+        who,
+        Some(vec![
+            pair("digest", "super"),
+            pair("ip", "127.0.0.1"),
+            pair("super", "")
+        ])
+    );
 }
 
 fn termination_finishes_what_is_in_flight_and_loses_nothing(driver: Driver) {
@@ -463,7 +647,10 @@ fn termination_finishes_what_is_in_flight_and_loses_nothing(driver: Driver) {
     }
     // ZooKeeper exits by the signal's default action or with the signal's code. Ringkeeper exits with 0.
     let clean = status.code() == Some(0);
-    assert!(clean || *server.kind() == support::server::Kind::ZooKeeper395, "{status}");
+    assert!(
+        clean || *server.kind() == support::server::Kind::ZooKeeper395,
+        "{status}"
+    );
     server.restart();
     let mut session = session.reattach(server.address()).expect("the session lives on");
     let version = session.exists("/n", false).expect("it was acknowledged").version;

@@ -39,9 +39,18 @@ fn on_a_follower(settings: ensemble::Settings, arguments: &[&str]) -> (Ensemble,
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let leader = ensemble.wait_for_leader();
     let follower = (leader + 1) % 3;
-    let servers = format!("--server={}=1000,{}", ensemble.address(follower), ensemble.address(leader));
-    let fixed =
-        [servers.as_str(), "--policy=round-robin", "--moves-per-second=0", "--threads=1", "--check-timeout-ms=60000"];
+    let servers = format!(
+        "--server={}=1000,{}",
+        ensemble.address(follower),
+        ensemble.address(leader)
+    );
+    let fixed = [
+        servers.as_str(),
+        "--policy=round-robin",
+        "--moves-per-second=0",
+        "--threads=1",
+        "--check-timeout-ms=60000",
+    ];
     let proxy = Proxy::spawn(Command::new(BINARY), &[&fixed[..], arguments].concat());
     proxy.wait_for("both members", |proxy| proxy.sum("member_status", "in_step") == 2);
     (ensemble, proxy, follower)
@@ -59,16 +68,23 @@ fn pipelined_requests_of_any_size_are_answered_in_order(driver: Driver) {
     let (mut writer, mut watcher) = (Session::open(proxy.address()), Session::open(proxy.address()));
     writer.create("/a", b"", 0).expect("a new znode");
     watcher.get("/a", true).expect("it exists");
-    let values: Vec<Vec<u8>> =
-        (0..40_u8).map(|round| vec![round; [3, 70_000, 0, 1_000_000][usize::from(round % 4)]]).collect();
+    let values: Vec<Vec<u8>> = (0..40_u8)
+        .map(|round| vec![round; [3, 70_000, 0, 1_000_000][usize::from(round % 4)]])
+        .collect();
     for values in values.chunks(4) {
         let mut xids = Vec::new();
         for value in values {
-            xids.push(writer.send(opcode::SET_DATA, &Writer::new().string("/a").buffer(Some(value)).int(-1).done()));
+            xids.push(writer.send(
+                opcode::SET_DATA,
+                &Writer::new().string("/a").buffer(Some(value)).int(-1).done(),
+            ));
             xids.push(writer.send(opcode::GET_DATA, &get_request("/a")));
         }
         for (value, xids) in values.iter().zip(xids.chunks(2)) {
-            let (set, get) = (writer.receive_reply().expect("a reply"), writer.receive_reply().expect("a reply"));
+            let (set, get) = (
+                writer.receive_reply().expect("a reply"),
+                writer.receive_reply().expect("a reply"),
+            );
             assert_eq!(([set.xid, get.xid], set.err), ([xids[0], xids[1]], code::OK));
             assert!(get.body.starts_with(&Writer::new().buffer(Some(value)).done()));
         }
@@ -78,14 +94,22 @@ fn pipelined_requests_of_any_size_are_answered_in_order(driver: Driver) {
     assert_eq!(four_letter::ask(proxy.address(), "ruok").expect("an answer"), "imok");
     drop((writer, watcher));
     proxy.wait_for("the end of all connections", |proxy| {
-        ["connections", "member_sessions", "buffer_bytes"].iter().all(|name| proxy.metric(name) == 0)
+        ["connections", "member_sessions", "buffer_bytes"]
+            .iter()
+            .all(|name| proxy.metric(name) == 0)
     });
 }
 
 #[test]
 fn connections_go_to_the_thread_with_the_fewest() {
     let (_server, proxy) = behind_proxy(&["--threads=3"]);
-    let counts = |proxy: &Proxy| proxy.samples("connections").into_iter().map(|(_, count)| count).collect::<Vec<_>>();
+    let counts = |proxy: &Proxy| {
+        proxy
+            .samples("connections")
+            .into_iter()
+            .map(|(_, count)| count)
+            .collect::<Vec<_>>()
+    };
     let mut sessions: Vec<_> = (0..6).map(|_| Some(Session::open(proxy.address()))).collect();
     assert_eq!(counts(&proxy), [2, 2, 2]);
     (sessions[1], sessions[4]) = (None, None);
@@ -102,12 +126,17 @@ fn requests_that_precede_a_close_are_forwarded() {
     session.create("/ephemeral", b"", 1).expect("a new znode");
     proxy.send_signal("STOP");
     session.send(opcode::GET_DATA, &get_request("/"));
-    session.send(opcode::CREATE, &Writer::new().string("/last").buffer(None).open_acl().int(0).done());
+    session.send(
+        opcode::CREATE,
+        &Writer::new().string("/last").buffer(None).open_acl().int(0).done(),
+    );
     session.send(opcode::CLOSE_SESSION, &[]);
     drop(session);
     proxy.send_signal("CONT");
     until("the write is applied", || observer.exists("/last", false).is_ok());
-    until("the session is closed", || observer.exists("/ephemeral", false) == Err(code::NO_NODE));
+    until("the session is closed", || {
+        observer.exists("/ephemeral", false) == Err(code::NO_NODE)
+    });
 }
 
 /// The close is behind more requests than the proxy reads ahead. A move would take the session from its new connection.
@@ -119,12 +148,16 @@ fn the_session_of_a_client_that_has_left_is_not_moved() {
     proxy.send_signal("STOP");
     ensemble.kill(follower);
     let mut resumed = ensemble.moved(&session, (follower + 1) % 3);
-    session.connection().send(&frame(&Writer::new().int(1).int(opcode::PING).done()).repeat(3_000));
+    session
+        .connection()
+        .send(&frame(&Writer::new().int(1).int(opcode::PING).done()).repeat(3_000));
     drop(session);
     proxy.send_signal("CONT");
     proxy.wait_for("the end of the connection", |proxy| proxy.metric("connections") == 0);
     assert_eq!(proxy.metric("moves_total"), 0);
-    resumed.create("/still-mine", b"", 1).expect("the session belongs to this connection");
+    resumed
+        .create("/still-mine", b"", 1)
+        .expect("the session belongs to this connection");
 }
 
 #[test]
@@ -134,13 +167,23 @@ fn a_sasl_session_is_passed_through_and_closed_when_its_member_dies() {
     let text = "Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_bob=\"bobsecret\"; };";
     fs::write(&users, text).expect("the directory is writable");
     let settings = ensemble::Settings::new()
-        .line("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
+        .line(
+            "authProvider.1",
+            "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+        )
         .property("java.security.auth.login.config", users.display());
     let (mut ensemble, proxy, follower) = on_a_follower(settings, &["--log-level=trace"]);
     let (mut pinned, mut movable) = (Session::open(proxy.address()), Session::open(proxy.address()));
-    let challenge = pinned.call(opcode::SASL, &Writer::new().buffer(Some(b"")).done()).expect("a challenge");
+    let challenge = pinned
+        .call(opcode::SASL, &Writer::new().buffer(Some(b"")).done())
+        .expect("a challenge");
     assert!(String::from_utf8_lossy(&challenge).contains("nonce="));
-    movable.call(opcode::AUTH, &Writer::new().int(0).string("digest").string("eve:evesecret").done()).expect("valid");
+    movable
+        .call(
+            opcode::AUTH,
+            &Writer::new().int(0).string("digest").string("eve:evesecret").done(),
+        )
+        .expect("valid");
     assert_eq!(proxy.sum("member_sessions", ensemble.address(follower)), 2);
 
     ensemble.kill(follower);
@@ -154,11 +197,17 @@ fn a_sasl_session_is_passed_through_and_closed_when_its_member_dies() {
 #[test]
 fn readiness_follows_the_members() {
     let (mut server, proxy) = behind_proxy(&[]);
-    assert_eq!([proxy.get("/live").0, proxy.get("/ready").0, proxy.get("/commands").0], [200, 200, 404]);
+    assert_eq!(
+        [proxy.get("/live").0, proxy.get("/ready").0, proxy.get("/commands").0],
+        [200, 200, 404]
+    );
     server.kill();
     proxy.wait_for("a failing probe", |proxy| proxy.get("/ready").0 == 503);
     assert_eq!((proxy.get("/live").0, proxy.sum("member_status", "refusing")), (200, 1));
-    assert_eq!(Session::handshake(proxy.address(), &Handshake::default()).err(), Some(Received::Closed));
+    assert_eq!(
+        Session::handshake(proxy.address(), &Handshake::default()).err(),
+        Some(Received::Closed)
+    );
     assert_eq!(proxy.sum("closes_total", "no_member"), 1);
     server.restart();
     proxy.wait_until_ready();
@@ -171,11 +220,19 @@ fn the_proxy_notifies_systemd_and_stops_on_a_signal() {
     for (signal, delay_ms) in [("TERM", 0), ("INT", 0), ("TERM", 600_000)] {
         let path = server.directory().join(format!("notify-{signal}-{delay_ms}"));
         let manager = UnixDatagram::bind(&path).expect("the directory is writable");
-        manager.set_read_timeout(Some(FRAME_LIMIT)).expect("the timeout is not zero");
+        manager
+            .set_read_timeout(Some(FRAME_LIMIT))
+            .expect("the timeout is not zero");
         let mut command = Command::new(BINARY);
         command.env("NOTIFY_SOCKET", path);
-        let mut proxy =
-            Proxy::spawn(command, &["--server", &server.connect_string(), &format!("--stop-delay-ms={delay_ms}")]);
+        let mut proxy = Proxy::spawn(
+            command,
+            &[
+                "--server",
+                &server.connect_string(),
+                &format!("--stop-delay-ms={delay_ms}"),
+            ],
+        );
         assert_eq!(manager.recv(&mut [0; 64]).expect("a notification"), b"READY=1".len());
         let mut session = Session::open(proxy.address());
         proxy.send_signal(signal);
@@ -186,7 +243,10 @@ fn the_proxy_notifies_systemd_and_stops_on_a_signal() {
         }
         assert_eq!(proxy.wait_for_exit().code(), Some(0));
         assert!(session.connection().closes());
-        assert_eq!(session.reattach(server.address()).expect("an answer").id(), session.id());
+        assert_eq!(
+            session.reattach(server.address()).expect("an answer").id(),
+            session.id()
+        );
     }
 }
 
@@ -195,8 +255,15 @@ fn every_metric_is_documented() {
     let (_server, proxy) = behind_proxy(&[]);
     let page = include_str!("../../docs/reference/proxy.md");
     for line in proxy.get("/metrics").1.lines() {
-        let name = line.strip_prefix("# TYPE ringkeeper_proxy_").and_then(|rest| rest.split(' ').next());
-        let label = line.split('"').nth_back(1).filter(|_| !line.contains("sessions{") && !line.contains("{thread"));
-        name.or(label).into_iter().for_each(|word| assert!(page.contains(&format!("`{word}`")), "{word}"));
+        let name = line
+            .strip_prefix("# TYPE ringkeeper_proxy_")
+            .and_then(|rest| rest.split(' ').next());
+        let label = line
+            .split('"')
+            .nth_back(1)
+            .filter(|_| !line.contains("sessions{") && !line.contains("{thread"));
+        name.or(label)
+            .into_iter()
+            .for_each(|word| assert!(page.contains(&format!("`{word}`")), "{word}"));
     }
 }

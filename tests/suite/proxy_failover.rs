@@ -33,7 +33,10 @@ const PERSISTENT_RECURSIVE: i32 = 1;
 
 /// Starts three members and a proxy. The members replace a frozen leader, but not one that a busy host delays.
 fn start(settings: Settings) -> Cluster {
-    Cluster::start(&vec![under_test(); 3], settings.property("ringkeeper.suspectAfterMs", 3_000))
+    Cluster::start(
+        &vec![under_test(); 3],
+        settings.property("ringkeeper.suspectAfterMs", 3_000),
+    )
 }
 
 /// Takes each member out of service and brings it back, in turn. The clients must make progress after both steps.
@@ -52,25 +55,42 @@ fn interrupt_each_member(
         cluster.wait_until_all_are_in_step();
         clients.expect_progress(&cluster.ensemble, &marker);
     }
-    until("every session has moved", || cluster.moves() >= moves_before + LIBRARIES);
+    until("every session has moved", || {
+        cluster.moves() >= moves_before + LIBRARIES
+    });
 }
 
 fn authenticate(session: &mut Session) {
-    let auth = Writer::new().int(AUTH_XID).int(opcode::AUTH).int(0).string("digest").string("amy:secret");
+    let auth = Writer::new()
+        .int(AUTH_XID)
+        .int(opcode::AUTH)
+        .int(0)
+        .string("digest")
+        .string("amy:secret");
     session.connection().send_frame(&auth.done());
     assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
 }
 
 /// Creates a znode that only the session's identities may read.
 fn create_private(session: &mut Session, path: &str) {
-    let own_acl = Writer::new().int(1).int(ALL_PERMISSIONS).string("auth").string("").done();
+    let own_acl = Writer::new()
+        .int(1)
+        .int(ALL_PERMISSIONS)
+        .string("auth")
+        .string("")
+        .done();
     session
-        .call(opcode::CREATE, &Writer::new().string(path).string("").raw(&own_acl).int(0).done())
+        .call(
+            opcode::CREATE,
+            &Writer::new().string(path).string("").raw(&own_acl).int(0).done(),
+        )
         .expect("it serves");
 }
 
 fn send_ping(session: &mut Session) {
-    session.connection().send_frame(&Writer::new().int(PING_XID).int(opcode::PING).done());
+    session
+        .connection()
+        .send_frame(&Writer::new().int(PING_XID).int(opcode::PING).done());
 }
 
 #[test]
@@ -80,14 +100,27 @@ fn real_clients_stay_connected_while_each_member_is_killed_frozen_and_restarted(
     let mut clients = Libraries::start(&programs, &cluster.ensemble, cluster.address());
     let restart = |cluster: &mut Cluster, member| cluster.ensemble.restart(member);
 
-    interrupt_each_member(&mut cluster, &mut clients, |cluster, member| cluster.ensemble.kill(member), restart);
+    interrupt_each_member(
+        &mut cluster,
+        &mut clients,
+        |cluster, member| cluster.ensemble.kill(member),
+        restart,
+    );
     assert!(cluster.proxy.sum("moves_total", "member_closed") > 0);
 
-    let (freeze, thaw) = (|c: &mut Cluster, m| c.ensemble.stop(m), |c: &mut Cluster, m| c.ensemble.cont(m));
+    let (freeze, thaw) = (
+        |c: &mut Cluster, m| c.ensemble.stop(m),
+        |c: &mut Cluster, m| c.ensemble.cont(m),
+    );
     interrupt_each_member(&mut cluster, &mut clients, freeze, thaw);
     assert!(cluster.proxy.sum("moves_total", "member_silent") > 0);
 
-    interrupt_each_member(&mut cluster, &mut clients, |cluster, member| cluster.ensemble.terminate(member), restart);
+    interrupt_each_member(
+        &mut cluster,
+        &mut clients,
+        |cluster, member| cluster.ensemble.terminate(member),
+        restart,
+    );
     cluster.assert_no_closes();
     clients.finish(&cluster.ensemble);
 }
@@ -103,9 +136,13 @@ fn real_clients_stay_connected_while_each_member_is_drained() {
     };
     let drain = |cluster: &mut Cluster, member| {
         run(cluster, member, &["--force"]);
-        cluster.ensemble.wait_for("empty member", |_| cluster.sessions_on(member).is_empty().then_some(()));
+        cluster
+            .ensemble
+            .wait_for("empty member", |_| cluster.sessions_on(member).is_empty().then_some(()));
     };
-    interrupt_each_member(&mut cluster, &mut clients, drain, |cluster, member| run(cluster, member, &["--undo"]));
+    interrupt_each_member(&mut cluster, &mut clients, drain, |cluster, member| {
+        run(cluster, member, &["--undo"])
+    });
     cluster.assert_no_closes();
     clients.finish(&cluster.ensemble);
 }
@@ -115,15 +152,26 @@ fn real_clients_stay_connected_while_each_member_is_drained() {
 fn a_proxy_does_not_take_back_a_session_whose_client_has_reconnected() {
     let mut cluster = start(Settings::new());
     let (first_member, other_member) = cluster.follower_and_leader();
-    let second = Proxy::start(binary(), &[cluster.ensemble.address(other_member)], &["--fixed-members"]);
-    let routes = [cluster.ensemble.address(first_member), cluster.ensemble.address(other_member), second.address()];
+    let second = Proxy::start(
+        binary(),
+        &[cluster.ensemble.address(other_member)],
+        &["--fixed-members"],
+    );
+    let routes = [
+        cluster.ensemble.address(first_member),
+        cluster.ensemble.address(other_member),
+        second.address(),
+    ];
     let reconnect = |address| {
         let mut old = cluster.session_on(first_member);
         let path = old.create("/owned-", b"", EPHEMERAL | SEQUENTIAL).unwrap();
         let mut new = old.reattach(address).unwrap();
         assert_eq!(new.id(), old.id());
         let late_write = old.try_call(opcode::DELETE, &Writer::new().string(&path).int(-1).done());
-        assert!(matches!(late_write.map(|reply| reply.err), Ok(SESSION_MOVED) | Err(Received::Closed)));
+        assert!(matches!(
+            late_write.map(|reply| reply.err),
+            Ok(SESSION_MOVED) | Err(Received::Closed)
+        ));
         assert_eq!(new.set(&path, b"", 0).unwrap().ephemeral_owner, old.id());
         (old, new, path)
     };
@@ -159,7 +207,10 @@ fn the_session_of_a_dead_client_expires() {
     let mut cluster = start(Settings::new());
     let (follower, leader) = cluster.follower_and_leader();
     let mut observer = cluster.ensemble.session(leader);
-    let short = Handshake { timeout_ms: 10_000, ..Handshake::default() };
+    let short = Handshake {
+        timeout_ms: 10_000,
+        ..Handshake::default()
+    };
     let [mut silent, crashed] = ["/silent", "/crashed"].map(|path| {
         let mut session = cluster.session_with(&short, follower);
         session.create(path, b"", EPHEMERAL).unwrap();
@@ -168,7 +219,9 @@ fn the_session_of_a_dead_client_expires() {
     drop(crashed);
     // The silent client's session moves, and must expire on its new member.
     cluster.ensemble.kill(follower);
-    until("both sessions have expired", || observer.children("/", false).unwrap() == ["zookeeper"]);
+    until("both sessions have expired", || {
+        observer.children("/", false).unwrap() == ["zookeeper"]
+    });
     assert!(silent.connection().closes());
     assert_eq!(silent.reattach(cluster.address()).unwrap().granted.timeout_ms, 0);
 }
@@ -179,13 +232,18 @@ fn a_ping_is_not_answered_while_all_members_are_frozen() {
     let mut session = Session::open(cluster.address());
     (0..3).for_each(|member| cluster.ensemble.stop(member));
     send_ping(&mut session);
-    cluster.proxy.wait_for("no member is in step", |proxy| proxy.sum("member_status", "in_step") == 0);
+    cluster.proxy.wait_for("no member is in step", |proxy| {
+        proxy.sum("member_status", "in_step") == 0
+    });
     session.connection().set_limit(Duration::from_secs(2));
     assert_eq!(session.receive_reply(), Err(Received::Silent));
 
     (0..3).for_each(|member| cluster.ensemble.cont(member));
     session.connection().set_limit(FRAME_LIMIT);
-    assert_eq!(session.receive_reply().map(|reply| (reply.xid, reply.err)), Ok((PING_XID, 0)));
+    assert_eq!(
+        session.receive_reply().map(|reply| (reply.xid, reply.err)),
+        Ok((PING_XID, 0))
+    );
     // This fails if the ping is answered twice.
     session.sync();
 }
@@ -196,7 +254,12 @@ fn a_move_reports_no_change_from_before_the_client_authenticated() {
     let mut cluster = start(Settings::new());
     let (follower, leader) = cluster.follower_and_leader();
     let (mut owner, mut watcher) = (cluster.ensemble.session(leader), cluster.session_on(follower));
-    watcher.call(opcode::ADD_WATCH, &Writer::new().string("/").int(PERSISTENT_RECURSIVE).done()).unwrap();
+    watcher
+        .call(
+            opcode::ADD_WATCH,
+            &Writer::new().string("/").int(PERSISTENT_RECURSIVE).done(),
+        )
+        .unwrap();
     authenticate(&mut owner);
     create_private(&mut owner, "/before");
     cluster.ensemble.session(follower).sync();
@@ -207,5 +270,8 @@ fn a_move_reports_no_change_from_before_the_client_authenticated() {
     cluster.ensemble.kill(follower);
     create_private(&mut owner, "/after");
     watcher.sync();
-    assert_eq!(watcher.events.iter().map(|event| &event.path).collect::<Vec<_>>(), ["/after"]);
+    assert_eq!(
+        watcher.events.iter().map(|event| &event.path).collect::<Vec<_>>(),
+        ["/after"]
+    );
 }

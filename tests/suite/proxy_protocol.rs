@@ -35,11 +35,19 @@ const HELLO: Option<ProxyHello> = Some(ProxyHello { is_health_check: false });
 
 fn header(client: &str, subject: Option<&str>) -> Vec<u8> {
     let client: SocketAddr = client.parse().expect("an address");
-    Header { addresses: Some((client, client)), subject: subject.map(str::to_owned) }.encode()
+    Header {
+        addresses: Some((client, client)),
+        subject: subject.map(str::to_owned),
+    }
+    .encode()
 }
 
 fn header_without_client() -> Vec<u8> {
-    Header { addresses: None, subject: None }.encode()
+    Header {
+        addresses: None,
+        subject: None,
+    }
+    .encode()
 }
 
 /// Connects from the loopback address `source`, and sends `first`.
@@ -50,7 +58,9 @@ fn connect(source: &str, address: SocketAddr, first: &[u8]) -> TcpStream {
         .expect("it is a local address");
     rustix::net::connect(&socket, &address).expect("it listens");
     let mut stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(FRAME_LIMIT)).expect("the timeout is not zero");
+    stream
+        .set_read_timeout(Some(FRAME_LIMIT))
+        .expect("the timeout is not zero");
     // The server may have closed the connection already, which the next read reports.
     let _ = stream.write_all(first);
     stream
@@ -61,8 +71,15 @@ fn connect_tls(address: SocketAddr, header: &[u8], authority: &Authority, name: 
     let open = |file: &str| store::open(&fs::read(authority.path(file)).expect("it was made"), "").expect("it is PEM");
     let (own, roots) = (open(&format!("{name}.pem")), open("ca.pem"));
     let trusted = [roots.trusted, roots.certificates].concat();
-    let contents = StoreContents { identities: identities(own).expect("it has a key"), trusted };
-    let rules = TlsRules { versions: [false, true], ciphers: Vec::new(), client_auth: ClientAuth::Need };
+    let contents = StoreContents {
+        identities: identities(own).expect("it has a key"),
+        trusted,
+    };
+    let rules = TlsRules {
+        versions: [false, true],
+        ciphers: Vec::new(),
+        client_auth: ClientAuth::Need,
+    };
     let config = Arc::new(client(&contents, &rules, false).expect("the defaults are valid"));
     let mut session = ClientConnection::new(config, address.ip().into()).expect("the settings fit");
     let mut first = header.to_vec();
@@ -103,13 +120,21 @@ impl<S: Read + Write> Client<S> {
     }
 
     fn call(&mut self, op: i32, body: Writer) -> support::client::Reply {
-        let reply = self.exchange(&Writer::new().int(1).int(op).raw(&body.done()).done()).expect("a reply");
+        let reply = self
+            .exchange(&Writer::new().int(1).int(op).raw(&body.done()).done())
+            .expect("a reply");
         support::client::Reply::decode(&reply).expect("a reply header")
     }
 
     /// Creates a znode whose ACL grants everything to one identity, and returns the error code.
     fn create(&mut self, path: &str, scheme: &str, id: &str) -> i32 {
-        let acl = Writer::new().string(path).buffer(None).int(1).int(31).string(scheme).string(id);
+        let acl = Writer::new()
+            .string(path)
+            .buffer(None)
+            .int(1)
+            .int(31)
+            .string(scheme)
+            .string(id);
         self.call(opcode::CREATE, acl.int(0)).err
     }
 
@@ -133,13 +158,17 @@ fn has_metric(server: &Server, name: &str, value: u64) -> bool {
 fn times_logged(server: &Server, text: &str) -> usize {
     let before = server.log().matches("SIGUSR1").count();
     server.send_signal("USR1");
-    until("all earlier log lines are written", || server.log().matches("SIGUSR1").count() > before);
+    until("all earlier log lines are written", || {
+        server.log().matches("SIGUSR1").count() > before
+    });
     server.log().matches(text).count()
 }
 
 /// Settings with one frontend, because each has its own log throttle and its own limit of waiting connections.
 fn one_frontend() -> Settings {
-    Settings::new().proxy_protocol_port().property("ringkeeper.layout", "single")
+    Settings::new()
+        .proxy_protocol_port()
+        .property("ringkeeper.layout", "single")
 }
 
 on_each_driver!(the_header_names_the_client);
@@ -150,15 +179,25 @@ fn the_header_names_the_client(driver: Driver) {
     let seen = |header: &[u8]| identities_on(connect(TRUSTED, port, header), None).expect("a session");
     assert_eq!(seen(&header(CLIENT, None)), CLIENT_ID);
     assert_eq!(seen(&header("[2001:db8::7]:1", None)), "ip:2001:db8:0:0:0:0:0:7");
-    assert_eq!(seen(&header_without_client()), "", "the sender's address is no identity");
+    assert_eq!(
+        seen(&header_without_client()),
+        "",
+        "the sender's address is no identity"
+    );
     assert_eq!(ask(TRUSTED, port, &header_without_client(), "ruok"), "imok");
     assert!(ask(TRUSTED, port, &header(CLIENT, None), "cons").contains(CLIENT));
     assert!(ask(TRUSTED, server.address(), &[], "conf").contains(&format!("proxyProtocolPort={}\n", port.port())));
 
     let mut stream = connect(TRUSTED, port, &[]);
     stream.set_nodelay(true).expect("it is a TCP socket");
-    header(CLIENT, None).iter().for_each(|byte| stream.write_all(&[*byte]).expect("it is open"));
-    assert_eq!(identities_on(stream, None).as_deref(), Some(CLIENT_ID), "a header may arrive in pieces");
+    header(CLIENT, None)
+        .iter()
+        .for_each(|byte| stream.write_all(&[*byte]).expect("it is open"));
+    assert_eq!(
+        identities_on(stream, None).as_deref(),
+        Some(CLIENT_ID),
+        "a header may arrive in pieces"
+    );
 }
 
 #[test]
@@ -167,10 +206,19 @@ fn only_listed_senders_are_accepted_and_sighup_reloads_the_list() {
     let ruok = |source| ask(source, server.proxy_protocol_address(), &header(CLIENT, None), "ruok");
     assert_eq!([ruok(UNTRUSTED), ruok(UNTRUSTED), ruok(TRUSTED)], ["", "", "imok"]);
     assert!(has_metric(&server, "proxy_protocol_untrusted_count", 2));
-    assert_eq!(times_logged(&server, "add it to ringkeeper.proxyProtocolSenders"), 1, "{}", server.log());
+    assert_eq!(
+        times_logged(&server, "add it to ringkeeper.proxyProtocolSenders"),
+        1,
+        "{}",
+        server.log()
+    );
 
     let text = fs::read_to_string(server.config_path()).unwrap();
-    fs::write(server.config_path(), text.replace("Senders=127.0.0.1", "Senders=::1, 127.0.0.2/31")).unwrap();
+    fs::write(
+        server.config_path(),
+        text.replace("Senders=127.0.0.1", "Senders=::1, 127.0.0.2/31"),
+    )
+    .unwrap();
     server.send_signal("HUP");
     until("the new sender is accepted", || ruok(UNTRUSTED) == "imok");
     assert_eq!(ruok(TRUSTED), "");
@@ -193,7 +241,10 @@ fn a_missing_or_bad_header_closes_the_connection() {
         assert_eq!(times_logged(&server, advice), 1, "{}", server.log());
     }
     assert_eq!(ask(TRUSTED, server.address(), &header(CLIENT, None), "ruok"), "");
-    assert_eq!(times_logged(&server, "point the load balancer to ringkeeper.proxyProtocolPort"), 1);
+    assert_eq!(
+        times_logged(&server, "point the load balancer to ringkeeper.proxyProtocolPort"),
+        1
+    );
 }
 
 #[test]
@@ -206,19 +257,33 @@ fn waiting_for_a_header_is_limited_in_time() {
 
 #[test]
 fn the_number_of_connections_that_wait_for_a_header_is_limited() {
-    let server = start(one_frontend().line("maxCnxns", 3).line("nio.sessionlessCnxnTimeout", 600_000));
+    let server = start(
+        one_frontend()
+            .line("maxCnxns", 3)
+            .line("nio.sessionlessCnxnTimeout", 600_000),
+    );
     let port = server.proxy_protocol_address();
     let waiting = [(); 4].map(|()| connect(TRUSTED, port, &[]));
-    until("one is rejected", || server.log().contains("too many connections are waiting for their header"));
+    until("one is rejected", || {
+        server
+            .log()
+            .contains("too many connections are waiting for their header")
+    });
     drop(waiting);
-    until("their places are free", || ask(TRUSTED, port, &header(CLIENT, None), "ruok") == "imok");
+    until("their places are free", || {
+        ask(TRUSTED, port, &header(CLIENT, None), "ruok") == "imok"
+    });
 }
 
 #[test]
 fn a_certificate_is_the_clients_unless_the_header_has_a_subject() {
     let authority = tls::authority();
     let (settings, secure) = tls::settings(&authority);
-    let server = start(settings.proxy_protocol_port().line("X509AuthenticationProvider.superUser", "CN=bob,O=Example"));
+    let server = start(
+        settings
+            .proxy_protocol_port()
+            .line("X509AuthenticationProvider.superUser", "CN=bob,O=Example"),
+    );
     let port = server.proxy_protocol_address();
     let bob = "ip:192.0.2.7 x509:CN=bob,O=Example super:";
     for (name, subject, hello, expected) in [
@@ -231,8 +296,15 @@ fn a_certificate_is_the_clients_unless_the_header_has_a_subject() {
         let seen = identities_on(connect_tls(port, &header(CLIENT, subject), &authority, name), hello);
         assert_eq!(seen.as_deref(), Some(expected), "{name}, {subject:?}, {hello:?}");
     }
-    assert_eq!(identities_on(connect_tls(secure, &[], &authority, "bob"), HELLO).as_deref(), Some(""));
-    assert_eq!(ask(TRUSTED, port, &header(CLIENT, None), "ruok"), "imok", "the member has a plaintext port");
+    assert_eq!(
+        identities_on(connect_tls(secure, &[], &authority, "bob"), HELLO).as_deref(),
+        Some("")
+    );
+    assert_eq!(
+        ask(TRUSTED, port, &header(CLIENT, None), "ruok"),
+        "imok",
+        "the member has a plaintext port"
+    );
 }
 
 #[test]
@@ -240,29 +312,48 @@ fn a_tls_only_member_requires_tls_and_checks_the_address_of_the_certificates_own
     let authority = tls::authority();
     authority.issue("client", "/CN=client", "subjectAltName=IP:192.0.2.7");
     let settings = tls::settings(&authority).0.without_plain_port().proxy_protocol_port();
-    let settings = settings.line("ssl.clientHostnameVerification", true).line("ssl.hostnameVerification", true);
+    let settings = settings
+        .line("ssl.clientHostnameVerification", true)
+        .line("ssl.hostnameVerification", true);
     let mut server = Server::prepare(&under_test(), settings);
     server.spawn().unwrap();
     until("it serves", || server.log().contains("serving clients"));
     let port = server.proxy_protocol_address();
     // The certificate named "server" is for the sender's address.
-    let cases =
-        [("client", None, true), ("server", None, false), ("client", Some(""), false), ("server", Some(""), true)];
+    let cases = [
+        ("client", None, true),
+        ("server", None, false),
+        ("client", Some(""), false),
+        ("server", Some(""), true),
+    ];
     for (name, subject, is_accepted) in cases {
         let client = Client::open(connect_tls(port, &header(CLIENT, subject), &authority, name), None);
         assert_eq!(client.is_some(), is_accepted, "{name}, {subject:?}\n{}", server.log());
     }
     assert_eq!(ask(TRUSTED, port, &header(CLIENT, Some("CN=alice")), "ruok"), "");
-    assert_eq!(times_logged(&server, "ringkeeper.proxyProtocolPort requires TLS"), 1, "{}", server.log());
+    assert_eq!(
+        times_logged(&server, "ringkeeper.proxyProtocolPort requires TLS"),
+        1,
+        "{}",
+        server.log()
+    );
 }
 
 #[test]
 fn only_a_trusted_sender_is_told_the_port() {
     let server = start(Settings::new().proxy_protocol_port());
     let port = server.proxy_protocol_address();
-    let told = |stream| Client::open(stream, HELLO).and_then(|client| client.welcome).unwrap().proxy_protocol_port;
+    let told = |stream| {
+        Client::open(stream, HELLO)
+            .and_then(|client| client.welcome)
+            .unwrap()
+            .proxy_protocol_port
+    };
     assert_eq!(told(connect(TRUSTED, server.address(), &[])), i32::from(port.port()));
-    assert_eq!(told(connect(TRUSTED, port, &header(CLIENT, Some("")))), i32::from(port.port()));
+    assert_eq!(
+        told(connect(TRUSTED, port, &header(CLIENT, Some("")))),
+        i32::from(port.port())
+    );
     assert_eq!(told(connect(UNTRUSTED, server.address(), &[])), 0);
 }
 
@@ -270,12 +361,17 @@ fn only_a_trusted_sender_is_told_the_port() {
 fn a_proxys_connection_works_without_identities_under_a_java_leader() {
     let settings = ensemble::Settings::new().line("audit.enable", true).observers(1);
     let ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper395, under_test()], settings);
-    let mut client = ensemble.wait_for("session", |_| Client::open(connect(TRUSTED, ensemble.address(2), &[]), HELLO));
+    let mut client = ensemble.wait_for("session", |_| {
+        Client::open(connect(TRUSTED, ensemble.address(2), &[]), HELLO)
+    });
     assert_eq!(client.identities(), "");
     assert_eq!(client.create("/local", "ip", TRUSTED), code::OK);
     assert_eq!(client.create("/local/child", "world", "anyone"), code::NO_AUTH);
     assert_eq!(client.create("/mine", "auth", ""), code::INVALID_ACL);
     until("the change is audited", || {
-        ensemble.member(2).log().contains("ip=127.0.0.1\toperation=create\tznode=/local\t")
+        ensemble
+            .member(2)
+            .log()
+            .contains("ip=127.0.0.1\toperation=create\tznode=/local\t")
     });
 }

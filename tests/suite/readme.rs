@@ -18,9 +18,14 @@ const LIMIT: Duration = Duration::from_secs(60);
 fn transcript() -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
     let readme = fs::read_to_string(path).expect("README.md is readable");
-    let (_, rest) = readme.split_once("```console\n").expect("README.md has a console block");
+    let (_, rest) = readme
+        .split_once("```console\n")
+        .expect("README.md has a console block");
     let (block, rest) = rest.split_once("```").expect("the console block is closed");
-    assert!(!rest.contains("```console"), "README.md has a second console block, which this test does not run");
+    assert!(
+        !rest.contains("```console"),
+        "README.md has a second console block, which this test does not run"
+    );
     block.to_owned()
 }
 
@@ -31,17 +36,27 @@ fn readme_transcript_matches_the_real_output() {
     assert!(!commands.is_empty(), "the transcript has no commands");
 
     let server = start(Settings::new());
-    let folder = Path::new(env!("CARGO_BIN_EXE_ringkeeper")).parent().expect("the binary is in a directory");
+    let folder = Path::new(env!("CARGO_BIN_EXE_ringkeeper"))
+        .parent()
+        .expect("the binary is in a directory");
     let search_path = format!("{}:{}", folder.display(), env::var("PATH").expect("PATH is set"));
     let mut actual = String::new();
     for command in commands {
         // Combine stdout and stderr as a terminal does. Logging stays at its default, as it is for the reader.
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("exec 2>&1; {command}")]).stdin(Stdio::null()).current_dir(server.directory());
-        shell.env("PATH", &search_path).env("RINGKEEPER_CONNECT", server.connect_string());
+        shell
+            .args(["-c", &format!("exec 2>&1; {command}")])
+            .stdin(Stdio::null())
+            .current_dir(server.directory());
+        shell
+            .env("PATH", &search_path)
+            .env("RINGKEEPER_CONNECT", server.connect_string());
         shell.env_remove("RINGKEEPER_LOG");
         let finished = run(&mut shell, LIMIT).expect_success(command);
         actual.extend(["$ ", command, "\n", finished.stdout.as_str()]);
     }
-    assert_eq!(actual, expected, "the transcript in README.md differs from the real output");
+    assert_eq!(
+        actual, expected,
+        "the transcript in README.md differs from the real output"
+    );
 }

@@ -8,13 +8,23 @@ use support::wire::{Writer, code, opcode};
 use crate::start;
 
 fn create_ttl(session: &mut Session, path: &str, ttl_ms: i64) {
-    let body = Writer::new().string(path).buffer(Some(b"")).open_acl().int(5).long(ttl_ms).done();
-    session.call(opcode::CREATE_TTL, &body).expect("TTL nodes are allowed here");
+    let body = Writer::new()
+        .string(path)
+        .buffer(Some(b""))
+        .open_acl()
+        .int(5)
+        .long(ttl_ms)
+        .done();
+    session
+        .call(opcode::CREATE_TTL, &body)
+        .expect("TTL nodes are allowed here");
 }
 
 fn create_container(session: &mut Session, path: &str) {
     let body = Writer::new().string(path).buffer(Some(b"")).open_acl().int(4).done();
-    session.call(opcode::CREATE_CONTAINER, &body).expect("containers are always allowed");
+    session
+        .call(opcode::CREATE_CONTAINER, &body)
+        .expect("containers are always allowed");
 }
 
 fn is_gone(session: &mut Session, path: &str) -> bool {
@@ -23,7 +33,9 @@ fn is_gone(session: &mut Session, path: &str) -> bool {
 
 #[test]
 fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
-    let settings = Settings::new().line("extendedTypesEnabled", true).property("znode.container.checkIntervalMs", 100);
+    let settings = Settings::new()
+        .line("extendedTypesEnabled", true)
+        .property("znode.container.checkIntervalMs", 100);
     let mut server = start(settings);
     let mut session = Session::open(server.address());
     for path in ["/used", "/never-used", "/full"] {
@@ -34,17 +46,33 @@ fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
     // One transaction creates both, because the parent is due as long as it has no child.
     let add = |multi: Writer, op, path| multi.int(op).byte(0).int(-1).string(path).buffer(Some(b"")).open_acl();
     let parent = add(Writer::new(), opcode::CREATE_TTL, "/parent").int(5).long(1);
-    let both = add(parent, opcode::CREATE, "/parent/child").int(0).int(-1).byte(1).int(-1);
-    session.call(opcode::MULTI, &both.done()).expect("a multi reports errors in its results");
-    session.exists("/parent/child", false).expect("TTL nodes may have children");
-    session.create("/full/child", b"", 0).expect("containers may have children");
-    session.create("/used/child", b"", 0).expect("containers may have children");
+    let both = add(parent, opcode::CREATE, "/parent/child")
+        .int(0)
+        .int(-1)
+        .byte(1)
+        .int(-1);
+    session
+        .call(opcode::MULTI, &both.done())
+        .expect("a multi reports errors in its results");
+    session
+        .exists("/parent/child", false)
+        .expect("TTL nodes may have children");
+    session
+        .create("/full/child", b"", 0)
+        .expect("containers may have children");
+    session
+        .create("/used/child", b"", 0)
+        .expect("containers may have children");
     session.exists("/used", true).expect("it is there");
     session.delete("/used/child", -1).expect("it is there");
     until("the emptied container is deleted", || is_gone(&mut session, "/used"));
     until("the expired TTL znode is deleted", || is_gone(&mut session, "/short"));
     session.sync();
-    let events: Vec<_> = session.events.iter().map(|event| (event.kind, event.path.as_str())).collect();
+    let events: Vec<_> = session
+        .events
+        .iter()
+        .map(|event| (event.kind, event.path.as_str()))
+        .collect();
     assert_eq!(events, [(2, "/used")], "reaping must fire watches like a delete");
     // The reaper has run since these znodes were created, and must have left them, because they are not due.
     for path in ["/never-used", "/full", "/long", "/parent"] {
@@ -53,10 +81,14 @@ fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
     // Znodes are also reaped after a restart.
     server.kill();
     server.restart();
-    let mut session = session.reattach(server.address()).expect("the session outlives the crash");
+    let mut session = session
+        .reattach(server.address())
+        .expect("the session outlives the crash");
     session.delete("/parent/child", -1).expect("it is there");
     session.delete("/full/child", -1).expect("it is there");
-    until("the childless TTL znode is deleted", || is_gone(&mut session, "/parent"));
+    until("the childless TTL znode is deleted", || {
+        is_gone(&mut session, "/parent")
+    });
     until("the emptied container is deleted", || is_gone(&mut session, "/full"));
     assert!(session.exists("/never-used", false).is_ok());
 }

@@ -17,7 +17,10 @@ const NO_AUTH: i32 = -102;
 
 fn command(server: &Server, words: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    command.args(words.split(' ')).env("RINGKEEPER_CONNECT", server.connect_string()).env("RINGKEEPER_LOG", "off");
+    command
+        .args(words.split(' '))
+        .env("RINGKEEPER_CONNECT", server.connect_string())
+        .env("RINGKEEPER_LOG", "off");
     command
 }
 
@@ -48,7 +51,10 @@ fn every_node_of_every_recipe_gets_the_acl() {
             "barrier close /a/x/b",
             "config set /a/k b.c=1",
         ] {
-            assert_eq!(as_amy(&server, &format!("{words} {ACL}")).expect_success(words).stderr, "");
+            assert_eq!(
+                as_amy(&server, &format!("{words} {ACL}")).expect_success(words).stderr,
+                ""
+            );
         }
         let held = [
             "lock /a/l",
@@ -70,9 +76,17 @@ fn every_node_of_every_recipe_gets_the_acl() {
             holder
         });
         assert!(assert_protected(&mut Session::open(server.address()), "/a") > 40);
-        assert_eq!(run(&mut command(&server, "lock /a/l --timeout 0 -- true"), LIMIT).status.code(), Some(125));
+        assert_eq!(
+            run(&mut command(&server, "lock /a/l --timeout 0 -- true"), LIMIT)
+                .status
+                .code(),
+            Some(125)
+        );
         // A reader needs no permission to create the parents that exist.
-        let reader = run(&mut command(&server, "topic subscribe /a/t --from first --count 1"), LIMIT);
+        let reader = run(
+            &mut command(&server, "topic subscribe /a/t --from first --count 1"),
+            LIMIT,
+        );
         assert_eq!(reader.expect_success("subscribe").stdout, "x\n");
     }
 }
@@ -84,11 +98,20 @@ fn nodes_that_stay_unprotected_get_a_warning() {
     assert!(warning("lock /l -- true").contains("the nodes created in /l are open to all clients"));
     assert!(warning("queue push /q x").contains("--acl auth::cdrwa"));
     assert!(warning("lock /l --acl auth::cdrwa -- true").contains("any client can delete the nodes in /l"));
-    for quiet in ["lock /l --acl world:anyone:cdrwa -- true", "lock /new --acl auth::cdrwa -- true", "queue list /q"] {
+    for quiet in [
+        "lock /l --acl world:anyone:cdrwa -- true",
+        "lock /new --acl auth::cdrwa -- true",
+        "queue list /q",
+    ] {
         assert_eq!(warning(quiet), "", "{quiet}");
     }
     // Clients without credentials still share the lock.
-    assert_eq!(run(&mut command(&server, "lock /l -- true"), LIMIT).expect_success("lock").stderr, "");
+    assert_eq!(
+        run(&mut command(&server, "lock /l -- true"), LIMIT)
+            .expect_success("lock")
+            .stderr,
+        ""
+    );
     assert_eq!(as_amy(&server, "lock /l --acl amy -- true").status.code(), Some(2));
     let anonymous = run(&mut command(&server, "lock /other --acl auth::cdrwa -- true"), LIMIT);
     assert_eq!(anonymous.status.code(), Some(125), "{}", anonymous.stderr);
@@ -107,11 +130,23 @@ fn credentials_come_from_an_option_a_file_or_the_environment_in_that_order() {
         ("cli --auth digest:eve:x whoami".to_owned(), AMY, "eve"),
     ] {
         let mut whoami = command(&server, &words);
-        whoami.env("RINGKEEPER_AUTH", variable).env("RINGKEEPER_AUTH_FILE", file);
-        assert!(run(&mut whoami, LIMIT).expect_success(&words).stdout.contains(user), "{words}");
+        whoami
+            .env("RINGKEEPER_AUTH", variable)
+            .env("RINGKEEPER_AUTH_FILE", file);
+        assert!(
+            run(&mut whoami, LIMIT).expect_success(&words).stdout.contains(user),
+            "{words}"
+        );
     }
-    let missing = run(command(&server, "status").env("RINGKEEPER_AUTH_FILE", "/no/such/file"), LIMIT);
-    assert!(missing.status.code() == Some(2) && missing.stderr.contains("/no/such/file"), "{}", missing.stderr);
+    let missing = run(
+        command(&server, "status").env("RINGKEEPER_AUTH_FILE", "/no/such/file"),
+        LIMIT,
+    );
+    assert!(
+        missing.status.code() == Some(2) && missing.stderr.contains("/no/such/file"),
+        "{}",
+        missing.stderr
+    );
 }
 
 #[test]
@@ -142,5 +177,9 @@ fn credentials_are_neither_printed_nor_inherited() {
         "until [ -s check.pid ]; do sleep 0.05; done",
     ]);
     run(register.env("RINGKEEPER_AUTH", AMY).current_dir(place.file("")), LIMIT).expect_success("register");
-    assert!(!fs::read_to_string(place.file("seen")).expect("the check has run").contains("hunter2"));
+    assert!(
+        !fs::read_to_string(place.file("seen"))
+            .expect("the check has run")
+            .contains("hunter2")
+    );
 }

@@ -36,19 +36,37 @@ impl Scripts {
     }
 
     fn with(settings: Settings) -> Scripts {
-        Scripts { server: start(settings), directory: tempfile::tempdir().expect("there is room") }
+        Scripts {
+            server: start(settings),
+            directory: tempfile::tempdir().expect("there is room"),
+        }
     }
 
     fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(words[0]);
-        without_host_env(&mut command).args(&words[1..]).current_dir(&self.directory);
-        command.env("RK", env!("CARGO_BIN_EXE_ringkeeper")).env("RINGKEEPER_CONNECT", self.server.connect_string());
+        without_host_env(&mut command)
+            .args(&words[1..])
+            .current_dir(&self.directory);
+        command
+            .env("RK", env!("CARGO_BIN_EXE_ringkeeper"))
+            .env("RINGKEEPER_CONNECT", self.server.connect_string());
         command
     }
 
     /// Runs a script. If it hangs, timeout(1) also kills the shell's children, which would keep its output open.
     fn run(&self, script: &str) -> Finished {
-        run(&mut self.command(&["timeout", "-s", "KILL", &LIMIT.as_secs().to_string(), "sh", "-ec", script]), LIMIT * 2)
+        run(
+            &mut self.command(&[
+                "timeout",
+                "-s",
+                "KILL",
+                &LIMIT.as_secs().to_string(),
+                "sh",
+                "-ec",
+                script,
+            ]),
+            LIMIT * 2,
+        )
     }
 
     fn stdout(&self, script: &str) -> String {
@@ -58,7 +76,10 @@ impl Scripts {
     /// Runs a script that must exit with `code` and report `text`.
     fn expect(&self, script: &str, code: i32, text: &str) -> String {
         let finished = self.run(script);
-        assert!(finished.status.code() == Some(code) && finished.stderr.contains(text), "{script}: {finished:?}");
+        assert!(
+            finished.status.code() == Some(code) && finished.stderr.contains(text),
+            "{script}: {finished:?}"
+        );
         finished.stdout
     }
 
@@ -66,7 +87,14 @@ impl Scripts {
     fn spawn(&self, name: &str, words: &str) -> Background {
         let file = |ending| File::create(self.directory.path().join(format!("{name}.{ending}"))).expect("it is ours");
         let mut command = self.command(&["sh", "-c", &format!("exec \"$RK\" {words}")]);
-        Background(command.stdin(Stdio::piped()).stdout(file("out")).stderr(file("err")).spawn().expect("sh runs"))
+        Background(
+            command
+                .stdin(Stdio::piped())
+                .stdout(file("out"))
+                .stderr(file("err"))
+                .spawn()
+                .expect("sh runs"),
+        )
     }
 
     fn read(&self, name: &str) -> String {
@@ -89,7 +117,12 @@ impl Scripts {
 
 impl Background {
     fn write(&mut self, text: &str) {
-        self.0.stdin.as_mut().expect("it is a pipe").write_all(text.as_bytes()).expect("the command reads");
+        self.0
+            .stdin
+            .as_mut()
+            .expect("it is a pipe")
+            .write_all(text.as_bytes())
+            .expect("the command reads");
     }
 
     fn terminate(&self) {
@@ -97,7 +130,9 @@ impl Background {
     }
 
     fn code(&mut self) -> Option<i32> {
-        until("the command's exit", || self.0.try_wait().expect("it is ours").is_some());
+        until("the command's exit", || {
+            self.0.try_wait().expect("it is ours").is_some()
+        });
         self.0.wait().expect("it is ours").code()
     }
 
@@ -122,10 +157,22 @@ fn text_is_a_binary_counter_only_if_the_form_is_given() {
     for words in ["add /true", "get /true", "set /true 1", "add /disabled"] {
         scripts.expect(&format!("$RK counter {words}"), 1, "choose its encoding with --form");
     }
-    assert_eq!(scripts.stdout("$RK counter add /true --form int"), format!("{}\n", i32::from_be_bytes(*b"truf")));
-    scripts.expect("$RK cli create /k 999; $RK counter add /k; $RK counter add /k", 1, "--form text");
+    assert_eq!(
+        scripts.stdout("$RK counter add /true --form int"),
+        format!("{}\n", i32::from_be_bytes(*b"truf"))
+    );
+    scripts.expect(
+        "$RK cli create /k 999; $RK counter add /k; $RK counter add /k",
+        1,
+        "--form text",
+    );
     assert_eq!(scripts.stdout("$RK counter add /k --form text"), "1001\n");
-    for (form, number) in [("int", 65), ("int", -1), ("int", 150_000_000), ("long", 1_800_000_000_000_i64)] {
+    for (form, number) in [
+        ("int", 65),
+        ("int", -1),
+        ("int", 150_000_000),
+        ("long", 1_800_000_000_000_i64),
+    ] {
         let script = format!("$RK counter set /{form} {number} --form {form} > /dev/null; $RK counter add /{form}");
         assert_eq!(scripts.stdout(&script), format!("{}\n", number + 1));
     }
@@ -156,12 +203,23 @@ fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
     scripts.stdout(prepare);
     let mut session = Session::open(scripts.server.address());
     session.create("/s", b"", 0).expect("it is new");
-    session.create("/s/i", br#"{"address":"a\u001b[2Jb"}"#, 0).expect("it is new");
+    session
+        .create("/s/i", br#"{"address":"a\u001b[2Jb"}"#, 0)
+        .expect("it is new");
     let subscribe = "topic subscribe /t --from first --count 1";
-    for words in ["queue pop /q", subscribe, "group list /g", "discover list /s", "discover pick /s", "elect /e --show"]
-    {
+    for words in [
+        "queue pop /q",
+        subscribe,
+        "group list /g",
+        "discover list /s",
+        "discover pick /s",
+        "elect /e --show",
+    ] {
         let screen = scripts.stdout(&format!("SHELL=/bin/sh script -qec '$RK {words}' /dev/null"));
-        assert!(screen.contains(r"a\x1b[2Jb") && !screen.contains("\x1b[2J"), "{words}: {screen:?}");
+        assert!(
+            screen.contains(r"a\x1b[2Jb") && !screen.contains("\x1b[2J"),
+            "{words}: {screen:?}"
+        );
         assert!(scripts.stdout(&format!("$RK {words}")).contains("a\x1b[2Jb"), "{words}");
     }
 }

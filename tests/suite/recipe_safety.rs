@@ -54,20 +54,31 @@ fn resource(directory: &Path) -> PathBuf {
 }
 
 fn lines(path: &Path) -> Vec<String> {
-    fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
+    fs::read_to_string(path)
+        .unwrap_or_default()
+        .lines()
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns a `ringkeeper` command that may connect to any member.
 fn command(ensemble: &str, words: &[&str], script: &str, resource: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    command.args(words).args(["--server", ensemble]).args(SESSION).args(["--", "sh", "-c", script]);
+    command
+        .args(words)
+        .args(["--server", ensemble])
+        .args(SESSION)
+        .args(["--", "sh", "-c", script]);
     command.env("R", resource).stdin(Stdio::null()).stderr(Stdio::null());
     command
 }
 
 fn signal(child: &Child, name: &str) {
     // Ignore errors: the process may already have exited.
-    let _ = kill().args([&format!("-{name}"), &child.id().to_string()]).stderr(Stdio::null()).status();
+    let _ = kill()
+        .args([&format!("-{name}"), &child.id().to_string()])
+        .stderr(Stdio::null())
+        .status();
 }
 
 /// Repeatedly kills and stops members and one additional holder.
@@ -76,7 +87,11 @@ fn inject_faults(ensemble: &mut Ensemble, mut holder: impl FnMut() -> Child) {
     for fault in 0..FAULTS {
         let mut child = holder();
         thread::sleep(PAUSE / 4);
-        let member = if fault.is_multiple_of(2) { ensemble.wait_for_leader() } else { random.below(ensemble.size()) };
+        let member = if fault.is_multiple_of(2) {
+            ensemble.wait_for_leader()
+        } else {
+            random.below(ensemble.size())
+        };
         match fault % 3 {
             0 => {
                 signal(&child, "KILL");
@@ -121,16 +136,26 @@ fn fenced_writes_under_a_lock_or_an_election_are_never_lost() {
             }
             // This holder keeps the lock for a long time, and writes continuously.
             let slow = format!("while :; do {ADD}; done");
-            inject_faults(&mut ensemble, || command(&all, words, &slow, &number).spawn().expect("it runs"));
+            inject_faults(&mut ensemble, || {
+                command(&all, words, &slow, &number).spawn().expect("it runs")
+            });
             is_over.store(true, Ordering::Relaxed);
         });
         let history = lines(&number);
         let parse = |word: &str| word.parse::<usize>().expect("a number");
-        let writes = history.iter().filter_map(|line| line.strip_prefix("write ")?.split_once(' '));
+        let writes = history
+            .iter()
+            .filter_map(|line| line.strip_prefix("write ")?.split_once(' '));
         let (tokens, values): (Vec<_>, Vec<_>) = writes.map(|(token, value)| (parse(token), parse(value))).unzip();
-        assert!(tokens.is_sorted(), "{words:?}: a lower token wrote after a greater one: {history:?}");
+        assert!(
+            tokens.is_sorted(),
+            "{words:?}: a lower token wrote after a greater one: {history:?}"
+        );
         assert!(tokens.len() > FAULTS, "{words:?}: too few writes: {history:?}");
-        assert!(values.into_iter().eq(1..=tokens.len()), "{words:?}: a write is lost: {history:?}");
+        assert!(
+            values.into_iter().eq(1..=tokens.len()),
+            "{words:?}: a write is lost: {history:?}"
+        );
     }
 }
 
@@ -148,7 +173,10 @@ fn every_item_is_processed_and_repeated_only_if_a_consumer_died() {
         for _ in 0..2 {
             scope.spawn(|| {
                 while !is_over.load(Ordering::Relaxed) {
-                    run(&mut command(&all, &["queue", "take", "/q", "--timeout", "1", "--each"], work, &done), LIMIT);
+                    run(
+                        &mut command(&all, &["queue", "take", "/q", "--timeout", "1", "--each"], work, &done),
+                        LIMIT,
+                    );
                 }
             });
         }
@@ -168,7 +196,9 @@ fn every_item_is_processed_and_repeated_only_if_a_consumer_died() {
             sure
         });
         inject_faults(&mut ensemble, || {
-            command(&all, &["queue", "take", "/q", "--each"], work, &done).spawn().expect("it runs")
+            command(&all, &["queue", "take", "/q", "--each"], work, &done)
+                .spawn()
+                .expect("it runs")
         });
         is_over.store(true, Ordering::Relaxed);
         pushed = pusher.join().expect("it ends");
@@ -176,9 +206,23 @@ fn every_item_is_processed_and_repeated_only_if_a_consumer_died() {
     // Process the items that return to the queue from dead consumers. The last consumer has a long session,
     // because it would leave the remaining items in the queue if it lost a claim.
     let mut last = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    last.args(["queue", "take", "/q", "--timeout", "5", "--each", "--session-timeout", "100s", "--server", &all]);
+    last.args([
+        "queue",
+        "take",
+        "/q",
+        "--timeout",
+        "5",
+        "--each",
+        "--session-timeout",
+        "100s",
+        "--server",
+        &all,
+    ]);
     run(last.args(["--", "sh", "-c", work]).env("R", &done), LIMIT);
-    let mut items: Vec<usize> = lines(&done).iter().map(|item| item.parse().expect("a number")).collect();
+    let mut items: Vec<usize> = lines(&done)
+        .iter()
+        .map(|item| item.parse().expect("a number"))
+        .collect();
     let count = items.len();
     items.sort_unstable();
     items.dedup();
@@ -187,6 +231,13 @@ fn every_item_is_processed_and_repeated_only_if_a_consumer_died() {
         "{} items were processed twice, but only {FAULTS} consumers died",
         count - items.len()
     );
-    let lost: Vec<&usize> = pushed.iter().filter(|item| items.binary_search(item).is_err()).collect();
-    assert!(pushed.len() > FAULTS && lost.is_empty(), "of {} items these are lost: {lost:?}", pushed.len());
+    let lost: Vec<&usize> = pushed
+        .iter()
+        .filter(|item| items.binary_search(item).is_err())
+        .collect();
+    assert!(
+        pushed.len() > FAULTS && lost.is_empty(),
+        "of {} items these are lost: {lost:?}",
+        pushed.len()
+    );
 }

@@ -34,16 +34,25 @@ struct Peer {
 
 impl Peer {
     fn start(mut command: Command) -> Peer {
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("tests/setup installs the program");
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("tests/setup installs the program");
         let requests = child.stdin.take().expect("it is a pipe");
         let answers = BufReader::new(child.stdout.take().expect("it is a pipe"));
-        Peer { child, requests, answers }
+        Peer {
+            child,
+            requests,
+            answers,
+        }
     }
 
     fn kazoo(server: &Server) -> Peer {
         let mut command = peers::python();
-        command.arg(peers::sources().join("kazoo_recipes.py")).arg(server.connect_string());
+        command
+            .arg(peers::sources().join("kazoo_recipes.py"))
+            .arg(server.connect_string());
         Peer::start(command)
     }
 
@@ -75,13 +84,20 @@ impl Drop for Peer {
 /// Returns a `ringkeeper` command with these arguments and an optional shell script to run.
 fn command(server: &Server, words: &str, script: Option<&str>) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    command.args(words.split(' ')).args(["--server", &server.connect_string()]).stdin(Stdio::null());
+    command
+        .args(words.split(' '))
+        .args(["--server", &server.connect_string()])
+        .stdin(Stdio::null());
     command.args(script.into_iter().flat_map(|script| ["--", "sh", "-c", script]));
     command
 }
 
 fn stdout_of(server: &Server, words: &str) -> String {
-    run(&mut command(server, words, None), LIMIT).expect_success(words).stdout.trim_end().to_owned()
+    run(&mut command(server, words, None), LIMIT)
+        .expect_success(words)
+        .stdout
+        .trim_end()
+        .to_owned()
 }
 
 fn code(finished: &Finished) -> Option<i32> {
@@ -98,8 +114,10 @@ struct Holder(Child);
 
 impl Holder {
     fn start(server: &Server, words: &str) -> Holder {
-        let mut child =
-            command(server, words, Some("echo held; exec sleep 1000")).stdout(Stdio::piped()).spawn().expect("it runs");
+        let mut child = command(server, words, Some("echo held; exec sleep 1000"))
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it runs");
         let mut line = String::new();
         BufReader::new(child.stdout.take().expect("it is a pipe"))
             .read_line(&mut line)
@@ -130,15 +148,23 @@ struct Participant(Holder);
 impl Participant {
     fn start(server: SocketAddr, words: &str) -> Participant {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-        command.args(["barrier", "pass", "--server", &server.to_string()]).args(words.split(' '));
-        command.args(["--", "sh", "-c", "echo inside; exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command
+            .args(["barrier", "pass", "--server", &server.to_string()])
+            .args(words.split(' '));
+        command
+            .args(["--", "sh", "-c", "echo inside; exec cat"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         Participant(Holder(command.spawn().expect("it runs")))
     }
 
     /// Waits until the participant is inside. Returns false if it exits instead.
     fn enters(&mut self) -> bool {
         let output = BufReader::new(self.0.0.stdout.as_mut().expect("it is a pipe"));
-        output.lines().next().is_some_and(|line| line.expect("it is text") == "inside")
+        output
+            .lines()
+            .next()
+            .is_some_and(|line| line.expect("it is text") == "inside")
     }
 
     /// Ends the command's input, and returns the exit code.
@@ -187,12 +213,18 @@ impl Relay {
             server.write_all(&frame(&request))?;
             io::copy(&mut client, &mut server)
         });
-        Relay { address, paused, resume }
+        Relay {
+            address,
+            paused,
+            resume,
+        }
     }
 
     /// Waits for the chosen request, runs `action`, and then forwards the request.
     fn while_paused(self, action: impl FnOnce()) {
-        self.paused.recv_timeout(LIMIT).expect("the client sends the chosen request");
+        self.paused
+            .recv_timeout(LIMIT)
+            .expect("the client sends the chosen request");
         action();
         self.resume.send(()).expect("the relay is paused");
     }
@@ -213,7 +245,11 @@ fn semaphore_leases_are_shared_with_curator_and_kazoo() {
     for (peer, path, flag) in [(&mut curator, "/s/curator", ""), (&mut kazoo, "/s/kazoo", " --kazoo")] {
         let words = format!("semaphore {path} --leases 1{flag}");
         assert_eq!(peer.ask(&format!("semaphore-take {path} 1")), "true");
-        assert_eq!(attempt(&server, &format!("{words} --timeout 0"), Some("exit 3")), Some(124), "{path}");
+        assert_eq!(
+            attempt(&server, &format!("{words} --timeout 0"), Some("exit 3")),
+            Some(124),
+            "{path}"
+        );
         peer.ask("semaphore-release");
         let holder = Holder::start(&server, &words);
         assert_eq!(peer.ask(&format!("semaphore-take {path} 1")), "false", "{path}");
@@ -254,7 +290,8 @@ fn barriers_are_shared_with_curator_and_kazoo() {
             let kazoo = scope.spawn(|| kazoo.ask("double-leave"));
             assert_eq!(curator.ask("double-leave"), "true", "round {round}");
             assert_eq!(kazoo.join().expect("it answers"), "false true", "round {round}");
-            ours.into_iter().for_each(|one| assert_eq!(one.join().expect("it ends"), Some(0), "round {round}"));
+            ours.into_iter()
+                .for_each(|one| assert_eq!(one.join().expect("it ends"), Some(0), "round {round}"));
         });
     }
 }
@@ -317,7 +354,9 @@ fn a_participant_with_a_timeout_waits_for_the_others_to_finish() {
     drop(ours.0.0.stdin.take());
     thread::sleep(Duration::from_secs(7));
     assert_eq!(ours.0.0.try_wait().expect("it is ours"), None);
-    Session::open(server.address()).delete("/b/0", -1).expect("the peer leaves");
+    Session::open(server.address())
+        .delete("/b/0", -1)
+        .expect("the peer leaves");
     assert_eq!(ours.leave(), Some(0));
 }
 
@@ -417,7 +456,12 @@ fn members_of_a_group_see_each_other() {
     curator.ask("group-join /g java");
     kazoo.ask("group-join /g party python");
     let member = Holder::start(&server, "group join /g --as shell --data x");
-    let listed = |server| stdout_of(server, "group list /g").split('\n').map(str::to_owned).collect::<Vec<_>>();
+    let listed = |server| {
+        stdout_of(server, "group list /g")
+            .split('\n')
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
     let expected = ["java\there", "python", "shell\tx"];
     while listed(&server) != expected {
         // Curator joins in the background.
@@ -442,13 +486,19 @@ fn service_discovery_is_shared_with_curator() {
     while !stdout_of(&server, "discover list /services/web").contains("ours") {
         thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(curator.ask("service-list /services web"), "java=http://10.0.0.1:8080 ours=http://[::1]:81");
+    assert_eq!(
+        curator.ask("service-list /services web"),
+        "java=http://10.0.0.1:8080 ours=http://[::1]:81"
+    );
     let found = stdout_of(&server, "discover list /services/web");
     assert!(found.contains("10.0.0.1:8080") && found.contains("[::1]:81"), "{found}");
     assert_eq!(stdout_of(&server, "discover list /services"), "web");
     assert!(stdout_of(&server, "discover list /services/web --json").contains(r#""payload":{"weight":3}"#));
     ours_registered.end();
-    assert_eq!(stdout_of(&server, "discover pick /services/web --uri"), "http://10.0.0.1:8080");
+    assert_eq!(
+        stdout_of(&server, "discover pick /services/web --uri"),
+        "http://10.0.0.1:8080"
+    );
 }
 
 #[test]
@@ -457,11 +507,18 @@ fn an_unhealthy_service_is_not_found() {
     let (well, check) = (server.directory().join("well"), server.directory().join("check"));
     fs::write(&check, format!("#!/bin/sh\ntest -e {}\n", well.display())).expect("ours");
     fs::set_permissions(&check, Permissions::from_mode(0o700)).expect("ours");
-    let words = format!("discover register /s/web --port 1 --every 1 --check {}", check.display());
+    let words = format!(
+        "discover register /s/web --port 1 --every 1 --check {}",
+        check.display()
+    );
     let _registered = Holder(command(&server, &words, None).spawn().expect("it runs"));
     let is_found = || attempt(&server, "discover pick /s/web", None) == Some(0);
     for is_well in [false, true, false] {
-        let changed = if is_well { fs::write(&well, "") } else { fs::remove_file(&well).or(Ok(())) };
+        let changed = if is_well {
+            fs::write(&well, "")
+        } else {
+            fs::remove_file(&well).or(Ok(()))
+        };
         changed.expect("ours");
         while is_found() != is_well {
             thread::sleep(Duration::from_millis(50));
@@ -473,7 +530,10 @@ fn an_unhealthy_service_is_not_found() {
 fn a_topic_reader_resumes_at_its_offset() {
     let server = start(Settings::new());
     assert_eq!(stdout_of(&server, "topic publish /t a b c"), "0\n1\n2");
-    assert_eq!(stdout_of(&server, "topic subscribe /t --as me --from first --count 2"), "a\nb");
+    assert_eq!(
+        stdout_of(&server, "topic subscribe /t --as me --from first --count 2"),
+        "a\nb"
+    );
     assert_eq!(
         attempt(&server, "topic subscribe /t --as me", Some("exit 3")),
         Some(3),
@@ -495,17 +555,34 @@ fn config_changes_are_atomic_and_update_rendered_files() {
     let (template, file) = (server.directory().join("t"), server.directory().join("f"));
     fs::write(&template, "{{ db.url }}/{{ db.pool }}\n").expect("ours");
     stdout_of(&server, "config set /conf db.url=one db.pool=1");
-    let render = format!("config render /conf {} --to {} --watch", template.display(), file.display());
-    let mut watching =
-        command(&server, &render, Some("cat $F")).env("F", &file).stdout(Stdio::piped()).spawn().expect("runs");
-    let mut lines = BufReader::new(watching.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+    let render = format!(
+        "config render /conf {} --to {} --watch",
+        template.display(),
+        file.display()
+    );
+    let mut watching = command(&server, &render, Some("cat $F"))
+        .env("F", &file)
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("runs");
+    let mut lines = BufReader::new(watching.stdout.take().expect("a pipe"))
+        .lines()
+        .map_while(Result::ok);
     let watching = Holder(watching);
     assert_eq!(lines.next().as_deref(), Some("one/1"));
     stdout_of(&server, "config set /conf db.url=two db.pool=2");
-    assert_eq!(lines.next().as_deref(), Some("two/2"), "both values must change together");
+    assert_eq!(
+        lines.next().as_deref(),
+        Some("two/2"),
+        "both values must change together"
+    );
     stdout_of(&server, "config set /conf --unset db.url");
     stdout_of(&server, "config set /conf db.url=three");
-    assert_eq!(lines.next().as_deref(), Some("three/2"), "a template with a missing value must not be rendered");
+    assert_eq!(
+        lines.next().as_deref(),
+        Some("three/2"),
+        "a template with a missing value must not be rendered"
+    );
     watching.end();
     assert_eq!(stdout_of(&server, "config get /conf"), "db.pool=2\ndb.url=three");
 }

@@ -20,28 +20,46 @@ const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
 /// Returns settings with which any client may change the members, and only a killed leader is replaced.
 fn dynamic() -> Settings {
-    let settings = Settings::new().line("reconfigEnabled", true).property("zookeeper.skipACL", "yes");
-    settings.line("syncLimit", 120).line("ringkeeper.suspectAfterMs", 20_000)
+    let settings = Settings::new()
+        .line("reconfigEnabled", true)
+        .property("zookeeper.skipACL", "yes");
+    settings
+        .line("syncLimit", 120)
+        .line("ringkeeper.suspectAfterMs", 20_000)
 }
 
 /// Encodes the body of a reconfig request that applies to any version.
 fn change(joining: Option<&str>, leaving: Option<&str>, members: Option<&str>) -> Vec<u8> {
     let texts = [joining, leaving, members].into_iter();
-    texts.fold(Writer::new(), |writer, text| writer.buffer(text.map(str::as_bytes))).long(-1).done()
+    texts
+        .fold(Writer::new(), |writer, text| writer.buffer(text.map(str::as_bytes)))
+        .long(-1)
+        .done()
 }
 
 /// Returns the `server.N` lines that a member serves in `/zookeeper/config`.
 fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
-    let (data, _) = ensemble.session(index).get("/zookeeper/config", false).expect("it is world-readable");
+    let (data, _) = ensemble
+        .session(index)
+        .get("/zookeeper/config", false)
+        .expect("it is world-readable");
     let text = String::from_utf8(data.expect("it has data")).expect("it is text");
-    text.lines().filter(|line| line.starts_with("server.")).map(str::to_owned).collect()
+    text.lines()
+        .filter(|line| line.starts_with("server."))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Runs `reconfig` directly against the leader. Members on one host share no client port, so the command could not find
 /// the leader itself.
 fn reconfig(ensemble: &Ensemble, words: &[&str]) -> Finished {
     let server = ensemble.address(ensemble.wait_for_leader()).to_string();
-    run(Command::new(env!("CARGO_BIN_EXE_ringkeeper")).args(["reconfig", "--server", &server]).args(words), LIMIT)
+    run(
+        Command::new(env!("CARGO_BIN_EXE_ringkeeper"))
+            .args(["reconfig", "--server", &server])
+            .args(words),
+        LIMIT,
+    )
 }
 
 #[test]
@@ -66,9 +84,17 @@ fn reconfig_previews_and_applies_a_membership_change() {
         assert!(handed_over.stdout.contains(said), "{said}\n{}", handed_over.stdout);
     }
     let stranger = foreseen(&["--add", "server.9=127.0.0.1:1:2;3"]).expect_success("a dry run");
-    assert!(stranger.stdout.contains("server.9  joins and votes; is not connected"), "{}", stranger.stdout);
+    assert!(
+        stranger.stdout.contains("server.9  joins and votes; is not connected"),
+        "{}",
+        stranger.stdout
+    );
     let few = foreseen(&["--remove", "1", "--remove", "2"]);
-    assert!(few.status.code() == Some(1) && few.stdout.contains("has 1, but needs at least 2"), "{}", few.stdout);
+    assert!(
+        few.status.code() == Some(1) && few.stdout.contains("has 1, but needs at least 2"),
+        "{}",
+        few.stdout
+    );
 
     let refused = reconfig(&ensemble, &["--remove", &sid]);
     assert!(
@@ -78,7 +104,11 @@ fn reconfig_previews_and_applies_a_membership_change() {
     );
     assert_eq!(ensemble.wait_for_leader(), leader, "nothing may have changed so far");
     let changed = reconfig(&ensemble, &[&auth[..], &["--remove", &sid]].concat()).expect_success("a change of members");
-    assert!(!changed.stdout.contains(&format!("server.{sid}=")), "{}", changed.stdout);
+    assert!(
+        !changed.stdout.contains(&format!("server.{sid}=")),
+        "{}",
+        changed.stdout
+    );
 
     // After all members are killed at once, the remaining ones start with the committed configuration from their own
     // files.
@@ -98,8 +128,10 @@ fn reconfig_previews_and_applies_a_membership_change() {
     (0..ensemble.size()).for_each(|index| ensemble.kill(index));
     staying.iter().for_each(|index| ensemble.spawn(*index));
     staying.iter().for_each(|index| ensemble.wait_until_serving(*index));
-    let (shown, _) =
-        ensemble.session(staying[0]).get("/zookeeper/config", false).expect("the configuration is world-readable");
+    let (shown, _) = ensemble
+        .session(staying[0])
+        .get("/zookeeper/config", false)
+        .expect("the configuration is world-readable");
     assert_eq!(shown.as_deref(), Some(changed.stdout.trim_end().as_bytes()));
 }
 
@@ -126,17 +158,31 @@ fn a_dry_run_reports_the_same_refusal_and_changes_nothing() {
             let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind.clone()], settings);
             let leader = ensemble.wait_for_leader();
             let members = || {
-                ensemble.session(leader).get("/zookeeper/config", false).expect("the configuration is world-readable").0
+                ensemble
+                    .session(leader)
+                    .get("/zookeeper/config", false)
+                    .expect("the configuration is world-readable")
+                    .0
             };
             let (before, other) = (members(), ((leader + 1) % 3 + 1).to_string());
             let auth = ["--auth", "digest:super:secret"];
             let outdated = [&auth[..], &["--if-version", "7777"]].concat();
-            let cases = [(&[][..], "no permission to write"), (&outdated, "version does not match")];
+            let cases = [
+                (&[][..], "no permission to write"),
+                (&outdated, "version does not match"),
+            ];
             for (words, why) in cases {
                 let words = [words, &["--remove", &other]].concat();
                 let foreseen = refusal(&reconfig(&ensemble, &[&words[..], &["--dry-run"]].concat()));
-                assert_eq!(foreseen, refusal(&reconfig(&ensemble, &words)), "{kind}, enabled {enabled}, {words:?}");
-                assert!(foreseen.contains(if enabled { why } else { "reconfigEnabled=false" }), "{kind}: {foreseen}");
+                assert_eq!(
+                    foreseen,
+                    refusal(&reconfig(&ensemble, &words)),
+                    "{kind}, enabled {enabled}, {words:?}"
+                );
+                assert!(
+                    foreseen.contains(if enabled { why } else { "reconfigEnabled=false" }),
+                    "{kind}: {foreseen}"
+                );
             }
             reconfig(&ensemble, &[&auth[..], &["--remove", &other, "--dry-run"]].concat());
             assert_eq!(members(), before, "{kind}");
@@ -147,7 +193,9 @@ fn a_dry_run_reports_the_same_refusal_and_changes_nothing() {
 #[test]
 fn a_lock_holder_discovers_members_outside_its_connect_string() {
     let ours = Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into());
-    let settings = Settings::new().line("reconfigEnabled", true).property("zookeeper.skipACL", "yes");
+    let settings = Settings::new()
+        .line("reconfigEnabled", true)
+        .property("zookeeper.skipACL", "yes");
     let mut ensemble = Ensemble::start(&[ours.clone(), ours.clone(), ours], settings);
     let lines: Vec<String> = (0..ensemble.size()).map(|index| ensemble.line(index)).collect();
     let folder = tempfile::tempdir().expect("there is room");
@@ -157,11 +205,31 @@ fn a_lock_holder_discovers_members_outside_its_connect_string() {
         .expect_success("the same members with their ports");
     let first = ensemble.address(0).to_string();
     let mut lock = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    lock.args(["lock", "/l", "--server", &first, "--session-timeout", "10s", "--", "sh", "-c"]);
+    lock.args([
+        "lock",
+        "/l",
+        "--server",
+        &first,
+        "--session-timeout",
+        "10s",
+        "--",
+        "sh",
+        "-c",
+    ]);
     // The holder's member is killed, and its session must survive.
-    let mut lock = lock.arg("echo held; sleep 12; exit 7").stdout(Stdio::piped()).spawn().expect("it runs");
+    let mut lock = lock
+        .arg("echo held; sleep 12; exit 7")
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("it runs");
     let mut line = String::new();
-    BufReader::new(lock.stdout.take().expect("a pipe")).read_line(&mut line).expect("the command prints a line");
+    BufReader::new(lock.stdout.take().expect("a pipe"))
+        .read_line(&mut line)
+        .expect("the command prints a line");
     ensemble.kill(0);
-    assert_eq!(lock.wait().expect("it is ours").code(), Some(7), "the job was terminated");
+    assert_eq!(
+        lock.wait().expect("it is ours").code(),
+        Some(7),
+        "the job was terminated"
+    );
 }

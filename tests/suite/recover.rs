@@ -29,7 +29,9 @@ const EXIT_DATA_DIRECTORY: i32 = 3;
 const JOIN_ADVICE: &str = "move version-2/ringkeeper out of its dataDir";
 
 fn settings() -> Settings {
-    Settings::new().line("syncLimit", 60).line("ringkeeper.suspectAfterMs", 10_000)
+    Settings::new()
+        .line("syncLimit", 60)
+        .line("ringkeeper.suspectAfterMs", 10_000)
 }
 
 fn start(size: usize, settings: Settings) -> Ensemble {
@@ -58,18 +60,25 @@ fn has(ensemble: &Ensemble, index: usize, path: &str) -> bool {
 fn stop(ensemble: &mut Ensemble, index: usize) {
     ensemble.terminate(index);
     ensemble.wait_for_leader();
-    (0..ensemble.size()).filter(|index| ensemble.is_running(*index)).for_each(|index| drop(ensemble.session(index)));
+    (0..ensemble.size())
+        .filter(|index| ensemble.is_running(*index))
+        .for_each(|index| drop(ensemble.session(index)));
 }
 
 pub fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
     let starts = |ensemble: &Ensemble| ensemble.member(index).log().matches("listening for elections").count();
     let before = starts(ensemble);
     ensemble.spawn(index);
-    ensemble.wait_for("the election port", |ensemble| (starts(ensemble) > before).then_some(()));
+    ensemble.wait_for("the election port", |ensemble| {
+        (starts(ensemble) > before).then_some(())
+    });
 }
 
 fn recover(ensemble: &Ensemble, index: usize, options: &[&str]) -> Finished {
-    ringkeeper(&[&["recover"], options].concat(), Some(&ensemble.member(index).config_path()))
+    ringkeeper(
+        &[&["recover"], options].concat(),
+        Some(&ensemble.member(index).config_path()),
+    )
 }
 
 /// Repeats a dry run until it prints `text`. The other members need a moment to notice that their leader is gone.
@@ -81,7 +90,10 @@ fn dry_run_until(ensemble: &Ensemble, index: usize, options: &[&str], text: &str
 }
 
 fn assert_fails(finished: &Finished, code: i32, text: &str) {
-    assert!(finished.status.code() == Some(code) && finished.stderr.contains(text), "{text}: {finished:?}");
+    assert!(
+        finished.status.code() == Some(code) && finished.stderr.contains(text),
+        "{text}: {finished:?}"
+    );
 }
 
 fn state_dir(ensemble: &Ensemble, index: usize) -> PathBuf {
@@ -94,9 +106,17 @@ fn epochs(ensemble: &Ensemble, index: usize) -> Vec<u8> {
 
 /// Waits until a member exits because of its old data, and then follows the advice.
 fn rejoin_after_refusal(ensemble: &mut Ensemble, index: usize) {
-    assert_eq!(ensemble.wait_for_exit(index), Some(EXIT_DATA_DIRECTORY), "{}", ensemble.logs());
+    assert_eq!(
+        ensemble.wait_for_exit(index),
+        Some(EXIT_DATA_DIRECTORY),
+        "{}",
+        ensemble.logs()
+    );
     let log = ensemble.member(index).log_tail(1);
-    assert!(log.contains("`ringkeeper recover`") && log.contains(JOIN_ADVICE), "{log}");
+    assert!(
+        log.contains("`ringkeeper recover`") && log.contains(JOIN_ADVICE),
+        "{log}"
+    );
     fs::remove_dir_all(state_dir(ensemble, index)).expect("the directory is ours");
     ensemble.restart(index);
 }
@@ -104,7 +124,11 @@ fn rejoin_after_refusal(ensemble: &mut Ensemble, index: usize) {
 #[test]
 fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
     let mut ensemble = start(3, settings().line("reconfigEnabled", true));
-    assert_fails(&recover(&ensemble, 0, &["--yes"]), EXIT_DATA_DIRECTORY, "stop that server first");
+    assert_fails(
+        &recover(&ensemble, 0, &["--yes"]),
+        EXIT_DATA_DIRECTORY,
+        "stop that server first",
+    );
     stop(&mut ensemble, 0);
     let lost = write(&ensemble, 1, "/lost");
     [1, 2].into_iter().for_each(|index| ensemble.kill(index));
@@ -122,7 +146,11 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
     transcript.run_next();
     let after = epochs(&ensemble, 0);
     let again = recover(&ensemble, 0, &["--yes"]).expect_success("a second run");
-    assert!(again.stdout.contains("already been recovered") && epochs(&ensemble, 0) == after, "{}", again.stdout);
+    assert!(
+        again.stdout.contains("already been recovered") && epochs(&ensemble, 0) == after,
+        "{}",
+        again.stdout
+    );
 
     spawn_until_looking(&mut ensemble, 0);
     // The lost member is further ahead, and takes part in the first election.
@@ -137,7 +165,10 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
     // The new ensemble does not depend on the survivor.
     stop(&mut ensemble, 0);
     for index in [1, 2] {
-        assert_eq!(["/kept", "/lost", "/new"].map(|path| has(&ensemble, index, path)), [true, false, true]);
+        assert_eq!(
+            ["/kept", "/lost", "/new"].map(|path| has(&ensemble, index, path)),
+            [true, false, true]
+        );
     }
 }
 
@@ -151,9 +182,15 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
     );
     fs::write(authority.path("members.conf"), &logins).expect("the directory is ours");
     let login_file = authority.path("members.conf").display().to_string();
-    let switches =
-        ["sslQuorum", "quorum.auth.enableSasl", "quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl"];
-    let lines = tls::member_lines(&authority).into_iter().chain(switches.map(|key| (key.into(), "true".into())));
+    let switches = [
+        "sslQuorum",
+        "quorum.auth.enableSasl",
+        "quorum.auth.learnerRequireSasl",
+        "quorum.auth.serverRequireSasl",
+    ];
+    let lines = tls::member_lines(&authority)
+        .into_iter()
+        .chain(switches.map(|key| (key.into(), "true".into())));
     let settings = lines.fold(settings(), |settings, (key, value)| settings.line(&key, value));
     let mut ensemble = start(5, settings.property("java.security.auth.login.config", &login_file));
     let login = format!("-Djava.security.auth.login.config={login_file}");
@@ -171,7 +208,11 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
     let wrong_login = authority.path("wrong.conf");
     fs::write(&wrong_login, logins.replace("\"p\"", "\"wrong\"")).expect("the directory is ours");
     let wrong_login = format!("-Djava.security.auth.login.config={}", wrong_login.display());
-    assert_fails(&recover(&ensemble, 1, &[&wrong_login, "--yes"]), EXIT_REFUSED, "--assume-lost 1,3,4,5");
+    assert_fails(
+        &recover(&ensemble, 1, &[&wrong_login, "--yes"]),
+        EXIT_REFUSED,
+        "--assume-lost 1,3,4,5",
+    );
     drop(plain);
     refuses(&ensemble, 1, "has a leader");
     ensemble.kill(3);
@@ -183,10 +224,21 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
     spawn_until_looking(&mut ensemble, 1);
     refuses(&ensemble, 4, "running members that have data (2, 3)");
     ensemble.terminate(2);
-    dry_run_until(&ensemble, 4, &[&login], "member 2   has nothing that the survivor lacks").expect_success("dry run");
+    dry_run_until(
+        &ensemble,
+        4,
+        &[&login],
+        "member 2   has nothing that the survivor lacks",
+    )
+    .expect_success("dry run");
 
     let done = recover(&ensemble, 2, &[&login, "--yes"]).expect_success("recover");
-    assert_eq!(done.stdout.matches("could not be asked: cannot connect").count(), 3, "{}", done.stdout);
+    assert_eq!(
+        done.stdout.matches("could not be asked: cannot connect").count(),
+        3,
+        "{}",
+        done.stdout
+    );
     spawn_until_looking(&mut ensemble, 2);
     refuses(&ensemble, 4, "member 3 already belongs to a recovered ensemble");
     for index in [0, 3] {
@@ -210,7 +262,12 @@ fn recover_asks_zookeeper_members_and_lets_an_empty_one_join() {
     ensemble.kill(1);
     [1, 2].into_iter().for_each(|index| ensemble.wipe(index));
     [1, 2].into_iter().for_each(|index| ensemble.spawn(index));
-    dry_run_until(&ensemble, 3, &[], "member 2   has no usable data\nmember 3   has no usable data");
+    dry_run_until(
+        &ensemble,
+        3,
+        &[],
+        "member 2   has no usable data\nmember 3   has no usable data",
+    );
     recover(&ensemble, 3, &["--yes"]).expect_success("recover");
     ensemble.spawn(3);
     assert!(has(&ensemble, 1, "/later") && has(&ensemble, 2, "/later"));
@@ -223,7 +280,11 @@ fn recover_on_terminal(zoo_cfg: &Path, answer: &str) -> Finished {
     fs::write(dir.path().join("typed"), answer).expect("the directory is ours");
     let typed = fs::File::open(dir.path().join("typed")).expect("it was just written");
     let line = format!("{BINARY} recover {}", zoo_cfg.display());
-    run_with_stdin(needs::program("script").args(["-qec", &line, "/dev/null"]), typed, LIMIT)
+    run_with_stdin(
+        needs::program("script").args(["-qec", &line, "/dev/null"]),
+        typed,
+        LIMIT,
+    )
 }
 
 /// The members' kernels accept the connections, which was once treated like a refused connection.
@@ -233,7 +294,11 @@ fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() 
     stop(&mut ensemble, 0);
     [1, 2].into_iter().for_each(|index| ensemble.stop(index));
     let before = epochs(&ensemble, 0);
-    assert_fails(&recover(&ensemble, 0, &["--yes", "--assume-lost", "2"]), EXIT_REFUSED, "pass --assume-lost 3");
+    assert_fails(
+        &recover(&ensemble, 0, &["--yes", "--assume-lost", "2"]),
+        EXIT_REFUSED,
+        "pass --assume-lost 3",
+    );
     assert_eq!(epochs(&ensemble, 0), before);
     [1, 2].into_iter().for_each(|index| ensemble.cont(index));
     // The option does not override an answer.
@@ -252,13 +317,18 @@ fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
     script.args(["-qefc", &line]).arg(&screen);
     let (typed, mut keyboard) = io::pipe().unwrap();
     let command = thread::spawn(move || run_with_stdin(&mut script, typed, LIMIT));
-    ensemble.wait_for("the prompt", |_| fs::read_to_string(&screen).ok()?.contains("type yes").then_some(()));
+    ensemble.wait_for("the prompt", |_| {
+        fs::read_to_string(&screen).ok()?.contains("type yes").then_some(())
+    });
     [1, 2].into_iter().for_each(|index| ensemble.spawn(index));
     ensemble.wait_for_leader();
     keyboard.write_all(b"yes\n").unwrap();
     let finished = command.join().unwrap();
     assert_eq!(finished.status.code(), Some(EXIT_REFUSED), "{finished:?}");
-    assert!(finished.stdout.contains("nothing was changed") && epochs(&ensemble, 0) == before, "{finished:?}");
+    assert!(
+        finished.stdout.contains("nothing was changed") && epochs(&ensemble, 0) == before,
+        "{finished:?}"
+    );
 }
 
 /// Empty members once elected the survivor with the higher id, even if it was behind.
@@ -272,12 +342,16 @@ fn empty_members_vote_for_neither_of_two_recovered_survivors() {
         let done = recover(&ensemble, index, &["--yes"]).expect_success("recover");
         assert!(done.stdout.contains("recover no other member"), "{}", done.stdout);
     }
-    [0, 1].into_iter().for_each(|index| spawn_until_looking(&mut ensemble, index));
+    [0, 1]
+        .into_iter()
+        .for_each(|index| spawn_until_looking(&mut ensemble, index));
     // A survivor needs both empty members, so it cannot win before the first of them has heard its rival.
     for index in [2, 3] {
         ensemble.wipe(index);
         ensemble.spawn(index);
-        ensemble.member(index).wait_for_log("two members were recovered separately");
+        ensemble
+            .member(index)
+            .wait_for_log("two members were recovered separately");
     }
     assert_eq!(ensemble.leader(), None);
     ensemble.terminate(1);
@@ -292,27 +366,40 @@ fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
     let zoo_cfg = ensemble.member(0).config_path();
     let list = ensemble.wait_for("the saved member list", |_| {
         let text = fs::read_to_string(&zoo_cfg).ok()?;
-        text.lines().find_map(|line| line.strip_prefix("dynamicConfigFile=").map(PathBuf::from))
+        text.lines()
+            .find_map(|line| line.strip_prefix("dynamicConfigFile=").map(PathBuf::from))
     });
     stop(&mut ensemble, 0);
     let lost = write(&ensemble, 1, "/lost");
     [1, 2].into_iter().for_each(|index| ensemble.kill(index));
     let before = epochs(&ensemble, 0);
     let declined = recover_on_terminal(&zoo_cfg, "y\n");
-    assert!(declined.status.code() == Some(EXIT_REFUSED) && epochs(&ensemble, 0) == before, "{declined:?}");
+    assert!(
+        declined.status.code() == Some(EXIT_REFUSED) && epochs(&ensemble, 0) == before,
+        "{declined:?}"
+    );
     recover_on_terminal(&zoo_cfg, "yes\n").expect_success("recover");
 
     fs::write(list, ensemble.line(0)).expect("the file is ours");
     let text = fs::read_to_string(&zoo_cfg).expect("the file is ours");
     let kept = text.lines().filter(|line| !line.starts_with("clientPort"));
-    fs::write(&zoo_cfg, kept.chain(["standaloneEnabled=false"]).collect::<Vec<_>>().join("\n")).expect("it is ours");
+    fs::write(
+        &zoo_cfg,
+        kept.chain(["standaloneEnabled=false"]).collect::<Vec<_>>().join("\n"),
+    )
+    .expect("it is ours");
     ensemble.restart(0);
     assert!(write(&ensemble, 0, "/new") > lost);
     ensemble.spawn(1);
-    ensemble.member(1).wait_for_log("stop each member that still has its old data");
+    ensemble
+        .member(1)
+        .wait_for_log("stop each member that still has its old data");
     ensemble.kill(0);
     ensemble.restart(0);
-    assert_eq!(["/kept", "/lost", "/new"].map(|path| has(&ensemble, 0, path)), [true, false, true]);
+    assert_eq!(
+        ["/kept", "/lost", "/new"].map(|path| has(&ensemble, 0, path)),
+        [true, false, true]
+    );
     assert_eq!(ensemble.mode(1), None);
 }
 
@@ -322,12 +409,23 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
     (0..3).rev().for_each(|index| ensemble.terminate(index));
     assert_fails(&recover(&ensemble, 2, &["--yes"]), EXIT_REFUSED, "it has no vote");
     fs::remove_dir_all(state_dir(&ensemble, 1)).expect("the directory is ours");
-    assert_fails(&recover(&ensemble, 1, &["--yes"]), EXIT_DATA_DIRECTORY, "no usable data");
+    assert_fails(
+        &recover(&ensemble, 1, &["--yes"]),
+        EXIT_DATA_DIRECTORY,
+        "no usable data",
+    );
     let alone = ensemble.member(1).directory().join("alone.cfg");
-    let text =
-        format!("dataDir={}\nclientPort={}\n", ensemble.member(1).data_dir().display(), ensemble.address(1).port());
+    let text = format!(
+        "dataDir={}\nclientPort={}\n",
+        ensemble.member(1).data_dir().display(),
+        ensemble.address(1).port()
+    );
     fs::write(&alone, text).expect("the directory is ours");
-    assert_fails(&ringkeeper(&["recover", "--yes"], Some(&alone)), EXIT_REFUSED, "standalone");
+    assert_fails(
+        &ringkeeper(&["recover", "--yes"], Some(&alone)),
+        EXIT_REFUSED,
+        "standalone",
+    );
 
     let home = ensemble.member(0).directory();
     if home.metadata().expect("it exists").uid() == 0 {
@@ -338,10 +436,21 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
     let audit = format!("-Dringkeeper.audit.file={}", file.display());
     let done = recover(&ensemble, 0, &["--yes", "--assume-lost", "2", &audit]);
     let done = done.expect_success("recover");
-    assert!(done.stdout.contains("member 3   could not be asked: an observer"), "{}", done.stdout);
-    assert!(done.stdout.contains("member 2   may be running, but did not answer"), "{}", done.stdout);
+    assert!(
+        done.stdout.contains("member 3   could not be asked: an observer"),
+        "{}",
+        done.stdout
+    );
+    assert!(
+        done.stdout.contains("member 2   may be running, but did not answer"),
+        "{}",
+        done.stdout
+    );
     let audited = fs::read_to_string(&file).expect("the audit log exists");
-    assert!(audited.trim_end().ends_with("operation=recover\tresult=success"), "{audited}");
+    assert!(
+        audited.trim_end().ends_with("operation=recover\tresult=success"),
+        "{audited}"
+    );
     let owner = home.metadata().expect("it exists").uid().to_string();
     let others = run(Command::new("find").arg(home).args(["!", "-uid", &owner]), LIMIT).expect_success("find");
     assert_eq!(others.stdout, "");
@@ -352,7 +461,10 @@ fn a_member_with_damaged_data_has_no_usable_data_and_joins_after_the_documented_
     let mut ensemble = start(3, settings());
     (0..3).for_each(|index| ensemble.terminate(index));
     let segment = state_dir(&ensemble, 1).join("log/segment.0000000000000001");
-    let file = fs::File::options().write(true).open(segment).expect("the member has a log");
+    let file = fs::File::options()
+        .write(true)
+        .open(segment)
+        .expect("the member has a log");
     file.write_all_at(&[0; 4096], 4096).expect("the file is ours");
     ensemble.wipe(2);
     spawn_until_looking(&mut ensemble, 1);
@@ -361,7 +473,9 @@ fn a_member_with_damaged_data_has_no_usable_data_and_joins_after_the_documented_
     assert!(!recover(&ensemble, 1, &["--yes"]).status.success());
 
     recover(&ensemble, 0, &["--yes"]).expect_success("recover");
-    [0, 1, 2].into_iter().for_each(|index| spawn_until_looking(&mut ensemble, index));
+    [0, 1, 2]
+        .into_iter()
+        .for_each(|index| spawn_until_looking(&mut ensemble, index));
     rejoin_after_refusal(&mut ensemble, 1);
     assert!(has(&ensemble, 1, "/kept"));
 }

@@ -14,7 +14,10 @@ const REWRITE: &str = "RINGKEEPER_GOLDEN=write cargo test --test suite reference
 
 /// Checks that the page `name` consists of `body` and a note that it is generated.
 fn check_page(name: &str, body: &str) {
-    let text = format!("<!-- Generated from the code. To update it, run: {REWRITE} -->\n\n{}", body.trim_end());
+    let text = format!(
+        "<!-- Generated from the code. To update it, run: {REWRITE} -->\n\n{}",
+        body.trim_end()
+    );
     let expected: String = text.lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference");
     let path = directory.join(name);
@@ -23,7 +26,11 @@ fn check_page(name: &str, body: &str) {
         fs::write(&path, &expected).expect("the page is writable");
     }
     let found = fs::read_to_string(&path).unwrap_or_default();
-    let equal = found.lines().zip(expected.lines()).take_while(|(found, expected)| found == expected).count();
+    let equal = found
+        .lines()
+        .zip(expected.lines())
+        .take_while(|(found, expected)| found == expected)
+        .count();
     assert!(
         found == expected,
         "docs/reference/{name} is out of date at line {}\n   found: {:?}\nexpected: {:?}\nrun: {REWRITE}",

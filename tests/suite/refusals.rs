@@ -17,7 +17,11 @@ pub fn below<T>(folder: &Path, look: impl Fn(&Metadata) -> T) -> BTreeMap<PathBu
     while let Some(path) = unseen.pop() {
         let metadata = fs::symlink_metadata(&path).expect("it is there");
         if metadata.is_dir() {
-            unseen.extend(fs::read_dir(&path).expect("it is ours").map(|entry| entry.expect("listed").path()));
+            unseen.extend(
+                fs::read_dir(&path)
+                    .expect("it is ours")
+                    .map(|entry| entry.expect("listed").path()),
+            );
         }
         found.insert(path, look(&metadata));
     }
@@ -36,7 +40,11 @@ fn all_refuse(folder: &Path, zoo_cfg: &Path, said: &str) {
     for command in ["check-config", "tune", "server"] {
         let refused = ringkeeper(&[command], Some(zoo_cfg));
         assert_eq!(refused.status.code(), Some(3), "{command}: {}", refused.stderr);
-        assert!(refused.stderr.contains(said), "{command}: {said} in\n{}", refused.stderr);
+        assert!(
+            refused.stderr.contains(said),
+            "{command}: {said} in\n{}",
+            refused.stderr
+        );
         assert_eq!(contents(folder), before, "{command}");
     }
 }
@@ -49,8 +57,16 @@ fn zookeeper_data_is_refused_by_all_and_left_unchanged() {
     fs::write(data.join("log.1"), "").expect("ours");
     let zoo_cfg = folder.path().join("zoo.cfg");
     let (dir, port) = (folder.path().display(), free_address().port());
-    fs::write(&zoo_cfg, format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\n")).expect("ours");
-    all_refuse(folder.path(), &zoo_cfg, &format!("{} was written by ZooKeeper", data.join("log.1").display()));
+    fs::write(
+        &zoo_cfg,
+        format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"),
+    )
+    .expect("ours");
+    all_refuse(
+        folder.path(),
+        &zoo_cfg,
+        &format!("{} was written by ZooKeeper", data.join("log.1").display()),
+    );
 }
 
 #[test]
@@ -59,13 +75,20 @@ fn an_interrupted_import_is_refused_by_all() {
     fs::create_dir_all(folder.path().join("version-2/ringkeeper.importing/snapshots")).expect("ours");
     let zoo_cfg = folder.path().join("zoo.cfg");
     let (dir, port) = (folder.path().display(), free_address().port());
-    fs::write(&zoo_cfg, format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\n")).expect("ours");
+    fs::write(
+        &zoo_cfg,
+        format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"),
+    )
+    .expect("ours");
     all_refuse(folder.path(), &zoo_cfg, "was interrupted");
 }
 
 #[test]
 fn mismatched_directories_are_refused_by_read_only_commands() {
-    let mut server = Server::start(&Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()), Settings::new());
+    let mut server = Server::start(
+        &Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()),
+        Settings::new(),
+    );
     Session::open(server.address()).create("/a", b"", 0).expect("it serves");
     let zoo_cfg = server.config_path();
     // The commands work next to a running server, whose directories are locked.
@@ -81,7 +104,11 @@ fn mismatched_directories_are_refused_by_read_only_commands() {
         let before = contents(server.directory());
         let refused = ringkeeper(&[command], Some(&zoo_cfg));
         assert_eq!(refused.status.code(), Some(3), "{command}: {}", refused.stderr);
-        assert!(refused.stderr.contains("but this server's data is in"), "{command}: {}", refused.stderr);
+        assert!(
+            refused.stderr.contains("but this server's data is in"),
+            "{command}: {}",
+            refused.stderr
+        );
         assert_eq!(contents(server.directory()), before, "{command}");
     }
 }
@@ -94,6 +121,10 @@ fn a_repair_without_data_creates_no_directory() {
     let data_dir = folder.path().join("data");
     fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=2181\n", data_dir.display())).expect("ours");
     let refused = ringkeeper(&["repair"], Some(&zoo_cfg));
-    assert!(refused.status.code() == Some(1) && refused.stderr.contains("there is no data"), "{}", refused.stderr);
+    assert!(
+        refused.status.code() == Some(1) && refused.stderr.contains("there is no data"),
+        "{}",
+        refused.stderr
+    );
     assert!(!data_dir.exists());
 }

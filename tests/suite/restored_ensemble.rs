@@ -23,7 +23,10 @@ fn ours() -> [Kind; 3] {
 
 /// Small log segments keep copies quick.
 fn settings() -> Settings {
-    Settings::new().admin_port().property("jute.maxbuffer", 65_536).line("ringkeeper.log.segmentSizeKb", 2048)
+    Settings::new()
+        .admin_port()
+        .property("jute.maxbuffer", 65_536)
+        .line("ringkeeper.log.segmentSizeKb", 2048)
 }
 
 fn backup(ensemble: &Ensemble) -> TempDir {
@@ -160,12 +163,16 @@ fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
     // The first round is the restored members' first election, and the second a later one.
     for round in 1..=2 {
         let exclusions = |ensemble: &Ensemble| -> usize {
-            (0..2).map(|index| ensemble.member(index).log().matches("is not admitted").count()).sum()
+            (0..2)
+                .map(|index| ensemble.member(index).log().matches("is not admitted").count())
+                .sum()
         };
         let before = exclusions(&ensemble);
         [2, 0].into_iter().for_each(|index| ensemble.spawn(index));
         ensemble.wait_for("ZooKeeper's start", |ensemble| {
-            std::net::TcpStream::connect(ensemble.election_address(2)).ok().map(drop)
+            std::net::TcpStream::connect(ensemble.election_address(2))
+                .ok()
+                .map(drop)
         });
         ensemble.spawn(1);
         ensemble.wait_for("an exclusion", |ensemble| {
@@ -197,7 +204,10 @@ impl Tripwire {
     }
 
     fn check(&self) {
-        assert!(self.0.iter().all(|listener| listener.accept().is_err()), "the copy connected to the original");
+        assert!(
+            self.0.iter().all(|listener| listener.accept().is_err()),
+            "the copy connected to the original"
+        );
     }
 
     /// Starts the copy twice, and checks that it has the data and only its own members.
@@ -211,7 +221,10 @@ impl Tripwire {
             for index in 0..3 {
                 assert!(has(copy, index, "/before"));
                 let text = members(&mut copy.session(index));
-                assert!((0..3).all(|other| text.contains(&copy.quorum_address(other).to_string())), "{text}");
+                assert!(
+                    (0..3).all(|other| text.contains(&copy.quorum_address(other).to_string())),
+                    "{text}"
+                );
             }
             (0..3).for_each(|index| copy.kill(index));
         }
@@ -270,10 +283,17 @@ fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections
     server.kill();
     restore(&server, backup.path());
     server.restart();
-    let zxid = Session::open(server.address()).set("/before", b"", -1).expect("it serves").mzxid;
+    let zxid = Session::open(server.address())
+        .set("/before", b"", -1)
+        .expect("it serves")
+        .mzxid;
     assert!(zxid > seen, "{zxid:#x} after {seen:#x}");
     let log = server.wait_for_log("unused range");
-    assert!(log.lines().any(|line| line.contains("INFO") && line.contains("unused range")), "{log}");
+    assert!(
+        log.lines()
+            .any(|line| line.contains("INFO") && line.contains("unused range")),
+        "{log}"
+    );
 }
 
 #[test]
@@ -281,19 +301,33 @@ fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
     (0..3).for_each(|index| restore(ensemble.member(index), backup.path()));
     (0..3).for_each(|index| ensemble.spawn(index));
-    let verified = ringkeeper(&["verify"], Some(backup.path())).expect_success("verify").stdout;
-    let at = verified.split_whitespace().rfind(|word| word.starts_with("0x")).expect("it names the last zxid");
+    let verified = ringkeeper(&["verify"], Some(backup.path()))
+        .expect_success("verify")
+        .stdout;
+    let at = verified
+        .split_whitespace()
+        .rfind(|word| word.starts_with("0x"))
+        .expect("it names the last zxid");
     let seen = ensemble.session(0).set("/before", b"", -1).expect("it serves").mzxid;
     let words = ["backup", "--server", &ensemble.admin_address(0).to_string()];
     ringkeeper(&words, Some(backup.path())).expect_success("backup");
     (0..3).for_each(|index| ensemble.kill(index));
     for server in (0..3).map(|index| ensemble.member(index)) {
         remove_data(server);
-        let words = ["restore", "-Djute.maxbuffer=65536", "--at", at, &backup.path().display().to_string()];
+        let words = [
+            "restore",
+            "-Djute.maxbuffer=65536",
+            "--at",
+            at,
+            &backup.path().display().to_string(),
+        ];
         ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
     }
     (0..3).for_each(|index| ensemble.spawn(index));
-    let stat = ensemble.session(0).set("/before", b"", 0).expect("it has its first version again");
+    let stat = ensemble
+        .session(0)
+        .set("/before", b"", 0)
+        .expect("it has its first version again");
     assert!(stat.mzxid >> 32 > seen >> 32, "{:#x} after {seen:#x}", stat.mzxid);
 }
 
@@ -303,7 +337,11 @@ fn a_zookeeper_directory_imported_at_other_addresses_stays_away_from_its_ensembl
     let tripwire = Tripwire::replace(&mut original);
     let mut copy = configured(settings().line("reconfigEnabled", true));
     for index in 0..3 {
-        let words = ["import", "-Djute.maxbuffer=65536", &original.member(0).data_dir().display().to_string()];
+        let words = [
+            "import",
+            "-Djute.maxbuffer=65536",
+            &original.member(0).data_dir().display().to_string(),
+        ];
         ringkeeper(&words, Some(&copy.member(index).config_path())).expect_success("import");
     }
     tripwire.check_independent(&mut copy);
@@ -313,7 +351,11 @@ fn a_zookeeper_directory_imported_at_other_addresses_stays_away_from_its_ensembl
 fn an_imported_member_joins_its_running_ensemble() {
     let mut ensemble = reconfigurable(&[Kind::ZooKeeper395, under_test(), under_test()]);
     ensemble.terminate(0);
-    let words = ["import", "-Djute.maxbuffer=65536", &ensemble.member(0).data_dir().display().to_string()];
+    let words = [
+        "import",
+        "-Djute.maxbuffer=65536",
+        &ensemble.member(0).data_dir().display().to_string(),
+    ];
     ringkeeper(&words, Some(&ensemble.member(0).config_path())).expect_success("import");
     ensemble.set_kind(0, &under_test());
     ensemble.restart(0);

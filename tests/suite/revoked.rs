@@ -25,14 +25,24 @@ fn publish(file: PathBuf) -> SocketAddr {
         for stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let path = request.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
-            let hops = path.strip_prefix("/hops/").and_then(|hops| hops.parse::<u32>().ok()?.checked_sub(1));
-            let location = hops.map(|hops| format!("/hops/{hops}")).or(path.strip_prefix("/to/").map(str::to_owned));
+            let path = request
+                .first()
+                .and_then(|line| line.split(' ').nth(1))
+                .unwrap_or_default();
+            let hops = path
+                .strip_prefix("/hops/")
+                .and_then(|hops| hops.parse::<u32>().ok()?.checked_sub(1));
+            let location = hops
+                .map(|hops| format!("/hops/{hops}"))
+                .or(path.strip_prefix("/to/").map(str::to_owned));
             let (status, body) = match location {
                 Some(location) => (format!("302 Found\r\nLocation: {location}"), Vec::new()),
                 None => ("200 OK".to_owned(), fs::read(&file).unwrap_or_default()),
             };
-            let head = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
+            let head = format!(
+                "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+                body.len()
+            );
             // The client may have disconnected.
             let _ = (&stream).write_all(&[head.as_bytes(), &body].concat());
         }
@@ -59,7 +69,13 @@ impl Responder {
             "-port",
         ]);
         command.arg(address.port().to_string()).current_dir(authority.path(""));
-        Self(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("there is OpenSSL"))
+        Self(
+            command
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .expect("there is OpenSSL"),
+        )
     }
 }
 
@@ -76,9 +92,12 @@ fn revoked_certificates_are_refused_as_by_zookeeper() {
     let (lists, responder) = (publish(authority.path("ca.crl")), free_address());
     let by_list = format!("crlDistributionPoints=URI:http://{lists}/ca.crl");
     let by_responder = format!("authorityInfoAccess=OCSP;URI:http://{responder}/");
-    for (name, extension) in
-        [("carol", &by_list), ("dave", &by_list), ("erin", &by_responder), ("frank", &by_responder)]
-    {
+    for (name, extension) in [
+        ("carol", &by_list),
+        ("dave", &by_list),
+        ("erin", &by_responder),
+        ("frank", &by_responder),
+    ] {
         authority.issue(name, &format!("/CN={name}"), extension);
     }
     authority.revoke(&["dave", "frank"], &["carol", "erin"]);
@@ -128,16 +147,28 @@ fn crls_are_read_from_files_and_after_redirects() {
     let (http, file) = (publish(list.clone()), format!("file://{}", list.display()));
     let cases = [
         ("file", file.clone(), true),
-        ("pem-file", format!("file:{}", authority.path("list.pem").display()), true),
+        (
+            "pem-file",
+            format!("file:{}", authority.path("list.pem").display()),
+            true,
+        ),
         ("revoked-file", file.clone(), false),
         ("missing-file", format!("{file}.missing"), false),
-        ("redirect", format!("http://{http}/to/http://{}/hops/3", publish(list)), true),
+        (
+            "redirect",
+            format!("http://{http}/to/http://{}/hops/3", publish(list)),
+            true,
+        ),
         ("revoked-redirect", format!("http://{http}/hops/1"), false),
         ("too-many-redirects", format!("http://{http}/hops/21"), false),
         ("redirect-to-file", format!("http://{http}/to/{file}"), false),
     ];
     let issue = |name: &str, address: &str| {
-        authority.issue(name, &format!("/CN={name}"), &format!("crlDistributionPoints=URI:{address}"));
+        authority.issue(
+            name,
+            &format!("/CN={name}"),
+            &format!("crlDistributionPoints=URI:{address}"),
+        );
     };
     cases.iter().for_each(|(name, address, _)| issue(name, address));
     issue("pipe", &format!("file://{}", pipe.display()));
@@ -164,7 +195,10 @@ fn revocation_is_checked_on_the_validated_path() {
     let list_of =
         |authority: &Authority| format!("crlDistributionPoints=URI:file:{}", authority.path("ca.crl").display());
     let key = middle.path("ca.key");
-    root.openssl(format!("req -new -key {} -subj /CN=Middle -out middle.csr", key.display()));
+    root.openssl(format!(
+        "req -new -key {} -subj /CN=Middle -out middle.csr",
+        key.display()
+    ));
     for (name, days, more) in [
         ("good", 30, ""),
         ("revoked", 30, ""),
@@ -187,9 +221,11 @@ fn revocation_is_checked_on_the_validated_path() {
     }
     let (settings, secure) = settings(&root);
     let server = Server::start(&under_test(), settings.line("ssl.crl", true));
-    for (chain, expected) in
-        [(["expired-revoked", "good"], true), (["expired", "revoked"], false), (["for-servers", "revoked"], false)]
-    {
+    for (chain, expected) in [
+        (["expired-revoked", "good"], true),
+        (["expired", "revoked"], false),
+        (["for-servers", "revoked"], false),
+    ] {
         let text = chain.map(|name| fs::read_to_string(root.path(&format!("{name}.crt"))).expect("it was made"));
         fs::write(root.path("chain.pem"), text.concat()).expect("it is the test's directory");
         let is_served = openssl_is_served(&root, secure, Some("carol"), &["-cert_chain", "chain.pem"]);
@@ -204,7 +240,11 @@ fn an_unresponsive_crl_server_does_not_block_other_clients() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
     let lists = publish(authority.path("ca.crl"));
     for (name, address) in [("carol", lists), ("dave", silent.local_addr().expect("it is bound"))] {
-        authority.issue(name, &format!("/CN={name}"), &format!("crlDistributionPoints=URI:http://{address}/"));
+        authority.issue(
+            name,
+            &format!("/CN={name}"),
+            &format!("crlDistributionPoints=URI:http://{address}/"),
+        );
     }
     authority.revoke(&[], &["carol", "dave"]);
     let (settings, secure) = settings(&authority);
@@ -213,28 +253,48 @@ fn an_unresponsive_crl_server_does_not_block_other_clients() {
     thread::scope(|scope| {
         let waits = scope.spawn(|| openssl_is_served(&authority, secure, Some("dave"), &[]));
         let _asked = silent.accept().expect("the server asks for the list");
-        assert!(openssl_is_served(&authority, secure, Some("carol"), &[]), "{}", server.log_tail(9));
-        assert!(!waits.is_finished(), "dave's certificate must still be under validation");
-        assert!(!waits.join().expect("it ends"), "a certificate whose CRL never arrived must be rejected");
+        assert!(
+            openssl_is_served(&authority, secure, Some("carol"), &[]),
+            "{}",
+            server.log_tail(9)
+        );
+        assert!(
+            !waits.is_finished(),
+            "dave's certificate must still be under validation"
+        );
+        assert!(
+            !waits.join().expect("it ends"),
+            "a certificate whose CRL never arrived must be rejected"
+        );
     });
 }
 
 #[test]
 fn a_member_whose_certificate_was_revoked_cannot_join() {
     let authority = authority();
-    let extensions = format!("{LOOPBACK}\ncrlDistributionPoints=URI:http://{}/", publish(authority.path("ca.crl")));
-    ["server", "stolen"].iter().for_each(|name| authority.issue(name, &format!("/CN={name}"), &extensions));
+    let extensions = format!(
+        "{LOOPBACK}\ncrlDistributionPoints=URI:http://{}/",
+        publish(authority.path("ca.crl"))
+    );
+    ["server", "stolen"]
+        .iter()
+        .for_each(|name| authority.issue(name, &format!("/CN={name}"), &extensions));
     authority.revoke(&["stolen"], &[]);
     let more = ["sslQuorum", "ssl.quorum.crl"].map(|key| (key.to_owned(), "true".to_owned()));
     let lines = member_lines(&authority).into_iter().chain(more);
-    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| settings.line(&key, value));
+    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| {
+        settings.line(&key, value)
+    });
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let stolen = authority.path("stolen.p12").display().to_string();
     ensemble.change_settings(2, |settings| settings.line("ssl.quorum.keyStore.location", stolen));
     (0..3).for_each(|index| ensemble.spawn(index));
     ensemble.wait_for_leader();
     ensemble.wait_for("a log line about the revocation", |ensemble| {
-        ensemble.logs().contains("its certificate, or that of an issuer, is revoked").then_some(())
+        ensemble
+            .logs()
+            .contains("its certificate, or that of an issuer, is revoked")
+            .then_some(())
     });
     assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());
 }

@@ -43,8 +43,13 @@ fn polling_layout() -> String {
 /// Runs the binary in the sandbox. In `words`, `CFG` is the server's zoo.cfg and `DIR` is its temporary directory.
 fn ringkeeper(sandbox: Sandbox, server: &Server, words: &str) -> Finished {
     let directory = server.directory().display().to_string();
-    let words = words.split(' ').map(|word| word.replace("CFG", "DIR/zoo.cfg").replace("DIR", &directory));
-    run(&mut sandbox.inside(Command::new(binary()).args(words), server.directory()), LIMIT)
+    let words = words
+        .split(' ')
+        .map(|word| word.replace("CFG", "DIR/zoo.cfg").replace("DIR", &directory));
+    run(
+        &mut sandbox.inside(Command::new(binary()).args(words), server.directory()),
+        LIMIT,
+    )
 }
 
 /// Returns a server that has not run, with a zoo.cfg that has this value for `ringkeeper.runtime`.
@@ -64,13 +69,22 @@ fn configured(sandbox: Sandbox, runtime: &str) -> Server {
 /// Checks that the server runs only on `driver`, and that its log gives this reason.
 #[track_caller]
 fn assert_chosen(server: &Server, driver: Driver, reason: &str) {
-    assert!(server.drivers().iter().all(|found| *found == driver), "{}", server.log());
+    assert!(
+        server.drivers().iter().all(|found| *found == driver),
+        "{}",
+        server.log()
+    );
     let (log, chosen) = (server.log(), format!("driver={driver} reason="));
-    assert!(log.lines().any(|line| line.contains(&chosen) && line.contains(reason)), "{chosen}{reason} in\n{log}");
+    assert!(
+        log.lines().any(|line| line.contains(&chosen) && line.contains(reason)),
+        "{chosen}{reason} in\n{log}"
+    );
 }
 
 fn assert_survives_a_kill(server: &mut Server) {
-    Session::open(server.address()).create("/kept", b"", 0).expect("it serves");
+    Session::open(server.address())
+        .create("/kept", b"", 0)
+        .expect("it serves");
     server.kill();
     server.restart();
     assert!(Session::open(server.address()).exists("/kept", false).is_ok());
@@ -83,9 +97,16 @@ fn a_server_runs_on_epoll_where_io_uring_is_blocked() {
         for layout in ["auto".to_owned(), polling_layout()] {
             let settings = auto(Sandbox::new(io_uring)).property("ringkeeper.layout", layout);
             let mut server = Server::start(&ours(), settings);
-            assert_chosen(&server, Driver::Epoll, "the uring driver is unavailable: io_uring is blocked");
+            assert_chosen(
+                &server,
+                Driver::Epoll,
+                "the uring driver is unavailable: io_uring is blocked",
+            );
             let log = server.wait_for_log(ADVICE);
-            let advice = log.lines().find(|line| line.contains(ADVICE)).unwrap_or_else(|| panic!("{log}"));
+            let advice = log
+                .lines()
+                .find(|line| line.contains(ADVICE))
+                .unwrap_or_else(|| panic!("{log}"));
             assert!(advice.contains(errno) && advice.contains("seccomp.json"), "{advice}");
             assert!(!log.contains(" ERROR "), "{log}");
             assert_survives_a_kill(&mut server);
@@ -102,7 +123,10 @@ fn three_members_run_where_io_uring_is_blocked() {
         let leader = ensemble.wait_for_agreement();
         ensemble.session(leader).create("/first", b"", 0).expect("it serves");
         ensemble.kill(leader);
-        ensemble.session(ensemble.wait_for_leader()).create("/second", b"", 0).expect("two members are a quorum");
+        ensemble
+            .session(ensemble.wait_for_leader())
+            .create("/second", b"", 0)
+            .expect("two members are a quorum");
         ensemble.restart(leader);
         let nodes = ensemble.check_equal().nodes;
         assert!(nodes.contains_key("/first") && nodes.contains_key("/second"));
@@ -157,9 +181,15 @@ fn bench_works_where_io_uring_is_blocked() {
     for io_uring in BLOCKED {
         let sandbox = Sandbox::new(io_uring);
         let server = Server::start(&ours(), auto(sandbox));
-        let words = format!("bench --server {} --mix=set --rate=200 --time=1 --warm-up=0 --nodes=10", server.address());
+        let words = format!(
+            "bench --server {} --mix=set --rate=200 --time=1 --warm-up=0 --nodes=10",
+            server.address()
+        );
         let report = ringkeeper(sandbox, &server, &words).expect_success("bench").stdout;
-        assert!(report.lines().any(|line| line.split_whitespace().next() == Some("set")), "{report}");
+        assert!(
+            report.lines().any(|line| line.split_whitespace().next() == Some("set")),
+            "{report}"
+        );
     }
 }
 
@@ -175,10 +205,19 @@ fn the_host_checks_only_advise_where_io_uring_is_blocked() {
         assert_eq!(tuned.status.code(), Some(1), "advice counts as a problem: {tuned:?}");
         let doctor = ringkeeper(sandbox, &server, "doctor -Dringkeeper.layout=single --output - CFG");
         let doctor = doctor.expect_success("doctor").stdout;
-        assert!(doctor.contains("==== data directories\n\nno problems found"), "{doctor}");
+        assert!(
+            doctor.contains("==== data directories\n\nno problems found"),
+            "{doctor}"
+        );
         for report in [tuned.stdout, doctor] {
-            assert!(report.contains(ADVICE) && report.contains("cost  the server starts"), "{report}");
-            assert!(!report.contains("does not start") && !report.contains("locked memory is limited"), "{report}");
+            assert!(
+                report.contains(ADVICE) && report.contains("cost  the server starts"),
+                "{report}"
+            );
+            assert!(
+                !report.contains("does not start") && !report.contains("locked memory is limited"),
+                "{report}"
+            );
         }
     }
 }
@@ -187,7 +226,11 @@ fn the_host_checks_only_advise_where_io_uring_is_blocked() {
 fn little_locked_memory_only_keeps_polling_executors_from_glommio() {
     let start = |sandbox, layout: &str| Server::start(&ours(), auto(sandbox).property("ringkeeper.layout", layout));
     let mut server = start(Sandbox::new(IoUring::Allowed), &polling_layout());
-    assert_chosen(&server, Driver::Uring, "the glommio driver is unavailable: locked memory is limited to 64 KiB");
+    assert_chosen(
+        &server,
+        Driver::Uring,
+        "the glommio driver is unavailable: locked memory is limited to 64 KiB",
+    );
     server.wait_for_log("--ulimit memlock");
     assert_survives_a_kill(&mut server);
 
@@ -233,8 +276,10 @@ fn a_configured_driver_that_cannot_work_is_an_error() {
         for words in ["server CFG", "check-config CFG"] {
             let refused = ringkeeper(sandbox, &server, words);
             assert_eq!(refused.status.code(), Some(1), "{refused:?}");
-            for part in [format!("{SETTING}={driver} cannot be used: {cause}").as_str(), "set ringkeeper.runtime=auto"]
-            {
+            for part in [
+                format!("{SETTING}={driver} cannot be used: {cause}").as_str(),
+                "set ringkeeper.runtime=auto",
+            ] {
                 assert!(refused.stderr.contains(part), "{part} in\n{}", refused.stderr);
             }
         }
@@ -246,18 +291,32 @@ fn a_configured_driver_that_cannot_work_is_an_error() {
 fn epoll_makes_no_io_uring_call() {
     let sandbox = Sandbox::new(IoUring::Kills);
     let killed = ringkeeper(sandbox, &configured(sandbox, "auto"), "check-config CFG");
-    assert_eq!(killed.status.signal(), Some(Signal::SYS.as_raw()), "the filter must kill a probe: {killed:?}");
+    assert_eq!(
+        killed.status.signal(),
+        Some(Signal::SYS.as_raw()),
+        "the filter must kill a probe: {killed:?}"
+    );
 
     let server = configured(sandbox, "epoll");
     ringkeeper(sandbox, &server, "check-config CFG").expect_success("check-config");
     ringkeeper(sandbox, &server, "doctor --output - CFG").expect_success("doctor");
     let tuned = ringkeeper(sandbox, &server, "tune CFG");
-    assert!(matches!(tuned.status.code(), Some(0 | 1)) && !tuned.stdout.contains("seccomp"), "{tuned:?}");
+    assert!(
+        matches!(tuned.status.code(), Some(0 | 1)) && !tuned.stdout.contains("seccomp"),
+        "{tuned:?}"
+    );
     for layout in ["auto".to_owned(), polling_layout()] {
-        let settings = Settings::new().driver(Driver::Epoll).sandbox(sandbox).property("ringkeeper.layout", layout);
+        let settings = Settings::new()
+            .driver(Driver::Epoll)
+            .sandbox(sandbox)
+            .property("ringkeeper.layout", layout);
         let mut server = Server::start(&ours(), settings);
         assert_chosen(&server, Driver::Epoll, "as configured");
         assert_survives_a_kill(&mut server);
-        assert!(!server.log().contains("io_uring") && !server.log().contains("locked memory"), "{}", server.log());
+        assert!(
+            !server.log().contains("io_uring") && !server.log().contains("locked memory"),
+            "{}",
+            server.log()
+        );
     }
 }

@@ -32,7 +32,10 @@ fn server(kind: &Kind, settings: Settings) -> (Server, TempDir) {
     );
     fs::write(&users, text).expect("a test's own directory is writable");
     let settings = settings
-        .line("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
+        .line(
+            "authProvider.1",
+            "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+        )
         .line("superUser.1", "operator")
         .property("java.security.auth.login.config", users.display());
     (Server::start(kind, settings), dir)
@@ -44,17 +47,30 @@ fn java_identities(server: &Server, dir: &TempDir, password: &str) -> Vec<String
     let text = format!("Client {{ {MODULE} username=\"bob\" password=\"{password}\"; }};");
     fs::write(&users, text).expect("a test's own directory is writable");
     let mut shell = peers::java(64, None);
-    shell.arg(format!("-Djava.security.auth.login.config={}", users.display())).arg("-Dzookeeper.fips-mode=false");
-    shell.args(["org.apache.zookeeper.ZooKeeperMain", "-server", &server.connect_string(), "whoami"]);
+    shell
+        .arg(format!("-Djava.security.auth.login.config={}", users.display()))
+        .arg("-Dzookeeper.fips-mode=false");
+    shell.args([
+        "org.apache.zookeeper.ZooKeeperMain",
+        "-server",
+        &server.connect_string(),
+        "whoami",
+    ]);
     let output = command::run(&mut shell, LIMIT).stdout;
-    let mut lines: Vec<String> = output.lines().filter(|line| line.contains(": ")).map(str::to_owned).collect();
+    let mut lines: Vec<String> = output
+        .lines()
+        .filter(|line| line.contains(": "))
+        .map(str::to_owned)
+        .collect();
     lines.sort();
     lines
 }
 
 fn kazoo_output(server: &Server) -> String {
     let mut script = peers::python();
-    script.arg(peers::sources().join("kazoo_sasl.py")).arg(server.connect_string());
+    script
+        .arg(peers::sources().join("kazoo_sasl.py"))
+        .arg(server.connect_string());
     command::run(&mut script, LIMIT).expect_success("kazoo").stdout
 }
 
@@ -63,23 +79,33 @@ fn users_log_in_as_with_zookeeper() {
     let [(ours, our_dir), (theirs, their_dir)] =
         [under_test(), Kind::ZooKeeper395].map(|kind| server(&kind, Settings::new()));
     let said = kazoo_output(&theirs);
-    assert!(said.contains("bob read\nnobody NoAuthError\nwrong AuthFailedError"), "{said}");
+    assert!(
+        said.contains("bob read\nnobody NoAuthError\nwrong AuthFailedError"),
+        "{said}"
+    );
     assert_eq!(kazoo_output(&ours), said);
     let said = java_identities(&theirs, &their_dir, "bobsecret");
     assert!(said.contains(&"sasl: bob".to_owned()), "{said:?}");
     assert_eq!(java_identities(&ours, &our_dir, "bobsecret"), said);
-    assert_eq!(java_identities(&ours, &our_dir, "wrong"), java_identities(&theirs, &their_dir, "wrong"));
+    assert_eq!(
+        java_identities(&ours, &our_dir, "wrong"),
+        java_identities(&theirs, &their_dir, "wrong")
+    );
 }
 
 /// Our own client authenticates to both Ringkeeper and ZooKeeper.
 #[test]
 fn our_commands_log_in_too() {
     for kind in [under_test(), Kind::ZooKeeper395] {
-        let settings =
-            Settings::new().line("sessionRequireClientSASLAuth", true).property("zookeeper.letAnySaslUserDoX", "staff");
+        let settings = Settings::new()
+            .line("sessionRequireClientSASLAuth", true)
+            .property("zookeeper.letAnySaslUserDoX", "staff");
         let (server, _dir) = server(&kind, settings);
         let call = |auth: &str, words: &[&str]| {
-            ringkeeper(&[&["cli", "--server", &server.connect_string(), "--auth", auth], words].concat(), None)
+            ringkeeper(
+                &[&["cli", "--server", &server.connect_string(), "--auth", auth], words].concat(),
+                None,
+            )
         };
         let ask = |auth: &str| call(auth, &["whoami"]);
         let said = ask("sasl:bob:bobsecret").expect_success("ringkeeper").stdout;
@@ -87,7 +113,11 @@ fn our_commands_log_in_too() {
         // An ACL for `staff` admits every user who has authenticated with SASL.
         for (path, acl, is_read) in [("/all", "sasl:staff:r", true), ("/carols", "sasl:carol:r", false)] {
             call("sasl:carol:carolsecret", &["create", path, "x", acl]).expect_success("carol");
-            assert_eq!(call("sasl:bob:bobsecret", &["get", path]).status.success(), is_read, "{kind:?}: {path}");
+            assert_eq!(
+                call("sasl:bob:bobsecret", &["get", path]).status.success(),
+                is_read,
+                "{kind:?}: {path}"
+            );
         }
         for (wrong, reason) in [
             ("sasl:bob:wrong", "authentication failed"),
@@ -95,7 +125,10 @@ fn our_commands_log_in_too() {
             ("digest:bob:bobsecret", "failed to authenticate"),
         ] {
             let refused = ask(wrong);
-            assert!(!refused.status.success() && refused.stderr.contains(reason), "{kind:?}, {wrong}: {refused:?}");
+            assert!(
+                !refused.status.success() && refused.stderr.contains(reason),
+                "{kind:?}, {wrong}: {refused:?}"
+            );
         }
     }
 }
@@ -163,7 +196,12 @@ fn auth_to_local_maps_names_as_zookeeper_does() {
     let table = dir.path().join("table");
     fs::write(&table, format!("{}\n{}\n", PRINCIPALS.join(" "), RULES.join("\n"))).expect("it is the test's directory");
     let mut java = peers::java(64, Some(&classes));
-    java.args(["-Djava.security.krb5.realm=OURS", "-Djava.security.krb5.kdc=localhost", "KerberosNames"]).arg(table);
+    java.args([
+        "-Djava.security.krb5.realm=OURS",
+        "-Djava.security.krb5.kdc=localhost",
+        "KerberosNames",
+    ])
+    .arg(table);
     let answers = command::run(&mut java, LIMIT).expect_success("KerberosNames").stdout;
     let mut answers = answers.lines();
     for rules in RULES {
@@ -177,7 +215,11 @@ fn auth_to_local_maps_names_as_zookeeper_does() {
                 "failed" | "=" => Some(principal),
                 mapped => mapped.strip_prefix('='),
             };
-            assert_eq!(names.identity(principal).as_deref(), expected, "{rules} for {principal}");
+            assert_eq!(
+                names.identity(principal).as_deref(),
+                expected,
+                "{rules} for {principal}"
+            );
         }
     }
     assert_eq!(answers.next(), None);
@@ -195,9 +237,19 @@ fn identities(settings: Settings, options: &str, logins: &[&str]) -> Vec<String>
         .property("java.security.auth.login.config", file.display());
     let server = Server::start(&under_test(), settings);
     let identity = |login: &&str| {
-        let words = ["cli", "--server", &server.connect_string(), "--auth", &format!("sasl:{login}"), "whoami"];
+        let words = [
+            "cli",
+            "--server",
+            &server.connect_string(),
+            "--auth",
+            &format!("sasl:{login}"),
+            "whoami",
+        ];
         let said = ringkeeper(&words, None).expect_success(login).stdout;
-        said.lines().find_map(|line| line.strip_prefix("sasl: ")).unwrap_or_default().to_owned()
+        said.lines()
+            .find_map(|line| line.strip_prefix("sasl: "))
+            .unwrap_or_default()
+            .to_owned()
     };
     logins.iter().map(identity).collect()
 }
@@ -216,19 +268,40 @@ fn users_keep_distinct_identities() {
 
 #[test]
 fn a_login_file_expands_system_properties() {
-    let settings = Settings::new().property("secret", "one").property("user.home", "two").line("mine", "three");
+    let settings = Settings::new()
+        .property("secret", "one")
+        .property("user.home", "two")
+        .line("mine", "three");
     let options = r#"user_a="${secret}" user_b="${user.home}${file.separator}" user_c="${zookeeper.mine}""#;
-    assert_eq!(identities(settings, options, &["a:one", "b:two/", "c:three"]), ["a", "b", "c"]);
+    assert_eq!(
+        identities(settings, options, &["a:one", "b:two/", "c:three"]),
+        ["a", "b", "c"]
+    );
 
     let dir = TempDir::new().expect("a temporary directory can be made");
     let zoo_cfg = dir.path().join("zoo.cfg");
-    let text = format!("dataDir={}\nclientPort=1\nringkeeper.loginFile=${{dir}}/server.conf\n", dir.path().display());
+    let text = format!(
+        "dataDir={}\nclientPort=1\nringkeeper.loginFile=${{dir}}/server.conf\n",
+        dir.path().display()
+    );
     fs::write(&zoo_cfg, text).expect("it is the test's directory");
-    fs::write(dir.path().join("server.conf"), format!("Server {{ {MODULE} user_a=\"${{secret}}\"; }};"))
-        .expect("it is the test's directory");
-    for (define, reason) in [("-Dsecret=", "expands to nothing"), ("-Dother=x", "set it with -Dsecret=")] {
-        let refused = ringkeeper(&["check-config", define, &format!("-Ddir={}", dir.path().display())], Some(&zoo_cfg));
-        assert!(refused.status.code() == Some(2) && refused.stderr.contains(reason), "{refused:?}");
+    fs::write(
+        dir.path().join("server.conf"),
+        format!("Server {{ {MODULE} user_a=\"${{secret}}\"; }};"),
+    )
+    .expect("it is the test's directory");
+    for (define, reason) in [
+        ("-Dsecret=", "expands to nothing"),
+        ("-Dother=x", "set it with -Dsecret="),
+    ] {
+        let refused = ringkeeper(
+            &["check-config", define, &format!("-Ddir={}", dir.path().display())],
+            Some(&zoo_cfg),
+        );
+        assert!(
+            refused.status.code() == Some(2) && refused.stderr.contains(reason),
+            "{refused:?}"
+        );
     }
 }
 
@@ -249,30 +322,70 @@ fn in_realm(kind: &Kind, realm: &Realm) -> Vec<String> {
         file.display().to_string()
     };
     let settings = Settings::new()
-        .line("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
+        .line(
+            "authProvider.1",
+            "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+        )
         .line("kerberos.removeHostFromPrincipal", true)
         .line("kerberos.removeRealmFromPrincipal", true)
         .property("java.security.krb5.conf", realm.path("krb5.conf").display())
-        .property("java.security.auth.login.config", section("Server", "zookeeper/localhost", "server.keytab"));
+        .property(
+            "java.security.auth.login.config",
+            section("Server", "zookeeper/localhost", "server.keytab"),
+        );
     let server = Server::start(kind, settings);
     let mut said = Vec::new();
     let mut shell = peers::java(64, None);
-    shell.arg(format!("-Djava.security.krb5.conf={}", realm.path("krb5.conf").display()));
-    shell.arg(format!("-Djava.security.auth.login.config={}", section("Client", "alice", "alice.keytab")));
+    shell.arg(format!(
+        "-Djava.security.krb5.conf={}",
+        realm.path("krb5.conf").display()
+    ));
+    shell.arg(format!(
+        "-Djava.security.auth.login.config={}",
+        section("Client", "alice", "alice.keytab")
+    ));
     shell.arg("-Dzookeeper.server.principal=zookeeper/localhost");
-    shell.args(["org.apache.zookeeper.ZooKeeperMain", "-server", &server.connect_string(), "whoami"]);
+    shell.args([
+        "org.apache.zookeeper.ZooKeeperMain",
+        "-server",
+        &server.connect_string(),
+        "whoami",
+    ]);
     let output = command::run(&mut shell, LIMIT).stdout;
-    said.extend(output.lines().filter(|line| line.starts_with("sasl: ")).map(str::to_owned));
+    said.extend(
+        output
+            .lines()
+            .filter(|line| line.starts_with("sasl: "))
+            .map(str::to_owned),
+    );
     let mut own = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    own.args(["cli", "--server", &server.connect_string(), "--auth", "kerberos:", "whoami"]);
+    own.args([
+        "cli",
+        "--server",
+        &server.connect_string(),
+        "--auth",
+        "kerberos:",
+        "whoami",
+    ]);
     realm.tickets("alice", "alice.keytab");
-    let output = command::run(realm.inside(&mut own, "alice.keytab"), LIMIT).expect_success("ringkeeper").stdout;
-    said.extend(output.lines().filter(|line| line.starts_with("sasl: ")).map(str::to_owned));
+    let output = command::run(realm.inside(&mut own, "alice.keytab"), LIMIT)
+        .expect_success("ringkeeper")
+        .stdout;
+    said.extend(
+        output
+            .lines()
+            .filter(|line| line.starts_with("sasl: "))
+            .map(str::to_owned),
+    );
     for user in ["alice.keytab", "bob.keytab"] {
         let mut script = peers::system_python();
         let host = server.connect_string().replace("127.0.0.1", "localhost");
         script.arg(peers::sources().join("kazoo_kerberos.py")).arg(host);
-        said.push(command::run(realm.inside(&mut script, user), LIMIT).expect_success("kazoo").stdout);
+        said.push(
+            command::run(realm.inside(&mut script, user), LIMIT)
+                .expect_success("kazoo")
+                .stdout,
+        );
     }
     said
 }
@@ -280,9 +393,11 @@ fn in_realm(kind: &Kind, realm: &Realm) -> Vec<String> {
 #[test]
 fn kerberos_tickets_are_accepted_as_by_zookeeper() {
     let realm = Realm::start();
-    for (principal, keytab) in
-        [("zookeeper/localhost", "server.keytab"), ("alice", "alice.keytab"), ("bob", "bob.keytab")]
-    {
+    for (principal, keytab) in [
+        ("zookeeper/localhost", "server.keytab"),
+        ("alice", "alice.keytab"),
+        ("bob", "bob.keytab"),
+    ] {
         realm.keytab(principal, keytab);
     }
     let ours = in_realm(&under_test(), &realm);
@@ -319,7 +434,11 @@ fn members_file(dir: &TempDir, password: &str) -> PathBuf {
 }
 
 /// The settings that enable SASL in a running ensemble. Each is applied to all members before the next.
-const STEPS: [&str; 3] = ["quorum.auth.enableSasl", "quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl"];
+const STEPS: [&str; 3] = [
+    "quorum.auth.enableSasl",
+    "quorum.auth.learnerRequireSasl",
+    "quorum.auth.serverRequireSasl",
+];
 
 /// A client session survives the rolling restarts.
 #[test]
@@ -342,7 +461,10 @@ fn sasl_can_be_enabled_in_a_running_ensemble() {
             assert!(session.set("/mine", step.as_bytes(), -1).is_ok(), "{step}, {index}");
         }
     }
-    assert_eq!(session.exists("/mine", false).map(|stat| stat.ephemeral_owner), Ok(session.id()));
+    assert_eq!(
+        session.exists("/mine", false).map(|stat| stat.ephemeral_owner),
+        Ok(session.id())
+    );
 }
 
 /// Kills and restarts the leader once per member, so that members both open and accept connections.
@@ -367,11 +489,13 @@ fn with_tickets(settings: Settings, realm: &Realm, principal: &str, keytab: &str
     let sections = ["QuorumServer", "QuorumLearner"].map(|name| ticket_section(name, realm, principal, keytab));
     fs::write(&file, sections.concat()).expect("a test's own directory is writable");
     let krb5 = realm.path("krb5.conf");
-    let settings =
-        settings.property("java.security.krb5.conf", krb5.display()).environment("KRB5_CONFIG", krb5.display());
-    STEPS.into_iter().fold(settings.property("java.security.auth.login.config", file.display()), |settings, step| {
-        settings.line(step, true)
-    })
+    let settings = settings
+        .property("java.security.krb5.conf", krb5.display())
+        .environment("KRB5_CONFIG", krb5.display());
+    STEPS.into_iter().fold(
+        settings.property("java.security.auth.login.config", file.display()),
+        |settings, step| settings.line(step, true),
+    )
 }
 
 /// The member list has addresses, but the tickets of both kinds of member have the host name. Once the members have
@@ -401,7 +525,9 @@ fn tickets_are_renewed_without_new_connections() {
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     ensemble.wait_for_agreement();
     let before = realm.logins();
-    ensemble.wait_for("new tickets for every member", |_| (realm.logins() >= before + 3).then_some(()));
+    ensemble.wait_for("new tickets for every member", |_| {
+        (realm.logins() >= before + 3).then_some(())
+    });
 }
 
 /// A host is admitted as soon as it is in the member list. ZooKeeper admits only the hosts that were listed when it
@@ -416,10 +542,14 @@ fn a_new_members_ticket_is_accepted_immediately() {
         .each(|each| with_tickets(each, &realm, "zk/127.0.0.1", "old.keytab"));
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     ensemble.kill(2);
-    ensemble.change_settings(2, |settings| with_tickets(settings, &realm, "zk/127.0.0.3", "new.keytab"));
+    ensemble.change_settings(2, |settings| {
+        with_tickets(settings, &realm, "zk/127.0.0.3", "new.keytab")
+    });
     ensemble.spawn(2);
     let stranger = format!("principal zk/127.0.0.3@{REALM} names no host in the member list");
-    ensemble.wait_for("the member is refused", |ensemble| ensemble.member(0).log().contains(&stranger).then_some(()));
+    ensemble.wait_for("the member is refused", |ensemble| {
+        ensemble.member(0).log().contains(&stranger).then_some(())
+    });
     assert_eq!(ensemble.mode(2), None);
     let line = ensemble.line(2).replacen("127.0.0.1", "127.0.0.3", 1);
     let leader = ensemble.address(ensemble.wait_for_leader()).to_string();
@@ -458,8 +588,16 @@ fn members_authenticate_with_passwords() {
     ensemble.change_settings(0, |settings| settings.property(login(&wrong).0, login(&wrong).1));
     ensemble.spawn(0);
     ensemble.wait_for("the member is refused", |ensemble| {
-        let is_told = ensemble.member(0).log().contains("the peer rejected our login as member");
-        (is_told && ensemble.member(2).log().contains("the user is not in the QuorumServer section")).then_some(())
+        let is_told = ensemble
+            .member(0)
+            .log()
+            .contains("the peer rejected our login as member");
+        (is_told
+            && ensemble
+                .member(2)
+                .log()
+                .contains("the user is not in the QuorumServer section"))
+        .then_some(())
     });
     assert_eq!(ensemble.mode(0), None);
     ensemble.kill(0);

@@ -30,24 +30,35 @@ const SESSION_TIMEOUT_MS: i32 = 120_000;
 const CONFIG: &str = "/zookeeper/config";
 
 fn folder(version: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/saved").join(version)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/testdata/saved")
+        .join(version)
 }
 
 fn versions() -> Vec<String> {
     let saved = fs::read_dir(folder("")).expect("there are saved directories").flatten();
-    saved.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+    saved
+        .map(|entry| entry.file_name().to_string_lossy().into_owned())
+        .collect()
 }
 
 /// Returns the binary and name of the version to create archives for, if one is requested.
 fn to_save() -> Option<(Kind, String)> {
     let kind = Kind::Ringkeeper(PathBuf::from(env::var_os("RINGKEEPER_SAVE")?));
-    Some((kind, env::var("RINGKEEPER_SAVE_AS").expect("RINGKEEPER_SAVE_AS names the version")))
+    Some((
+        kind,
+        env::var("RINGKEEPER_SAVE_AS").expect("RINGKEEPER_SAVE_AS names the version"),
+    ))
 }
 
 /// Returns settings with small segments and frequent snapshots, so that a little data produces every kind of file.
 fn settings() -> Settings {
-    let settings = Settings::new().property("zookeeper.extendedTypesEnabled", true).property("jute.maxbuffer", 65_536);
-    settings.line("snapCount", 100).line("ringkeeper.log.segmentSizeKb", 2048)
+    let settings = Settings::new()
+        .property("zookeeper.extendedTypesEnabled", true)
+        .property("jute.maxbuffer", 65_536);
+    settings
+        .line("snapCount", 100)
+        .line("ringkeeper.log.segmentSizeKb", 2048)
 }
 
 fn tar(arguments: &[&str], directory: &Path, archive: &Path) {
@@ -71,16 +82,24 @@ fn pack(server: &Server, version: &str, name: &str) {
 
 fn unpack(server: &Server, version: &str, name: &str) {
     fs::create_dir_all(server.data_dir()).expect("the server's directory is ours");
-    tar(&["--extract", "--gzip", "--file"], &server.data_dir(), &folder(version).join(format!("{name}.tar.gz")));
+    tar(
+        &["--extract", "--gzip", "--file"],
+        &server.data_dir(),
+        &folder(version).join(format!("{name}.tar.gz")),
+    );
 }
 
 /// Creates every kind of znode, data and ACL. Makes hundreds of changes, so that there are both snapshots and a log.
 pub fn fill(session: &mut Session) {
     let mut create = |op: i32, path: &str, data: Option<&[u8]>, acl: Option<Writer>, flags: i32, ttl: Option<i64>| {
         let body = Writer::new().string(path).buffer(data);
-        let body = acl.map_or_else(|| body.clone().open_acl(), |acl| body.clone().raw(&acl.done())).int(flags);
+        let body = acl
+            .map_or_else(|| body.clone().open_acl(), |acl| body.clone().raw(&acl.done()))
+            .int(flags);
         let body = ttl.map_or_else(|| body.clone(), |ttl| body.clone().long(ttl));
-        session.call(op, &body.done()).unwrap_or_else(|code| panic!("{path}: {code:?}"));
+        session
+            .call(op, &body.done())
+            .unwrap_or_else(|code| panic!("{path}: {code:?}"));
     };
     let plain = opcode::CREATE;
     create(plain, "/plain", Some(b"data"), None, 0, None);
@@ -97,11 +116,28 @@ pub fn fill(session: &mut Session) {
     create(CREATE_TTL, "/ttl", Some(b""), None, 5, Some(1_000_000));
     create(plain, "/ttl/child", Some(b""), None, 0, None);
     let user = Writer::new().int(2).int(17).string("world").string("anyone");
-    let user = user.int(31).string("digest").string("user:Tj7CnPCfpjwKb4zrJZ6sDZ0zvjs=");
+    let user = user
+        .int(31)
+        .string("digest")
+        .string("user:Tj7CnPCfpjwKb4zrJZ6sDZ0zvjs=");
     create(plain, "/guarded", Some(b"secret"), Some(user), 0, None);
     create(plain, "/zookeeper/quota/plain", None, None, 0, None);
-    create(plain, "/zookeeper/quota/plain/zookeeper_limits", Some(b"count=5,bytes=1000"), None, 0, None);
-    create(plain, "/zookeeper/quota/plain/zookeeper_stats", Some(b"count=1,bytes=4"), None, 0, None);
+    create(
+        plain,
+        "/zookeeper/quota/plain/zookeeper_limits",
+        Some(b"count=5,bytes=1000"),
+        None,
+        0,
+        None,
+    );
+    create(
+        plain,
+        "/zookeeper/quota/plain/zookeeper_stats",
+        Some(b"count=1,bytes=4"),
+        None,
+        0,
+        None,
+    );
     let mut path = String::new();
     for level in 0..40 {
         write!(path, "/level{level}").expect("writing to a String cannot fail");
@@ -109,13 +145,22 @@ pub fn fill(session: &mut Session) {
     }
     create(plain, "/many", Some(b""), None, 0, None);
     for number in 0..250 {
-        create(plain, &format!("/many/{number}"), Some(number.to_string().as_bytes()), None, 0, None);
+        create(
+            plain,
+            &format!("/many/{number}"),
+            Some(number.to_string().as_bytes()),
+            None,
+            0,
+            None,
+        );
     }
     for number in (0..250).step_by(3) {
         session.delete(&format!("/many/{number}"), -1).expect("it is there");
     }
     for version in 0..30 {
-        session.set("/plain", format!("version {version}").as_bytes(), version).expect("there is no other writer");
+        session
+            .set("/plain", format!("version {version}").as_bytes(), version)
+            .expect("there is no other writer");
     }
 }
 
@@ -124,7 +169,10 @@ const CREATE_TTL: i32 = 21;
 
 /// Opens a session whose timeout outlasts a restart.
 pub fn long_session(address: std::net::SocketAddr) -> Session {
-    let handshake = support::client::Handshake { timeout_ms: SESSION_TIMEOUT_MS, ..Default::default() };
+    let handshake = support::client::Handshake {
+        timeout_ms: SESSION_TIMEOUT_MS,
+        ..Default::default()
+    };
     Session::handshake(address, &handshake).expect("the server serves")
 }
 
@@ -147,7 +195,11 @@ fn compare(found: &Dump, version: &str, name: &str) {
     for (found, expected) in found.lines().zip(expected.lines()) {
         assert_eq!(found, expected, "{version}, {name}");
     }
-    assert_eq!(found.lines().count(), expected.lines().count(), "{version}, {name}: znodes");
+    assert_eq!(
+        found.lines().count(),
+        expected.lines().count(),
+        "{version}, {name}: znodes"
+    );
 }
 
 fn save_one(kind: &Kind, version: &str) {
@@ -162,7 +214,10 @@ fn save_one(kind: &Kind, version: &str) {
 
 fn ensemble_settings() -> ensemble::Settings {
     let settings = ensemble::Settings::new().property("zookeeper.extendedTypesEnabled", true);
-    settings.property("jute.maxbuffer", 65_536).line("snapCount", 100).line("ringkeeper.log.segmentSizeKb", 2048)
+    settings
+        .property("jute.maxbuffer", 65_536)
+        .line("snapCount", 100)
+        .line("ringkeeper.log.segmentSizeKb", 2048)
 }
 
 fn save_three(kind: &Kind, version: &str) {
@@ -190,7 +245,9 @@ fn a_released_servers_directory_opens_without_loss() {
         session.create("/later", b"", 0).expect("the server accepts writes");
         server.kill();
         server.restart();
-        Session::open(server.address()).exists("/later", false).expect("the new write survives a restart");
+        Session::open(server.address())
+            .exists("/later", false)
+            .expect("the new write survives a restart");
     }
 }
 
@@ -207,7 +264,10 @@ fn a_released_ensembles_directories_open_without_loss() {
         }
         ensemble.wait_until_all_serve();
         compare(&ensemble.check_equal(), &version, "three");
-        ensemble.session(0).create("/later", b"", 0).expect("the ensemble accepts writes");
+        ensemble
+            .session(0)
+            .create("/later", b"", 0)
+            .expect("the ensemble accepts writes");
         for index in 0..MEMBERS {
             ensemble.kill(index);
         }
@@ -215,6 +275,9 @@ fn a_released_ensembles_directories_open_without_loss() {
             ensemble.spawn(index);
         }
         ensemble.wait_until_all_serve();
-        ensemble.session(1).exists("/later", false).expect("the new write survives a restart");
+        ensemble
+            .session(1)
+            .exists("/later", false)
+            .expect("the new write survives a restart");
     }
 }

@@ -35,12 +35,21 @@ const HEALED: &str = "the damage is healed";
 /// Adds small segments, and a scrubber that hardly pauses. Purging is off, so that a restart meets the damaged files.
 fn eager(settings: Settings) -> Settings {
     let settings = settings.line(PURGE, 0);
-    let settings = settings.logged().property("jute.maxbuffer", 65_536).line("ringkeeper.log.segmentSizeKb", 2048);
-    settings.line("ringkeeper.scrub.rateKb", 32_768).line("ringkeeper.scrub.pauseMs", 20)
+    let settings = settings
+        .logged()
+        .property("jute.maxbuffer", 65_536)
+        .line("ringkeeper.log.segmentSizeKb", 2048);
+    settings
+        .line("ringkeeper.scrub.rateKb", 32_768)
+        .line("ringkeeper.scrub.pauseMs", 20)
 }
 
 fn fill(session: &mut Session) {
-    (0..NODES).for_each(|number| _ = session.create(&format!("/node{number:02}"), &VALUE, 0).expect("it serves"));
+    (0..NODES).for_each(|number| {
+        _ = session
+            .create(&format!("/node{number:02}"), &VALUE, 0)
+            .expect("it serves")
+    });
 }
 
 fn start_filled(settings: Settings) -> (Server, Session) {
@@ -54,8 +63,13 @@ fn assert_has_all_nodes(server: &Server) {
     let mut session = long_session(server.address());
     session.sync();
     for number in 0..NODES {
-        let (data, _) = session.get(&format!("/node{number:02}"), false).expect("the znode was acknowledged");
-        assert!(data.is_some_and(|data| data == VALUE), "the data of znode {number} has changed");
+        let (data, _) = session
+            .get(&format!("/node{number:02}"), false)
+            .expect("the znode was acknowledged");
+        assert!(
+            data.is_some_and(|data| data == VALUE),
+            "the data of znode {number} has changed"
+        );
     }
 }
 
@@ -67,11 +81,18 @@ fn assert_survives_kill(server: &mut Server) {
 
 /// Returns the complete files of all generations whose names start with `prefix`, sorted.
 fn files(server: &Server, prefix: &str) -> Vec<PathBuf> {
-    let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let list = |dir: PathBuf| {
+        fs::read_dir(dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+    };
     let is_wanted = |name: &str| name.starts_with(prefix) && !name.ends_with(".tmp");
     let all = list(server.data_dir_from_here().join("version-2/ringkeeper")).flat_map(list);
-    let mut found: Vec<_> =
-        all.filter(|path| path.file_name().is_some_and(|name| is_wanted(&name.to_string_lossy()))).collect();
+    let mut found: Vec<_> = all
+        .filter(|path| path.file_name().is_some_and(|name| is_wanted(&name.to_string_lossy())))
+        .collect();
     found.sort();
     found
 }
@@ -79,7 +100,10 @@ fn files(server: &Server, prefix: &str) -> Vec<PathBuf> {
 /// Returns the segment and the offset at which the creation of `znode` is logged.
 fn find(server: &Server, znode: &str) -> Option<(PathBuf, u64)> {
     files(server, "segment.").into_iter().find_map(|path| {
-        let offset = fs::read(&path).ok()?.windows(znode.len()).position(|bytes| bytes == znode.as_bytes())?;
+        let offset = fs::read(&path)
+            .ok()?
+            .windows(znode.len())
+            .position(|bytes| bytes == znode.as_bytes())?;
         Some((path, offset as u64))
     })
 }
@@ -90,7 +114,9 @@ fn logged(server: &Server, znode: &str) -> (PathBuf, u64) {
 
 fn overwrite(path: &Path, offset: u64) {
     let file = File::options().write(true).open(path).expect("the file is ours");
-    file.write_all_at(b"damage", offset).and_then(|()| file.sync_all()).expect("the disk works");
+    file.write_all_at(b"damage", offset)
+        .and_then(|()| file.sync_all())
+        .expect("the disk works");
 }
 
 fn wait_until_healed(server: &Server, times: usize) {
@@ -100,7 +126,9 @@ fn wait_until_healed(server: &Server, times: usize) {
 /// Waits for a pass that begins after this call.
 fn wait_for_a_pass(server: &Server) {
     let before = metric(server.address(), "zk_scrub_passes_count");
-    until("a whole pass is made", || metric(server.address(), "zk_scrub_passes_count") >= before + 2);
+    until("a whole pass is made", || {
+        metric(server.address(), "zk_scrub_passes_count") >= before + 2
+    });
 }
 
 /// Checks that `count` files were reported, each once, and that the last report names `path`.
@@ -114,14 +142,21 @@ fn assert_reported(server: &Server, count: usize, path: &Path) {
         "{log}"
     );
     let name = path.file_name().expect("it is a file").to_string_lossy();
-    assert!(reports[count - 1].contains(&format!("{name} is damaged at byte ")), "{log}");
+    assert!(
+        reports[count - 1].contains(&format!("{name} is damaged at byte ")),
+        "{log}"
+    );
 }
 
 /// The scrubber is slower than the writes, so files are purged, shortened and reused while it reads them.
 #[test]
 fn files_that_are_purged_during_a_pass_are_not_reported() {
-    let server =
-        start(eager(Settings::new()).without(PURGE).line("snapCount", 10).line("ringkeeper.scrub.rateKb", 4096));
+    let server = start(
+        eager(Settings::new())
+            .without(PURGE)
+            .line("snapCount", 10)
+            .line("ringkeeper.scrub.rateKb", 4096),
+    );
     let mut session = long_session(server.address());
     session.create("/a", b"", 0).expect("it serves");
     until("passes and purges have overlapped", || {
@@ -129,7 +164,12 @@ fn files_that_are_purged_during_a_pass_are_not_reported() {
         metric(server.address(), "zk_scrub_bytes_count") > 6 << 20 && server.log().matches("log purged").count() >= 5
     });
     wait_for_a_pass(&server);
-    assert_eq!(metric(server.address(), "zk_scrub_damaged_files_count"), 0, "{}", server.log());
+    assert_eq!(
+        metric(server.address(), "zk_scrub_damaged_files_count"),
+        0,
+        "{}",
+        server.log()
+    );
     assert!(metric(server.address(), "zk_scrub_last_pass_time_seconds") > 1_700_000_000);
     assert!(!server.log().contains("incomplete"), "{}", server.log());
 }
@@ -140,16 +180,34 @@ fn a_read_error_is_damage_and_the_file_is_not_reused() {
     let (mut server, _session) = start_filled(eager(Settings::new()).without(PURGE));
     let segment = fs::canonicalize(logged(&server, IN_CLOSED).0).expect("it exists");
     let mut strace = needs::program("strace");
-    strace.args(["-f", "-o", "/dev/null", "-e", "trace=pread64", "-e", "inject=pread64:error=EIO", "-P"]);
-    strace.arg(&segment).args(["-p", &server.process_id().expect("it runs").to_string()]);
-    let mut strace = strace.stderr(Stdio::piped()).spawn().expect("tests/setup installs strace");
+    strace.args([
+        "-f",
+        "-o",
+        "/dev/null",
+        "-e",
+        "trace=pread64",
+        "-e",
+        "inject=pread64:error=EIO",
+        "-P",
+    ]);
+    strace
+        .arg(&segment)
+        .args(["-p", &server.process_id().expect("it runs").to_string()]);
+    let mut strace = strace
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("tests/setup installs strace");
     // Keep the pipe open, because strace also reports each new thread.
     let mut messages = BufReader::new(strace.stderr.take().expect("it is piped")).lines();
     let message = messages.next().expect("strace reports the result").expect("it is text");
     assert!(message.contains("attached"), "{message}");
     wait_until_healed(&server, 1);
     assert_reported(&server, 1, &segment);
-    assert!(server.log().contains("cannot read it: Input/output error"), "{}", server.log());
+    assert!(
+        server.log().contains("cannot read it: Input/output error"),
+        "{}",
+        server.log()
+    );
     server.wait_for_log("log purged");
     assert!(files(&server, "spare.").is_empty());
     server.kill();
@@ -189,7 +247,12 @@ fn assert_finds_damage_below_the_cache(system: FileSystem) {
     }
     // Snapshots are written with O_DIRECT, so only the scrubber could have cached this one.
     let snapshot = files(&server, "snapshot.").remove(0);
-    let cached = run(needs::program("fincore").args(["--noheadings", "--output", "PAGES"]).arg(snapshot), LIMIT);
+    let cached = run(
+        needs::program("fincore")
+            .args(["--noheadings", "--output", "PAGES"])
+            .arg(snapshot),
+        LIMIT,
+    );
     assert_eq!(cached.expect_success("fincore").stdout.trim(), "0");
 }
 
@@ -216,5 +279,8 @@ fn a_backup_reports_the_gap_that_a_damaged_segment_leaves() {
     wait_until_healed(&server, 1);
     let second = backup(admin, &backups).expect_success("a backup");
     assert!(second.stderr.contains("a new timeline begins"), "{}", second.stderr);
-    assert_eq!(cli_on_backup(&backups, &format!("get {IN_CLOSED}")).stdout.len(), VALUE.len() + 1);
+    assert_eq!(
+        cli_on_backup(&backups, &format!("get {IN_CLOSED}")).stdout.len(),
+        VALUE.len() + 1
+    );
 }

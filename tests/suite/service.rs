@@ -28,20 +28,30 @@ struct Unit(String);
 impl Unit {
     fn of(server: &Server) -> Unit {
         let profile = server.directory().join("profile");
-        ringkeeper(&["tune", "--write", &profile.to_string_lossy()], Some(&server.config_path()))
-            .expect_success("tune");
+        ringkeeper(
+            &["tune", "--write", &profile.to_string_lossy()],
+            Some(&server.config_path()),
+        )
+        .expect_success("tune");
         Unit(fs::read_to_string(profile.join("ringkeeper.service")).expect("it was written"))
     }
 
     fn values(&self, key: &str) -> impl Iterator<Item = &str> {
-        self.0.lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
+        self.0
+            .lines()
+            .filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
     }
 
     /// Runs the command in the setting `key`, with the unit's environment.
     fn run(&self, key: &str, main_pid: Option<u32>) -> Finished {
         let line = self.values(key).next().expect("the unit has it");
         let line = line.replace("$MAINPID", &main_pid.map(|pid| pid.to_string()).unwrap_or_default());
-        run(Command::new("env").args(self.values("Environment")).args(line.split(' ')), LIMIT)
+        run(
+            Command::new("env")
+                .args(self.values("Environment"))
+                .args(line.split(' ')),
+            LIMIT,
+        )
     }
 
     /// Starts a server that fails with `error`, and returns whether systemd would restart it.
@@ -49,7 +59,9 @@ impl Unit {
     fn restarts_after(&self, error: &str) -> bool {
         let failed = self.run("ExecStart", None);
         assert!(!failed.status.success() && failed.stderr.contains(error), "{failed:?}");
-        let mut final_codes = self.values("RestartPreventExitStatus").flat_map(|codes| codes.split(' '));
+        let mut final_codes = self
+            .values("RestartPreventExitStatus")
+            .flat_map(|codes| codes.split(' '));
         !final_codes.any(|code| code.parse().ok() == failed.status.code())
     }
 }
@@ -79,7 +91,13 @@ fn the_unit_restarts_the_server_only_if_that_can_help() {
     damage_log(&server);
     assert!(!unit.restarts_after("the log is damaged"));
 
-    append(&server, &format!("audit.enable=true\nringkeeper.audit.file={}/none/audit", server.directory().display()));
+    append(
+        &server,
+        &format!(
+            "audit.enable=true\nringkeeper.audit.file={}/none/audit",
+            server.directory().display()
+        ),
+    );
     assert!(!unit.restarts_after("cannot open the audit log"));
 }
 
@@ -93,28 +111,49 @@ fn a_reload_fails_if_the_file_is_invalid() {
     server.wait_for_log("maxClientCnxns: 77");
 
     // The server ignores these settings until its next start, which would fail.
-    let (valid, missing) = (fs::read(server.config_path()).unwrap(), server.directory().join("none/audit"));
+    let (valid, missing) = (
+        fs::read(server.config_path()).unwrap(),
+        server.directory().join("none/audit"),
+    );
     for (lines, code, error) in [
         ("ringkeeper.layout=serve=999".to_owned(), 2, "ringkeeper.layout"),
-        (format!("audit.enable=true\nringkeeper.audit.file={}", missing.display()), 1, "cannot open the audit log"),
-        (format!("dataLogDir={}", server.config_path().display()), 3, "is not a directory"),
+        (
+            format!("audit.enable=true\nringkeeper.audit.file={}", missing.display()),
+            1,
+            "cannot open the audit log",
+        ),
+        (
+            format!("dataLogDir={}", server.config_path().display()),
+            3,
+            "is not a directory",
+        ),
     ] {
         append(&server, &lines);
-        for refused in
-            [unit.run("ExecReload", server.process_id()), ringkeeper(&["check-config"], Some(&server.config_path()))]
-        {
-            assert!(refused.status.code() == Some(code) && refused.stderr.contains(error), "{refused:?}");
+        for refused in [
+            unit.run("ExecReload", server.process_id()),
+            ringkeeper(&["check-config"], Some(&server.config_path())),
+        ] {
+            assert!(
+                refused.status.code() == Some(code) && refused.stderr.contains(error),
+                "{refused:?}"
+            );
         }
         fs::write(server.config_path(), &valid).unwrap();
     }
     let audit = server.directory().join("audit");
-    append(&server, &format!("audit.enable=true\nringkeeper.audit.file={}", audit.display()));
+    append(
+        &server,
+        &format!("audit.enable=true\nringkeeper.audit.file={}", audit.display()),
+    );
     unit.run("ExecReload", server.process_id()).expect_success("reload");
     assert!(!audit.exists());
 
     append(&server, "tickTime=soon");
     let refused = unit.run("ExecReload", server.process_id());
-    assert!(refused.status.code() == Some(2) && refused.stderr.contains("tickTime"), "{refused:?}");
+    assert!(
+        refused.status.code() == Some(2) && refused.stderr.contains("tickTime"),
+        "{refused:?}"
+    );
     server.wait_for_log("keeping the current settings");
 }
 
@@ -128,15 +167,25 @@ fn lines_in_the_journal_have_a_priority_and_no_timestamp() {
         let metadata = file.metadata().unwrap();
         let mut command = Command::new(binary());
         command.args(words).arg("-Xmx1g").arg(&missing).stderr(file);
-        command.env("JOURNAL_STREAM", format!("{}:{}", metadata.dev(), metadata.ino() + inode_offset));
+        command.env(
+            "JOURNAL_STREAM",
+            format!("{}:{}", metadata.dev(), metadata.ino() + inode_offset),
+        );
         without_host_env(&mut command).status().unwrap();
-        fs::read_to_string(&journal).unwrap().lines().map(|line| line[..8].to_owned()).collect::<Vec<_>>()
+        fs::read_to_string(&journal)
+            .unwrap()
+            .lines()
+            .map(|line| line[..8].to_owned())
+            .collect::<Vec<_>>()
     };
     assert_eq!(starts(&["server"], 0), ["<4> WARN", "<3>ERROR"]);
     assert_eq!(starts(&["server", "--log-format=json"], 0), ["<4>{\"tim", "<3>{\"tim"]);
     assert_eq!(starts(&["check-config"], 0), ["<4>warni", "<3>error"]);
     let redirected = starts(&["server"], 1);
-    assert!(redirected.len() == 2 && redirected.iter().all(|start| start.starts_with('2')), "{redirected:?}");
+    assert!(
+        redirected.len() == 2 && redirected.iter().all(|start| start.starts_with('2')),
+        "{redirected:?}"
+    );
 }
 
 /// glommio panicked if it could not read the CPUs' topology, and `bench` failed without /proc.
@@ -147,8 +196,11 @@ fn the_server_and_its_tools_work_where_sys_and_proc_are_unreadable() {
         let script = format!("for dir in {hidden}; do mount -t tmpfs -o mode=000 none $dir || exit; done");
         let host = Namespace::hold(namespace::Kind::Mount, &script, &[]);
         let sandbox = Sandbox::new(IoUring::Allowed).memlock_kib(1024);
-        let (folder, address, admin) =
-            (TempDir::with_prefix("ringkeeper-test-").unwrap(), free_address(), free_address());
+        let (folder, address, admin) = (
+            TempDir::with_prefix("ringkeeper-test-").unwrap(),
+            free_address(),
+            free_address(),
+        );
         let (zoo_cfg, log) = (folder.path().join("zoo.cfg"), folder.path().join("log"));
         let text = format!(
             "dataDir={}/data\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.serverPort={}\n\

@@ -72,7 +72,10 @@ impl Place {
 #[track_caller]
 fn assert_refused(finished: &Finished, cause: &str) {
     let has_failed = finished.status.code().is_some_and(|code| code != 0);
-    assert!(has_failed && finished.stderr.contains(cause), "expected {cause:?}: {finished:?}");
+    assert!(
+        has_failed && finished.stderr.contains(cause),
+        "expected {cause:?}: {finished:?}"
+    );
 }
 
 /// A command that keeps running, and the lines of its stdout and stderr. It is killed when dropped.
@@ -85,10 +88,17 @@ impl Running {
     fn start(command: &mut Command) -> Running {
         let (output, writer) = io::pipe().expect("a pipe");
         let command = without_host_env(command).stdin(Stdio::null());
-        let child = command.stdout(writer.try_clone().expect("a pipe")).stderr(writer).spawn().expect("it starts");
+        let child = command
+            .stdout(writer.try_clone().expect("a pipe"))
+            .stderr(writer)
+            .spawn()
+            .expect("it starts");
         let (sender, lines) = channel();
         thread::spawn(move || {
-            BufReader::new(output).lines().map_while(Result::ok).all(|line| sender.send(line).is_ok())
+            BufReader::new(output)
+                .lines()
+                .map_while(Result::ok)
+                .all(|line| sender.send(line).is_ok())
         });
         Running { child, lines }
     }
@@ -137,7 +147,11 @@ fn a_setting_can_be_replaced_by_settings_below_it() {
     assert_eq!(place.output("config get /c"), "db.url=y\nkeep=1\n");
     place.output("config set /c db=x db.a.b=z");
     place.output("config set /c --unset db.url --unset db.url --unset db --unset db.a.b --unset absent");
-    assert_eq!(place.output("config get /c"), "keep=1\n", "empty parents must not become settings");
+    assert_eq!(
+        place.output("config get /c"),
+        "keep=1\n",
+        "empty parents must not become settings"
+    );
     place.refuses("config set /c keep=2 --unset keep", "keep is both set and unset");
 }
 
@@ -145,7 +159,13 @@ fn a_setting_can_be_replaced_by_settings_below_it() {
 fn dotted_znode_names_are_changed_where_they_are() {
     let place = Place::new();
     let mut session = place.session();
-    for (path, data) in [("/c", ""), ("/c/db.url", "a"), ("/c/db.pool", "1"), ("/c/db", ""), ("/c/db/pool", "2")] {
+    for (path, data) in [
+        ("/c", ""),
+        ("/c/db.url", "a"),
+        ("/c/db.pool", "1"),
+        ("/c/db", ""),
+        ("/c/db/pool", "2"),
+    ] {
         session.create(path, data.as_bytes(), 0).unwrap();
     }
     place.output("config set /c db.url=b log.level=info --unset db.pool");
@@ -175,7 +195,10 @@ fn a_host_without_overrides_gets_the_defaults() {
     assert_eq!(place.output("config get /host --defaults /all"), "a=1\n");
     assert_eq!(place.output("config render /host t --defaults /all"), "1\n");
     let read = run(&mut place.command("config get /all a --defaults /none"), LIMIT).expect_success("get");
-    assert_eq!((&*read.stdout, &*read.stderr), ("1\n", "warning: /none does not exist\n"));
+    assert_eq!(
+        (&*read.stdout, &*read.stderr),
+        ("1\n", "warning: /none does not exist\n")
+    );
 }
 
 #[test]
@@ -184,7 +207,12 @@ fn a_value_that_is_not_utf8_fails_where_it_is_used() {
     place.output("config set /c a=1 db.name=x");
     place.session().set("/c/db/name", b"caf\xe9", -1).unwrap();
     let cause = "db.name is not UTF-8";
-    for template in ["{{ db.name|default('a') }}", "{{ settings['db.name'] }}", "{{ db|tojson }}", "{{ db|items }}"] {
+    for template in [
+        "{{ db.name|default('a') }}",
+        "{{ settings['db.name'] }}",
+        "{{ db|tojson }}",
+        "{{ db|items }}",
+    ] {
         place.write("t", template);
         place.refuses("config render /c t", cause);
     }
@@ -193,7 +221,10 @@ fn a_value_that_is_not_utf8_fails_where_it_is_used() {
     }
     Running::start(&mut place.command("config watch /c")).until(cause);
     place.write("t", "{{ a }}");
-    assert_eq!(place.output("config render /c t") + &place.output("config get /c a"), "1\n1\n");
+    assert_eq!(
+        place.output("config render /c t") + &place.output("config get /c a"),
+        "1\n1\n"
+    );
 }
 
 #[test]
@@ -210,13 +241,23 @@ fn values_come_from_files_and_standard_input() {
     place.write("latin1", b"a\nb\xe9\n");
     place.write("large", "x".repeat(2 << 20));
     let input = File::open(place.folder.join("marked")).unwrap();
-    run_with_stdin(&mut place.command("config set /c c=3 --file a=- --file b=marked"), input, LIMIT)
-        .expect_success("set");
-    assert_eq!(place.output("config get /c --json").trim(), r#"{"a":"one\ntwo","b":"one\ntwo","c":"3"}"#);
+    run_with_stdin(
+        &mut place.command("config set /c c=3 --file a=- --file b=marked"),
+        input,
+        LIMIT,
+    )
+    .expect_success("set");
+    assert_eq!(
+        place.output("config get /c --json").trim(),
+        r#"{"a":"one\ntwo","b":"one\ntwo","c":"3"}"#
+    );
     place.refuses("config set /c --file a=latin1", "latin1: line 2 is not UTF-8");
     place.refuses("config set /c --file a=/dev/zero", "longer than 16777216 bytes");
     let endless = File::open("/dev/zero").unwrap();
-    assert_refused(&run_with_stdin(&mut place.command("config set /c --file a=-"), endless, LIMIT), "longer than");
+    assert_refused(
+        &run_with_stdin(&mut place.command("config set /c --file a=-"), endless, LIMIT),
+        "longer than",
+    );
     place.refuses("config set /c --file a=- --file b=-", "only one value");
     place.refuses("config set /c --file a=large", "/c: ");
 }
@@ -229,9 +270,17 @@ fn escape_sequences_do_not_reach_a_terminal() {
     assert_eq!(place.output("config get /c a"), "\x1b[2J\u{9b}x\n");
     for words in ["get /c", "get /c a", "get /c --json", "render /c t"] {
         let line = format!("{PROGRAM} config {words} --server {}", place.server.connect_string());
-        let shown =
-            run(needs::program("script").args(["-qec", &line, "/dev/null"]).current_dir(&place.folder), LIMIT).stdout;
-        assert!(shown.contains("[2J") && !shown.contains("\x1b[2J") && !shown.contains('\u{9b}'), "{words}: {shown:?}");
+        let shown = run(
+            needs::program("script")
+                .args(["-qec", &line, "/dev/null"])
+                .current_dir(&place.folder),
+            LIMIT,
+        )
+        .stdout;
+        assert!(
+            shown.contains("[2J") && !shown.contains("\x1b[2J") && !shown.contains('\u{9b}'),
+            "{words}: {shown:?}"
+        );
     }
 }
 
@@ -263,7 +312,12 @@ fn relay(place: &Place, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'sta
             upstream.write_all(&frame(&request))?;
         }
     };
-    thread::spawn(move || listener.incoming().map_while(Result::ok).for_each(|client| drop(relay(client))));
+    thread::spawn(move || {
+        listener
+            .incoming()
+            .map_while(Result::ok)
+            .for_each(|client| drop(relay(client)))
+    });
     address.to_string()
 }
 
@@ -271,6 +325,12 @@ fn relay(place: &Place, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'sta
 fn reads_and_writes_give_up_if_another_client_always_interferes() {
     let place = Place::new();
     place.output("config set /c a=1");
-    place.refuses(&format!("config get /c --server {}", interfering_relay(&place, GET_DATA)), "each of 100 reads");
-    place.refuses(&format!("config set /c --unset a --server {}", interfering_relay(&place, MULTI)), "100 attempts");
+    place.refuses(
+        &format!("config get /c --server {}", interfering_relay(&place, GET_DATA)),
+        "each of 100 reads",
+    );
+    place.refuses(
+        &format!("config set /c --unset a --server {}", interfering_relay(&place, MULTI)),
+        "100 attempts",
+    );
 }

@@ -15,13 +15,19 @@ use tempfile::TempDir;
 use crate::suggested_commands::install_script;
 
 fn start() -> Server {
-    Server::start(&Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()), Settings::new())
+    Server::start(
+        &Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()),
+        Settings::new(),
+    )
 }
 
 /// Installs a wrapper script that runs one line of shell and then executes the server.
 fn script(folder: &TempDir, line: &str) -> PathBuf {
     let path = folder.path().join("ringkeeper");
-    install_script(&path, &format!("{line}\nexec {} \"$@\"", env!("CARGO_BIN_EXE_ringkeeper")));
+    install_script(
+        &path,
+        &format!("{line}\nexec {} \"$@\"", env!("CARGO_BIN_EXE_ringkeeper")),
+    );
     path
 }
 
@@ -38,9 +44,15 @@ fn sigquit_reports_each_executors_state_and_the_server_keeps_serving() {
     until("every role has answered", || {
         server.send_signal("QUIT");
         let log = server.log();
-        ["serve: mode standalone, ", " 1 sessions, ", "last answered CREA", "replica: alone, ", "log: "]
-            .iter()
-            .all(|said| log.contains(said))
+        [
+            "serve: mode standalone, ",
+            " 1 sessions, ",
+            "last answered CREA",
+            "replica: alone, ",
+            "log: ",
+        ]
+        .iter()
+        .all(|said| log.contains(said))
     });
     session.create("/after", b"", 0).expect("the server still serves");
 }
@@ -52,9 +64,13 @@ fn unused_signals_do_not_stop_the_server() {
         server.send_signal(signal);
     }
     until("the server logs that it ignores the signals", || {
-        ["ignoring SIGUSR1", "ignoring SIGUSR2"].iter().all(|said| server.log().contains(said))
+        ["ignoring SIGUSR1", "ignoring SIGUSR2"]
+            .iter()
+            .all(|said| server.log().contains(said))
     });
-    Session::open(server.address()).create("/after", b"", 0).expect("the server still serves");
+    Session::open(server.address())
+        .create("/after", b"", 0)
+        .expect("the server still serves");
 }
 
 #[test]
@@ -66,7 +82,9 @@ fn a_server_under_nohup_survives_a_hangup() {
     server.send_signal("HUP");
     // Signals are not ordered, but the log line for this one shows that the earlier one was handled.
     server.send_signal("USR1");
-    until("the later signal is logged", || server.log().contains("ignoring SIGUSR1"));
+    until("the later signal is logged", || {
+        server.log().contains("ignoring SIGUSR1")
+    });
     assert_eq!(server.ended(), None, "{}", server.log_tail(20));
     assert!(!server.log().contains("stopping"), "{}", server.log_tail(20));
 }
@@ -91,11 +109,20 @@ fn sighup_applies_reloadable_settings_and_logs_the_others() {
 
     let logins = server.directory().join("logins");
     std::fs::write(&logins, "Server { a.DigestLoginModule required user_bob=\"pw\"; };").expect("it is ours");
-    let lines = format!("ringkeeper.loginFile={}\nsessionRequireClientSASLAuth=true", logins.display());
+    let lines = format!(
+        "ringkeeper.loginFile={}\nsessionRequireClientSASLAuth=true",
+        logins.display()
+    );
     reload(&lines, "sessionRequireClientSASLAuth: true, was false");
-    assert!(!server.log().contains("was false: takes effect only after a restart"), "{}", server.log());
+    assert!(
+        !server.log().contains("was false: takes effect only after a restart"),
+        "{}",
+        server.log()
+    );
     until("anonymous clients are rejected", || {
         let exists = Writer::new().string("/").byte(0).done();
-        !Session::open(server.address()).try_call(opcode::EXISTS, &exists).is_ok_and(|reply| reply.err == 0)
+        !Session::open(server.address())
+            .try_call(opcode::EXISTS, &exists)
+            .is_ok_and(|reply| reply.err == 0)
     });
 }

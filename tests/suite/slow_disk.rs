@@ -37,10 +37,17 @@ impl SlowDisk {
             "inject=fsync,fdatasync:delay_enter=700000",
         ]);
         strace.arg("-o").arg(trace).args(["-p", &process.to_string()]);
-        let mut strace = SlowDisk(strace.stderr(Stdio::piped()).spawn().expect("tests/setup installs strace"));
+        let mut strace = SlowDisk(
+            strace
+                .stderr(Stdio::piped())
+                .spawn()
+                .expect("tests/setup installs strace"),
+        );
         // The pipe stays open, because strace also reports each new thread.
         let mut message = String::new();
-        BufReader::new(strace.0.stderr.as_mut().expect("it is piped")).read_line(&mut message).expect("it is text");
+        BufReader::new(strace.0.stderr.as_mut().expect("it is piped"))
+            .read_line(&mut message)
+            .expect("it is text");
         assert!(message.contains("attached"), "{message}");
         strace
     }
@@ -55,9 +62,13 @@ impl Drop for SlowDisk {
 
 /// Returns the id of the thread that runs the replica role.
 fn replica_thread(process: u32) -> String {
-    let mut threads = fs::read_dir(format!("/proc/{process}/task")).expect("it runs").flatten();
+    let mut threads = fs::read_dir(format!("/proc/{process}/task"))
+        .expect("it runs")
+        .flatten();
     let is_replica = |path: &Path| fs::read_to_string(path.join("comm")).is_ok_and(|name| name.contains("replica"));
-    let found = threads.find(|thread| is_replica(&thread.path())).expect("threads are named after their roles");
+    let found = threads
+        .find(|thread| is_replica(&thread.path()))
+        .expect("threads are named after their roles");
     found.file_name().to_string_lossy().into_owned()
 }
 
@@ -65,13 +76,18 @@ fn replica_thread(process: u32) -> String {
 #[test]
 fn the_replica_does_not_wait_for_a_slow_disk_during_a_snapshot_and_a_purge() {
     // Tracing slows every system call, so the trace decides this test, and the failure detector does not.
-    let settings =
-        Settings::new().line("snapCount", 10).line("syncLimit", 120).line("ringkeeper.suspectAfterMs", 20_000);
+    let settings = Settings::new()
+        .line("snapCount", 10)
+        .line("syncLimit", 120)
+        .line("ringkeeper.suspectAfterMs", 20_000);
     let ensemble = Ensemble::start(&three(), settings.drivers(&[Driver::Epoll; 3]));
     let leader = ensemble.wait_for_leader();
     let mut session = ensemble.session(leader);
     let process = ensemble.member(leader).process_id().expect("it runs");
-    let (replica, trace) = (replica_thread(process), ensemble.member(leader).directory().join("trace"));
+    let (replica, trace) = (
+        replica_thread(process),
+        ensemble.member(leader).directory().join("trace"),
+    );
     let _slow = SlowDisk::attach(process, &trace);
     session.create("/node", b"", 0).expect("it serves");
     // A snapshot starts only after the purge that follows the previous one.
@@ -80,7 +96,13 @@ fn the_replica_does_not_wait_for_a_slow_disk_during_a_snapshot_and_a_purge() {
         (count_lines(ensemble, leader, "snapshot written") >= 2).then_some(())
     });
     let calls = fs::read_to_string(&trace).expect("strace has written it");
-    assert!(calls.contains("DELAYED") && calls.contains("getdents64"), "no purge was traced:\n{calls}");
-    let by_replica: Vec<&str> = calls.lines().filter(|line| line.split(' ').next() == Some(&replica)).collect();
+    assert!(
+        calls.contains("DELAYED") && calls.contains("getdents64"),
+        "no purge was traced:\n{calls}"
+    );
+    let by_replica: Vec<&str> = calls
+        .lines()
+        .filter(|line| line.split(' ').next() == Some(&replica))
+        .collect();
     assert!(by_replica.is_empty(), "{by_replica:#?}");
 }

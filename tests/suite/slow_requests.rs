@@ -18,7 +18,12 @@ const PATH: &str = "/a\" op=\"none";
 
 #[test]
 fn a_slow_write_is_logged_with_its_stage_times() {
-    let server = start(Settings::new().line("ringkeeper.slowRequestMs", 20).disk_that_stalls().logged());
+    let server = start(
+        Settings::new()
+            .line("ringkeeper.slowRequestMs", 20)
+            .disk_that_stalls()
+            .logged(),
+    );
     let mut session = Session::open(server.address());
     session.create(PATH, b"", 0).expect("it serves");
     let body = Writer::new().string(PATH).buffer(Some(b"1")).int(-1).done();
@@ -35,12 +40,23 @@ fn a_slow_write_is_logged_with_its_stage_times() {
         log.contains("slow write op=\"SETD\"") && log.contains("slow read")
     });
     let log = server.log();
-    let line =
-        |what: &str| log.lines().find(|line| line.contains(what)).unwrap_or_else(|| panic!("no {what} in\n{log}"));
+    let line = |what: &str| {
+        log.lines()
+            .find(|line| line.contains(what))
+            .unwrap_or_else(|| panic!("no {what} in\n{log}"))
+    };
     let write = line("slow write op=\"SETD\"");
     let path = format!("path={PATH:?}");
-    for field in ["op=\"SETD\"", &path, "session=0x", "took_ms=", "waited_ms=", "disk_ms=", "quorum_ms=", "answer_ms="]
-    {
+    for field in [
+        "op=\"SETD\"",
+        &path,
+        "session=0x",
+        "took_ms=",
+        "waited_ms=",
+        "disk_ms=",
+        "quorum_ms=",
+        "answer_ms=",
+    ] {
         assert!(write.contains(field), "{field} is missing in {write}");
     }
     assert!(line("slow read").contains(&format!("op=\"EXIS\" {path}")), "{log}");

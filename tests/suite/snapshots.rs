@@ -28,7 +28,9 @@ const SEGMENTS: u64 = 3 * (17_408 << 10);
 /// Returns the sorted names of the snapshots, including an unfinished one.
 fn snapshots(server: &Server) -> Vec<String> {
     let folder = server.data_dir().join("version-2/ringkeeper/snapshots");
-    let entries = fs::read_dir(folder).expect("the server has made it").map(|entry| entry.expect("listed").file_name());
+    let entries = fs::read_dir(folder)
+        .expect("the server has made it")
+        .map(|entry| entry.expect("listed").file_name());
     let mut names: Vec<String> = entries.map(|name| name.to_string_lossy().into_owned()).collect();
     names.sort();
     names
@@ -38,21 +40,30 @@ fn snapshots(server: &Server) -> Vec<String> {
 fn bytes_on_disk(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).expect("it is there").flatten();
     let take = |path: &Path| {
-        if path.is_dir() { bytes_on_disk(path) } else { path.metadata().map_or(0, |file| file.blocks() * 512) }
+        if path.is_dir() {
+            bytes_on_disk(path)
+        } else {
+            path.metadata().map_or(0, |file| file.blocks() * 512)
+        }
     };
     entries.map(|entry| take(&entry.path())).sum()
 }
 
 /// Returns the newest snapshot's name, whether or not it is complete.
 fn newest(server: &Server) -> Option<String> {
-    snapshots(server).pop().map(|name| name.trim_end_matches(".tmp").to_owned())
+    snapshots(server)
+        .pop()
+        .map(|name| name.trim_end_matches(".tmp").to_owned())
 }
 
 /// Overwrites a large value until a new snapshot has been completed. It pauses while a snapshot is being written,
 /// because the log of a fast disk would grow by any amount in that time.
 fn write_until_snapshot(server: &Server, session: &mut Session) {
-    let await_completion =
-        || until("the snapshot is complete", || !snapshots(server).iter().any(|name| name.ends_with(".tmp")));
+    let await_completion = || {
+        until("the snapshot is complete", || {
+            !snapshots(server).iter().any(|name| name.ends_with(".tmp"))
+        })
+    };
     await_completion();
     let before = newest(server);
     while newest(server) == before {

@@ -41,7 +41,10 @@ fn leaks_cost_no_member_its_memory_and_no_other_client_its_lock() {
     owner.create("/counter", b"", 0).expect("it is new");
     let mut holder = Command::new(binary());
     holder.args(["lock", "/lock", "--server", &ensemble.member(leader).connect_string()]);
-    holder.args(["--", "sh", "-c", "echo held && exec cat >/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    holder
+        .args(["--", "sh", "-c", "echo held && exec cat >/dev/null"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
     let mut holder = holder.spawn().expect("the binary exists");
     assert_eq!(first_line(&mut holder), "held\n");
     let first_zxid = owner.last_zxid;
@@ -63,15 +66,25 @@ fn leaks_cost_no_member_its_memory_and_no_other_client_its_lock() {
     });
     println!("the members' peaks were {peaks_mib:?} MiB");
     assert!(peaks_mib.iter().all(|peak| *peak < MEMORY_MIB), "{peaks_mib:?} MiB");
-    assert_eq!(owner.last_zxid >> 32, first_zxid >> 32, "there was an election\n{}", ensemble.logs());
+    assert_eq!(
+        owner.last_zxid >> 32,
+        first_zxid >> 32,
+        "there was an election\n{}",
+        ensemble.logs()
+    );
     drop(holder.stdin.take());
     assert!(holder.wait().expect("it is our child").success(), "the lock was lost");
 }
 
 fn start() -> Ensemble {
-    let settings = Settings::new().line("tickTime", 2000).line("initLimit", 10).line("syncLimit", 5);
-    let mut ensemble =
-        Ensemble::prepare(&vec![Kind::Ringkeeper(binary()); 3], settings.each(|each| each.disk_mib(VOLUME_MIB)));
+    let settings = Settings::new()
+        .line("tickTime", 2000)
+        .line("initLimit", 10)
+        .line("syncLimit", 5);
+    let mut ensemble = Ensemble::prepare(
+        &vec![Kind::Ringkeeper(binary()); 3],
+        settings.each(|each| each.disk_mib(VOLUME_MIB)),
+    );
     for index in 0..3 {
         crate::container::limit_memory(ensemble.member(index), MEMORY_MIB);
         ensemble.spawn(index);
@@ -84,7 +97,9 @@ fn start() -> Ensemble {
 fn behave(ensemble: &Ensemble, session: &mut Session, ended: &Receiver<()>) -> [u64; 3] {
     let mut peaks_mib = [0; 3];
     while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-        session.set("/counter", b"", -1).expect("a write that adds no data is accepted");
+        session
+            .set("/counter", b"", -1)
+            .expect("a write that adds no data is accepted");
         for (index, peak) in peaks_mib.iter_mut().enumerate() {
             *peak = anonymous_mib(ensemble.member(index)).max(*peak);
         }
@@ -95,8 +110,13 @@ fn behave(ensemble: &Ensemble, session: &mut Session, ended: &Receiver<()>) -> [
 fn anonymous_mib(server: &Server) -> u64 {
     let status =
         fs::read_to_string(format!("/proc/{}/status", server.process_id().expect("it runs"))).expect("it runs");
-    let kib =
-        status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB")?.trim().parse::<u64>().ok());
+    let kib = status.lines().find_map(|line| {
+        line.strip_prefix("RssAnon:")?
+            .strip_suffix("kB")?
+            .trim()
+            .parse::<u64>()
+            .ok()
+    });
     kib.expect("the member has not exited") >> 10
 }
 
@@ -109,20 +129,40 @@ fn ringkeeper(member: &Server, words: &[&str]) -> Finished {
 /// Creates children of one znode until the data limit refuses them. Then writes more than the volume holds, and cleans up.
 fn leak_znodes(member: &Server, name_len: usize, value_len: usize, batch: usize) {
     let (mut session, value) = (Session::open(member.address()), vec![7; value_len]);
-    session.create("/leak", &vec![7; LARGE], 0).expect("the last leak is gone");
+    session
+        .create("/leak", &vec![7; LARGE], 0)
+        .expect("the last leak is gone");
     let prefix = format!("/leak/{}", "n".repeat(name_len - 10));
-    let count = batch * (0..1000).take_while(|_| session.create_many(&prefix, &value, batch)).count();
-    until("the refusal is visible", || metric(member.address(), "zk_writes_refused") == DATA_LIMIT);
-    assert!(ringkeeper(member, &["status"]).stderr.contains("the data has reached its memory limit"));
+    let count = batch
+        * (0..1000)
+            .take_while(|_| session.create_many(&prefix, &value, batch))
+            .count();
+    until("the refusal is visible", || {
+        metric(member.address(), "zk_writes_refused") == DATA_LIMIT
+    });
+    assert!(
+        ringkeeper(member, &["status"])
+            .stderr
+            .contains("the data has reached its memory limit")
+    );
     for _ in 0..VOLUME_MIB {
-        session.set("/leak", &vec![8; LARGE], -1).expect("the volume frees itself");
+        session
+            .set("/leak", &vec![8; LARGE], -1)
+            .expect("the volume frees itself");
     }
     session.close();
 
     let usage = ringkeeper(member, &["cli", "du", "/"]).stdout;
-    assert!(usage.lines().any(|line| line.contains("/leak") && line.contains(&(count + 1).to_string())), "{usage}");
+    assert!(
+        usage
+            .lines()
+            .any(|line| line.contains("/leak") && line.contains(&(count + 1).to_string())),
+        "{usage}"
+    );
     ringkeeper(member, &["cli", "deleteall", "/leak"]);
-    until("writes are accepted", || metric(member.address(), "zk_writes_refused") == 0);
+    until("writes are accepted", || {
+        metric(member.address(), "zk_writes_refused") == 0
+    });
 }
 
 /// Sets watches until the member closes the connection.
@@ -131,14 +171,28 @@ fn leak_watches(member: &Server) {
     let mut session = Session::open(member.address());
     let mut watch_batch = |batch: usize| {
         for number in 0..BATCH {
-            session.send(opcode::EXISTS, &Writer::new().string(&format!("/missing/{batch}/{number}")).byte(1).done());
+            session.send(
+                opcode::EXISTS,
+                &Writer::new()
+                    .string(&format!("/missing/{batch}/{number}"))
+                    .byte(1)
+                    .done(),
+            );
         }
         (0..BATCH).all(|_| session.receive_reply().is_ok_and(|reply| reply.err == code::NO_NODE))
     };
     assert!(!(0..4000).all(&mut watch_batch), "two million watches were accepted");
-    let (log, id) = (member.wait_for_log("closing the connection with the most watches"), session.id());
-    assert!(log.lines().any(|line| line.contains("near their memory limit") && line.contains(&format!("0x{id:x}"))));
-    until("the watches are gone", || metric(member.address(), "zk_watch_count") < 10);
+    let (log, id) = (
+        member.wait_for_log("closing the connection with the most watches"),
+        session.id(),
+    );
+    assert!(
+        log.lines()
+            .any(|line| line.contains("near their memory limit") && line.contains(&format!("0x{id:x}")))
+    );
+    until("the watches are gone", || {
+        metric(member.address(), "zk_watch_count") < 10
+    });
 }
 
 /// Abandons sessions that have an ephemeral each, and waits until they have expired.
@@ -146,14 +200,21 @@ fn leak_sessions(member: &Server, count: usize) {
     const THREADS: usize = 8;
     let before = metric(member.address(), "zk_ephemerals_count");
     let leak = || {
-        let handshake = Handshake { timeout_ms: 6_000, ..Handshake::default() };
+        let handshake = Handshake {
+            timeout_ms: 6_000,
+            ..Handshake::default()
+        };
         let mut session = Session::handshake(member.address(), &handshake).expect("the limit is higher");
-        session.create(&format!("/e{}", session.id()), &[7; 1000], EPHEMERAL).expect("it is new");
+        session
+            .create(&format!("/e{}", session.id()), &[7; 1000], EPHEMERAL)
+            .expect("it is new");
     };
     thread::scope(|scope| {
         for _ in 0..THREADS {
             scope.spawn(|| (0..count / THREADS).for_each(|_| leak()));
         }
     });
-    until("the sessions have expired", || metric(member.address(), "zk_ephemerals_count") == before);
+    until("the sessions have expired", || {
+        metric(member.address(), "zk_ephemerals_count") == before
+    });
 }

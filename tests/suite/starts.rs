@@ -30,7 +30,10 @@ fn ours() -> Kind {
 fn a_start_logs_the_version_the_configuration_and_readiness() {
     let server = Server::start(&ours(), Settings::new());
     let log = server.wait_for_log("serving clients mode=\"standalone\"\n");
-    let first = log.lines().find(|line| line.contains(" starts")).expect("the log has a start line");
+    let first = log
+        .lines()
+        .find(|line| line.contains(" starts"))
+        .expect("the log has a start line");
     for said in [
         format!("ringkeeper {} starts", env!("CARGO_PKG_VERSION")),
         server.config_path().display().to_string(),
@@ -48,11 +51,21 @@ fn a_start_logs_the_version_the_configuration_and_readiness() {
 #[test]
 fn a_server_leaves_no_core_dump() {
     let limit = getrlimit(Resource::Core);
-    setrlimit(Resource::Core, Rlimit { current: limit.maximum, ..limit }).expect("up to the hard limit");
+    setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: limit.maximum,
+            ..limit
+        },
+    )
+    .expect("up to the hard limit");
     let server = Server::start(&ours(), Settings::new());
     let limits = format!("/proc/{}/limits", server.process_id().expect("it runs"));
     let limits = fs::read_to_string(limits).expect("Linux");
-    let core = limits.lines().find_map(|line| line.strip_prefix("Max core file size")).expect("a limit");
+    let core = limits
+        .lines()
+        .find_map(|line| line.strip_prefix("Max core file size"))
+        .expect("a limit");
     assert_eq!(core.split_whitespace().next(), Some("0"), "{core}");
 }
 
@@ -61,8 +74,11 @@ fn members_log_their_serving_mode() {
     let ensemble = Ensemble::start(&[ours(), ours(), ours()], ensemble::Settings::new());
     let leader = ensemble.wait_for_leader();
     for index in 0..ensemble.size() {
-        let said =
-            if index == leader { "serving clients mode=\"leader\"" } else { "serving clients mode=\"follower\"" };
+        let said = if index == leader {
+            "serving clients mode=\"leader\""
+        } else {
+            "serving clients mode=\"follower\""
+        };
         until(said, || ensemble.member(index).log().contains(said));
     }
 }
@@ -74,11 +90,17 @@ fn a_port_in_use_is_reported_with_its_process() {
     fs::create_dir(&folder).expect("ours");
     let zoo_cfg = folder.join("zoo.cfg");
     let port = server.address().port();
-    let text = format!("dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n", folder.join("data").display());
+    let text = format!(
+        "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n",
+        folder.join("data").display()
+    );
     fs::write(&zoo_cfg, text).expect("ours");
     let refused = ringkeeper(&["server", "-Dringkeeper.log.segmentSizeKb=17408"], Some(&zoo_cfg));
     assert_eq!(refused.status.code(), Some(1), "{}", refused.stderr);
-    let owner = format!("Process {} (ringkeeper) is using it", server.process_id().expect("it runs"));
+    let owner = format!(
+        "Process {} (ringkeeper) is using it",
+        server.process_id().expect("it runs")
+    );
     assert!(refused.stderr.contains(&owner), "{owner} in\n{}", refused.stderr);
 }
 
@@ -89,7 +111,11 @@ fn a_client_with_the_wrong_protocol_is_logged_once() {
     let server = Server::start(&ours(), Settings::new().property("ringkeeper.layout", "single"));
     let hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
     let mut peers = Vec::new();
-    for greeting in [&hello[..], b"GET /metrics HTTP/1.1\r\n\r\n", b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n"] {
+    for greeting in [
+        &hello[..],
+        b"GET /metrics HTTP/1.1\r\n\r\n",
+        b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n",
+    ] {
         for _ in 0..5 {
             let mut stream = TcpStream::connect(server.address()).expect("it listens");
             peers.push(stream.local_addr().expect("connected"));
@@ -112,7 +138,12 @@ fn a_client_with_the_wrong_protocol_is_logged_once() {
 fn on_a_terminal(words: &str, variables: &[(&str, &str)]) -> String {
     let program = PathBuf::from(env!("CARGO_BIN_EXE_ringkeeper"));
     let mut script = needs::program("script");
-    script.args(["--quiet", "--command", &format!("{} {words}", program.display()), "/dev/null"]);
+    script.args([
+        "--quiet",
+        "--command",
+        &format!("{} {words}", program.display()),
+        "/dev/null",
+    ]);
     run(script.env("TERM", "xterm").envs(variables.iter().copied()), LIMIT).stdout
 }
 
@@ -123,7 +154,10 @@ fn terminal_colours_respect_the_environment() {
         assert!(on_a_terminal(words, &[]).contains("\x1b["), "{words}");
         for variable in [("NO_COLOR", "1"), ("CLICOLOR", "0"), ("TERM", "dumb")] {
             let said = on_a_terminal(words, &[variable]);
-            assert!(said.contains("ringkeeper") && !said.contains("\x1b["), "{words} with {variable:?}: {said:?}");
+            assert!(
+                said.contains("ringkeeper") && !said.contains("\x1b["),
+                "{words} with {variable:?}: {said:?}"
+            );
         }
     }
 }

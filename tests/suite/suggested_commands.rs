@@ -45,7 +45,10 @@ pub fn install_script(to: &Path, lines: &str) {
 fn zoo_cfg(folder: &Path, data_dir: &Path) -> PathBuf {
     let path = folder.join("zoo.cfg");
     let port = free_address().port();
-    let text = format!("dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n", data_dir.display());
+    let text = format!(
+        "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n",
+        data_dir.display()
+    );
     fs::write(&path, text).expect("the folder is ours");
     path
 }
@@ -53,7 +56,11 @@ fn zoo_cfg(folder: &Path, data_dir: &Path) -> PathBuf {
 /// Runs the binary without capabilities, so that file permissions apply even to root.
 fn run_unprivileged(words: &[&str], zoo_cfg: &Path) -> Finished {
     let mut command = Command::new("setpriv");
-    command.args(["--bounding-set=-all", "--inh-caps=-all", env!("CARGO_BIN_EXE_ringkeeper")]);
+    command.args([
+        "--bounding-set=-all",
+        "--inh-caps=-all",
+        env!("CARGO_BIN_EXE_ringkeeper"),
+    ]);
     run(command.args(words).arg(zoo_cfg), LIMIT)
 }
 
@@ -62,8 +69,18 @@ fn paste(command: &str) -> Finished {
     let tools = folder();
     let sudo = tools.path().join("sudo");
     install_script(&sudo, "exec \"$@\"");
-    let path = format!("{}:{}", tools.path().display(), std::env::var("PATH").expect("there is a PATH"));
-    run(Command::new("sh").args(["-c", command]).env("PATH", path).current_dir(tools.path()), LIMIT)
+    let path = format!(
+        "{}:{}",
+        tools.path().display(),
+        std::env::var("PATH").expect("there is a PATH")
+    );
+    run(
+        Command::new("sh")
+            .args(["-c", command])
+            .env("PATH", path)
+            .current_dir(tools.path()),
+        LIMIT,
+    )
 }
 
 /// Returns the owner and permissions of everything under `folder`.
@@ -89,7 +106,11 @@ fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
     assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
     let (wrong, command) = said.stderr.rsplit_once("; to fix it: ").expect("a command");
     assert!(wrong.contains("is not writable for user"), "{wrong}");
-    assert!(refused.stderr.contains(command.trim()), "check-config must suggest the same command: {}", refused.stderr);
+    assert!(
+        refused.stderr.contains(command.trim()),
+        "check-config must suggest the same command: {}",
+        refused.stderr
+    );
 
     paste(command).expect_success("the suggested command (needs root)");
     let mut after = permissions(&closed);
@@ -131,7 +152,10 @@ fn a_dangling_symlink_is_reported_with_its_target() {
     for command in ["server", "check-config"] {
         let said = ringkeeper(&[command], Some(&zoo_cfg(folder.path(), &link)));
         assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
-        let expected = format!("{} is a link to /nowhere/disk, which does not exist; to fix it: mount", link.display());
+        let expected = format!(
+            "{} is a link to /nowhere/disk, which does not exist; to fix it: mount",
+            link.display()
+        );
         assert!(said.stderr.contains(&expected), "{expected} in\n{}", said.stderr);
     }
 }
@@ -147,7 +171,10 @@ fn a_profile_quotes_paths_for_shells_and_systemd() {
     install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &program);
     let (zoo_cfg, target) = (zoo_cfg(&home, &home.join("data")), home.join("profile"));
     let mut tune = Command::new(&program);
-    let said = run(tune.args(["tune", "-Da=$b", "--write"]).arg(&target).arg(&zoo_cfg), LIMIT);
+    let said = run(
+        tune.args(["tune", "-Da=$b", "--write"]).arg(&target).arg(&zoo_cfg),
+        LIMIT,
+    );
     let said = said.expect_success("tune --write").stdout;
     let ours = folder.path().to_str().expect("a temporary path is text");
     let lines: Vec<&str> = said.lines().filter(|line| line.contains(ours)).collect();
@@ -158,15 +185,26 @@ fn a_profile_quotes_paths_for_shells_and_systemd() {
         let is_whole = |word: &str| !word.contains(ours) || Path::new(word).starts_with(&home);
         assert!(words.lines().all(is_whole) && words.contains(NASTY), "{line}\n{words}");
     }
-    assert!(said.lines().any(|line| line.contains("install -d -o ringkeeper ")), "{said}");
+    assert!(
+        said.lines().any(|line| line.contains("install -d -o ringkeeper ")),
+        "{said}"
+    );
     assert!(!said.contains("chown -R"), "no files need a new owner yet: {said}");
 
     let unit = target.join("ringkeeper.service");
     let text = fs::read_to_string(&unit).expect("written");
     let escaped = home.to_string_lossy().replace('%', "%%").replace('"', "\\\"");
-    assert!(text.contains(&format!("RequiresMountsFor=\"{escaped}/data\"")), "{text}");
+    assert!(
+        text.contains(&format!("RequiresMountsFor=\"{escaped}/data\"")),
+        "{text}"
+    );
     let started = escaped.replace('$', "$$");
-    assert!(text.contains(&format!(" \"{started}/ring keeper\" server -Da=$$b \"{started}/zoo.cfg\"\n")), "{text}");
+    assert!(
+        text.contains(&format!(
+            " \"{started}/ring keeper\" server -Da=$$b \"{started}/zoo.cfg\"\n"
+        )),
+        "{text}"
+    );
     let mut verify = needs::program("systemd-analyze");
     // Not every host that runs tests has systemd.
     if let Ok(told) = without_host_env(verify.args(["verify", "--man=no"]).arg(&unit)).output() {

@@ -22,7 +22,12 @@ fn script(name: &str) -> PathBuf {
 fn apt_root() -> TempDir {
     needs::programs(&["apt-get"]);
     let root = TempDir::new().expect("a temporary directory can be made");
-    for folder in ["etc/apt/apt.conf.d", "var/lib/apt/lists/partial", "var/cache/apt", "var/lib/dpkg"] {
+    for folder in [
+        "etc/apt/apt.conf.d",
+        "var/lib/apt/lists/partial",
+        "var/cache/apt",
+        "var/lib/dpkg",
+    ] {
         fs::create_dir_all(root.path().join(folder)).expect("the directory is ours");
     }
     File::create(root.path().join("var/lib/dpkg/status")).expect("the directory is ours");
@@ -39,17 +44,26 @@ fn apt_get(root: &TempDir, arguments: &[&str]) -> Command {
 /// The installation failed if another package manager ran at the same time, as one does after a machine's first boot.
 #[test]
 fn apt_get_waits_for_each_lock_of_another_package_manager() {
-    for (lock, command) in [("var/lib/apt/lists/lock", "update"), ("var/lib/dpkg/lock-frontend", "install")] {
+    for (lock, command) in [
+        ("var/lib/apt/lists/lock", "update"),
+        ("var/lib/dpkg/lock-frontend", "install"),
+    ] {
         let root = apt_root();
         let lock = File::create(root.path().join(lock)).expect("the directory is ours");
         fcntl_lock(&lock, FlockOperation::LockExclusive).expect("the file system supports locks");
 
-        let mut child = apt_get(&root, &["-qq", command]).stderr(Stdio::piped()).spawn().expect("the script starts");
+        let mut child = apt_get(&root, &["-qq", command])
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the script starts");
         let mut errors = BufReader::new(child.stderr.take().expect("it is piped")).lines();
         let first = errors.next().expect("the script reports the lock").expect("it is text");
         drop(lock);
         let status = child.wait().expect("it is our child");
-        assert!(first.starts_with("waiting for another package manager"), "{command}: {first}");
+        assert!(
+            first.starts_with("waiting for another package manager"),
+            "{command}: {first}"
+        );
         assert!(status.success(), "{command}: {:?}", errors.collect::<Vec<_>>());
     }
 }
@@ -59,7 +73,11 @@ fn apt_get_reports_other_errors_without_waiting() {
     let root = apt_root();
     let failed = run(&mut apt_get(&root, &["install", "no-such-package"]), LIMIT);
     assert_eq!(failed.status.code(), Some(100));
-    assert!(failed.stderr.contains("Unable to locate package no-such-package"), "{}", failed.stderr);
+    assert!(
+        failed.stderr.contains("Unable to locate package no-such-package"),
+        "{}",
+        failed.stderr
+    );
 }
 
 /// The gate runs every test again that was not recorded as passed, and relies on strict mode to refuse a skip.
@@ -73,13 +91,22 @@ fn only_a_test_that_ran_is_recorded_as_passed() {
         (skip("root is required"), "", "skipped", 0),
         (skip("root is required"), "1", "failed", 101),
         (skip("the tier host is not selected"), "1", "unselected", 0),
-        (skip("root is required").replace("exit 101", "exit 0"), "1", "failed", 101),
+        (
+            skip("root is required").replace("exit 101", "exit 0"),
+            "1",
+            "failed",
+            101,
+        ),
     ] {
         let results = TempDir::new().expect("a temporary directory can be made");
         let mut command = Command::new(script("run-one"));
         command.args(["sh", "-c", &test]);
-        command.env("RINGKEEPER_RESULTS", results.path()).env("RINGKEEPER_STRICT", strict);
-        command.env("NEXTEST_BINARY_ID", "crate").env("NEXTEST_TEST_NAME", "module::name");
+        command
+            .env("RINGKEEPER_RESULTS", results.path())
+            .env("RINGKEEPER_STRICT", strict);
+        command
+            .env("NEXTEST_BINARY_ID", "crate")
+            .env("NEXTEST_TEST_NAME", "module::name");
         assert_eq!(run(&mut command, LIMIT).status.code(), Some(code), "{test}");
 
         let recorded = fs::read_to_string(results.path().join("outcomes")).expect("the script writes it");

@@ -18,7 +18,14 @@ const FILE_LINES_MAX: usize = 600;
 /// The longest file in another language.
 const FOREIGN_LINES_MAX: usize = 700;
 /// Folders with generated or captured files.
-const SKIPPED: [&str; 6] = ["target", ".git", "corpus", "artifacts", "testdata", "proptest-regressions"];
+const SKIPPED: [&str; 6] = [
+    "target",
+    ".git",
+    "corpus",
+    "artifacts",
+    "testdata",
+    "proptest-regressions",
+];
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -47,7 +54,10 @@ fn files(extensions: &[&str]) -> BTreeMap<String, String> {
 }
 
 fn relative(path: &Path) -> String {
-    path.strip_prefix(root()).expect("found below the root").to_string_lossy().into_owned()
+    path.strip_prefix(root())
+        .expect("found below the root")
+        .to_string_lossy()
+        .into_owned()
 }
 
 fn rust() -> BTreeMap<String, String> {
@@ -72,7 +82,11 @@ fn code(line: &str) -> &str {
 #[test]
 fn every_rust_file_has_a_header() {
     let silent = rust().into_iter().filter(|(_, text)| !text.starts_with("//! "));
-    none(silent.map(|(path, _)| format!("{path}: must open with a //! header")).collect());
+    none(
+        silent
+            .map(|(path, _)| format!("{path}: must open with a //! header"))
+            .collect(),
+    );
 }
 
 #[test]
@@ -96,14 +110,27 @@ fn files_stay_short() {
 #[test]
 fn no_file_has_a_catch_all_name() {
     let vague = ["util", "utils", "common", "types", "misc", "helpers"];
-    let named = |path: &str| Path::new(path).file_stem().map(|stem| stem.to_string_lossy().into_owned());
-    let found = rust().into_keys().filter(|path| named(path).is_some_and(|stem| vague.contains(&stem.as_str())));
+    let named = |path: &str| {
+        Path::new(path)
+            .file_stem()
+            .map(|stem| stem.to_string_lossy().into_owned())
+    };
+    let found = rust()
+        .into_keys()
+        .filter(|path| named(path).is_some_and(|stem| vague.contains(&stem.as_str())));
     none(found.map(|path| format!("{path}: name it after its one job")).collect());
 }
 
 #[test]
 fn simulated_code_reads_clocks_only_through_the_runtime() {
-    let direct = ["Instant::now", ".elapsed()", "SystemTime::now", "thread::sleep", "thread::spawn", "thread::Builder"];
+    let direct = [
+        "Instant::now",
+        ".elapsed()",
+        "SystemTime::now",
+        "thread::sleep",
+        "thread::spawn",
+        "thread::Builder",
+    ];
     let simulated = [
         "net/",
         "src/data_dir/",
@@ -115,8 +142,12 @@ fn simulated_code_reads_clocks_only_through_the_runtime() {
         "src/server/",
         "src/status/",
     ];
-    let not_simulated =
-        ["src/data_dir/recovery/read_ahead", "src/proxy/http", "src/proxy/port_check", "src/proxy/service"];
+    let not_simulated = [
+        "src/data_dir/recovery/read_ahead",
+        "src/proxy/http",
+        "src/proxy/port_check",
+        "src/proxy/service",
+    ];
     let mut problems = Vec::new();
     for (path, text) in rust() {
         let is_simulated = simulated.iter().any(|start| path.starts_with(start));
@@ -125,8 +156,10 @@ fn simulated_code_reads_clocks_only_through_the_runtime() {
         }
         for (number, line) in without_tests(&text).enumerate() {
             if let Some(call) = direct.iter().find(|call| code(line).contains(**call)) {
-                problems
-                    .push(format!("{path}:{}: the simulator cannot replace {call}; use the runtime crate", number + 1));
+                problems.push(format!(
+                    "{path}:{}: the simulator cannot replace {call}; use the runtime crate",
+                    number + 1
+                ));
             }
         }
     }
@@ -141,8 +174,9 @@ fn unsafe_stays_in_sys() {
         let mut argued = false;
         for (number, line) in text.lines().enumerate() {
             argued |= line.trim_start().starts_with("// SAFETY:") || line.contains("# Safety");
-            let uses =
-                ["{", "fn ", "impl ", "extern "].iter().any(|what| code(line).contains(&format!("unsafe {what}")));
+            let uses = ["{", "fn ", "impl ", "extern "]
+                .iter()
+                .any(|what| code(line).contains(&format!("unsafe {what}")));
             if uses && !path.ends_with("suite/tidy.rs") {
                 if !in_sys {
                     problems.push(format!("{path}:{}: unsafe outside sys/", number + 1));
@@ -159,7 +193,14 @@ fn unsafe_stays_in_sys() {
 #[test]
 fn no_work_is_marked_as_unfinished() {
     // Split in halves, or this file would break its own rule.
-    let words = [["to", "do!("], ["unimple", "mented!("], ["dbg", "!("], ["FIX", "ME"], ["#[ig", "nore"], ["XX", "X:"]];
+    let words = [
+        ["to", "do!("],
+        ["unimple", "mented!("],
+        ["dbg", "!("],
+        ["FIX", "ME"],
+        ["#[ig", "nore"],
+        ["XX", "X:"],
+    ];
     let words = words.map(|halves| halves.concat());
     let mut problems = Vec::new();
     for (path, text) in files(&[
@@ -234,13 +275,20 @@ fn text_has_no_tabs_no_trailing_blanks_and_no_machine_paths() {
 #[test]
 fn every_parser_of_outside_bytes_is_fuzzed() {
     let sources = rust();
-    let targets: String =
-        sources.iter().filter(|(path, _)| path.starts_with("tests/fuzz/")).map(|(_, text)| text.as_str()).collect();
+    let targets: String = sources
+        .iter()
+        .filter(|(path, _)| path.starts_with("tests/fuzz/"))
+        .map(|(_, text)| text.as_str())
+        .collect();
     let mut problems = Vec::new();
     let mut parsers = 0;
     for (path, text) in sources.iter().filter(|(path, _)| !path.starts_with("tests/")) {
         for line in text.lines() {
-            if let Some((name, _)) = line.trim().strip_prefix("pub fn fuzz_").and_then(|rest| rest.split_once('(')) {
+            if let Some((name, _)) = line
+                .trim()
+                .strip_prefix("pub fn fuzz_")
+                .and_then(|rest| rest.split_once('('))
+            {
                 parsers += 1;
                 if !targets.contains(&format!("fuzz_{name}")) {
                     problems.push(format!("{path}: fuzz_{name} has no target in tests/fuzz/"));
@@ -255,10 +303,19 @@ fn every_parser_of_outside_bytes_is_fuzzed() {
 #[test]
 fn the_readme_names_the_test_command() {
     let readme = fs::read_to_string(root().join("README.md")).expect("README.md is there");
-    assert!(readme.contains("tests/run"), "README.md must name the one test command, tests/run");
-    for path in
-        ["LICENSE", "ARCHITECTURE.md", "CHANGELOG.md", "storage/DESIGN.md", "tests/run", "tests/setup", ".ci/run"]
-    {
+    assert!(
+        readme.contains("tests/run"),
+        "README.md must name the one test command, tests/run"
+    );
+    for path in [
+        "LICENSE",
+        "ARCHITECTURE.md",
+        "CHANGELOG.md",
+        "storage/DESIGN.md",
+        "tests/run",
+        "tests/setup",
+        ".ci/run",
+    ] {
         assert!(root().join(path).exists(), "{path} is missing");
     }
 }

@@ -38,31 +38,64 @@ pub fn authority() -> Authority {
 pub fn settings(authority: &Authority) -> (Settings, SocketAddr) {
     let secure = free_address();
     let settings = Settings::new()
-        .line("serverCnxnFactory", "org.apache.zookeeper.server.NettyServerCnxnFactory")
+        .line(
+            "serverCnxnFactory",
+            "org.apache.zookeeper.server.NettyServerCnxnFactory",
+        )
         .line("secureClientPort", secure.port())
         .line("secureClientPortAddress", secure.ip())
         .line("ssl.enabledProtocols", "TLSv1.2,TLSv1.3");
-    (authority.settings("ssl.", "server").fold(settings, |settings, (key, value)| settings.line(&key, value)), secure)
+    (
+        authority
+            .settings("ssl.", "server")
+            .fold(settings, |settings, (key, value)| settings.line(&key, value)),
+        secure,
+    )
 }
 
 fn kazoo_output(authority: &Authority, secure: SocketAddr) -> String {
     let mut script = peers::python();
-    script.arg(peers::sources().join("kazoo_tls.py")).arg(secure.to_string()).arg(authority.path("")).arg("alice");
+    script
+        .arg(peers::sources().join("kazoo_tls.py"))
+        .arg(secure.to_string())
+        .arg(authority.path(""))
+        .arg("alice");
     command::run(&mut script, LIMIT).expect_success("kazoo").stdout
 }
 
 /// Returns the x509 identity lines that zkCli prints for `whoami`.
 fn java_identities(authority: &Authority, secure: SocketAddr, jars: &str) -> Vec<String> {
     // Debian's 3.8.0 has no usable Netty, so it gets the one from 3.9.5.
-    let class_path = peers::server_class_path(jars, false).into_string().expect("the class path is UTF-8");
-    let class_path = format!("{class_path}{}", peers::class_path(None).into_string().expect("the class path is UTF-8"));
+    let class_path = peers::server_class_path(jars, false)
+        .into_string()
+        .expect("the class path is UTF-8");
+    let class_path = format!(
+        "{class_path}{}",
+        peers::class_path(None).into_string().expect("the class path is UTF-8")
+    );
     let mut shell = peers::java_of(64, class_path.as_ref());
-    shell.args(["-Dzookeeper.client.secure=true", "-Dzookeeper.ssl.hostnameVerification=true"]);
+    shell.args([
+        "-Dzookeeper.client.secure=true",
+        "-Dzookeeper.ssl.hostnameVerification=true",
+    ]);
     shell.arg("-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty");
-    shell.args(authority.settings("zookeeper.ssl.", "alice").map(|(key, value)| format!("-D{key}={value}")));
-    shell.args(["org.apache.zookeeper.ZooKeeperMain", "-server", &format!("localhost:{}", secure.port()), "whoami"]);
+    shell.args(
+        authority
+            .settings("zookeeper.ssl.", "alice")
+            .map(|(key, value)| format!("-D{key}={value}")),
+    );
+    shell.args([
+        "org.apache.zookeeper.ZooKeeperMain",
+        "-server",
+        &format!("localhost:{}", secure.port()),
+        "whoami",
+    ]);
     let output = command::run(&mut shell, LIMIT).stdout;
-    let mut lines: Vec<String> = output.lines().filter(|line| line.contains("509: ")).map(str::to_owned).collect();
+    let mut lines: Vec<String> = output
+        .lines()
+        .filter(|line| line.contains("509: "))
+        .map(str::to_owned)
+        .collect();
     lines.sort();
     lines
 }
@@ -82,14 +115,24 @@ fn openssl_request(
     question: &str,
 ) -> String {
     let mut client = needs::program("openssl");
-    client.args(["s_client", "-quiet", "-verify_return_error", "-CAfile", "ca.pem", "-connect", &secure.to_string()]);
+    client.args([
+        "s_client",
+        "-quiet",
+        "-verify_return_error",
+        "-CAfile",
+        "ca.pem",
+        "-connect",
+        &secure.to_string(),
+    ]);
     client.args(more).current_dir(authority.path(""));
     if let Some(name) = name {
         client.args(["-cert", &format!("{name}.crt"), "-key", &format!("{name}.key")]);
     }
     // Keep the client's input open, so that it exits only when the server closes the connection.
     let mut asked = Command::new("sh");
-    asked.args(["-c", "printf \"$1\"; sleep 20", "sh", question]).stdout(Stdio::piped());
+    asked
+        .args(["-c", "printf \"$1\"; sleep 20", "sh", question])
+        .stdout(Stdio::piped());
     let mut asked = asked.spawn().expect("there is a shell");
     let answer = command::run_with_stdin(&mut client, asked.stdout.take().expect("it is a pipe"), LIMIT).stdout;
     asked.kill().expect("the child is ours to kill");
@@ -108,24 +151,36 @@ fn the_admin_port_supports_tls_like_zookeeper() {
     for kind in [under_test(), Kind::ZooKeeper395] {
         for (switch, takes_plain) in [("admin.portUnification", true), ("admin.forceHttps", false)] {
             let address = free_address();
-            let stores = authority.settings("ssl.quorum.", "server").chain(authority.settings("ssl.", "server"));
+            let stores = authority
+                .settings("ssl.quorum.", "server")
+                .chain(authority.settings("ssl.", "server"));
             let settings = stores.fold(Settings::new(), |settings, (key, value)| settings.line(&key, value));
-            let settings = settings.admin_port(address).line(switch, true).line("admin.needClientAuth", true);
+            let settings = settings
+                .admin_port(address)
+                .line(switch, true)
+                .line("admin.needClientAuth", true);
             let provider = "org.apache.zookeeper.server.auth.X509AuthenticationProvider";
             let settings = settings.line("authProvider.x509", provider);
             let server = Server::start(&kind, settings);
             let answer = ask(address, Some("alice"), "ruok");
-            let is_strict =
-                answer.to_ascii_lowercase().contains("strict-transport-security: max-age=86400; includesubdomains");
+            let is_strict = answer
+                .to_ascii_lowercase()
+                .contains("strict-transport-security: max-age=86400; includesubdomains");
             assert!(answer.contains(" 200 OK") && is_strict, "{kind}: {answer}");
             let answer = ask(address, Some("alice"), "snapshot");
             assert!(answer.contains(" 200 OK"), "{kind}: {answer}\n{}", server.log_tail(9));
             assert_eq!(ask(address, None, "ruok"), "", "{kind}");
             let mut plain = TcpStream::connect(address).expect("it listens");
-            plain.write_all(b"GET /commands/ruok HTTP/1.0\r\n\r\n").expect("the write succeeds");
+            plain
+                .write_all(b"GET /commands/ruok HTTP/1.0\r\n\r\n")
+                .expect("the write succeeds");
             let mut answer = Vec::new();
             let _ = plain.read_to_end(&mut answer);
-            assert_eq!(answer.windows(6).any(|word| word == b"200 OK"), takes_plain, "{kind}, {switch}");
+            assert_eq!(
+                answer.windows(6).any(|word| word == b"200 OK"),
+                takes_plain,
+                "{kind}, {switch}"
+            );
         }
     }
 }
@@ -148,7 +203,10 @@ fn clients_connect_over_tls_as_with_zookeeper() {
         (kazoo, java, openssl)
     });
     let (kazoo, java, openssl) = &said[0];
-    assert!(kazoo.contains("alice 100000\nbob NoAuthError\nnobody KazooTimeoutError"), "{kazoo}");
+    assert!(
+        kazoo.contains("alice 100000\nbob NoAuthError\nnobody KazooTimeoutError"),
+        "{kazoo}"
+    );
     assert_eq!(java[0], ["x509: CN=alice,O=Example"]);
     assert_eq!(*openssl, [true, true, false]);
     assert_eq!(said[0], said[1]);
@@ -172,12 +230,20 @@ fn the_documented_tls_setup_works() {
         fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating/tls.md")).expect("it is there");
     let (_, script) = page.split_once("```sh\n").expect("a script");
     let (script, _) = script.split_once("```").expect("its end");
-    let script = script.replace("2281", &free_address().port().to_string()).replace("sleep 1\n", "sleep 5\n");
+    let script = script
+        .replace("2281", &free_address().port().to_string())
+        .replace("sleep 1\n", "sleep 5\n");
     let folder = tempfile::TempDir::new().expect("a temporary directory can be made");
-    let binary = Path::new(env!("CARGO_BIN_EXE_ringkeeper")).parent().expect("it is in a folder").display().to_string();
+    let binary = Path::new(env!("CARGO_BIN_EXE_ringkeeper"))
+        .parent()
+        .expect("it is in a folder")
+        .display()
+        .to_string();
     let search = std::env::var("PATH").expect("there is one");
     let mut shell = Command::new("sh");
-    shell.args(["-c", &format!("{script}code=$?; kill $!; wait; exit $code")]).current_dir(folder.path());
+    shell
+        .args(["-c", &format!("{script}code=$?; kill $!; wait; exit $code")])
+        .current_dir(folder.path());
     let finished = command::run(shell.env("PATH", format!("{binary}:{search}")), LIMIT).expect_success("the page");
     assert!(finished.stdout.contains("x509: CN=alice,O=Example"), "{finished:?}");
 }
@@ -194,7 +260,11 @@ fn certificates_are_accepted_as_java_accepts_them() {
     self_sign(&authority, "known", "basicConstraints=CA:FALSE", 30);
     self_sign(&authority, "known-and-expired", "basicConstraints=CA:FALSE", 0);
     self_sign(&authority, "stranger", "basicConstraints=CA:FALSE", 30);
-    authority.trust("trust.jks", "JKS", &["known-authority.crt", "known.crt", "known-and-expired.crt"]);
+    authority.trust(
+        "trust.jks",
+        "JKS",
+        &["known-authority.crt", "known.crt", "known-and-expired.crt"],
+    );
     let cases = [
         ("alice", true),
         ("for-clients", true),
@@ -230,10 +300,13 @@ fn certificates_are_accepted_as_java_accepts_them() {
 fn connections_without_a_tls_handshake_are_closed() {
     let authority = authority();
     let (settings, secure) = settings(&authority);
-    let settings =
-        settings.line("nio.sessionlessCnxnTimeout", 1000).line("netty.server.outstandingHandshake.limit", 20);
+    let settings = settings
+        .line("nio.sessionlessCnxnTimeout", 1000)
+        .line("netty.server.outstandingHandshake.limit", 20);
     let server = Server::start(&under_test(), settings);
-    let silent: Vec<TcpStream> = (0..40).map(|_| TcpStream::connect(secure).expect("it listens")).collect();
+    let silent: Vec<TcpStream> = (0..40)
+        .map(|_| TcpStream::connect(secure).expect("it listens"))
+        .collect();
     // A ClientHello that is never finished.
     let half = (0..10).map(|_| {
         let mut stream = TcpStream::connect(secure).expect("it listens");
@@ -248,7 +321,10 @@ fn connections_without_a_tls_handshake_are_closed() {
         let mut answer = Vec::new();
         // A reset also counts as a closed connection.
         let _ = stream.read_to_end(&mut answer);
-        assert!(!answer.windows(4).any(|window| window == b"imok"), "{words:?}: {answer:?}");
+        assert!(
+            !answer.windows(4).any(|window| window == b"imok"),
+            "{words:?}: {answer:?}"
+        );
     }
     assert!(
         openssl_is_served(&authority, secure, Some("alice"), &[]),
@@ -257,7 +333,10 @@ fn connections_without_a_tls_handshake_are_closed() {
     );
     for mut stream in silent.into_iter().chain(half) {
         stream.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
-        assert!(!matches!(stream.read(&mut [0; 1]), Ok(1)), "the connection must be closed without a response");
+        assert!(
+            !matches!(stream.read(&mut [0; 1]), Ok(1)),
+            "the connection must be closed without a response"
+        );
     }
     let line = "the client sent plaintext, but secureClientPort requires TLS";
     let log = server.wait_for_log(line);
@@ -277,10 +356,21 @@ fn new_certificates_need_no_restart() {
     }
     let link = authority.path("current");
     symlink(&folders[0], &link).expect("the name is free");
-    let server = Server::start(&under_test(), settings.line("ssl.keyStore.location", link.join("store.p12").display()));
+    let server = Server::start(
+        &under_test(),
+        settings.line("ssl.keyStore.location", link.join("store.p12").display()),
+    );
     let shown = || {
         let mut client = needs::program("openssl");
-        client.args(["s_client", "-connect", &secure.to_string(), "-cert", "alice.crt", "-key", "alice.key"]);
+        client.args([
+            "s_client",
+            "-connect",
+            &secure.to_string(),
+            "-cert",
+            "alice.crt",
+            "-key",
+            "alice.key",
+        ]);
         command::run(client.current_dir(authority.path("")), LIMIT).stdout
     };
     assert!(shown().contains("CN = localhost"), "{}", server.log_tail(5));
@@ -300,7 +390,10 @@ fn new_certificates_need_no_restart() {
     wait_for("reloaded the TLS stores for clients: new", "CN = next");
     fs::write(folders[0].join("store.p12"), "half a store").expect("it is the test's directory");
     replace(&folders[0]);
-    wait_for("cannot reload the TLS stores for clients, keeping the previous ones", "CN = next");
+    wait_for(
+        "cannot reload the TLS stores for clients, keeping the previous ones",
+        "CN = next",
+    );
 }
 
 /// Our own commands connect over TLS to both Ringkeeper and ZooKeeper.
@@ -314,17 +407,29 @@ fn our_commands_connect_over_tls() {
         let file = |name: &str| authority.path(name).display().to_string();
         let (trusted, alice, servers) = (file("ca.pem"), file("alice.pem"), secure.to_string());
         let ask = |more: &[&str]| ringkeeper(&[&["cli", "--server", &servers, "--tls"], more].concat(), None);
-        let said = ask(&[&trusted, "--tls-key", &alice, "whoami"]).expect_success("cli").stdout;
+        let said = ask(&[&trusted, "--tls-key", &alice, "whoami"])
+            .expect_success("cli")
+            .stdout;
         assert!(said.contains("x509: CN=alice,O=Example"), "{kind}: {said}");
         let large = "x".repeat(100_000);
         let said = ask(&[&trusted, "--tls-key", &alice, "create", "/large", &large]);
         said.expect_success("create");
-        let said = ask(&[&trusted, "--tls-key", &alice, "get", "/large"]).expect_success("get").stdout;
+        let said = ask(&[&trusted, "--tls-key", &alice, "get", "/large"])
+            .expect_success("get")
+            .stdout;
         assert!(said.contains(&large), "{kind}: {} bytes", said.len());
         let refused = ask(&[&alice, "--tls-key", &alice, "whoami"]);
-        assert!(!refused.status.success() && refused.stderr.contains("has signed its certificate"), "{refused:?}");
+        assert!(
+            !refused.status.success() && refused.stderr.contains("has signed its certificate"),
+            "{refused:?}"
+        );
         let status = ["status", "--server", &servers, "--tls", &trusted, "--tls-key", &alice];
-        assert!(ringkeeper(&status, None).expect_success("status").stdout.contains("standalone"));
+        assert!(
+            ringkeeper(&status, None)
+                .expect_success("status")
+                .stdout
+                .contains("standalone")
+        );
     }
 }
 
@@ -335,9 +440,15 @@ fn both_sides_name_a_missing_certificate() {
     let (settings, secure) = settings(&authority);
     let server = Server::start(&under_test(), settings);
     let trusted = authority.path("ca.pem").display().to_string();
-    let refused = ringkeeper(&["cli", "--server", &secure.to_string(), "--tls", &trusted, "whoami"], None);
+    let refused = ringkeeper(
+        &["cli", "--server", &secure.to_string(), "--tls", &trusted, "whoami"],
+        None,
+    );
     server.wait_for_log("it sent no certificate; ssl.clientAuth=want");
-    assert!(!refused.status.success() && refused.stderr.contains("--tls-key"), "{refused:?}");
+    assert!(
+        !refused.status.success() && refused.stderr.contains("--tls-key"),
+        "{refused:?}"
+    );
 }
 
 /// Returns the settings with which members authenticate each other by certificate.
@@ -345,14 +456,18 @@ pub fn member_lines(authority: &Authority) -> Vec<(String, String)> {
     let stores = authority.settings("ssl.quorum.", "server");
     // ZooKeeper 3.9.5 verifies host names only when FIPS mode is off.
     let more = [("ssl.quorum.hostnameVerification", "true"), ("fips-mode", "false")];
-    stores.chain(more.map(|(key, value)| (key.to_owned(), value.to_owned()))).collect()
+    stores
+        .chain(more.map(|(key, value)| (key.to_owned(), value.to_owned())))
+        .collect()
 }
 
 /// Returns a client that authenticates with SASL to whichever member serves it.
 fn witness(members: &[SocketAddr]) -> Command {
     let members: Vec<String> = members.iter().map(ToString::to_string).collect();
     let mut script = peers::python();
-    script.arg(peers::sources().join("kazoo_witness.py")).args([&members.join(","), "bob", "bobsecret"]);
+    script
+        .arg(peers::sources().join("kazoo_witness.py"))
+        .args([&members.join(","), "bob", "bobsecret"]);
     script
 }
 
@@ -370,7 +485,10 @@ fn a_secured_ensemble_migrates_from_zookeeper_and_back() {
     run.lines.push(("sslQuorum".to_owned(), "true".to_owned()));
     let provider = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
     run.lines.push(("authProvider.1".to_owned(), provider.to_owned()));
-    run.properties.push(("java.security.auth.login.config".to_owned(), users.display().to_string()));
+    run.properties.push((
+        "java.security.auth.login.config".to_owned(),
+        users.display().to_string(),
+    ));
     run.witness = Some(witness);
     scenario::named("rolling").expect("it is there")(&run);
 }
@@ -380,22 +498,35 @@ fn a_secured_ensemble_migrates_from_zookeeper_and_back() {
 fn tls_can_be_enabled_in_a_running_ensemble() {
     let authority = authority();
     let lines = member_lines(&authority);
-    let mut ensemble = Ensemble::start(&[under_test(), Kind::ZooKeeper395, under_test()], ensemble::Settings::new());
+    let mut ensemble = Ensemble::start(
+        &[under_test(), Kind::ZooKeeper395, under_test()],
+        ensemble::Settings::new(),
+    );
     ensemble.wait_for_agreement();
     let mut session = ensemble.session(0);
     assert!(session.create("/mine", b"", 1).is_ok());
-    for (step, value) in [("portUnification", true), ("sslQuorum", true), ("portUnification", false)] {
+    for (step, value) in [
+        ("portUnification", true),
+        ("sslQuorum", true),
+        ("portUnification", false),
+    ] {
         for index in 0..ensemble.size() {
             ensemble.terminate(index);
             ensemble.change_settings(index, |settings| {
-                lines.iter().fold(settings, |settings, (key, value)| settings.line(key, value)).line(step, value)
+                lines
+                    .iter()
+                    .fold(settings, |settings, (key, value)| settings.line(key, value))
+                    .line(step, value)
             });
             ensemble.restart(index);
             session = ensemble.moved(&session, (index + 1) % ensemble.size());
             assert!(session.set("/mine", step.as_bytes(), -1).is_ok(), "{step}, {index}");
         }
     }
-    assert_eq!(session.exists("/mine", false).map(|stat| stat.ephemeral_owner), Ok(session.id()));
+    assert_eq!(
+        session.exists("/mine", false).map(|stat| stat.ephemeral_owner),
+        Ok(session.id())
+    );
 }
 
 /// Two cases that ZooKeeper gets wrong: a trust store with two authorities of the same name, and clients whose
@@ -418,13 +549,24 @@ fn authorities_may_share_a_name_and_client_addresses_are_verified() {
     let settings = settings.line("ssl.trustStore.location", authority.path("both.pem").display());
     let mut server = Server::start(&under_test(), settings.clone());
     for name in ["alice", "carol", "dave", "huge"] {
-        assert!(openssl_is_served(&authority, secure, Some(name), &[]), "{name}\n{}", server.log_tail(5));
+        assert!(
+            openssl_is_served(&authority, secure, Some(name), &[]),
+            "{name}\n{}",
+            server.log_tail(5)
+        );
     }
     server.kill();
     server.change_settings(|settings| settings.line("ssl.clientHostnameVerification", true));
     server.restart();
-    assert!(openssl_is_served(&authority, secure, Some("dave"), &[]), "{}", server.log_tail(5));
-    assert!(!openssl_is_served(&authority, secure, Some("alice"), &[]), "alice's certificate contains no address");
+    assert!(
+        openssl_is_served(&authority, secure, Some("dave"), &[]),
+        "{}",
+        server.log_tail(5)
+    );
+    assert!(
+        !openssl_is_served(&authority, secure, Some("alice"), &[]),
+        "alice's certificate contains no address"
+    );
     server.wait_for_log("the certificate does not match the client's address");
 }
 
@@ -434,22 +576,37 @@ fn authorities_may_share_a_name_and_client_addresses_are_verified() {
 fn a_members_certificate_must_match_its_host() {
     let authority = authority();
     authority.issue("elsewhere", "/CN=elsewhere", "subjectAltName=DNS:elsewhere.example");
-    let lines = member_lines(&authority).into_iter().chain([("sslQuorum".to_owned(), "true".to_owned())]);
-    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| settings.line(&key, value));
+    let lines = member_lines(&authority)
+        .into_iter()
+        .chain([("sslQuorum".to_owned(), "true".to_owned())]);
+    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| {
+        settings.line(&key, value)
+    });
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let store = |name: &str| authority.path(name).display().to_string();
-    ensemble.change_settings(2, |settings| settings.line("ssl.quorum.keyStore.location", store("elsewhere.p12")));
+    ensemble.change_settings(2, |settings| {
+        settings.line("ssl.quorum.keyStore.location", store("elsewhere.p12"))
+    });
     (0..3).for_each(|index| ensemble.spawn(index));
     ensemble.wait_for_leader();
     let ports = (0..2).flat_map(|index| [ensemble.quorum_address(index), ensemble.election_address(index)]);
-    let _silent: Vec<TcpStream> = ports.map(|port| TcpStream::connect(port).expect("it listens")).collect();
+    let _silent: Vec<TcpStream> = ports
+        .map(|port| TcpStream::connect(port).expect("it listens"))
+        .collect();
     ensemble.wait_for("a log line with the reason", |ensemble| {
-        let says = |index: usize| ensemble.member(index).log().contains("the peer's certificate names no member");
+        let says = |index: usize| {
+            ensemble
+                .member(index)
+                .log()
+                .contains("the peer's certificate names no member")
+        };
         (says(0) || says(1)).then_some(())
     });
     assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());
     ensemble.kill(2);
-    ensemble.change_settings(2, |settings| settings.line("ssl.quorum.keyStore.location", store("server.p12")));
+    ensemble.change_settings(2, |settings| {
+        settings.line("ssl.quorum.keyStore.location", store("server.p12"))
+    });
     ensemble.restart(2);
     ensemble.wait_for_agreement();
 }
@@ -458,7 +615,10 @@ fn a_members_certificate_must_match_its_host() {
 fn members_with_tls(authority: &Authority, kinds: [Kind; 3]) -> Ensemble {
     let settings = ensemble::Settings::new().line("sslQuorum", true);
     let lines = authority.settings("ssl.quorum.", "server");
-    Ensemble::prepare(&kinds, lines.fold(settings, |settings, (key, value)| settings.line(&key, value)))
+    Ensemble::prepare(
+        &kinds,
+        lines.fold(settings, |settings, (key, value)| settings.line(&key, value)),
+    )
 }
 
 /// Regression (CVE-2026-59969): by default, any certificate from the authority was able to join.
@@ -470,14 +630,18 @@ fn members_verify_host_names_by_default() {
     let present = |ensemble: &mut Ensemble, name: &str| {
         ensemble.kill(2);
         let store = authority.path(&format!("{name}.p12"));
-        ensemble.change_settings(2, |settings| settings.line("ssl.quorum.keyStore.location", store.display()));
+        ensemble.change_settings(2, |settings| {
+            settings.line("ssl.quorum.keyStore.location", store.display())
+        });
         ensemble.spawn(2);
     };
     let expect_refused = |ensemble: &Ensemble, subject: &str| {
         let refusal = format!("the peer's certificate names no member (\"{subject}");
         ensemble.wait_for("a member refuses the certificate", |ensemble| {
             assert_eq!(ensemble.mode(2), None, "{subject} has joined");
-            (0..2).any(|index| ensemble.member(index).log().contains(&refusal)).then_some(())
+            (0..2)
+                .any(|index| ensemble.member(index).log().contains(&refusal))
+                .then_some(())
         });
     };
     (0..2).for_each(|index| ensemble.spawn(index));
@@ -495,16 +659,24 @@ fn members_verify_host_names_by_default() {
     ensemble.wait_for_agreement();
     (0..3).for_each(|index| ensemble.kill(index));
     for index in 0..3 {
-        ensemble.change_settings(index, |settings| settings.line("ssl.quorum.allowReverseDnsLookup", false));
+        ensemble.change_settings(index, |settings| {
+            settings.line("ssl.quorum.allowReverseDnsLookup", false)
+        });
         ensemble.spawn(index);
     }
     expect_refused(&ensemble, "CN=by-name");
 
     // The error names the setting that restores the earlier behaviour.
-    assert!(ensemble.logs().contains("set ssl.quorum.hostnameVerification=false"), "{}", ensemble.logs());
+    assert!(
+        ensemble.logs().contains("set ssl.quorum.hostnameVerification=false"),
+        "{}",
+        ensemble.logs()
+    );
     (0..3).for_each(|index| ensemble.kill(index));
     for index in 0..3 {
-        ensemble.change_settings(index, |settings| settings.line("ssl.quorum.hostnameVerification", false));
+        ensemble.change_settings(index, |settings| {
+            settings.line("ssl.quorum.hostnameVerification", false)
+        });
         ensemble.spawn(index);
     }
     ensemble.wait_for_agreement();
@@ -516,15 +688,18 @@ fn members_verify_host_names_by_default() {
 fn members_share_a_keytool_key_with_zookeeper() {
     let authority = Authority::new();
     let store = "-alias own -keystore server.p12";
-    authority
-        .keytool(format!("-genkeypair {store} -keyalg EC -groupname secp521r1 -dname CN=a -ext san=dns:localhost"));
+    authority.keytool(format!(
+        "-genkeypair {store} -keyalg EC -groupname secp521r1 -dname CN=a -ext san=dns:localhost"
+    ));
     authority.keytool(format!("-exportcert {store} -file server.crt"));
     authority.trust("trust.jks", "JKS", &["server.crt"]);
     for version in ["TLSv1.2", "TLSv1.3"] {
         let mut ensemble = members_with_tls(&authority, [under_test(), Kind::ZooKeeper395, under_test()]);
         for index in 0..3 {
             ensemble.change_settings(index, |settings| {
-                settings.line("ssl.quorum.enabledProtocols", version).line("fips-mode", false)
+                settings
+                    .line("ssl.quorum.enabledProtocols", version)
+                    .line("fips-mode", false)
             });
         }
         // ZooKeeper leads the first member. The third joins later, so both kinds dial and both accept.
@@ -543,12 +718,18 @@ fn expiry_metrics_follow_the_stores() {
     let (operators, (settings, _)) = (free_address(), settings(&authority));
     let server = Server::start(&under_test(), settings.admin_port(operators));
     let days = |text: &str, start: &str| {
-        let (_, value) = text.lines().find(|line| line.starts_with(start))?.rsplit_once([' ', '\t'])?;
+        let (_, value) = text
+            .lines()
+            .find(|line| line.starts_with(start))?
+            .rsplit_once([' ', '\t'])?;
         Some((value.parse::<f64>().ok()? / DAY).round())
     };
     let of = |store: &str, subject: &str| {
         let labels = format!("port=\"clients\",store=\"{store}\",subject=\"{subject}\",serial=");
-        days(&support::http::get(operators, "/metrics").1, &format!("ringkeeper_certificate_expiry_seconds{{{labels}"))
+        days(
+            &support::http::get(operators, "/metrics").1,
+            &format!("ringkeeper_certificate_expiry_seconds{{{labels}"),
+        )
     };
     assert_eq!([of("key", "CN=localhost"), of("trust", "CN=Test")], [Some(30.0); 2]);
 
@@ -575,7 +756,10 @@ fn the_log_explains_certificate_problems() {
     authority.issue("odd", &"/OU=0123456789".repeat(500), "1.2.3.4=critical,ASN1:NULL");
     authority.issue("pinned", "/CN=pinned", "");
     authority.trust("trust.jks", "JKS", &["pinned.crt"]);
-    for (name, reason) in [("old", "has expired"), ("odd", "unsupported critical extension 1.2.3.4")] {
+    for (name, reason) in [
+        ("old", "has expired"),
+        ("odd", "unsupported critical extension 1.2.3.4"),
+    ] {
         let (settings, secure) = settings(&authority);
         let server = Server::start(&under_test(), settings);
         assert!(!openssl_is_served(&authority, secure, Some(name), &[]));

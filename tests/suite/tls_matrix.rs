@@ -25,8 +25,10 @@ const LIMIT: Duration = Duration::from_secs(600);
 type Store<'c> = (&'c str, &'c str);
 
 /// A key store and a trust store that work everywhere, for PEM and for PKCS12.
-const DEFAULTS: [[Store<'static>; 2]; 2] =
-    [[("P-256.pem", ""), ("roots.pem", "")], [("default.p12", PASSWORD), ("trust.p12", PASSWORD)]];
+const DEFAULTS: [[Store<'static>; 2]; 2] = [
+    [("P-256.pem", ""), ("roots.pem", "")],
+    [("default.p12", PASSWORD), ("trust.p12", PASSWORD)],
+];
 
 /// One line of the script's output.
 struct Case<'c> {
@@ -53,7 +55,15 @@ impl<'c> Case<'c> {
             "trustStore" => stores[1] = (name, password),
             _ => panic!("unknown role: {line}"),
         }
-        Case { line, client, format, stores, zookeeper, ringkeeper, phrase }
+        Case {
+            line,
+            client,
+            format,
+            stores,
+            zookeeper,
+            ringkeeper,
+            phrase,
+        }
     }
 }
 
@@ -67,9 +77,15 @@ struct Subject<'d> {
 
 impl<'d> Subject<'d> {
     fn start(kind: &Kind, files: &'d Path, format: usize) -> Self {
-        let (stores, secure) = (TempDir::new().expect("a temporary directory can be made"), free_address());
+        let (stores, secure) = (
+            TempDir::new().expect("a temporary directory can be made"),
+            free_address(),
+        );
         let mut settings = Settings::new()
-            .line("serverCnxnFactory", "org.apache.zookeeper.server.NettyServerCnxnFactory")
+            .line(
+                "serverCnxnFactory",
+                "org.apache.zookeeper.server.NettyServerCnxnFactory",
+            )
             .line("secureClientPort", secure.port())
             .line("secureClientPortAddress", secure.ip())
             .line("ssl.enabledProtocols", "TLSv1.2,TLSv1.3");
@@ -77,10 +93,18 @@ impl<'d> Subject<'d> {
             let path = stores.path().join(store);
             settings = settings
                 .line(&format!("ssl.{store}.location"), path.display())
-                .line(&format!("ssl.{store}.passwordPath"), path.with_extension("password").display())
+                .line(
+                    &format!("ssl.{store}.passwordPath"),
+                    path.with_extension("password").display(),
+                )
                 .line(&format!("ssl.{store}.type"), ["PEM", "PKCS12"][format]);
         }
-        let mut subject = Subject { files, server: Server::prepare(kind, settings), secure, stores };
+        let mut subject = Subject {
+            files,
+            server: Server::prepare(kind, settings),
+            secure,
+            stores,
+        };
         subject.install(DEFAULTS[format]);
         subject.server.restart();
         subject
@@ -109,7 +133,14 @@ impl<'d> Subject<'d> {
         // Loading the authorities of the system would take longer than the handshake.
         openssl.env("SSL_CERT_FILE", "/dev/null");
         // Level 0 leaves the decision about weak keys to the server.
-        openssl.args(["s_client", "-quiet", "-cipher", "DEFAULT@SECLEVEL=0", "-connect", &self.secure.to_string()]);
+        openssl.args([
+            "s_client",
+            "-quiet",
+            "-cipher",
+            "DEFAULT@SECLEVEL=0",
+            "-connect",
+            &self.secure.to_string(),
+        ]);
         for (option, ending) in [("-cert", "crt"), ("-key", "key"), ("-cert_chain", "chain")] {
             openssl.arg(option).arg(format!("{client}.{ending}"));
         }
@@ -160,14 +191,23 @@ fn results_match_zookeeper_or_are_documented() {
 
     let mut mismatches = thread::scope(|scope| {
         let of_zookeeper = scope.spawn(|| mismatches_of_zookeeper(files, &cases));
-        [mismatches_of_ringkeeper(files, &cases), of_zookeeper.join().expect("it does not panic")].concat()
+        [
+            mismatches_of_ringkeeper(files, &cases),
+            of_zookeeper.join().expect("it does not panic"),
+        ]
+        .concat()
     });
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/certificates.md"))
         .expect("it is there");
-    let (_, differences) = page.split_once("## Differences from ZooKeeper").expect("the page has this section");
+    let (_, differences) = page
+        .split_once("## Differences from ZooKeeper")
+        .expect("the page has this section");
     for case in cases.iter().filter(|case| case.zookeeper != case.ringkeeper) {
         if case.phrase.is_empty() || !differences.contains(case.phrase) {
-            mismatches.push(format!("{}: docs/reference/certificates.md does not list this difference", case.line));
+            mismatches.push(format!(
+                "{}: docs/reference/certificates.md does not list this difference",
+                case.line
+            ));
         }
     }
     assert!(mismatches.is_empty(), "\n{}", mismatches.join("\n"));

@@ -41,7 +41,11 @@ fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) 
     socket.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
     let mut session = ClientConnection::new(Arc::clone(config), server.ip().into()).expect("the settings fit");
     session.complete_io(&mut socket).expect("the handshake succeeds");
-    let cipher = session.negotiated_cipher_suite().and_then(|suite| suite.tls13()).expect("TLS 1.3").aead_alg;
+    let cipher = session
+        .negotiated_cipher_suite()
+        .and_then(|suite| suite.tls13())
+        .expect("TLS 1.3")
+        .aead_alg;
     let secrets = session.dangerous_extract_secrets().expect("the settings allow it");
     let [(first_sent, key, iv), (mut sequence, their_key, their_iv)] =
         [secrets.tx, secrets.rx].map(|side| match side {
@@ -50,12 +54,21 @@ fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) 
         });
     let (mut encrypter, mut decrypter) = (cipher.encrypter(key, iv), cipher.decrypter(their_key, their_iv));
     let version = ProtocolVersion::TLSv1_2;
-    let sent = records.iter().zip(first_sent..).flat_map(|(&(typ, payload), sequence)| {
-        let message = OutboundPlainMessage { typ, version, payload: payload.into() };
-        encrypter.encrypt(message, sequence).expect("it is short").encode()
-    });
+    let sent = records
+        .iter()
+        .zip(first_sent..)
+        .flat_map(|(&(typ, payload), sequence)| {
+            let message = OutboundPlainMessage {
+                typ,
+                version,
+                payload: payload.into(),
+            };
+            encrypter.encrypt(message, sequence).expect("it is short").encode()
+        });
     // The server may hang up at any point.
-    let _ = socket.write_all(&sent.collect::<Vec<u8>>()).and_then(|()| socket.shutdown(Shutdown::Write));
+    let _ = socket
+        .write_all(&sent.collect::<Vec<u8>>())
+        .and_then(|()| socket.shutdown(Shutdown::Write));
     let (mut header, mut answer) = ([0; 5], Vec::new());
     while socket.read_exact(&mut header).is_ok() {
         let mut body = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
@@ -76,9 +89,16 @@ fn no_record_sequence_affects_more_than_its_own_connection() {
     let (settings, secure) = tls::settings(&authority);
     let server = Server::start(&under_test(), settings.line("ssl.clientAuth", "none"));
     let store = store::open(&fs::read(authority.path("ca.pem")).expect("it was made"), "").expect("it is PEM");
-    let contents = StoreContents { identities: Vec::new(), trusted: [store.trusted, store.certificates].concat() };
+    let contents = StoreContents {
+        identities: Vec::new(),
+        trusted: [store.trusted, store.certificates].concat(),
+    };
     let ciphers = vec!["TLS_AES_128_GCM_SHA256".into()];
-    let rules = TlsRules { versions: [false, true], ciphers, client_auth: ClientAuth::None };
+    let rules = TlsRules {
+        versions: [false, true],
+        ciphers,
+        client_auth: ClientAuth::None,
+    };
     let mut config = client(&contents, &rules, false).expect("the cipher exists");
     config.enable_secret_extraction = true;
     let config = Arc::new(config);

@@ -24,13 +24,23 @@ fn configured() -> (TempDir, PathBuf) {
 }
 
 fn tune(words: &[&str], zoo_cfg: &Path) -> Finished {
-    run(Command::new(env!("CARGO_BIN_EXE_ringkeeper")).arg("tune").args(words).arg(zoo_cfg), LIMIT)
+    run(
+        Command::new(env!("CARGO_BIN_EXE_ringkeeper"))
+            .arg("tune")
+            .args(words)
+            .arg(zoo_cfg),
+        LIMIT,
+    )
 }
 
 /// Returns the contents of every file in `folder`.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, String> {
-    let entries = fs::read_dir(folder).expect("the folder is there").map(|entry| entry.expect("listed").path());
-    entries.map(|path| (path.clone(), fs::read_to_string(path).expect("only files of text"))).collect()
+    let entries = fs::read_dir(folder)
+        .expect("the folder is there")
+        .map(|entry| entry.expect("listed").path());
+    entries
+        .map(|path| (path.clone(), fs::read_to_string(path).expect("only files of text")))
+        .collect()
 }
 
 #[test]
@@ -39,7 +49,10 @@ fn tune_finds_and_times_the_data_file_system_and_leaves_no_files() {
     let before = contents(folder.path());
     let said = tune(&[], &zoo_cfg);
     assert!(matches!(said.status.code(), Some(0 | 1)), "{}", said.stderr);
-    let device = Command::new("stat").args(["--file-system", "--format=%T"]).arg(folder.path()).output();
+    let device = Command::new("stat")
+        .args(["--file-system", "--format=%T"])
+        .arg(folder.path())
+        .output();
     let device = device.expect("stat is in coreutils").stdout;
     // stat also reports ext4 as ext2/ext3.
     let kind = String::from_utf8_lossy(&device).trim().replace("ext2/ext3", "ext");
@@ -62,7 +75,12 @@ fn tune_writes_its_profile_and_overwrites_only_on_request() {
     let written = contents(&target);
     assert_eq!(written.len(), 3, "{written:?}");
     for (path, text) in &written {
-        assert!(said.stdout.contains(path.to_str().expect("text")), "{} in\n{}", path.display(), said.stdout);
+        assert!(
+            said.stdout.contains(path.to_str().expect("text")),
+            "{} in\n{}",
+            path.display(),
+            said.stdout
+        );
         assert!(!text.contains("@\n"), "a value is missing in\n{text}");
     }
     let unit = &written[&target.join("ringkeeper.service")];
@@ -76,7 +94,11 @@ fn tune_writes_its_profile_and_overwrites_only_on_request() {
     assert!(refused.stderr.contains("--overwrite"), "{}", refused.stderr);
     assert_eq!(fs::read_to_string(&unit_path).expect("it is there"), "mine");
     tune(&["--overwrite", "--write", target_word], &zoo_cfg).expect_success("tune --overwrite");
-    assert!(fs::read_to_string(&unit_path).expect("it is there").contains("ExecStart="));
+    assert!(
+        fs::read_to_string(&unit_path)
+            .expect("it is there")
+            .contains("ExecStart=")
+    );
 }
 
 #[test]
@@ -84,12 +106,26 @@ fn the_unit_may_write_the_audit_log() {
     let (folder, zoo_cfg) = configured();
     let (target, logs) = (folder.path().join("profile"), folder.path().join("logs"));
     let file = format!("-Dringkeeper.audit.file={}/audit.log", logs.display());
-    let words = ["-Dzookeeper.audit.enable=true", &file, "--write", target.to_str().unwrap()];
+    let words = [
+        "-Dzookeeper.audit.enable=true",
+        &file,
+        "--write",
+        target.to_str().unwrap(),
+    ];
     let said = tune(&words, &zoo_cfg).expect_success("tune --write").stdout;
-    assert!(said.contains(&format!("sudo install -d -o ringkeeper {}\n", logs.display())), "{said}");
+    assert!(
+        said.contains(&format!("sudo install -d -o ringkeeper {}\n", logs.display())),
+        "{said}"
+    );
     let unit = fs::read_to_string(target.join("ringkeeper.service")).unwrap();
-    let writable = unit.lines().find_map(|line| line.strip_prefix("ReadWritePaths=")).unwrap();
-    assert!(writable.split(' ').any(|path| path == format!("-{}", logs.display())), "{writable}");
+    let writable = unit
+        .lines()
+        .find_map(|line| line.strip_prefix("ReadWritePaths="))
+        .unwrap();
+    assert!(
+        writable.split(' ').any(|path| path == format!("-{}", logs.display())),
+        "{writable}"
+    );
 }
 
 #[test]
@@ -97,5 +133,10 @@ fn an_invalid_configuration_fails_before_the_host_is_checked() {
     let (_folder, zoo_cfg) = configured();
     fs::write(&zoo_cfg, "dataDir=/nowhere\nclientPort=2181\ntickTime=soon\n").expect("the folder is ours");
     let refused = tune(&[], &zoo_cfg);
-    assert_eq!((refused.status.code(), refused.stdout.as_str()), (Some(2), ""), "{}", refused.stderr);
+    assert_eq!(
+        (refused.status.code(), refused.stdout.as_str()),
+        (Some(2), ""),
+        "{}",
+        refused.stderr
+    );
 }

@@ -36,7 +36,12 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     [1, 2].iter().for_each(|index| ensemble.spawn(*index));
     ensemble.wait_for_leader();
     ensemble.spawn(0);
-    assert_eq!(ensemble.wait_for_exit(0), Some(EXIT_DATA_DIRECTORY), "{}", ensemble.logs());
+    assert_eq!(
+        ensemble.wait_for_exit(0),
+        Some(EXIT_DATA_DIRECTORY),
+        "{}",
+        ensemble.logs()
+    );
     let log = ensemble.member(0).log();
     let last = log.trim_end().lines().last().unwrap_or_default();
     assert!(last.contains("Joining it would discard the data"), "{last}");
@@ -50,7 +55,9 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     let starts = |ensemble: &Ensemble| ensemble.member(0).log().matches("listening for elections").count();
     let before = starts(&ensemble);
     ensemble.spawn(0);
-    ensemble.wait_for("the election port", |ensemble| (starts(ensemble) > before).then_some(()));
+    ensemble.wait_for("the election port", |ensemble| {
+        (starts(ensemble) > before).then_some(())
+    });
     [1, 2].iter().for_each(|index| ensemble.spawn(*index));
     ensemble.wait_until_all_serve();
     assert!((0..3).all(|index| has_kept(&ensemble, index)));

@@ -44,7 +44,12 @@ const CLIENT_COMMANDS: &[&str] = &[
     "proxy --listen FREE",
 ];
 /// The commands that need an admin port.
-const ADMIN_COMMANDS: &[&str] = &["drain HOST:PORT", "rebalance", "backup backup", "doctor --output - zoo.cfg"];
+const ADMIN_COMMANDS: &[&str] = &[
+    "drain HOST:PORT",
+    "rebalance",
+    "backup backup",
+    "doctor --output - zoo.cfg",
+];
 /// The commands that take no server address.
 const OTHER_COMMANDS: &str =
     "server dev check-config repair import export verify restore detach recover tune completions version help";
@@ -64,18 +69,38 @@ impl Running {
     fn start(command: &str, address: SocketAddr, options: &str) -> Running {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let (host, port) = (address.ip().to_string(), address.port().to_string());
-        let settings = format!("dataDir=.\nclientPortAddress={host}\nclientPort={}\n", free_address().port());
+        let settings = format!(
+            "dataDir=.\nclientPortAddress={host}\nclientPort={}\n",
+            free_address().port()
+        );
         let settings = format!("{settings}admin.serverAddress={host}\nadmin.serverPort={port}\n");
         fs::write(folder.path().join("zoo.cfg"), settings).expect("the folder is ours");
         let (name, rest) = command.split_once(' ').unwrap_or((command, ""));
-        let server = if rest.contains("HOST") || name == "doctor" { "" } else { "--server HOST:PORT" };
-        let line = format!("{name} {server} {rest}").replace("HOST", &host).replace("PORT", &port);
-        let line = line.replace("FREE", &free_address().to_string()).replacen(' ', &format!(" {options} "), 1);
+        let server = if rest.contains("HOST") || name == "doctor" {
+            ""
+        } else {
+            "--server HOST:PORT"
+        };
+        let line = format!("{name} {server} {rest}")
+            .replace("HOST", &host)
+            .replace("PORT", &port);
+        let line = line
+            .replace("FREE", &free_address().to_string())
+            .replacen(' ', &format!(" {options} "), 1);
         let output = File::create(folder.path().join("output")).expect("the folder is ours");
         let mut command = Command::new(binary());
-        command.args(line.split_whitespace()).current_dir(folder.path()).stdin(Stdio::null());
-        command.stdout(output.try_clone().expect("it can be duplicated")).stderr(output);
-        Running { process: without_host_env(&mut command).spawn().expect("it starts"), line, folder }
+        command
+            .args(line.split_whitespace())
+            .current_dir(folder.path())
+            .stdin(Stdio::null());
+        command
+            .stdout(output.try_clone().expect("it can be duplicated"))
+            .stderr(output);
+        Running {
+            process: without_host_env(&mut command).spawn().expect("it starts"),
+            line,
+            folder,
+        }
     }
 
     /// Waits until the output has all `texts`. Returns the output if the command exits without that, or hangs.
@@ -103,7 +128,10 @@ impl Drop for Running {
 
 /// A probe can time out on a slow machine, so a command that reports something else is repeated.
 fn check(commands: &[&str], address: SocketAddr, options: &str, texts: [&str; 2]) {
-    let mut all: Vec<Running> = commands.iter().map(|command| Running::start(command, address, options)).collect();
+    let mut all: Vec<Running> = commands
+        .iter()
+        .map(|command| Running::start(command, address, options))
+        .collect();
     for (command, running) in commands.iter().zip(&mut all) {
         let deadline = Instant::now() + LIMIT;
         while let Some(problem) = running.expect(texts) {
@@ -120,7 +148,9 @@ fn mock(response: &'static str) -> SocketAddr {
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             thread::spawn(move || {
-                let _ = stream.read(&mut [0; 4096]).and_then(|_| stream.write_all(response.as_bytes()));
+                let _ = stream
+                    .read(&mut [0; 4096])
+                    .and_then(|_| stream.write_all(response.as_bytes()));
                 drop(std::io::copy(&mut stream, &mut std::io::sink()));
             });
         }
@@ -138,10 +168,16 @@ fn recovering_balancer(server: SocketAddr) -> SocketAddr {
             let mut bytes = [0; 4096];
             stream.read(&mut bytes).is_ok() && bytes[0] == 0x16
         };
-        let mut hello = listener.incoming().flatten().find(|stream| is_hello(stream)).expect("it listens for good");
+        let mut hello = listener
+            .incoming()
+            .flatten()
+            .find(|stream| is_hello(stream))
+            .expect("it listens for good");
         let _ = hello.write_all(&[0x16, 3, 3, 0, 0]);
         for client in listener.incoming().flatten() {
-            let Ok(backend) = TcpStream::connect(server) else { return };
+            let Ok(backend) = TcpStream::connect(server) else {
+                return;
+            };
             for (from, to) in [(&client, &backend), (&backend, &client)] {
                 let [mut from, mut to] = [from, to].map(|stream| stream.try_clone().expect("it can be duplicated"));
                 thread::spawn(move || drop(std::io::copy(&mut from, &mut to)));
@@ -159,10 +195,18 @@ fn a_closed_connection_does_not_end_the_retries() {
     while let Some(problem) =
         Running::start("cli ls /", recovering_balancer(server.address()), "").expect(["[", "zookeeper]"])
     {
-        assert!(Instant::now() < deadline && !problem.contains("this port requires TLS"), "{problem}");
+        assert!(
+            Instant::now() < deadline && !problem.contains("this port requires TLS"),
+            "{problem}"
+        );
     }
     let option = format!("--tls {}", authority.path("ca.pem").display());
-    check(&["status"], server.address(), &option, ["probably does not use TLS", "omit --tls"]);
+    check(
+        &["status"],
+        server.address(),
+        &option,
+        ["probably does not use TLS", "omit --tls"],
+    );
 }
 
 #[test]
@@ -171,20 +215,41 @@ fn status_all_gives_only_advice_that_works() {
     let (settings, secure) = tls::settings(&authority);
     let (_server, secure) = (start(settings), secure.to_string());
     let plain = ringkeeper(&["status", "--all", "--server", &secure], None);
-    assert!(plain.stdout.lines().next().is_some_and(|head| head.len() < 100) && plain.stderr.is_empty(), "{plain:?}");
+    assert!(
+        plain.stdout.lines().next().is_some_and(|head| head.len() < 100) && plain.stderr.is_empty(),
+        "{plain:?}"
+    );
     let [trusted, key] = ["ca.pem", "server.pem"].map(|name| authority.path(name).display().to_string());
-    ringkeeper(&["status", "--all", "--server", &secure, "--tls", &trusted, "--tls-key", &key], None)
-        .expect_success("status --all with TLS");
+    ringkeeper(
+        &[
+            "status",
+            "--all",
+            "--server",
+            &secure,
+            "--tls",
+            &trusted,
+            "--tls-key",
+            &key,
+        ],
+        None,
+    )
+    .expect_success("status --all with TLS");
 }
 
 #[test]
 fn the_tables_have_every_command() {
     let help = ringkeeper(&["--help"], None).stdout;
-    let lines = help.lines().skip_while(|line| !line.ends_with(':')).take_while(|line| *line != "Options:");
+    let lines = help
+        .lines()
+        .skip_while(|line| !line.ends_with(':'))
+        .take_while(|line| *line != "Options:");
     let names = lines
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next());
-    let checked = CLIENT_COMMANDS.iter().chain(ADMIN_COMMANDS).filter_map(|command| command.split(' ').next());
+    let checked = CLIENT_COMMANDS
+        .iter()
+        .chain(ADMIN_COMMANDS)
+        .filter_map(|command| command.split(' ').next());
     let known: Vec<&str> = checked.chain(OTHER_COMMANDS.split(' ')).collect();
     assert_eq!(names.filter(|name| !known.contains(name)).collect::<Vec<_>>(), [""; 0]);
 }
@@ -193,9 +258,14 @@ fn the_tables_have_every_command() {
 fn another_port_of_the_server_is_named() {
     let (admin, metrics) = (free_address(), free_address());
     let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
-    let settings = Settings::new().admin_port(admin).line("metricsProvider.className", provider);
-    let server =
-        start(settings.line("metricsProvider.httpHost", metrics.ip()).line("metricsProvider.httpPort", metrics.port()));
+    let settings = Settings::new()
+        .admin_port(admin)
+        .line("metricsProvider.className", provider);
+    let server = start(
+        settings
+            .line("metricsProvider.httpHost", metrics.ip())
+            .line("metricsProvider.httpPort", metrics.port()),
+    );
     check(CLIENT_COMMANDS, admin, "", ["is an HTTP port", USE_CLIENT_PORT]);
     check(CLIENT_COMMANDS, metrics, "", ["is an HTTP port", USE_CLIENT_PORT]);
     check(
@@ -211,7 +281,12 @@ fn another_port_of_the_server_is_named() {
 fn the_quorum_port_and_the_election_port_are_named() {
     let ensemble = Ensemble::start(&[under_test(), under_test()], ensemble::Settings::new());
     for address in [ensemble.quorum_address(1), ensemble.election_address(1)] {
-        check(CLIENT_COMMANDS, address, "", ["quorum or election port", USE_CLIENT_PORT]);
+        check(
+            CLIENT_COMMANDS,
+            address,
+            "",
+            ["quorum or election port", USE_CLIENT_PORT],
+        );
         check(ADMIN_COMMANDS, address, "", ["quorum or election port", USE_ADMIN_PORT]);
     }
 }
@@ -221,10 +296,20 @@ fn another_service_is_named() {
     let greeter = mock("220 mail.example is ready\r\n");
     check(CLIENT_COMMANDS, greeter, "", ["another service", USE_CLIENT_PORT]);
     check(ADMIN_COMMANDS, greeter, "", ["another service", USE_ADMIN_PORT]);
-    check(&["drain 2", "backup backup"], mock("Zookeeper version: 3.9.5\n"), "", ["of ZooKeeper", "admin address"]);
+    check(
+        &["drain 2", "backup backup"],
+        mock("Zookeeper version: 3.9.5\n"),
+        "",
+        ["of ZooKeeper", "admin address"],
+    );
     let web = mock("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi");
     check(ADMIN_COMMANDS, web, "", ["another service", USE_ADMIN_PORT]);
-    check(&["status", "cli ls /"], mock(""), "", ["does not respond", USE_CLIENT_PORT]);
+    check(
+        &["status", "cli ls /"],
+        mock(""),
+        "",
+        ["does not respond", USE_CLIENT_PORT],
+    );
 }
 
 #[test]
@@ -239,7 +324,17 @@ fn a_missing_or_needless_tls_option_is_named() {
 
     let plain = start(Settings::new().admin_port(http));
     let option = format!("--tls {}", authority.path("ca.pem").display());
-    check(CLIENT_COMMANDS, plain.address(), &option, ["does not use TLS", "omit --tls"]);
+    check(
+        CLIENT_COMMANDS,
+        plain.address(),
+        &option,
+        ["does not use TLS", "omit --tls"],
+    );
     check(ADMIN_COMMANDS, http, &option, ["does not use TLS", "omit --tls"]);
-    check(&["status", "cli ls /"], https, &option, ["is an HTTP port", USE_CLIENT_PORT]);
+    check(
+        &["status", "cli ls /"],
+        https,
+        &option,
+        ["is an HTTP port", USE_CLIENT_PORT],
+    );
 }

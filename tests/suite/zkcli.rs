@@ -23,7 +23,10 @@ pub fn testdata(name: &str) -> PathBuf {
 
 fn zkcli(server: &Server) -> std::process::Command {
     let mut command = peers::java(128, None);
-    command.arg("org.apache.zookeeper.ZooKeeperMain").arg("-server").arg(server.connect_string());
+    command
+        .arg("org.apache.zookeeper.ZooKeeperMain")
+        .arg("-server")
+        .arg(server.connect_string());
     command
 }
 
@@ -46,7 +49,9 @@ pub fn normalized(output: &str) -> String {
     }
     // The order of the identities from whoami is unspecified.
     let is_identity = |line: &String| line.starts_with("digest: ") || line.starts_with("ip: ");
-    lines.chunk_by_mut(|a, b| is_identity(a) && is_identity(b)).for_each(<[_]>::sort);
+    lines
+        .chunk_by_mut(|a, b| is_identity(a) && is_identity(b))
+        .for_each(<[_]>::sort);
     lines.push("--- notifications".to_owned());
     lines.extend(events);
     lines.join("\n") + "\n"
@@ -88,7 +93,10 @@ fn zkcli_prints_the_same_as_against_zookeeper() {
         if std::time::Instant::now() > deadline {
             child.kill().expect("the child is ours");
             child.wait().expect("the child is ours");
-            panic!("zkCli hangs; it printed\n{}", fs::read_to_string(&out).unwrap_or_default());
+            panic!(
+                "zkCli hangs; it printed\n{}",
+                fs::read_to_string(&out).unwrap_or_default()
+            );
         }
         std::thread::sleep(Duration::from_millis(10));
     };

@@ -10,12 +10,19 @@ fn prefix(test: &str) -> String {
 }
 
 fn registry(prefix: &str) -> Registry<'_> {
-    Registry { prefix, lock_wait: Duration::from_secs(600) }
+    Registry {
+        prefix,
+        lock_wait: Duration::from_secs(600),
+    }
 }
 
 /// Starts a member, and returns its pinned CPUs and its claims.
 fn start(registry: Registry<'_>, machine: &Machine, layout: &str) -> (Vec<usize>, Claims) {
-    let options = PlanOptions { has_peers: true, layout: layout.parse().unwrap(), ..PlanOptions::default() };
+    let options = PlanOptions {
+        has_peers: true,
+        layout: layout.parse().unwrap(),
+        ..PlanOptions::default()
+    };
     let (plan, claims) = registry.plan_and_claim(machine, &options).unwrap();
     (pinned_cpus(&plan).collect(), claims)
 }
@@ -24,7 +31,10 @@ fn start(registry: Registry<'_>, machine: &Machine, layout: &str) -> (Vec<usize>
 fn servers_take_different_cores_until_too_few_remain() {
     let (prefix, machine) = (prefix("in-turn"), Machine::uniform(10));
     let [first, second, third] = [(); 3].map(|()| start(registry(&prefix), &machine, "auto"));
-    assert_eq!([&first.0[..], &second.0, &third.0], [&[1, 2, 3, 4][..], &[5, 6, 7, 8], &[]]);
+    assert_eq!(
+        [&first.0[..], &second.0, &third.0],
+        [&[1, 2, 3, 4][..], &[5, 6, 7, 8], &[]]
+    );
     assert!(third.1.sockets.is_empty());
 }
 
@@ -50,17 +60,33 @@ fn servers_that_start_together_get_whole_disjoint_sets() {
             barrier.wait();
             start(registry(&prefix), &machine, "auto")
         };
-        [(); 6].map(|()| scope.spawn(server)).map(|thread| thread.join().unwrap()).into()
+        [(); 6]
+            .map(|()| scope.spawn(server))
+            .map(|thread| thread.join().unwrap())
+            .into()
     });
     let mut sets: Vec<&[usize]> = started.iter().map(|(cpus, _)| cpus.as_slice()).collect();
     sets.sort_unstable();
-    assert_eq!(sets, [&[][..], &[], &[1, 2, 3, 4], &[5, 6, 7, 8], &[9, 10, 11, 12], &[13, 14, 15, 0]]);
+    assert_eq!(
+        sets,
+        [
+            &[][..],
+            &[],
+            &[1, 2, 3, 4],
+            &[5, 6, 7, 8],
+            &[9, 10, 11, 12],
+            &[13, 14, 15, 0]
+        ]
+    );
 }
 
 #[test]
 fn a_lock_that_is_never_released_does_not_prevent_a_start() {
     let prefix = prefix("stuck");
-    let registry = Registry { prefix: &prefix, lock_wait: Duration::from_millis(10) };
+    let registry = Registry {
+        prefix: &prefix,
+        lock_wait: Duration::from_millis(10),
+    };
     let _stuck = registry.lock().unwrap();
     assert!(registry.lock().is_none());
     assert_eq!(start(registry, &Machine::uniform(8), "auto").0, [1, 2, 3, 4]);
@@ -69,7 +95,17 @@ fn a_lock_that_is_never_released_does_not_prevent_a_start() {
 #[test]
 fn a_claim_covers_both_threads_of_a_core() {
     let prefix = prefix("threads");
-    let machine = Machine::new((0..8).map(|id| Cpu { id, core: id % 4, cache: 0, node: 0 }).collect(), None);
+    let machine = Machine::new(
+        (0..8)
+            .map(|id| Cpu {
+                id,
+                core: id % 4,
+                cache: 0,
+                node: 0,
+            })
+            .collect(),
+        None,
+    );
     let first = start(registry(&prefix), &machine, "auto");
     assert_eq!(first.0, [1, 2, 3, 0]);
     assert_eq!(start(registry(&prefix), &machine, "auto").0, [] as [usize; 0]);
@@ -79,7 +115,11 @@ fn a_claim_covers_both_threads_of_a_core() {
 fn an_explicit_layout_claims_its_cores_and_keeps_contested_ones() {
     let (prefix, machine) = (prefix("explicit"), Machine::uniform(8));
     let explicit = start(registry(&prefix), &machine, "replica+link=1/log=1/serve=3");
-    assert_eq!(explicit.1.contested_cpus(), [] as [usize; 0], "a server does not contest its own claim");
+    assert_eq!(
+        explicit.1.contested_cpus(),
+        [] as [usize; 0],
+        "a server does not contest its own claim"
+    );
     let auto = start(registry(&prefix), &machine, "auto");
     assert_eq!(auto.0, [2, 4, 5, 6]);
     let (cpus, claims) = start(registry(&prefix), &machine, "replica+link+log=2/serve=7");
@@ -89,8 +129,13 @@ fn an_explicit_layout_claims_its_cores_and_keeps_contested_ones() {
 #[test]
 fn a_small_host_has_no_claims() {
     let prefix = prefix("small");
-    let (plan, claims) = registry(&prefix).plan_and_claim(&Machine::uniform(2), &PlanOptions::default()).unwrap();
-    assert_eq!((pinned_cpus(&plan).collect::<Vec<_>>(), claims.sockets.len()), (vec![1], 0));
+    let (plan, claims) = registry(&prefix)
+        .plan_and_claim(&Machine::uniform(2), &PlanOptions::default())
+        .unwrap();
+    assert_eq!(
+        (pinned_cpus(&plan).collect::<Vec<_>>(), claims.sockets.len()),
+        (vec![1], 0)
+    );
 }
 
 #[test]
@@ -106,6 +151,8 @@ fn a_claim_accepts_no_datagrams() {
     let registry = registry(&prefix);
     let _claim = registry.bind("core/1").unwrap().unwrap();
     assert!(registry.is_claimed(1) && !registry.is_claimed(2));
-    let sent = UnixDatagram::unbound().unwrap().send_to_addr(b"x", &registry.address("core/1").unwrap());
+    let sent = UnixDatagram::unbound()
+        .unwrap()
+        .send_to_addr(b"x", &registry.address("core/1").unwrap());
     assert_eq!(sent.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
 }

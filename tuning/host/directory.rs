@@ -51,20 +51,40 @@ impl DirectoryProblem {
         let user = geteuid().as_raw().to_string();
         match self {
             DirectoryProblem::Missing => (
-                format!("{} does not exist, and datadir.autocreate=false prevents creating it", own.display()),
+                format!(
+                    "{} does not exist, and datadir.autocreate=false prevents creating it",
+                    own.display()
+                ),
                 format!("mount its disk, or for a new server run: {}", make(own, &user)),
             ),
             DirectoryProblem::Dangling { link, target } => (
-                format!("{} is a link to {}, which does not exist", link.display(), target.display()),
-                format!("mount the disk that it points to, or change the link; to inspect it: ls -ld {}", quoted(link)),
+                format!(
+                    "{} is a link to {}, which does not exist",
+                    link.display(),
+                    target.display()
+                ),
+                format!(
+                    "mount the disk that it points to, or change the link; to inspect it: ls -ld {}",
+                    quoted(link)
+                ),
             ),
             DirectoryProblem::NotADirectory(at) => (
                 directory.describe(at, "is not a directory"),
-                format!("configure another directory; to inspect this path: ls -ld {}", quoted(at)),
+                format!(
+                    "configure another directory; to inspect this path: ls -ld {}",
+                    quoted(at)
+                ),
             ),
             DirectoryProblem::Closed(at) => (
-                format!("{} is inside {}, which user {user} may not enter", configured.display(), at.display()),
-                format!("configure another directory; to check the permissions: ls -ld {}", quoted(at)),
+                format!(
+                    "{} is inside {}, which user {user} may not enter",
+                    configured.display(),
+                    at.display()
+                ),
+                format!(
+                    "configure another directory; to check the permissions: ls -ld {}",
+                    quoted(at)
+                ),
             ),
             DirectoryProblem::NotWritable(at, Errno::ROFS) => (
                 format!("{} is on a file system mounted read-only", at.display()),
@@ -80,7 +100,10 @@ impl DirectoryProblem {
                     Errno::ACCESS => directory.describe(at, &format!("is not writable for user {user}")),
                     errno => directory.describe(at, &format!("is not writable for user {user}, {errno}")),
                 },
-                match directory.owner().filter(|owner| ![0, geteuid().as_raw()].contains(owner)) {
+                match directory
+                    .owner()
+                    .filter(|owner| ![0, geteuid().as_raw()].contains(owner))
+                {
                     // Do not suggest chown, which would take the data away from a server running as that user.
                     Some(owner) => format!("run this as user {owner}, who owns the data"),
                     None => directory.give_to(&user),
@@ -112,7 +135,10 @@ impl Directory {
 
     /// Returns the uid of the directory's owner, if it exists.
     fn owner(&self) -> Option<u32> {
-        [&self.own, &self.configured].into_iter().find_map(|path| fs::metadata(path).ok()).map(|found| found.uid())
+        [&self.own, &self.configured]
+            .into_iter()
+            .find_map(|path| fs::metadata(path).ok())
+            .map(|found| found.uid())
     }
 
     /// Returns why the directory cannot be used, if there is a reason. For a missing directory, checks the nearest
@@ -125,7 +151,10 @@ impl Directory {
                 Ok(_) => return Some(DirectoryProblem::NotADirectory(at.to_owned())),
                 Err(_) => {
                     if let Ok(target) = fs::read_link(at) {
-                        return Some(DirectoryProblem::Dangling { link: at.to_owned(), target });
+                        return Some(DirectoryProblem::Dangling {
+                            link: at.to_owned(),
+                            target,
+                        });
                     }
                 }
             }
@@ -158,11 +187,21 @@ fn foreign_file(folder: &Path, depth: u32) -> Option<(PathBuf, Errno)> {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => return Some((folder.to_owned(), Errno::ACCESS)),
         entries => entries.into_iter().flatten().flatten(),
     };
-    entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink())).find_map(|entry| {
-        let path = entry.path();
-        let refused = rustix::fs::access(&path, Access::WRITE_OK).err();
-        // It may have been purged since.
-        let refused = refused.filter(|errno| *errno != Errno::NOENT).map(|errno| (path.clone(), errno));
-        refused.or_else(|| if depth > 1 && path.is_dir() { foreign_file(&path, depth - 1) } else { None })
-    })
+    entries
+        .filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()))
+        .find_map(|entry| {
+            let path = entry.path();
+            let refused = rustix::fs::access(&path, Access::WRITE_OK).err();
+            // It may have been purged since.
+            let refused = refused
+                .filter(|errno| *errno != Errno::NOENT)
+                .map(|errno| (path.clone(), errno));
+            refused.or_else(|| {
+                if depth > 1 && path.is_dir() {
+                    foreign_file(&path, depth - 1)
+                } else {
+                    None
+                }
+            })
+        })
 }

@@ -56,7 +56,10 @@ pub(super) fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Findin
         (FindingSubject::LockedMemory, check_memlock(host, needs)),
         (FindingSubject::IoUring, io_uring),
     ];
-    obstacles.into_iter().filter_map(|(subject, obstacle)| Some(finding(subject, obstacle?, needs.driver))).collect()
+    obstacles
+        .into_iter()
+        .filter_map(|(subject, obstacle)| Some(finding(subject, obstacle?, needs.driver)))
+        .collect()
 }
 
 fn finding(subject: FindingSubject, (wrong, mend): Obstacle, configured: Option<Driver>) -> Finding {
@@ -97,7 +100,10 @@ fn check_kernel(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> 
     } else {
         return None;
     };
-    let wrong = format!("kernel {} is older than {major}.{minor}, which the {driver} driver needs", host.kernel);
+    let wrong = format!(
+        "kernel {} is older than {major}.{minor}, which the {driver} driver needs",
+        host.kernel
+    );
     Some((wrong, KERNEL_FIX))
 }
 
@@ -112,7 +118,11 @@ fn check_memlock(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle>
     let (allowed, executors) = (host.memlock_bytes?, executors_on(Driver::Glommio, needs) as u64);
     let charged = kernel_version(&host.kernel).is_some_and(|version| version < KERNEL_RINGS_UNCHARGED);
     let needed = MEMLOCK_MIN_BYTES * if charged { executors } else { executors.min(1) };
-    let wrong = format!("locked memory is limited to {} KiB, glommio needs {} KiB", allowed / 1024, needed / 1024);
+    let wrong = format!(
+        "locked memory is limited to {} KiB, glommio needs {} KiB",
+        allowed / 1024,
+        needed / 1024
+    );
     (allowed < needed).then_some((wrong, MEMLOCK_FIX))
 }
 
@@ -123,9 +133,10 @@ fn check_io_uring(host: &HostFacts) -> Option<Obstacle> {
             format!("io_uring is disabled on this host (sysctl kernel.io_uring_disabled = {value})"),
             "sudo sysctl -w kernel.io_uring_disabled=0",
         ),
-        (Errno::PERM | Errno::NOSYS | Errno::ACCESS, _) if host.seccomp => {
-            (format!("io_uring is blocked by a seccomp filter ({errno})"), SECCOMP_FIX)
-        }
+        (Errno::PERM | Errno::NOSYS | Errno::ACCESS, _) if host.seccomp => (
+            format!("io_uring is blocked by a seccomp filter ({errno})"),
+            SECCOMP_FIX,
+        ),
         (Errno::NOSYS, _) => (
             "this kernel is built without io_uring".to_owned(),
             "boot a kernel with CONFIG_IO_URING=y; to check this one: grep IO_URING /boot/config-$(uname -r)",
@@ -138,6 +149,9 @@ fn check_io_uring(host: &HostFacts) -> Option<Obstacle> {
             format!("no file descriptor is left for an io_uring ({errno})"),
             "sudo prlimit --pid $$ --nofile=65536:65536",
         ),
-        _ => (format!("io_uring cannot be set up ({errno})"), "check the kernel log: sudo dmesg | tail"),
+        _ => (
+            format!("io_uring cannot be set up ({errno})"),
+            "check the kernel log: sudo dmesg | tail",
+        ),
     })
 }

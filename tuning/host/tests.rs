@@ -18,11 +18,17 @@ fn needs() -> HostRequirements {
 }
 
 fn configured(driver: Driver) -> HostRequirements {
-    HostRequirements { driver: Some(driver), ..needs() }
+    HostRequirements {
+        driver: Some(driver),
+        ..needs()
+    }
 }
 
 fn polling() -> HostRequirements {
-    HostRequirements { polling_executors: 1, ..needs() }
+    HostRequirements {
+        polling_executors: 1,
+        ..needs()
+    }
 }
 
 /// Returns a host that meets all requirements.
@@ -47,20 +53,51 @@ fn only(facts: HostFacts, needs: &HostRequirements) -> Finding {
 #[test]
 fn a_sound_host_has_no_findings() {
     assert_eq!(evaluate(&sound(), &needs()), []);
-    assert_eq!(evaluate(&HostFacts { memlock_bytes: None, descriptors: None, ..sound() }, &needs()), []);
-    assert_eq!(evaluate(&HostFacts { kernel: "odd".to_owned(), ..sound() }, &needs()), []);
+    assert_eq!(
+        evaluate(
+            &HostFacts {
+                memlock_bytes: None,
+                descriptors: None,
+                ..sound()
+            },
+            &needs()
+        ),
+        []
+    );
+    assert_eq!(
+        evaluate(
+            &HostFacts {
+                kernel: "odd".to_owned(),
+                ..sound()
+            },
+            &needs()
+        ),
+        []
+    );
 }
 
 /// Returns a host whose kernel rejects the flags of the `uring` driver.
 fn old(kernel: &str) -> HostFacts {
-    HostFacts { kernel: kernel.to_owned(), io_uring_error: Some(Errno::INVAL), ..sound() }
+    HostFacts {
+        kernel: kernel.to_owned(),
+        io_uring_error: Some(Errno::INVAL),
+        ..sound()
+    }
 }
 
 #[test]
 fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
-    let glommio_ring = |kernel| HostFacts { io_uring_error: None, ..old(kernel) };
+    let glommio_ring = |kernel| HostFacts {
+        io_uring_error: None,
+        ..old(kernel)
+    };
     for (facts, needs, severity, version) in [
-        (glommio_ring("5.4.0-150-generic"), configured(Driver::Glommio), Severity::Stops, "5.8"),
+        (
+            glommio_ring("5.4.0-150-generic"),
+            configured(Driver::Glommio),
+            Severity::Stops,
+            "5.8",
+        ),
         (glommio_ring("5.4.0-150-generic"), polling(), Severity::Slows, "5.8"),
         (old("5.15.0"), configured(Driver::Uring), Severity::Stops, "6.1"),
         (old("5.15.0"), needs(), Severity::Slows, "6.1"),
@@ -69,57 +106,138 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
         assert_eq!((found.subject, found.severity), (FindingSubject::Kernel, severity));
         assert!(found.wrong.contains(&format!("older than {version}")), "{found}");
     }
-    assert_eq!(evaluate(&glommio_ring("5.10.0"), &configured(Driver::Glommio)), [], "5.10 is after 5.8");
+    assert_eq!(
+        evaluate(&glommio_ring("5.10.0"), &configured(Driver::Glommio)),
+        [],
+        "5.10 is after 5.8"
+    );
     assert_eq!(evaluate(&glommio_ring("5.10.0"), &polling()), []);
 }
 
 #[test]
 fn an_old_kernel_with_a_backported_io_uring_has_no_findings() {
-    let facts = HostFacts { kernel: "5.14.0-570.el9.x86_64".to_owned(), ..sound() };
+    let facts = HostFacts {
+        kernel: "5.14.0-570.el9.x86_64".to_owned(),
+        ..sound()
+    };
     assert_eq!(evaluate(&facts, &configured(Driver::Uring)), []);
 }
 
 #[test]
 fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
-    let facts = HostFacts { io_uring_error: Some(Errno::NOSYS), memlock_bytes: Some(0), ..old("3.10.0") };
-    assert_eq!(evaluate(&facts, &HostRequirements { polling_executors: 1, ..configured(Driver::Epoll) }), []);
+    let facts = HostFacts {
+        io_uring_error: Some(Errno::NOSYS),
+        memlock_bytes: Some(0),
+        ..old("3.10.0")
+    };
+    assert_eq!(
+        evaluate(
+            &facts,
+            &HostRequirements {
+                polling_executors: 1,
+                ..configured(Driver::Epoll)
+            }
+        ),
+        []
+    );
     let findings = evaluate(&facts, &polling());
-    assert_eq!(findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(), [Severity::Slows; 3]);
+    assert_eq!(
+        findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(),
+        [Severity::Slows; 3]
+    );
 }
 
 #[test]
 fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
-    let found = only(HostFacts { memlock_bytes: Some(64 << 10), ..sound() }, &configured(Driver::Glommio));
-    assert!(found.wrong.ends_with("locked memory is limited to 64 KiB, glommio needs 512 KiB"), "{found}");
-    assert!(found.severity == Severity::Stops && found.mend.contains("prlimit"), "{found:?}");
-    let many = HostRequirements { executors: 64, ..configured(Driver::Glommio) };
+    let found = only(
+        HostFacts {
+            memlock_bytes: Some(64 << 10),
+            ..sound()
+        },
+        &configured(Driver::Glommio),
+    );
+    assert!(
+        found
+            .wrong
+            .ends_with("locked memory is limited to 64 KiB, glommio needs 512 KiB"),
+        "{found}"
+    );
+    assert!(
+        found.severity == Severity::Stops && found.mend.contains("prlimit"),
+        "{found:?}"
+    );
+    let many = HostRequirements {
+        executors: 64,
+        ..configured(Driver::Glommio)
+    };
     assert_eq!(evaluate(&sound(), &many), []);
-    let found = only(HostFacts { kernel: "5.10.0".to_owned(), ..sound() }, &many);
-    assert!(found.wrong.ends_with("locked memory is limited to 8192 KiB, glommio needs 32768 KiB"), "{found}");
+    let found = only(
+        HostFacts {
+            kernel: "5.10.0".to_owned(),
+            ..sound()
+        },
+        &many,
+    );
+    assert!(
+        found
+            .wrong
+            .ends_with("locked memory is limited to 8192 KiB, glommio needs 32768 KiB"),
+        "{found}"
+    );
 }
 
 #[test]
 fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
-    let facts = HostFacts { memlock_bytes: Some(64 << 10), ..sound() };
+    let facts = HostFacts {
+        memlock_bytes: Some(64 << 10),
+        ..sound()
+    };
     assert_eq!(evaluate(&facts, &needs()), []);
-    assert_eq!(evaluate(&facts, &HostRequirements { polling_executors: 1, ..configured(Driver::Uring) }), []);
+    assert_eq!(
+        evaluate(
+            &facts,
+            &HostRequirements {
+                polling_executors: 1,
+                ..configured(Driver::Uring)
+            }
+        ),
+        []
+    );
     let found = only(facts, &polling());
-    assert_eq!((found.subject, found.severity), (FindingSubject::LockedMemory, Severity::Slows));
+    assert_eq!(
+        (found.subject, found.severity),
+        (FindingSubject::LockedMemory, Severity::Slows)
+    );
 }
 
 #[test]
 fn each_reason_for_no_io_uring_has_its_own_command() {
     let cases = [
         (Errno::PERM, Some(2), false, "sudo sysctl -w kernel.io_uring_disabled=0"),
-        (Errno::PERM, Some(0), true, "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json"),
-        (Errno::NOSYS, None, true, "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json"),
+        (
+            Errno::PERM,
+            Some(0),
+            true,
+            "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json",
+        ),
+        (
+            Errno::NOSYS,
+            None,
+            true,
+            "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json",
+        ),
         (Errno::NOSYS, None, false, "CONFIG_IO_URING=y"),
         (Errno::NOMEM, Some(0), false, "--memlock=unlimited"),
         (Errno::MFILE, Some(0), false, "--nofile="),
         (Errno::INVAL, Some(0), false, "dmesg"),
     ];
     for (errno, disabled, seccomp, command) in cases {
-        let facts = HostFacts { io_uring_error: Some(errno), io_uring_disabled: disabled, seccomp, ..sound() };
+        let facts = HostFacts {
+            io_uring_error: Some(errno),
+            io_uring_disabled: disabled,
+            seccomp,
+            ..sound()
+        };
         for (needs, severity) in [
             (configured(Driver::Glommio), Severity::Stops),
             (configured(Driver::Uring), Severity::Stops),
@@ -128,29 +246,60 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
             let found = only(facts.clone(), &needs);
             assert_eq!((found.subject, found.severity), (FindingSubject::IoUring, severity));
             assert!(found.mend.contains(command), "{errno}: {}", found.mend);
-            assert_eq!(found.mend.contains("ringkeeper.runtime=auto"), severity == Severity::Stops, "{found}");
+            assert_eq!(
+                found.mend.contains("ringkeeper.runtime=auto"),
+                severity == Severity::Stops,
+                "{found}"
+            );
         }
     }
 }
 
 #[test]
 fn descriptors_are_compared_with_the_connections_allowed() {
-    let found = only(HostFacts { descriptors: Some(1024), ..sound() }, &needs());
+    let found = only(
+        HostFacts {
+            descriptors: Some(1024),
+            ..sound()
+        },
+        &needs(),
+    );
     assert_eq!(found.severity, Severity::Warns);
     assert_eq!(
         found.wrong,
         "open files are limited to 1024, enough for 944 connections; 10080 are needed for 10000 connections"
     );
-    let few = HostRequirements { connections_max: Some(100), ..needs() };
-    assert_eq!(evaluate(&HostFacts { descriptors: Some(1024), ..sound() }, &few), []);
-    let found = only(HostFacts { descriptors: Some(90), ..sound() }, &few);
+    let few = HostRequirements {
+        connections_max: Some(100),
+        ..needs()
+    };
+    assert_eq!(
+        evaluate(
+            &HostFacts {
+                descriptors: Some(1024),
+                ..sound()
+            },
+            &few
+        ),
+        []
+    );
+    let found = only(
+        HostFacts {
+            descriptors: Some(90),
+            ..sound()
+        },
+        &few,
+    );
     assert_eq!(found.severity, Severity::Stops, "ten connections are below the minimum");
 }
 
 /// Returns a directory laid out like a server's.
 fn directory(configured: impl Into<PathBuf>) -> Directory {
     let configured = configured.into();
-    Directory { own: configured.join("version/ours"), configured }
+    Directory {
+        own: configured.join("version/ours"),
+        configured,
+    }
 }
 
 #[test]
@@ -161,10 +310,22 @@ fn missing_directories_are_checked_through_their_parent() {
     symlink("nowhere", &link).unwrap();
     assert_eq!(directory(root.path()).problem(true), None);
     assert_eq!(directory(root.path().join("a/b")).problem(true), None);
-    assert_eq!(directory(root.path().join("a/b")).problem(false), Some(DirectoryProblem::Missing));
-    assert_eq!(directory(&file).problem(true), Some(DirectoryProblem::NotADirectory(file.clone())));
-    assert_eq!(directory(file.join("below")).problem(true), Some(DirectoryProblem::NotADirectory(file.clone())));
-    let dangling = DirectoryProblem::Dangling { link: link.clone(), target: "nowhere".into() };
+    assert_eq!(
+        directory(root.path().join("a/b")).problem(false),
+        Some(DirectoryProblem::Missing)
+    );
+    assert_eq!(
+        directory(&file).problem(true),
+        Some(DirectoryProblem::NotADirectory(file.clone()))
+    );
+    assert_eq!(
+        directory(file.join("below")).problem(true),
+        Some(DirectoryProblem::NotADirectory(file.clone()))
+    );
+    let dangling = DirectoryProblem::Dangling {
+        link: link.clone(),
+        target: "nowhere".into(),
+    };
     assert_eq!(directory(&link).problem(true), Some(dangling.clone()));
     assert_eq!(directory(link.join("below")).problem(false), Some(dangling));
     let own = directory(root.path());
@@ -177,15 +338,27 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
     let place = PathBuf::from("/data");
     let faults = [
         DirectoryProblem::Missing,
-        DirectoryProblem::Dangling { link: place.clone(), target: "/mnt".into() },
+        DirectoryProblem::Dangling {
+            link: place.clone(),
+            target: "/mnt".into(),
+        },
         DirectoryProblem::NotADirectory(place.clone()),
         DirectoryProblem::Closed(place.clone()),
         DirectoryProblem::NotWritable(place.clone(), Errno::ROFS),
         DirectoryProblem::NotWritable(place.clone(), Errno::ACCESS),
     ];
     for fault in faults {
-        let found = only(HostFacts { directories: vec![(directory(&place), Some(fault))], ..sound() }, &needs());
-        assert_eq!((found.subject, found.severity), (FindingSubject::Directory, Severity::Stops));
+        let found = only(
+            HostFacts {
+                directories: vec![(directory(&place), Some(fault))],
+                ..sound()
+            },
+            &needs(),
+        );
+        assert_eq!(
+            (found.subject, found.severity),
+            (FindingSubject::Directory, Severity::Stops)
+        );
         assert!(found.wrong.contains("/data") && found.mend.contains("/data"), "{found}");
     }
 }
@@ -196,9 +369,15 @@ fn a_fix_changes_only_the_servers_own_directory() {
     let root = tempfile::tempdir().unwrap();
     let place = directory(root.path().join("it's new"));
     let paths = |path: &Path| shell::quoted(path);
-    assert_eq!(place.give_to("zk"), format!("sudo install -d -o zk {}", paths(&place.configured)));
+    assert_eq!(
+        place.give_to("zk"),
+        format!("sudo install -d -o zk {}", paths(&place.configured))
+    );
     fs::create_dir(&place.configured).unwrap();
-    assert_eq!(place.give_to("zk"), format!("sudo install -d -o zk {}", paths(&place.own)));
+    assert_eq!(
+        place.give_to("zk"),
+        format!("sudo install -d -o zk {}", paths(&place.own))
+    );
     fs::create_dir_all(&place.own).unwrap();
     assert_eq!(place.give_to("zk"), format!("sudo chown -R zk {}", paths(&place.own)));
 }

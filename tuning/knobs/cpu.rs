@@ -31,12 +31,20 @@ fn quota(machine: &Machine) -> Knob {
     let why = "when the quota is used up, every thread is paused until the next period, which is 100 ms by default";
     let mend = "systemctl set-property ringkeeper.service CPUQuota= (systemd; also for its slice); use --cpuset-cpus instead of --cpus (docker \
          run); remove limits.cpu, or request whole CPUs with the static CPU manager (Kubernetes)";
-    Knob::wrong("CPU quota", found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend))
+    Knob::wrong(
+        "CPU quota",
+        found,
+        KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend),
+    )
 }
 
 fn nodes(machine: &Machine, plan: &Plan) -> Knob {
     let used = plan.cpus(machine);
-    let mut nodes: Vec<usize> = used.iter().filter_map(|&cpu| machine.cpu(cpu)).map(|cpu| cpu.node).collect();
+    let mut nodes: Vec<usize> = used
+        .iter()
+        .filter_map(|&cpu| machine.cpu(cpu))
+        .map(|cpu| cpu.node)
+        .collect();
     nodes.sort_unstable();
     nodes.dedup();
     if let [node] = nodes[..] {
@@ -57,9 +65,16 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let Some(isolated) = &setup.isolated else {
         return Knob::unknown(name, "/sys/devices/system/cpu/isolated cannot be read");
     };
-    let barred: Vec<usize> = isolated.iter().copied().filter(|&cpu| machine.cpu(cpu).is_none()).collect();
+    let barred: Vec<usize> = isolated
+        .iter()
+        .copied()
+        .filter(|&cpu| machine.cpu(cpu).is_none())
+        .collect();
     if !barred.is_empty() {
-        let found = format!("CPUs {} are isolated, and the server is not bound to them", joined(&barred, ","));
+        let found = format!(
+            "CPUs {} are isolated, and the server is not bound to them",
+            joined(&barred, ",")
+        );
         let why = "a process runs on isolated CPUs only if it is bound to them, so the plan does not use them";
         let mend = format!(
             "taskset -c {} ringkeeper server, or set CPUAffinity= in its unit; run ringkeeper tune under the \
@@ -74,7 +89,10 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
         return Knob::right(name, "no polling executor shares its CPU with other tasks");
     }
     if setup.online.len() < DEDICATED_CPUS_MIN {
-        return Knob::right(name, format!("none, and with {} CPUs none can be spared", setup.online.len()));
+        return Knob::right(
+            name,
+            format!("none, and with {} CPUs none can be spared", setup.online.len()),
+        );
     }
     let shared = joined(&shared, ",");
     let found = format!("CPUs {shared} are open to every task of this host");
@@ -136,8 +154,14 @@ fn idle(setup: &Setup) -> Knob {
 /// Checks how much CPU time the hypervisor steals. A polling CPU looks busy to it, and so waits longer to be scheduled.
 fn stolen(setup: &Setup, plan: &Plan) -> Knob {
     let name = "stolen time";
-    let Some(permille) = setup.stolen_permille else { return Knob::unknown(name, "not reported in /proc/stat") };
-    let found = format!("the hypervisor gave {}.{} % of the CPU time to other machines", permille / 10, permille % 10);
+    let Some(permille) = setup.stolen_permille else {
+        return Knob::unknown(name, "not reported in /proc/stat");
+    };
+    let found = format!(
+        "the hypervisor gave {}.{} % of the CPU time to other machines",
+        permille / 10,
+        permille % 10
+    );
     if permille < STOLEN_PERMILLE_MAX {
         return Knob::right(name, found);
     }
@@ -154,44 +178,93 @@ fn stolen(setup: &Setup, plan: &Plan) -> Knob {
 /// Checks that the data disk interrupts the log's CPU, which waits for it. A disk with one queue per CPU always does.
 fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let name = "disk's interrupts";
-    let Some(interrupts) = &setup.interrupts else { return Knob::unknown(name, "/proc/interrupts cannot be read") };
-    let numbers: Vec<u32> =
-        setup.volumes.iter().flat_map(|volume| &volume.disks).flat_map(|disk| disk.interrupts.clone()).collect();
-    let disks: Vec<&Interrupt> = interrupts.iter().filter(|interrupt| numbers.contains(&interrupt.number)).collect();
-    let log = plan.holders(Role::Log).next().and_then(|log| plan.executors[log].own_cpu());
-    let Some(log) = log else { return Knob::right(name, "any CPU is fine, because the log is not pinned") };
+    let Some(interrupts) = &setup.interrupts else {
+        return Knob::unknown(name, "/proc/interrupts cannot be read");
+    };
+    let numbers: Vec<u32> = setup
+        .volumes
+        .iter()
+        .flat_map(|volume| &volume.disks)
+        .flat_map(|disk| disk.interrupts.clone())
+        .collect();
+    let disks: Vec<&Interrupt> = interrupts
+        .iter()
+        .filter(|interrupt| numbers.contains(&interrupt.number))
+        .collect();
+    let log = plan
+        .holders(Role::Log)
+        .next()
+        .and_then(|log| plan.executors[log].own_cpu());
+    let Some(log) = log else {
+        return Knob::right(name, "any CPU is fine, because the log is not pinned");
+    };
     let Some(busiest) = disks.iter().max_by_key(|interrupt| interrupt.per_second) else {
         return Knob::unknown(name, "the kernel does not show which interrupts are the disk's");
     };
     if disks.iter().any(|interrupt| interrupt.cpus.contains(&log)) {
         return Knob::right(name, format!("they reach CPU {log}, where the log waits for them"));
     }
-    let found = format!("{} reaches CPU {}, the log is on CPU {log}", busiest.name, joined(&busiest.cpus, ","));
+    let found = format!(
+        "{} reaches CPU {}, the log is on CPU {log}",
+        busiest.name,
+        joined(&busiest.cpus, ",")
+    );
     let why = "every sync completion has to be passed from one CPU to another";
-    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, move_interrupt(busiest, &[log])))
+    Knob::wrong(
+        name,
+        found,
+        KnobProblem::of_latency(why, ProbeMetric::Sync, move_interrupt(busiest, &[log])),
+    )
 }
 
 /// Checks that other devices do not interrupt the polling CPUs, if there are other CPUs to use.
 fn other_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let name = "other interrupts";
-    let Some(interrupts) = &setup.interrupts else { return Knob::unknown(name, "/proc/interrupts cannot be read") };
+    let Some(interrupts) = &setup.interrupts else {
+        return Knob::unknown(name, "/proc/interrupts cannot be read");
+    };
     let polling = plan.polling_cpus();
-    let free: Vec<usize> = setup.online.iter().copied().filter(|cpu| !polling.contains(cpu)).collect();
+    let free: Vec<usize> = setup
+        .online
+        .iter()
+        .copied()
+        .filter(|cpu| !polling.contains(cpu))
+        .collect();
     if free.is_empty() {
         return Knob::right(name, "any CPU is fine, because all of them poll");
     }
     let is_disk = |number: u32| {
-        setup.volumes.iter().flat_map(|volume| &volume.disks).any(|disk| disk.interrupts.contains(&number))
+        setup
+            .volumes
+            .iter()
+            .flat_map(|volume| &volume.disks)
+            .any(|disk| disk.interrupts.contains(&number))
     };
     let disturbs =
         |interrupt: &&Interrupt| !is_disk(interrupt.number) && interrupt.cpus.iter().any(|cpu| polling.contains(cpu));
-    match interrupts.iter().filter(disturbs).max_by_key(|interrupt| interrupt.per_second) {
+    match interrupts
+        .iter()
+        .filter(disturbs)
+        .max_by_key(|interrupt| interrupt.per_second)
+    {
         None => Knob::right(name, "none reaches a CPU on which an executor polls"),
         Some(worst) => {
-            let Interrupt { name: device, per_second, cpus, .. } = worst;
-            let found = format!("{device} reaches CPU {}, {per_second} times a second", joined(cpus, ","));
+            let Interrupt {
+                name: device,
+                per_second,
+                cpus,
+                ..
+            } = worst;
+            let found = format!(
+                "{device} reaches CPU {}, {per_second} times a second",
+                joined(cpus, ",")
+            );
             let why = "replica, link or log is paused while its CPU handles another device's interrupt";
-            Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, move_interrupt(worst, &free)))
+            Knob::wrong(
+                name,
+                found,
+                KnobProblem::of_latency(why, ProbeMetric::SleepLate, move_interrupt(worst, &free)),
+            )
         }
     }
 }

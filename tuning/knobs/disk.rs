@@ -12,8 +12,20 @@ const OPTIONAL_COW: [&str; 1] = ["btrfs"];
 /// File systems that always copy on write.
 const ALWAYS_COW: [&str; 2] = ["zfs", "bcachefs"];
 /// Network and FUSE file systems.
-const NETWORK_OR_FUSE: [&str; 12] =
-    ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "virtiofs", "glusterfs", "lustre", "afs", "fuse", "fuseblk"];
+const NETWORK_OR_FUSE: [&str; 12] = [
+    "nfs",
+    "nfs4",
+    "cifs",
+    "smb3",
+    "ceph",
+    "9p",
+    "virtiofs",
+    "glusterfs",
+    "lustre",
+    "afs",
+    "fuse",
+    "fuseblk",
+];
 /// Journaling file systems that overwrite in place.
 const SUITABLE: [&str; 2] = ["ext4", "xfs"];
 
@@ -28,7 +40,12 @@ pub(super) fn evaluate(volume: &Volume) -> Vec<Knob> {
         )];
     };
     let mut knobs = vec![file_system(volume, mount), barriers(mount), mount_options(mount)];
-    knobs.extend(volume.disks.iter().flat_map(|disk| [scheduler(disk), write_cache(disk)]));
+    knobs.extend(
+        volume
+            .disks
+            .iter()
+            .flat_map(|disk| [scheduler(disk), write_cache(disk)]),
+    );
     knobs
 }
 
@@ -36,14 +53,22 @@ fn file_system(volume: &Volume, mount: &Mount) -> Knob {
     let name = "file system";
     let found = format!("{} is on {} ({})", volume.directory.display(), mount.kind, mount.source);
     // Match on the family, so that `fuse.sshfs` is treated as `fuse`.
-    let is = |kinds: &[&str]| mount.kind.split('.').next().is_some_and(|family| kinds.contains(&family));
+    let is = |kinds: &[&str]| {
+        mount
+            .kind
+            .split('.')
+            .next()
+            .is_some_and(|family| kinds.contains(&family))
+    };
     if is(&IN_MEMORY) {
         let why = "it is stored in memory: all acknowledged writes are lost on reboot";
         Knob::wrong(name, found, KnobProblem::of_data(why, MOVE_DATA))
     } else if is(&CONTAINER_LAYERS) {
         let why = "it is the container's own layer: all acknowledged writes are lost when the container is replaced";
-        let mend =
-            format!("docker run --volume /var/lib/ringkeeper:{}, or a persistent volume", volume.directory.display());
+        let mend = format!(
+            "docker run --volume /var/lib/ringkeeper:{}, or a persistent volume",
+            volume.directory.display()
+        );
         Knob::wrong(name, found, KnobProblem::of_data(why, mend))
     } else if is(&NETWORK_OR_FUSE) {
         let why = "every sync waits for another process or machine, and is durable only if that one really stores it";
@@ -61,7 +86,11 @@ fn file_system(volume: &Volume, mount: &Mount) -> Knob {
     } else if volume.journal == Some(false) {
         let why = "without a journal, a host crash can corrupt the file system, and repairing it can lose files";
         let mend = format!("sudo tune2fs -O has_journal {} while it is not mounted", mount.source);
-        Knob::wrong(name, format!("{found}, without a journal"), KnobProblem::of_data(why, mend))
+        Knob::wrong(
+            name,
+            format!("{found}, without a journal"),
+            KnobProblem::of_data(why, mend),
+        )
     } else if is(&SUITABLE) {
         Knob::right(name, found)
     } else {
@@ -78,7 +107,11 @@ fn barriers(mount: &Mount) -> Knob {
     let why = "a sync reaches only the disk's cache: a power failure loses acknowledged writes and can corrupt the \
          remaining data";
     let mend = format!("sudo mount -o remount,barrier {point}, and remove nobarrier or barrier=0 from /etc/fstab");
-    Knob::wrong(name, format!("SWITCHED OFF for {point}"), KnobProblem::of_data(why, mend))
+    Knob::wrong(
+        name,
+        format!("SWITCHED OFF for {point}"),
+        KnobProblem::of_data(why, mend),
+    )
 }
 
 fn mount_options(mount: &Mount) -> Knob {
@@ -87,19 +120,31 @@ fn mount_options(mount: &Mount) -> Knob {
     if mount.has(&["sync"]) {
         let why = "every write waits for the disk, including snapshot writes, instead of only the log's syncs";
         let mend = format!("sudo mount -o remount,async {point}");
-        return Knob::wrong(name, format!("sync for {point}"), KnobProblem::of_latency(why, ProbeMetric::Sync, mend));
+        return Knob::wrong(
+            name,
+            format!("sync for {point}"),
+            KnobProblem::of_latency(why, ProbeMetric::Sync, mend),
+        );
     }
     if !mount.has(&["noatime", "relatime"]) {
         let why = "every read of the log, at startup or for a member that catches up, writes an access time";
         let mend = format!("sudo mount -o remount,noatime {point}");
-        return Knob::wrong(name, format!("strictatime for {point}"), KnobProblem::of_latency(why, None, mend));
+        return Knob::wrong(
+            name,
+            format!("strictatime for {point}"),
+            KnobProblem::of_latency(why, None, mend),
+        );
     }
     if mount.has(&["discard"]) {
         let why = "every freed block is discarded immediately, and the log's syncs have to wait for that";
         let mend = format!(
             "sudo mount -o remount,nodiscard {point}, and trim weekly instead: systemctl enable --now fstrim.timer"
         );
-        return Knob::wrong(name, format!("discard for {point}"), KnobProblem::of_latency(why, None, mend));
+        return Knob::wrong(
+            name,
+            format!("discard for {point}"),
+            KnobProblem::of_latency(why, None, mend),
+        );
     }
     Knob::right(name, format!("neither sync, strictatime nor discard for {point}"))
 }

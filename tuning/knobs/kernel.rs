@@ -4,8 +4,13 @@ use super::{Knob, KnobProblem, ProbeMetric};
 use crate::setup::Setup;
 
 /// Clock sources that a process can read without a system call.
-const CHEAP_CLOCKS: [&str; 5] =
-    ["tsc", "kvm-clock", "hyperv_clocksource_tsc_page", "arch_sys_counter", "riscv_clocksource"];
+const CHEAP_CLOCKS: [&str; 5] = [
+    "tsc",
+    "kvm-clock",
+    "hyperv_clocksource_tsc_page",
+    "arch_sys_counter",
+    "riscv_clocksource",
+];
 
 pub(super) fn evaluate(setup: &Setup, accept_queue: u32) -> Vec<Knob> {
     vec![
@@ -55,13 +60,20 @@ fn clock(setup: &Setup) -> Knob {
         return Knob::right(name, &clock.chosen);
     }
     let why = "every clock read is a system call, and the server reads the clock several times per request";
-    let mend = match CHEAP_CLOCKS.iter().find(|cheap| clock.offered.iter().any(|offered| offered == *cheap)) {
+    let mend = match CHEAP_CLOCKS
+        .iter()
+        .find(|cheap| clock.offered.iter().any(|offered| offered == *cheap))
+    {
         Some(cheap) => {
             format!("echo {cheap} | sudo tee /sys/devices/system/clocksource/clocksource0/current_clocksource")
         }
         None => "sudo dmesg | grep -i clocksource shows why the kernel distrusts the CPU's own counter".to_owned(),
     };
-    Knob::wrong(name, &clock.chosen, KnobProblem::of_latency(why, ProbeMetric::Clock, mend))
+    Knob::wrong(
+        name,
+        &clock.chosen,
+        KnobProblem::of_latency(why, ProbeMetric::Clock, mend),
+    )
 }
 
 fn accept_limit(setup: &Setup, accept_queue: u32) -> Knob {

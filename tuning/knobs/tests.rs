@@ -13,11 +13,19 @@ const NVME_INTERRUPT: u32 = 40;
 const NETWORK_INTERRUPT: u32 = 50;
 
 fn choice(chosen: &str, offered: &[&str]) -> Option<Choice> {
-    Some(Choice { chosen: chosen.to_owned(), offered: offered.iter().map(|&word| word.to_owned()).collect() })
+    Some(Choice {
+        chosen: chosen.to_owned(),
+        offered: offered.iter().map(|&word| word.to_owned()).collect(),
+    })
 }
 
 fn interrupt(number: u32, name: &str, cpus: &[usize]) -> Interrupt {
-    Interrupt { number, name: name.to_owned(), cpus: cpus.to_vec(), per_second: 700 }
+    Interrupt {
+        number,
+        name: name.to_owned(),
+        cpus: cpus.to_vec(),
+        per_second: 700,
+    }
 }
 
 fn mounted(kind: &str, options: &[&str]) -> Volume {
@@ -34,7 +42,12 @@ fn mounted(kind: &str, options: &[&str]) -> Volume {
         device: "259:2".to_owned(),
         options: options.iter().map(|&option| option.to_owned()).collect(),
     };
-    Volume { directory: PathBuf::from("/data"), mount: Some(mount), journal: Some(true), disks: vec![disk] }
+    Volume {
+        directory: PathBuf::from("/data"),
+        mount: Some(mount),
+        journal: Some(true),
+        disks: vec![disk],
+    }
 }
 
 /// Returns a well-configured host with eight CPUs. A member's replica, link and log poll on CPUs 1, 2 and 3.
@@ -46,7 +59,10 @@ fn sound() -> Setup {
         halt_poll_ns: Some(200_000),
         stolen_permille: Some(0),
         is_virtual: Some(true),
-        interrupts: Some(vec![interrupt(NVME_INTERRUPT, "nvme0q1", &[3]), interrupt(NETWORK_INTERRUPT, "eth0", &[0])]),
+        interrupts: Some(vec![
+            interrupt(NVME_INTERRUPT, "nvme0q1", &[3]),
+            interrupt(NETWORK_INTERRUPT, "eth0", &[0]),
+        ]),
         huge_pages: choice("madvise", &["always", "madvise", "never"]),
         huge_pages_declined: false,
         swaps: Some(Vec::new()),
@@ -59,7 +75,10 @@ fn sound() -> Setup {
 }
 
 fn knobs_on(machine: &Machine, setup: &Setup) -> Vec<Knob> {
-    let wishes = PlanOptions { has_peers: true, ..PlanOptions::default() };
+    let wishes = PlanOptions {
+        has_peers: true,
+        ..PlanOptions::default()
+    };
     evaluate(setup, machine, &plan(machine, &wishes).unwrap(), ACCEPT_QUEUE)
 }
 
@@ -79,7 +98,10 @@ fn fault(setup: &Setup) -> (Knob, KnobProblem) {
 }
 
 fn volume_fault(volume: Volume) -> (Knob, KnobProblem) {
-    fault(&Setup { volumes: vec![volume], ..sound() })
+    fault(&Setup {
+        volumes: vec![volume],
+        ..sound()
+    })
 }
 
 #[test]
@@ -91,8 +113,16 @@ fn on_a_sound_host_every_knob_is_right() {
 
 #[test]
 fn what_cannot_be_read_is_unknown_and_never_right() {
-    let volume = Volume { mount: None, disks: vec![], ..mounted("ext4", &[]) };
-    let silent = Setup { online: (0..8).collect(), volumes: vec![volume], ..Setup::default() };
+    let volume = Volume {
+        mount: None,
+        disks: vec![],
+        ..mounted("ext4", &[])
+    };
+    let silent = Setup {
+        online: (0..8).collect(),
+        volumes: vec![volume],
+        ..Setup::default()
+    };
     let knobs = knobs_on(&Machine::uniform(8), &silent);
     // These need only the plan and the topology.
     let told = ["CPU quota", "NUMA"];
@@ -103,21 +133,47 @@ fn what_cannot_be_read_is_unknown_and_never_right() {
 
 #[test]
 fn polling_cpus_should_be_isolated_if_there_are_enough() {
-    let setup = Setup { isolated: Some(vec![1]), ..sound() };
+    let setup = Setup {
+        isolated: Some(vec![1]),
+        ..sound()
+    };
     let (knob, fault) = fault(&setup);
-    assert_eq!((knob.name, fault.shows_in), ("CPU isolation", Some(ProbeMetric::SleepLate)));
-    assert!(fault.mend.contains("isolcpus=managed_irq,domain,2,3 "), "{}", fault.mend);
-    let two = Setup { online: vec![0, 1], isolated: Some(vec![]), ..sound() };
+    assert_eq!(
+        (knob.name, fault.shows_in),
+        ("CPU isolation", Some(ProbeMetric::SleepLate))
+    );
+    assert!(
+        fault.mend.contains("isolcpus=managed_irq,domain,2,3 "),
+        "{}",
+        fault.mend
+    );
+    let two = Setup {
+        online: vec![0, 1],
+        isolated: Some(vec![]),
+        ..sound()
+    };
     let knobs = knobs_on(&Machine::uniform(2), &two);
-    assert!(knobs.iter().any(|knob| knob.name == "CPU isolation" && knob.verdict == KnobStatus::Right));
+    assert!(
+        knobs
+            .iter()
+            .any(|knob| knob.name == "CPU isolation" && knob.verdict == KnobStatus::Right)
+    );
 }
 
 #[test]
 fn isolated_cpus_that_the_server_is_not_bound_to_are_named() {
-    let cpus = [0, 4, 5, 6, 7].map(|id| Cpu { id, core: id, cache: 0, node: 0 });
+    let cpus = [0, 4, 5, 6, 7].map(|id| Cpu {
+        id,
+        core: id,
+        cache: 0,
+        node: 0,
+    });
     let interrupts = Some(vec![interrupt(NVME_INTERRUPT, "nvme0q1", &[6])]);
     let (knob, fault) = fault_on(&Machine::new(cpus.to_vec(), None), &Setup { interrupts, ..sound() });
-    assert_eq!(knob.found, "CPUs 1,2,3 are isolated, and the server is not bound to them");
+    assert_eq!(
+        knob.found,
+        "CPUs 1,2,3 are isolated, and the server is not bound to them"
+    );
     assert!(fault.mend.starts_with("taskset -c 0,1,2,3,4,5,6,7 "), "{}", fault.mend);
 }
 
@@ -126,34 +182,71 @@ fn a_governor_that_saves_power_is_slow_to_wake() {
     let mut setup = sound();
     setup.governors[2].1 = "powersave".to_owned();
     let (knob, fault) = fault(&setup);
-    assert_eq!((knob.found.as_str(), fault.shows_in), ("powersave on CPU 2", Some(ProbeMetric::WakeUp)));
+    assert_eq!(
+        (knob.found.as_str(), fault.shows_in),
+        ("powersave on CPU 2", Some(ProbeMetric::WakeUp))
+    );
 }
 
 #[test]
 fn the_disk_interrupts_the_logs_cpu_and_no_other_device_does() {
     let moved = |disk: usize, network: usize| {
-        let interrupts =
-            [interrupt(NVME_INTERRUPT, "nvme0q1", &[disk]), interrupt(NETWORK_INTERRUPT, "eth0", &[network])];
-        fault(&Setup { interrupts: Some(interrupts.to_vec()), ..sound() })
+        let interrupts = [
+            interrupt(NVME_INTERRUPT, "nvme0q1", &[disk]),
+            interrupt(NETWORK_INTERRUPT, "eth0", &[network]),
+        ];
+        fault(&Setup {
+            interrupts: Some(interrupts.to_vec()),
+            ..sound()
+        })
     };
     let (knob, fault) = moved(1, 0);
     assert_eq!(knob.found, "nvme0q1 reaches CPU 1, the log is on CPU 3");
-    assert!(fault.mend.starts_with("echo 3 | sudo tee /proc/irq/40/smp_affinity_list"), "{}", fault.mend);
+    assert!(
+        fault
+            .mend
+            .starts_with("echo 3 | sudo tee /proc/irq/40/smp_affinity_list"),
+        "{}",
+        fault.mend
+    );
     let (knob, fault) = moved(3, 2);
     assert_eq!(knob.found, "eth0 reaches CPU 2, 700 times a second");
-    assert!(fault.mend.starts_with("echo 0,4,5,6,7 | sudo tee /proc/irq/50/smp_affinity_list"), "{}", fault.mend);
+    assert!(
+        fault
+            .mend
+            .starts_with("echo 0,4,5,6,7 | sudo tee /proc/irq/50/smp_affinity_list"),
+        "{}",
+        fault.mend
+    );
 }
 
 #[test]
 fn cpus_on_several_nodes_are_named() {
-    let cpus = (0..8).map(|id| Cpu { id, core: id, cache: id / 4, node: id / 4 }).collect();
+    let cpus = (0..8)
+        .map(|id| Cpu {
+            id,
+            core: id,
+            cache: id / 4,
+            node: id / 4,
+        })
+        .collect();
     let interrupts = Some(vec![interrupt(NVME_INTERRUPT, "nvme0q1", &[0, 3, 6])]);
-    let setup = Setup { isolated: Some((1..8).collect()), interrupts, ..sound() };
+    let setup = Setup {
+        isolated: Some((1..8).collect()),
+        interrupts,
+        ..sound()
+    };
     let machine = Machine::new(cpus, None);
     let numa = |serving_cores| {
-        let options = PlanOptions { has_peers: true, serving_cores, ..PlanOptions::default() };
+        let options = PlanOptions {
+            has_peers: true,
+            serving_cores,
+            ..PlanOptions::default()
+        };
         let knobs = evaluate(&setup, &machine, &plan(&machine, &options).unwrap(), ACCEPT_QUEUE);
-        let wrong = knobs.into_iter().filter(|knob| matches!(knob.verdict, KnobStatus::Wrong(_)));
+        let wrong = knobs
+            .into_iter()
+            .filter(|knob| matches!(knob.verdict, KnobStatus::Wrong(_)));
         wrong.map(|knob| knob.found).collect::<Vec<_>>()
     };
     assert_eq!(numa(Some(5)), ["the server's CPUs are on nodes 0, 1"]);
@@ -171,8 +264,16 @@ fn a_quota_below_the_cpus_allowed_stops_threads() {
 fn disabled_barriers_are_a_data_risk() {
     for option in ["nobarrier", "barrier=0"] {
         let (knob, fault) = volume_fault(mounted("ext4", &["rw", "relatime", option]));
-        assert_eq!((knob.found.as_str(), fault.risk), ("SWITCHED OFF for /data", Risk::Data), "{option}");
-        assert!(fault.mend.starts_with("sudo mount -o remount,barrier /data"), "{}", fault.mend);
+        assert_eq!(
+            (knob.found.as_str(), fault.risk),
+            ("SWITCHED OFF for /data", Risk::Data),
+            "{option}"
+        );
+        assert!(
+            fault.mend.starts_with("sudo mount -o remount,barrier /data"),
+            "{}",
+            fault.mend
+        );
     }
 }
 
@@ -191,14 +292,27 @@ fn each_unsuitable_file_system_has_its_risk() {
         assert_eq!((knob.name, fault.risk), ("file system", risk), "{kind}");
     }
     let (_, fault) = volume_fault(mounted("btrfs", &["relatime"]));
-    assert!(fault.why.contains("chattr +C") && fault.mend.contains("subvolume of their own"), "{fault:?}");
-    let setup = Setup { volumes: vec![mounted("f2fs", &["relatime"])], ..sound() };
-    assert!(knobs_on(&Machine::uniform(8), &setup).iter().any(|knob| knob.verdict == KnobStatus::Unknown));
+    assert!(
+        fault.why.contains("chattr +C") && fault.mend.contains("subvolume of their own"),
+        "{fault:?}"
+    );
+    let setup = Setup {
+        volumes: vec![mounted("f2fs", &["relatime"])],
+        ..sound()
+    };
+    assert!(
+        knobs_on(&Machine::uniform(8), &setup)
+            .iter()
+            .any(|knob| knob.verdict == KnobStatus::Unknown)
+    );
 }
 
 #[test]
 fn ext4_without_a_journal_endangers_data() {
-    let (knob, fault) = volume_fault(Volume { journal: Some(false), ..mounted("ext4", &["relatime"]) });
+    let (knob, fault) = volume_fault(Volume {
+        journal: Some(false),
+        ..mounted("ext4", &["relatime"])
+    });
     assert_eq!((knob.name, fault.risk), ("file system", Risk::Data));
     assert!(fault.mend.contains("has_journal /dev/nvme0n1p2"), "{}", fault.mend);
 }
@@ -225,58 +339,130 @@ fn bfq_delays_the_log() {
 
 #[test]
 fn both_kinds_of_write_cache_are_explained() {
-    for (cache, said) in
-        [("write back", "every sync flushes the cache"), ("write through", "syncs do not flush the cache")]
-    {
+    for (cache, said) in [
+        ("write back", "every sync flushes the cache"),
+        ("write through", "syncs do not flush the cache"),
+    ] {
         let mut volume = mounted("ext4", &["relatime"]);
         volume.disks[0].write_cache = Some(cache.to_owned());
-        let knobs = knobs_on(&Machine::uniform(8), &Setup { volumes: vec![volume], ..sound() });
-        let knob = knobs.into_iter().find(|knob| knob.name == "disk's write cache").unwrap();
-        assert!(knob.verdict == KnobStatus::Right && knob.found.contains(said), "{knob:?}");
+        let knobs = knobs_on(
+            &Machine::uniform(8),
+            &Setup {
+                volumes: vec![volume],
+                ..sound()
+            },
+        );
+        let knob = knobs
+            .into_iter()
+            .find(|knob| knob.name == "disk's write cache")
+            .unwrap();
+        assert!(
+            knob.verdict == KnobStatus::Right && knob.found.contains(said),
+            "{knob:?}"
+        );
     }
 }
 
 #[test]
 fn huge_pages_for_all_are_wrong_unless_the_server_declines() {
-    let setup = Setup { huge_pages: choice("always", &["always", "never"]), ..sound() };
+    let setup = Setup {
+        huge_pages: choice("always", &["always", "never"]),
+        ..sound()
+    };
     assert_eq!(fault(&setup).0.name, "huge pages");
-    let knobs = knobs_on(&Machine::uniform(8), &Setup { huge_pages_declined: true, ..setup });
+    let knobs = knobs_on(
+        &Machine::uniform(8),
+        &Setup {
+            huge_pages_declined: true,
+            ..setup
+        },
+    );
     assert!(knobs.iter().all(|knob| knob.verdict == KnobStatus::Right), "{knobs:?}");
 }
 
 #[test]
 fn swap_and_a_slow_clock_are_wrong() {
-    assert_eq!(fault(&Setup { swaps: Some(vec!["/swapfile".to_owned()]), ..sound() }).0.name, "swap");
-    let (knob, dear) = fault(&Setup { clock: choice("hpet", &["tsc", "hpet"]), ..sound() });
+    assert_eq!(
+        fault(&Setup {
+            swaps: Some(vec!["/swapfile".to_owned()]),
+            ..sound()
+        })
+        .0
+        .name,
+        "swap"
+    );
+    let (knob, dear) = fault(&Setup {
+        clock: choice("hpet", &["tsc", "hpet"]),
+        ..sound()
+    });
     assert_eq!((knob.found.as_str(), dear.shows_in), ("hpet", Some(ProbeMetric::Clock)));
     assert!(dear.mend.starts_with("echo tsc | "), "{}", dear.mend);
-    let (_, distrusted) = fault(&Setup { clock: choice("hpet", &["hpet"]), ..sound() });
+    let (_, distrusted) = fault(&Setup {
+        clock: choice("hpet", &["hpet"]),
+        ..sound()
+    });
     assert!(distrusted.mend.contains("dmesg"), "{}", distrusted.mend);
 }
 
 #[test]
 fn queues_hold_what_the_listener_asks_for() {
-    let (knob, short) = fault(&Setup { accept_queue_max: Some(128), ..sound() });
+    let (knob, short) = fault(&Setup {
+        accept_queue_max: Some(128),
+        ..sound()
+    });
     assert_eq!(knob.found, "128 connections, the server asks for 4096");
     assert_eq!(short.mend, "sudo sysctl -w net.core.somaxconn=4096");
-    let (knob, _) = fault(&Setup { syn_cookies: Some(0), ..sound() });
+    let (knob, _) = fault(&Setup {
+        syn_cookies: Some(0),
+        ..sound()
+    });
     assert_eq!(knob.found, "1024 handshakes, the server asks for 4096");
 }
 
 #[test]
 fn idle_virtual_cpus_should_poll_before_halting() {
-    let (knob, fault) = fault(&Setup { halt_poll_ns: Some(0), ..sound() });
-    assert!(knob.name == "idle CPUs" && fault.mend.contains("guest_halt_poll_ns"), "{fault:?}");
-    let own = Setup { halt_poll_ns: Some(0), is_virtual: Some(false), ..sound() };
-    assert!(knobs_on(&Machine::uniform(8), &own).iter().all(|knob| !matches!(knob.verdict, KnobStatus::Wrong(_))));
+    let (knob, fault) = fault(&Setup {
+        halt_poll_ns: Some(0),
+        ..sound()
+    });
+    assert!(
+        knob.name == "idle CPUs" && fault.mend.contains("guest_halt_poll_ns"),
+        "{fault:?}"
+    );
+    let own = Setup {
+        halt_poll_ns: Some(0),
+        is_virtual: Some(false),
+        ..sound()
+    };
+    assert!(
+        knobs_on(&Machine::uniform(8), &own)
+            .iter()
+            .all(|knob| !matches!(knob.verdict, KnobStatus::Wrong(_)))
+    );
 }
 
 #[test]
 fn high_steal_time_advises_against_polling() {
-    let robbed = Setup { stolen_permille: Some(12), ..sound() };
+    let robbed = Setup {
+        stolen_permille: Some(12),
+        ..sound()
+    };
     let (knob, polling) = fault(&robbed);
-    assert_eq!(knob.found, "the hypervisor gave 1.2 % of the CPU time to other machines");
+    assert_eq!(
+        knob.found,
+        "the hypervisor gave 1.2 % of the CPU time to other machines"
+    );
     assert!(polling.mend.contains("ringkeeper.spin=0"), "{polling:?}");
-    let (_, calm) = fault_on(&Machine::uniform(2), &Setup { online: vec![0, 1], isolated: Some(vec![]), ..robbed });
-    assert_eq!(calm.mend, "use a machine with dedicated CPUs", "one executor does not poll");
+    let (_, calm) = fault_on(
+        &Machine::uniform(2),
+        &Setup {
+            online: vec![0, 1],
+            isolated: Some(vec![]),
+            ..robbed
+        },
+    );
+    assert_eq!(
+        calm.mend, "use a machine with dedicated CPUs",
+        "one executor does not poll"
+    );
 }

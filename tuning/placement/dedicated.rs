@@ -17,7 +17,11 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, counted: &str) -> P
     let free = unclaimed(machine, options);
     // A server that finds no claims may use two threads of one core, as on a small virtual machine. Later ones may not.
     let is_first = free.len() == machine.cpus().len();
-    let available = if is_first { free.len() } else { core_count(machine, &free) };
+    let available = if is_first {
+        free.len()
+    } else {
+        core_count(machine, &free)
+    };
     let has_room_for_two = machine.cpus().len() >= 2 * (own_roles(options).len() + 1);
     let obstacle = match options.neighbors {
         _ if machine.limited_by_quota() => "a quota reserves no CPU".to_owned(),
@@ -29,9 +33,18 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, counted: &str) -> P
         }
         _ => return place(machine, free, options, serve_count, counted),
     };
-    let roles = own_roles(options).into_iter().chain(std::iter::repeat_n(Role::Serve, serve_count));
-    let executor = |role| Executor { roles: vec![role], pin: floating(machine, options), spin_us: 0 };
-    Plan { executors: roles.map(executor).collect(), reason: format!("{counted}; not pinned, because {obstacle}") }
+    let roles = own_roles(options)
+        .into_iter()
+        .chain(std::iter::repeat_n(Role::Serve, serve_count));
+    let executor = |role| Executor {
+        roles: vec![role],
+        pin: floating(machine, options),
+        spin_us: 0,
+    };
+    Plan {
+        executors: roles.map(executor).collect(),
+        reason: format!("{counted}; not pinned, because {obstacle}"),
+    }
 }
 
 /// Plans the `dedicated` layout, in which all remaining CPUs serve by default. It avoids claimed cores if it can.
@@ -45,7 +58,11 @@ pub(super) fn configured(machine: &Machine, options: &PlanOptions, reason: &str)
         (if away == 0 { others.len() } else { away }).min(serving_cores_max(machine, options))
     });
     let free = unclaimed(machine, options);
-    let cpus = if free.len() < own_count + serve_count { machine.cpus().to_vec() } else { free };
+    let cpus = if free.len() < own_count + serve_count {
+        machine.cpus().to_vec()
+    } else {
+        free
+    };
     place(machine, cpus, options, serve_count, reason)
 }
 
@@ -57,7 +74,11 @@ pub(super) fn serving_cores_max(machine: &Machine, options: &PlanOptions) -> usi
 /// Orders the CPUs by preference for dedicated roles. The first thread of each core comes before the second, and larger
 /// cache groups come first. CPU 0 is last in its group, because interrupts and kernel threads favour it.
 pub(super) fn by_preference(machine: &Machine) -> Vec<Cpu> {
-    let first_threads: Vec<&Cpu> = machine.cpus().iter().filter(|cpu| is_first_thread(machine, cpu)).collect();
+    let first_threads: Vec<&Cpu> = machine
+        .cpus()
+        .iter()
+        .filter(|cpu| is_first_thread(machine, cpu))
+        .collect();
     let mut cpus = machine.cpus().to_vec();
     cpus.sort_by_cached_key(|cpu| {
         let second_thread = !is_first_thread(machine, cpu);
@@ -70,7 +91,12 @@ pub(super) fn by_preference(machine: &Machine) -> Vec<Cpu> {
 /// Pins the executors to some of `cpus`, of which there must be enough. Replica, link and log share a cache if one spans
 /// enough cores, since they exchange the most messages.
 fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: usize, reason: &str) -> Plan {
-    let avoided: Vec<usize> = machine.cpus().iter().filter(|cpu| !cpus.contains(cpu)).map(|cpu| cpu.id).collect();
+    let avoided: Vec<usize> = machine
+        .cpus()
+        .iter()
+        .filter(|cpu| !cpus.contains(cpu))
+        .map(|cpu| cpu.id)
+        .collect();
     let roles = own_roles(options);
     let mut own = by_preference(&Machine::new(cpus, None));
     let mut serve = own.split_off(roles.len());
@@ -79,8 +105,13 @@ fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: 
     serve.sort_by_key(|cpu| (is_sibling(cpu, &own), cpu.node != own[0].node));
     serve.truncate(serve_count);
     serve.sort_by_key(|cpu| cpu.id);
-    let own = roles.iter().zip(&own).map(|(&role, cpu)| pinned(vec![role], cpu.id, DEDICATED_SPIN_US));
-    let executors = own.chain(serve.iter().map(|cpu| pinned(vec![Role::Serve], cpu.id, 0))).collect();
+    let own = roles
+        .iter()
+        .zip(&own)
+        .map(|(&role, cpu)| pinned(vec![role], cpu.id, DEDICATED_SPIN_US));
+    let executors = own
+        .chain(serve.iter().map(|cpu| pinned(vec![Role::Serve], cpu.id, 0)))
+        .collect();
     let reason = match avoided[..] {
         [] => reason.to_owned(),
         _ => format!("{reason}; other servers have claimed {}", joined(&avoided, ",")),
@@ -99,7 +130,12 @@ fn unclaimed(machine: &Machine, options: &PlanOptions) -> Vec<Cpu> {
         Neighbors::Visible { claimed_cores } => claimed_cores.as_slice(),
         Neighbors::Hidden { .. } => &[],
     };
-    machine.cpus().iter().filter(|cpu| !claimed.contains(&cpu.core)).copied().collect()
+    machine
+        .cpus()
+        .iter()
+        .filter(|cpu| !claimed.contains(&cpu.core))
+        .copied()
+        .collect()
 }
 
 /// Returns the number of cores in `cpus`, which has all allowed threads of each.
@@ -113,5 +149,9 @@ fn is_sibling(cpu: &Cpu, others: &[Cpu]) -> bool {
 
 /// Whether `cpu` is the lowest-numbered allowed CPU of its core.
 fn is_first_thread(machine: &Machine, cpu: &Cpu) -> bool {
-    machine.cpus().iter().find(|other| other.core == cpu.core).is_some_and(|first| first.id == cpu.id)
+    machine
+        .cpus()
+        .iter()
+        .find(|other| other.core == cpu.core)
+        .is_some_and(|first| first.id == cpu.id)
 }

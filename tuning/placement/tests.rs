@@ -4,11 +4,22 @@ use super::*;
 use crate::topology::Cpu;
 
 fn auto(machine: &Machine) -> Plan {
-    plan(machine, &PlanOptions { has_peers: true, ..PlanOptions::default() }).unwrap()
+    plan(
+        machine,
+        &PlanOptions {
+            has_peers: true,
+            ..PlanOptions::default()
+        },
+    )
+    .unwrap()
 }
 
 fn wish(layout: &str) -> PlanOptions {
-    PlanOptions { has_peers: true, layout: layout.parse().unwrap(), ..PlanOptions::default() }
+    PlanOptions {
+        has_peers: true,
+        layout: layout.parse().unwrap(),
+        ..PlanOptions::default()
+    }
 }
 
 fn dedicated(machine: &Machine) -> Plan {
@@ -16,15 +27,25 @@ fn dedicated(machine: &Machine) -> Plan {
 }
 
 fn serving(count: usize, layout: &str) -> PlanOptions {
-    PlanOptions { serving_cores: Some(count), ..wish(layout) }
+    PlanOptions {
+        serving_cores: Some(count),
+        ..wish(layout)
+    }
 }
 
 fn claimed(cores: &[usize], options: PlanOptions) -> PlanOptions {
-    PlanOptions { neighbors: Neighbors::Visible { claimed_cores: cores.to_vec() }, ..options }
+    PlanOptions {
+        neighbors: Neighbors::Visible {
+            claimed_cores: cores.to_vec(),
+        },
+        ..options
+    }
 }
 
 fn is_unpinned_and_sleeps(plan: &Plan) -> bool {
-    plan.executors.iter().all(|executor| executor.pin == Pin::Anywhere && executor.spin_us == 0)
+    plan.executors
+        .iter()
+        .all(|executor| executor.pin == Pin::Anywhere && executor.spin_us == 0)
 }
 
 /// Returns a machine with `cores` cores of two threads each. As in Linux, CPUs n and n + cores are siblings.
@@ -36,7 +57,12 @@ fn with_hyperthreads(cores: usize) -> Machine {
 fn with_nodes(nodes: usize, cores: usize, cores_per_cache: usize) -> Machine {
     let cpu = |id| {
         let core = id % cores;
-        Cpu { id, core, cache: core - core % cores_per_cache, node: core / (cores / nodes) }
+        Cpu {
+            id,
+            core,
+            cache: core - core % cores_per_cache,
+            node: core / (cores / nodes),
+        }
     };
     Machine::new((0..2 * cores).map(cpu).collect(), None)
 }
@@ -48,7 +74,14 @@ fn pins(plan: &Plan) -> Vec<usize> {
 #[test]
 fn on_one_cpu_one_executor_holds_every_role() {
     let plan = auto(&Machine::uniform(1));
-    assert_eq!(plan.executors, [Executor { roles: Role::ALL.to_vec(), pin: Pin::Anywhere, spin_us: 0 }]);
+    assert_eq!(
+        plan.executors,
+        [Executor {
+            roles: Role::ALL.to_vec(),
+            pin: Pin::Anywhere,
+            spin_us: 0
+        }]
+    );
 }
 
 #[test]
@@ -56,7 +89,14 @@ fn a_standalone_server_on_two_or_three_cpus_is_pinned_away_from_cpu_0() {
     for count in [2, 3] {
         let plan = plan(&Machine::uniform(count), &PlanOptions::default()).unwrap();
         let roles = vec![Role::Replica, Role::Log, Role::Serve];
-        assert_eq!(plan.executors, [Executor { roles, pin: Pin::To(1), spin_us: 0 }]);
+        assert_eq!(
+            plan.executors,
+            [Executor {
+                roles,
+                pin: Pin::To(1),
+                spin_us: 0
+            }]
+        );
     }
 }
 
@@ -64,7 +104,14 @@ fn a_standalone_server_on_two_or_three_cpus_is_pinned_away_from_cpu_0() {
 fn a_member_on_two_or_three_cpus_is_one_executor_that_is_bound_to_none() {
     for count in [2, 3] {
         let plan = auto(&Machine::uniform(count));
-        assert_eq!(plan.executors, [Executor { roles: Role::ALL.to_vec(), pin: Pin::Anywhere, spin_us: 0 }]);
+        assert_eq!(
+            plan.executors,
+            [Executor {
+                roles: Role::ALL.to_vec(),
+                pin: Pin::Anywhere,
+                spin_us: 0
+            }]
+        );
     }
 }
 
@@ -77,7 +124,10 @@ fn with_dedicated_replica_link_and_log_have_their_own_cpus_and_the_rest_serve() 
             assert_eq!(plan.executors[index].roles, [role]);
             assert_eq!(plan.executors[index].spin_us, DEDICATED_SPIN_US);
         }
-        assert_eq!(plan.holders(Role::Serve).collect::<Vec<_>>(), (3..count).collect::<Vec<_>>());
+        assert_eq!(
+            plan.holders(Role::Serve).collect::<Vec<_>>(),
+            (3..count).collect::<Vec<_>>()
+        );
     }
 }
 
@@ -118,7 +168,10 @@ fn on_64_cpus_of_two_nodes_replica_link_and_log_share_a_cache_and_every_whole_co
 #[test]
 fn dedicated_roles_stay_on_one_node_when_no_cache_is_wide_enough() {
     let machine = with_nodes(2, 32, 2);
-    let nodes: Vec<usize> = pins(&auto(&machine))[..3].iter().map(|&cpu| machine.cpu(cpu).unwrap().node).collect();
+    let nodes: Vec<usize> = pins(&auto(&machine))[..3]
+        .iter()
+        .map(|&cpu| machine.cpu(cpu).unwrap().node)
+        .collect();
     assert_eq!(nodes, [0, 0, 0]);
 }
 
@@ -132,7 +185,12 @@ fn two_cores_with_two_threads_still_give_every_role_a_cpu() {
 #[test]
 fn dedicated_roles_share_a_cache_when_one_is_wide_enough() {
     let caches = [0, 0, 2, 2, 2, 2, 6, 6];
-    let cpus = caches.iter().enumerate().map(|(id, &cache)| Cpu { id, core: id, cache, node: 0 });
+    let cpus = caches.iter().enumerate().map(|(id, &cache)| Cpu {
+        id,
+        core: id,
+        cache,
+        node: 0,
+    });
     let plan = auto(&Machine::new(cpus.collect(), None));
     assert_eq!(pins(&plan)[..3], [2, 3, 4]);
 }
@@ -146,7 +204,14 @@ fn a_quota_counts_as_the_machines_size() {
 
 #[test]
 fn a_configured_spin_binds_the_single_executor_without_pinning_it() {
-    let plan = plan(&Machine::uniform(2), &PlanOptions { spin_us: Some(50), ..wish("single") }).unwrap();
+    let plan = plan(
+        &Machine::uniform(2),
+        &PlanOptions {
+            spin_us: Some(50),
+            ..wish("single")
+        },
+    )
+    .unwrap();
     assert_eq!(plan.executors[0].pin, Pin::Among(vec![0, 1]));
     assert_eq!(plan.executors[0].spin_us, 50);
 }
@@ -167,7 +232,10 @@ fn explicit_layouts_are_followed() {
 
 #[test]
 fn executors_that_share_a_cpu_do_not_poll() {
-    let wishes = PlanOptions { spin_us: Some(50), ..wish("replica=0/log+link=1/serve=1-2") };
+    let wishes = PlanOptions {
+        spin_us: Some(50),
+        ..wish("replica=0/log+link=1/serve=1-2")
+    };
     let plan = plan(&Machine::uniform(3), &wishes).unwrap();
     assert_eq!(pins(&plan), [0, 1, 1, 2]);
     let spins: Vec<u32> = plan.executors.iter().map(|executor| executor.spin_us).collect();
@@ -176,9 +244,16 @@ fn executors_that_share_a_cpu_do_not_poll() {
 
 #[test]
 fn without_peers_nothing_is_kept_for_the_link() {
-    let alone = |layout: &str| PlanOptions { has_peers: false, ..wish(layout) };
+    let alone = |layout: &str| PlanOptions {
+        has_peers: false,
+        ..wish(layout)
+    };
     let dedicated = plan(&Machine::uniform(4), &alone("dedicated")).unwrap();
-    let roles: Vec<_> = dedicated.executors.iter().map(|executor| executor.roles.as_slice()).collect();
+    let roles: Vec<_> = dedicated
+        .executors
+        .iter()
+        .map(|executor| executor.roles.as_slice())
+        .collect();
     assert_eq!(roles, [[Role::Replica], [Role::Log], [Role::Serve], [Role::Serve]]);
     let single = plan(&Machine::uniform(1), &alone("auto")).unwrap();
     assert_eq!(single.executors[0].roles, [Role::Replica, Role::Log, Role::Serve]);
@@ -192,14 +267,30 @@ fn without_peers_nothing_is_kept_for_the_link() {
 fn impossible_layouts_are_rejected() {
     let cases = [
         ("replica+link+log+serve=9", PlanError::CpuNotAllowed { cpu: 9 }),
-        ("replica=0/link=1/serve=2", PlanError::RoleCount { role: Role::Log, found: 0 }),
-        ("replica=0/replica+link=1/log=2/serve=3", PlanError::RoleCount { role: Role::Replica, found: 2 }),
+        (
+            "replica=0/link=1/serve=2",
+            PlanError::RoleCount {
+                role: Role::Log,
+                found: 0,
+            },
+        ),
+        (
+            "replica=0/replica+link=1/log=2/serve=3",
+            PlanError::RoleCount {
+                role: Role::Replica,
+                found: 2,
+            },
+        ),
         ("replica+link+log+serve=0-1", PlanError::GroupTooWide { cpus: 2 }),
     ];
     for (text, expected) in cases {
         assert_eq!(plan(&Machine::uniform(4), &wish(text)), Err(expected), "{text}");
     }
-    let too_few = PlanError::TooFewCpus { layout: Layout::Dedicated, needed: 4, usable: 2 };
+    let too_few = PlanError::TooFewCpus {
+        layout: Layout::Dedicated,
+        needed: 4,
+        usable: 2,
+    };
     assert_eq!(plan(&Machine::uniform(2), &wish("dedicated")), Err(too_few));
 }
 
@@ -227,7 +318,11 @@ fn from_four_cpus_on_the_default_is_one_core_per_role() {
             )
         );
     }
-    assert_eq!(pins(&plan(&Machine::uniform(4), &PlanOptions::default()).unwrap()), [1, 2, 3], "standalone");
+    assert_eq!(
+        pins(&plan(&Machine::uniform(4), &PlanOptions::default()).unwrap()),
+        [1, 2, 3],
+        "standalone"
+    );
     assert_eq!(pins(&auto(&with_nodes(2, 32, 4))), [1, 2, 3, 0], "one cache");
 }
 
@@ -246,7 +341,10 @@ fn serving_cores_are_limited_by_the_usable_cpus() {
     let error = |machine: &Machine, count| plan(machine, &serving(count, "auto")).unwrap_err().to_string();
     let eight = "found 6; allowed: at most 5, because this process can use 8 CPUs, and the other roles take 3";
     assert_eq!(error(&Machine::uniform(8), 6), eight);
-    assert_eq!(error(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(8)), 6), eight);
+    assert_eq!(
+        error(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(8)), 6),
+        eight
+    );
     let small = "found 2; allowed: 1, because more need at least 4 CPUs, and this process can use 3";
     assert_eq!(error(&Machine::uniform(3), 2), small);
     assert!(plan(&Machine::uniform(8), &serving(0, "auto")).is_err());
@@ -258,7 +356,11 @@ fn serving_cores_must_agree_with_a_layout_that_fixes_their_number() {
     let machine = Machine::uniform(8);
     for (layout, placed) in [("single", 1), ("replica+link+log+serve=1/serve=2,3", 3)] {
         assert_eq!(plan(&machine, &serving(placed, layout)), plan(&machine, &wish(layout)));
-        let conflict = PlanError::ServingCoresConflict { asked: 2, layout: layout.parse().unwrap(), placed };
+        let conflict = PlanError::ServingCoresConflict {
+            asked: 2,
+            layout: layout.parse().unwrap(),
+            placed,
+        };
         assert_eq!(plan(&machine, &serving(2, layout)), Err(conflict));
     }
 }
@@ -267,7 +369,10 @@ fn serving_cores_must_agree_with_a_layout_that_fixes_their_number() {
 fn claimed_cores_are_avoided() {
     let plan = plan(&with_hyperthreads(8), &claimed(&[1, 2, 3, 4], wish("auto"))).unwrap();
     assert_eq!(pins(&plan), [5, 6, 7, 0]);
-    assert_eq!(plan.reason, "16 CPUs allowed; other servers have claimed 1,2,3,4,9,10,11,12");
+    assert_eq!(
+        plan.reason,
+        "16 CPUs allowed; other servers have claimed 1,2,3,4,9,10,11,12"
+    );
 }
 
 #[test]
@@ -294,18 +399,31 @@ fn dedicated_avoids_claimed_cores_if_it_can_and_is_always_pinned() {
 fn under_a_quota_the_default_is_unpinned() {
     let plan = auto(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(6)));
     assert!(is_unpinned_and_sleeps(&plan) && plan.executors.len() == 4, "{plan}");
-    assert!(plan.reason.ends_with("not pinned, because a quota reserves no CPU"), "{plan}");
+    assert!(
+        plan.reason.ends_with("not pinned, because a quota reserves no CPU"),
+        "{plan}"
+    );
 }
 
 #[test]
 fn in_a_container_the_default_is_pinned_only_in_a_cpu_set_with_no_room_for_a_second_server() {
     let hidden = |machine: &Machine, has_cpu_set, layout| {
-        plan(machine, &PlanOptions { neighbors: Neighbors::Hidden { has_cpu_set }, ..wish(layout) }).unwrap()
+        plan(
+            machine,
+            &PlanOptions {
+                neighbors: Neighbors::Hidden { has_cpu_set },
+                ..wish(layout)
+            },
+        )
+        .unwrap()
     };
     assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(4), false, "auto")));
     assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(8), true, "auto")));
     assert_eq!(pins(&hidden(&Machine::uniform(7), true, "auto")), [1, 2, 3, 4]);
-    assert!(is_unpinned_and_sleeps(&hidden(&with_hyperthreads(7), true, "auto")), "a pool that pods share");
+    assert!(
+        is_unpinned_and_sleeps(&hidden(&with_hyperthreads(7), true, "auto")),
+        "a pool that pods share"
+    );
     assert_eq!(pins(&hidden(&Machine::uniform(4), false, "dedicated")), [1, 2, 3, 0]);
 }
 
@@ -320,10 +438,19 @@ fn a_second_server_needs_whole_cores_not_their_hyperthreads() {
 fn every_allowed_number_of_serving_cores_is_planned_whatever_is_claimed() {
     let machines = (1..=12).flat_map(|count| [Machine::uniform(count), with_hyperthreads(count)]);
     for (machine, has_peers) in machines.flat_map(|machine| [(machine.clone(), false), (machine, true)]) {
-        let options = PlanOptions { has_peers, ..PlanOptions::default() };
+        let options = PlanOptions {
+            has_peers,
+            ..PlanOptions::default()
+        };
         for count in 1..=serving_cores_max(&machine, &options) {
             for taken in (0..=12).map(|last| (0..last).collect::<Vec<_>>()) {
-                let options = claimed(&taken, PlanOptions { serving_cores: Some(count), ..options.clone() });
+                let options = claimed(
+                    &taken,
+                    PlanOptions {
+                        serving_cores: Some(count),
+                        ..options.clone()
+                    },
+                );
                 let plan = plan(&machine, &options).unwrap();
                 assert_eq!(plan.holders(Role::Serve).count(), count, "{plan}");
                 let is_free = |&cpu: &usize| !taken.contains(&machine.cpu(cpu).unwrap().core);

@@ -18,13 +18,25 @@ pub struct Interrupt {
 
 /// Returns the interrupts that average at least one per second, or `None` if they cannot be read.
 pub(super) fn read() -> Option<Vec<Interrupt>> {
-    let uptime_s = text("/proc/uptime")?.split(['.', ' ']).next()?.parse::<u64>().ok()?.max(1);
-    let busy = parse(&text("/proc/interrupts")?).into_iter().filter(|line| line.count >= uptime_s);
+    let uptime_s = text("/proc/uptime")?
+        .split(['.', ' '])
+        .next()?
+        .parse::<u64>()
+        .ok()?
+        .max(1);
+    let busy = parse(&text("/proc/interrupts")?)
+        .into_iter()
+        .filter(|line| line.count >= uptime_s);
     let interrupts = busy.map(|Line { number, name, count }| {
         let folder = format!("/proc/irq/{number}");
         let cpus = text(format!("{folder}/effective_affinity_list")).or(text(format!("{folder}/smp_affinity_list")));
         let cpus = parse_cpu_list(&cpus.unwrap_or_default());
-        Interrupt { number, name, cpus, per_second: count / uptime_s }
+        Interrupt {
+            number,
+            name,
+            cpus,
+            per_second: count / uptime_s,
+        }
     });
     Some(interrupts.collect())
 }
@@ -69,8 +81,16 @@ mod tests {
 
     #[test]
     fn devices_are_counted_and_the_processors_own_interrupts_are_not() {
-        let line = |number, name: &str, count| Line { number, name: name.to_owned(), count };
-        let expected = [line(26, "ttyS0", 2), line(36, "virtio1-req.0", 15_890_288), line(41, "virtio3-rx", 7_000)];
+        let line = |number, name: &str, count| Line {
+            number,
+            name: name.to_owned(),
+            count,
+        };
+        let expected = [
+            line(26, "ttyS0", 2),
+            line(36, "virtio1-req.0", 15_890_288),
+            line(41, "virtio3-rx", 7_000),
+        ];
         assert_eq!(parse(CAPTURED), expected);
         assert_eq!(parse(""), []);
     }

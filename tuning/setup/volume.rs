@@ -58,7 +58,10 @@ impl Volume {
     pub(super) fn read(directory: &Path) -> Volume {
         let absolute = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
         let Some(directory) = absolute.ancestors().find_map(|path| fs::canonicalize(path).ok()) else {
-            return Volume { directory: absolute, ..Volume::default() };
+            return Volume {
+                directory: absolute,
+                ..Volume::default()
+            };
         };
         let mount = text("/proc/self/mountinfo").and_then(|table| mount_of(&directory, &table));
         let device = mount.as_ref().and_then(block_device);
@@ -66,14 +69,22 @@ impl Volume {
             let task = text(Path::new("/sys/fs/ext4").join(device.file_name()?).join("journal_task"))?;
             Some(task != "<none>")
         });
-        Volume { directory, mount, journal, disks: device.map(|device| disks_below(&device)).unwrap_or_default() }
+        Volume {
+            directory,
+            mount,
+            journal,
+            disks: device.map(|device| disks_below(&device)).unwrap_or_default(),
+        }
     }
 }
 
 /// Returns the deepest mount that contains `directory`. Of several on the same mount point, the last one hides the
 /// others.
 fn mount_of(directory: &Path, table: &str) -> Option<Mount> {
-    let above = table.lines().filter_map(parse_mount).filter(|mount| directory.starts_with(&mount.point));
+    let above = table
+        .lines()
+        .filter_map(parse_mount)
+        .filter(|mount| directory.starts_with(&mount.point));
     above.max_by_key(|mount| mount.point.components().count())
 }
 
@@ -129,13 +140,19 @@ fn disks_below(device: &Path) -> Vec<Disk> {
 
 fn read_disk(folder: &Path) -> Disk {
     // The controller is the nearest parent device that has interrupts.
-    let controller = folder.ancestors().find_map(|above| fs::read_dir(above.join("msi_irqs")).ok());
+    let controller = folder
+        .ancestors()
+        .find_map(|above| fs::read_dir(above.join("msi_irqs")).ok());
     let numbers = controller.into_iter().flatten().flatten();
-    let mut interrupts: Vec<u32> =
-        numbers.filter_map(|entry| entry.file_name().to_str().and_then(|name| name.parse().ok())).collect();
+    let mut interrupts: Vec<u32> = numbers
+        .filter_map(|entry| entry.file_name().to_str().and_then(|name| name.parse().ok()))
+        .collect();
     interrupts.sort_unstable();
     Disk {
-        name: folder.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default(),
+        name: folder
+            .file_name()
+            .map(|name| name.to_string_lossy().into_owned())
+            .unwrap_or_default(),
         scheduler: text(folder.join("queue/scheduler")).and_then(|text| Choice::parse(&text)),
         write_cache: text(folder.join("queue/write_cache")),
         interrupts,
@@ -162,10 +179,17 @@ mod tests {
     #[test]
     fn a_directory_is_on_the_deepest_mount_above_it() {
         let root = mount("/var/lib/ringkeeper");
-        assert_eq!((root.kind.as_str(), root.source.as_str(), root.device.as_str()), ("ext4", "/dev/vda", "254:0"));
+        assert_eq!(
+            (root.kind.as_str(), root.source.as_str(), root.device.as_str()),
+            ("ext4", "/dev/vda", "254:0")
+        );
         assert!(root.has(&["discard"]) && root.has(&["relatime"]) && !root.has(&["nobarrier"]));
         assert_eq!(mount("/srv/the data/version-2").kind, "tmpfs");
-        assert_eq!(mount("/srv/the database").kind, "ext4", "a name that only begins the same is another directory");
+        assert_eq!(
+            mount("/srv/the database").kind,
+            "ext4",
+            "a name that only begins the same is another directory"
+        );
     }
 
     #[test]

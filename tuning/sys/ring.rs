@@ -1,5 +1,8 @@
 //! Checks that io_uring is available.
-#![expect(unsafe_code, reason = "io_uring_setup is an unsafe system call, which the runtime does not expose")]
+#![expect(
+    unsafe_code,
+    reason = "io_uring_setup is an unsafe system call, which the runtime does not expose"
+)]
 
 use rustix::io;
 use rustix::io_uring::{IoringSetupFlags, io_uring_params, io_uring_setup};

@@ -24,7 +24,10 @@ const AXIS_Y: f64 = 162.0;
 
 /// Returns the chart, or `None` if no result has both Ringkeeper and ZooKeeper 3.9.5.
 pub fn svg(results: &[Results]) -> Option<String> {
-    let sizes: Vec<_> = results.iter().filter_map(|one| Some((one.members, one.headline()?))).collect();
+    let sizes: Vec<_> = results
+        .iter()
+        .filter_map(|one| Some((one.members, one.headline()?)))
+        .collect();
     let program = sizes.first()?.1.0.program.name();
     let height = HEADER_HEIGHT + sizes.len() * PANEL_HEIGHT + FOOTER_HEIGHT;
     let ([ours, theirs], footer_y) = (COLOURS, height - 8);
@@ -60,12 +63,20 @@ fn panel(title: &str, rows: [&Row; 2], quantile: Quantile) -> String {
     let mut svg = format!("<text y=\"16\" font-weight=\"bold\">{title}</text>\n");
     for (at, column) in COLUMNS.iter().enumerate() {
         let (middle, y) = (at * GROUP_WIDTH + GROUP_WIDTH / 2, AXIS_Y + 19.0);
-        for ((ms, x), colour) in pair(at).into_iter().zip([middle - BAR_WIDTH - 1, middle + 1]).zip(COLOURS) {
+        for ((ms, x), colour) in pair(at)
+            .into_iter()
+            .zip([middle - BAR_WIDTH - 1, middle + 1])
+            .zip(COLOURS)
+        {
             svg += &bar(x, ms / highest_ms * BAR_HEIGHT_MAX, ms, colour);
         }
         svg += &format!("<text x=\"{middle}\" y=\"{y}\" text-anchor=\"middle\">{column}</text>\n");
     }
-    svg + &format!("<path d=\"M0 {}h{}\" stroke=\"{TEXT_COLOUR}\"/>\n", AXIS_Y + 0.5, COLUMNS.len() * GROUP_WIDTH)
+    svg + &format!(
+        "<path d=\"M0 {}h{}\" stroke=\"{TEXT_COLOUR}\"/>\n",
+        AXIS_Y + 0.5,
+        COLUMNS.len() * GROUP_WIDTH
+    )
 }
 
 fn bar(x: usize, height: f64, ms: f64, colour: &str) -> String {
@@ -90,8 +101,19 @@ mod tests {
         let bars = |height: &str, colour: &str| svg.matches(&format!(r#"height="{height}" fill="{colour}""#)).count();
         let [ours, theirs] = COLOURS;
         // p50 is 0.48 ms against 0.96 ms, and once against 1.92 ms. p99 is 0.96 ms against 9.6 ms.
-        assert_eq!([bars("30.0", ours), bars("60.0", theirs), bars("12.0", ours), bars("120.0", theirs)], [5, 4, 5, 6]);
-        assert!(svg.contains(">Three members: median, ms<") && svg.contains(">1.92<"), "{svg}");
+        assert_eq!(
+            [
+                bars("30.0", ours),
+                bars("60.0", theirs),
+                bars("12.0", ours),
+                bars("120.0", theirs)
+            ],
+            [5, 4, 5, 6]
+        );
+        assert!(
+            svg.contains(">Three members: median, ms<") && svg.contains(">1.92<"),
+            "{svg}"
+        );
     }
 
     #[test]

@@ -9,8 +9,13 @@ use crate::report::{Rounded, Spread, steal_note, undisturbed, with_separators};
 use crate::server::Program;
 
 /// The loads, in the order of the tables' columns.
-pub const COLUMNS: [Column; 5] =
-    [Column::OneClient, Column::Rate(100), Column::Rate(500), Column::Rate(2_000), Column::Rate(8_000)];
+pub const COLUMNS: [Column; 5] = [
+    Column::OneClient,
+    Column::Rate(100),
+    Column::Rate(500),
+    Column::Rate(2_000),
+    Column::Rate(8_000),
+];
 /// Selects the median latency of a sample.
 pub const P50: Quantile = |sample| sample.p50_us;
 /// Selects the p99 latency of a sample.
@@ -62,7 +67,11 @@ pub struct Row {
 impl Row {
     /// Creates a row without samples.
     pub fn new(program: Program) -> Self {
-        Self { program, samples: Default::default(), system_calls: None }
+        Self {
+            program,
+            samples: Default::default(),
+            system_calls: None,
+        }
     }
 
     /// Returns a column's median over the rounds, in µs.
@@ -72,7 +81,10 @@ impl Row {
 
     /// Returns a value of each undisturbed round.
     fn kept(&self, column: usize, value: Quantile) -> Vec<f64> {
-        undisturbed(self.samples[column].iter(), |sample| sample.steal_percent).into_iter().map(value).collect()
+        undisturbed(self.samples[column].iter(), |sample| sample.steal_percent)
+            .into_iter()
+            .map(value)
+            .collect()
     }
 
     /// Returns each round's ratio to `base`, in ascending order.
@@ -119,8 +131,12 @@ pub struct Results {
 impl Results {
     /// Returns the rows that the README compares: the first of the measured Ringkeeper binary, and ZooKeeper 3.9.5's.
     pub fn headline(&self) -> Option<(&Row, &Row)> {
-        let is_ours =
-            |row: &&Row| matches!(row.program, Program::Ringkeeper(_) | Program::Driver(..) | Program::Strategy(..));
+        let is_ours = |row: &&Row| {
+            matches!(
+                row.program,
+                Program::Ringkeeper(_) | Program::Driver(..) | Program::Strategy(..)
+            )
+        };
         self.rows.iter().find(is_ours).zip(self.zookeeper())
     }
 
@@ -135,27 +151,56 @@ impl Display for Results {
         header(f, "p50, µs (multiple of the floor)", Some("System calls per write"))?;
         for row in &self.rows {
             let calls = row.system_calls.map_or("-".to_owned(), |calls| format!("{calls:.1}"));
-            line(f, &row.label(), |column| row.cell(Some(floor), column, P50), Some(&calls))?;
+            line(
+                f,
+                &row.label(),
+                |column| row.cell(Some(floor), column, P50),
+                Some(&calls),
+            )?;
         }
         writeln!(f)?;
-        header(f, if zookeeper.is_some() { "p99, µs (multiple of ZooKeeper's)" } else { "p99, µs" }, None)?;
+        header(
+            f,
+            if zookeeper.is_some() {
+                "p99, µs (multiple of ZooKeeper's)"
+            } else {
+                "p99, µs"
+            },
+            None,
+        )?;
         for row in &self.rows {
             let steal = |column| steal_note(&row.kept(column, |it| it.steal_percent), row.samples[column].len());
-            line(f, &row.label(), |column| format!("{} {}", row.cell(zookeeper, column, P99), steal(column)), None)?;
+            line(
+                f,
+                &row.label(),
+                |column| format!("{} {}", row.cell(zookeeper, column, P99), steal(column)),
+                None,
+            )?;
         }
         if let Some((ours, zookeeper)) = self.headline() {
             let [p50, p99] = [P50, P99].map(|quantile| {
-                let ratios: Vec<_> = (0..COLUMNS.len()).map(|column| ours.ratio(zookeeper, column, quantile)).collect();
+                let ratios: Vec<_> = (0..COLUMNS.len())
+                    .map(|column| ours.ratio(zookeeper, column, quantile))
+                    .collect();
                 let Spread { min, max, .. } = Spread::of(&ratios);
                 format!("{min:.2} to {max:.2}")
             });
-            writeln!(f, "\n{}: over these loads, p50 is {p50} of ZooKeeper's, and p99 is {p99}.", ours.label())?;
+            writeln!(
+                f,
+                "\n{}: over these loads, p50 is {p50} of ZooKeeper's, and p99 is {p99}.",
+                ours.label()
+            )?;
         }
         writeln!(f)?;
         header(f, "p50 / floor, middle half of the rounds", None)?;
-        self.rows[1..]
-            .iter()
-            .try_for_each(|row| line(f, &row.label(), |column| middle_half(&row.ratios(floor, column, P50)), None))
+        self.rows[1..].iter().try_for_each(|row| {
+            line(
+                f,
+                &row.label(),
+                |column| middle_half(&row.ratios(floor, column, P50)),
+                None,
+            )
+        })
     }
 }
 
@@ -184,12 +229,25 @@ pub(super) mod tests {
     /// Returns three rounds in which the median of the ratios differs from the ratio of the medians.
     pub(in super::super) fn example() -> Results {
         let row = |program, p50s: [f64; 3], tail: f64, system_calls| {
-            let rounds = p50s.map(|p50_us| Sample { p50_us, p99_us: p50_us * tail, steal_percent: 0.0 });
-            Row { program, samples: COLUMNS.map(|_| rounds.to_vec()), system_calls }
+            let rounds = p50s.map(|p50_us| Sample {
+                p50_us,
+                p99_us: p50_us * tail,
+                steal_percent: 0.0,
+            });
+            Row {
+                program,
+                samples: COLUMNS.map(|_| rounds.to_vec()),
+                system_calls,
+            }
         };
         let mut rows = vec![
             row(Program::Floor, [100.0, 200.0, 400.0], 2.0, Some(5.0)),
-            row(Program::Driver(PathBuf::new(), "uring"), [110.0, 600.0, 480.0], 2.0, Some(7.04)),
+            row(
+                Program::Driver(PathBuf::new(), "uring"),
+                [110.0, 600.0, 480.0],
+                2.0,
+                Some(7.04),
+            ),
             row(Program::ZooKeeper395, [220.0, 1_200.0, 960.0], 10.0, None),
         ];
         rows[2].samples[4].iter_mut().for_each(|sample| sample.p50_us *= 2.0);

@@ -13,12 +13,20 @@ pub struct ProxyExtensions(pub Option<Extensions>);
 
 impl ProxyExtensions {
     /// The meaning of each value of the byte.
-    const VALUES: [Option<Extensions>; 4] =
-        [None, Some(Extensions::Off), Some(Extensions::Reads), Some(Extensions::All)];
+    const VALUES: [Option<Extensions>; 4] = [
+        None,
+        Some(Extensions::Off),
+        Some(Extensions::Reads),
+        Some(Extensions::All),
+    ];
 
     /// Appends the byte to a handshake that has all other records.
     pub fn append_to(self, mut frame: Vec<u8>) -> Vec<u8> {
-        frame.extend((0..).zip(Self::VALUES).find_map(|(byte, value)| (value == self.0).then_some::<u8>(byte)));
+        frame.extend(
+            (0..)
+                .zip(Self::VALUES)
+                .find_map(|(byte, value)| (value == self.0).then_some::<u8>(byte)),
+        );
         frame
     }
 

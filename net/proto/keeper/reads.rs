@@ -49,7 +49,14 @@ impl<'a> ReadOp<'a> {
     /// # Errors
     /// If the bytes are neither a read that `extensions` allow nor the end marker.
     pub fn next(reader: &mut Reader<'a>, extensions: Extensions) -> Result<Option<ReadOp<'a>>, DecodeError> {
-        let MultiHeader { op: opcode, done: false, .. } = MultiHeader::decode(reader)? else { return Ok(None) };
+        let MultiHeader {
+            op: opcode,
+            done: false,
+            ..
+        } = MultiHeader::decode(reader)?
+        else {
+            return Ok(None);
+        };
         let GetDataRequest { path, .. } = GetDataRequest::decode(reader)?;
         let kind = match extensions.interpret(opcode) {
             (Some(OpCode::GetData), _) => ReadKind::Data,
@@ -60,14 +67,24 @@ impl<'a> ReadOp<'a> {
             (Some(OpCode::GetChildren2), Some(_)) => ReadKind::ChildrenAndStat(ListFilter::decode(reader)?),
             _ => return Err(DecodeError::Tag(opcode)),
         };
-        Ok(Some(ReadOp { path, kind, opcode, extensions }))
+        Ok(Some(ReadOp {
+            path,
+            kind,
+            opcode,
+            extensions,
+        }))
     }
 
     /// Appends the header of the result. Unless `err` is 0, that completes the result.
     pub fn encode_header(&self, err: i32, writer: &mut Writer<'_>) {
         match self.extensions {
             Extensions::Off if err != 0 => MultiResult::Error(err).encode(writer),
-            _ => MultiHeader { op: self.opcode, done: false, err }.encode(writer),
+            _ => MultiHeader {
+                op: self.opcode,
+                done: false,
+                err,
+            }
+            .encode(writer),
         }
     }
 }

@@ -63,9 +63,10 @@ impl<'a> WriteOp<'a> {
         Ok(match KeeperOp::single_write(opcode) {
             Some(KeeperOp::CheckNotExists) => WriteOp::CheckNotExists(Record::decode(reader)?),
             Some(KeeperOp::CreateIfNotExists) => WriteOp::CreateIfNotExists(Record::decode(reader)?),
-            Some(KeeperOp::RemoveRecursive) => {
-                WriteOp::RemoveRecursive { path: reader.string()?, limit: reader.i32()?.cast_unsigned() }
-            }
+            Some(KeeperOp::RemoveRecursive) => WriteOp::RemoveRecursive {
+                path: reader.string()?,
+                limit: reader.i32()?.cast_unsigned(),
+            },
             _ => WriteOp::Ordinary(MultiOp::decode(opcode, reader)?.ok_or(DecodeError::Tag(opcode))?),
         })
     }
@@ -79,7 +80,12 @@ impl<'a> WriteOp<'a> {
             WriteOp::RemoveRecursive { .. } => KeeperOp::RemoveRecursive,
         };
         if is_in_multi {
-            MultiHeader { op: op.to_wire(), done: false, err: 0 }.encode(writer);
+            MultiHeader {
+                op: op.to_wire(),
+                done: false,
+                err: 0,
+            }
+            .encode(writer);
         }
         if let WriteOp::CreateIfNotExists(create) = self {
             writer.string(create.path.as_deref());
@@ -99,7 +105,15 @@ pub fn translate_reply(op: KeeperOp, body: &[u8], record: &[u8]) -> Option<Resul
     let mut translated = Vec::new();
     let writer = &mut Writer::new(&mut translated);
     for write in &writes {
-        write.encode_result(if write.is_delete() { &MultiResult::Delete } else { others.next()? }, is_multi, writer);
+        write.encode_result(
+            if write.is_delete() {
+                &MultiResult::Delete
+            } else {
+                others.next()?
+            },
+            is_multi,
+            writer,
+        );
     }
     if is_multi {
         encode_multi_end(writer);

@@ -34,7 +34,9 @@ impl Limits {
     /// defaults to `jute.maxbuffer`.
     pub fn from_settings(jute_max_buffer: usize, extra_size: Option<usize>) -> Limits {
         let extra = extra_size.unwrap_or(jute_max_buffer).max(EXTRA_MIN);
-        Limits { data_len_max: jute_max_buffer.saturating_add(extra) }
+        Limits {
+            data_len_max: jute_max_buffer.saturating_add(extra),
+        }
     }
 }
 
@@ -92,7 +94,15 @@ pub struct Decoder {
 impl Decoder {
     /// Creates a decoder positioned at the start of a packet.
     pub fn new(limits: Limits) -> Decoder {
-        Decoder { limits, stage: Stage::Head, at: 0, needed_len: HEAD_LEN, kind: 0, data: None, identities: None }
+        Decoder {
+            limits,
+            stage: Stage::Head,
+            at: 0,
+            needed_len: HEAD_LEN,
+            kind: 0,
+            data: None,
+            identities: None,
+        }
     }
 
     /// Returns how many bytes of the current packet must be available before `decode` can make progress. This is a
@@ -107,7 +117,9 @@ impl Decoder {
     /// # Errors
     /// If the bytes are not a valid packet. The decoder cannot be used after that.
     pub fn decode(&mut self, received: &[u8]) -> Result<Option<(RawPacket, usize)>, FramingError> {
-        let Some(packet_len) = self.scan(received)? else { return Ok(None) };
+        let Some(packet_len) = self.scan(received)? else {
+            return Ok(None);
+        };
         let data = self.data.clone().map(|range| Bytes::copy_from_slice(&received[range]));
         Ok(Some((self.finish(received, data), packet_len)))
     }
@@ -117,7 +129,9 @@ impl Decoder {
     /// # Errors
     /// Same as [`Decoder::decode`].
     pub fn decode_shared(&mut self, received: &Bytes) -> Result<Option<(RawPacket, usize)>, FramingError> {
-        let Some(packet_len) = self.scan(received)? else { return Ok(None) };
+        let Some(packet_len) = self.scan(received)? else {
+            return Ok(None);
+        };
         let data = self.data.clone().map(|range| received.slice(range));
         Ok(Some((self.finish(received, data), packet_len)))
     }
@@ -174,14 +188,24 @@ impl Decoder {
         match usize::try_from(raw) {
             Ok(len) if len <= max => Ok(Some(len)),
             Err(_) if raw == -1 => Ok(None),
-            _ => Err(FramingError::Length { of, kind: self.kind, raw, max }),
+            _ => Err(FramingError::Length {
+                of,
+                kind: self.kind,
+                raw,
+                max,
+            }),
         }
     }
 
     /// Builds the packet, which is complete in `received`, and resets the decoder for the next one.
     fn finish(&mut self, received: &[u8], data: Option<Bytes>) -> RawPacket {
         let zxid = i64::from_be_bytes(*received[4..].first_chunk().expect("the header was parsed"));
-        let packet = RawPacket { kind: self.kind, zxid, data, identities: self.identities(&received[..self.at]) };
+        let packet = RawPacket {
+            kind: self.kind,
+            zxid,
+            data,
+            identities: self.identities(&received[..self.at]),
+        };
         *self = Decoder::new(self.limits);
         packet
     }
@@ -190,7 +214,9 @@ impl Decoder {
         let (first_at, count) = self.identities?;
         let mut reader = Reader::new(&packet[first_at..]);
         let mut string = || -> Box<str> {
-            let text = reader.string().expect("the lengths were checked and are within the packet");
+            let text = reader
+                .string()
+                .expect("the lengths were checked and are within the packet");
             text.expect("null was refused").into()
         };
         Some((0..count).map(|_| (string(), string())).collect())
@@ -218,7 +244,10 @@ pub fn fuzz_quorum(bytes: &[u8]) {
             if !matches!(outcome, Ok(None)) || end == bytes.len() {
                 break outcome;
             }
-            assert!(start + pieces.needed_len() > end, "the decoder waits only for bytes that are missing");
+            assert!(
+                start + pieces.needed_len() > end,
+                "the decoder waits only for bytes that are missing"
+            );
             end = (end + 3).min(bytes.len());
         };
         assert_eq!(packet, piecewise);

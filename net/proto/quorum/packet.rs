@@ -124,7 +124,10 @@ pub fn encode(packet: &RawPacket, out: &mut Vec<u8>) {
     encode_head(packet.kind, packet.zxid, packet.data.as_ref().map(Bytes::len), out);
     out.extend_from_slice(packet.data.as_deref().unwrap_or_default());
     let identities = packet.identities.as_deref();
-    encode_tail(identities.map(|list| list.iter().map(|(scheme, id)| (&**scheme, &**id))), out);
+    encode_tail(
+        identities.map(|list| list.iter().map(|(scheme, id)| (&**scheme, &**id))),
+        out,
+    );
 }
 
 /// Appends the fields that precede the data. `data_len` is `None` for null data. The caller then sends `data_len`

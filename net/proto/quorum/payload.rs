@@ -109,12 +109,22 @@ impl LearnerInfo {
     pub fn decode(data: &[u8]) -> Result<LearnerInfo, DecodeError> {
         let mut reader = Reader::new(data);
         let sid = reader.i64()?;
-        let protocol_version = if reader.rest().is_empty() { PROTOCOL_VERSION_LEGACY } else { reader.i32()? };
+        let protocol_version = if reader.rest().is_empty() {
+            PROTOCOL_VERSION_LEGACY
+        } else {
+            reader.i32()?
+        };
         let config_version = if reader.rest().is_empty() { 0 } else { reader.i64()? };
         let capabilities = Capabilities::read(&mut reader)?;
         let is_named = capabilities.is_some_and(|capabilities| capabilities.has(Capabilities::NAMES_ENSEMBLE));
         let ensemble = reader.i64().ok().filter(|_| is_named);
-        Ok(LearnerInfo { sid, protocol_version, config_version, capabilities, ensemble })
+        Ok(LearnerInfo {
+            sid,
+            protocol_version,
+            config_version,
+            capabilities,
+            ensemble,
+        })
     }
 
     /// Appends the encoded payload.
@@ -148,7 +158,10 @@ impl LeaderInfo {
     /// If the data is truncated.
     pub fn decode(data: &[u8]) -> Result<LeaderInfo, DecodeError> {
         let mut reader = Reader::new(data);
-        Ok(LeaderInfo { protocol_version: reader.i32()?, capabilities: Capabilities::read(&mut reader)? })
+        Ok(LeaderInfo {
+            protocol_version: reader.i32()?,
+            capabilities: Capabilities::read(&mut reader)?,
+        })
     }
 
     /// Appends the encoded payload.
@@ -256,7 +269,12 @@ impl RequestData {
     pub fn decode(data: &Bytes) -> Result<RequestData, DecodeError> {
         let mut reader = Reader::new(data);
         let (session, cxid, opcode) = (reader.i64()?, reader.i32()?, reader.i32()?);
-        Ok(RequestData { session, cxid, opcode, body: data.slice(REQUEST_HEAD_LEN..) })
+        Ok(RequestData {
+            session,
+            cxid,
+            opcode,
+            body: data.slice(REQUEST_HEAD_LEN..),
+        })
     }
 }
 
@@ -312,7 +330,9 @@ pub(super) fn fuzz_payload(packet: &RawPacket) {
     }
     out.clear();
     if let Ok(touched) = decode_touched(data) {
-        touched.iter().for_each(|(session, timeout_ms)| encode_touched(*session, *timeout_ms, &mut out));
+        touched
+            .iter()
+            .for_each(|(session, timeout_ms)| encode_touched(*session, *timeout_ms, &mut out));
         assert_eq!(out, **data);
     }
     out.clear();
@@ -321,6 +341,11 @@ pub(super) fn fuzz_payload(packet: &RawPacket) {
         out.extend_from_slice(&request.body);
         assert_eq!(out, **data);
     }
-    let _ = (decode_epoch(data), decode_revalidate(data), decode_revalidated(data), decode_designated(data));
+    let _ = (
+        decode_epoch(data),
+        decode_revalidate(data),
+        decode_revalidated(data),
+        decode_designated(data),
+    );
     let _ = decode_ensemble(data);
 }

@@ -5,7 +5,10 @@
 
 fn bytes(hex: &str) -> Vec<u8> {
     let digits = hex.trim().as_bytes();
-    digits.chunks(2).map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+    digits
+        .chunks(2)
+        .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
+        .collect()
 }
 
 macro_rules! captured {

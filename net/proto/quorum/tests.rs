@@ -54,10 +54,21 @@ fn packets_are_reassembled_from_any_split() {
 fn needed_len_is_updated_as_soon_as_a_length_is_read() {
     let mut bytes = Vec::new();
     let data = Some(Bytes::from(vec![7; 100_000]));
-    encode(&RawPacket { kind: kind::PROPOSAL, zxid: 5, data, identities: None }, &mut bytes);
+    encode(
+        &RawPacket {
+            kind: kind::PROPOSAL,
+            zxid: 5,
+            data,
+            identities: None,
+        },
+        &mut bytes,
+    );
     let mut decoder = Decoder::new(limits());
     assert_eq!((decoder.decode(&bytes[..15]), decoder.needed_len()), (Ok(None), 16));
-    assert_eq!((decoder.decode(&bytes[..16]), decoder.needed_len()), (Ok(None), bytes.len()));
+    assert_eq!(
+        (decoder.decode(&bytes[..16]), decoder.needed_len()),
+        (Ok(None), bytes.len())
+    );
     let (shared, len) = decoder.decode_shared(&Bytes::from(bytes.clone())).unwrap().unwrap();
     assert_eq!((shared, len), (decoded(&bytes), bytes.len()));
     assert_eq!(decoder.needed_len(), 16, "the decoder is ready for the next packet");
@@ -71,7 +82,15 @@ fn lengths_are_checked_immediately() {
     assert_eq!(Decoder::new(limits).decode(&head(1124)), Ok(None));
     for len in [1125, -2, i32::MIN, i32::MAX] {
         let error = Decoder::new(limits).decode(&head(len)).unwrap_err();
-        assert_eq!(error, FramingError::Length { of: "data", kind: kind::COMMIT, raw: len, max: 1124 });
+        assert_eq!(
+            error,
+            FramingError::Length {
+                of: "data",
+                kind: kind::COMMIT,
+                raw: len,
+                max: 1124
+            }
+        );
     }
     for count in [-2, i32::MAX, 16 * 1024 + 1] {
         let bytes = [head(-1), count.to_be_bytes().to_vec()].concat();
@@ -85,28 +104,52 @@ fn the_limit_applies_to_all_identities_together() {
     let with_ids = |count: usize| {
         let identities = vec![("digest".into(), "x".repeat(100).into()); count];
         let mut bytes = Vec::new();
-        encode(&RawPacket { kind: kind::REQUEST, zxid: -1, data: None, identities: Some(identities) }, &mut bytes);
+        encode(
+            &RawPacket {
+                kind: kind::REQUEST,
+                zxid: -1,
+                data: None,
+                identities: Some(identities),
+            },
+            &mut bytes,
+        );
         bytes
     };
     assert!(Decoder::new(limits).decode(&with_ids(9)).unwrap().is_some());
     assert!(Decoder::new(limits).decode(&with_ids(10)).is_err());
     let null = [&packet("q13")[..16], &1i32.to_be_bytes(), &[0xff; 8]].concat();
-    assert_eq!(Decoder::new(limits).decode(&null), Err(FramingError::NullIdentity { kind: kind::COMMIT }));
+    assert_eq!(
+        Decoder::new(limits).decode(&null),
+        Err(FramingError::NullIdentity { kind: kind::COMMIT })
+    );
 }
 
 #[test]
 fn learner_info_has_a_sid_and_optional_capabilities() {
     let (sid, protocol_version) = (2, PROTOCOL_VERSION);
-    let java = LearnerInfo { sid, protocol_version, config_version: 0, capabilities: None, ensemble: None };
+    let java = LearnerInfo {
+        sid,
+        protocol_version,
+        config_version: 0,
+        capabilities: None,
+        ensemble: None,
+    };
     let hello = data("j01");
     assert_eq!(LearnerInfo::decode(&hello), Ok(java));
-    let ours = LearnerInfo { capabilities: Some(Capabilities(5)), ..java };
+    let ours = LearnerInfo {
+        capabilities: Some(Capabilities(5)),
+        ..java
+    };
     let mut bytes = Vec::new();
     ours.encode(&mut bytes);
     assert_eq!(bytes.len(), 28);
     assert_eq!(bytes[..20], hello, "the part that ZooKeeper reads");
     assert_eq!(LearnerInfo::decode(&bytes), Ok(ours));
-    let named = LearnerInfo { capabilities: Some(Capabilities(7)), ensemble: Some(-9), ..java };
+    let named = LearnerInfo {
+        capabilities: Some(Capabilities(7)),
+        ensemble: Some(-9),
+        ..java
+    };
     let mut longer = Vec::new();
     named.encode(&mut longer);
     assert_eq!((longer.len(), LearnerInfo::decode(&longer)), (36, Ok(named)));
@@ -125,9 +168,15 @@ fn short_learner_info_from_old_learners_decodes() {
 
 #[test]
 fn leader_info_has_capabilities_after_the_version() {
-    let java = LeaderInfo { protocol_version: PROTOCOL_VERSION, capabilities: None };
+    let java = LeaderInfo {
+        protocol_version: PROTOCOL_VERSION,
+        capabilities: None,
+    };
     assert_eq!(LeaderInfo::decode(&data("q02")), Ok(java));
-    let ours = LeaderInfo { capabilities: Some(Capabilities(0)), ..java };
+    let ours = LeaderInfo {
+        capabilities: Some(Capabilities(0)),
+        ..java
+    };
     let mut bytes = Vec::new();
     ours.encode(&mut bytes);
     assert_eq!((bytes.len(), LeaderInfo::decode(&bytes)), (12, Ok(ours)));
@@ -137,10 +186,19 @@ fn leader_info_has_capabilities_after_the_version() {
 fn captured_payloads_decode_to_the_expected_values() {
     assert_eq!(payload::decode_epoch(&data("q03")), Ok(0));
     assert_eq!(payload::decode_touched(&data("j05")), Ok(vec![]));
-    assert_eq!(payload::decode_touched(&data("j06")), Ok(vec![(0x0200_001a_5be1_0000, 10_000)]));
+    assert_eq!(
+        payload::decode_touched(&data("j06")),
+        Ok(vec![(0x0200_001a_5be1_0000, 10_000)])
+    );
     assert!(payload::decode_touched(&data("j06")[..11]).is_err());
-    assert_eq!(payload::decode_revalidate(&data("q20")), Ok((0x0500_1122_3344_0000, 8000)));
-    assert_eq!(payload::decode_revalidated(&data("q21")), Ok((0x0500_1122_3344_0000, true)));
+    assert_eq!(
+        payload::decode_revalidate(&data("q20")),
+        Ok((0x0500_1122_3344_0000, 8000))
+    );
+    assert_eq!(
+        payload::decode_revalidated(&data("q21")),
+        Ok((0x0500_1122_3344_0000, true))
+    );
     assert_eq!(payload::decode_designated(&data("q16")), Ok((4, Bytes::new())));
     let (leader, entry) = payload::decode_designated(&data("q17")).unwrap();
     assert_eq!((leader, entry), (4, data("q15")));
@@ -158,7 +216,11 @@ fn captured_requests_hold_the_clients_own_bytes() {
         let raw = decoded(&packet(name));
         assert_eq!(raw.identities, identities, "{name}");
         let request = RequestData::decode(&raw.data.unwrap()).unwrap();
-        assert_eq!((request.session, request.opcode, request.cxid), (0x0200_001a_5be1_0000, opcode, cxid), "{name}");
+        assert_eq!(
+            (request.session, request.opcode, request.cxid),
+            (0x0200_001a_5be1_0000, opcode, cxid),
+            "{name}"
+        );
         assert_eq!(request.body.len(), body_len, "{name}");
     }
 }

@@ -56,7 +56,13 @@ records! {
 impl<'a> Acl<'a> {
     /// An entry for `id` in `scheme`.
     pub fn new(perms: i32, scheme: &'a str, id: &'a str) -> Acl<'a> {
-        Acl { perms, id: Id { scheme: Some(Cow::Borrowed(scheme)), id: Some(Cow::Borrowed(id)) } }
+        Acl {
+            perms,
+            id: Id {
+                scheme: Some(Cow::Borrowed(scheme)),
+                id: Some(Cow::Borrowed(id)),
+            },
+        }
     }
 
     /// Returns the entry that grants all permissions to `world:anyone`.

@@ -103,7 +103,11 @@ impl<'a> Record<'a> for ConnectResponse<'a> {
 }
 
 fn trailing_bool(reader: &mut Reader<'_>) -> Result<Option<bool>, DecodeError> {
-    if reader.rest().is_empty() { Ok(None) } else { reader.bool().map(Some) }
+    if reader.rest().is_empty() {
+        Ok(None)
+    } else {
+        reader.bool().map(Some)
+    }
 }
 
 /// Fuzz target: decodes `bytes` as both handshake messages. Decoded messages must survive a round trip, and `read_only`
@@ -151,7 +155,12 @@ mod tests {
     fn a_refusal_is_all_zeros() {
         let bytes = encode(&ConnectResponse::refused(Some(false)));
         assert_eq!(bytes.len(), 37);
-        assert!(bytes.iter().enumerate().all(|(at, byte)| *byte == if at == 19 { 16 } else { 0 }));
+        assert!(
+            bytes
+                .iter()
+                .enumerate()
+                .all(|(at, byte)| *byte == if at == 19 { 16 } else { 0 })
+        );
         assert_eq!(encode(&ConnectResponse::refused(None)).len(), 36);
     }
     /// Smoke test of the fuzz target: truncates and extends every kind of handshake and flips each of its bits.

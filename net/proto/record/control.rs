@@ -214,7 +214,12 @@ impl ControlEnvelope {
     /// Returns the envelope that carries `reply` back to the sender.
     #[must_use]
     pub fn answer(&self, reply: ControlReply) -> ControlEnvelope {
-        ControlEnvelope { from: self.to, to: self.from, message: ControlMessage::Reply { reply }, ..*self }
+        ControlEnvelope {
+            from: self.to,
+            to: self.from,
+            message: ControlMessage::Reply { reply },
+            ..*self
+        }
     }
 
     /// Takes as many of `items` as fit into the reply, each with its length and one number.

@@ -46,5 +46,9 @@ records! {
 
 impl MultiHeader {
     /// Ends every multi, request or response.
-    pub const END: MultiHeader = MultiHeader { op: -1, done: true, err: -1 };
+    pub const END: MultiHeader = MultiHeader {
+        op: -1,
+        done: true,
+        err: -1,
+    };
 }

@@ -140,7 +140,11 @@ impl MultiOp<'_> {
         if create.acl.is_none() {
             return Err(DecodeError::NullAcl);
         }
-        if TTL_FLAGS.contains(&create.flags) { Err(DecodeError::Tag(create.flags)) } else { Ok(()) }
+        if TTL_FLAGS.contains(&create.flags) {
+            Err(DecodeError::Tag(create.flags))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -154,7 +158,9 @@ impl<'a> MultiReadOp<'a> {
         if header.done {
             return Ok(None);
         }
-        MultiReadOp::decode(header.op, reader)?.ok_or(DecodeError::Tag(header.op)).map(Some)
+        MultiReadOp::decode(header.op, reader)?
+            .ok_or(DecodeError::Tag(header.op))
+            .map(Some)
     }
 }
 
@@ -235,7 +241,12 @@ impl<'a> MultiResult<'a> {
     /// Appends the result, its header included.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let err = if let MultiResult::Error(err) = self { *err } else { 0 };
-        MultiHeader { op: self.op().to_wire(), done: false, err }.encode(writer);
+        MultiHeader {
+            op: self.op().to_wire(),
+            done: false,
+            err,
+        }
+        .encode(writer);
         match self {
             MultiResult::Create(response) => response.encode(writer),
             MultiResult::Create2(response) => response.encode(writer),
@@ -307,11 +318,17 @@ mod tests {
     };
 
     fn delete() -> MultiOp<'static> {
-        MultiOp::Delete(DeleteRequest { path: Some(Cow::Borrowed("/a")), version: -1 })
+        MultiOp::Delete(DeleteRequest {
+            path: Some(Cow::Borrowed("/a")),
+            version: -1,
+        })
     }
 
     fn read() -> MultiReadOp<'static> {
-        MultiReadOp::GetData(GetDataRequest { path: Cow::Borrowed("/a"), watch: false })
+        MultiReadOp::GetData(GetDataRequest {
+            path: Cow::Borrowed("/a"),
+            watch: false,
+        })
     }
 
     #[test]
@@ -323,8 +340,12 @@ mod tests {
 
     #[test]
     fn reads_and_writes_do_not_mix() {
-        let writes = encode(&MultiRequest { ops: vec![delete(), delete()] });
-        let reads = encode(&MultiReadRequest { ops: vec![read(), read()] });
+        let writes = encode(&MultiRequest {
+            ops: vec![delete(), delete()],
+        });
+        let reads = encode(&MultiReadRequest {
+            ops: vec![read(), read()],
+        });
         assert_eq!(decode::<MultiRequest<'_>>(&writes).unwrap().ops.len(), 2);
         assert_eq!(decode::<MultiReadRequest<'_>>(&reads).unwrap().ops.len(), 2);
         assert_eq!(decode::<MultiRequest<'_>>(&reads), Err(DecodeError::Tag(4)));
@@ -332,7 +353,12 @@ mod tests {
     }
 
     fn create(flags: i32, acl: Option<Vec<Acl<'static>>>) -> MultiOp<'static> {
-        MultiOp::Create2(CreateRequest { path: Some(Cow::Borrowed("/a")), data: None, acl, flags })
+        MultiOp::Create2(CreateRequest {
+            path: Some(Cow::Borrowed("/a")),
+            data: None,
+            acl,
+            flags,
+        })
     }
 
     fn decoded(ops: Vec<MultiOp<'_>>) -> Result<usize, DecodeError> {
@@ -343,38 +369,64 @@ mod tests {
     fn the_first_error_in_a_create_is_reported() {
         let open = || Some(vec![Acl::open()]);
         assert_eq!(decoded(vec![create(0, open()), create(4, Some(vec![]))]), Ok(2));
-        assert_eq!(decoded(vec![create(0, None), create(7, open())]), Err(DecodeError::NullAcl));
-        assert_eq!(decoded(vec![create(7, None), create(0, None)]), Err(DecodeError::Tag(7)));
+        assert_eq!(
+            decoded(vec![create(0, None), create(7, open())]),
+            Err(DecodeError::NullAcl)
+        );
+        assert_eq!(
+            decoded(vec![create(7, None), create(0, None)]),
+            Err(DecodeError::Tag(7))
+        );
         assert_eq!(decoded(vec![create(5, None)]), Err(DecodeError::NullAcl));
-        assert_eq!(decoded(vec![create(5, open()), create(0, None)]), Err(DecodeError::Tag(5)));
+        assert_eq!(
+            decoded(vec![create(5, open()), create(0, None)]),
+            Err(DecodeError::Tag(5))
+        );
     }
 
     #[test]
     fn an_invalid_create_after_a_read_is_reported_first() {
         let mut bytes = encode(&MultiReadRequest { ops: vec![read()] });
         bytes.truncate(bytes.len() - MultiHeader::LEN_MIN);
-        bytes.extend(encode(&MultiRequest { ops: vec![create(0, None)] }));
+        bytes.extend(encode(&MultiRequest {
+            ops: vec![create(0, None)],
+        }));
         assert_eq!(decode::<MultiRequest<'_>>(&bytes), Err(DecodeError::NullAcl));
     }
 
     #[test]
     fn other_operations_are_refused() {
         let mut bytes = Vec::new();
-        MultiHeader { op: OpCode::SetAcl.to_wire(), done: false, err: -1 }.encode(&mut Writer::new(&mut bytes));
+        MultiHeader {
+            op: OpCode::SetAcl.to_wire(),
+            done: false,
+            err: -1,
+        }
+        .encode(&mut Writer::new(&mut bytes));
         assert_eq!(decode::<MultiRequest<'_>>(&bytes), Err(DecodeError::Tag(7)));
     }
 
     #[test]
     fn a_missing_end_marker_is_an_error() {
         let bytes = encode(&MultiRequest { ops: vec![delete()] });
-        assert!(matches!(decode::<MultiRequest<'_>>(&bytes[..bytes.len() - 9]), Err(DecodeError::Short { .. })));
+        assert!(matches!(
+            decode::<MultiRequest<'_>>(&bytes[..bytes.len() - 9]),
+            Err(DecodeError::Short { .. })
+        ));
     }
 
     #[test]
     fn an_error_result_carries_its_code_twice() {
-        let bytes = encode(&MultiResponse { results: vec![MultiResult::Error(-101)] });
+        let bytes = encode(&MultiResponse {
+            results: vec![MultiResult::Error(-101)],
+        });
         let code = (-101i32).to_be_bytes();
         assert_eq!(bytes[..13], [&[0xff; 4][..], &[0], &code, &code].concat());
-        assert_eq!(decode(&bytes), Ok(MultiResponse { results: vec![MultiResult::Error(-101)] }));
+        assert_eq!(
+            decode(&bytes),
+            Ok(MultiResponse {
+                results: vec![MultiResult::Error(-101)]
+            })
+        );
     }
 }

@@ -136,7 +136,10 @@ mod tests {
     #[test]
     fn every_truncation_is_an_error() {
         for len in 0..CREATE.len() {
-            assert!(decode::<CreateRequest<'_>>(&CREATE[..len]).is_err(), "truncated at {len}");
+            assert!(
+                decode::<CreateRequest<'_>>(&CREATE[..len]).is_err(),
+                "truncated at {len}"
+            );
         }
     }
 }

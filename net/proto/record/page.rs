@@ -30,7 +30,10 @@ impl<'a> Record<'a> for ChildPage<'a> {
             return Err(DecodeError::Tag(marker));
         }
         let after = reader.string()?.ok_or(DecodeError::Null)?;
-        Ok(ChildPage { after, len_max: reader.i32()?.cast_unsigned() })
+        Ok(ChildPage {
+            after,
+            len_max: reader.i32()?.cast_unsigned(),
+        })
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {

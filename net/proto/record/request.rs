@@ -129,7 +129,9 @@ requests! {
 /// # Panics
 /// If it does not, which is a bug.
 pub fn fuzz_request(bytes: &[u8]) {
-    let Some((selector, body)) = bytes.split_first() else { return };
+    let Some((selector, body)) = bytes.split_first() else {
+        return;
+    };
     let op = OpCode::ALL[usize::from(*selector) % OpCode::ALL.len()];
     if let Some(Ok(request)) = Request::decode(op, body) {
         assert_eq!(request.op(), op);

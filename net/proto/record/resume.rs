@@ -69,7 +69,13 @@ records! {
 impl ProxyHello {
     /// Encodes `request`, followed by this extension.
     pub fn append_to(&self, request: ConnectRequest<'_>) -> Vec<u8> {
-        extended(&ConnectRequest { read_only: request.read_only.or(Some(false)), ..request }, self)
+        extended(
+            &ConnectRequest {
+                read_only: request.read_only.or(Some(false)),
+                ..request
+            },
+            self,
+        )
     }
 
     /// Returns the extension of the ConnectRequest in `frame`, if it has one.
@@ -82,14 +88,22 @@ impl ProxyMove {
     /// Returns the record that follows the hello in `frame`, if there is one.
     pub fn find(frame: &[u8]) -> Option<ProxyMove> {
         let mut reader = after_marker::<ConnectRequest<'_>>(frame)?;
-        ProxyHello::decode(&mut reader).and_then(|_| ProxyMove::decode(&mut reader)).ok()
+        ProxyHello::decode(&mut reader)
+            .and_then(|_| ProxyMove::decode(&mut reader))
+            .ok()
     }
 }
 
 impl ProxyWelcome {
     /// Encodes `response`, followed by this extension.
     pub fn append_to(&self, response: ConnectResponse<'_>) -> Vec<u8> {
-        extended(&ConnectResponse { read_only: response.read_only.or(Some(false)), ..response }, self)
+        extended(
+            &ConnectResponse {
+                read_only: response.read_only.or(Some(false)),
+                ..response
+            },
+            self,
+        )
     }
 
     /// Returns the extension of the ConnectResponse in `frame`, if it has one.
@@ -113,7 +127,9 @@ impl ProxyEnsemble {
     /// Returns the record that follows the welcome in `frame`. ZooKeeper and older members send none.
     pub fn find(frame: &[u8]) -> Option<ProxyEnsemble> {
         let mut reader = after_marker::<ConnectResponse<'_>>(frame)?;
-        ProxyWelcome::decode(&mut reader).and_then(|_| ProxyEnsemble::decode(&mut reader)).ok()
+        ProxyWelcome::decode(&mut reader)
+            .and_then(|_| ProxyEnsemble::decode(&mut reader))
+            .ok()
     }
 }
 
@@ -121,7 +137,9 @@ impl ProxyLimit {
     /// Returns the record that follows the ensemble in `frame`. ZooKeeper and older members send none.
     pub fn find(frame: &[u8]) -> Option<ProxyLimit> {
         let mut reader = after_marker::<ConnectResponse<'_>>(frame)?;
-        ProxyWelcome::decode(&mut reader).and_then(|_| ProxyEnsemble::decode(&mut reader)).ok()?;
+        ProxyWelcome::decode(&mut reader)
+            .and_then(|_| ProxyEnsemble::decode(&mut reader))
+            .ok()?;
         ProxyLimit::decode(&mut reader).ok()
     }
 }
@@ -142,7 +160,10 @@ pub fn fuzz_resume(bytes: &[u8]) {
         if let Some(ensemble) = ProxyEnsemble::find(bytes) {
             let (mut frame, limit) = (ensemble.append_to(welcome.append_to(response)), ProxyLimit::find(bytes));
             frame.extend(limit.iter().flat_map(encode));
-            assert_eq!((ProxyEnsemble::find(&frame), ProxyLimit::find(&frame)), (Some(ensemble), limit));
+            assert_eq!(
+                (ProxyEnsemble::find(&frame), ProxyLimit::find(&frame)),
+                (Some(ensemble), limit)
+            );
         }
     }
     if let Ok(request) = decode::<ResumeRequest<'_>>(bytes) {
@@ -181,11 +202,21 @@ mod tests {
         };
         let hello = ProxyHello { is_health_check: true };
         let frame = hello.append_to(old);
-        assert_eq!(decode(&frame), Ok(ConnectRequest { read_only: Some(false), ..old }));
+        assert_eq!(
+            decode(&frame),
+            Ok(ConnectRequest {
+                read_only: Some(false),
+                ..old
+            })
+        );
         assert_eq!(ProxyHello::find(&frame), Some(hello));
         assert_eq!(ProxyHello::find(&[encode(&old), vec![0; 16]].concat()), None);
 
-        let welcome = ProxyWelcome { zxid: 9, replays_after: 3, proxy_protocol_port: 2183 };
+        let welcome = ProxyWelcome {
+            zxid: 9,
+            replays_after: 3,
+            proxy_protocol_port: 2183,
+        };
         let frame = welcome.append_to(ConnectResponse::refused(Some(true)));
         assert_eq!(decode(&frame), Ok(ConnectResponse::refused(Some(true))));
         assert_eq!(ProxyWelcome::find(&frame), Some(welcome));

@@ -80,6 +80,10 @@ impl<'a> WatcherEvent<'a> {
 
     /// Creates an event of type `event` for `path`.
     pub fn new(event: i32, path: &'a str) -> WatcherEvent<'a> {
-        WatcherEvent { event, state: WatcherEvent::STATE_SYNC_CONNECTED, path: Cow::Borrowed(path) }
+        WatcherEvent {
+            event,
+            state: WatcherEvent::STATE_SYNC_CONNECTED,
+            path: Cow::Borrowed(path),
+        }
     }
 }

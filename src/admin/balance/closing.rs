@@ -25,7 +25,11 @@ pub(super) struct Closer<'s> {
 
 impl Closer<'_> {
     pub(super) fn new(admin: &AdminState) -> Closer<'_> {
-        Closer { shedding: &admin.shared.shedding, step: 0, first: 0 }
+        Closer {
+            shedding: &admin.shared.shedding,
+            step: 0,
+            first: 0,
+        }
     }
 
     /// Waits for the next step, and returns how many connections it may close.
@@ -39,12 +43,22 @@ impl Closer<'_> {
 
     /// Closes up to `count_max` connections of `group` that have no unanswered request.
     pub(super) async fn close_idle(&self, group: Group, count_max: usize) -> Result<ShedOutcome, Failure> {
-        self.close(ShedOrder { group, count_max, spares_busy: true }).await
+        self.close(ShedOrder {
+            group,
+            count_max,
+            spares_busy: true,
+        })
+        .await
     }
 
     /// Closes up to `count_max` connections of `group`, busy or not.
     pub(super) async fn close_any(&self, group: Group, count_max: usize) -> Result<ShedOutcome, Failure> {
-        self.close(ShedOrder { group, count_max, spares_busy: false }).await
+        self.close(ShedOrder {
+            group,
+            count_max,
+            spares_busy: false,
+        })
+        .await
     }
 
     /// Returns the number of connections that have a session.
@@ -54,8 +68,16 @@ impl Closer<'_> {
 
     async fn close(&self, order: ShedOrder) -> Result<ShedOutcome, Failure> {
         let (frontends, mut sum) = (&self.shedding.orders, ShedOutcome::default());
-        for frontend in frontends.iter().cycle().skip(self.first % frontends.len()).take(frontends.len()) {
-            let rest = ShedOrder { count_max: order.count_max - sum.closed, ..order };
+        for frontend in frontends
+            .iter()
+            .cycle()
+            .skip(self.first % frontends.len())
+            .take(frontends.len())
+        {
+            let rest = ShedOrder {
+                count_max: order.count_max - sum.closed,
+                ..order
+            };
             let outcome = timeout(QUERY_TIMEOUT, frontend.request(rest)).await.ok().flatten();
             let outcome = outcome.ok_or_else(Failure::not_responding)?;
             sum.closed += outcome.closed;

@@ -43,7 +43,10 @@ pub(super) async fn begin(admin: &AdminState, request: DrainRequest) -> Result<D
     if !request.force && !admin.shared.shedding.is_draining() {
         check_destination(admin).await?;
     }
-    tracing::info!(rate = request.rate, "draining: refusing new sessions and closing client connections");
+    tracing::info!(
+        rate = request.rate,
+        "draining: refusing new sessions and closing client connections"
+    );
     set(admin, Some(request));
     status(admin).await
 }
@@ -73,7 +76,11 @@ pub(crate) async fn run(admin: Arc<AdminState>) {
         let request = *changes.borrow_and_update();
         let drain = async {
             if let Some(DrainRequest { rate, force }) = request {
-                zip(zip(close_all(&admin, rate), avoid_leading(&admin)), undo_if_stranded(&admin, force)).await;
+                zip(
+                    zip(close_all(&admin, rate), avoid_leading(&admin)),
+                    undo_if_stranded(&admin, force),
+                )
+                .await;
             }
             pending().await
         };
@@ -91,7 +98,10 @@ fn set(admin: &AdminState, request: Option<DrainRequest>) {
 async fn undo_if_stranded(admin: &AdminState, is_forced: bool) {
     let mut polls = 0;
     while !is_forced && polls < POLLS_MAX {
-        if poll::members(admin).await.is_ok_and(|members| plan::is_stranded(&members, own_id(admin))) {
+        if poll::members(admin)
+            .await
+            .is_ok_and(|members| plan::is_stranded(&members, own_id(admin)))
+        {
             polls += 1;
         } else {
             polls = 0;
@@ -107,10 +117,15 @@ async fn undo_if_stranded(admin: &AdminState, is_forced: bool) {
 async fn check_destination(admin: &AdminState) -> Result<(), Failure> {
     let refuse = |cause: &str| {
         let reason = format!("{cause}, so its clients would have nowhere to go. Use --force to drain it anyway");
-        Err(Failure { status: StatusCode::CONFLICT, reason })
+        Err(Failure {
+            status: StatusCode::CONFLICT,
+            reason,
+        })
     };
     let mode = own_status(admin).await?.mode;
-    let Some(membership) = &admin.config.membership else { return refuse("this is a standalone server") };
+    let Some(membership) = &admin.config.membership else {
+        return refuse("this is a standalone server");
+    };
     let (mut members, id) = (Vec::new(), own_id(admin));
     for _ in 0..POLLS_MAX {
         members = poll::members(admin).await?;
@@ -119,7 +134,9 @@ async fn check_destination(admin: &AdminState) -> Result<(), Failure> {
         }
     }
     let others = describe(members.iter().filter(|member| member.id != id));
-    refuse(&format!("no other member is known to accept clients after this one is drained ({others})"))
+    refuse(&format!(
+        "no other member is known to accept clients after this one is drained ({others})"
+    ))
 }
 
 async fn close_all(admin: &AdminState, rate: Rate) {
@@ -174,5 +191,8 @@ async fn successors(admin: &AdminState, attempts: usize) -> Result<Vec<Sid>, Fai
     if own_status(admin).await?.mode != Mode::Leader {
         return Ok(Vec::new());
     }
-    Ok(plan::successors(&poll::members(admin).await?, attempts).into_iter().map(Sid::new).collect())
+    Ok(plan::successors(&poll::members(admin).await?, attempts)
+        .into_iter()
+        .map(Sid::new)
+        .collect())
 }

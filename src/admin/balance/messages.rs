@@ -115,5 +115,9 @@ impl fmt::Display for MemberLoad {
 
 /// Describes members in one line.
 pub fn describe<'m>(members: impl IntoIterator<Item = &'m MemberLoad>) -> String {
-    members.into_iter().map(MemberLoad::to_string).collect::<Vec<_>>().join(", ")
+    members
+        .into_iter()
+        .map(MemberLoad::to_string)
+        .collect::<Vec<_>>()
+        .join(", ")
 }

@@ -26,8 +26,9 @@ pub enum Spread {
 /// Returns how the connections are spread.
 pub fn spread(members: &[MemberLoad]) -> Spread {
     use Availability::{Lagging, QueryFailed, Unknown, Unresponsive};
-    if let Some(member) =
-        members.iter().find(|member| matches!(member.state, Lagging | Unresponsive | QueryFailed | Unknown))
+    if let Some(member) = members
+        .iter()
+        .find(|member| matches!(member.state, Lagging | Unresponsive | QueryFailed | Unknown))
     {
         return Spread::Blocked(*member);
     }
@@ -42,7 +43,9 @@ pub fn spread(members: &[MemberLoad]) -> Spread {
 /// Returns how many connections member `id` should close: those above the mean, if it clearly has more than another
 /// member.
 pub fn excess(members: &[MemberLoad], id: u64) -> usize {
-    let own = accepting(members).find(|member| member.id == id).map(|member| member.connections);
+    let own = accepting(members)
+        .find(|member| member.id == id)
+        .map(|member| member.connections);
     let fewest = accepting(members).map(|member| member.connections).min();
     match own.zip(fewest) {
         Some((own, fewest)) if spread(members) == Spread::Uneven && own - fewest > tolerance(fewest) => {
@@ -67,7 +70,9 @@ pub(super) fn has_destination(members: &[MemberLoad], id: u64, successor_refuses
 pub(super) fn is_stranded(members: &[MemberLoad], id: u64) -> bool {
     use Availability::{Accepting, Draining, Lagging, QueryFailed, Unknown};
     members.iter().any(|member| member.id == id && member.state == Draining)
-        && !members.iter().any(|member| matches!(member.state, Accepting | Lagging | QueryFailed | Unknown))
+        && !members
+            .iter()
+            .any(|member| matches!(member.state, Accepting | Lagging | QueryFailed | Unknown))
 }
 
 /// Returns the members to which a draining leader may hand over, best first. `attempts` counts its earlier handovers.
@@ -94,7 +99,10 @@ mod tests {
     use Availability::{Accepting, Down, Draining, Lagging, LeadingOnly, Unknown, Unresponsive};
 
     fn members(loads: &[(Availability, u32)]) -> Vec<MemberLoad> {
-        (1..).zip(loads).map(|(id, &(state, connections))| MemberLoad { id, state, connections }).collect()
+        (1..)
+            .zip(loads)
+            .map(|(id, &(state, connections))| MemberLoad { id, state, connections })
+            .collect()
     }
 
     fn excesses(loads: [(Availability, u32); 3]) -> [usize; 3] {
@@ -115,7 +123,10 @@ mod tests {
             assert_eq!(excesses([(Accepting, 100), (Accepting, 100), (state, 0)]), [0; 3]);
             assert_eq!(excesses([(Accepting, 100), (Accepting, 0), (state, 900)]), [50, 0, 0]);
         }
-        assert!(matches!(spread(&members(&[(Down, 0), (Draining, 0)])), Spread::Blocked(_)));
+        assert!(matches!(
+            spread(&members(&[(Down, 0), (Draining, 0)])),
+            Spread::Blocked(_)
+        ));
     }
 
     #[test]
@@ -146,7 +157,11 @@ mod tests {
     fn a_drain_needs_a_member_that_keeps_accepting_clients() {
         let one_other = members(&[(Accepting, 5), (Draining, 0), (Accepting, 0)]);
         assert!(has_destination(&one_other, 1, false) && !has_destination(&one_other, 1, true));
-        assert!(!has_destination(&members(&[(Accepting, 5), (Draining, 0), (LeadingOnly, 0)]), 1, false));
+        assert!(!has_destination(
+            &members(&[(Accepting, 5), (Draining, 0), (LeadingOnly, 0)]),
+            1,
+            false
+        ));
     }
 
     #[test]
@@ -159,8 +174,14 @@ mod tests {
 
     #[test]
     fn leadership_never_circles_among_draining_members() {
-        assert_eq!(successors(&members(&[(Accepting, 0), (Draining, 0), (Draining, 0)]), 9), [1]);
-        assert_eq!(successors(&members(&[(Lagging, 0), (Draining, 0), (Draining, 0)]), 0), [0; 0]);
+        assert_eq!(
+            successors(&members(&[(Accepting, 0), (Draining, 0), (Draining, 0)]), 9),
+            [1]
+        );
+        assert_eq!(
+            successors(&members(&[(Lagging, 0), (Draining, 0), (Draining, 0)]), 0),
+            [0; 0]
+        );
         let blind = members(&[(Unknown, 0), (Unknown, 0), (Draining, 0)]);
         assert_eq!([successors(&blind, 0), successors(&blind, 1)], [[1, 2], [2, 1]]);
         assert_eq!(successors(&blind, BLIND_HANDOVERS_MAX), [0; 0]);

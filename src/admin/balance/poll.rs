@@ -28,21 +28,35 @@ type Responses = BTreeMap<u64, Option<io::Result<ServerStats>>>;
 pub(super) async fn members(admin: &AdminState) -> Result<Vec<MemberLoad>, Failure> {
     let first = ask_all(admin).await?;
     sleep(LAG_MAX + STAGGER * first.range(..own_id(admin)).count() as u32).await;
-    let leader_serves = admin.config.membership.as_ref().is_none_or(|membership| membership.leader_serves);
+    let leader_serves = admin
+        .config
+        .membership
+        .as_ref()
+        .is_none_or(|membership| membership.leader_serves);
     Ok(loads(&first, &ask_all(admin).await?, leader_serves))
 }
 
 async fn ask_all(admin: &AdminState) -> Result<Responses, Failure> {
     let report = own_status(admin).await?;
-    let mut responses: Responses =
-        peers::members(&admin.config, &report).into_keys().map(|sid| (sid.to_u64(), None)).collect();
+    let mut responses: Responses = peers::members(&admin.config, &report)
+        .into_keys()
+        .map(|sid| (sid.to_u64(), None))
+        .collect();
     for (sid, response) in peers::ask(peers::addresses(&admin.config, &report)).await {
         // Do not count our own connection.
-        let response = response.map(|stats| ServerStats { connections: stats.connections.saturating_sub(1), ..stats });
+        let response = response.map(|stats| ServerStats {
+            connections: stats.connections.saturating_sub(1),
+            ..stats
+        });
         responses.insert(sid.to_u64(), Some(response));
     }
     let own = ServerStats {
-        mode: if report.mode == Mode::Idle { "" } else { report.mode.name() }.to_owned(),
+        mode: if report.mode == Mode::Idle {
+            ""
+        } else {
+            report.mode.name()
+        }
+        .to_owned(),
         zxid: report.summary.zxid.to_u64(),
         connections: report.summary.connections as u64,
         refusal: admin.shared.shedding.is_draining().then(|| "draining".to_owned()),
@@ -54,9 +68,17 @@ async fn ask_all(admin: &AdminState) -> Result<Responses, Failure> {
 
 /// `leader_serves` is this member's setting. The leader's is assumed to be the same.
 fn loads(first: &Responses, second: &Responses, leader_serves: bool) -> Vec<MemberLoad> {
-    let zxids = first.values().flatten().flatten().filter(|stats| has_leader(stats)).map(|stats| stats.zxid);
+    let zxids = first
+        .values()
+        .flatten()
+        .flatten()
+        .filter(|stats| has_leader(stats))
+        .map(|stats| stats.zxid);
     // A new Java leader reports the start of its epoch, which is not a transaction.
-    let newest = zxids.filter(|zxid| Zxid::from_u64(*zxid).counter() > 0).max().unwrap_or(0);
+    let newest = zxids
+        .filter(|zxid| Zxid::from_u64(*zxid).counter() > 0)
+        .max()
+        .unwrap_or(0);
     let load = |(id, response): (&u64, &Option<io::Result<ServerStats>>)| {
         let (state, connections) = match response {
             None => (Availability::Unknown, 0),
@@ -67,7 +89,11 @@ fn loads(first: &Responses, second: &Responses, leader_serves: bool) -> Vec<Memb
             },
             Some(Ok(stats)) => (availability(stats, newest, leader_serves), stats.connections),
         };
-        MemberLoad { id: *id, state, connections: connections.try_into().unwrap_or(u32::MAX) }
+        MemberLoad {
+            id: *id,
+            state,
+            connections: connections.try_into().unwrap_or(u32::MAX),
+        }
     };
     second.iter().map(load).collect()
 }
@@ -96,11 +122,17 @@ mod tests {
     use Availability::{Accepting, Down, Draining, Lagging, LeadingOnly, Unknown, Unresponsive};
 
     fn responses(texts: &[&str]) -> Responses {
-        (1..).zip(texts).map(|(id, text)| (id, Some(Ok(ServerStats::read(text, "", ""))))).collect()
+        (1..)
+            .zip(texts)
+            .map(|(id, text)| (id, Some(Ok(ServerStats::read(text, "", "")))))
+            .collect()
     }
 
     fn states(first: &Responses, second: &Responses, leader_serves: bool) -> Vec<Availability> {
-        loads(first, second, leader_serves).iter().map(|member| member.state).collect()
+        loads(first, second, leader_serves)
+            .iter()
+            .map(|member| member.state)
+            .collect()
     }
 
     #[test]
@@ -118,9 +150,20 @@ mod tests {
 
     #[test]
     fn members_that_take_no_clients_are_told_apart() {
-        let mut all = responses(&["Mode: leader", "Mode: follower\nRefusing clients: draining", "Mode: read-only"]);
+        let mut all = responses(&[
+            "Mode: leader",
+            "Mode: follower\nRefusing clients: draining",
+            "Mode: read-only",
+        ]);
         let failed = |kind: io::ErrorKind| Some(Err(kind.into()));
-        all.extend([(4, failed(io::ErrorKind::ConnectionRefused)), (5, failed(io::ErrorKind::TimedOut)), (6, None)]);
-        assert_eq!(states(&all, &all, false), [LeadingOnly, Draining, Down, Down, Unresponsive, Unknown]);
+        all.extend([
+            (4, failed(io::ErrorKind::ConnectionRefused)),
+            (5, failed(io::ErrorKind::TimedOut)),
+            (6, None),
+        ]);
+        assert_eq!(
+            states(&all, &all, false),
+            [LeadingOnly, Draining, Down, Down, Unresponsive, Unknown]
+        );
     }
 }

@@ -27,20 +27,36 @@ pub(super) async fn round(admin: &AdminState, request: RebalanceRequest) -> Resu
     let mut trials = admin.balancing.round.lock().await;
     let members = poll::members(admin).await?;
     let unlisted = find_unlisted(admin, &members, &mut trials).await?;
-    let closed = if request.dry_run { 0 } else { close_excess(admin, &members, &mut trials, request.rate).await? };
+    let closed = if request.dry_run {
+        0
+    } else {
+        close_excess(admin, &members, &mut trials, request.rate).await?
+    };
     if closed > 0 {
-        tracing::info!(closed, connections = describe(&members), "rebalancing: client connections closed");
+        tracing::info!(
+            closed,
+            connections = describe(&members),
+            "rebalancing: client connections closed"
+        );
     }
     if trials.allowance() == 0 {
         sleep(RECONNECT_WAIT).await;
     }
-    Ok(RebalanceRound { id: own_id(admin), members, closed, unlisted })
+    Ok(RebalanceRound {
+        id: own_id(admin),
+        members,
+        closed,
+        unlisted,
+    })
 }
 
 /// Runs rounds until the server stops.
 pub(crate) async fn run(admin: Arc<AdminState>, rate: Rate) {
     loop {
-        if !round(&admin, RebalanceRequest { rate, dry_run: false }).await.is_ok_and(|round| round.closed > 0) {
+        if !round(&admin, RebalanceRequest { rate, dry_run: false })
+            .await
+            .is_ok_and(|round| round.closed > 0)
+        {
             sleep(IDLE_PAUSE).await;
         }
     }
@@ -57,9 +73,18 @@ async fn find_unlisted(
     let is_observer = |id| specs.get(&Sid::new(id)).is_some_and(|spec| spec.is_observer);
     trials.on_poll(members, is_observer, clock::monotonic());
     for member in trials.unlisted().filter(|id| !known.contains(id)) {
-        tracing::warn!(member, "rebalancing: leaving out a member that clients do not list, or cannot reach");
+        tracing::warn!(
+            member,
+            "rebalancing: leaving out a member that clients do not list, or cannot reach"
+        );
     }
-    Ok(trials.unlisted().map(|id| Unlisted { id, is_observer: is_observer(id) }).collect())
+    Ok(trials
+        .unlisted()
+        .map(|id| Unlisted {
+            id,
+            is_observer: is_observer(id),
+        })
+        .collect())
 }
 
 /// Closes connections for one second. It takes that long even if there are few, which gives their clients time to
@@ -70,8 +95,14 @@ async fn close_excess(
     trials: &mut Trials,
     rate: Rate,
 ) -> Result<usize, Failure> {
-    let allowance = admin.shared.shedding.recent().allowance(plan::total(members), clock::monotonic());
-    let wanted = plan::excess(&trials.listed(members), own_id(admin)).min(allowance).min(trials.allowance());
+    let allowance = admin
+        .shared
+        .shedding
+        .recent()
+        .allowance(plan::total(members), clock::monotonic());
+    let wanted = plan::excess(&trials.listed(members), own_id(admin))
+        .min(allowance)
+        .min(trials.allowance());
     if wanted == 0 {
         return Ok(0);
     }

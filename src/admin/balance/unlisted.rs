@@ -43,10 +43,18 @@ struct Trial {
 impl Trials {
     /// Updates the trials from a poll.
     pub(super) fn on_poll(&mut self, members: &[MemberLoad], is_observer: impl Fn(u64) -> bool, now: Millis) {
-        if self.updated_at.replace(now).is_some_and(|at| now >= at.plus(REMEMBERED_MS)) {
+        if self
+            .updated_at
+            .replace(now)
+            .is_some_and(|at| now >= at.plus(REMEMBERED_MS))
+        {
             self.by_member.clear();
         }
-        self.by_member.retain(|id, trial| members.iter().any(|member| member.id == *id && trial.still_applies(member)));
+        self.by_member.retain(|id, trial| {
+            members
+                .iter()
+                .any(|member| member.id == *id && trial.still_applies(member))
+        });
         let listed = self.listed(members);
         let mean = total(&listed) / accepting(&listed).count().max(1);
         let most = accepting(members).map(|member| member.connections).max().unwrap_or(0);
@@ -59,12 +67,10 @@ impl Trials {
             // Clients try their servers in turn, so after a rolling restart many of them reach the empty member only at
             // their second move. Voters are seldom unlisted, and get the longer trial.
             let first_step = if is_observer(id) { step } else { step.max(mean) };
-            self.by_member.entry(id).or_insert_with(|| Trial::new(connections)).on_poll(
-                connections,
-                first_step,
-                step,
-                now,
-            );
+            self.by_member
+                .entry(id)
+                .or_insert_with(|| Trial::new(connections))
+                .on_poll(connections, first_step, step, now);
         }
     }
 
@@ -76,11 +82,16 @@ impl Trials {
     /// Returns how many more connections may be closed. At 0, the next poll decides a trial.
     pub(super) fn allowance(&self) -> usize {
         let open = self.by_member.values().filter(|trial| !trial.is_unlisted());
-        open.map(|trial| trial.closed_max.saturating_sub(trial.closed)).min().unwrap_or(usize::MAX)
+        open.map(|trial| trial.closed_max.saturating_sub(trial.closed))
+            .min()
+            .unwrap_or(usize::MAX)
     }
 
     pub(super) fn unlisted(&self) -> impl Iterator<Item = u64> {
-        self.by_member.iter().filter(|(_, trial)| trial.is_unlisted()).map(|(id, _)| *id)
+        self.by_member
+            .iter()
+            .filter(|(_, trial)| trial.is_unlisted())
+            .map(|(id, _)| *id)
     }
 
     /// Returns `members` without those that accept clients, but are unlisted.
@@ -106,7 +117,12 @@ impl Trial {
     fn on_poll(&mut self, connections: u32, first_step: usize, step: usize, now: Millis) {
         match self.unlisted_until {
             Some(until) if now < until => return,
-            Some(_) => *self = Trial { pause_ms: (2 * self.pause_ms).min(PAUSE_MAX_MS), ..Trial::new(connections) },
+            Some(_) => {
+                *self = Trial {
+                    pause_ms: (2 * self.pause_ms).min(PAUSE_MAX_MS),
+                    ..Trial::new(connections)
+                }
+            }
             None => {}
         }
         let was_used_up = self.closed >= self.closed_max;
@@ -140,7 +156,11 @@ mod tests {
     fn loads(counts: [u32; 4]) -> Vec<MemberLoad> {
         (0..)
             .zip(counts)
-            .map(|(id, connections)| MemberLoad { id, state: Availability::Accepting, connections })
+            .map(|(id, connections)| MemberLoad {
+                id,
+                state: Availability::Accepting,
+                connections,
+            })
             .collect()
     }
 
@@ -170,7 +190,10 @@ mod tests {
         for counts in [[50, 50, 50, 0], [50, 50, 50, 10], [5000, 5000, 5000, 0]] {
             assert_eq!(rebalance(counts, 3, true).0, 48);
         }
-        assert!(rebalance([75, 75, 0, 0], 3, true).0 < 150, "a restarted voter is filled meanwhile");
+        assert!(
+            rebalance([75, 75, 0, 0], 3, true).0 < 150,
+            "a restarted voter is filled meanwhile"
+        );
     }
 
     #[test]
@@ -187,7 +210,11 @@ mod tests {
             trials.on_closed(if is_open { 16 } else { 0 });
             is_open
         };
-        let minutes: Vec<_> = (0..12_000).step_by(3).filter(has_trial).map(|second| second / 60).collect();
+        let minutes: Vec<_> = (0..12_000)
+            .step_by(3)
+            .filter(has_trial)
+            .map(|second| second / 60)
+            .collect();
         assert_eq!(minutes, [0, 1, 3, 7, 15, 31, 63, 123, 183]);
     }
 

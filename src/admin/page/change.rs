@@ -59,7 +59,10 @@ pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change
         change.user = caller.password.clone().unwrap_or_default();
     }
     let address = own_address(&admin.config.local);
-    let (path, user) = (change.path.clone(), change.user.split(':').next().unwrap_or_default().to_owned());
+    let (path, user) = (
+        change.path.clone(),
+        change.user.split(':').next().unwrap_or_default().to_owned(),
+    );
     let made = CHANGES.run(move || run(address, &change)).await;
     let problem = made.unwrap_or_else(|error| Some(error.to_string()));
     let caller = caller.names(true);
@@ -75,8 +78,13 @@ fn run(address: Address, change: &Change) -> Option<String> {
     if !change.user.is_empty() {
         identities.push(("digest".into(), change.user.as_bytes().into()));
     }
-    let client =
-        sockets::client(vec![address], SessionConfig { identities, ..SessionConfig::with_timeout(SESSION_TIMEOUT_MS) });
+    let client = sockets::client(
+        vec![address],
+        SessionConfig {
+            identities,
+            ..SessionConfig::with_timeout(SESSION_TIMEOUT_MS)
+        },
+    );
     let ended = sockets::run(&client, async {
         let late = async {
             client.sleep_until(client.now().plus(CHANGE_TIMEOUT_MS)).await;
@@ -91,10 +99,16 @@ fn run(address: Address, change: &Change) -> Option<String> {
 
 async fn send_change(client: &Client, Change { path, what, .. }: &Change) -> Option<String> {
     let done = match what {
-        ChangeKind::Create { data } => client.create(path, data.as_bytes(), CreateMode::Persistent).await.map(drop),
+        ChangeKind::Create { data } => client
+            .create(path, data.as_bytes(), CreateMode::Persistent)
+            .await
+            .map(drop),
         ChangeKind::Set { data, version } => client.set(path, data.as_bytes(), *version).await.map(drop),
         ChangeKind::Delete { version } => {
-            let request = DeleteRequest { path: Some(path.into()), version: *version };
+            let request = DeleteRequest {
+                path: Some(path.into()),
+                version: *version,
+            };
             client.request(&Request::Delete(request)).await.map(drop)
         }
     };

@@ -31,7 +31,9 @@ pub const FIGURES: [(&str, Figure); 11] = [
     ("requests", |two| two.requests()),
     ("connections", |two| Some(two.now.connections as f64)),
     ("outstanding", |two| Some(two.now.outstanding as f64)),
-    ("received_bytes", |two| Some(two.increase("bytes_received_count")? / two.seconds)),
+    ("received_bytes", |two| {
+        Some(two.increase("bytes_received_count")? / two.seconds)
+    }),
     ("sent_bytes", |two| Some(two.increase("response_bytes")? / two.seconds)),
     ("decode", |two| two.mean("stage_decode_us")),
     ("prepare", |two| two.mean("stage_prepare_us")),
@@ -65,12 +67,22 @@ pub fn own_reading(status: &StatusReport) -> ServerStats {
     let summary = report::srvr(&status.summary) + &status::text::write_refusal(status);
     let mut stats = ServerStats::read(&summary, &metrics, "");
     stats.refusal = (metric(&stats, "draining") == Some(1)).then(|| "draining".to_owned());
-    if status.mode == Mode::Idle { ServerStats { mode: String::new(), ..stats } } else { stats }
+    if status.mode == Mode::Idle {
+        ServerStats {
+            mode: String::new(),
+            ..stats
+        }
+    } else {
+        stats
+    }
 }
 
 /// Returns a value of `mntr`. With the Prometheus provider, integers also have a decimal point.
 pub fn metric<T: FromStr>(stats: &ServerStats, name: &str) -> Option<T> {
-    stats.monitored.get(name).and_then(|text| text.strip_suffix(".0").unwrap_or(text).parse().ok())
+    stats
+        .monitored
+        .get(name)
+        .and_then(|text| text.strip_suffix(".0").unwrap_or(text).parse().ok())
 }
 
 /// Returns the last zxid that a member has applied.
@@ -86,7 +98,15 @@ mod tests {
     fn a_mean_covers_the_interval_and_is_unknown_after_a_restart() {
         let reading =
             |count: u64, sum: u64| ServerStats::read("", &format!("zk_cnt_x\t{count}\nzk_sum_x\t{sum}.0\n"), "");
-        let mean = |before, now| Readings { before: &before, now: &now, seconds: 1.0, own_requests: 0 }.mean("x");
+        let mean = |before, now| {
+            Readings {
+                before: &before,
+                now: &now,
+                seconds: 1.0,
+                own_requests: 0,
+            }
+            .mean("x")
+        };
         assert_eq!(mean(reading(10, 9_000), reading(14, 9_400)), Some(100.0));
         assert_eq!(mean(reading(10, 9_000), reading(10, 9_000)), None);
         assert_eq!(mean(reading(10, 9_000), reading(2, 50)), None);

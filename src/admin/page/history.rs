@@ -64,11 +64,19 @@ impl PollInterval<'_> {
     }
 
     fn timed(&self, latency: Latency, of: fn(Interval) -> u64) -> Option<f64> {
-        self.report.metrics.timed_since(self.before, latency).map(|interval| of(interval) as f64)
+        self.report
+            .metrics
+            .timed_since(self.before, latency)
+            .map(|interval| of(interval) as f64)
     }
 
     fn requests(&self, latency: Latency) -> Option<f64> {
-        self.rate(self.report.metrics.timed_since(self.before, latency).map_or(0, |interval| interval.count))
+        self.rate(
+            self.report
+                .metrics
+                .timed_since(self.before, latency)
+                .map_or(0, |interval| interval.count),
+        )
     }
 
     fn sum(&self, of: impl Fn(&FrontendStatus) -> usize) -> Option<f64> {
@@ -83,11 +91,26 @@ const P99: fn(Interval) -> u64 = |interval| interval.p99_us;
 
 /// The columns of a row, after its number, time and duration in ms. Latencies are in us and rates are per second.
 const COLUMNS: [(&str, Column); 35] = [
-    ("leader", |look| look.report.replica.ensemble.as_ref()?.leader.map(|leader| leader.to_u64() as f64)),
-    ("epoch", |look| look.report.replica.ensemble.as_ref().map(|ensemble| f64::from(ensemble.epoch))),
+    ("leader", |look| {
+        look.report
+            .replica
+            .ensemble
+            .as_ref()?
+            .leader
+            .map(|leader| leader.to_u64() as f64)
+    }),
+    ("epoch", |look| {
+        look.report
+            .replica
+            .ensemble
+            .as_ref()
+            .map(|ensemble| f64::from(ensemble.epoch))
+    }),
     ("serves", |look| Some(f64::from(u8::from(serves(look.report))))),
     ("has_served", |look| Some(f64::from(u8::from(look.has_served)))),
-    ("unserved_ms", |look| Some(look.report.metrics.sum_since(look.before, Summary::Unavailable) as f64)),
+    ("unserved_ms", |look| {
+        Some(look.report.metrics.sum_since(look.before, Summary::Unavailable) as f64)
+    }),
     ("reads", |look| look.requests(Latency::Read)),
     ("writes", |look| look.requests(Latency::Update)),
     ("commits", |look| look.requests(Latency::StageSync)),
@@ -110,15 +133,26 @@ const COLUMNS: [(&str, Column); 35] = [
     ("received_bytes", |look| look.counted(Counter::BytesReceived)),
     ("sent_bytes", |look| look.counted(Counter::ResponseBytes)),
     ("connections", |look| look.sum(|frontend| frontend.connections)),
-    ("sessions", |look| Some((look.report.sessions + look.report.replica.local_sessions) as f64)),
+    ("sessions", |look| {
+        Some((look.report.sessions + look.report.replica.local_sessions) as f64)
+    }),
     ("outstanding", |look| look.sum(|frontend| frontend.in_process)),
     ("watches", |look| look.sum(|frontend| frontend.watch_count)),
     ("not_read", |look| look.sum(|frontend| frontend.not_read)),
     ("nodes", |look| Some(look.report.summary.node_count as f64)),
     ("data_bytes", |look| Some(look.report.data_bytes as f64)),
     ("lag_ms", |look| {
-        let ensemble = look.report.replica.ensemble.as_ref().filter(|_| look.report.mode == Mode::Leader)?;
-        ensemble.members.iter().map(|member| member.lag_ms as f64).reduce(f64::max)
+        let ensemble = look
+            .report
+            .replica
+            .ensemble
+            .as_ref()
+            .filter(|_| look.report.mode == Mode::Leader)?;
+        ensemble
+            .members
+            .iter()
+            .map(|member| member.lag_ms as f64)
+            .reduce(f64::max)
     }),
     ("role_ms", |look| Some(look.report.uptime_ms as f64)),
 ];
@@ -168,15 +202,23 @@ impl PageHistory {
     }
 
     fn is_open(&self) -> bool {
-        self.state().last_request.is_some_and(|requested_at| requested_at.elapsed() < VIEWER_TIMEOUT)
+        self.state()
+            .last_request
+            .is_some_and(|requested_at| requested_at.elapsed() < VIEWER_TIMEOUT)
     }
 
     /// Returns the other members that the next poll reads.
     fn members_to_poll(&self, config: &Config) -> Vec<(Sid, Address)> {
         let state = self.state();
-        let was_open =
-            state.last_request.is_some_and(|requested_at| requested_at.elapsed().as_millis() < RETENTION_MS as u128);
-        state.report.as_ref().filter(|_| was_open).map(|report| peers::addresses(config, report)).unwrap_or_default()
+        let was_open = state
+            .last_request
+            .is_some_and(|requested_at| requested_at.elapsed().as_millis() < RETENTION_MS as u128);
+        state
+            .report
+            .as_ref()
+            .filter(|_| was_open)
+            .map(|report| peers::addresses(config, report))
+            .unwrap_or_default()
     }
 
     /// Waits until the next poll is due or the page is opened.
@@ -203,12 +245,19 @@ impl PageHistory {
         let unseen = state.rows.iter().filter(|row| row.number > last);
         let rows = unseen.clone().map(|row| {
             let head = [json!(row.number), json!(row.at_ms), json!(row.took_ms)];
-            head.into_iter().chain(row.values.iter().map(|figure| json!(figure))).collect::<Value>()
+            head.into_iter()
+                .chain(row.values.iter().map(|figure| json!(figure)))
+                .collect::<Value>()
         });
         let member_rows = unseen.map(|row| {
-            row.members.iter().map(|(sid, values)| (sid.to_u64().to_string(), json!(values))).collect::<Map<_, _>>()
+            row.members
+                .iter()
+                .map(|(sid, values)| (sid.to_u64().to_string(), json!(values)))
+                .collect::<Map<_, _>>()
         });
-        let names = ["number", "at_ms", "took_ms"].into_iter().chain(COLUMNS.iter().map(|(name, _)| *name));
+        let names = ["number", "at_ms", "took_ms"]
+            .into_iter()
+            .chain(COLUMNS.iter().map(|(name, _)| *name));
         json!({
             "is_writable": config.local.operators.is_page_writable,
             "clock_ms": Now::read().wall.to_i64(),
@@ -240,7 +289,14 @@ fn terms(report: &StatusReport) -> &[TermStart] {
     report.replica.ensemble.as_ref().map_or(&[], |ensemble| &ensemble.terms)
 }
 
-fn term(TermStart { at, leader, waited_ms, cause }: &TermStart) -> Value {
+fn term(
+    TermStart {
+        at,
+        leader,
+        waited_ms,
+        cause,
+    }: &TermStart,
+) -> Value {
     let cause = match cause {
         TermCause::Start => "start",
         TermCause::Handover => "handover",
@@ -281,7 +337,9 @@ pub async fn poll_server(admin: Arc<AdminState>) {
         // All members are read at the same time, so that their figures and zxids can be compared.
         let others = tokio::spawn(members::poll(record.members_to_poll(&admin.config)));
         // A missing part has default values, which would read as a full disk and no leader.
-        let report = query_status(&admin, FourLetterCommand::Page).await.filter(|report| report.is_complete);
+        let report = query_status(&admin, FourLetterCommand::Page)
+            .await
+            .filter(|report| report.is_complete);
         let now = Now::read();
         let mut readings = others.await.unwrap_or_default();
         {
@@ -289,10 +347,15 @@ pub async fn poll_server(admin: Arc<AdminState>) {
             match report {
                 Some(mut report) => {
                     let mut seen = TopSamples::default();
-                    report.frontends.iter_mut().for_each(|frontend| seen.merge(mem::take(&mut frontend.seen)));
+                    report
+                        .frontends
+                        .iter_mut()
+                        .for_each(|frontend| seen.merge(mem::take(&mut frontend.seen)));
                     state.top.add(seen, now.instant);
                     readings.push(Reading::own(&admin.config, &report, now));
-                    let was_handed_over = terms(&report).last().is_some_and(|term| term.cause == TermCause::Handover);
+                    let was_handed_over = terms(&report)
+                        .last()
+                        .is_some_and(|term| term.cause == TermCause::Handover);
                     let members = state.members.record_round(readings, was_handed_over);
                     if let Some((then, metrics)) = &before {
                         state.add(&report, metrics, members, now.instant - *then, now.wall.to_i64());
@@ -315,10 +378,21 @@ pub async fn poll_server(admin: Arc<AdminState>) {
 
 impl State {
     fn add(&mut self, report: &StatusReport, before: &Metrics, members: Vec<MemberRow>, took: Duration, at_ms: i64) {
-        let look = PollInterval { report, before, seconds: took.as_secs_f64(), has_served: self.has_served };
+        let look = PollInterval {
+            report,
+            before,
+            seconds: took.as_secs_f64(),
+            has_served: self.has_served,
+        };
         let values = COLUMNS.iter().map(|(_, figure)| figure(&look)).collect();
         self.last += 1;
-        self.rows.push_back(Row { number: self.last, at_ms, took_ms: took.as_millis() as i64, values, members });
+        self.rows.push_back(Row {
+            number: self.last,
+            at_ms,
+            took_ms: took.as_millis() as i64,
+            values,
+            members,
+        });
         // The row limit also holds if the clock is set back.
         while self.rows.len() > ROWS_MAX || self.rows.front().is_some_and(|row| row.at_ms < at_ms - RETENTION_MS) {
             self.rows.pop_front();

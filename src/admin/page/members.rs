@@ -55,8 +55,17 @@ pub struct Reading {
 impl Reading {
     /// Returns the reading of this server. A standalone server has the id 0.
     pub fn own(config: &Config, report: &StatusReport, at: Now) -> Reading {
-        let sid = config.membership.as_ref().map_or(Sid::new(0), |membership| membership.my_id);
-        Reading { sid, answer: Ok(figures::own_reading(report)), at, is_here: true, is_mntr_denied: false }
+        let sid = config
+            .membership
+            .as_ref()
+            .map_or(Sid::new(0), |membership| membership.my_id);
+        Reading {
+            sid,
+            answer: Ok(figures::own_reading(report)),
+            at,
+            is_here: true,
+            is_mntr_denied: false,
+        }
     }
 
     /// Returns the member's mode, or `None` if it did not respond.
@@ -71,8 +80,13 @@ impl Reading {
 
     fn after<'r>(&'r self, before: &'r Reading) -> Option<Readings<'r>> {
         // Without a leader, `srvr` has no figures. This server's own reading always has them.
-        let stats =
-            |reading: &'r Reading| if reading.is_here { reading.answer.as_ref().ok() } else { reading.serving() };
+        let stats = |reading: &'r Reading| {
+            if reading.is_here {
+                reading.answer.as_ref().ok()
+            } else {
+                reading.serving()
+            }
+        };
         Some(Readings {
             before: stats(before)?,
             now: stats(self)?,
@@ -83,7 +97,10 @@ impl Reading {
 
     /// Returns the member's lag in transactions: as the leader measures it, or else the difference of their zxids.
     fn lag(&self, leader: &Reading) -> Option<u64> {
-        let (own, leaders) = (self.serving().filter(|stats| stats.mode != "leader")?, leader.serving()?);
+        let (own, leaders) = (
+            self.serving().filter(|stats| stats.mode != "leader")?,
+            leader.serving()?,
+        );
         let name = |what| format!("member_{}_{what}", self.sid.to_u64());
         if metric::<String>(leaders, &name("state")).is_some_and(|state| state != "down") {
             return metric(leaders, &name("lag_zxids"));
@@ -133,12 +150,26 @@ impl PolledMembers {
             let last = before.get(&reading.sid);
             let two = last.and_then(|last| reading.after(&last.reading));
             if let Some(two) = &two {
-                let values = FIGURES.iter().map(|(_, figure)| figure(two)).chain([lag.map(|lag| lag as f64)]);
-                rows.push((reading.sid, values.map(|value| Some((value? * 10.0).round() / 10.0)).collect()));
+                let values = FIGURES
+                    .iter()
+                    .map(|(_, figure)| figure(two))
+                    .chain([lag.map(|lag| lag as f64)]);
+                rows.push((
+                    reading.sid,
+                    values.map(|value| Some((value? * 10.0).round() / 10.0)).collect(),
+                ));
             }
             let rate = two.and_then(|two| two.requests()).map(f64::round);
             let since_ms = since_ms(&reading, last, has_new_leader && !was_handed_over);
-            self.last.insert(reading.sid, LastPoll { reading, since_ms, rate, lag });
+            self.last.insert(
+                reading.sid,
+                LastPoll {
+                    reading,
+                    since_ms,
+                    rate,
+                    lag,
+                },
+            );
         }
         rows
     }
@@ -147,9 +178,16 @@ impl PolledMembers {
 fn since_ms(reading: &Reading, last: Option<&LastPoll>, had_election: bool) -> Option<i64> {
     let now_ms = reading.at.wall.to_i64();
     // In `mntr`, the uptime is the time in the current role.
-    if let Some(uptime_ms) = reading.answer.as_ref().ok().and_then(|stats| metric::<i64>(stats, "uptime")) {
+    if let Some(uptime_ms) = reading
+        .answer
+        .as_ref()
+        .ok()
+        .and_then(|stats| metric::<i64>(stats, "uptime"))
+    {
         let reported = now_ms.saturating_sub(uptime_ms).clamp(0, now_ms.max(0));
-        let known = last.and_then(|last| last.since_ms).filter(|known| known.abs_diff(reported) < SINCE_JITTER_MS);
+        let known = last
+            .and_then(|last| last.since_ms)
+            .filter(|known| known.abs_diff(reported) < SINCE_JITTER_MS);
         return known.or(Some(reported));
     }
     let last = last?;
@@ -159,9 +197,15 @@ fn since_ms(reading: &Reading, last: Option<&LastPoll>, had_election: bool) -> O
 
 /// Returns whether the serving members form a quorum that the loss of one member could break.
 pub fn is_quorum_at_risk(config: &Config, report: &StatusReport, heard: &PolledMembers) -> bool {
-    let Some(ensemble) = ensemble(config, report) else { return false };
-    let is_up =
-        |sid: Sid| heard.last.get(&sid).is_some_and(|last| matches!(last.reading.mode(), Some("leader" | "follower")));
+    let Some(ensemble) = ensemble(config, report) else {
+        return false;
+    };
+    let is_up = |sid: Sid| {
+        heard
+            .last
+            .get(&sid)
+            .is_some_and(|last| matches!(last.reading.mode(), Some("leader" | "follower")))
+    };
     let verifier = ensemble.verifier();
     let would_end = |lost: &Sid| is_up(*lost) && !verifier.is_quorum(|sid| sid != *lost && is_up(sid));
     verifier.is_quorum(is_up) && verifier.voters().iter().any(would_end)
@@ -169,7 +213,10 @@ pub fn is_quorum_at_risk(config: &Config, report: &StatusReport, heard: &PolledM
 
 /// Reads the other members concurrently.
 pub async fn poll(members: Vec<(Sid, Address)>) -> Vec<Reading> {
-    let tasks: Vec<_> = members.into_iter().map(|(sid, address)| tokio::spawn(read(sid, address))).collect();
+    let tasks: Vec<_> = members
+        .into_iter()
+        .map(|(sid, address)| tokio::spawn(read(sid, address)))
+        .collect();
     let mut readings = Vec::new();
     for task in tasks {
         readings.extend(task.await.ok());
@@ -181,14 +228,24 @@ async fn read(sid: Sid, address: Address) -> Reading {
     let summary = peers::srvr(&address).await;
     let at = Now::read();
     // If only `mntr` fails, the figures of `srvr` are still valid.
-    let metrics = if summary.is_ok() { peers::mntr(&address).await.unwrap_or_default() } else { String::new() };
+    let metrics = if summary.is_ok() {
+        peers::mntr(&address).await.unwrap_or_default()
+    } else {
+        String::new()
+    };
     let answer = summary.map_err(|error| error_text(&error)).map(|mut stats| {
         // Do not count our own connection.
         stats.connections = stats.connections.saturating_sub(1);
         stats.monitored.extend(ServerStats::read("", &metrics, "").monitored);
         stats
     });
-    Reading { sid, answer, at, is_here: false, is_mntr_denied: metrics.starts_with("mntr is not executed") }
+    Reading {
+        sid,
+        answer,
+        at,
+        is_here: false,
+        is_mntr_denied: metrics.starts_with("mntr is not executed"),
+    }
 }
 
 /// Formats an error without its OS error number.
@@ -202,7 +259,10 @@ pub fn all(config: &Config, report: &StatusReport, heard: &PolledMembers) -> Val
     if config.membership.is_none() {
         return heard.last.values().map(polled).collect();
     }
-    let known = Address { host: "".into(), port: own_address(&config.local).port };
+    let known = Address {
+        host: "".into(),
+        port: own_address(&config.local).port,
+    };
     let learners = report.replica.ensemble.iter().flat_map(|ensemble| &ensemble.members);
     let learners: BTreeMap<Sid, &LearnerStatus> = learners.map(|status| (status.sid, status)).collect();
     let reachable: BTreeSet<Sid> = addresses(config, report).into_iter().map(|(sid, _)| sid).collect();
@@ -225,7 +285,14 @@ pub fn all(config: &Config, report: &StatusReport, heard: &PolledMembers) -> Val
     members.collect()
 }
 
-fn polled(LastPoll { reading, since_ms, rate, lag }: &LastPoll) -> Value {
+fn polled(
+    LastPoll {
+        reading,
+        since_ms,
+        rate,
+        lag,
+    }: &LastPoll,
+) -> Value {
     match &reading.answer {
         Err(problem) => json!({ "problem": problem, "since_ms": since_ms }),
         Ok(stats) => json!({
@@ -255,7 +322,11 @@ mod tests {
 
     /// Records a round `ms` after `start`, from each member's output of `srvr` and `mntr`. Ids start at 1.
     fn round(heard: &mut PolledMembers, start: Now, ms: u64, outputs: &[&str]) -> Vec<Value> {
-        let at = Now { wall: start.wall.plus(ms as i64), instant: start.instant + Duration::from_millis(ms), ..start };
+        let at = Now {
+            wall: start.wall.plus(ms as i64),
+            instant: start.instant + Duration::from_millis(ms),
+            ..start
+        };
         let readings = (1..).zip(outputs).map(|(id, text)| Reading {
             sid: Sid::new(id),
             answer: Ok(ServerStats::read(text, text, "")),
@@ -272,11 +343,32 @@ mod tests {
     fn since_ms_is_reported_by_the_member_or_seen_between_two_rounds() {
         let (mut heard, start) = (PolledMembers::default(), Now::read());
         let ms = start.wall.to_i64();
-        let first = round(&mut heard, start, 0, &["Mode: leader\nzk_uptime\t5000", "Mode: follower\nReceived: 10"]);
-        assert_eq!((&first[0]["since_ms"], &first[1]["since_ms"]), (&json!(ms - 5000), &Value::Null));
-        let next = round(&mut heard, start, 2000, &["Mode: leader\nzk_uptime\t6990", "Mode: follower\nReceived: 42"]);
-        assert_eq!((&next[0]["since_ms"], &next[1]["requests"]), (&json!(ms - 5000), &json!(15.0)));
-        let elected = round(&mut heard, start, 3000, &["Mode: follower", "Mode: follower", "Mode: leader"]);
+        let first = round(
+            &mut heard,
+            start,
+            0,
+            &["Mode: leader\nzk_uptime\t5000", "Mode: follower\nReceived: 10"],
+        );
+        assert_eq!(
+            (&first[0]["since_ms"], &first[1]["since_ms"]),
+            (&json!(ms - 5000), &Value::Null)
+        );
+        let next = round(
+            &mut heard,
+            start,
+            2000,
+            &["Mode: leader\nzk_uptime\t6990", "Mode: follower\nReceived: 42"],
+        );
+        assert_eq!(
+            (&next[0]["since_ms"], &next[1]["requests"]),
+            (&json!(ms - 5000), &json!(15.0))
+        );
+        let elected = round(
+            &mut heard,
+            start,
+            3000,
+            &["Mode: follower", "Mode: follower", "Mode: leader"],
+        );
         assert_eq!(elected[1]["since_ms"], ms + 3000);
         assert_eq!(round(&mut heard, start, 4000, &["Mode: follower"]).len(), 1);
     }
@@ -291,6 +383,9 @@ mod tests {
             "Mode: follower\nZxid: 0x100000040",
         ];
         let members = round(&mut PolledMembers::default(), Now::read(), 0, &outputs);
-        assert_eq!(members.iter().map(|member| member["lag"].clone()).collect::<Value>(), json!([null, 0, 16, 3]));
+        assert_eq!(
+            members.iter().map(|member| member["lag"].clone()).collect::<Value>(),
+            json!([null, 0, 16, 3])
+        );
     }
 }

@@ -39,7 +39,12 @@ pub(super) struct NodeRequest {
 
 /// Returns the requested node, or an error message, as JSON.
 pub(super) async fn get(admin: &AdminState, caller: &Caller, request: NodeRequest) -> Value {
-    let NodeRequest { path, after, part, user } = request;
+    let NodeRequest {
+        path,
+        after,
+        part,
+        user,
+    } = request;
     let latest = admin.reloads.latest();
     let auth = &latest.as_deref().unwrap_or(&admin.config).local.auth;
     let mut identities = match &*user {
@@ -51,8 +56,24 @@ pub(super) async fn get(admin: &AdminState, caller: &Caller, request: NodeReques
             }
         },
     };
-    identities.extend(caller.identities.iter().filter(|identity| &*identity.scheme != "ip").cloned());
-    match timeout(QUERY_TIMEOUT, admin.node_queries.request(NodeQuery { path, identities, after, part })).await {
+    identities.extend(
+        caller
+            .identities
+            .iter()
+            .filter(|identity| &*identity.scheme != "ip")
+            .cloned(),
+    );
+    match timeout(
+        QUERY_TIMEOUT,
+        admin.node_queries.request(NodeQuery {
+            path,
+            identities,
+            after,
+            part,
+        }),
+    )
+    .await
+    {
         Ok(Some(Ok(shown))) => node(&shown),
         Ok(Some(Err(code))) => json!({ "problem": problem(code) }),
         Ok(None) | Err(_) => json!({ "problem": "The server is not responding." }),
@@ -129,8 +150,15 @@ mod tests {
 
     #[test]
     fn data_is_text_if_it_can_be_read() {
-        assert_eq!(data("<b>ä</b>\n".as_bytes()), json!({ "text": "<b>ä</b>\n", "length": 10 }));
-        assert_eq!(data(&"ä".as_bytes()[..1]), json!({ "text": "", "length": 0 }), "the last character is truncated");
+        assert_eq!(
+            data("<b>ä</b>\n".as_bytes()),
+            json!({ "text": "<b>ä</b>\n", "length": 10 })
+        );
+        assert_eq!(
+            data(&"ä".as_bytes()[..1]),
+            json!({ "text": "", "length": 0 }),
+            "the last character is truncated"
+        );
         assert_eq!(data(b"\x00\xffa"), json!({ "hex": "00ff61", "length": 3 }));
         assert_eq!(data(b"a\x1b[2J"), json!({ "hex": "611b5b324a", "length": 5 }));
     }

@@ -38,7 +38,10 @@ impl Sum {
 
 impl std::iter::Sum for Sum {
     fn sum<I: Iterator<Item = Sum>>(all: I) -> Sum {
-        all.fold(Sum::default(), |sum, one| Sum { requests: sum.requests + one.requests, bytes: sum.bytes + one.bytes })
+        all.fold(Sum::default(), |sum, one| Sum {
+            requests: sum.requests + one.requests,
+            bytes: sum.bytes + one.bytes,
+        })
     }
 }
 
@@ -56,7 +59,9 @@ impl TopWindow {
 
     /// Returns the top paths and clients, with rates per second.
     pub fn lists(&self) -> Value {
-        let Some(((first, _), (last, _))) = self.0.front().zip(self.0.back()) else { return Value::Null };
+        let Some(((first, _), (last, _))) = self.0.front().zip(self.0.back()) else {
+            return Value::Null;
+        };
         let seconds = last.duration_since(*first).as_secs_f64().max(1.0);
         let (mut paths, mut parents, mut clients) = (Sums::new(), Sums::new(), Sums::new());
         let mut peers = HashMap::new();
@@ -64,7 +69,12 @@ impl TopWindow {
             sum(&mut paths, &seen.paths, |path| &**path);
             sum(&mut parents, &seen.parents, |path| &**path);
             sum(&mut clients, &seen.clients, |client| client.session);
-            peers.extend(seen.clients.entries().iter().map(|load| (load.key.session, load.key.peer)));
+            peers.extend(
+                seen.clients
+                    .entries()
+                    .iter()
+                    .map(|load| (load.key.session, load.key.peer)),
+            );
         }
         let paths = heavy_paths(paths, parents, clients.values().copied().sum());
         let path = |path: String| json!({ "path": path });
@@ -94,7 +104,15 @@ fn heavy_paths(paths: Sums<&[u8]>, mut parents: Sums<&[u8]>, total: Sum) -> Sums
 fn sum<'s, K, Q: Hash + Eq>(sums: &mut Sums<Q>, sketch: &'s TopSketch<K>, key: impl Fn(&'s K) -> Q) {
     for load in sketch.entries() {
         let sum = sums.entry(key(&load.key)).or_default();
-        *sum = [*sum, Sum { requests: load.requests, bytes: load.bytes }].into_iter().sum();
+        *sum = [
+            *sum,
+            Sum {
+                requests: load.requests,
+                bytes: load.bytes,
+            },
+        ]
+        .into_iter()
+        .sum();
     }
 }
 
@@ -117,13 +135,18 @@ mod tests {
 
     #[test]
     fn many_light_nodes_are_heavy_together() {
-        let load = |requests| Sum { requests, bytes: requests * 100 };
+        let load = |requests| Sum {
+            requests,
+            bytes: requests * 100,
+        };
         let names: Vec<String> = (0..60).map(|number| format!("/a/{number}")).collect();
         let mut paths: Sums<&[u8]> = names.iter().map(|name| (name.as_bytes(), load(10))).collect();
         paths.extend([(&b"/a/hot"[..], load(300)), (&b"/b/one"[..], load(100))]);
         let parents = Sums::from([(&b"/a"[..], load(900)), (&b"/b"[..], load(100))]);
-        let mut found: Vec<(String, u64)> =
-            heavy_paths(paths, parents, load(1000)).into_iter().map(|(path, sum)| (path, sum.requests)).collect();
+        let mut found: Vec<(String, u64)> = heavy_paths(paths, parents, load(1000))
+            .into_iter()
+            .map(|(path, sum)| (path, sum.requests))
+            .collect();
         found.sort();
         let expected = [("/a/*", 600), ("/a/hot", 300), ("/b/one", 100)];
         assert_eq!(found, expected.map(|(path, requests)| (path.to_owned(), requests)));

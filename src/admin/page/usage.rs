@@ -27,7 +27,10 @@ pub(super) struct UsageMeter {
 
 impl Default for UsageMeter {
     fn default() -> UsageMeter {
-        UsageMeter { pool: ThreadPool::serial_bounded("usage", 1), latest: Arc::default() }
+        UsageMeter {
+            pool: ThreadPool::serial_bounded("usage", 1),
+            latest: Arc::default(),
+        }
     }
 }
 
@@ -40,7 +43,10 @@ impl UsageMeter {
     /// Starts a measurement, unless the latest is recent or still running.
     pub fn refresh(&self, config: &Config) {
         let now_ms = Now::read().wall.to_i64();
-        if self.latest()["at_ms"].as_i64().is_some_and(|at_ms| at_ms.abs_diff(now_ms) < INTERVAL_MS) {
+        if self.latest()["at_ms"]
+            .as_i64()
+            .is_some_and(|at_ms| at_ms.abs_diff(now_ms) < INTERVAL_MS)
+        {
             return;
         }
         let (paths, latest) = (DataPaths::new(config), Arc::clone(&self.latest));
@@ -64,7 +70,9 @@ pub(super) fn scrubber(admin: &AdminState) -> &'static str {
 }
 
 fn measure(paths: &DataPaths, at_ms: i64) -> Value {
-    let resident = host::process().into_iter().find(|(name, ..)| *name == "process_resident_memory_bytes");
+    let resident = host::process()
+        .into_iter()
+        .find(|(name, ..)| *name == "process_resident_memory_bytes");
     let mut directories = vec![directory("dataDir", &paths.base)];
     if paths.log_base != paths.base {
         directories.push(directory("dataLogDir", &paths.log_base));

@@ -83,7 +83,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             barrier::open(session, path).await?;
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Wait { place: BarrierPath { path }, timeout } => Job::execute(client, *timeout, async |job| {
+        Action::Wait {
+            place: BarrierPath { path },
+            timeout,
+        } => Job::execute(client, *timeout, async |job| {
             let (session, give_up) = (job.client, job.deadline());
             job.wait(barrier::wait(session, path, give_up), || {
                 format!("timed out: the barrier {path} is still closed")
@@ -91,24 +94,29 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             .await?;
             Ok(0)
         }),
-        Action::Pass { place: BarrierPath { path }, members, timeout, command } => {
-            Job::execute(client, *timeout, async |job| {
-                let barrier = DoubleBarrier::new(job.client, path, *members, &owner());
-                let give_up = job.deadline();
-                let place = job
-                    .wait(barrier.enter(give_up), || format!("timed out: not all participants have arrived at {path}"))
-                    .await?;
-                let ended = job
-                    .command_while(
-                        command,
-                        &place,
-                        &format!("the membership in the barrier {path}"),
-                        CommandInput::default(),
-                    )
-                    .await;
-                job.wait_while_reachable(pin!(barrier.leave(&place))).await?;
-                ended
-            })
-        }
+        Action::Pass {
+            place: BarrierPath { path },
+            members,
+            timeout,
+            command,
+        } => Job::execute(client, *timeout, async |job| {
+            let barrier = DoubleBarrier::new(job.client, path, *members, &owner());
+            let give_up = job.deadline();
+            let place = job
+                .wait(barrier.enter(give_up), || {
+                    format!("timed out: not all participants have arrived at {path}")
+                })
+                .await?;
+            let ended = job
+                .command_while(
+                    command,
+                    &place,
+                    &format!("the membership in the barrier {path}"),
+                    CommandInput::default(),
+                )
+                .await;
+            job.wait_while_reachable(pin!(barrier.leave(&place))).await?;
+            ended
+        }),
     }
 }

@@ -33,7 +33,10 @@ const SERVICE: &str = "zookeeper/_HOST";
 const HINTS: [(Code, &str); 5] = [
     (Code::NoAuth, ", which --auth or --auth-file provide"),
     (Code::InvalidAcl, "; give them with --auth"),
-    (Code::SessionClosedRequireSaslAuth, "; the credentials are missing or of another scheme; check --auth"),
+    (
+        Code::SessionClosedRequireSaslAuth,
+        "; the credentials are missing or of another scheme; check --auth",
+    ),
     (Code::AuthFailed, "; check --auth"),
     (Code::QuotaExceeded, "; `ringkeeper cli listquota` shows the limits"),
 ];
@@ -78,14 +81,23 @@ pub struct CommandError {
 impl CommandError {
     /// Creates an error with a specific exit code.
     pub fn new(code: u8, text: impl Into<String>) -> CommandError {
-        CommandError { code: Some(code), text: text.into() }
+        CommandError {
+            code: Some(code),
+            text: text.into(),
+        }
     }
 }
 
 impl From<ClientError> for CommandError {
     fn from(error: ClientError) -> CommandError {
-        let hint = HINTS.iter().find(|(code, _)| error.is(*code)).map_or("", |(_, hint)| hint);
-        CommandError { code: None, text: format!("{error}{hint}") }
+        let hint = HINTS
+            .iter()
+            .find(|(code, _)| error.is(*code))
+            .map_or("", |(_, hint)| hint);
+        CommandError {
+            code: None,
+            text: format!("{error}{hint}"),
+        }
     }
 }
 
@@ -100,7 +112,9 @@ impl ClientArguments {
     /// long it waits.
     pub fn config(&self) -> Config {
         let session_timeout = Duration::from_millis(self.session_timeout.into());
-        let mut config = Config::from(self.server.clone()).session_timeout(session_timeout).connect_timeout(None);
+        let mut config = Config::from(self.server.clone())
+            .session_timeout(session_timeout)
+            .connect_timeout(None);
         if let Some(acl) = &self.acl {
             config = config.default_acl(acl.clone());
         }
@@ -127,7 +141,11 @@ impl ClientArguments {
         work: impl Future<Output = Result<T, CommandError>>,
     ) -> Result<T, CommandError> {
         let ended = sockets::run(client, async {
-            let mut warning = pin!(warn_if_unprotected(self.acl.as_deref(), self.credentials.0.is_some(), client));
+            let mut warning = pin!(warn_if_unprotected(
+                self.acl.as_deref(),
+                self.credentials.0.is_some(),
+                client
+            ));
             let mut is_checked = false;
             let checking = async {
                 warning.as_mut().await;
@@ -165,7 +183,9 @@ impl ClientArguments {
         let mut signals = match signals() {
             Ok(signals) => signals,
             Err(error) => {
-                return report_exit(Err(CommandError::from(format!("cannot set up signal handling: {error}"))));
+                return report_exit(Err(CommandError::from(format!(
+                    "cannot set up signal handling: {error}"
+                ))));
             }
         };
         self.serve(async |client| {
@@ -245,7 +265,9 @@ fn connect_string(text: &str) -> Result<ConnectString, String> {
 /// Parses a znode path other than the root.
 pub(super) fn node_path(text: &str) -> Result<String, &'static str> {
     let is_node = tree::path::validate(text).is_ok() && text != "/";
-    is_node.then(|| text.to_owned()).ok_or("expected the path of a znode other than the root, as in /jobs/nightly")
+    is_node
+        .then(|| text.to_owned())
+        .ok_or("expected the path of a znode other than the root, as in /jobs/nightly")
 }
 
 #[cfg(test)]
@@ -255,7 +277,10 @@ mod tests {
     /// Regression test: credentials without a scheme were silently ignored, so the request was sent unauthenticated.
     #[test]
     fn credentials_without_a_scheme_are_rejected() {
-        assert_eq!(split_credentials("digest:super:secret"), Ok(("digest".to_owned(), "super:secret".to_owned())));
+        assert_eq!(
+            split_credentials("digest:super:secret"),
+            Ok(("digest".to_owned(), "super:secret".to_owned()))
+        );
         assert!(split_credentials("secret").is_err());
     }
 }

@@ -37,7 +37,8 @@ const STDIN: &str = "-";
 /// Each setting is a znode: the key db.url is stored in PATH/db/url. Settings that are changed in one command become
 /// visible together.
 #[derive(Debug, Args)]
-#[command(after_help = "The layout is compatible with Spring Cloud Zookeeper Config and Archaius.
+#[command(
+    after_help = "The layout is compatible with Spring Cloud Zookeeper Config and Archaius.
 
 Examples:
   ringkeeper config set /config/shop db.url=postgres://one/shop db.pool=20
@@ -49,7 +50,8 @@ Examples:
   ringkeeper config get /config/shop --defaults /config/application
       Print all settings, with fallback values from another path
   ringkeeper config render /config/shop app.conf.template --to app.conf --watch -- systemctl reload shop
-      Keep a file up to date, and reload a service whenever the file changes")]
+      Keep a file up to date, and reload a service whenever the file changes"
+)]
 pub struct Arguments {
     #[command(subcommand)]
     action: Action,
@@ -135,7 +137,10 @@ impl SettingsPaths {
         if missing.len() == self.roots().count() {
             return Err(missing_root(&self.path).into());
         }
-        missing.iter().filter(|root| **root != self.path).for_each(|root| errln!("warning: {root} does not exist"));
+        missing
+            .iter()
+            .filter(|root| **root != self.path)
+            .for_each(|root| errln!("warning: {root} does not exist"));
         Ok(settings)
     }
 }
@@ -147,7 +152,12 @@ fn missing_root(path: &str) -> String {
 impl Set {
     /// Returns the settings to write, including those from files.
     fn wanted(&self) -> Result<Vec<(String, String)>, String> {
-        if let Some((key, _)) = self.settings.iter().chain(&self.file).find(|(key, _)| self.unset.contains(key)) {
+        if let Some((key, _)) = self
+            .settings
+            .iter()
+            .chain(&self.file)
+            .find(|(key, _)| self.unset.contains(key))
+        {
             return Err(format!("{key} is both set and unset; give only one of the two"));
         }
         if self.file.iter().filter(|(_, file)| file == STDIN).count() > 1 {
@@ -165,7 +175,11 @@ fn read_value(file: &str) -> Result<String, String> {
     };
     let bytes = bytes.map_err(|error| format!("{name}: {error}"))?;
     let value = user_file::text(&bytes).map_err(|error| format!("{name}: {error}"))?;
-    Ok(value.strip_suffix("\r\n").or(value.strip_suffix('\n')).unwrap_or(value).to_owned())
+    Ok(value
+        .strip_suffix("\r\n")
+        .or(value.strip_suffix('\n'))
+        .unwrap_or(value)
+        .to_owned())
 }
 
 fn read_stdin() -> io::Result<Vec<u8>> {
@@ -188,9 +202,14 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                     outln!("{}", text(key, settings.get(key).ok_or_else(missing)?)?);
                 }
                 None if *json => {
-                    outln!("{}", serde_json::to_string(&decode(&settings)?).expect("a map of strings is valid JSON"))
+                    outln!(
+                        "{}",
+                        serde_json::to_string(&decode(&settings)?).expect("a map of strings is valid JSON")
+                    )
                 }
-                None => decode(&settings)?.iter().for_each(|(key, value)| outln!("{key}={value}")),
+                None => decode(&settings)?
+                    .iter()
+                    .for_each(|(key, value)| outln!("{key}={value}")),
             }
             Ok(ExitCode::SUCCESS)
         }),
@@ -230,7 +249,11 @@ fn is_unstable(error: &ClientError) -> bool {
 
 fn show_changes(before: &RawSettings, now: &RawSettings, as_json: bool) {
     for (key, value) in now.iter().filter(|(key, value)| before.get(*key) != Some(value)) {
-        let (sign, change) = if before.contains_key(key) { ('~', "changed") } else { ('+', "added") };
+        let (sign, change) = if before.contains_key(key) {
+            ('~', "changed")
+        } else {
+            ('+', "added")
+        };
         match text(key, value) {
             Ok(value) if as_json => outln!("{}", json!({ "change": change, "key": key, "value": value })),
             Ok(value) => outln!("{sign} {key}={value}"),

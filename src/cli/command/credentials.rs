@@ -49,7 +49,10 @@ impl FromArgMatches for Credentials {
         // The environment is read here because clap would read it once per subcommand level, and would let a variable
         // conflict with the other option.
         let found = auth.or(auth_file).map(Ok).or_else(from_environment);
-        found.transpose().map(Credentials).map_err(|text| clap::Error::raw(ErrorKind::ValueValidation, text))
+        found
+            .transpose()
+            .map(Credentials)
+            .map_err(|text| clap::Error::raw(ErrorKind::ValueValidation, text))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -92,7 +95,11 @@ impl TypedValueParser for AuthFileParser {
     type Value = (String, String);
 
     fn parse_ref(&self, command: &clap::Command, _: Option<&Arg>, path: &OsStr) -> Result<Self::Value, clap::Error> {
-        let invalid = |error| command.clone().error(ErrorKind::ValueValidation, format!("--auth-file: {error}"));
+        let invalid = |error| {
+            command
+                .clone()
+                .error(ErrorKind::ValueValidation, format!("--auth-file: {error}"))
+        };
         read_auth_file(&path.to_string_lossy()).map_err(invalid)
     }
 }
@@ -131,7 +138,9 @@ pub fn without_credentials(command: &mut Command) -> &mut Command {
 }
 
 pub(super) fn split_credentials(text: &str) -> Result<(String, String), &'static str> {
-    let (scheme, proof) = text.split_once(':').ok_or("expected SCHEME:CREDENTIALS, as in digest:user:password")?;
+    let (scheme, proof) = text
+        .split_once(':')
+        .ok_or("expected SCHEME:CREDENTIALS, as in digest:user:password")?;
     Ok((scheme.to_owned(), proof.to_owned()))
 }
 
@@ -141,10 +150,26 @@ mod tests {
 
     #[test]
     fn a_file_has_one_line_with_any_line_ending() {
-        for text in ["digest:a:b c", "digest:a:b c\n", "\u{feff}digest:a:b c\r\n\r\n", "\ndigest:a:b c\r"] {
-            assert_eq!(parse_file(text.as_bytes()), Ok(("digest".to_owned(), "a:b c".to_owned())), "{text:?}");
+        for text in [
+            "digest:a:b c",
+            "digest:a:b c\n",
+            "\u{feff}digest:a:b c\r\n\r\n",
+            "\ndigest:a:b c\r",
+        ] {
+            assert_eq!(
+                parse_file(text.as_bytes()),
+                Ok(("digest".to_owned(), "a:b c".to_owned())),
+                "{text:?}"
+            );
         }
-        for bytes in [&b""[..], b"secret", b"digest:a:b \n", b"digest:a:b\ndigest:c:d", b"d\0:\0", b"digest:a:\xff"] {
+        for bytes in [
+            &b""[..],
+            b"secret",
+            b"digest:a:b \n",
+            b"digest:a:b\ndigest:c:d",
+            b"d\0:\0",
+            b"digest:a:\xff",
+        ] {
             assert!(parse_file(bytes).is_err(), "{bytes:?}");
         }
         assert!(read_auth_file("/dev/zero").unwrap_err().contains("longer than"));

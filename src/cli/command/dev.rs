@@ -68,8 +68,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 fn serve(arguments: &Arguments) -> Result<(), String> {
     let signals = Signals::new(unless_ignored(&STOP_SIGNALS).into_iter().chain([SIGCHLD, SIGUSR1]));
     let mut signals = signals.map_err(|error| format!("cannot handle signals: {error}"))?;
-    let Some(mut ensemble) = start(arguments, &mut signals)? else { return Ok(()) };
-    ensemble.members[0].define_warnings().iter().for_each(|warning| errln!("warning: {warning}"));
+    let Some(mut ensemble) = start(arguments, &mut signals)? else {
+        return Ok(());
+    };
+    ensemble.members[0]
+        .define_warnings()
+        .iter()
+        .for_each(|warning| errln!("warning: {warning}"));
     outln!("{}", ensemble.summary());
     loop {
         ensemble.report_exits();
@@ -89,8 +94,13 @@ fn start(arguments: &Arguments, signals: &mut Signals) -> Result<Option<Ensemble
     let mut attempt = 1;
     loop {
         let setup = Setup::create(arguments.members, arguments.port, &settings)?;
-        let members = setup.members().map(|(id, ports, dir)| Member::start(id, ports, dir, &defines));
-        let mut ensemble = Ensemble { members: members.collect::<Result<_, _>>()?, setup };
+        let members = setup
+            .members()
+            .map(|(id, ports, dir)| Member::start(id, ports, dir, &defines));
+        let mut ensemble = Ensemble {
+            members: members.collect::<Result<_, _>>()?,
+            setup,
+        };
         match ensemble.wait_until_serving(signals) {
             Ok(true) => return ensemble.setup.allow_changes().map(|()| Some(ensemble)),
             Ok(false) => return Ok(None),
@@ -107,13 +117,23 @@ impl Ensemble {
         while !signals.pending().any(|signal| STOP_SIGNALS.contains(&signal)) {
             for member in &mut self.members {
                 if let Some(status) = member.take_exit() {
-                    return Err(format!("member {} did not start ({status}). {}", member.id, member.log_tail()));
+                    return Err(format!(
+                        "member {} did not start ({status}). {}",
+                        member.id,
+                        member.log_tail()
+                    ));
                 }
             }
-            let Some(late) = self.members.iter().find(|member| !member.is_serving()) else { return Ok(true) };
+            let Some(late) = self.members.iter().find(|member| !member.is_serving()) else {
+                return Ok(true);
+            };
             if Instant::now() >= deadline {
                 let seconds = START_TIMEOUT.as_secs();
-                return Err(format!("member {} does not serve after {seconds} s. {}", late.id, late.log_tail()));
+                return Err(format!(
+                    "member {} does not serve after {seconds} s. {}",
+                    late.id,
+                    late.log_tail()
+                ));
             }
             thread::sleep(POLL_INTERVAL);
         }
@@ -125,7 +145,12 @@ impl Ensemble {
         for member in &self.members {
             let (id, clients, admin) = (member.id, member.ports.client_address(), member.ports.admin);
             // Writing into a String cannot fail.
-            let _ = writeln!(text, "{id:<8}{:<17}{:<9}http://127.0.0.1:{admin}/", clients.to_string(), member.pid());
+            let _ = writeln!(
+                text,
+                "{id:<8}{:<17}{:<9}http://127.0.0.1:{admin}/",
+                clients.to_string(),
+                member.pid()
+            );
         }
         format!(
             "{text}\nSettings, data and logs are in {}. Ctrl-C stops the members and removes it.\n\

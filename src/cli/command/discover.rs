@@ -76,7 +76,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Action::List { place, json } => client.run(async |session| {
             // The server deletes the znode of a service without instances, so this is no error.
             if session.exists(&place.path, false).await?.is_none() {
-                errln!("warning: {} does not exist: no instance is registered, or the path is wrong", place.path);
+                errln!(
+                    "warning: {} does not exist: no instance is registered, or the path is wrong",
+                    place.path
+                );
             }
             show(&list(session, &place.path, false).await?, *json);
             Ok(ExitCode::SUCCESS)
@@ -103,7 +106,10 @@ fn show(known: &ServiceListing, as_json: bool) {
         errln!("warning: {name} is not a valid instance: {problem}");
     }
     if as_json {
-        known.instances.values().for_each(|instance| outln!("{}", String::from_utf8_lossy(&instance.to_json())));
+        known
+            .instances
+            .values()
+            .for_each(|instance| outln!("{}", String::from_utf8_lossy(&instance.to_json())));
         return;
     }
     known.services.iter().for_each(|service| outln!("{service}"));
@@ -117,7 +123,11 @@ fn show(known: &ServiceListing, as_json: bool) {
 
 fn row(name: &str, instance: &Instance) -> [String; 3] {
     let state = if instance.enabled { "" } else { "disabled" };
-    [name.to_owned(), instance.address().unwrap_or_default(), state.to_owned()]
+    [
+        name.to_owned(),
+        instance.address().unwrap_or_default(),
+        state.to_owned(),
+    ]
 }
 
 fn show_changes(before: &ServiceListing, now: &ServiceListing, as_json: bool) {
@@ -132,6 +142,9 @@ fn show_changes(before: &ServiceListing, now: &ServiceListing, as_json: bool) {
             Some(_) => {}
         }
     }
-    let gone = before.instances.iter().filter(|(name, _)| !now.instances.contains_key(*name));
+    let gone = before
+        .instances
+        .iter()
+        .filter(|(name, _)| !now.instances.contains_key(*name));
     gone.for_each(|(name, instance)| line("-", "removed", name, instance));
 }

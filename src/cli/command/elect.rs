@@ -82,7 +82,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                 })
                 .await?;
             let what = format!("the leadership of {}", arguments.path);
-            let ended = job.command_while(&arguments.command, &led, &what, CommandInput::default()).await;
+            let ended = job
+                .command_while(&arguments.command, &led, &what, CommandInput::default())
+                .await;
             let was_lost = job.has_lost() || job.client.session() != Some(led.session());
             if !arguments.again || job.is_signalled() || !was_lost && !matches!(ended, Ok(0)) {
                 job.clean_up(led.remove()).await;

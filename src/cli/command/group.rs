@@ -16,7 +16,8 @@ use super::recipe_arguments::{RecipeArguments, node_name};
 
 /// Join a group of live processes, or list and watch its members.
 #[derive(Debug, Args)]
-#[command(after_help = "Groups are compatible with Curator (GroupMember) and kazoo (Party, ShallowParty).
+#[command(
+    after_help = "Groups are compatible with Curator (GroupMember) and kazoo (Party, ShallowParty).
 
 Examples:
   ringkeeper group join /workers -- ./work.sh
@@ -24,7 +25,8 @@ Examples:
   ringkeeper group list /workers
       List the current members
   ringkeeper group watch /workers
-      Print members as they join (+) and leave (-)")]
+      Print members as they join (+) and leave (-)"
+)]
 pub struct Arguments {
     #[command(subcommand)]
     action: Action,
@@ -80,24 +82,47 @@ struct Listing {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
-        Action::Join { place: GroupPath { path }, name, data, data_file, kazoo, command } => {
-            let data = match data_file.as_deref().map_or_else(|| Ok(data.clone().into_bytes()), read_value) {
+        Action::Join {
+            place: GroupPath { path },
+            name,
+            data,
+            data_file,
+            kazoo,
+            command,
+        } => {
+            let data = match data_file
+                .as_deref()
+                .map_or_else(|| Ok(data.clone().into_bytes()), read_value)
+            {
                 Ok(data) => data,
                 Err(error) => return report_exit(Err(error)),
             };
-            let member = Member { name: name.clone().unwrap_or_else(owner), data };
+            let member = Member {
+                name: name.clone().unwrap_or_else(owner),
+                data,
+            };
             let layout = if *kazoo { Layout::Kazoo } else { Layout::Curator };
-            Job::execute(client, None, async |job| join(job, path, &member, layout, command).await)
+            Job::execute(client, None, async |job| {
+                join(job, path, &member, layout, command).await
+            })
         }
-        Action::List(Listing { place: GroupPath { path }, json }) => client.run(async |session| {
+        Action::List(Listing {
+            place: GroupPath { path },
+            json,
+        }) => client.run(async |session| {
             // The server deletes the znode of an empty group, so this is no error.
             if session.exists(path, false).await?.is_none() {
                 errln!("warning: {path} does not exist: the group has no members, or the path is wrong");
             }
-            members(&read(session, path, false).await?).iter().for_each(|member| show(None, member, *json));
+            members(&read(session, path, false).await?)
+                .iter()
+                .for_each(|member| show(None, member, *json));
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Watch(Listing { place: GroupPath { path }, json }) => {
+        Action::Watch(Listing {
+            place: GroupPath { path },
+            json,
+        }) => {
             let mut before = View::default();
             client.follow(async |session| {
                 let now = read(session, path, true).await?;
@@ -132,8 +157,10 @@ async fn join(
     let client = job.client;
     let (path, data) = member_znode(client, group, member, layout);
     let joined = async {
-        let joined =
-            keep_registered(client, &path, &data, |_| tracing::info!("joined {group} as {}", member.name)).await;
+        let joined = keep_registered(client, &path, &data, |_| {
+            tracing::info!("joined {group} as {}", member.name)
+        })
+        .await;
         joined.map(|never| match never {}).map_err(CommandError::from)
     };
     if command.is_empty() {
@@ -148,6 +175,10 @@ fn show(change: Option<(&str, &str)>, member: &Member, as_json: bool) {
     match change {
         Some((_, change)) if as_json => outln!("{}", json!({ "change": change, "name": member.name, "data": data })),
         None if as_json => outln!("{}", json!({ "name": member.name, "data": data })),
-        _ => outln!("{}{}", change.map_or("", |(sign, _)| sign), [&member.name, &*data].join("\t").trim_end()),
+        _ => outln!(
+            "{}{}",
+            change.map_or("", |(sign, _)| sign),
+            [&member.name, &*data].join("\t").trim_end()
+        ),
     }
 }

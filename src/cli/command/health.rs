@@ -34,7 +34,10 @@ pub fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedRecei
             thread::sleep(every.saturating_sub(begun.elapsed()));
         }
     };
-    thread::Builder::new().name("health".to_owned()).spawn(repeat).map(|_| receiver)
+    thread::Builder::new()
+        .name("health".to_owned())
+        .spawn(repeat)
+        .map(|_| receiver)
 }
 
 fn failure(code: Option<i32>, limit: Duration) -> Option<String> {

@@ -78,8 +78,15 @@ impl Input {
                 future::or(sending, unreachable).await
             });
             ended.await.map(|()| 0).map_err(|CommandError { code, text }| {
-                let doubt = if is_pending { "; the outcome of the last request is unknown" } else { "" };
-                CommandError::new(code.unwrap_or(1), format!("{text}{doubt}; lines sent before that: {sent}"))
+                let doubt = if is_pending {
+                    "; the outcome of the last request is unknown"
+                } else {
+                    ""
+                };
+                CommandError::new(
+                    code.unwrap_or(1),
+                    format!("{text}{doubt}; lines sent before that: {sent}"),
+                )
             })
         })
     }
@@ -94,7 +101,12 @@ impl Input {
         let failed = |error| read_error(self.path(), &error);
         let mut lines = LineStream::start(open(self.path()).map_err(failed)?, batch_len_max).map_err(failed)?;
         let interrupted = |code| CommandError::new(code, "interrupted by a signal");
-        while let Some(batch) = job.until_signalled(lines.next()).await.map_err(interrupted)?.map_err(failed)? {
+        while let Some(batch) = job
+            .until_signalled(lines.next())
+            .await
+            .map_err(interrupted)?
+            .map_err(failed)?
+        {
             let mut sending = pin!(send(&batch));
             match job.until_signalled(&mut sending).await {
                 Ok(outcome) => outcome?,
@@ -145,18 +157,29 @@ pub(super) fn read_value(path: &Path) -> Result<Vec<u8>, CommandError> {
     let mut data = Vec::new();
     let read = open(path).and_then(|file| file.take(INPUT_LEN_MAX as u64 + 1).read_to_end(&mut data));
     if read.map_err(|error| read_error(path, &error))? > INPUT_LEN_MAX {
-        let problem = format!("it is longer than the limit of {} MiB for one value", INPUT_LEN_MAX >> 20);
+        let problem = format!(
+            "it is longer than the limit of {} MiB for one value",
+            INPUT_LEN_MAX >> 20
+        );
         return Err(read_error(path, &io::Error::other(problem)));
     }
     Ok(data)
 }
 
 fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
-    Ok(if path == Path::new(STDIN) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) })
+    Ok(if path == Path::new(STDIN) {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path)?)
+    })
 }
 
 pub(super) fn read_error(path: &Path, error: &io::Error) -> CommandError {
-    let name = if path == Path::new(STDIN) { "standard input".into() } else { path.to_string_lossy() };
+    let name = if path == Path::new(STDIN) {
+        "standard input".into()
+    } else {
+        path.to_string_lossy()
+    };
     format!("cannot read {name}: {error}").into()
 }
 
@@ -173,5 +196,8 @@ pub fn lines() -> io::Result<mpsc::Receiver<String>> {
             }
         }
     };
-    thread::Builder::new().name("lines".to_owned()).spawn(read).map(|_| receiver)
+    thread::Builder::new()
+        .name("lines".to_owned())
+        .spawn(read)
+        .map(|_| receiver)
 }

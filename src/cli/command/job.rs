@@ -101,7 +101,10 @@ impl Job<'_> {
             sender.unbounded_send(signal).is_ok()
         };
         if let Err(error) = signals::listen(&[], deliver) {
-            return report_exit(Err(CommandError::new(FAILED, format!("cannot set up signal handling: {error}"))));
+            return report_exit(Err(CommandError::new(
+                FAILED,
+                format!("cannot set up signal handling: {error}"),
+            )));
         }
         let mut job = Job {
             client: &client,
@@ -114,13 +117,15 @@ impl Job<'_> {
         };
         let followed = async { match follow(&client, &arguments.server.servers).await {} };
         let ended = arguments.drive(&client, future::or(work(&mut job), followed));
-        let exit = report_exit(
-            ended
-                .map(ExitCode::from)
-                .map_err(|problem| CommandError { code: problem.code.or(Some(FAILED)), ..problem }),
-        );
-        let is_ctrl_c =
-            job.signals.try_recv().ok().or(job.last_signal) == Some(ReceivedSignal { number: SIGINT, is_typed: true });
+        let exit = report_exit(ended.map(ExitCode::from).map_err(|problem| CommandError {
+            code: problem.code.or(Some(FAILED)),
+            ..problem
+        }));
+        let is_ctrl_c = job.signals.try_recv().ok().or(job.last_signal)
+            == Some(ReceivedSignal {
+                number: SIGINT,
+                is_typed: true,
+            });
         // A shell aborts its loop or script on Ctrl-C only if this process dies from the signal. Process 1 cannot do
         // that.
         if is_ctrl_c && exit == code(SIGNALLED + SIGINT).into() && std::process::id() != 1 {
@@ -132,7 +137,8 @@ impl Job<'_> {
 
     /// Returns the deadline for a wait that starts now.
     pub fn deadline(&self) -> Option<Millis> {
-        self.timeout.map(|timeout| self.client.now().plus(duration::to_millis(timeout)))
+        self.timeout
+            .map(|timeout| self.client.now().plus(duration::to_millis(timeout)))
     }
 
     /// Returns whether a signal has asked this process to exit, in which case no further command may start.
@@ -154,7 +160,10 @@ impl Job<'_> {
         let client = self.client;
         // Each async function that a future is passed to reserves room for another copy of it.
         let wanted = Box::pin(wanted);
-        self.wait_unless_unreachable(wanted, taken, |limit_ms| client.sleep_until(client.now().plus(limit_ms))).await
+        self.wait_unless_unreachable(wanted, taken, |limit_ms| {
+            client.sleep_until(client.now().plus(limit_ms))
+        })
+        .await
     }
 
     /// Waits for `wanted`, which may take any time. Only an outage counts towards the timeout.
@@ -163,7 +172,8 @@ impl Job<'_> {
         wanted: impl Future<Output = Result<(), ClientError>>,
     ) -> Result<(), CommandError> {
         let (client, wanted) = (self.client, async { wanted.await.map(Some) });
-        self.wait_unless_unreachable(wanted, String::new, |limit_ms| client.disconnected_for(limit_ms)).await
+        self.wait_unless_unreachable(wanted, String::new, |limit_ms| client.disconnected_for(limit_ms))
+            .await
     }
 
     /// Waits for `wanted`. If there is a timeout, `unreachable` gets the limit in ms, and ends once no server has responded
@@ -183,21 +193,34 @@ impl Job<'_> {
             future::pending().await
         };
         let answered = async {
-            let Some(timeout_ms) = timeout_ms else { return future::pending().await };
-            future::or(client.until_misdirected(), unreachable(timeout_ms + RESPONSE_TIMEOUT_MS)).await;
+            let Some(timeout_ms) = timeout_ms else {
+                return future::pending().await;
+            };
+            future::or(
+                client.until_misdirected(),
+                unreachable(timeout_ms + RESPONSE_TIMEOUT_MS),
+            )
+            .await;
             WaitOutcome::Unreachable
         };
         let signalled = async { WaitOutcome::Signal(self.next_signal().await) };
-        match future::or(pin!(wanted), future::or(future::or(pin!(answered), pin!(warned)), pin!(signalled))).await {
+        match future::or(
+            pin!(wanted),
+            future::or(future::or(pin!(answered), pin!(warned)), pin!(signalled)),
+        )
+        .await
+        {
             WaitOutcome::Finished(Ok(Some(held))) => Ok(held),
             WaitOutcome::Finished(Ok(None)) => Err(CommandError::new(TIMED_OUT, taken())),
             WaitOutcome::Finished(Err(error)) => Err(error.into()),
-            WaitOutcome::Unreachable => {
-                Err(CommandError { code: Some(TIMED_OUT), ..arguments.unreachable_error(client) })
-            }
-            WaitOutcome::Signal(signal) => {
-                Err(CommandError::new(code(SIGNALLED + signal), "interrupted by a signal while waiting"))
-            }
+            WaitOutcome::Unreachable => Err(CommandError {
+                code: Some(TIMED_OUT),
+                ..arguments.unreachable_error(client)
+            }),
+            WaitOutcome::Signal(signal) => Err(CommandError::new(
+                code(SIGNALLED + signal),
+                "interrupted by a signal while waiting",
+            )),
         }
     }
 
@@ -231,7 +254,10 @@ impl Job<'_> {
         let guard = async |running: &RunningJob| {
             until_at_risk(held, notice_ms).await;
             is_interrupted = true;
-            running.order(SupervisorOrder::Forward(ReceivedSignal { number: SIGTERM, is_typed: false }));
+            running.order(SupervisorOrder::Forward(ReceivedSignal {
+                number: SIGTERM,
+                is_typed: false,
+            }));
             errln!("{what} was lost or cannot be renewed: sending SIGTERM to the command");
             until_at_risk(held, 0).await;
         };
@@ -243,7 +269,10 @@ impl Job<'_> {
         }
         if self.has_lost && (exit == 0 || matches!(report, JobReport::Interrupted(_))) {
             let text = format!("{what} was lost, or not renewed in time, while the command ran");
-            return Err(CommandError::new(FAILED, format!("{text}; check whether its work is complete")));
+            return Err(CommandError::new(
+                FAILED,
+                format!("{text}; check whether its work is complete"),
+            ));
         }
         Ok(exit)
     }
@@ -252,7 +281,10 @@ impl Job<'_> {
     /// for.
     pub async fn command(&mut self, command: &[String], told: CommandInput) -> Result<u8, CommandError> {
         let (direct, report) = DirectChild::start(command, told).map_err(|error| not_started(command, &error))?;
-        exit_code(self.forward_until(report, |signal| direct.forward(signal)).await, command)
+        exit_code(
+            self.forward_until(report, |signal| direct.forward(signal)).await,
+            command,
+        )
     }
 
     /// Like [`command`](Job::command), but kills the command and fails after `limit`, which the user sets with `option`.
@@ -266,7 +298,12 @@ impl Job<'_> {
     ) -> Result<u8, CommandError> {
         let client = self.client;
         let (direct, report) = DirectChild::start(command, input).map_err(|error| not_started(command, &error))?;
-        let ended = async { exit_code(self.forward_until(report, |signal| direct.forward(signal)).await, command) };
+        let ended = async {
+            exit_code(
+                self.forward_until(report, |signal| direct.forward(signal)).await,
+                command,
+            )
+        };
         let expired = async {
             client.sleep_until(client.deadline(limit.unwrap_or(SLOW_COMMAND))).await;
             let Some(limit) = limit else {
@@ -274,7 +311,10 @@ impl Job<'_> {
                 return future::pending().await;
             };
             direct.kill();
-            Err(CommandError::new(TIMED_OUT, format!("{what} was killed after the {option} of {limit:?}")))
+            Err(CommandError::new(
+                TIMED_OUT,
+                format!("{what} was killed after the {option} of {limit:?}"),
+            ))
         };
         future::or(pin!(ended), pin!(expired)).await
     }
@@ -324,7 +364,9 @@ impl Job<'_> {
             started.map_err(|error| CommandError::new(FAILED, format!("cannot start {}: {error}", command[0])))?;
         let extending = async {
             while let Some(timeout_ms) = client.timeout_ms() {
-                client.sleep_until(client.now().plus(timeout_ms / DEADLINES_PER_TIMEOUT + 1)).await;
+                client
+                    .sleep_until(client.now().plus(timeout_ms / DEADLINES_PER_TIMEOUT + 1))
+                    .await;
                 running.order(SupervisorOrder::Deadline(held.held_until()));
             }
             future::pending().await
@@ -351,10 +393,13 @@ impl Job<'_> {
             }
             future::pending().await
         };
-        let report = future::or(pin!(forwarding), report).await.expect("the waiting thread always sends a report");
+        let report = future::or(pin!(forwarding), report)
+            .await
+            .expect("the waiting thread always sends a report");
         // Other signals may only request a reload, so they stop this process only if they killed the command.
-        self.is_signalled |=
-            self.last_signal.is_some_and(|signal| report == JobReport::Ended(SIGNALLED + signal.number));
+        self.is_signalled |= self
+            .last_signal
+            .is_some_and(|signal| report == JobReport::Ended(SIGNALLED + signal.number));
         report
     }
 
@@ -372,7 +417,11 @@ impl Job<'_> {
 
     /// Runs a final cleanup request with a timeout. If no server is reachable, the session's expiry cleans up instead.
     pub async fn clean_up(&self, told: impl Future<Output = ()>) {
-        future::or(told, self.client.sleep_until(self.client.now().plus(RESPONSE_TIMEOUT_MS))).await;
+        future::or(
+            told,
+            self.client.sleep_until(self.client.now().plus(RESPONSE_TIMEOUT_MS)),
+        )
+        .await;
     }
 }
 
@@ -388,7 +437,9 @@ async fn until_at_risk(held: &Ephemerals, notice_ms: i64) {
 async fn was_deleted(client: &Client, held: &Ephemerals) -> bool {
     let deleted = async { future::zip(client.sync(&held.paths()[0]), held.exist(false)).await.1 == Ok(false) };
     let unanswered = async {
-        client.sleep_until(held.held_until().min(client.now().plus(RESPONSE_TIMEOUT_MS))).await;
+        client
+            .sleep_until(held.held_until().min(client.now().plus(RESPONSE_TIMEOUT_MS)))
+            .await;
         false
     };
     matches!(client.state(), State::Connected { .. }) && future::or(unanswered, deleted).await
@@ -403,7 +454,11 @@ fn exit_code(report: JobReport, command: &[String]) -> Result<u8, CommandError> 
 }
 
 fn not_started(command: &[String], error: &io::Error) -> CommandError {
-    let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_STARTED };
+    let code = if error.kind() == io::ErrorKind::NotFound {
+        NOT_FOUND
+    } else {
+        NOT_STARTED
+    };
     CommandError::new(code, format!("{}: {error}", command[0]))
 }
 
@@ -413,5 +468,9 @@ fn code(code: i32) -> u8 {
 
 /// Returns the host name and process id, which identify the owner in a recipe's znodes.
 pub fn owner() -> String {
-    format!("{} {}", rustix::system::uname().nodename().to_string_lossy(), std::process::id())
+    format!(
+        "{} {}",
+        rustix::system::uname().nodename().to_string_lossy(),
+        std::process::id()
+    )
 }

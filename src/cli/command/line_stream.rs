@@ -35,7 +35,10 @@ impl LineStream {
                 }
             }
         };
-        thread::Builder::new().name("lines".to_owned()).spawn(read).map(|_| LineStream(receiver))
+        thread::Builder::new()
+            .name("lines".to_owned())
+            .spawn(read)
+            .map(|_| LineStream(receiver))
     }
 
     /// Waits for the next batch. Returns `None` at the end of the input.
@@ -55,7 +58,11 @@ pub struct Batches<R> {
 
 impl<R: Read> Batches<R> {
     pub fn new(input: R, len_max: usize) -> Batches<R> {
-        Batches { reader: BufReader::with_capacity(BUFFER_LEN, input), len_max, is_at_start: true }
+        Batches {
+            reader: BufReader::with_capacity(BUFFER_LEN, input),
+            len_max,
+            is_at_start: true,
+        }
     }
 
     fn batch(&mut self) -> io::Result<Option<Batch>> {
@@ -69,9 +76,15 @@ impl<R: Read> Batches<R> {
 
     fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut line = Vec::new();
-        self.reader.by_ref().take(INPUT_LEN_MAX as u64 + 1).read_until(b'\n', &mut line)?;
+        self.reader
+            .by_ref()
+            .take(INPUT_LEN_MAX as u64 + 1)
+            .read_until(b'\n', &mut line)?;
         if line.len() > INPUT_LEN_MAX {
-            return Err(io::Error::other(format!("a line is longer than the limit of {} MiB", INPUT_LEN_MAX >> 20)));
+            return Err(io::Error::other(format!(
+                "a line is longer than the limit of {} MiB",
+                INPUT_LEN_MAX >> 20
+            )));
         }
         if mem::take(&mut self.is_at_start) {
             if matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {

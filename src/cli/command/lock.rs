@@ -85,16 +85,29 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         return arguments.client.run(async |client| show(arguments, client).await);
     }
     Job::execute(&arguments.client, arguments.timeout, async |job| {
-        let mode = if arguments.shared { Mode::Shared } else { Mode::Exclusive };
+        let mode = if arguments.shared {
+            Mode::Shared
+        } else {
+            Mode::Exclusive
+        };
         let (client, deadline) = (job.client, job.deadline());
         let acquired = async {
             let lock = Lock::new(client, &lock_path(arguments, client).await?, mode, &owner());
-            let lock = if arguments.kazoo_readers { lock.admit_kazoo_readers() } else { lock };
+            let lock = if arguments.kazoo_readers {
+                lock.admit_kazoo_readers()
+            } else {
+                lock
+            };
             lock.acquire(deadline).await
         };
-        let held =
-            job.wait(acquired, || format!("timed out: another client holds the lock {}", arguments.path)).await?;
-        let ended = job.command_while(&arguments.command, &held, &arguments.path, CommandInput::default()).await;
+        let held = job
+            .wait(acquired, || {
+                format!("timed out: another client holds the lock {}", arguments.path)
+            })
+            .await?;
+        let ended = job
+            .command_while(&arguments.command, &held, &arguments.path, CommandInput::default())
+            .await;
         job.clean_up(held.remove()).await;
         ended
     })
@@ -111,20 +124,33 @@ async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, Comman
     client.sync(&arguments.path).await?;
     // Curator's locks have no znode while they are free, so this is not an error.
     let Some(root) = client.get(&arguments.path, false).await? else {
-        errln!("warning: {} does not exist, so no client holds the lock", arguments.path);
+        errln!(
+            "warning: {} does not exist, so no client holds the lock",
+            arguments.path
+        );
         return Ok(ExitCode::SUCCESS);
     };
     let participants = participants(client, &lock_path(arguments, client).await?).await?;
-    let stripes = str::from_utf8(&root.data).ok().and_then(|text| text.parse::<u32>().ok());
+    let stripes = str::from_utf8(&root.data)
+        .ok()
+        .and_then(|text| text.parse::<u32>().ok());
     if let Some(count) = stripes.filter(|_| arguments.stripes.is_none() && participants.is_empty()) {
-        errln!("warning: {} may have {count} stripes; select one with --stripes {count} --key KEY", arguments.path);
+        errln!(
+            "warning: {} may have {count} stripes; select one with --stripes {count} --key KEY",
+            arguments.path
+        );
     }
     if arguments.json {
-        participants.iter().for_each(|participant| outln!("{}", as_json(participant)));
+        participants
+            .iter()
+            .for_each(|participant| outln!("{}", as_json(participant)));
     } else if !participants.is_empty() {
         outln!(
             "{}",
-            table(&["state", "mode", "owner", "session", "token", "joined"], participants.iter().map(row).collect())
+            table(
+                &["state", "mode", "owner", "session", "token", "joined"],
+                participants.iter().map(row).collect()
+            )
         );
     }
     Ok(ExitCode::SUCCESS)
@@ -142,7 +168,15 @@ fn row(participant: &Participant) -> Vec<String> {
 }
 
 fn as_json(participant: &Participant) -> Value {
-    let Participant { owner, is_holder, is_shared, session, token, joined_ms, .. } = participant;
+    let Participant {
+        owner,
+        is_holder,
+        is_shared,
+        session,
+        token,
+        joined_ms,
+        ..
+    } = participant;
     json!({
         "holds": is_holder, "shared": is_shared, "owner": owner, "session": format!("{session:#x}"), "token": token,
         "joined_ms": joined_ms,

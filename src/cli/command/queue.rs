@@ -109,7 +109,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             }
             let open = |session: &_| Queue::new(session, &place.path, &owner());
             input.send(client, BATCH_LEN_MAX, open, async |queue, items, sent| {
-                queue.push(&items.iter().map(Vec::as_slice).collect::<Vec<_>>(), *priority).await?;
+                queue
+                    .push(&items.iter().map(Vec::as_slice).collect::<Vec<_>>(), *priority)
+                    .await?;
                 *sent += items.len();
                 Ok(())
             })
@@ -131,13 +133,25 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                 item.put_back().await;
                 return Ok(1);
             }
-            if item.done().await? { Ok(0) } else { Err(CLAIM_LOST.to_owned().into()) }
+            if item.done().await? {
+                Ok(0)
+            } else {
+                Err(CLAIM_LOST.to_owned().into())
+            }
         }),
-        Action::Take { place, timeout, each, command } => Job::execute(client, *timeout, async |job| {
+        Action::Take {
+            place,
+            timeout,
+            each,
+            command,
+        } => Job::execute(client, *timeout, async |job| {
             let mut queue = Queue::new(job.client, &place.path, &owner());
             loop {
                 let item = next(job, &mut queue, &place.path).await?;
-                let told = CommandInput { input: Some(item.data.clone()), ..CommandInput::default() };
+                let told = CommandInput {
+                    input: Some(item.data.clone()),
+                    ..CommandInput::default()
+                };
                 let ended = job.command_while(command, &item.taken, "the item", told).await;
                 if let Err(problem) = &ended
                     && *each
@@ -168,13 +182,24 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 async fn next(job: &mut Job<'_>, queue: &mut Queue, path: &str) -> Result<Item, super::client_arguments::CommandError> {
     let give_up = job.deadline();
-    job.wait(queue.take(give_up), || format!("timed out: no item is available in {path}")).await
+    job.wait(queue.take(give_up), || {
+        format!("timed out: no item is available in {path}")
+    })
+    .await
 }
 
 fn show(entry: &Entry, as_json: bool) {
     if as_json {
-        outln!("{}", json!({ "priority": entry.priority, "number": entry.number, "taken": entry.is_taken }));
+        outln!(
+            "{}",
+            json!({ "priority": entry.priority, "number": entry.number, "taken": entry.is_taken })
+        );
     } else {
-        outln!("{:3} {:010} {}", entry.priority, entry.number, if entry.is_taken { "taken" } else { "waits" });
+        outln!(
+            "{:3} {:010} {}",
+            entry.priority,
+            entry.number,
+            if entry.is_taken { "taken" } else { "waits" }
+        );
     }
 }

@@ -33,7 +33,9 @@ fn acl_list(text: &str) -> Result<AclList, String> {
 /// Parses a name that becomes the last component of a path.
 pub(super) fn node_name(text: &str) -> Result<String, &'static str> {
     let is_name = !text.is_empty() && !text.contains('/') && tree::path::validate(&format!("/{text}")).is_ok();
-    is_name.then(|| text.to_owned()).ok_or("expected a znode name, without a slash or control characters")
+    is_name
+        .then(|| text.to_owned())
+        .ok_or("expected a znode name, without a slash or control characters")
 }
 
 impl Args for RecipeArguments {

@@ -68,7 +68,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         leaving: Some(&*remove).filter(|text| given(text)),
         members: listed.as_deref(),
     };
-    arguments.client.run(async |client| apply_or_preview(arguments, client, &change).await)
+    arguments
+        .client
+        .run(async |client| apply_or_preview(arguments, client, &change).await)
 }
 
 async fn apply_or_preview(
@@ -99,7 +101,9 @@ async fn apply_or_preview(
 
 /// Describes why the leader rejected `change`. The current member list often shows more than the error code does.
 async fn explain(client: &Client, change: &MembershipChange<'_>, code: i32) -> String {
-    let Ok(now) = members::current(client).await else { return members::explain(code) };
+    let Ok(now) = members::current(client).await else {
+        return members::explain(code);
+    };
     if now.members().is_empty() {
         return members::explain(Code::Unimplemented.to_i32());
     }

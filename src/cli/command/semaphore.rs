@@ -16,11 +16,13 @@ use super::recipe_arguments::RecipeArguments;
 /// The semaphore is compatible with Curator's InterProcessSemaphoreV2 or, if all participants use --kazoo, with kazoo's
 /// Semaphore. All participants must use the same number of leases.
 #[derive(Debug, Args)]
-#[command(after_help = "Exits with the command's exit code. Other exit codes are the same as for ringkeeper lock.
+#[command(
+    after_help = "Exits with the command's exit code. Other exit codes are the same as for ringkeeper lock.
 
 Examples:
   ringkeeper semaphore /downloads --leases 3 -- ./download.sh
-      Run at most three downloads at a time across all hosts")]
+      Run at most three downloads at a time across all hosts"
+)]
 pub struct Arguments {
     /// Path of the semaphore's znode. It is created if it does not exist.
     #[arg(value_name = "PATH", value_parser = node_path)]
@@ -44,14 +46,22 @@ pub struct Arguments {
 /// Runs `ringkeeper semaphore`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     Job::execute(&arguments.client, arguments.timeout, async |job| {
-        let layout = if arguments.kazoo { Layout::Kazoo } else { Layout::Curator };
+        let layout = if arguments.kazoo {
+            Layout::Kazoo
+        } else {
+            Layout::Curator
+        };
         let semaphore = Semaphore::new(job.client, &arguments.path, arguments.leases, layout, &owner());
         let give_up = job.deadline();
         let lease = job
-            .wait(semaphore.acquire(give_up), || format!("timed out: all leases of {} are taken", arguments.path))
+            .wait(semaphore.acquire(give_up), || {
+                format!("timed out: all leases of {} are taken", arguments.path)
+            })
             .await?;
         let what = format!("the lease of {}", arguments.path);
-        let ended = job.command_while(&arguments.command, &lease, &what, CommandInput::default()).await;
+        let ended = job
+            .command_while(&arguments.command, &lease, &what, CommandInput::default())
+            .await;
         job.clean_up(lease.remove()).await;
         ended
     })

@@ -27,7 +27,10 @@ pub fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
             sender.unbounded_send(signal).is_ok()
         })
     };
-    thread::Builder::new().name("signals".to_owned()).spawn(pass_on).map(|_| receiver)
+    thread::Builder::new()
+        .name("signals".to_owned())
+        .spawn(pass_on)
+        .map(|_| receiver)
 }
 
 /// Returns the signals to catch. One that nohup(1) or a shell has set to be ignored stays ignored, also for child
@@ -35,7 +38,9 @@ pub fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
 pub(super) fn unless_ignored<'s>(signals: impl IntoIterator<Item = &'s i32>) -> Vec<i32> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(u64::MAX);
+    let ignored = mask
+        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .unwrap_or(u64::MAX);
     signals
         .into_iter()
         .copied()

@@ -52,8 +52,12 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let named = &arguments.client.server.servers;
     let mut roster = Roster::default();
     let answers = future::block_on(survey(named, server_stats));
-    let responding: Vec<Address> =
-        named.iter().zip(&answers).filter(|(_, answer)| answer.is_ok()).map(|(server, _)| server.clone()).collect();
+    let responding: Vec<Address> = named
+        .iter()
+        .zip(&answers)
+        .filter(|(_, answer)| answer.is_ok())
+        .map(|(server, _)| server.clone())
+        .collect();
     future::block_on(roster.ask(&responding));
     if !arguments.all && arguments.member.is_empty() {
         return print_status(arguments, named, answers, &roster);
@@ -118,10 +122,24 @@ fn print_status(
             NON_MEMBER.clone_into(&mut told.mode);
         }
     }
-    let last = answers.iter().flatten().map(|server| server.zxid).max().unwrap_or_default();
+    let last = answers
+        .iter()
+        .flatten()
+        .map(|server| server.zxid)
+        .max()
+        .unwrap_or_default();
     let serves = |server: &ServerStats| !server.mode.is_empty() && !server.is_draining();
     let does_serve = answers.iter().all(|answer| answer.as_ref().is_ok_and(serves));
-    let mut head = vec!["server", "mode", "behind", "connections", "sessions", "nodes", "on disk", "version"];
+    let mut head = vec![
+        "server",
+        "mode",
+        "behind",
+        "connections",
+        "sessions",
+        "nodes",
+        "on disk",
+        "version",
+    ];
     let shows_priority = arguments.all && answers.iter().flatten().any(|server| priority(server).is_some());
     head.extend(shows_priority.then_some("priority"));
     let mut rows = Vec::new();
@@ -131,7 +149,10 @@ fn print_status(
             Ok(told) if told.mode.is_empty() => rows.push(vec![server.to_string(), mode(told)]),
             Ok(told) => rows.push(row(server, told, last)[..head.len()].to_vec()),
             Err(error) if arguments.json => {
-                outln!("{}", json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }));
+                outln!(
+                    "{}",
+                    json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() })
+                );
             }
             Err(_) => rows.push(vec![server.to_string(), "not responding".to_owned()]),
         }
@@ -139,9 +160,14 @@ fn print_status(
     if !arguments.json {
         let table = table(&head, rows);
         // An error follows its row. In a cell, it would widen the column.
-        let errors = answers.iter().map(|answer| answer.as_ref().err().map(|error| format!(": {error}")));
+        let errors = answers
+            .iter()
+            .map(|answer| answer.as_ref().err().map(|error| format!(": {error}")));
         let errors = [None].into_iter().chain(errors).chain(iter::repeat(None));
-        table.lines().zip(errors).for_each(|(line, error)| outln!("{line}{}", error.unwrap_or_default()));
+        table
+            .lines()
+            .zip(errors)
+            .for_each(|(line, error)| outln!("{line}{}", error.unwrap_or_default()));
     }
     for id in answers.iter().flatten().flat_map(unreachable_members) {
         errln!(
@@ -160,12 +186,17 @@ fn print_status(
 /// Returns why a server refuses writes, and the next step.
 fn write_refusal(server: &ServerStats) -> Option<&str> {
     let no_leader = "it has no leader; check that a majority of the members run and reach each other";
-    server.write_refusal().or(matches!(&*server.mode, "" | "read-only").then_some(no_leader))
+    server
+        .write_refusal()
+        .or(matches!(&*server.mode, "" | "read-only").then_some(no_leader))
 }
 
 /// Returns the ids of the members that a leader reports as unreachable.
 fn unreachable_members(server: &ServerStats) -> impl Iterator<Item = &str> {
-    let zeros = server.monitored.iter().filter(|(_, value)| value.trim_end_matches(".0") == "0");
+    let zeros = server
+        .monitored
+        .iter()
+        .filter(|(_, value)| value.trim_end_matches(".0") == "0");
     zeros.filter_map(|(key, _)| key.strip_prefix("member_")?.strip_suffix("_reachable"))
 }
 
@@ -184,12 +215,23 @@ fn behind(server: &ServerStats, last: u64) -> Option<u64> {
 
 /// Returns a member's leader priority. With the Prometheus provider, `mntr` has decimals.
 fn priority(server: &ServerStats) -> Option<u8> {
-    server.monitored.get("leader_priority")?.trim_end_matches(".0").parse().ok()
+    server
+        .monitored
+        .get("leader_priority")?
+        .trim_end_matches(".0")
+        .parse()
+        .ok()
 }
 
 fn row(address: &Address, server: &ServerStats, last: u64) -> Vec<String> {
-    let sessions = server.monitored.get("global_sessions").cloned().unwrap_or_else(|| "-".to_owned());
-    let disk = server.disk_bytes.map_or_else(|| "-".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
+    let sessions = server
+        .monitored
+        .get("global_sessions")
+        .cloned()
+        .unwrap_or_else(|| "-".to_owned());
+    let disk = server
+        .disk_bytes
+        .map_or_else(|| "-".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
     vec![
         address.to_string(),
         mode(server),

@@ -42,8 +42,11 @@ impl TlsArguments {
             (None, None, None) => return Ok(()),
             (None, ..) => return Err("--tls-key and --tls-password-file require --tls".to_owned()),
         };
-        let settings =
-            Arc::new(tls::files::client(trusted, self.tls_key.as_deref(), self.tls_password_file.as_deref())?);
+        let settings = Arc::new(tls::files::client(
+            trusted,
+            self.tls_key.as_deref(),
+            self.tls_password_file.as_deref(),
+        )?);
         transport::enable(move || Arc::clone(&settings), explain_to_client);
         Ok(())
     }

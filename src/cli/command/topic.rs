@@ -103,24 +103,35 @@ fn start_position(text: &str) -> Result<StartPosition, &'static str> {
     match text {
         "first" => Ok(StartPosition::First),
         "next" => Ok(StartPosition::Next),
-        number => {
-            number.parse().ok().filter(|at| *at >= 0).map(StartPosition::At).ok_or("expected first, next, or an offset")
-        }
+        number => number
+            .parse()
+            .ok()
+            .filter(|at| *at >= 0)
+            .map(StartPosition::At)
+            .ok_or("expected first, next, or an offset"),
     }
 }
 
 /// Runs `ringkeeper topic`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     match &arguments.action {
-        Action::Publish { place, input, keep, keep_for } => {
-            let retention = Retention { count: *keep, age_ms: keep_for.map(duration::to_millis) };
+        Action::Publish {
+            place,
+            input,
+            keep,
+            keep_for,
+        } => {
+            let retention = Retention {
+                count: *keep,
+                age_ms: keep_for.map(duration::to_millis),
+            };
             let open = |client: &_| Topic::new(client, &place.path, retention);
             // Each message is a transaction of its own, so a signal can take effect after each one.
             input.send(&arguments.client, 1, open, publish)
         }
-        Action::Subscribe(wish) => {
-            Job::execute(&arguments.client, wish.timeout, async |job| Box::pin(subscribe(job, wish)).await)
-        }
+        Action::Subscribe(wish) => Job::execute(&arguments.client, wish.timeout, async |job| {
+            Box::pin(subscribe(job, wish)).await
+        }),
     }
 }
 
@@ -142,8 +153,10 @@ async fn subscribe(job: &mut Job<'_>, wish: &Subscribe) -> Result<u8, CommandErr
     let topic = Topic::new(job.client, &wish.place.path, Retention::default());
     let mut place = match &wish.name {
         Some(name) => {
-            let (taken, give_up) =
-                (|| format!("timed out: another subscriber is using the name {name}"), job.deadline());
+            let (taken, give_up) = (
+                || format!("timed out: another subscriber is using the name {name}"),
+                job.deadline(),
+            );
             Some(job.wait(topic.subscribe(name, give_up), taken).await?)
         }
         None => None,
@@ -152,13 +165,21 @@ async fn subscribe(job: &mut Job<'_>, wish: &Subscribe) -> Result<u8, CommandErr
     let mut next = match (wish.from, place.as_ref().and_then(|place| place.next)) {
         (Some(StartPosition::First), _) => range.0,
         (Some(StartPosition::At(at)), _) if place.is_some() && at > range.1 => {
-            let problem = format!("cannot save offset {at}, because the next message of the topic will be {}", range.1);
+            let problem = format!(
+                "cannot save offset {at}, because the next message of the topic will be {}",
+                range.1
+            );
             return Err(format!("{problem}; choose an earlier start with --from").into());
         }
         (Some(StartPosition::At(at)), _) => at,
         (None, Some(next)) if next > range.1 => {
-            let problem = format!("the saved offset is {next}, but the next message of the topic will be {}", range.1);
-            return Err(format!("{problem}; its messages may have been replaced, so choose a start with --from").into());
+            let problem = format!(
+                "the saved offset is {next}, but the next message of the topic will be {}",
+                range.1
+            );
+            return Err(
+                format!("{problem}; its messages may have been replaced, so choose a start with --from").into(),
+            );
         }
         (None, Some(next)) => next,
         (Some(StartPosition::Next) | None, _) => range.1,
@@ -203,9 +224,15 @@ async fn read(
             }
         } else {
             let variables = vec![("RINGKEEPER_OFFSET", message.offset.to_string())];
-            let told = CommandInput { input: Some(message.data), variables };
+            let told = CommandInput {
+                input: Some(message.data),
+                variables,
+            };
             let ended = match &place {
-                Some(place) => job.command_while(&wish.command, &place.held, "the subscription", told).await,
+                Some(place) => {
+                    job.command_while(&wish.command, &place.held, "the subscription", told)
+                        .await
+                }
                 None => job.command(&wish.command, told).await,
             };
             if !matches!(ended, Ok(0)) {
@@ -249,7 +276,11 @@ async fn wait_for_reply<T>(job: &mut Job<'_>, request: impl Future<Output = T>) 
 }
 
 fn warn_of_gap(first: i64, last: i64) {
-    let offsets = if first == last { format!("offset {first}") } else { format!("offsets {first} to {last}") };
+    let offsets = if first == last {
+        format!("offset {first}")
+    } else {
+        format!("offsets {first} to {last}")
+    };
     errln!("warning: skipped deleted messages at {offsets}; publishers can retain more with --keep and --keep-for");
 }
 
@@ -258,5 +289,8 @@ fn show(message: &Message, as_json: bool) {
         return print_item(&message.data);
     }
     let text = String::from_utf8_lossy(&message.data);
-    outln!("{}", json!({ "offset": message.offset, "time_ms": message.time_ms, "data": text }));
+    outln!(
+        "{}",
+        json!({ "offset": message.offset, "time_ms": message.time_ms, "data": text })
+    );
 }

@@ -20,13 +20,15 @@ use crate::control::{self, ControlError, EFFECT_TIMEOUT_MS};
 ///
 /// Works at any member that accepts clients. Requires write permission on /zookeeper/config.
 #[derive(Debug, Args)]
-#[command(after_help = "Exits with 0 once the member leads, or if it already did, and with 1 otherwise.
+#[command(
+    after_help = "Exits with 0 once the member leads, or if it already did, and with 1 otherwise.
 
 Examples:
   ringkeeper transfer-leader --server one.example:2181 --auth digest:super:secret
       Move leadership to the member with the highest priority and the least lag
   ringkeeper transfer-leader --server one.example:2181 --auth digest:super:secret --to 2 --dry-run
-      Check whether member 2 can take over")]
+      Check whether member 2 can take over"
+)]
 pub struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
@@ -48,7 +50,13 @@ async fn transfer(arguments: &Arguments, client: &Client) -> Result<ExitCode, Co
     let failed = |error: ControlError| CommandError::from(format!("cannot transfer leadership: {error}"));
     let requested = async { request(arguments, client).await.map_err(failed) };
     let (own_id, reply) = future::or(requested, unreachable(&arguments.client, client)).await?;
-    let ControlReply::TransferLeader { leader, successor, epoch, zookeeper_members } = reply else {
+    let ControlReply::TransferLeader {
+        leader,
+        successor,
+        epoch,
+        zookeeper_members,
+    } = reply
+    else {
         return Err(failed(ControlError::WrongReply));
     };
     for id in zookeeper_members {
@@ -82,11 +90,18 @@ async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, Control
     let own_id = control::status(client, NO_MEMBER, 0).await?.id;
     // The server would check the permission first, although credentials cannot help.
     if own_id == NO_MEMBER {
-        return Err(ControlError::Refused("the server is standalone, not part of an ensemble".to_owned()));
+        return Err(ControlError::Refused(
+            "the server is standalone, not part of an ensemble".to_owned(),
+        ));
     }
     let (mut draining, mut unchecked) = (Vec::new(), Vec::new());
     // Earlier releases do not report a drain to their leader.
-    for id in members::current(client).await?.voters().iter().map(|sid| sid.to_u64().cast_signed()) {
+    for id in members::current(client)
+        .await?
+        .voters()
+        .iter()
+        .map(|sid| sid.to_u64().cast_signed())
+    {
         if arguments.to.is_none_or(|to| to == id) {
             match control::status(client, id, 0).await {
                 Ok(status) if status.stats.is_draining() => draining.push(id),
@@ -96,7 +111,12 @@ async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, Control
         }
     }
     let (successor, is_dry_run) = (arguments.to.unwrap_or(NO_MEMBER), arguments.dry_run);
-    let request = ControlRequest::TransferLeader { successor, draining, unchecked, is_dry_run };
+    let request = ControlRequest::TransferLeader {
+        successor,
+        draining,
+        unchecked,
+        is_dry_run,
+    };
     Ok((own_id, control::send(client, &request).await?))
 }
 
@@ -108,10 +128,16 @@ async fn next_leader(client: &Client, epoch: i64, successor: Option<(i64, &Addre
     };
     // With leaderServes=no, the successor closes its connections on becoming the leader.
     let closed_by_successor = async {
-        let Some((id, server)) = successor else { return future::pending().await };
+        let Some((id, server)) = successor else {
+            return future::pending().await;
+        };
         loop {
             client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
-            if survey(slice::from_ref(server), server_stats).await.remove(0).is_ok_and(|stats| stats.mode == "leader") {
+            if survey(slice::from_ref(server), server_stats)
+                .await
+                .remove(0)
+                .is_ok_and(|stats| stats.mode == "leader")
+            {
                 return Some(id);
             }
         }
@@ -124,10 +150,13 @@ async fn unreachable<T>(arguments: &ClientArguments, client: &Client) -> Result<
     client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
     let servers = &arguments.server.servers;
     let cause = |(server, stats): (&Address, std::io::Result<ServerStats>)| match stats.ok()? {
-        stats if matches!(&*stats.mode, "" | "read-only") => {
-            Some(format!("{server} has no leader; check that a majority of the members is running"))
-        }
-        stats => Some(format!("{server} accepts no sessions ({}); pass another member with --server", stats.refusal?)),
+        stats if matches!(&*stats.mode, "" | "read-only") => Some(format!(
+            "{server} has no leader; check that a majority of the members is running"
+        )),
+        stats => Some(format!(
+            "{server} accepts no sessions ({}); pass another member with --server",
+            stats.refusal?
+        )),
     };
     let cause = servers.iter().zip(survey(servers, server_stats).await).find_map(cause);
     Err(cause.map_or_else(

@@ -76,7 +76,11 @@ impl Editor {
             // If the send fails, the shell has already exited.
             let _ = end.unbounded_send(EditorEvent::End);
         })?;
-        Ok(Editor { prompts, typed: RefCell::new(typed), printer: RefCell::new(printer.recv().ok()) })
+        Ok(Editor {
+            prompts,
+            typed: RefCell::new(typed),
+            printer: RefCell::new(printer.recv().ok()),
+        })
     }
 
     /// Shows `prompt` and starts reading a line.
@@ -106,7 +110,10 @@ fn edit(
     typed: mpsc::UnboundedSender<EditorEvent>,
     give: threads::Sender<Box<dyn ExternalPrinter + Send>>,
 ) -> Result<(), ReadlineError> {
-    let settings = rustyline::Config::builder().max_history_size(HISTORY_MAX)?.auto_add_history(false).build();
+    let settings = rustyline::Config::builder()
+        .max_history_size(HISTORY_MAX)?
+        .auto_add_history(false)
+        .build();
     let mut editor: rustyline::Editor<ShellHelper, DefaultHistory> = rustyline::Editor::with_config(settings)?;
     if let Ok(printer) = editor.create_external_printer() {
         let _ = give.send(Box::new(printer));
@@ -114,7 +121,10 @@ fn edit(
     // Unblock `Editor::start` if there is no printer.
     drop(give);
     let has_colours = AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never;
-    editor.set_helper(Some(ShellHelper { typed: typed.clone(), has_colours }));
+    editor.set_helper(Some(ShellHelper {
+        typed: typed.clone(),
+        has_colours,
+    }));
     let kept = history_file();
     if let Some(kept) = &kept {
         // The file does not exist on first use.
@@ -146,8 +156,12 @@ fn edit(
 
 /// Returns the path of the history file in the XDG state directory, and creates its parent.
 fn history_file() -> Option<PathBuf> {
-    let state = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-    let folder = state.or_else(|| Some(PathBuf::from(env::var_os("HOME")?).join(".local/state")))?.join("ringkeeper");
+    let state = env::var_os("XDG_STATE_HOME")
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute());
+    let folder = state
+        .or_else(|| Some(PathBuf::from(env::var_os("HOME")?).join(".local/state")))?
+        .join("ringkeeper");
     fs::create_dir_all(&folder).ok()?;
     Some(folder.join("history"))
 }
@@ -164,10 +178,18 @@ impl Completer for ShellHelper {
     fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
         let begin = line[..at].rfind(is_blank).map_or(0, |blank| blank + 1);
         let word = &line[begin..at];
-        let pair = |shown: &str, full: String| Pair { display: shown.to_owned(), replacement: full };
+        let pair = |shown: &str, full: String| Pair {
+            display: shown.to_owned(),
+            replacement: full,
+        };
         if line[..begin].trim().is_empty() {
             let fitting = COMMANDS.iter().filter(|command| command.name.starts_with(word));
-            return Ok((begin, fitting.map(|command| pair(command.name, format!("{} ", command.name))).collect()));
+            return Ok((
+                begin,
+                fitting
+                    .map(|command| pair(command.name, format!("{} ", command.name)))
+                    .collect(),
+            ));
         }
         let Some((parent, name)) = word.rsplit_once('/').filter(|_| word.starts_with('/')) else {
             return Ok((begin, Vec::new()));
@@ -184,13 +206,23 @@ impl Completer for ShellHelper {
         names.retain(|one| one.starts_with(name) && !one.contains(char::is_control));
         names.sort_unstable();
         names.truncate(COMPLETIONS_MAX);
-        Ok((begin, names.iter().map(|name| pair(name, quoted(&format!("{base}/{name}")))).collect()))
+        Ok((
+            begin,
+            names
+                .iter()
+                .map(|name| pair(name, quoted(&format!("{base}/{name}"))))
+                .collect(),
+        ))
     }
 }
 
 impl Highlighter for ShellHelper {
     fn highlight_prompt<'b, 's: 'b, 'p: 'b>(&'s self, prompt: &'p str, _: bool) -> Cow<'b, str> {
-        if self.has_colours { Cow::Owned(format!("\x1b[2m{prompt}\x1b[0m")) } else { Cow::Borrowed(prompt) }
+        if self.has_colours {
+            Cow::Owned(format!("\x1b[2m{prompt}\x1b[0m"))
+        } else {
+            Cow::Borrowed(prompt)
+        }
     }
 }
 

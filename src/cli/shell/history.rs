@@ -39,6 +39,8 @@ impl History {
 
     /// Returns the last commands with their numbers.
     pub fn recent(&self) -> impl Iterator<Item = (usize, &String)> {
-        (self.dropped..).zip(&self.lines).skip(self.lines.len().saturating_sub(LISTED))
+        (self.dropped..)
+            .zip(&self.lines)
+            .skip(self.lines.len().saturating_sub(LISTED))
     }
 }

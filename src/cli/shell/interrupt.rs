@@ -29,5 +29,8 @@ pub fn final_signal() -> io::Result<mpsc::UnboundedReceiver<i32>> {
         thread::sleep(GRACE);
         signal_hook::low_level::exit(INTERRUPTED.into());
     };
-    thread::Builder::new().name("signals".to_owned()).spawn(wait).map(|_| receiver)
+    thread::Builder::new()
+        .name("signals".to_owned())
+        .spawn(wait)
+        .map(|_| receiver)
 }

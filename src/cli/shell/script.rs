@@ -27,17 +27,24 @@ pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<ScriptLine>> {
             }
         }
     };
-    thread::Builder::new().name("script".to_owned()).spawn(read).map(|_| receiver)
+    thread::Builder::new()
+        .name("script".to_owned())
+        .spawn(read)
+        .map(|_| receiver)
 }
 
 /// Splits a script into lines. As in zkCli, a carriage return also ends a line.
 fn lines(input: impl Read) -> impl Iterator<Item = ScriptLine> {
     let mut lines = TextLines::new(input);
     iter::from_fn(move || Some((lines.next().transpose()?, lines.number))).flat_map(|(line, number)| match line {
-        Ok(line) => {
-            line.split(['\r', '\n']).filter(|part| !part.is_empty()).map(|part| Ok((number, part.to_owned()))).collect()
-        }
-        Err(problem) => vec![Err(format!("standard input, {problem}\nThis line and the following ones were not run"))],
+        Ok(line) => line
+            .split(['\r', '\n'])
+            .filter(|part| !part.is_empty())
+            .map(|part| Ok((number, part.to_owned())))
+            .collect(),
+        Err(problem) => vec![Err(format!(
+            "standard input, {problem}\nThis line and the following ones were not run"
+        ))],
     })
 }
 
@@ -54,7 +61,10 @@ mod tests {
 
     #[test]
     fn only_a_comment_may_have_another_encoding() {
-        assert_eq!(lines(&b" # caf\xe9\rls /\xc3\xa9\n"[..]).last(), Some(Ok((1, "ls /é".to_owned()))));
+        assert_eq!(
+            lines(&b" # caf\xe9\rls /\xc3\xa9\n"[..]).last(),
+            Some(Ok((1, "ls /é".to_owned())))
+        );
         assert!(lines(&b"# a\rls /\xe9\n"[..]).any(|line| line.is_err()));
     }
 }

@@ -60,7 +60,10 @@ impl FromStr for Policy {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Policy, String> {
-        let known = POLICIES.iter().find(|(name, _)| *name == text).map(|(_, policy)| *policy);
+        let known = POLICIES
+            .iter()
+            .find(|(name, _)| *name == text)
+            .map(|(_, policy)| *policy);
         known.ok_or_else(|| format!("expected one of {}", POLICIES.map(|(name, _)| name).join(", ")))
     }
 }
@@ -112,7 +115,11 @@ pub struct Balancer {
 impl Balancer {
     /// Creates a balancer with no backends.
     pub fn new(policy: Policy) -> Balancer {
-        Balancer { policy, backends: Vec::new(), ring: Ring::default() }
+        Balancer {
+            policy,
+            backends: Vec::new(),
+            ring: Ring::default(),
+        }
     }
 
     /// Replaces the list of backends, given as names (host:port) and weights. Existing backends keep their state. New
@@ -124,7 +131,10 @@ impl Balancer {
         list.sort_unstable();
         list.dedup_by_key(|(name, _)| *name);
         for (name, weight) in list.into_iter().filter(|(_, weight)| *weight > 0) {
-            let known = before.iter().position(|backend| *backend.name == *name).map(|at| before.swap_remove(at));
+            let known = before
+                .iter()
+                .position(|backend| *backend.name == *name)
+                .map(|at| before.swap_remove(at));
             let new = || Backend {
                 name: name.into(),
                 weight,
@@ -132,7 +142,10 @@ impl Balancer {
                 open: 0,
                 credit: 0,
             };
-            self.backends.push(Backend { weight, ..known.unwrap_or_else(new) });
+            self.backends.push(Backend {
+                weight,
+                ..known.unwrap_or_else(new)
+            });
         }
         self.set_policy(self.policy);
     }
@@ -180,13 +193,18 @@ impl Balancer {
 
     /// Counts a request as open on a backend that the caller has chosen.
     pub fn acquire(&mut self, name: &str) {
-        self.backends.iter_mut().filter(|backend| *backend.name == *name).for_each(|backend| backend.open += 1);
+        self.backends
+            .iter_mut()
+            .filter(|backend| *backend.name == *name)
+            .for_each(|backend| backend.open += 1);
     }
 
     /// Records that a request to the named backend has ended.
     pub fn release(&mut self, name: &str) {
         let found = self.backends.iter_mut().find(|backend| *backend.name == *name);
-        found.into_iter().for_each(|backend| backend.open = backend.open.saturating_sub(1));
+        found
+            .into_iter()
+            .for_each(|backend| backend.open = backend.open.saturating_sub(1));
     }
 
     fn choose(&mut self, key: &[u8], now: Millis, random: &mut impl Rng) -> Option<usize> {
@@ -197,7 +215,11 @@ impl Balancer {
             Policy::TwoChoices => {
                 let one = self.draw(now, random, None)?;
                 let other = self.draw(now, random, Some(one)).unwrap_or(one);
-                Some(if self.backends[other].is_less_loaded(&self.backends[one], now) { other } else { one })
+                Some(if self.backends[other].is_less_loaded(&self.backends[one], now) {
+                    other
+                } else {
+                    one
+                })
             }
             Policy::Crc32 | Policy::Md5 | Policy::Bounded => self.by_key(key, now),
         }
@@ -215,7 +237,10 @@ impl Balancer {
             backend.health = Health::Down;
         }
         let result = act(self);
-        self.backends.iter_mut().zip(health).for_each(|(backend, health)| backend.health = health);
+        self.backends
+            .iter_mut()
+            .zip(health)
+            .for_each(|(backend, health)| backend.health = health);
         result
     }
 
@@ -228,7 +253,11 @@ impl Balancer {
             backend.credit += share;
             total += share;
         }
-        let able = self.backends.iter().enumerate().filter(|(_, backend)| backend.share(now) > 0);
+        let able = self
+            .backends
+            .iter()
+            .enumerate()
+            .filter(|(_, backend)| backend.share(now) > 0);
         // On a tie, choose the first.
         let (at, _) = able.rev().max_by_key(|(_, backend)| backend.credit)?;
         self.backends[at].credit -= total;
@@ -237,7 +266,13 @@ impl Balancer {
 
     /// Chooses a backend at random by weight, excluding `other`.
     fn draw(&self, now: Millis, random: &mut impl Rng, other: Option<usize>) -> Option<usize> {
-        let share = |at: usize| if Some(at) == other { 0 } else { self.backends[at].share(now) };
+        let share = |at: usize| {
+            if Some(at) == other {
+                0
+            } else {
+                self.backends[at].share(now)
+            }
+        };
         let total: u64 = (0..self.backends.len()).map(share).sum();
         let mut drawn = (total > 0).then(|| random.random_range(0..total))?;
         (0..self.backends.len()).find(|at| match drawn.checked_sub(share(*at)) {
@@ -253,10 +288,13 @@ impl Balancer {
     fn least_loaded(&self, now: Millis, random: &mut impl Rng) -> Option<usize> {
         let first = self.draw(now, random, None)?;
         let able = (0..self.backends.len()).filter(|at| self.backends[*at].share(now) > 0);
-        Some(able.fold(
-            first,
-            |best, at| if self.backends[at].is_less_loaded(&self.backends[best], now) { at } else { best },
-        ))
+        Some(able.fold(first, |best, at| {
+            if self.backends[at].is_less_loaded(&self.backends[best], now) {
+                at
+            } else {
+                best
+            }
+        }))
     }
 
     /// Returns whether a backend takes a key that the ring assigns to it.
@@ -277,6 +315,7 @@ impl Balancer {
         let in_order = self.ring.backends_for(key);
         let mut able = in_order.iter().copied().filter(|at| self.may_take(*at, key, now));
         // If no backend qualifies because all are ramping up, use the first that is up.
-        able.next().or_else(|| in_order.into_iter().find(|at| self.backends[*at].share(now) > 0))
+        able.next()
+            .or_else(|| in_order.into_iter().find(|at| self.backends[*at].share(now) > 0))
     }
 }

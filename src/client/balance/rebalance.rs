@@ -24,13 +24,22 @@ impl Balancer {
         let from = self.backends.iter().position(|backend| *backend.name == *from)?;
         let (to, is_better) = if matches!(self.policy, Policy::Crc32 | Policy::Md5 | Policy::Bounded) {
             let to = self.restricted(is_other, |balancer| balancer.by_key(key, now))?;
-            let preferred = self.ring.backends_for(key).into_iter().find(|at| [from, to].contains(at));
+            let preferred = self
+                .ring
+                .backends_for(key)
+                .into_iter()
+                .find(|at| [from, to].contains(at));
             (to, preferred == Some(to) && self.may_take(to, key, now))
         } else {
             let others = (0..self.backends.len()).filter(|at| is_other(&self.backends[*at].name));
-            let (load, to) = others.filter_map(|at| Some((self.load_with_one_more(at, now)?, at))).min()?;
+            let (load, to) = others
+                .filter_map(|at| Some((self.load_with_one_more(at, now)?, at)))
+                .min()?;
             let from = &self.backends[from];
-            (to, load * (100 + TOLERANCE_PERCENT) < load_of(from.open, u64::from(from.weight) * 1000)? * 100)
+            (
+                to,
+                load * (100 + TOLERANCE_PERCENT) < load_of(from.open, u64::from(from.weight) * 1000)? * 100,
+            )
         };
         (is_better || self.backends[from].health == Health::Down).then_some(&self.backends[to].name)
     }

@@ -108,7 +108,10 @@ mod tests {
             let is_there = |point: &u32| ring.points.iter().any(|(one, _)| one == point);
             assert!(wanted.iter().all(is_there), "{:x?}", &ring.points[..4]);
         };
-        has(&Ring::crc32([("10.0.0.1:8080", 1)].into_iter()), &[0xf1ea_5a8f, 0x4bd0_8e68, 0x84e5_eeee]);
+        has(
+            &Ring::crc32([("10.0.0.1:8080", 1)].into_iter()),
+            &[0xf1ea_5a8f, 0x4bd0_8e68, 0x84e5_eeee],
+        );
         let ketama = Ring::md5([("10.0.0.1:11211", 1)].into_iter());
         has(&ketama, &[0x6209_2476, 0x0fe3_9fe2, 0x5c59_7f40, 0x7775_7e51]);
         assert_eq!(ketama.points.len(), 160);
@@ -117,6 +120,9 @@ mod tests {
     #[test]
     fn keys_go_where_nginx_sends_them() {
         let ring = Ring::crc32([("10.0.0.1:8080", 1), ("10.0.0.2:8080", 1), ("10.0.0.3:8080", 1)].into_iter());
-        assert_eq!(["user1", "user2", "user42"].map(|key| ring.backends_for(key.as_bytes())[0]), [0, 2, 2]);
+        assert_eq!(
+            ["user1", "user2", "user42"].map(|key| ring.backends_for(key.as_bytes())[0]),
+            [0, 2, 2]
+        );
     }
 }

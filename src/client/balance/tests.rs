@@ -21,11 +21,17 @@ impl Fixture {
         let mut balancer = Balancer::new(policy);
         let list: Vec<(&str, u32)> = NAMES.into_iter().zip(weights.iter().copied()).collect();
         balancer.replace(&list);
-        Fixture { balancer, random: SmallRng::seed_from_u64(7), now: Millis::new(1_000_000) }
+        Fixture {
+            balancer,
+            random: SmallRng::seed_from_u64(7),
+            now: Millis::new(1_000_000),
+        }
     }
 
     fn pick(&mut self, key: u64) -> Option<String> {
-        self.balancer.pick(format!("key-{key}").as_bytes(), self.now, &mut self.random).map(str::to_owned)
+        self.balancer
+            .pick(format!("key-{key}").as_bytes(), self.now, &mut self.random)
+            .map(str::to_owned)
     }
 
     /// Counts how often each backend is picked. Requests are released immediately unless `stay` is set.
@@ -59,9 +65,16 @@ fn requests_are_distributed_by_weight() {
     every_policy(|policy| {
         let picked = Fixture::new(policy, &[1, 1, 2]).spread(true);
         // Ring points are pseudo-random, with only 160 per unit of weight, so the tolerance is wider.
-        let percent = if matches!(policy, Policy::Crc32 | Policy::Md5 | Policy::Bounded) { 27 } else { 5 };
+        let percent = if matches!(policy, Policy::Crc32 | Policy::Md5 | Policy::Bounded) {
+            27
+        } else {
+            5
+        };
         for (name, share) in [("a:1", 1), ("b:1", 1), ("c:1", 2)] {
-            assert!(is_near(picked[name], PICKS * share / 4, percent), "{policy:?} {picked:?}");
+            assert!(
+                is_near(picked[name], PICKS * share / 4, percent),
+                "{policy:?} {picked:?}"
+            );
         }
     });
 }
@@ -81,7 +94,9 @@ fn a_down_backend_gets_no_requests_and_ramps_up_after_recovery() {
         }
         bench.now = bench.now.plus(RAMP_MS);
         assert!(is_near(bench.spread(false)["b:1"], before, 6), "{policy:?}");
-        NAMES.iter().for_each(|name| bench.balancer.mark(name, false, bench.now));
+        NAMES
+            .iter()
+            .for_each(|name| bench.balancer.mark(name, false, bench.now));
         assert_eq!(bench.pick(1), None);
     });
 }
@@ -91,7 +106,9 @@ fn only_the_keys_of_a_removed_backend_move() {
     for policy in [Policy::Crc32, Policy::Md5] {
         let mut bench = Fixture::new(policy, &[1; 5]);
         let before = bench.owners();
-        bench.balancer.replace(&NAMES[..4].iter().map(|name| (*name, 1)).collect::<Vec<_>>());
+        bench
+            .balancer
+            .replace(&NAMES[..4].iter().map(|name| (*name, 1)).collect::<Vec<_>>());
         let after = bench.owners();
         let moved = before.iter().zip(&after).filter(|(before, after)| before != after);
         let (mut others, mut own) = (0, 0);
@@ -135,7 +152,9 @@ fn moves_restore_the_shares_of_a_recovered_backend_and_then_end() {
     for (_, policy) in POLICIES {
         let mut fixture = Fixture::new(policy, &[1, 1, 2]);
         fixture.balancer.mark(NAMES[2], false, fixture.now);
-        let mut placed: Vec<String> = (0..2_000).map(|key| fixture.pick(key).expect("a backend is up")).collect();
+        let mut placed: Vec<String> = (0..2_000)
+            .map(|key| fixture.pick(key).expect("a backend is up"))
+            .collect();
         fixture.balancer.mark(NAMES[2], true, fixture.now);
         let (balancer, now) = (&mut fixture.balancer, fixture.now.plus(RAMP_MS));
         let mut move_all = || {
@@ -160,10 +179,20 @@ fn moves_restore_the_shares_of_a_recovered_backend_and_then_end() {
 #[test]
 fn nothing_moves_to_a_backend_that_is_not_allowed() {
     for (_, policy) in POLICIES {
-        let Fixture { mut balancer, mut random, now } = Fixture::new(policy, &[1, 1, 1]);
-        assert_eq!(balancer.pick_among(b"key", now, &mut random, |name| name == NAMES[1]), Some(NAMES[1]));
+        let Fixture {
+            mut balancer,
+            mut random,
+            now,
+        } = Fixture::new(policy, &[1, 1, 1]);
+        assert_eq!(
+            balancer.pick_among(b"key", now, &mut random, |name| name == NAMES[1]),
+            Some(NAMES[1])
+        );
         balancer.mark(NAMES[1], false, now);
-        assert_eq!(balancer.move_target(NAMES[1], b"key", now, |name| name == NAMES[2]), Some(NAMES[2]));
+        assert_eq!(
+            balancer.move_target(NAMES[1], b"key", now, |name| name == NAMES[2]),
+            Some(NAMES[2])
+        );
         assert_eq!(balancer.move_target(NAMES[1], b"key", now, |_| false), None);
     }
 }

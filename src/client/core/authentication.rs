@@ -23,13 +23,21 @@ impl Core {
 
     /// Handles a SASL response from the server.
     pub(super) fn on_sasl_response(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> Option<()> {
-        let Phase::Authenticating(server, until, expected, is_read_only) = &self.phase else { return None };
+        let Phase::Authenticating(server, until, expected, is_read_only) = &self.phase else {
+            return None;
+        };
         let header: ReplyHeader = decode(message.get(..HEADER_LEN)?).ok()?;
-        let response = decode::<SaslResponse<'_>>(&message[HEADER_LEN..]).ok().filter(|_| header.err == 0);
+        let response = decode::<SaslResponse<'_>>(&message[HEADER_LEN..])
+            .ok()
+            .filter(|_| header.err == 0);
         // With Kerberos, the final response has no token.
         let token = response.map(|response| response.token.unwrap_or_default());
-        let is_proven = expected.as_ref().is_some_and(|expected| token == Some(expected.as_bytes()));
-        let answer = token.filter(|_| expected.is_none()).and_then(|token| self.answer_challenge(token));
+        let is_proven = expected
+            .as_ref()
+            .is_some_and(|expected| token == Some(expected.as_bytes()));
+        let answer = token
+            .filter(|_| expected.is_none())
+            .and_then(|token| self.answer_challenge(token));
         let (server, until, is_read_only) = (server.clone(), *until, *is_read_only);
         if is_proven {
             self.serve(server, is_read_only, now, out);
@@ -49,7 +57,9 @@ impl Core {
         }
         let (_, proof) = self.config.identities.iter().find(|(scheme, _)| &**scheme == SASL)?;
         let (user, password) = str::from_utf8(proof).ok()?.split_once(':').unwrap_or_default();
-        let cnonce = random::nonce().inspect_err(|error| tracing::error!("cannot authenticate: {error}")).ok()?;
+        let cnonce = random::nonce()
+            .inspect_err(|error| tracing::error!("cannot authenticate: {error}"))
+            .ok()?;
         let (answer, proof) = digest_md5::answer(CLIENTS, token, user, password, &cnonce)?;
         Some((answer.into_bytes(), proof))
     }

@@ -28,7 +28,11 @@ pub fn framed(xid: i32, request: &Request<'_>) -> Vec<u8> {
 /// Like [`framed`], with further bytes after the request's record.
 pub(super) fn framed_with(xid: i32, request: &Request<'_>, suffix: &[u8]) -> Vec<u8> {
     with_len(|writer| {
-        RequestHeader { xid, op: request.op().to_wire() }.encode(writer);
+        RequestHeader {
+            xid,
+            op: request.op().to_wire(),
+        }
+        .encode(writer);
         request.encode(writer);
         writer.raw(suffix);
     })
@@ -49,7 +53,14 @@ pub fn set_xid(frame: &mut [u8], xid: i32) {
 
 /// Encodes an auth packet with the client's credentials.
 pub fn auth_frame(scheme: &str, secret: &[u8]) -> Vec<u8> {
-    framed(xid::AUTH, &Request::Auth(AuthPacket { auth_type: 0, scheme: Some(scheme.into()), auth: Some(secret) }))
+    framed(
+        xid::AUTH,
+        &Request::Auth(AuthPacket {
+            auth_type: 0,
+            scheme: Some(scheme.into()),
+            auth: Some(secret),
+        }),
+    )
 }
 
 /// Encodes one step of a SASL exchange.
@@ -75,12 +86,17 @@ pub fn effect_of(request: &Request<'_>) -> Option<(WatchEffect, Box<str>)> {
             (WatchEffect::Sets(WatchKind::Child), &request.path)
         }
         Request::AddWatch(request) => {
-            let kind = if request.mode == 0 { WatchKind::Persistent } else { WatchKind::Recursive };
+            let kind = if request.mode == 0 {
+                WatchKind::Persistent
+            } else {
+                WatchKind::Recursive
+            };
             (WatchEffect::Sets(kind), request.path.as_ref()?)
         }
-        Request::RemoveWatches(request) => {
-            (WatchEffect::Ends(WatchKind::of_type(request.watcher_type)), request.path.as_ref()?)
-        }
+        Request::RemoveWatches(request) => (
+            WatchEffect::Ends(WatchKind::of_type(request.watcher_type)),
+            request.path.as_ref()?,
+        ),
         _ => return None,
     };
     Some((effect, (&**path).into()))

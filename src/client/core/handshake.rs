@@ -12,7 +12,9 @@ use crate::connect_string::Address;
 impl Core {
     /// Called when the requested connection is established.
     pub fn on_connected(&mut self, now: Millis, out: &mut Vec<Action>) {
-        let Phase::Connecting(server, _) = &self.phase else { return };
+        let Phase::Connecting(server, _) = &self.phase else {
+            return;
+        };
         self.on_connected_to(server.clone(), None, now, out);
     }
 
@@ -35,7 +37,9 @@ impl Core {
         now: Millis,
         out: &mut Vec<Action>,
     ) {
-        let Phase::Connecting(_, until) = self.phase else { return };
+        let Phase::Connecting(_, until) = self.phase else {
+            return;
+        };
         self.phase = Phase::Handshaking(server, until);
         self.received.clear();
         self.oversized = None;
@@ -46,9 +50,13 @@ impl Core {
     }
 
     fn handshake_frame(&self) -> Vec<u8> {
-        let (session_id, password) =
-            self.established.map_or((0, [0; PASSWORD_LEN]), |granted| (granted.id, granted.password));
-        let read_only_floor = self.zxid_floor.for_read_only_server().filter(|_| self.config.is_read_enough);
+        let (session_id, password) = self
+            .established
+            .map_or((0, [0; PASSWORD_LEN]), |granted| (granted.id, granted.password));
+        let read_only_floor = self
+            .zxid_floor
+            .for_read_only_server()
+            .filter(|_| self.config.is_read_enough);
         bare(&ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: self.last_zxid_seen.max(read_only_floor.unwrap_or(0)),
@@ -75,10 +83,19 @@ impl Core {
             self.lose_session(out);
             return None;
         }
-        let password = response.password.and_then(|password| password.try_into().ok()).unwrap_or_default();
+        let password = response
+            .password
+            .and_then(|password| password.try_into().ok())
+            .unwrap_or_default();
         let timeout_ms = i64::from(response.timeout_ms);
-        self.lease.on_handshake(self.last_sent, timeout_ms, self.session() == Some(response.session_id));
-        self.established = Some(EstablishedSession { id: response.session_id, password, timeout_ms, lives_until: now });
+        self.lease
+            .on_handshake(self.last_sent, timeout_ms, self.session() == Some(response.session_id));
+        self.established = Some(EstablishedSession {
+            id: response.session_id,
+            password,
+            timeout_ms,
+            lives_until: now,
+        });
         self.note_answer(Reach::Member, self.last_sent, now);
         self.servers.on_connected();
         let is_read_only = response.read_only == Some(true);
@@ -100,7 +117,11 @@ impl Core {
         let identities = self.config.identities.iter().filter(|(scheme, _)| &**scheme != SASL);
         out.extend(identities.map(|(scheme, secret)| Action::Send(auth_frame(scheme, secret))));
         let again = self.watches.requests(self.last_zxid_seen);
-        out.extend(again.iter().map(|request| Action::Send(framed(xid::SET_WATCHES, request))));
+        out.extend(
+            again
+                .iter()
+                .map(|request| Action::Send(framed(xid::SET_WATCHES, request))),
+        );
         self.writable_probe = is_read_only.then_some((now.plus(PROBE_INTERVAL_MS.0), PROBE_INTERVAL_MS.0));
         out.push(Action::Become(State::Connected { is_read_only }));
         self.send_waiting(now, out);

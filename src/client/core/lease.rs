@@ -59,7 +59,11 @@ impl Reach {
     /// Returns the reach that the answer proves. An error may come from the member alone, or may mean that the session
     /// has expired.
     pub fn answered(self, code: i32, record: &[u8]) -> Reach {
-        if code == 0 && !record.starts_with(&FAILED_MULTI) { self } else { Reach::Member }
+        if code == 0 && !record.starts_with(&FAILED_MULTI) {
+            self
+        } else {
+            Reach::Member
+        }
     }
 }
 
@@ -86,7 +90,11 @@ impl Lease {
         self.answers.clear();
         self.attempts = 0;
         // The leader has restarted the timer with the new timeout, which another member may have limited.
-        let until = if is_same_session { self.until.min(end(sent, timeout_ms)) } else { sent };
+        let until = if is_same_session {
+            self.until.min(end(sent, timeout_ms))
+        } else {
+            sent
+        };
         (self.timeout_ms, self.reported, self.until) = (timeout_ms, sent, until);
     }
 
@@ -109,7 +117,11 @@ impl Lease {
             let latest = self.answers.iter().rfind(|(_, answered)| *answered <= pinged);
             self.reported = latest.map_or(self.reported, |(sent, _)| self.reported.max(*sent));
         }
-        if self.answers.back().is_none_or(|(_, last)| now > last.plus(self.timeout_ms / ANSWERS_MAX)) {
+        if self
+            .answers
+            .back()
+            .is_none_or(|(_, last)| now > last.plus(self.timeout_ms / ANSWERS_MAX))
+        {
             if self.answers.len() == ANSWERS_MAX as usize {
                 self.answers.pop_front();
             }
@@ -121,7 +133,11 @@ impl Lease {
     /// the handshake, so the first attempt at each other member is short.
     pub fn attempt_limit_ms(&mut self, usual_ms: i64, servers: usize) -> i64 {
         self.attempts += 1;
-        let round_trip_ms = self.answers.iter().map(|(sent, answered)| answered.to_i64() - sent.to_i64()).min();
+        let round_trip_ms = self
+            .answers
+            .iter()
+            .map(|(sent, answered)| answered.to_i64() - sent.to_i64())
+            .min();
         match round_trip_ms.filter(|_| self.is_needed && self.attempts < servers) {
             Some(ms) => usual_ms.min((self.timeout_ms / HANDSHAKE_DIVISOR).max(ms * HANDSHAKE_ROUND_TRIPS)),
             None => usual_ms,
@@ -142,7 +158,9 @@ impl Core {
     /// The time until which no leader can expire the session. Only committed writes extend it. `None` without a session, or
     /// once it is being closed.
     pub fn lease_until(&self) -> Option<Millis> {
-        self.established.filter(|_| !self.lease.is_given_up).map(|granted| granted.lives_until.min(self.lease.until))
+        self.established
+            .filter(|_| !self.lease.is_given_up)
+            .map(|granted| granted.lives_until.min(self.lease.until))
     }
 
     /// Pings more often from now on, so that a `sync` and a write can prove a long lease at any moment.
@@ -155,7 +173,12 @@ impl Core {
     pub fn probe(&mut self, request: &Request<'_>, now: Millis, out: &mut Vec<Action>) {
         let Phase::Serving(server) = &self.phase else { return };
         let patience_ms = self.lease.timeout_ms / PATIENCE_DIVISOR;
-        if self.servers.count() > 1 && self.sent.front().is_some_and(|(_, sent, _)| now > sent.plus(patience_ms)) {
+        if self.servers.count() > 1
+            && self
+                .sent
+                .front()
+                .is_some_and(|(_, sent, _)| now > sent.plus(patience_ms))
+        {
             self.servers.avoid(server);
             self.disconnect(now, out);
         } else if self.has_room() {
@@ -191,7 +214,12 @@ mod tests {
     fn pings_syncs_and_failed_writes_do_not_extend_the_lease() {
         let mut lease = lease();
         for sent in (1_000..100_000).step_by(1_000) {
-            for reach in [Reach::Member, Reach::Leader, WRITE.answered(-127, &[]), WRITE.answered(0, &FAILED_MULTI)] {
+            for reach in [
+                Reach::Member,
+                Reach::Leader,
+                WRITE.answered(-127, &[]),
+                WRITE.answered(0, &FAILED_MULTI),
+            ] {
                 assert_eq!(ask(&mut lease, reach, sent), 9_500);
             }
         }
@@ -207,8 +235,16 @@ mod tests {
         lease.on_send(&mut pipelined);
         ask(&mut lease, Reach::Leader, 4_000);
         lease.on_answer(pipelined, Millis::new(4_000), Millis::new(4_001));
-        assert_eq!(lease.until.to_i64(), 9_500, "the reply to the leader's ping may have been lost");
-        assert_eq!(ask(&mut lease, WRITE, 4_002), 10_500, "the ping at 2,000 may not have been reported yet");
+        assert_eq!(
+            lease.until.to_i64(),
+            9_500,
+            "the reply to the leader's ping may have been lost"
+        );
+        assert_eq!(
+            ask(&mut lease, WRITE, 4_002),
+            10_500,
+            "the ping at 2,000 may not have been reported yet"
+        );
     }
 
     #[test]

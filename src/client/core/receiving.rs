@@ -53,7 +53,9 @@ impl Core {
                     let (Ok(body_len), Some(xid)) = (usize::try_from(error.raw), self.awaited_read()) else {
                         return self.disconnect(now, out);
                     };
-                    let Some(header) = rest[frame::HEADER_LEN..].get(..HEADER_LEN) else { break };
+                    let Some(header) = rest[frame::HEADER_LEN..].get(..HEADER_LEN) else {
+                        break;
+                    };
                     self.oversized = OversizedReply::new(header, body_len, xid);
                     if self.oversized.is_none() {
                         return self.disconnect(now, out);
@@ -78,7 +80,14 @@ impl OversizedReply {
     /// Returns `None` if `header` is not that of the reply to `xid`.
     fn new(header: &[u8], body_len: usize, xid: i32) -> Option<OversizedReply> {
         let header: ReplyHeader = decode(header).ok()?;
-        let failure = encode(&ReplyHeader { xid, zxid: header.zxid, err: REPLY_TOO_LARGE });
-        (header.xid == xid).then_some(OversizedReply { failure, remaining_len: frame::HEADER_LEN + body_len })
+        let failure = encode(&ReplyHeader {
+            xid,
+            zxid: header.zxid,
+            err: REPLY_TOO_LARGE,
+        });
+        (header.xid == xid).then_some(OversizedReply {
+            failure,
+            remaining_len: frame::HEADER_LEN + body_len,
+        })
     }
 }

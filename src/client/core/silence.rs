@@ -14,7 +14,11 @@ pub(super) struct SilenceLimit {
 impl SilenceLimit {
     pub fn limit_ms(&self, session_timeout_ms: i64, awaits_page: bool) -> i64 {
         let usual_ms = session_timeout_ms * 2 / 3;
-        if awaits_page { usual_ms << self.doublings } else { usual_ms }
+        if awaits_page {
+            usual_ms << self.doublings
+        } else {
+            usual_ms
+        }
     }
 
     pub fn on_exceeded(&mut self, awaits_page: bool) {
@@ -31,7 +35,12 @@ mod tests {
     #[test]
     fn only_a_late_page_raises_the_limit_and_only_for_pages() {
         let mut silence = SilenceLimit::default();
-        [false, true, true].into_iter().for_each(|awaits_page| silence.on_exceeded(awaits_page));
-        assert_eq!([false, true].map(|awaits_page| silence.limit_ms(9000, awaits_page)), [6000, 24_000]);
+        [false, true, true]
+            .into_iter()
+            .for_each(|awaits_page| silence.on_exceeded(awaits_page));
+        assert_eq!(
+            [false, true].map(|awaits_page| silence.limit_ms(9000, awaits_page)),
+            [6000, 24_000]
+        );
     }
 }

@@ -21,7 +21,11 @@ impl SizeLimit {
     /// Records that the server has closed the connection. `len` is the length of the longest request that was in flight.
     pub fn on_loss(&mut self, len: u32) {
         if len >= SUSPECT_LEN_MIN {
-            self.suspect_len = if self.losses == 0 { len } else { self.suspect_len.min(len) };
+            self.suspect_len = if self.losses == 0 {
+                len
+            } else {
+                self.suspect_len.min(len)
+            };
             self.losses = self.losses.saturating_add(1);
         }
     }
@@ -59,6 +63,9 @@ mod tests {
             limit.on_loss(len);
             limit.on_answer(100);
         }
-        assert_eq!([4_000, 5_000, 5_000].map(|len| limit.rejects(len)), [false, true, false]);
+        assert_eq!(
+            [4_000, 5_000, 5_000].map(|len| limit.rejects(len)),
+            [false, true, false]
+        );
     }
 }

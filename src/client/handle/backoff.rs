@@ -11,8 +11,13 @@ use crate::error::ClientError;
 use crate::retry::RetryPolicy;
 
 /// Rejections that depend on the server's condition instead of the request.
-const TRANSIENT_CODES: [Code; 5] =
-    [Code::NotReadOnly, Code::ThrottledOp, Code::SystemError, Code::SessionMoved, Code::SessionExpired];
+const TRANSIENT_CODES: [Code; 5] = [
+    Code::NotReadOnly,
+    Code::ThrottledOp,
+    Code::SystemError,
+    Code::SessionMoved,
+    Code::SessionExpired,
+];
 
 /// One task's series of failures.
 #[derive(Debug)]
@@ -25,7 +30,10 @@ pub struct Backoff {
 impl Client {
     /// Returns a handle to the same session with another retry policy.
     pub fn with_retry_policy(&self, policy: RetryPolicy) -> Client {
-        Client { retry_policy: policy.into(), ..self.clone() }
+        Client {
+            retry_policy: policy.into(),
+            ..self.clone()
+        }
     }
 
     /// Returns a handle whose operations wait through an outage for as long as the [`RetryPolicy`] allows, instead of the
@@ -39,11 +47,19 @@ impl Client {
     /// Creates the backoff for one task.
     #[doc(hidden)]
     pub fn backoff(&self) -> Backoff {
-        Backoff { client: self.clone(), first_failure: None, retry_count: 0 }
+        Backoff {
+            client: self.clone(),
+            first_failure: None,
+            retry_count: 0,
+        }
     }
 
     fn retrying_since(&self, waits_since: Millis) -> Client {
-        Client { connect_timeout_ms: self.retry_policy.limit().map(millis), waits_since, ..self.clone() }
+        Client {
+            connect_timeout_ms: self.retry_policy.limit().map(millis),
+            waits_since,
+            ..self.clone()
+        }
     }
 }
 
@@ -74,7 +90,9 @@ impl Backoff {
         let pause = async {
             tracing::warn!(%error, pause_ms, "retrying");
             let end = now.plus(pause_ms);
-            self.client.sleep_until(deadline.map_or(end, |deadline| deadline.min(end))).await;
+            self.client
+                .sleep_until(deadline.map_or(end, |deadline| deadline.min(end)))
+                .await;
         };
         // A closed client has no driver that would end the pause.
         future::or(self.client.wait_for_state(State::is_final), pause).await;

@@ -47,7 +47,10 @@ impl Client {
     pub(crate) fn take_tasks(&self) -> Tasks {
         let (spawner, spawned) = mpsc::unbounded();
         let _previous = self.shared.lock().spawner.replace(spawner);
-        Tasks { spawned, running: Vec::new() }
+        Tasks {
+            spawned,
+            running: Vec::new(),
+        }
     }
 
     /// Returns a future that runs the client's background tasks, and never ends. It is for a driver outside this crate.
@@ -105,7 +108,11 @@ impl Client {
     pub(crate) fn before_sleep(&self, waker: &Waker) -> Option<Millis> {
         let mut session = self.shared.lock();
         session.sleeping_driver = Some(waker.clone());
-        if session.actions.is_empty() { next_time(&session) } else { Some(session.now) }
+        if session.actions.is_empty() {
+            next_time(&session)
+        } else {
+            Some(session.now)
+        }
     }
 
     /// Called when the driver is awake, which spares it needless wake-ups.
@@ -138,7 +145,9 @@ impl Client {
     pub(crate) fn set_refusal(&self, cause: String, valid_ms: i64) {
         tracing::debug!(%cause, "connection attempt refused");
         let mut session = self.shared.lock();
-        session.refusal = session.disconnected_at.map(|_| (cause.into(), session.now.plus(valid_ms)));
+        session.refusal = session
+            .disconnected_at
+            .map(|_| (cause.into(), session.now.plus(valid_ms)));
     }
 
     /// Returns when the last connection was lost, or `None` while there is one.

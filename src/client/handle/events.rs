@@ -34,12 +34,19 @@ impl Client {
     /// Subscribes to the events within the chroot of `subtree`. If `watch_mode` is given, the session's persistent
     /// watch of that mode on the subtree's root is removed with the last such subscription.
     pub(crate) fn listen(&self, subtree: &Client, watch_mode: Option<i32>) -> Events {
-        let listener =
-            Listener { subtree: subtree.chroot.clone(), queue: VecDeque::new(), has_overflowed: false, watch_mode };
+        let listener = Listener {
+            subtree: subtree.chroot.clone(),
+            queue: VecDeque::new(),
+            has_overflowed: false,
+            watch_mode,
+        };
         let listeners = &mut self.shared.lock().listeners;
         let id = listeners.last_key_value().map_or(0, |(id, _)| id + 1);
         listeners.insert(id, listener);
-        Events { client: self.clone(), id }
+        Events {
+            client: self.clone(),
+            id,
+        }
     }
 }
 
@@ -74,29 +81,53 @@ impl Events {
 
     fn pop(&self, session: &mut Session) -> Option<Event> {
         let event = self.listener(session).queue.pop_front()?;
-        let path = self.client.chroot.relative(&event.path).expect("the subtree is within the chroot");
-        Some(Event { path: path.into(), ..event })
+        let path = self
+            .client
+            .chroot
+            .relative(&event.path)
+            .expect("the subtree is within the chroot");
+        Some(Event {
+            path: path.into(),
+            ..event
+        })
     }
 
     fn listener<'s>(&self, session: &'s mut Session) -> &'s mut Listener {
-        session.listeners.get_mut(&self.id).expect("only drop removes a listener")
+        session
+            .listeners
+            .get_mut(&self.id)
+            .expect("only drop removes a listener")
     }
 }
 
 impl Drop for Events {
     fn drop(&mut self) {
         self.client.shared.update(|session| {
-            let Some(Listener { subtree, watch_mode: Some(mode), .. }) = session.listeners.remove(&self.id) else {
+            let Some(Listener {
+                subtree,
+                watch_mode: Some(mode),
+                ..
+            }) = session.listeners.remove(&self.id)
+            else {
                 return;
             };
-            if session.listeners.values().all(|other| other.watch_mode != Some(mode) || other.subtree != subtree) {
+            if session
+                .listeners
+                .values()
+                .all(|other| other.watch_mode != Some(mode) || other.subtree != subtree)
+            {
                 let (path, exact_type) = (subtree.absolute("/"), mode + WATCHER_TYPE_OFFSET);
                 let is_shared = session.core.has_other_watch(WatchKind::of_type(exact_type), &path);
                 let watcher_type = if is_shared { exact_type } else { WATCHER_TYPE_ANY };
                 // It is submitted under the lock, so that it precedes the `addWatch` of any later watcher. If there is
                 // no room or it fails, the watch stays until the session ends, and its events are ignored.
-                session
-                    .try_submit(&Request::RemoveWatches(RemoveWatchesRequest { path: Some(path), watcher_type }), &[]);
+                session.try_submit(
+                    &Request::RemoveWatches(RemoveWatchesRequest {
+                        path: Some(path),
+                        watcher_type,
+                    }),
+                    &[],
+                );
             }
         });
     }

@@ -122,7 +122,13 @@ impl Shared {
             callers: HashMap::new(),
             wakes: Wakes::default(),
         };
-        Shared { session: Mutex::new(session), changed: Notifier::new(), room: Notifier::new(), clock, tls }
+        Shared {
+            session: Mutex::new(session),
+            changed: Notifier::new(),
+            room: Notifier::new(),
+            clock,
+            tls,
+        }
     }
 
     /// Locks the session, for anything that wakes no future.
@@ -143,7 +149,10 @@ impl Shared {
         drop(session);
         wakes.states.into_iter().for_each(|(state, id)| log_state(state, id));
         // A send fails if the caller has just been cancelled.
-        wakes.answers.into_iter().for_each(|(caller, answer)| drop(caller.send(answer)));
+        wakes
+            .answers
+            .into_iter()
+            .for_each(|(caller, answer)| drop(caller.send(answer)));
         if wakes.waiters {
             self.changed.notify(usize::MAX);
         }
@@ -202,7 +211,9 @@ impl Session {
         }
         let tampered = self.injected_bug.and_then(|bug| bug.tampered(request));
         let (mut out, (caller, reply)) = (Vec::new(), oneshot::channel());
-        let id = self.core.submit_with(tampered.as_ref().unwrap_or(request), suffix, self.now, &mut out);
+        let id = self
+            .core
+            .submit_with(tampered.as_ref().unwrap_or(request), suffix, self.now, &mut out);
         self.callers.insert(id, caller);
         if *request == Request::CloseSession {
             // The lease has just ended, which lock holders must notice.
@@ -252,7 +263,9 @@ impl Session {
         for action in actions {
             match action {
                 Action::Answer(id, answer) => {
-                    self.wakes.answers.extend(self.callers.remove(&id).map(|caller| (caller, answer)));
+                    self.wakes
+                        .answers
+                        .extend(self.callers.remove(&id).map(|caller| (caller, answer)));
                 }
                 Action::Event(event) => self.on_event(&event),
                 Action::Become(state) => self.on_state(state),
@@ -262,7 +275,11 @@ impl Session {
     }
 
     fn on_event(&mut self, event: &Event) {
-        for listener in self.listeners.values_mut().filter(|one| one.subtree.relative(&event.path).is_some()) {
+        for listener in self
+            .listeners
+            .values_mut()
+            .filter(|one| one.subtree.relative(&event.path).is_some())
+        {
             if listener.queue.len() < EVENTS_MAX {
                 listener.queue.push_back(event.clone());
             } else {

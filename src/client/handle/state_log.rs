@@ -20,7 +20,11 @@ pub(super) struct StateLog {
 
 impl StateLog {
     pub fn new(initial: State) -> StateLog {
-        StateLog { states: [initial].into(), first: 0, dropped_loss: None }
+        StateLog {
+            states: [initial].into(),
+            first: 0,
+            dropped_loss: None,
+        }
     }
 
     pub fn push(&mut self, state: State) {
@@ -44,7 +48,10 @@ impl StateLog {
             return Some((State::Lost, self.first));
         }
         let position = position.max(self.first);
-        Some((*self.states.get(usize::try_from(position - self.first).ok()?)?, position + 1))
+        Some((
+            *self.states.get(usize::try_from(position - self.first).ok()?)?,
+            position + 1,
+        ))
     }
 }
 

@@ -18,15 +18,19 @@ impl Client {
     /// # Errors
     /// If the connect timeout passes, authentication has failed, or the client is closed.
     pub async fn connected(&self) -> Result<i64, ClientError> {
-        let connected = self.shared.when(|session| match (session.state, session.core.session()) {
-            (State::Connected { .. }, Some(id)) => Some(Ok(id)),
-            (State::AuthFailed, _) => Some(Err(ClientError::AuthFailed)),
-            (State::Closed, _) => Some(Err(ClientError::SessionExpired)),
-            _ => None,
-        });
+        let connected = self
+            .shared
+            .when(|session| match (session.state, session.core.session()) {
+                (State::Connected { .. }, Some(id)) => Some(Ok(id)),
+                (State::AuthFailed, _) => Some(Err(ClientError::AuthFailed)),
+                (State::Closed, _) => Some(Err(ClientError::SessionExpired)),
+                _ => None,
+            });
         let unreachable = async {
             self.until_unreachable().await;
-            Err(ClientError::Unreachable { cause: self.connect_error() })
+            Err(ClientError::Unreachable {
+                cause: self.connect_error(),
+            })
         };
         future::or(connected, unreachable).await
     }
@@ -51,7 +55,9 @@ impl Client {
 
     /// Waits until the [change counter](Client::change_count) exceeds `before`. Closing the client is the last change.
     pub async fn wait_for_change(&self, before: u64) {
-        self.shared.when(|session| (session.change_count > before).then_some(())).await;
+        self.shared
+            .when(|session| (session.change_count > before).then_some(()))
+            .await;
     }
 
     /// Returns the time on the client's clock after `timeout`, for the recipes that take a deadline.
@@ -61,9 +67,13 @@ impl Client {
 
     /// Waits until the client has been without a connection for its connect timeout.
     pub(super) async fn until_unreachable(&self) {
-        let Some(timeout_ms) = self.connect_timeout_ms else { return future::pending().await };
+        let Some(timeout_ms) = self.connect_timeout_ms else {
+            return future::pending().await;
+        };
         let deadline = |lost_at: Millis| lost_at.max(self.waits_since).plus(timeout_ms);
-        self.shared.when(|session| session.is_past(deadline(session.disconnected_at?)).then_some(())).await;
+        self.shared
+            .when(|session| session.is_past(deadline(session.disconnected_at?)).then_some(()))
+            .await;
     }
 }
 
@@ -77,7 +87,9 @@ impl Client {
 
     /// Sleeps until the given time on the driver's clock.
     pub async fn sleep_until(&self, deadline: Millis) {
-        self.shared.when(|session| session.is_past(deadline).then_some(())).await;
+        self.shared
+            .when(|session| session.is_past(deadline).then_some(()))
+            .await;
     }
 
     /// Like [`wait_for_change`](Client::wait_for_change), but returns false once `deadline` is reached.
@@ -104,7 +116,10 @@ impl Client {
         loop {
             let changes = self.change_count();
             let is_connected = matches!(self.state(), State::Connected { .. });
-            if !self.wait_for_change_until(changes, (!is_connected).then(|| self.now().plus(limit_ms))).await {
+            if !self
+                .wait_for_change_until(changes, (!is_connected).then(|| self.now().plus(limit_ms)))
+                .await
+            {
                 return;
             }
         }

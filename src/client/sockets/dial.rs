@@ -95,8 +95,13 @@ impl Dial {
             && let Some(server) = self.untried.pop()
         {
             tracing::debug!(%server, "connecting");
-            let (service, tls) = (client.with_core(|core, _, _| core.service().cloned()), client.tls().cloned());
-            self.connecting.push(spawn_blocking(waker, move || Some(connect(server, service.as_ref(), tls.as_ref()))));
+            let (service, tls) = (
+                client.with_core(|core, _, _| core.service().cloned()),
+                client.tls().cloned(),
+            );
+            self.connecting.push(spawn_blocking(waker, move || {
+                Some(connect(server, service.as_ref(), tls.as_ref()))
+            }));
             self.next_start = client.now().plus(STAGGER_MS);
         }
         for attempt in std::mem::take(&mut self.connecting) {
@@ -122,7 +127,10 @@ impl Dial {
             let mut bytes = [0; FIRST_READ_BYTES];
             let cause = match self.handshaking[index].stream.read(&mut bytes) {
                 Ok(len @ 1..) => {
-                    return Some(Link { received: bytes[..len].to_vec(), ..self.handshaking.remove(index) });
+                    return Some(Link {
+                        received: bytes[..len].to_vec(),
+                        ..self.handshaking.remove(index)
+                    });
                 }
                 Ok(0) => None,
                 Err(error) if is_retryable(&error) => continue,
@@ -143,7 +151,9 @@ impl Dial {
 /// Closes the sessions that the losing servers may still open. If that fails, they expire.
 impl Drop for Dial {
     fn drop(&mut self) {
-        self.handshaking.iter_mut().for_each(|link| drop(link.send(&framed(1, &Request::CloseSession))));
+        self.handshaking
+            .iter_mut()
+            .for_each(|link| drop(link.send(&framed(1, &Request::CloseSession))));
     }
 }
 
@@ -183,12 +193,23 @@ pub(super) fn spawn_blocking<T: Send + 'static>(
 /// Resolves the server's name and connects to one of its addresses. If `service` is given, first obtains a Kerberos
 /// ticket for it.
 fn connect(server: Address, service: Option<&Service>, tls: Option<&Tls>) -> io::Result<Link> {
-    let identity = gssapi::KerberosIdentity { principal: None, source: Source::Cache(None) };
+    let identity = gssapi::KerberosIdentity {
+        principal: None,
+        source: Source::Cache(None),
+    };
     let gss_context = service.map(|service| GssContext::begin(&identity, service, &server.host));
-    let gss_context = gss_context.transpose().map_err(|error| io::Error::other(format!("{server}: {error}")))?;
+    let gss_context = gss_context
+        .transpose()
+        .map_err(|error| io::Error::other(format!("{server}: {error}")))?;
     let stream =
         connect_any(&server, tls).map_err(|error| io::Error::new(error.kind(), format!("{server}: {error}")))?;
-    Ok(Link { server, stream, gss_context, handshake_sent: None, received: Vec::new() })
+    Ok(Link {
+        server,
+        stream,
+        gss_context,
+        handshake_sent: None,
+        received: Vec::new(),
+    })
 }
 
 fn connect_any(server: &Address, tls: Option<&Tls>) -> io::Result<Stream> {

@@ -55,12 +55,19 @@ fn check(client: &Client, servers: &[Address]) -> Option<()> {
     let tls = client.tls().cloned();
     let ask = move |server: &Address| Ok(diagnose(server, Port::Client, tls.as_ref()));
     let results = future::block_on(survey(&servers[..servers.len().min(SERVERS_MAX)], ask));
-    let problems = servers.iter().zip(results).filter_map(|(server, result)| Some((server, result.ok()??)));
+    let problems = servers
+        .iter()
+        .zip(results)
+        .filter_map(|(server, result)| Some((server, result.ok()??)));
     let problems: Vec<_> = problems.collect();
     // One server that may be right is worth waiting for.
     let is_hopeless = problems.iter().filter(|(_, problem)| problem.is_certain).count() == servers.len();
     let (server, problem) = problems.iter().min_by_key(|(_, problem)| !problem.is_certain)?;
-    let text = if servers.len() == 1 { problem.to_string() } else { format!("{server}: {problem}") };
+    let text = if servers.len() == 1 {
+        problem.to_string()
+    } else {
+        format!("{server}: {problem}")
+    };
     client.set_wrong_port(text, is_hopeless);
     Some(())
 }

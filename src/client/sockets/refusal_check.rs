@@ -42,7 +42,10 @@ impl RefusalCheck {
 }
 
 fn query(client: &Client, server: &Address) -> Option<()> {
-    let reason = reason(&send_command_with(server, "srvr", client.tls()).ok()??, client.last_zxid_seen())?;
+    let reason = reason(
+        &send_command_with(server, "srvr", client.tls()).ok()??,
+        client.last_zxid_seen(),
+    )?;
     client.set_refusal(format!("{server}{REFUSES_CLIENTS}{reason}"), VALID_MS);
     Some(())
 }

@@ -39,17 +39,29 @@ pub(super) fn open_log(path: &Path) -> io::Result<impl Read> {
 
 impl Replay {
     pub fn new(tree: Tree, noted: Option<RecordedDigest>, upto: Zxid, warnings: Vec<String>) -> Replay {
-        Replay { tree, noted, last_logged: Zxid::ZERO, doubts: Vec::new(), upto, txns: 0, warnings }
+        Replay {
+            tree,
+            noted,
+            last_logged: Zxid::ZERO,
+            doubts: Vec::new(),
+            upto,
+            txns: 0,
+            warnings,
+        }
     }
 
     /// Applies the transactions after the snapshot. `files` are sorted by their first zxid.
     pub fn logs(&mut self, files: &[(u64, PathBuf)]) -> Result<(), UnreadableData> {
         let base = self.tree.last_zxid();
         // The file that begins before the snapshot may reach beyond it.
-        let first = files.iter().rposition(|(zxid, _)| *zxid <= base.to_u64().saturating_add(1)).unwrap_or(0);
+        let first = files
+            .iter()
+            .rposition(|(zxid, _)| *zxid <= base.to_u64().saturating_add(1))
+            .unwrap_or(0);
         for (number, (_, path)) in files.iter().enumerate().skip(first) {
             let is_last = number + 1 == files.len();
-            self.log(path, base, is_last).map_err(|problem| unreadable(path, problem))?;
+            self.log(path, base, is_last)
+                .map_err(|problem| unreadable(path, problem))?;
         }
         Ok(())
     }
@@ -71,16 +83,26 @@ impl Replay {
                 continue;
             }
             let last = self.tree.last_zxid();
-            let expected = if txn.zxid.epoch() == last.epoch() { u64::from(last.counter()) + 1 } else { 1 };
+            let expected = if txn.zxid.epoch() == last.epoch() {
+                u64::from(last.counter()) + 1
+            } else {
+                1
+            };
             if txn.zxid > last && u64::from(txn.zxid.counter()) > expected {
-                self.doubts.push(format!("transactions between {last} and {} are missing before {name}", txn.zxid));
+                self.doubts.push(format!(
+                    "transactions between {last} and {} are missing before {name}",
+                    txn.zxid
+                ));
             }
             self.apply(&txn);
         }
         if is_damaged_at(path, log.end())? {
-            self.doubts.push(format!("{name} is damaged at byte {}, before its end", log.end()));
+            self.doubts
+                .push(format!("{name} is damaged at byte {}, before its end", log.end()));
         } else if log.is_torn {
-            self.warnings.push(format!("{name} ends with a partly written transaction, which is left out"));
+            self.warnings.push(format!(
+                "{name} ends with a partly written transaction, which is left out"
+            ));
         }
         Ok(())
     }
@@ -99,14 +121,23 @@ impl Replay {
 
     /// Returns the result, with all remaining doubts as warnings.
     pub fn finish(self, snapshot: &Path, epochs: [Epoch; 2]) -> ImportedState {
-        let Replay { tree, noted, txns, mut warnings, doubts, .. } = self;
+        let Replay {
+            tree,
+            noted,
+            txns,
+            mut warnings,
+            doubts,
+            ..
+        } = self;
         warnings.extend(doubts);
         if tree.lacks_acls() {
             let text = "the ACL of some nodes is in a missing transaction: only a super user can access them, and must set a new ACL";
             warnings.push(text.to_owned());
         }
         let reached = tree.last_zxid();
-        let is_digest_right = noted.filter(|noted| noted.zxid <= reached).map(|noted| noted.digest == tree.digest());
+        let is_digest_right = noted
+            .filter(|noted| noted.zxid <= reached)
+            .map(|noted| noted.digest == tree.digest());
         // A member that was killed may not have saved its epochs.
         let epochs = epochs.map(|epoch| epoch.max(reached.epoch()));
         let epochs = [epochs[0].max(epochs[1]), epochs[1]];
@@ -129,7 +160,9 @@ fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
     file.seek(SeekFrom::Start(end))?;
     let mut head = Vec::new();
     file.by_ref().take(ENTRY_HEAD_LEN as u64).read_to_end(&mut head)?;
-    let Ok([.., a, b, c, d]) = <[u8; ENTRY_HEAD_LEN]>::try_from(head) else { return Ok(false) };
+    let Ok([.., a, b, c, d]) = <[u8; ENTRY_HEAD_LEN]>::try_from(head) else {
+        return Ok(false);
+    };
     let claimed = u64::from(u32::from_be_bytes([a, b, c, d]));
     let (zeros, mut offset, mut last) = (vec![0; BUFFER_BYTES], 0, None);
     loop {
@@ -144,7 +177,9 @@ fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
         offset += len as u64;
         file.consume(len);
     }
-    let Some(last) = last.filter(|last| *last < claimed) else { return Ok(last.is_some()) };
+    let Some(last) = last.filter(|last| *last < claimed) else {
+        return Ok(last.is_some());
+    };
     // A damaged length can cover the entries that follow. `LogFile` has bounded it.
     let mut covered = Vec::new();
     file.seek(SeekFrom::Start(end + ENTRY_HEAD_LEN as u64))?;
@@ -154,7 +189,9 @@ fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
 
 /// Whether `bytes` begin with a complete entry that has a valid checksum.
 fn starts_with_entry(bytes: &[u8]) -> bool {
-    let [0, 0, 0, 0, _, _, _, _, a, b, c, d, rest @ ..] = bytes else { return false };
+    let [0, 0, 0, 0, _, _, _, _, a, b, c, d, rest @ ..] = bytes else {
+        return false;
+    };
     rest.get(u32::from_be_bytes([*a, *b, *c, *d]) as usize) == Some(&ENTRY_END)
         && LogFile::open(log_header().as_slice().chain(bytes))
             .is_ok_and(|mut log| matches!(log.next_entry(), Ok(Some(_))))

@@ -50,9 +50,10 @@ pub fn read_stopped(
     let (snapshot, mut replay) = match state {
         Some((path, tree, noted)) => (path, Replay::new(tree, noted, Zxid::MAX, warnings)),
         // ZooKeeper 3.4 writes its first snapshot only after tens of thousands of transactions.
-        None if !logs.is_empty() => {
-            (Path::new(""), Replay::new(Tree::new(random::bits(), options), None, Zxid::MAX, warnings))
-        }
+        None if !logs.is_empty() => (
+            Path::new(""),
+            Replay::new(Tree::new(random::bits(), options), None, Zxid::MAX, warnings),
+        ),
         None => return Err(super::no_snapshot(&data_dir, &warnings)),
     };
     let mut doubts = Vec::new();
@@ -63,10 +64,16 @@ pub fn read_stopped(
     doubts.extend(newest_write.and_then(|write| contradiction(&logs, write)));
     // The log is written before the tree changes, so it reaches everything that any snapshot has seen.
     let named = snapshots.iter().map(|(zxid, _)| Zxid::from_u64(*zxid));
-    let seen = named.chain(replay.noted.map(|noted| noted.zxid)).chain(newest_write.map(|(zxid, _)| zxid));
+    let seen = named
+        .chain(replay.noted.map(|noted| noted.zxid))
+        .chain(newest_write.map(|(zxid, _)| zxid));
     let seen = seen.filter(|zxid| zxid.counter() > 0).max().unwrap_or(Zxid::ZERO);
     replay.logs(&logs)?;
-    doubts.extend(if logs.is_empty() { no_log(log, seen) } else { short_log(&logs, replay.last_logged, seen)? });
+    doubts.extend(if logs.is_empty() {
+        no_log(log, seen)
+    } else {
+        short_log(&logs, replay.last_logged, seen)?
+    });
     doubts.append(&mut replay.doubts);
     let mut found = replay.finish(snapshot, epochs(&data_dir)?);
     if found.is_digest_right == Some(false) {
@@ -88,8 +95,12 @@ fn without_snapshot(data_dir: &Path, first: Zxid) -> Option<String> {
     match (first.epoch().to_u32(), first.counter()) {
         (0, 1) => None,
         (1, 1) if data_dir.join(CURRENT_EPOCH).exists() => None,
-        (1, 1) => Some(format!("the log is from an ensemble, but {dir} has no snapshot and no {CURRENT_EPOCH}")),
-        _ => Some(format!("{dir} has no readable snapshot, and the log begins only at zxid {first}")),
+        (1, 1) => Some(format!(
+            "the log is from an ensemble, but {dir} has no snapshot and no {CURRENT_EPOCH}"
+        )),
+        _ => Some(format!(
+            "{dir} has no readable snapshot, and the log begins only at zxid {first}"
+        )),
     }
 }
 
@@ -121,18 +132,27 @@ fn contradiction(logs: &[(u64, PathBuf)], (zxid, time): (Zxid, i64)) -> Option<S
     let (_, path) = logs.iter().rfind(|(first, _)| *first <= zxid.to_u64())?;
     // Damage here does not matter if the snapshot covers it, and is reported by the replay otherwise.
     let logged = last_up_to(path, zxid).ok()??;
-    (logged.0 == zxid && logged.1 != time)
-        .then(|| format!("{} belongs to other data: its transaction {zxid} is not the snapshot's", path.display()))
+    (logged.0 == zxid && logged.1 != time).then(|| {
+        format!(
+            "{} belongs to other data: its transaction {zxid} is not the snapshot's",
+            path.display()
+        )
+    })
 }
 
 /// A missing log is expected only of a ZooKeeper that has never processed a transaction.
 fn no_log(log: LogDir<'_>, seen: Zxid) -> Option<String> {
-    let other = log.also_searched.map_or_else(String::new, |dir| format!(" or in {}", dir.display()));
+    let other = log
+        .also_searched
+        .map_or_else(String::new, |dir| format!(" or in {}", dir.display()));
     let text = format!("there is no transaction log here{other}");
     match seen {
         Zxid::ZERO if log.is_unused => None,
         Zxid::ZERO => Some(text),
-        _ => Some(format!("{text}, and the snapshot ends at zxid {seen}. {}", after_snapshot_sync(seen))),
+        _ => Some(format!(
+            "{text}, and the snapshot ends at zxid {seen}. {}",
+            after_snapshot_sync(seen)
+        )),
     }
 }
 
@@ -151,10 +171,16 @@ fn short_log(logs: &[(u64, PathBuf)], mut last: Zxid, seen: Zxid) -> Result<Opti
         if last > Zxid::ZERO {
             break;
         }
-        last = last_up_to(path, Zxid::MAX).map_err(|problem| unreadable(path, problem))?.map_or(last, |txn| txn.0);
+        last = last_up_to(path, Zxid::MAX)
+            .map_err(|problem| unreadable(path, problem))?
+            .map_or(last, |txn| txn.0);
     }
-    Ok((last < seen)
-        .then(|| format!("the log ends at zxid {last}, but a snapshot has seen {seen}. {}", after_snapshot_sync(seen))))
+    Ok((last < seen).then(|| {
+        format!(
+            "the log ends at zxid {last}, but a snapshot has seen {seen}. {}",
+            after_snapshot_sync(seen)
+        )
+    }))
 }
 
 /// Returns the zxid and the time of a file's last transaction up to `upto`.

@@ -24,20 +24,33 @@ fn captured(name: &str) -> PeerPacket {
         let found = packets.into_iter().find(|(packet, _)| packet.starts_with(name));
         found.map(|(_, bytes)| from_raw(raw(&bytes), direction).unwrap())
     };
-    of(testdata::from_leader(), FromLeader).or_else(|| of(testdata::from_learner(), FromLearner)).unwrap()
+    of(testdata::from_leader(), FromLeader)
+        .or_else(|| of(testdata::from_learner(), FromLearner))
+        .unwrap()
 }
 
 fn bare(kind: i32) -> RawPacket {
-    RawPacket { kind, zxid: 0x5_0000_0001, data: None, identities: None }
+    RawPacket {
+        kind,
+        zxid: 0x5_0000_0001,
+        data: None,
+        identities: None,
+    }
 }
 
 fn with_data(kind: i32, data: &[u8]) -> RawPacket {
-    RawPacket { data: Some(Bytes::copy_from_slice(data)), ..bare(kind) }
+    RawPacket {
+        data: Some(Bytes::copy_from_slice(data)),
+        ..bare(kind)
+    }
 }
 
 #[test]
 fn captured_packets_encode_to_their_own_bytes() {
-    let both = [(testdata::from_leader(), FromLeader), (testdata::from_learner(), FromLearner)];
+    let both = [
+        (testdata::from_leader(), FromLeader),
+        (testdata::from_learner(), FromLearner),
+    ];
     for (packets, direction) in both {
         for (name, bytes) in packets {
             assert_eq!(encoded(&from_raw(raw(&bytes), direction).unwrap()), bytes, "{name}");
@@ -53,37 +66,84 @@ fn captured_packets_decode_to_the_expected_values() {
         other => panic!("{other:?}"),
     };
     let observer = hello("q01");
-    assert_eq!((observer.sid, observer.is_observer, observer.is_ringkeeper), (Sid::new(5), true, false));
+    assert_eq!(
+        (observer.sid, observer.is_observer, observer.is_ringkeeper),
+        (Sid::new(5), true, false)
+    );
     assert_eq!((hello("j01").sid, hello("j01").is_observer), (Sid::new(2), false));
-    let leader = Packet::LeaderInfo { epoch: Epoch::new(1), is_ringkeeper: false };
+    let leader = Packet::LeaderInfo {
+        epoch: Epoch::new(1),
+        is_ringkeeper: false,
+    };
     assert_eq!(captured("q02"), PeerPacket::Zab(leader));
-    let ack = Packet::AckEpoch { last: Zxid::ZERO, current_epoch: Some(Epoch::new(0)) };
+    let ack = Packet::AckEpoch {
+        last: Zxid::ZERO,
+        current_epoch: Some(Epoch::new(0)),
+    };
     assert_eq!(captured("j02"), PeerPacket::Zab(ack));
-    let PeerPacket::Zab(Packet::NewLeader { epoch, config: Some(config) }) = captured("q06") else { panic!() };
+    let PeerPacket::Zab(Packet::NewLeader {
+        epoch,
+        config: Some(config),
+    }) = captured("q06")
+    else {
+        panic!()
+    };
     assert!(epoch == Epoch::new(1) && config.starts_with("server.1=") && config.ends_with("version=0"));
     let session = SessionId::new(0x0200_001a_5be1_0000);
-    let pong = PeerPacket::Pong { last: zxid(0x6_0000_0002), touched: vec![(session, 10_000)] };
+    let pong = PeerPacket::Pong {
+        last: zxid(0x6_0000_0002),
+        touched: vec![(session, 10_000)],
+    };
     assert_eq!(captured("j06"), pong);
-    assert_eq!(captured("j08"), PeerPacket::Revalidate { session, timeout_ms: 10_000, moved_after: None });
+    assert_eq!(
+        captured("j08"),
+        PeerPacket::Revalidate {
+            session,
+            timeout_ms: 10_000,
+            moved_after: None
+        }
+    );
     let designated = Sid::new(4);
-    let commit = Packet::CommitAndActivate { zxid: zxid(0x1_0000_0002), designated };
+    let commit = Packet::CommitAndActivate {
+        zxid: zxid(0x1_0000_0002),
+        designated,
+    };
     assert_eq!(captured("q16"), PeerPacket::Zab(commit));
-    let PeerPacket::Request(create) = captured("j1_REQUEST_type_1_") else { panic!() };
+    let PeerPacket::Request(create) = captured("j1_REQUEST_type_1_") else {
+        panic!()
+    };
     assert_eq!((create.session, create.cxid, create.opcode), (session, Xid::new(1), 1));
     assert_eq!(create.identities, Some([Identity::new("ip", "127.0.0.1")].into()));
 }
 
 #[test]
 fn ringkeeper_members_recognise_each_other() {
-    let PeerPacket::Zab(Packet::Hello(hello)) = captured("j01") else { panic!() };
-    let ours = PeerPacket::Zab(Packet::Hello(Hello { is_ringkeeper: true, ..hello.clone() }));
+    let PeerPacket::Zab(Packet::Hello(hello)) = captured("j01") else {
+        panic!()
+    };
+    let ours = PeerPacket::Zab(Packet::Hello(Hello {
+        is_ringkeeper: true,
+        ..hello.clone()
+    }));
     assert_eq!(from_raw(raw(&encoded(&ours)), FromLearner), Ok(ours));
     let id = EnsembleId::new(u64::MAX - 7);
-    for origin in [None, Some(DataOrigin::Unknown), Some(DataOrigin::Tentative(id)), Some(DataOrigin::Decided(id))] {
-        let keeper = PeerPacket::Zab(Packet::Hello(Hello { is_ringkeeper: true, origin, ..hello.clone() }));
+    for origin in [
+        None,
+        Some(DataOrigin::Unknown),
+        Some(DataOrigin::Tentative(id)),
+        Some(DataOrigin::Decided(id)),
+    ] {
+        let keeper = PeerPacket::Zab(Packet::Hello(Hello {
+            is_ringkeeper: true,
+            origin,
+            ..hello.clone()
+        }));
         assert_eq!(from_raw(raw(&encoded(&keeper)), FromLearner), Ok(keeper));
     }
-    let leader = PeerPacket::Zab(Packet::LeaderInfo { epoch: Epoch::new(7), is_ringkeeper: true });
+    let leader = PeerPacket::Zab(Packet::LeaderInfo {
+        epoch: Epoch::new(7),
+        is_ringkeeper: true,
+    });
     assert_eq!(from_raw(raw(&encoded(&leader)), FromLeader), Ok(leader));
 }
 
@@ -93,9 +153,15 @@ fn extension_packets_round_trip() {
     let from_leader = [
         PeerPacket::Zab(Packet::Pause),
         PeerPacket::Zab(Packet::HandOver { successor }),
-        PeerPacket::Zab(Packet::Ensemble { origin: DataOrigin::Unknown }),
-        PeerPacket::Zab(Packet::Ensemble { origin: DataOrigin::Tentative(EnsembleId::new(9)) }),
-        PeerPacket::Zab(Packet::Ensemble { origin: DataOrigin::Decided(EnsembleId::new(u64::MAX)) }),
+        PeerPacket::Zab(Packet::Ensemble {
+            origin: DataOrigin::Unknown,
+        }),
+        PeerPacket::Zab(Packet::Ensemble {
+            origin: DataOrigin::Tentative(EnsembleId::new(9)),
+        }),
+        PeerPacket::Zab(Packet::Ensemble {
+            origin: DataOrigin::Decided(EnsembleId::new(u64::MAX)),
+        }),
         PeerPacket::Dismiss { session },
         PeerPacket::DigestQuery,
         PeerPacket::Diverged,
@@ -104,17 +170,37 @@ fn extension_packets_round_trip() {
     for packet in from_leader {
         assert_eq!(from_raw(raw(&encoded(&packet)), FromLeader), Ok(packet));
     }
-    let check = DigestCheck { zxid: Zxid::from_u64(9), difference: u64::MAX, since: Zxid::from_u64(7) };
-    let probed = |is_reached| PeerPacket::Probed { target: successor, is_reached };
-    for packet in [PeerPacket::Zab(Packet::Paused), PeerPacket::DigestReport(check), probed(true), probed(false)] {
+    let check = DigestCheck {
+        zxid: Zxid::from_u64(9),
+        difference: u64::MAX,
+        since: Zxid::from_u64(7),
+    };
+    let probed = |is_reached| PeerPacket::Probed {
+        target: successor,
+        is_reached,
+    };
+    for packet in [
+        PeerPacket::Zab(Packet::Paused),
+        PeerPacket::DigestReport(check),
+        probed(true),
+        probed(false),
+    ] {
         assert_eq!(from_raw(raw(&encoded(&packet)), FromLearner), Ok(packet));
     }
 }
 
 #[test]
 fn a_priority_is_one_number_from_a_learner() {
-    let with = |data| RawPacket { kind: 0x107, zxid: 0, data: Some(Bytes::from_static(data)), identities: None };
-    for (priority, data) in [(Priority::new(100), &[0, 0, 0, 100][..]), (Priority::DRAINING, &[255; 4])] {
+    let with = |data| RawPacket {
+        kind: 0x107,
+        zxid: 0,
+        data: Some(Bytes::from_static(data)),
+        identities: None,
+    };
+    for (priority, data) in [
+        (Priority::new(100), &[0, 0, 0, 100][..]),
+        (Priority::DRAINING, &[255; 4]),
+    ] {
         assert_eq!(raw(&encoded(&PeerPacket::Priority(priority))), with(data));
         assert_eq!(from_raw(with(data), FromLearner), Ok(PeerPacket::Priority(priority)));
         assert!(from_raw(with(data), FromLeader).is_err() && from_raw(with(&data[1..]), FromLearner).is_err());
@@ -124,16 +210,30 @@ fn a_priority_is_one_number_from_a_learner() {
 /// A peer disconnects a member that sends it a packet of an unknown type.
 #[test]
 fn a_leader_announces_its_extensions_to_ringkeeper_learners() {
-    let leader = |is_ringkeeper| encoded(&PeerPacket::Zab(Packet::LeaderInfo { epoch: Epoch::new(7), is_ringkeeper }));
-    assert_eq!(announced_capabilities(&raw(&leader(true))), Some(Capabilities(8 | 16 | 32 | 64 | 128)));
+    let leader = |is_ringkeeper| {
+        encoded(&PeerPacket::Zab(Packet::LeaderInfo {
+            epoch: Epoch::new(7),
+            is_ringkeeper,
+        }))
+    };
+    assert_eq!(
+        announced_capabilities(&raw(&leader(true))),
+        Some(Capabilities(8 | 16 | 32 | 64 | 128))
+    );
     assert_eq!(announced_capabilities(&raw(&leader(false))), None);
-    let earlier_build = RawPacket { data: Some(Bytes::from_static(b"\0\x01\0\0RNGK\0\0\0\0")), ..raw(&leader(true)) };
+    let earlier_build = RawPacket {
+        data: Some(Bytes::from_static(b"\0\x01\0\0RNGK\0\0\0\0")),
+        ..raw(&leader(true))
+    };
     assert_eq!(announced_capabilities(&earlier_build), Some(Capabilities(0)));
 }
 
 #[test]
 fn a_missing_current_epoch_round_trips() {
-    let again = PeerPacket::Zab(Packet::AckEpoch { last: Zxid::from_wire(9), current_epoch: None });
+    let again = PeerPacket::Zab(Packet::AckEpoch {
+        last: Zxid::from_wire(9),
+        current_epoch: None,
+    });
     let bytes = encoded(&again);
     assert_eq!(bytes[16..20], [0xff; 4]);
     assert_eq!(from_raw(raw(&bytes), FromLearner), Ok(again));
@@ -147,7 +247,10 @@ fn a_pong_always_has_data() {
     assert_eq!(pong[12..16], [0; 4]);
     assert_eq!(encoded(&PeerPacket::Zab(Packet::Pong { last })), pong);
     assert_eq!(encoded(&PeerPacket::Zab(Packet::Ping { last }))[12..16], [0xff; 4]);
-    assert_eq!(from_raw(bare(kind::PING), FromLearner), Err(PacketError::NoData("PING")));
+    assert_eq!(
+        from_raw(bare(kind::PING), FromLearner),
+        Err(PacketError::NoData("PING"))
+    );
 }
 
 #[test]
@@ -155,12 +258,18 @@ fn packets_from_the_wrong_side_are_rejected() {
     for (name, bytes) in testdata::from_leader() {
         let outcome = from_raw(raw(&bytes), FromLearner);
         let both_send = ["PING", "REVALIDATE"].iter().any(|word| name.contains(word));
-        assert!(both_send || matches!(outcome, Err(PacketError::Misdirected(_))), "{name}: {outcome:?}");
+        assert!(
+            both_send || matches!(outcome, Err(PacketError::Misdirected(_))),
+            "{name}: {outcome:?}"
+        );
     }
     for (name, bytes) in testdata::from_learner() {
         let outcome = from_raw(raw(&bytes), FromLeader);
         let both_send = ["PING", "REVALIDATE"].iter().any(|word| name.contains(word));
-        assert!(both_send || matches!(outcome, Err(PacketError::Misdirected(_))), "{name}: {outcome:?}");
+        assert!(
+            both_send || matches!(outcome, Err(PacketError::Misdirected(_))),
+            "{name}: {outcome:?}"
+        );
     }
     for unknown in [0, 20, -1, i32::MIN] {
         assert_eq!(from_raw(bare(unknown), FromLeader), Err(PacketError::Unknown(unknown)));
@@ -171,23 +280,40 @@ fn packets_from_the_wrong_side_are_rejected() {
 fn errors_name_the_invalid_packet() {
     let line = |raw, direction| from_raw(raw, direction).unwrap_err().to_string();
     assert_eq!(line(bare(kind::PROPOSAL), FromLeader), "PROPOSAL without data");
-    assert_eq!(line(bare(kind::FOLLOWER_INFO), FromLearner), "FOLLOWERINFO without data");
-    assert_eq!(line(with_data(kind::ACK_EPOCH, &[1]), FromLearner), "ACKEPOCH with malformed data");
-    assert_eq!(line(with_data(kind::INFORM, &[0; 31]), FromLeader), "INFORM with malformed data");
+    assert_eq!(
+        line(bare(kind::FOLLOWER_INFO), FromLearner),
+        "FOLLOWERINFO without data"
+    );
+    assert_eq!(
+        line(with_data(kind::ACK_EPOCH, &[1]), FromLearner),
+        "ACKEPOCH with malformed data"
+    );
+    assert_eq!(
+        line(with_data(kind::INFORM, &[0; 31]), FromLeader),
+        "INFORM with malformed data"
+    );
     let other = "PROPOSAL for zxid 0x500000001 that contains transaction 0x0";
     assert_eq!(line(with_data(kind::PROPOSAL, &[0; 32]), FromLeader), other);
     let old = "FOLLOWERINFO with protocol version 0x1; the minimum is 0x10000";
     assert_eq!(line(with_data(kind::FOLLOWER_INFO, &[0; 8]), FromLearner), old);
-    assert_eq!(line(bare(kind::REQUEST), FromLeader), "REQUEST from the wrong side of the connection");
+    assert_eq!(
+        line(bare(kind::REQUEST), FromLeader),
+        "REQUEST from the wrong side of the connection"
+    );
     let text = "NEWLEADER with a configuration that is not UTF-8";
     assert_eq!(line(with_data(kind::NEW_LEADER, b"\xff\xff"), FromLeader), text);
 }
 
 #[test]
 fn a_large_payload_is_left_for_the_caller() {
-    let PeerPacket::Request(request) = captured("j1_REQUEST_type_1_") else { panic!() };
+    let PeerPacket::Request(request) = captured("j1_REQUEST_type_1_") else {
+        panic!()
+    };
     let body = Bytes::from(vec![7; 10_000]);
-    let request = PeerPacket::Request(ForwardedRequest { body: body.clone(), ..request });
+    let request = PeerPacket::Request(ForwardedRequest {
+        body: body.clone(),
+        ..request
+    });
     let mut out = b"before".to_vec();
     let behind = encode_around(&request, 10_000, &mut out).unwrap();
     assert_eq!(behind.payload.as_ptr(), body.as_ptr(), "not a copy");

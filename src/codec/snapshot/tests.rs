@@ -20,7 +20,12 @@ fn encode_again(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<u8>) {
             match item {
                 Item::Session { id, timeout_ms } => encoder.session(id, timeout_ms),
                 Item::Acl { key, list } => encoder.acl(key, &list),
-                Item::Node { path, data, acl_key, stat } => encoder.node(&path, data, acl_key, &stat),
+                Item::Node {
+                    path,
+                    data,
+                    acl_key,
+                    stat,
+                } => encoder.node(&path, data, acl_key, &stat),
                 Item::End => rest.extend_from_slice(decoder.rest()),
             }
             if decoder.is_done() {
@@ -105,7 +110,13 @@ fn a_null_path_is_an_error_with_its_offset() {
         decoder.push(&[byte]);
         outcome = decoder.next_item().map(|item| item.map(|_| ()));
     }
-    assert_eq!(outcome, Err(SnapshotError::Damaged { offset_bytes: damaged_at, source: DecodeError::Null }));
+    assert_eq!(
+        outcome,
+        Err(SnapshotError::Damaged {
+            offset_bytes: damaged_at,
+            source: DecodeError::Null
+        })
+    );
 }
 
 #[test]

@@ -10,13 +10,31 @@ fn encoded(txn: &Txn) -> Vec<u8> {
 }
 
 fn txn(op: TxnOp, digest: Option<u64>) -> Txn {
-    Txn { session: SessionId::new(7), cxid: Xid::new(3), zxid: Zxid::from_wire(9), time: 1_700_000_000_000, op, digest }
+    Txn {
+        session: SessionId::new(7),
+        cxid: Xid::new(3),
+        zxid: Zxid::from_wire(9),
+        time: 1_700_000_000_000,
+        op,
+        digest,
+    }
 }
 
 fn create(kind: CreateKind) -> CreateTxn {
-    let (ephemeral, ttl) = (has_ephemeral_field(kind), if kind == CreateKind::Ttl { 600_000 } else { 0 });
+    let (ephemeral, ttl) = (
+        has_ephemeral_field(kind),
+        if kind == CreateKind::Ttl { 600_000 } else { 0 },
+    );
     let acl = AclList::open();
-    CreateTxn { kind, path: "/a".into(), data: None, acl, ephemeral, parent_cversion: 4, ttl }
+    CreateTxn {
+        kind,
+        path: "/a".into(),
+        data: None,
+        acl,
+        ephemeral,
+        parent_cversion: 4,
+        ttl,
+    }
 }
 
 #[test]
@@ -26,7 +44,11 @@ fn captured_transactions_encode_to_their_own_bytes() {
     for (entry, counter) in entries.iter().zip(1..) {
         let txn = decode(entry, None).unwrap();
         assert_eq!(txn.zxid, Zxid::from_wire(0x1_0000_0000 + counter));
-        assert_eq!(txn.digest.is_none(), matches!(txn.op, TxnOp::Error(_)), "all but the error carry a digest");
+        assert_eq!(
+            txn.digest.is_none(),
+            matches!(txn.op, TxnOp::Error(_)),
+            "all but the error carry a digest"
+        );
         assert_eq!(&encoded(&txn), entry, "{txn:?}");
     }
 }
@@ -38,7 +60,10 @@ fn the_log_holds_the_same_entries_as_the_wire() {
 
 #[test]
 fn captured_records_decode_to_the_expected_operations() {
-    let ops: Vec<TxnOp> = testdata::entries().iter().map(|entry| decode(entry, None).unwrap().op).collect();
+    let ops: Vec<TxnOp> = testdata::entries()
+        .iter()
+        .map(|entry| decode(entry, None).unwrap().op)
+        .collect();
     let created = |at: usize| match &ops[at] {
         TxnOp::Create(create) => create.clone(),
         other => panic!("{other:?}"),
@@ -51,9 +76,16 @@ fn captured_records_decode_to_the_expected_operations() {
     assert_eq!(created(6).data, None, "null is not empty");
     assert_eq!(created(8).kind, CreateKind::Create2);
     assert_eq!(ops[11], TxnOp::Error(-101));
-    let TxnOp::Multi(failed) = &ops[13] else { panic!("{:?}", ops[13]) };
+    let TxnOp::Multi(failed) = &ops[13] else {
+        panic!("{:?}", ops[13])
+    };
     assert_eq!(failed[1..], [TxnOp::Error(-103), TxnOp::Error(-2)]);
-    assert_eq!(ops[15], TxnOp::CloseSession { paths: Some(vec!["/t/m2".into(), "/t/eph".into()]) });
+    assert_eq!(
+        ops[15],
+        TxnOp::CloseSession {
+            paths: Some(vec!["/t/m2".into(), "/t/eph".into()])
+        }
+    );
 }
 
 #[test]
@@ -64,19 +96,29 @@ fn a_failed_multi_sent_again_is_all_errors() {
     assert_eq!(ops.len(), 3);
     assert!(ops.iter().all(|op| matches!(op, TxnOp::Error(_))), "{ops:?}");
     assert_eq!(txn.digest, decode(&testdata::entries()[13], None).unwrap().digest);
-    assert_eq!(decode(&encoded(&txn), None), Ok(txn), "without the surplus bytes it is the same transaction");
+    assert_eq!(
+        decode(&encoded(&txn), None),
+        Ok(txn),
+        "without the surplus bytes it is the same transaction"
+    );
 }
 
 #[test]
 fn every_record_round_trips() {
     let path = || Box::from("/a");
-    let set = || SetDataTxn { path: path(), data: Some(Bytes::from_static(b"x")), version: 1 };
+    let set = || SetDataTxn {
+        path: path(),
+        data: Some(Bytes::from_static(b"x")),
+        version: 1,
+    };
     let ops = [
         TxnOp::Error(-125),
         TxnOp::CreateSession { timeout_ms: 4000 },
         TxnOp::CloseSession { paths: None },
         TxnOp::CloseSession { paths: Some(vec![]) },
-        TxnOp::CloseSession { paths: Some(vec![path()]) },
+        TxnOp::CloseSession {
+            paths: Some(vec![path()]),
+        },
         TxnOp::Create(create(CreateKind::Create)),
         TxnOp::Create(create(CreateKind::Create2)),
         TxnOp::Create(create(CreateKind::Container)),
@@ -85,10 +127,17 @@ fn every_record_round_trips() {
         TxnOp::DeleteContainer { path: path() },
         TxnOp::SetData(set()),
         TxnOp::Reconfig(set()),
-        TxnOp::SetAcl { path: path(), acl: AclList::anyone(1), version: 2 },
+        TxnOp::SetAcl {
+            path: path(),
+            acl: AclList::anyone(1),
+            version: 2,
+        },
         TxnOp::Multi(vec![]),
         TxnOp::Multi(vec![
-            TxnOp::Check { path: path(), version: 3 },
+            TxnOp::Check {
+                path: path(),
+                version: 3,
+            },
             TxnOp::Create(create(CreateKind::Ttl)),
             TxnOp::Error(-2),
             TxnOp::DeleteContainer { path: path() },
@@ -105,15 +154,29 @@ fn every_record_round_trips() {
 #[test]
 fn a_create_of_an_ancient_log_has_no_parent_cversion() {
     let whole = encoded(&txn(TxnOp::Create(create(CreateKind::Create)), None));
-    let TxnOp::Create(ancient) = decode(&whole[..whole.len() - 4], None).unwrap().op else { panic!("no create") };
-    assert_eq!(ancient, CreateTxn { parent_cversion: -1, ..create(CreateKind::Create) });
+    let TxnOp::Create(ancient) = decode(&whole[..whole.len() - 4], None).unwrap().op else {
+        panic!("no create")
+    };
+    assert_eq!(
+        ancient,
+        CreateTxn {
+            parent_cversion: -1,
+            ..create(CreateKind::Create)
+        }
+    );
     let whole = encoded(&txn(TxnOp::Create(create(CreateKind::Create2)), None));
-    assert!(decode(&whole[..whole.len() - 4], None).is_err(), "only type 1 is that old");
+    assert!(
+        decode(&whole[..whole.len() - 4], None).is_err(),
+        "only type 1 is that old"
+    );
 }
 
 #[test]
 fn a_check_alone_and_a_multi_within_a_multi_are_refused() {
-    let check = TxnOp::Check { path: "/a".into(), version: 1 };
+    let check = TxnOp::Check {
+        path: "/a".into(),
+        version: 1,
+    };
     assert_eq!(decode(&encoded(&txn(check, None)), None), Err(DecodeError::Tag(13)));
     let mut entry = encoded(&txn(TxnOp::Multi(vec![]), None));
     let count_at = entry.len() - 4;
@@ -135,7 +198,9 @@ fn a_digest_of_another_version_is_ignored() {
 #[test]
 fn small_data_points_into_the_frame() {
     let entry = Bytes::from(testdata::entries()[1].clone());
-    let TxnOp::Create(create) = decode(&entry, Some(&entry)).unwrap().op else { panic!("no create") };
+    let TxnOp::Create(create) = decode(&entry, Some(&entry)).unwrap().op else {
+        panic!("no create")
+    };
     assert!(entry.as_ptr_range().contains(&create.data.unwrap().as_ptr()));
 }
 
@@ -162,24 +227,62 @@ fn prep_accepts_a_write_exactly_if_its_encoding_is_within_the_limit() {
     use tree::session::SessionState;
     use tree::tree::{Tree, TreeOptions};
 
-    let acl = || Some(vec![AclEntry { perms: 31, scheme: Some("auth"), id: None }]);
+    let acl = || {
+        Some(vec![AclEntry {
+            perms: 31,
+            scheme: Some("auth"),
+            id: None,
+        }])
+    };
     let create = |kind, path, flags, ttl| {
-        Request::Create(Create { kind, path: Some(path), data: Some(b"data"), acl: acl(), flags, ttl })
+        Request::Create(Create {
+            kind,
+            path: Some(path),
+            data: Some(b"data"),
+            acl: acl(),
+            flags,
+            ttl,
+        })
     };
     let multi = Request::Multi(vec![
         create(CreateKind::Container, "/a", 4, -1),
         create(CreateKind::Create2, "/a/", 2, -1),
         create(CreateKind::Ttl, "/b", 5, 1000),
-        Request::SetData { path: Some("/b"), data: None, version: -1 },
-        Request::Check { path: Some("/b"), version: -1 },
-        Request::Delete { path: Some("/b"), version: -1 },
-        Request::RemoveRecursive { path: Some("/a"), limit: 9 },
+        Request::SetData {
+            path: Some("/b"),
+            data: None,
+            version: -1,
+        },
+        Request::Check {
+            path: Some("/b"),
+            version: -1,
+        },
+        Request::Delete {
+            path: Some("/b"),
+            version: -1,
+        },
+        Request::RemoveRecursive {
+            path: Some("/a"),
+            limit: 9,
+        },
     ]);
-    let set_acl = Request::SetAcl { path: Some("/"), acl: acl(), version: -1 };
+    let set_acl = Request::SetAcl {
+        path: Some("/"),
+        acl: acl(),
+        version: -1,
+    };
     for request in [create(CreateKind::Create, "/a", 2, -1), set_acl, multi] {
         for digest in [false, true] {
-            let tree =
-                Tree::new(7, TreeOptions { owners: OwnerRules { extended_types: true, emulate_353: false }, digest });
+            let tree = Tree::new(
+                7,
+                TreeOptions {
+                    owners: OwnerRules {
+                        extended_types: true,
+                        emulate_353: false,
+                    },
+                    digest,
+                },
+            );
             let prepare = |txn_len_max| {
                 let cx = PrepContext {
                     session: SessionId::new(1),
@@ -189,7 +292,10 @@ fn prep_accepts_a_write_exactly_if_its_encoding_is_within_the_limit() {
                     time: 0,
                     identities: &[Identity::new("digest", "user:hash")],
                     frame: None,
-                    settings: &PrepSettings { txn_len_max, ..PrepSettings::default() },
+                    settings: &PrepSettings {
+                        txn_len_max,
+                        ..PrepSettings::default()
+                    },
                 };
                 Prep::new().prepare(&tree, &cx, &request)
             };
@@ -197,7 +303,10 @@ fn prep_accepts_a_write_exactly_if_its_encoding_is_within_the_limit() {
             let len = encoded(&unlimited).len();
             assert_eq!(prepare(len), unlimited);
             for limit in len / 2..len {
-                assert!(encoded(&prepare(limit)).len() <= limit, "a rejection must fit into {limit} bytes too");
+                assert!(
+                    encoded(&prepare(limit)).len() <= limit,
+                    "a rejection must fit into {limit} bytes too"
+                );
             }
         }
     }

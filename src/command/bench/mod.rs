@@ -134,7 +134,11 @@ fn file_error(path: &Path) -> impl Fn(io::Error) -> BenchFailure + '_ {
 fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchFailure> {
     let read = |path: &PathBuf| {
         let report = read_report(path).map_err(file_error(path))?;
-        let name = path.file_stem().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
+        let name = path
+            .file_stem()
+            .unwrap_or(path.as_os_str())
+            .to_string_lossy()
+            .into_owned();
         Ok((name, report))
     };
     let reports = results.iter().map(read).collect::<Result<Vec<_>, BenchFailure>>()?;
@@ -144,19 +148,32 @@ fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchFailure>
 }
 
 fn read_report(path: &Path) -> io::Result<Report> {
-    Ok(serde_json::from_str(user_file::text(&user_file::read(path, RESULT_LEN_MAX)?)?)?)
+    Ok(serde_json::from_str(user_file::text(&user_file::read(
+        path,
+        RESULT_LEN_MAX,
+    )?)?)?)
 }
 
 fn measure(arguments: Arguments) -> Result<(), BenchFailure> {
     let wrong = |problem| (Exit::Configuration, problem);
-    let file = arguments.file.as_deref().map_or(Ok(Options::default()), Options::read).map_err(wrong)?;
-    let preset = arguments.preset.as_deref().map_or_else(Options::default, Options::preset);
+    let file = arguments
+        .file
+        .as_deref()
+        .map_or(Ok(Options::default()), Options::read)
+        .map_err(wrong)?;
+    let preset = arguments
+        .preset
+        .as_deref()
+        .map_or_else(Options::default, Options::preset);
     let options = arguments.options.or(file).or(preset).or_environment();
     let access = access(&options, arguments.credentials).map_err(wrong)?;
     let mut load = options.load().map_err(wrong)?;
     // Create the output files first, so that an invalid path does not waste a whole run.
-    let hdr =
-        arguments.hdr.map(|path| HdrLog::create(&path).map_err(file_error(&path)).map(|log| (Arc::new(log), path)));
+    let hdr = arguments.hdr.map(|path| {
+        HdrLog::create(&path)
+            .map_err(file_error(&path))
+            .map(|log| (Arc::new(log), path))
+    });
     let hdr = hdr.transpose()?;
     load.log = hdr.as_ref().map(|(log, _)| Arc::clone(log));
     let create = |path: PathBuf| File::create(&path).map_err(file_error(&path)).map(|file| (file, path));
@@ -168,7 +185,8 @@ fn measure(arguments: Arguments) -> Result<(), BenchFailure> {
         Some(directory) => Host::read(Some(directory), rest).map_err(file_error(directory)),
         None => {
             let here = Host::read(Some(Path::new(".")), rest);
-            here.or_else(|_| Host::read(None, rest)).map_err(file_error(Path::new("/proc")))
+            here.or_else(|_| Host::read(None, rest))
+                .map_err(file_error(Path::new("/proc")))
         }
     };
     let host = host?;
@@ -176,8 +194,11 @@ fn measure(arguments: Arguments) -> Result<(), BenchFailure> {
     let outcomes = load.run_with(&access, &ProgressLine::new().listener());
     load.log = None;
     // An error here is reported last, so that the other outputs are still written.
-    let logged = hdr
-        .map_or(Ok(()), |(log, path)| Arc::into_inner(log).map_or(Ok(()), HdrLog::finish).map_err(file_error(&path)));
+    let logged = hdr.map_or(Ok(()), |(log, path)| {
+        Arc::into_inner(log)
+            .map_or(Ok(()), HdrLog::finish)
+            .map_err(file_error(&path))
+    });
     let outcomes = outcomes.map_err(|error| (Exit::Unexpected, describe(&error, &load, &access)))?;
     if outcomes.is_empty() {
         return Err((
@@ -186,18 +207,27 @@ fn measure(arguments: Arguments) -> Result<(), BenchFailure> {
         ));
     }
     let measurements = outcomes.iter().map(Measurement::from).collect();
-    let report = Report { command: command_line(), host, measurements };
+    let report = Report {
+        command: command_line(),
+        host,
+        measurements,
+    };
     let as_json = || serde_json::to_string(&report).expect("a report has only string keys");
     let told = if is_told_as_json { as_json() } else { report.to_string() };
     let printed = print(format!("{told}\n")).map_err(|problem| (Exit::Unexpected, problem));
-    for doubt in report.measurements.iter().filter_map(|one| one.generator.doubt.as_ref()) {
+    for doubt in report
+        .measurements
+        .iter()
+        .filter_map(|one| one.generator.doubt.as_ref())
+    {
         errln!("WARNING: {doubt}");
     }
     if let Some((mut file, path)) = json {
         file.write_all(as_json().as_bytes()).map_err(file_error(&path))?;
     }
     if let Some((mut file, path)) = html {
-        file.write_all(page(&[("", &report)]).as_bytes()).map_err(file_error(&path))?;
+        file.write_all(page(&[("", &report)]).as_bytes())
+            .map_err(file_error(&path))?;
     }
     printed.and(logged)
 }
@@ -211,7 +241,10 @@ fn access(options: &Options, Credentials(credentials): Credentials) -> Result<Ac
         Some((scheme, proof)) => vec![(scheme.into(), proof.as_bytes().into())],
         None => Vec::new(),
     };
-    Ok(Access { identities, chroot: options.connect_string()?.chroot })
+    Ok(Access {
+        identities,
+        chroot: options.connect_string()?.chroot,
+    })
 }
 
 fn describe(error: &LoadError, load: &Load, Access { chroot, .. }: &Access) -> String {
@@ -222,13 +255,19 @@ fn describe(error: &LoadError, load: &Load, Access { chroot, .. }: &Access) -> S
         }
         _ => {
             let parent = load.parent();
-            format!("{}; the benchmark's znodes in {chroot}{parent} may not have been deleted", with_cause(error))
+            format!(
+                "{}; the benchmark's znodes in {chroot}{parent} may not have been deleted",
+                with_cause(error)
+            )
         }
     }
 }
 
 fn diagnose_port(server: SocketAddr) -> Option<Diagnosis> {
-    let server = Address { host: server.ip().to_string().into(), port: server.port() };
+    let server = Address {
+        host: server.ip().to_string().into(),
+        port: server.port(),
+    };
     diagnose(&server, Port::Client, transport::process_wide())
 }
 
@@ -245,8 +284,14 @@ fn stop_on_signals(load: &Load) {
 /// Returns this process's command line, quoted for a shell and without the credentials.
 fn command_line() -> String {
     let quoted = |word: String| {
-        let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_=,.:/%+@".contains(c));
-        if is_plain && !word.is_empty() { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
+        let is_plain = word
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_=,.:/%+@".contains(c));
+        if is_plain && !word.is_empty() {
+            word
+        } else {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
     };
     let mut follows_auth = false;
     let redacted = env::args_os().map(|word| match word.to_string_lossy() {

@@ -164,8 +164,10 @@ impl Options {
 
     /// Returns the options of the preset `name`, which must be in `PRESETS`.
     pub(super) fn preset(name: &str) -> Options {
-        let (_, text) =
-            PRESETS.into_iter().find(|(preset, _)| *preset == name).expect("clap accepts only preset names");
+        let (_, text) = PRESETS
+            .into_iter()
+            .find(|(preset, _)| *preset == name)
+            .expect("clap accepts only preset names");
         toml::from_str(text).expect("a test parses every preset")
     }
 
@@ -178,7 +180,11 @@ impl Options {
             (other.rate, other.even, other.outstanding)
         };
         Options {
-            server: if self.server.is_empty() { other.server } else { self.server },
+            server: if self.server.is_empty() {
+                other.server
+            } else {
+                self.server
+            },
             sessions: self.sessions.or(other.sessions),
             idle: self.idle.or(other.idle),
             session_timeout: self.session_timeout.or(other.session_timeout),
@@ -211,7 +217,11 @@ impl Options {
 
     /// Returns the servers and the chroot.
     pub(super) fn connect_string(&self) -> Result<ConnectString, String> {
-        let text = if self.server.is_empty() { SERVER.to_owned() } else { self.server.join(",") };
+        let text = if self.server.is_empty() {
+            SERVER.to_owned()
+        } else {
+            self.server.join(",")
+        };
         text.parse().map_err(|error| format!("server: {error}"))
     }
 
@@ -257,7 +267,9 @@ impl Options {
         }
         if let Some(late) = load.faults.iter().find(|fault| fault.at >= load.time) {
             let (at, end) = (late.at.as_secs_f64(), load.time.as_secs_f64());
-            return Err(format!("--fault at {at} s is not within the measurement, which ends at {end} s"));
+            return Err(format!(
+                "--fault at {at} s is not within the measurement, which ends at {end} s"
+            ));
         }
         Ok(load)
     }
@@ -295,8 +307,15 @@ mod tests {
         });
         let told: Vec<String> = told.collect();
         assert_eq!(told.len(), 11, "{told:?}");
-        let [silent, explicit] = [vec![], told.iter().map(String::as_str).collect()]
-            .map(|words| format!("{:?}", Load { seed: 0, ..line(&words).load().unwrap() }));
+        let [silent, explicit] = [vec![], told.iter().map(String::as_str).collect()].map(|words| {
+            format!(
+                "{:?}",
+                Load {
+                    seed: 0,
+                    ..line(&words).load().unwrap()
+                }
+            )
+        });
         assert_eq!(silent, explicit);
     }
 
@@ -314,7 +333,10 @@ mod tests {
         let file: Options =
             toml::from_str("rate = 5\neven = true\nnodes = 7\nvalue-len = 20\nfault = ['1=true']").unwrap();
         let load = line(&["--outstanding=3", "--mix=set"]).or(file.clone()).load().unwrap();
-        assert_eq!((load.pace, load.nodes, load.values.max()), (Pace::Outstanding(3), 7, 20));
+        assert_eq!(
+            (load.pace, load.nodes, load.values.max()),
+            (Pace::Outstanding(3), 7, 20)
+        );
         assert_eq!((load.mixes[0].to_string().as_str(), load.faults.len()), ("set", 1));
         assert_eq!(line(&[]).or(file).load().unwrap().pace, Pace::Even(5.0));
     }

@@ -16,7 +16,10 @@ pub(super) fn resolve(
 ) -> Result<(ConnectString, Vec<String>), String> {
     let count = words.iter().rev().take_while(|word| word.starts_with('@')).count();
     let (command, moments) = words.split_at(words.len() - count);
-    let moments = moments.iter().map(|word| word[1..].parse()).collect::<Result<Vec<PointInTime>, _>>()?;
+    let moments = moments
+        .iter()
+        .map(|word| word[1..].parse())
+        .collect::<Result<Vec<PointInTime>, _>>()?;
     let mut command = command.to_vec();
     let address = match moments[..] {
         [] => open(PointInTime::Newest)?,
@@ -29,12 +32,21 @@ pub(super) fn resolve(
         }
         _ => {
             return Err(
-                "a command takes one point in time; only diff takes two, as in diff /config @2h @newest".to_owned()
+                "a command takes one point in time; only diff takes two, as in diff /config @2h @newest".to_owned(),
             );
         }
     };
-    let server = Address { host: address.ip().to_string().into(), port: address.port() };
-    Ok((ConnectString { servers: vec![server], chroot: "".into() }, command))
+    let server = Address {
+        host: address.ip().to_string().into(),
+        port: address.port(),
+    };
+    Ok((
+        ConnectString {
+            servers: vec![server],
+            chroot: "".into(),
+        },
+        command,
+    ))
 }
 
 #[cfg(test)]
@@ -43,7 +55,12 @@ mod tests {
 
     fn resolved(line: &str) -> Result<String, String> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let open = |moment| Ok(SocketAddr::from(([127, 0, 0, 1], if moment == PointInTime::Newest { 1 } else { 2 })));
+        let open = |moment| {
+            Ok(SocketAddr::from((
+                [127, 0, 0, 1],
+                if moment == PointInTime::Newest { 1 } else { 2 },
+            )))
+        };
         let (server, words) = resolve(&words, open)?;
         Ok(format!("{server} {}", words.join(" ")))
     }

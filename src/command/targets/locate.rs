@@ -42,7 +42,10 @@ pub(super) fn any_port(server: Address) -> Locator {
             return Err(UNSUPPORTED.to_owned());
         }
         is_admin_port.store(line.starts_with(b"HTTP/"), Ordering::Relaxed);
-        serde_json::from_slice(&line).ok().map(|identity| location(&server, &identity)).transpose()
+        serde_json::from_slice(&line)
+            .ok()
+            .map(|identity| location(&server, &identity))
+            .transpose()
     })
 }
 
@@ -69,9 +72,13 @@ pub(super) fn member_ids(servers: &[Address]) -> Result<Vec<u64>, String> {
 
 /// Fails if the member list lacks one of `ids`. A list that is unavailable is no error, because a command may retry.
 pub(super) fn check_ids(servers: &[Address], ids: &[u64]) -> Result<(), String> {
-    let Ok(members) = member_ids(servers) else { return Ok(()) };
+    let Ok(members) = member_ids(servers) else {
+        return Ok(());
+    };
     let unknown = ids.iter().find(|id| !members.contains(id));
-    unknown.map_or(Ok(()), |id| Err(format!("member {id}: {}", no_such_member(members.iter()))))
+    unknown.map_or(Ok(()), |id| {
+        Err(format!("member {id}: {}", no_such_member(members.iter())))
+    })
 }
 
 /// Finds the admin port of the member `id`.
@@ -81,9 +88,13 @@ pub(super) fn member(servers: &[Address], id: u64) -> Result<Location, String> {
     let named = ensemble.named.iter().filter(|(_, identity)| identity.id == Some(id));
     // The listed address is preferred, because a named one may belong to a proxy on another host.
     let mut found = listed.iter().chain(named);
-    let Some((server, identity)) = found.next() else { return Err(listed.err().unwrap_or_default()) };
+    let Some((server, identity)) = found.next() else {
+        return Err(listed.err().unwrap_or_default());
+    };
     match found.find(|(_, other)| other.instance != identity.instance) {
-        Some((other, _)) => Err(format!("both {server} and {other} have this id; pass an admin address instead")),
+        Some((other, _)) => Err(format!(
+            "both {server} and {other} have this id; pass an admin address instead"
+        )),
         None => location(server, identity),
     }
 }
@@ -123,9 +134,19 @@ impl Ensemble {
         let tls_port = transport::process_wide().map(|_| known.port);
         let listed = roster.list.iter().flat_map(|list| list.members()).map(|(id, spec)| {
             let address = client_address(spec, known);
-            (id.to_u64(), Address { port: tls_port.unwrap_or(address.port), ..address })
+            (
+                id.to_u64(),
+                Address {
+                    port: tls_port.unwrap_or(address.port),
+                    ..address
+                },
+            )
         });
-        Ok(Ensemble { id: ids.first().copied(), named, listed: listed.collect() })
+        Ok(Ensemble {
+            id: ids.first().copied(),
+            named,
+            listed: listed.collect(),
+        })
     }
 
     /// Returns the server at the address that the member list has for `id`, if it is that member.
@@ -139,28 +160,50 @@ impl Ensemble {
             Some((server, Ok(_))) => format!("the server at {server} does not confirm that it is this member"),
             Some((server, Err(error))) => format!("{server}: {error}"),
         };
-        Err(format!("{cause}. Check that the member runs, and list its client address in --server"))
+        Err(format!(
+            "{cause}. Check that the member runs, and list its client address in --server"
+        ))
     }
 }
 
 fn no_such_member<'m>(members: impl Iterator<Item = &'m u64>) -> String {
-    format!("there is no such member; the members are {}", members.map(u64::to_string).collect::<Vec<_>>().join(", "))
+    format!(
+        "there is no such member; the members are {}",
+        members.map(u64::to_string).collect::<Vec<_>>().join(", ")
+    )
 }
 
 fn location(server: &Address, identity: &Identity) -> Result<Location, String> {
-    let admin = identity.admin.ok_or("the server has no admin port; set admin.enableServer=true")?;
-    let host = if admin.ip().is_unspecified() { server.host.clone() } else { admin.ip().to_string().into() };
-    let address = Address { host, port: admin.port() };
-    Ok(Location { address, host: server.host.clone(), marker: (INSTANCE_HEADER, identity.instance.clone()) })
+    let admin = identity
+        .admin
+        .ok_or("the server has no admin port; set admin.enableServer=true")?;
+    let host = if admin.ip().is_unspecified() {
+        server.host.clone()
+    } else {
+        admin.ip().to_string().into()
+    };
+    let address = Address {
+        host,
+        port: admin.port(),
+    };
+    Ok(Location {
+        address,
+        host: server.host.clone(),
+        marker: (INSTANCE_HEADER, identity.instance.clone()),
+    })
 }
 
 /// Asks a client port for the server's identity. An error names the cause.
 fn identify(server: &Address) -> io::Result<Identity> {
     let unsupported = |_| io::Error::other(UNSUPPORTED);
-    probe(server).and_then(|line| serde_json::from_slice(&line).map_err(unsupported)).map_err(|error| {
-        let diagnosis = diagnose(server, Port::Client, transport::process_wide()).map(|found| found.to_string());
-        diagnosis.or_else(|| transport::explain(&error)).map_or(error, io::Error::other)
-    })
+    probe(server)
+        .and_then(|line| serde_json::from_slice(&line).map_err(unsupported))
+        .map_err(|error| {
+            let diagnosis = diagnose(server, Port::Client, transport::process_wide()).map(|found| found.to_string());
+            diagnosis
+                .or_else(|| transport::explain(&error))
+                .map_or(error, io::Error::other)
+        })
 }
 
 /// Sends a request to which both a client port and an HTTP port respond, and returns the first line of the response.

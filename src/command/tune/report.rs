@@ -55,7 +55,11 @@ impl HostMeasurements {
         let WakeUps { sleep_late, thread } = &self.wake_ups;
         match figure {
             ProbeMetric::Sync => {
-                format!("write of {SYNC_BYTES} bytes and fsync in {}: {}", self.directory.display(), tell(&self.sync))
+                format!(
+                    "write of {SYNC_BYTES} bytes and fsync in {}: {}",
+                    self.directory.display(),
+                    tell(&self.sync)
+                )
             }
             ProbeMetric::SleepLate => format!("timer wake-up delay: {}", format_percentiles(sleep_late)),
             ProbeMetric::WakeUp => format!("thread wake-up latency: {}", format_percentiles(thread)),
@@ -65,7 +69,9 @@ impl HostMeasurements {
 }
 
 fn tell(times: &io::Result<Percentiles>) -> String {
-    times.as_ref().map_or_else(|error| format!("not measured ({error})"), format_percentiles)
+    times
+        .as_ref()
+        .map_or_else(|error| format!("not measured ({error})"), format_percentiles)
 }
 
 fn format_percentiles(times: &Percentiles) -> String {
@@ -87,25 +93,40 @@ impl TuneReport {
     }
 
     fn write_memory(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "\nmemory\n  serving cores: {} (ringkeeper.servingCores)", self.copies.frontends)?;
+        writeln!(
+            f,
+            "\nmemory\n  serving cores: {} (ringkeeper.servingCores)",
+            self.copies.frontends
+        )?;
         writeln!(f, "  copies of the data: {}", self.copies.trees)?;
         writeln!(
             f,
             "  each additional serving core adds a copy: about {ZNODE_BYTES} bytes per znode, plus its name and value"
         )?;
-        writeln!(f, "  a million znodes with values of 100 bytes take about {MILLION_ZNODES_MIB} MiB per copy")?;
-        writeln!(f, "  values of {} KiB or more are shared between the copies", LARGE_DATA_BYTES / 1024)
+        writeln!(
+            f,
+            "  a million znodes with values of 100 bytes take about {MILLION_ZNODES_MIB} MiB per copy"
+        )?;
+        writeln!(
+            f,
+            "  values of {} KiB or more are shared between the copies",
+            LARGE_DATA_BYTES / 1024
+        )
     }
 
     fn write_lacks(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.lacks.iter().try_for_each(|Finding { severity, wrong, mend, .. }| {
-            let cost = match severity {
-                Severity::Stops => "the server does not start",
-                Severity::Warns => "the server starts, but reaches this limit early",
-                Severity::Slows => "the server starts, but requests may take slightly longer",
-            };
-            writeln!(f, "\n  {wrong}\n    cost  {cost}\n    fix   {mend}")
-        })
+        self.lacks.iter().try_for_each(
+            |Finding {
+                 severity, wrong, mend, ..
+             }| {
+                let cost = match severity {
+                    Severity::Stops => "the server does not start",
+                    Severity::Warns => "the server starts, but reaches this limit early",
+                    Severity::Slows => "the server starts, but requests may take slightly longer",
+                };
+                writeln!(f, "\n  {wrong}\n    cost  {cost}\n    fix   {mend}")
+            },
+        )
     }
 
     fn write_faults(&self, f: &mut fmt::Formatter<'_>, risk: Risk) -> fmt::Result {
@@ -115,7 +136,11 @@ impl TuneReport {
                 (Risk::Latency, Some(figure)) => format!("included in this measurement: {}", self.figures.tell(figure)),
                 (Risk::Latency, None) => "occasional delays, which this check cannot measure".to_owned(),
             };
-            writeln!(f, "\n  {name}: {found}\n    why   {}\n    cost  {cost}\n    fix   {}", fault.why, fault.mend)?;
+            writeln!(
+                f,
+                "\n  {name}: {found}\n    why   {}\n    cost  {cost}\n    fix   {}",
+                fault.why, fault.mend
+            )?;
         }
         Ok(())
     }
@@ -131,7 +156,12 @@ impl fmt::Display for TuneReport {
         writeln!(f, "layout\n  {}", self.plan.replace('\n', "\n  "))?;
         self.write_memory(f)?;
         writeln!(f, "\nmeasured on this host")?;
-        for figure in [ProbeMetric::Sync, ProbeMetric::SleepLate, ProbeMetric::WakeUp, ProbeMetric::Clock] {
+        for figure in [
+            ProbeMetric::Sync,
+            ProbeMetric::SleepLate,
+            ProbeMetric::WakeUp,
+            ProbeMetric::Clock,
+        ] {
             writeln!(f, "  {}", self.figures.tell(figure))?;
         }
         writeln!(f, "  loopback round trip: {}", tell(&self.figures.round_trip))?;
@@ -146,8 +176,14 @@ impl fmt::Display for TuneReport {
         writeln!(f, "\npassed")?;
         let enough = |subject: &FindingSubject| self.lacks.iter().all(|lack| lack.subject != *subject);
         // These matter only for some drivers, so the lack of a finding does not mean that they were checked.
-        let optional = [FindingSubject::Kernel, FindingSubject::LockedMemory, FindingSubject::IoUring];
-        let required = FindingSubject::ALL.into_iter().filter(|subject| !optional.contains(subject));
+        let optional = [
+            FindingSubject::Kernel,
+            FindingSubject::LockedMemory,
+            FindingSubject::IoUring,
+        ];
+        let required = FindingSubject::ALL
+            .into_iter()
+            .filter(|subject| !optional.contains(subject));
         let enough: Vec<&str> = required.filter(enough).map(FindingSubject::name).collect();
         writeln!(f, "  startup requirements: {}", enough.join(", "))?;
         self.write_knobs(f, &KnobStatus::Right)
@@ -159,31 +195,62 @@ mod tests {
     use super::*;
 
     fn report(knobs: Vec<Knob>) -> TuneReport {
-        let times = Percentiles { p50: Duration::from_micros(100), p99: Duration::from_micros(250) };
+        let times = Percentiles {
+            p50: Duration::from_micros(100),
+            p99: Duration::from_micros(250),
+        };
         let figures = HostMeasurements {
             directory: PathBuf::from("/data"),
             sync: Ok(times),
             round_trip: Err(io::ErrorKind::PermissionDenied.into()),
-            wake_ups: WakeUps { sleep_late: times, thread: times },
+            wake_ups: WakeUps {
+                sleep_late: times,
+                thread: times,
+            },
             clock: Duration::from_nanos(25),
         };
         let copies = Copies { frontends: 1, trees: 1 };
-        TuneReport { plan: "1 executor".to_owned(), copies, figures, lacks: Vec::new(), knobs }
+        TuneReport {
+            plan: "1 executor".to_owned(),
+            copies,
+            figures,
+            lacks: Vec::new(),
+            knobs,
+        }
     }
 
     fn wrong(name: &'static str, risk: Risk, shows_in: Option<ProbeMetric>) -> Knob {
-        let fault = KnobProblem { risk, why: "it is".to_owned(), shows_in, mend: "true".to_owned() };
-        Knob { name, found: "odd".to_owned(), verdict: KnobStatus::Wrong(fault) }
+        let fault = KnobProblem {
+            risk,
+            why: "it is".to_owned(),
+            shows_in,
+            mend: "true".to_owned(),
+        };
+        Knob {
+            name,
+            found: "odd".to_owned(),
+            verdict: KnobStatus::Wrong(fault),
+        }
     }
 
     #[test]
     fn the_report_counts_the_copies_of_the_data_and_states_their_cost() {
         for (cpus, serving_cores, trees) in [(2, 1, 1), (8, 1, 2), (8, 3, 4)] {
-            let options = tuning::PlanOptions { serving_cores: Some(serving_cores), ..Default::default() };
+            let options = tuning::PlanOptions {
+                serving_cores: Some(serving_cores),
+                ..Default::default()
+            };
             let copies = Copies::of(&tuning::plan(&tuning::Machine::uniform(cpus), &options).unwrap());
-            let text = TuneReport { copies, ..report(Vec::new()) }.to_string();
+            let text = TuneReport {
+                copies,
+                ..report(Vec::new())
+            }
+            .to_string();
             let counts = format!("cores: {serving_cores} (ringkeeper.servingCores)\n  copies of the data: {trees}\n");
-            assert!(text.contains(&counts) && text.contains("adds a copy: about 100 bytes per znode"), "{text}");
+            assert!(
+                text.contains(&counts) && text.contains("adds a copy: about 100 bytes per znode"),
+                "{text}"
+            );
         }
     }
 
@@ -191,8 +258,17 @@ mod tests {
     #[test]
     fn a_kernel_that_only_lacks_the_preferred_driver_is_not_a_problem() {
         let count = |subject, severity| {
-            let lacks = vec![Finding { severity, subject, wrong: String::new(), mend: String::new() }];
-            TuneReport { lacks, ..report(Vec::new()) }.problem_count()
+            let lacks = vec![Finding {
+                severity,
+                subject,
+                wrong: String::new(),
+                mend: String::new(),
+            }];
+            TuneReport {
+                lacks,
+                ..report(Vec::new())
+            }
+            .problem_count()
         };
         assert_eq!(count(FindingSubject::Kernel, Severity::Slows), 0);
         assert_eq!(count(FindingSubject::Kernel, Severity::Stops), 1);
@@ -204,15 +280,27 @@ mod tests {
         let report = report(vec![
             wrong("scheduler", Risk::Latency, Some(ProbeMetric::Sync)),
             wrong("barriers", Risk::Data, None),
-            Knob { name: "governor", found: "unseen".to_owned(), verdict: KnobStatus::Unknown },
+            Knob {
+                name: "governor",
+                found: "unseen".to_owned(),
+                verdict: KnobStatus::Unknown,
+            },
         ]);
         let text = report.to_string();
         assert_eq!(report.problem_count(), 2);
-        let places =
-            ["problems: 2", "barriers: odd", "CAN BE LOST", "scheduler: odd", "and fsync in /data: p50 100 µs"];
+        let places = [
+            "problems: 2",
+            "barriers: odd",
+            "CAN BE LOST",
+            "scheduler: odd",
+            "and fsync in /data: p50 100 µs",
+        ];
         let mut rest = text.as_str();
         for place in places {
-            rest = rest.split_once(place).unwrap_or_else(|| panic!("{place} is missing or too early in\n{text}")).1;
+            rest = rest
+                .split_once(place)
+                .unwrap_or_else(|| panic!("{place} is missing or too early in\n{text}"))
+                .1;
         }
         assert!(rest.contains("could not be checked\n  governor: unseen\n"), "{text}");
     }

@@ -29,7 +29,9 @@ pub(super) fn build(settings: &mut Settings) -> AdminSettings {
     AdminSettings {
         needs_certificate: admin && needs_certificate(settings),
         host_names: host_names(settings),
-        admin: admin.then(|| address(settings, "admin.serverAddress", "admin.serverPort")).flatten(),
+        admin: admin
+            .then(|| address(settings, "admin.serverAddress", "admin.serverPort"))
+            .flatten(),
         is_loopback_only: settings.bool("ringkeeper.admin.loopbackOnly"),
         tls,
         metrics: (&*provider == PROMETHEUS)
@@ -58,8 +60,14 @@ fn host_names(settings: &mut Settings) -> Vec<Box<str>> {
     const KEY: &str = "ringkeeper.admin.hostNames";
     let mut names = comma_list(&settings.text_if_set(KEY).unwrap_or_default());
     let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    for name in names.iter().filter(|name| &***name != "*" && !is_name(name.strip_prefix("*.").unwrap_or(name))) {
-        settings.problem(KEY, format!("found {name:?}; allowed: host names without a port, *.DOMAIN, or *"));
+    for name in names
+        .iter()
+        .filter(|name| &***name != "*" && !is_name(name.strip_prefix("*.").unwrap_or(name)))
+    {
+        settings.problem(
+            KEY,
+            format!("found {name:?}; allowed: host names without a port, *.DOMAIN, or *"),
+        );
     }
     names.push(settings.text("admin.serverAddress"));
     names
@@ -83,7 +91,11 @@ fn address(settings: &mut Settings, host_key: &str, port_key: &str) -> Option<So
     let port = u16::try_from(port).expect("the key's range is that of a port");
     let bare = bare_host(&host);
     let by_name = || (bare, port).to_socket_addrs().ok()?.next();
-    let found = bare.parse().ok().map(|address: IpAddr| SocketAddr::new(address, port)).or_else(by_name);
+    let found = bare
+        .parse()
+        .ok()
+        .map(|address: IpAddr| SocketAddr::new(address, port))
+        .or_else(by_name);
     if found.is_none() {
         settings.warning(
             host_key,

@@ -15,7 +15,9 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Auth
     if digest_enabled {
         available.push("digest");
     }
-    let has_tls = ["secureClientPort", "client.portUnification"].iter().any(|switch| settings.is_on(switch));
+    let has_tls = ["secureClientPort", "client.portUnification"]
+        .iter()
+        .any(|switch| settings.is_on(switch));
     if has_tls {
         available.push("x509");
     }
@@ -48,7 +50,9 @@ fn super_digest(settings: &mut Settings, algorithm: DigestAlgorithm) -> Option<S
     if settings.is_set(LONG) && settings.is_set(SHORT) {
         settings.warning(SHORT, format!("is ignored, because {LONG} is set too"));
     }
-    let (key, value) = [LONG, SHORT].into_iter().find_map(|key| Some((key, settings.text_if_set(key)?)))?;
+    let (key, value) = [LONG, SHORT]
+        .into_iter()
+        .find_map(|key| Some((key, settings.text_if_set(key)?)))?;
     let hash = value.split_once(':').and_then(|(_, hash)| STANDARD.decode(hash).ok());
     let (name, hash_len) = match algorithm {
         DigestAlgorithm::Md5 => ("md5", 16),
@@ -83,7 +87,10 @@ fn enforced_schemes(settings: &mut Settings, available: &[&str], (has_users, has
         (false, false) => return Vec::new(),
     };
     if schemes.is_empty() {
-        settings.problem("enforce.auth.enabled", "needs enforce.auth.schemes, as in enforce.auth.schemes=digest");
+        settings.problem(
+            "enforce.auth.enabled",
+            "needs enforce.auth.schemes, as in enforce.auth.schemes=digest",
+        );
     }
     for scheme in schemes.iter().filter(|scheme| !available.contains(&&***scheme)) {
         settings.problem(key, format!("found {scheme}; allowed: {}", available.join(", ")));
@@ -94,10 +101,16 @@ fn enforced_schemes(settings: &mut Settings, available: &[&str], (has_users, has
         scheme => scheme == "ensemble",
     });
     if !schemes.is_empty() && impossible {
-        settings.warning(key, "locks out every client: no client can authenticate with these schemes");
+        settings.warning(
+            key,
+            "locks out every client: no client can authenticate with these schemes",
+        );
     }
     if matches!(&schemes[..], [scheme] if &**scheme == "digest") {
-        settings.warning(key, "does not restrict access: the digest scheme accepts any user name and password");
+        settings.warning(
+            key,
+            "does not restrict access: the digest scheme accepts any user name and password",
+        );
     }
     schemes
 }
@@ -118,8 +131,10 @@ fn digest_algorithm(name: &str) -> DigestAlgorithm {
 
 /// Returns the schemes that `authProvider.N=class` lines add.
 fn configured_schemes(settings: &mut Settings, has_tls: bool) -> Vec<&'static str> {
-    let providers: Vec<(String, String)> =
-        settings.family("authProvider.").map(|(rest, class, _)| (rest.to_owned(), class.to_owned())).collect();
+    let providers: Vec<(String, String)> = settings
+        .family("authProvider.")
+        .map(|(rest, class, _)| (rest.to_owned(), class.to_owned()))
+        .collect();
     let mut schemes = Vec::new();
     for (rest, class) in providers {
         let key = format!("authProvider.{rest}");
@@ -133,8 +148,10 @@ fn configured_schemes(settings: &mut Settings, has_tls: bool) -> Vec<&'static st
                     settings.warning(&key, "clients cannot present certificates: secureClientPort is not set");
                 }
             }
-            _ => settings
-                .warning(&key, format!("has no effect here: {class:?} is a Java class, which Ringkeeper cannot load")),
+            _ => settings.warning(
+                &key,
+                format!("has no effect here: {class:?} is a Java class, which Ringkeeper cannot load"),
+            ),
         }
     }
     schemes

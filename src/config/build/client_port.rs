@@ -22,18 +22,25 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, ours: Option<&
     let port = u16::try_from(port).expect("the key's range is that of a port");
     let host = settings.text_if_set("clientPortAddress");
     let origin = settings.origin("clientPortAddress");
-    let addresses = host.as_deref().map_or_else(Vec::new, |host| resolve(settings, &origin, "clientPortAddress", host));
+    let addresses = host
+        .as_deref()
+        .map_or_else(Vec::new, |host| resolve(settings, &origin, "clientPortAddress", host));
     let listed = ours.and_then(|listed| Some((listed, listed.member.client.clone()?)));
     let Some((listed, (listed_host, listed_port))) = listed else {
         let is_tls_alone = port == 0 && file.is_some() && host.is_none() && settings.is_on("secureClientPort");
-        let port = if port == 0 && !is_tls_alone { without_port(settings, file, host.is_some()) } else { port };
+        let port = if port == 0 && !is_tls_alone {
+            without_port(settings, file, host.is_some())
+        } else {
+            port
+        };
         settings.resolve("clientPort", port);
         settings.resolve("clientPortAddress", text(&addresses));
         return (addresses, port);
     };
     let key = format!("server.{}", listed.member.sid.to_u64());
-    let listed_addresses =
-        listed_host.as_deref().map_or_else(Vec::new, |host| resolve(settings, &listed.origin, &key, host));
+    let listed_addresses = listed_host
+        .as_deref()
+        .map_or_else(Vec::new, |host| resolve(settings, &listed.origin, &key, host));
     let is_elsewhere = !addresses.is_empty() && !addresses.iter().any(|address| listed_addresses.contains(address));
     if port != 0 && (port != listed_port || is_elsewhere) {
         let text = format!(
@@ -87,13 +94,20 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
         settings.problems.push(ConfigDiagnostic::new(origin, key, text));
     }
     // In ZooKeeper, 0.0.0.0 means all addresses, including IPv6.
-    if found.iter().any(IpAddr::is_unspecified) { Vec::new() } else { found.into_iter().collect() }
+    if found.iter().any(IpAddr::is_unspecified) {
+        Vec::new()
+    } else {
+        found.into_iter().collect()
+    }
 }
 
 /// Removes the brackets of an IPv6 address, and a zone that it does not need. Java writes the loopback address as `::1%lo`,
 /// but the resolver accepts an interface's name only after a link-local address.
 pub(super) fn bare_host(host: &str) -> &str {
-    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    let host = host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'))
+        .unwrap_or(host);
     match host.split_once('%') {
         Some((address, _)) if address.parse::<Ipv6Addr>().is_ok_and(|it| !it.is_unicast_link_local()) => address,
         _ => host,

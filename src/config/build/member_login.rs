@@ -24,12 +24,21 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Opti
     let Some(logins) = logins else {
         // An unreadable login file has already been reported.
         if LOGIN_FILES.iter().all(|key| !settings.is_set(key)) {
-            settings.problem(QUORUM_SASL, "needs a login file, as in ringkeeper.loginFile=/etc/ringkeeper/logins.conf");
+            settings.problem(
+                QUORUM_SASL,
+                "needs a login file, as in ringkeeper.loginFile=/etc/ringkeeper/logins.conf",
+            );
         }
         return None;
     };
-    let (own, others) = (section(settings, logins, LEARNER_CONTEXT), section(settings, logins, SERVER_CONTEXT));
-    if [&own, &others].iter().any(|section| matches!(section, Section::Options(_))) {
+    let (own, others) = (
+        section(settings, logins, LEARNER_CONTEXT),
+        section(settings, logins, SERVER_CONTEXT),
+    );
+    if [&own, &others]
+        .iter()
+        .any(|section| matches!(section, Section::Options(_)))
+    {
         check_passwords(settings);
     }
     let (own, others) = (credentials(settings, logins, own), verifier(settings, logins, others));
@@ -39,7 +48,11 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Opti
         let text = "unauthenticated members are still accepted; set quorum.auth.serverRequireSasl=true to reject them";
         settings.warning(QUORUM_SASL, text);
     }
-    Some(MemberLogin { own: own.filter(|_| proves), others, is_required })
+    Some(MemberLogin {
+        own: own.filter(|_| proves),
+        others,
+        is_required,
+    })
 }
 
 /// Returns the section that the setting `key` names.
@@ -55,7 +68,10 @@ fn section(settings: &mut Settings, logins: &LoginFile, key: &str) -> Section {
 /// Checks that DIGEST-MD5 is allowed. Recent ZooKeeper members use it only if FIPS mode is disabled.
 fn check_passwords(settings: &mut Settings) {
     if is_digest_forbidden(settings) {
-        settings.problem("fips-mode", "forbids DIGEST-MD5, which members use to authenticate; allowed: false");
+        settings.problem(
+            "fips-mode",
+            "forbids DIGEST-MD5, which members use to authenticate; allowed: false",
+        );
     } else if !settings.is_set("fips-mode") {
         let text = format!("members that run ZooKeeper 3.9.4 or later use DIGEST-MD5 only {FIPS_ADVICE}");
         settings.warning(QUORUM_SASL, text);
@@ -75,7 +91,11 @@ fn credentials(settings: &mut Settings, logins: &LoginFile, section: Section) ->
             own.map(|(user, password)| MemberLoginMethod::Password(user.as_str().into(), Secret::new(password)))
         }
         Section::Kerberos(options) => {
-            let is = |option: &str| options.get(option).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+            let is = |option: &str| {
+                options
+                    .get(option)
+                    .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+            };
             let source = if is("useTicketCache") && !is("useKeyTab") {
                 Source::Cache(options.get("ticketCache").map(Into::into))
             } else {
@@ -84,10 +104,15 @@ fn credentials(settings: &mut Settings, logins: &LoginFile, section: Section) ->
                 Source::Keytab(keytab)
             };
             check_realm(settings);
-            let client =
-                KerberosIdentity { principal: options.get("principal").map(|name| name.as_str().into()), source };
+            let client = KerberosIdentity {
+                principal: options.get("principal").map(|name| name.as_str().into()),
+                source,
+            };
             let principal = settings.text("quorum.auth.kerberos.servicePrincipal");
-            let service = Service { principal, is_canonical: canonicalizes_host_names(settings) };
+            let service = Service {
+                principal,
+                is_canonical: canonicalizes_host_names(settings),
+            };
             Some(MemberLoginMethod::Ticket(MemberTicket { client, service }))
         }
     }
@@ -101,7 +126,10 @@ fn verifier(settings: &mut Settings, logins: &LoginFile, section: Section) -> Me
         Section::Kerberos(options) => {
             let keytab = keytab(&options);
             check_keytab(settings, logins, SERVER_CONTEXT, &keytab);
-            MemberVerifier::Tickets(TicketVerifier { keytab, is_canonical: canonicalizes_host_names(settings) })
+            MemberVerifier::Tickets(TicketVerifier {
+                keytab,
+                is_canonical: canonicalizes_host_names(settings),
+            })
         }
     }
 }
@@ -109,7 +137,9 @@ fn verifier(settings: &mut Settings, logins: &LoginFile, section: Section) -> Me
 /// Warns if `java.security.krb5.conf` names a file that the system's Kerberos library, which uses `KRB5_CONFIG`, will
 /// not read.
 fn check_realm(settings: &mut Settings) {
-    let Some(file) = settings.text_if_set(KRB5_CONF_PROPERTY) else { return };
+    let Some(file) = settings.text_if_set(KRB5_CONF_PROPERTY) else {
+        return;
+    };
     if ![KRB5_CONF, &std::env::var("KRB5_CONFIG").unwrap_or_default()].contains(&&*file) {
         settings.warning(
             KRB5_CONF_PROPERTY,

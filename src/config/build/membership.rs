@@ -58,7 +58,14 @@ pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path, known: Option
     };
     let id = number.and_then(|number| u64::try_from(number).ok());
     if let Some(id) = id {
-        settings.note("myid", id, Origin::File { path: path.clone().into(), line: 1 });
+        settings.note(
+            "myid",
+            id,
+            Origin::File {
+                path: path.clone().into(),
+                line: 1,
+            },
+        );
     }
     MyId { path, id, number }
 }
@@ -134,7 +141,10 @@ fn is_ensemble(settings: &mut Settings, listed: &[ServerLine]) -> bool {
     let observers = listed.len() - voters;
     let wrong = match voters {
         0 if !alone_allowed => {
-            settings.problem("standaloneEnabled", "found false, but no server.N line is a participant");
+            settings.problem(
+                "standaloneEnabled",
+                "found false, but no server.N line is a participant",
+            );
             return false;
         }
         0 if observers > 0 => "found only observers; an ensemble needs a participant",
@@ -150,7 +160,10 @@ fn is_ensemble(settings: &mut Settings, listed: &[ServerLine]) -> bool {
 
 fn reject_unsupported(settings: &mut Settings) {
     if settings.is_set("oraclePath") {
-        settings.problem("oraclePath", "is set, but oracle quorums are not supported; remove the line");
+        settings.problem(
+            "oraclePath",
+            "is set, but oracle quorums are not supported; remove the line",
+        );
     }
 }
 
@@ -165,7 +178,9 @@ fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
             ));
         }
         if !sids.insert(member.sid) {
-            settings.problems.push(line.remark("is listed twice, with different spellings of the id"));
+            settings
+                .problems
+                .push(line.remark("is listed twice, with different spellings of the id"));
         }
         for port in [member.quorum_port, member.election_port] {
             if !addresses.insert((&*member.host, port)) {
@@ -186,11 +201,17 @@ fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
             format!("is one of {voters} voters, which tolerate no failure; at least three are needed to tolerate one")
         }
         _ if voters % 2 == 0 => {
-            format!("is one of {voters} voters, which tolerate no more failures than {} would", voters - 1)
+            format!(
+                "is one of {voters} voters, which tolerate no more failures than {} would",
+                voters - 1
+            )
         }
         _ => return,
     };
-    let last = listed.iter().rfind(|listed| !listed.member.is_observer).expect("there are voters");
+    let last = listed
+        .iter()
+        .rfind(|listed| !listed.member.is_observer)
+        .expect("there are voters");
     settings.warnings.push(last.remark(&unwise));
 }
 
@@ -198,8 +219,10 @@ fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
     let path = my_id.path.display();
     let Some(id) = my_id.id else {
         if let Some(number) = my_id.number {
-            settings
-                .problem("myid", format!("found {number} in {path}; allowed: the N of this server's server.N line"));
+            settings.problem(
+                "myid",
+                format!("found {number} in {path}; allowed: the N of this server's server.N line"),
+            );
         } else if !settings.problems.iter().any(|problem| &*problem.key == "myid") {
             let text = format!("{path} is missing; create it with this server's id, the N of its server.N line");
             settings.problem("myid", text);
@@ -207,17 +230,29 @@ fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
         return;
     };
     if settings.bool("extendedTypesEnabled") && id > ID_EXTENDED_MAX {
-        settings.problem("myid", format!("found {id} in {path}; allowed: at most 254 with extendedTypesEnabled"));
+        settings.problem(
+            "myid",
+            format!("found {id} in {path}; allowed: at most 254 with extendedTypesEnabled"),
+        );
     }
     let Some(ours) = own_entry(listed, my_id) else {
-        let known: Vec<String> = listed.iter().map(|listed| listed.member.sid.to_u64().to_string()).collect();
-        let text = format!("found {id} in {path}, which has no line in the server list; allowed: {}", known.join(", "));
+        let known: Vec<String> = listed
+            .iter()
+            .map(|listed| listed.member.sid.to_u64().to_string())
+            .collect();
+        let text = format!(
+            "found {id} in {path}, which has no line in the server list; allowed: {}",
+            known.join(", ")
+        );
         settings.problem("myid", text);
         return;
     };
     let listed_type = if ours.is_observer { "observer" } else { "participant" };
     if settings.is_set("peerType") && !settings.text("peerType").eq_ignore_ascii_case(listed_type) {
-        settings.warning("peerType", format!("has no effect: the server list sets the role to {listed_type}"));
+        settings.warning(
+            "peerType",
+            format!("has no effect: the server list sets the role to {listed_type}"),
+        );
     }
 }
 
@@ -225,7 +260,10 @@ fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
 fn limit(settings: &mut Settings, key: &str, tick_time_ms: u32) -> u64 {
     let ticks = settings.u32(key);
     if ticks == 0 {
-        settings.problem(key, format!("is required for an ensemble; allowed: 1 or more ticks, as in {key}=10"));
+        settings.problem(
+            key,
+            format!("is required for an ensemble; allowed: 1 or more ticks, as in {key}=10"),
+        );
     }
     u64::from(ticks) * u64::from(tick_time_ms)
 }
@@ -239,7 +277,9 @@ fn election(settings: &mut Settings, sync_limit_ms: u64) -> ElectionTimes {
     }
     ElectionTimes {
         connect_timeout_ms: settings.u32("cnxTimeout"),
-        hello_timeout_ms: settings.u32_over_zero("quorumCnxnTimeoutMs").map_or(sync_limit_ms, u64::from),
+        hello_timeout_ms: settings
+            .u32_over_zero("quorumCnxnTimeoutMs")
+            .map_or(sync_limit_ms, u64::from),
         notification_min_ms,
         notification_max_ms,
         observer_delay_ms: settings.u32("observer.election.DelayMs"),
@@ -259,12 +299,18 @@ fn leader_serves(settings: &mut Settings, listed: &[ServerLine]) -> bool {
 }
 
 fn local_sessions(settings: &mut Settings) -> LocalSessions {
-    match (settings.bool("localSessionsEnabled"), settings.bool("localSessionsUpgradingEnabled")) {
+    match (
+        settings.bool("localSessionsEnabled"),
+        settings.bool("localSessionsUpgradingEnabled"),
+    ) {
         (true, true) => LocalSessions::UntilEphemeral,
         (true, false) => LocalSessions::Always,
         (false, upgrades) => {
             if upgrades {
-                settings.warning("localSessionsUpgradingEnabled", "has no effect without localSessionsEnabled=true");
+                settings.warning(
+                    "localSessionsUpgradingEnabled",
+                    "has no effect without localSessionsEnabled=true",
+                );
             }
             LocalSessions::Never
         }
@@ -273,13 +319,17 @@ fn local_sessions(settings: &mut Settings) -> LocalSessions {
 
 /// Returns the maximum data length of a packet between members, as [`net::quorum::Limits`] computes it.
 fn packet_data_max(settings: &Settings) -> usize {
-    let extra = settings.is_set("jute.maxbuffer.extrasize").then(|| settings.u32("jute.maxbuffer.extrasize") as usize);
+    let extra = settings
+        .is_set("jute.maxbuffer.extrasize")
+        .then(|| settings.u32("jute.maxbuffer.extrasize") as usize);
     proto::quorum::Limits::from_settings(settings.u32("jute.maxbuffer") as usize, extra).data_len_max
 }
 
 fn suspect_after(settings: &mut Settings) -> u32 {
-    let (heartbeat_ms, suspect_ms) =
-        (settings.u32("ringkeeper.heartbeatMs"), settings.u32("ringkeeper.suspectAfterMs"));
+    let (heartbeat_ms, suspect_ms) = (
+        settings.u32("ringkeeper.heartbeatMs"),
+        settings.u32("ringkeeper.suspectAfterMs"),
+    );
     if suspect_ms < heartbeat_ms.saturating_mul(HEARTBEATS_MIN) {
         let text = format!("found {suspect_ms}; allowed: at least three times ringkeeper.heartbeatMs, {heartbeat_ms}");
         settings.problem("ringkeeper.suspectAfterMs", text);
@@ -306,7 +356,9 @@ fn quorum(settings: &mut Settings, listed: &[ServerLine], given: Groups) -> Quor
         for sid in sids {
             if homes.insert(*sid, *group).is_some() {
                 let text = format!("server {} is in another group too", sid.to_u64());
-                settings.problems.push(ConfigDiagnostic::new(origin, &format!("group.{group}"), text));
+                settings
+                    .problems
+                    .push(ConfigDiagnostic::new(origin, &format!("group.{group}"), text));
             }
         }
     }
@@ -329,6 +381,11 @@ fn quorum(settings: &mut Settings, listed: &[ServerLine], given: Groups) -> Quor
             .push(last.remark("no group in the server list has a weight above 0, so there can be no quorum"));
     }
     let mut groups: BTreeMap<u64, Vec<Sid>> = BTreeMap::new();
-    homes.iter().for_each(|(sid, group)| groups.entry(*group).or_default().push(*sid));
-    Quorum::Groups { groups: groups.into_iter().collect(), weights: weights.into_iter().collect() }
+    homes
+        .iter()
+        .for_each(|(sid, group)| groups.entry(*group).or_default().push(*sid));
+    Quorum::Groups {
+        groups: groups.into_iter().collect(),
+        weights: weights.into_iter().collect(),
+    }
 }

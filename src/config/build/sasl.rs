@@ -67,13 +67,19 @@ pub(super) fn read(settings: &mut Settings) -> Option<LoginFile> {
     let property = |name: &str| property(settings, name);
     let path = given.trim_start_matches('=').trim_start_matches("file:");
     let (path, text) = match login_file::expand(path, &property) {
-        Ok(path) => (path.clone(), user_file::read_lossy_text(Path::new(&path)).map_err(|error| error.to_string())),
+        Ok(path) => (
+            path.clone(),
+            user_file::read_lossy_text(Path::new(&path)).map_err(|error| error.to_string()),
+        ),
         Err(problem) => (path.to_owned(), Err(problem)),
     };
     match text.and_then(|text| login_file::parse(&text, property).map_err(|error| error.to_string())) {
         Ok(sections) => {
             for (name, value) in sections.values().flatten().flat_map(|entry| &entry.options) {
-                if [name, value].iter().any(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
+                if [name, value]
+                    .iter()
+                    .any(|text| text.contains(char::REPLACEMENT_CHARACTER))
+                {
                     let problem = "has bytes that are not UTF-8, which are read as U+FFFD; save the file as UTF-8";
                     settings.warning(key, format!("{path}: {name} {problem}"));
                 }
@@ -90,7 +96,9 @@ pub(super) fn read(settings: &mut Settings) -> Option<LoginFile> {
 /// Builds the SASL settings for the client port.
 pub(super) fn clients(settings: &mut Settings, logins: Option<&LoginFile>) -> Sasl {
     let super_users = settings.text_if_set("superUser").into_iter();
-    let super_users = super_users.chain(settings.family("superUser.").map(|(_, name, _)| name.into())).collect();
+    let super_users = super_users
+        .chain(settings.family("superUser.").map(|(_, name, _)| name.into()))
+        .collect();
     let mut names = match PrincipalMapping::new(&settings.text(RULES)) {
         Ok(names) => names,
         Err(error) => {
@@ -98,7 +106,10 @@ pub(super) fn clients(settings: &mut Settings, logins: Option<&LoginFile>) -> Sa
             PrincipalMapping::default()
         }
     };
-    names.warnings().into_iter().for_each(|warning| settings.warning(RULES, warning));
+    names
+        .warnings()
+        .into_iter()
+        .for_each(|warning| settings.warning(RULES, warning));
     names.realm = logins.and_then(|_| default_realm(settings));
     names.removes_host = settings.bool("kerberos.removeHostFromPrincipal");
     names.removes_realm = settings.bool("kerberos.removeRealmFromPrincipal");
@@ -111,7 +122,10 @@ pub(super) fn clients(settings: &mut Settings, logins: Option<&LoginFile>) -> Sa
     };
     match logins.map(|logins| (logins, logins.section(&settings.text("sasl.serverconfig")))) {
         Some((logins, Section::Kerberos(options))) => with_kerberos(settings, logins, &options, sasl),
-        Some((logins, _)) => Sasl { users: client_users(settings, logins), ..sasl },
+        Some((logins, _)) => Sasl {
+            users: client_users(settings, logins),
+            ..sasl
+        },
         None => sasl,
     }
 }
@@ -121,8 +135,10 @@ fn default_realm(settings: &mut Settings) -> Option<String> {
     if let Some(realm) = property(settings, "java.security.krb5.realm") {
         return Some(realm);
     }
-    let files =
-        settings.text_if_set(KRB5_CONF_PROPERTY).map(String::from).or_else(|| std::env::var("KRB5_CONFIG").ok());
+    let files = settings
+        .text_if_set(KRB5_CONF_PROPERTY)
+        .map(String::from)
+        .or_else(|| std::env::var("KRB5_CONFIG").ok());
     let files = files.unwrap_or_else(|| KRB5_CONF.to_owned());
     realm::default_realm(files.split(':').map(Path::new)).unwrap_or_else(|error| {
         settings.warning(RULES, format!("cannot determine the default realm: {error}"));
@@ -132,7 +148,11 @@ fn default_realm(settings: &mut Settings) -> Option<String> {
 
 /// Returns a section's keytab, which is used to verify or obtain tickets.
 pub(super) fn keytab(options: &BTreeMap<String, String>) -> PathBuf {
-    PathBuf::from(options.get("keyTab").map_or(KEYTAB, |path| path.trim_start_matches("file:")))
+    PathBuf::from(
+        options
+            .get("keyTab")
+            .map_or(KEYTAB, |path| path.trim_start_matches("file:")),
+    )
 }
 
 /// Enables Kerberos for clients. An unreadable keytab is only a warning, because the file is opened again for each
@@ -145,11 +165,19 @@ fn with_kerberos(
 ) -> Sasl {
     let keytab = keytab(options);
     if let Err(error) = gssapi::check(&keytab) {
-        let text = format!("{}: Kerberos authentication will fail: {}: {error}", logins.path, keytab.display());
+        let text = format!(
+            "{}: Kerberos authentication will fail: {}: {error}",
+            logins.path,
+            keytab.display()
+        );
         settings.warning(logins.key, text);
     }
     let realm = options.get("principal").and_then(|principal| principal.split_once('@'));
-    sasl.names.realm = sasl.names.realm.take().or_else(|| realm.map(|(_, realm)| realm.to_owned()));
+    sasl.names.realm = sasl
+        .names
+        .realm
+        .take()
+        .or_else(|| realm.map(|(_, realm)| realm.to_owned()));
     sasl.keytab = Some(keytab);
     sasl
 }
@@ -162,25 +190,39 @@ fn client_users(settings: &mut Settings, logins: &LoginFile) -> Option<Users> {
         // The file may be meant for members only.
         Section::None if settings.bool(QUORUM_SASL) => return None,
         Section::None => {
-            settings.warning(key, format!("{path} has no section {name}: clients cannot authenticate with SASL"));
+            settings.warning(
+                key,
+                format!("{path} has no section {name}: clients cannot authenticate with SASL"),
+            );
             return None;
         }
         Section::Kerberos(_) => return None,
     };
     let mut users = users(&options);
-    let of_super = settings.text_if_set(SUPER_PASSWORD).map(|password| Secret::new(&password));
+    let of_super = settings
+        .text_if_set(SUPER_PASSWORD)
+        .map(|password| Secret::new(&password));
     match (users.get_mut("super"), of_super) {
         (Some(password), Some(new)) => *password = new,
         (None, Some(_)) => {
-            settings.warning(SUPER_PASSWORD, format!("has no effect: {path} has no user_super in its section {name}"));
+            settings.warning(
+                SUPER_PASSWORD,
+                format!("has no effect: {path} has no user_super in its section {name}"),
+            );
         }
         (_, None) => {}
     }
     if is_digest_forbidden(settings) {
-        settings.warning("fips-mode", format!("forbids DIGEST-MD5: the users in {path} cannot authenticate"));
+        settings.warning(
+            "fips-mode",
+            format!("forbids DIGEST-MD5: the users in {path} cannot authenticate"),
+        );
         users.clear();
     } else if !settings.is_set("fips-mode") {
-        settings.warning(key, format!("Java clients of version 3.9.4 or later use DIGEST-MD5 only {FIPS_ADVICE}"));
+        settings.warning(
+            key,
+            format!("Java clients of version 3.9.4 or later use DIGEST-MD5 only {FIPS_ADVICE}"),
+        );
     }
     if users.is_empty() {
         let text = format!("{path}: clients cannot authenticate: section {name} has no user_NAME=\"password\"");
@@ -194,7 +236,10 @@ pub(super) fn is_digest_forbidden(settings: &Settings) -> bool {
 }
 
 pub(super) fn users(options: &BTreeMap<String, String>) -> Users {
-    options.iter().filter_map(|(key, value)| Some((key.strip_prefix("user_")?.into(), Secret::new(value)))).collect()
+    options
+        .iter()
+        .filter_map(|(key, value)| Some((key.strip_prefix("user_")?.into(), Secret::new(value))))
+        .collect()
 }
 
 /// Returns a system property: one that was set, or one that every JVM on Linux has.
@@ -218,7 +263,9 @@ fn user_name() -> Option<String> {
     let uid = rustix::process::getuid().as_raw().to_string();
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let own = users.lines().find(|line| line.split(':').nth(2) == Some(&uid));
-    own.and_then(|line| line.split(':').next()).map(str::to_owned).or_else(|| std::env::var("USER").ok())
+    own.and_then(|line| line.split(':').next())
+        .map(str::to_owned)
+        .or_else(|| std::env::var("USER").ok())
 }
 
 #[cfg(test)]
@@ -234,14 +281,20 @@ mod tests {
         fs::write(&file, text).unwrap();
         let own = Define::parse(&format!("{}={}", LOGIN_FILES[1], file.display()));
         let defines = defines.iter().map(|define| Define::parse(define));
-        let all: Vec<Define> = [own, Define::parse("zookeeper.fips-mode=false")].into_iter().chain(defines).collect();
+        let all: Vec<Define> = [own, Define::parse("zookeeper.fips-mode=false")]
+            .into_iter()
+            .chain(defines)
+            .collect();
         load(None, &all).map_err(|error| error.problems[0].to_string())
     }
 
     fn users(text: &str, defines: &[&str]) -> (Vec<(String, String)>, Vec<String>) {
         let LoadedConfig { config, warnings, .. } = loaded(text, defines).unwrap();
         let users = config.local.auth.sasl.users.unwrap_or_default();
-        let shown = users.iter().map(|(name, password)| (name.to_string(), password.reveal().to_owned())).collect();
+        let shown = users
+            .iter()
+            .map(|(name, password)| (name.to_string(), password.reveal().to_owned()))
+            .collect();
         (shown, warnings.iter().map(ToString::to_string).collect())
     }
 
@@ -253,7 +306,10 @@ mod tests {
         );
         let pair = |name: &str, password: &str| (name.to_owned(), password.to_owned());
         assert_eq!(users(&text, &[]), (vec![pair("bob", "b"), pair("super", "a")], vec![]));
-        assert_eq!(users(&text, &["zookeeper.sasl.serverconfig=Mine"]), (vec![pair("eve", "c")], vec![]));
+        assert_eq!(
+            users(&text, &["zookeeper.sasl.serverconfig=Mine"]),
+            (vec![pair("eve", "c")], vec![])
+        );
         let of_super = ["zookeeper.SASLAuthenticationProvider.superPassword=new"];
         assert_eq!(users(&text, &of_super).0[1], pair("super", "new"));
     }
@@ -264,7 +320,11 @@ mod tests {
         for (text, define, reason) in [
             (&*text, "zookeeper.fips-mode=true", "fips-mode: forbids DIGEST-MD5"),
             (&text, "zookeeper.sasl.serverconfig=Other", "has no section Other"),
-            (&text, "zookeeper.SASLAuthenticationProvider.superPassword=x", "has no user_super"),
+            (
+                &text,
+                "zookeeper.SASLAuthenticationProvider.superPassword=x",
+                "has no user_super",
+            ),
             (&format!("Server {{ {SECTION}; }};"), "a.b=c", "has no user_NAME"),
             (
                 "Server { com.sun.security.auth.module.Krb5LoginModule required keyTab=\"/nowhere\"; };",
@@ -273,7 +333,10 @@ mod tests {
             ),
         ] {
             let warnings = users(text, &[define]).1;
-            assert!(warnings.iter().any(|warning| warning.contains(reason)), "{reason}: {warnings:?}");
+            assert!(
+                warnings.iter().any(|warning| warning.contains(reason)),
+                "{reason}: {warnings:?}"
+            );
         }
         let wrong = loaded("Server {\n oops }", &[]).unwrap_err();
         assert!(wrong.contains("jaas.conf: line 2: expected required"), "{wrong}");

@@ -19,7 +19,9 @@ const DEFAULT_MIN_KIB: u64 = 2 * 1024;
 const USUAL_FRAME_KIB: u64 = 1024;
 
 pub(super) fn size_kib(settings: &mut Settings) -> u32 {
-    let frame_kib = u64::from(settings.u32("jute.maxbuffer")).div_ceil(1024).min(USUAL_FRAME_KIB);
+    let frame_kib = u64::from(settings.u32("jute.maxbuffer"))
+        .div_ceil(1024)
+        .min(USUAL_FRAME_KIB);
     // Half a segment must hold the queued writes, one more request, and a record of twice that length.
     let least_kib = 16 * (frame_kib + 64);
     let given = settings.int_if_set("ringkeeper.log.segmentSizeKb");
@@ -37,7 +39,9 @@ pub(super) fn size_kib(settings: &mut Settings) -> u32 {
 
 /// Returns the default segment size for the log's volume.
 fn default_kib(settings: &Settings) -> u64 {
-    let dir = settings.text_if_set("dataLogDir").or_else(|| settings.text_if_set("dataDir"));
+    let dir = settings
+        .text_if_set("dataLogDir")
+        .or_else(|| settings.text_if_set("dataDir"));
     let dir = super::absolute(Path::new(dir.as_deref().unwrap_or(super::DATA_DIR_DEFAULT)));
     volume_bytes(&dir).map_or(DEFAULT_KIB, |bytes| for_volume(bytes / 1024))
 }

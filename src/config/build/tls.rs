@@ -31,14 +31,21 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     if port == 0 && !is_plain_port_shared {
         return None;
     }
-    let enabled_by = if port == 0 { "client.portUnification" } else { "secureClientPort" };
+    let enabled_by = if port == 0 {
+        "client.portUnification"
+    } else {
+        "secureClientPort"
+    };
     let host = settings.text_if_set("secureClientPortAddress");
     let addresses = host.map_or_else(Vec::new, |host| {
         let origin = settings.origin("secureClientPortAddress");
         client_port::resolve(settings, &origin, "secureClientPortAddress", &host)
     });
     if &*settings.text("ssl.authProvider") != "x509" {
-        settings.problem("ssl.authProvider", "names a Java provider, which Ringkeeper cannot load; allowed: x509");
+        settings.problem(
+            "ssl.authProvider",
+            "names a Java provider, which Ringkeeper cannot load; allowed: x509",
+        );
     }
     let stores = stores(settings, "ssl.", enabled_by)?;
     if stores.rules.client_auth != ClientAuth::None && stores.trust_store.is_none() {
@@ -71,12 +78,22 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     }
     let checks_servers = settings.bool("ssl.quorum.hostnameVerification");
     let checks_clients = checks_servers && settings.bool("ssl.quorum.clientHostnameVerification");
-    let reverse_dns = match (settings.bool("ssl.quorum.allowReverseDnsLookup"), settings.bool("reconfigEnabled")) {
+    let reverse_dns = match (
+        settings.bool("ssl.quorum.allowReverseDnsLookup"),
+        settings.bool("reconfigEnabled"),
+    ) {
         (false, _) => ReverseDns::Off,
         (true, false) => ReverseDns::Members,
         (true, true) => ReverseDns::All,
     };
-    Some(MemberTls { dials, takes_plain, checks_servers, checks_clients, reverse_dns, stores })
+    Some(MemberTls {
+        dials,
+        takes_plain,
+        checks_servers,
+        checks_clients,
+        reverse_dns,
+        stores,
+    })
 }
 
 /// Builds the TLS settings for the admin port, if TLS is enabled. A client certificate is requested only if it is
@@ -86,9 +103,20 @@ pub(super) fn admin(settings: &mut Settings) -> Option<AdminTlsSettings> {
     if !is_forced && !settings.bool("admin.portUnification") {
         return None;
     }
-    let mut stores =
-        stores(settings, "ssl.quorum.", if is_forced { "admin.forceHttps" } else { "admin.portUnification" })?;
-    stores.rules.client_auth = if settings.bool("admin.needClientAuth") { ClientAuth::Need } else { ClientAuth::None };
+    let mut stores = stores(
+        settings,
+        "ssl.quorum.",
+        if is_forced {
+            "admin.forceHttps"
+        } else {
+            "admin.portUnification"
+        },
+    )?;
+    stores.rules.client_auth = if settings.bool("admin.needClientAuth") {
+        ClientAuth::Need
+    } else {
+        ClientAuth::None
+    };
     Some(AdminTlsSettings { is_forced, stores })
 }
 
@@ -96,7 +124,10 @@ pub(super) fn admin(settings: &mut Settings) -> Option<AdminTlsSettings> {
 pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) -> Option<TlsStores> {
     let supplier = format!("{prefix}context.supplier.class");
     if settings.is_set(&supplier) {
-        settings.problem(&supplier, "names a Java class, which Ringkeeper cannot load; remove the line");
+        settings.problem(
+            &supplier,
+            "names a Java class, which Ringkeeper cannot load; remove the line",
+        );
     }
     let Some(key_store) = store_file(settings, &format!("{prefix}keyStore")) else {
         let text = format!(
@@ -126,18 +157,35 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
         [false, true] => Revocation::Lists,
         [false, false] => Revocation::Ignored,
     };
-    Some(TlsStores { key_store, trust_store, rules, revocation, contents: Arc::new(contents) })
+    Some(TlsStores {
+        key_store,
+        trust_store,
+        rules,
+        revocation,
+        contents: Arc::new(contents),
+    })
 }
 
 fn store_file(settings: &Settings, name: &str) -> Option<StoreFile> {
-    let path = settings.text_if_set(&format!("{name}.location")).filter(|path| !path.is_empty())?;
-    let password = match settings.text_if_set(&format!("{name}.passwordPath")).filter(|path| !path.is_empty()) {
+    let path = settings
+        .text_if_set(&format!("{name}.location"))
+        .filter(|path| !path.is_empty())?;
+    let password = match settings
+        .text_if_set(&format!("{name}.passwordPath"))
+        .filter(|path| !path.is_empty())
+    {
         Some(path) => Password::File(absolute(Path::new(&*path))),
-        None => Password::Text(Secret::new(&settings.text_if_set(&format!("{name}.password")).unwrap_or_default())),
+        None => Password::Text(Secret::new(
+            &settings.text_if_set(&format!("{name}.password")).unwrap_or_default(),
+        )),
     };
     let kind = settings.text_if_set(&format!("{name}.type")).unwrap_or_default();
     let is_bcfks = kind.eq_ignore_ascii_case("BCFKS") || path.ends_with(".bcfks");
-    Some(StoreFile { path: absolute(Path::new(&*path)), password, is_bcfks })
+    Some(StoreFile {
+        path: absolute(Path::new(&*path)),
+        password,
+        is_bcfks,
+    })
 }
 
 fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
@@ -148,10 +196,16 @@ fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
         |version: &str| names.is_empty() || names.iter().any(|name| **name == *version || &**name == "TLS");
     let versions = VERSIONS.map(is_allowed);
     if versions == [false, false] {
-        settings.problem(&key, format!("found {}; allowed: {}", names.join(", "), VERSIONS.join(", ")));
+        settings.problem(
+            &key,
+            format!("found {}; allowed: {}", names.join(", "), VERSIONS.join(", ")),
+        );
         return None;
     }
-    for name in names.iter().filter(|name| !VERSIONS.contains(&&***name) && &***name != "TLS") {
+    for name in names
+        .iter()
+        .filter(|name| !VERSIONS.contains(&&***name) && &***name != "TLS")
+    {
         settings.warning(&key, format!("contains {name}, which is not supported"));
     }
     let key = format!("{prefix}ciphersuites");
@@ -161,7 +215,11 @@ fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
         "want" => ClientAuth::Want,
         _ => ClientAuth::Need,
     };
-    let rules = TlsRules { versions, ciphers, client_auth };
+    let rules = TlsRules {
+        versions,
+        ciphers,
+        client_auth,
+    };
     let unknown: Vec<&str> = rules.unknown_ciphers().collect();
     if !unknown.is_empty() {
         settings.warning(&key, format!("contains unsupported ciphers: {}", unknown.join(", ")));
@@ -173,14 +231,23 @@ fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
 fn warn_about_certificates(settings: &mut Settings, prefix: &str, contents: &StoreContents) {
     let own = format!("{prefix}keyStore.location");
     let trusted = format!("{prefix}trustStore.location");
-    let chains = contents.identities.iter().flat_map(|identity| &identity.chain).map(|certificate| (&own, certificate));
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
+    let chains = contents
+        .identities
+        .iter()
+        .flat_map(|identity| &identity.chain)
+        .map(|certificate| (&own, certificate));
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_secs() as i64);
     for (key, certificate) in chains.chain(contents.trusted.iter().map(|certificate| (&trusted, certificate))) {
         if let Some(text) = expiry(certificate, now) {
             settings.warning(key, text);
         }
     }
-    let entries = contents.trusted.iter().filter_map(|entry| X509Certificate::from_der(entry).ok());
+    let entries = contents
+        .trusted
+        .iter()
+        .filter_map(|entry| X509Certificate::from_der(entry).ok());
     for (_, entry) in entries.filter(|(_, entry)| entry.version() == X509Version::V1) {
         let text = format!(
             "the certificate of {} has version 1, so its owner can issue certificates for any identity; unless it is an \
@@ -209,7 +276,9 @@ fn expiry(certificate: &CertificateDer<'_>, now: i64) -> Option<String> {
 
 /// Returns the reasons why Java clients would reject this server certificate.
 fn server_certificate_problems(certificate: &CertificateDer<'_>) -> Vec<String> {
-    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Vec::new() };
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
+        return Vec::new();
+    };
     let who = name::text(parsed.subject());
     let mut found = Vec::new();
     if matches!(parsed.subject_alternative_name(), Ok(None)) {
@@ -240,7 +309,10 @@ mod tests {
         let file = folder.path().join("zoo.cfg");
         let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/testdata/");
         std::fs::write(folder.path().join("password"), "storesecret\n").unwrap();
-        let text = format!("dataDir=/d\n{}", lines.replace('@', stores).replace('~', folder.path().to_str().unwrap()));
+        let text = format!(
+            "dataDir=/d\n{}",
+            lines.replace('@', stores).replace('~', folder.path().to_str().unwrap())
+        );
         std::fs::write(&file, text).unwrap();
         load(Some(&file), &[] as &[Define]).map_err(|error| error.problems.iter().map(ToString::to_string).collect())
     }
@@ -253,7 +325,11 @@ mod tests {
         let LoadedConfig { config, warnings, .. } = loaded(&format!("{STORES}secureClientPort=2281")).unwrap();
         assert!(warnings.is_empty(), "{warnings:?}");
         let (local, tls) = (&config.local, config.local.tls.clone().unwrap());
-        assert_eq!((local.client_port, &tls.port), (0, &Some((vec![], 2281))), "there is no plaintext port");
+        assert_eq!(
+            (local.client_port, &tls.port),
+            (0, &Some((vec![], 2281))),
+            "there is no plaintext port"
+        );
         let StoreContents { identities, trusted } = &*tls.stores.contents;
         assert_eq!((identities.len(), trusted.len()), (1, 1));
         assert_eq!(tls.stores.rules.versions, [true, true]);
@@ -264,48 +340,90 @@ mod tests {
             (config.local.client_port, rules.versions, rules.client_auth),
             (2181, [true, false], ClientAuth::Want)
         );
-        for (line, revocation) in
-            [("", Revocation::Ignored), ("ssl.crl=true", Revocation::Lists), ("ssl.ocsp=true", Revocation::Responders)]
-        {
-            let tls = loaded(&format!("{STORES}secureClientPort=2281\n{line}")).unwrap().config.local.tls;
+        for (line, revocation) in [
+            ("", Revocation::Ignored),
+            ("ssl.crl=true", Revocation::Lists),
+            ("ssl.ocsp=true", Revocation::Responders),
+        ] {
+            let tls = loaded(&format!("{STORES}secureClientPort=2281\n{line}"))
+                .unwrap()
+                .config
+                .local
+                .tls;
             assert_eq!(tls.unwrap().stores.revocation, revocation);
         }
         // The stores are not opened unless a port uses TLS.
-        assert_eq!(loaded("clientPort=2181\nssl.keyStore.location=/nowhere").unwrap().config.local.tls, None);
+        assert_eq!(
+            loaded("clientPort=2181\nssl.keyStore.location=/nowhere")
+                .unwrap()
+                .config
+                .local
+                .tls,
+            None
+        );
     }
 
     #[test]
     fn an_invalid_tls_setting_is_reported_with_its_key() {
         for (line, expected) in [
-            ("ssl.keyStore.location=/nowhere.pem", "ssl.keyStore.location: /nowhere.pem: No such file"),
-            ("ssl.keyStore.passwordPath=/nowhere", "ssl.keyStore.location: /nowhere: No such file"),
+            (
+                "ssl.keyStore.location=/nowhere.pem",
+                "ssl.keyStore.location: /nowhere.pem: No such file",
+            ),
+            (
+                "ssl.keyStore.passwordPath=/nowhere",
+                "ssl.keyStore.location: /nowhere: No such file",
+            ),
             ("ssl.trustStore.password=wrong", "the password is wrong"),
-            ("ssl.trustStore.location=@unmarked.p12\nssl.keyStore.location=@ca.pem", "ca.pem: has no private key"),
-            ("ssl.enabledProtocols=TLSv1.1", "found TLSv1.1; allowed: TLSv1.2, TLSv1.3"),
+            (
+                "ssl.trustStore.location=@unmarked.p12\nssl.keyStore.location=@ca.pem",
+                "ca.pem: has no private key",
+            ),
+            (
+                "ssl.enabledProtocols=TLSv1.1",
+                "found TLSv1.1; allowed: TLSv1.2, TLSv1.3",
+            ),
             (
                 "ssl.ciphersuites=TLS_RSA_WITH_AES_128_CBC_SHA",
                 "ssl.ciphersuites: contains no usable cipher; allowed: TLS_",
             ),
-            ("ssl.context.supplier.class=a.B", "ssl.context.supplier.class: names a Java class"),
+            (
+                "ssl.context.supplier.class=a.B",
+                "ssl.context.supplier.class: names a Java class",
+            ),
             ("ssl.authProvider=mine", "ssl.authProvider: names a Java provider"),
-            ("secureClientPort=0\nclient.portUnification=true", "clientPort: is not set"),
+            (
+                "secureClientPort=0\nclient.portUnification=true",
+                "clientPort: is not set",
+            ),
         ] {
             let problems = loaded(&format!("{STORES}secureClientPort=2281\n{line}")).unwrap_err();
-            assert!(problems.iter().any(|problem| problem.contains(expected)), "{line}: {problems:?}");
+            assert!(
+                problems.iter().any(|problem| problem.contains(expected)),
+                "{line}: {problems:?}"
+            );
         }
     }
 
     #[test]
     fn a_usable_but_risky_tls_setting_is_a_warning() {
         for (line, expected) in [
-            ("ssl.ciphersuites=TLS_AES_128_GCM_SHA256,TLS_OLD", "contains unsupported ciphers: TLS_OLD"),
+            (
+                "ssl.ciphersuites=TLS_AES_128_GCM_SHA256,TLS_OLD",
+                "contains unsupported ciphers: TLS_OLD",
+            ),
             ("ssl.enabledProtocols=TLSv1.1, TLSv1.3", "contains TLSv1.1"),
             ("ssl.trustStore.location=", "every client certificate is rejected"),
             ("ssl.keyStore.location=@self.pem", "has no subjectAltName"),
             ("ssl.trustStore.location=@self.pem", "has expired"),
         ] {
-            let warnings = loaded(&format!("{STORES}secureClientPort=2281\n{line}")).unwrap().warnings;
-            assert!(warnings.iter().any(|warning| warning.to_string().contains(expected)), "{line}: {warnings:?}");
+            let warnings = loaded(&format!("{STORES}secureClientPort=2281\n{line}"))
+                .unwrap()
+                .warnings;
+            assert!(
+                warnings.iter().any(|warning| warning.to_string().contains(expected)),
+                "{line}: {warnings:?}"
+            );
         }
     }
 }

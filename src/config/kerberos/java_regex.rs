@@ -42,7 +42,11 @@ pub(crate) struct Replacement {
 impl Replacement {
     pub fn new(pattern: &str, template: &str, is_global: bool) -> Result<Replacement, String> {
         let pattern = compile(&translate(pattern)?)?;
-        Ok(Replacement { template: parse_template(template, &pattern), pattern, is_global })
+        Ok(Replacement {
+            template: parse_template(template, &pattern),
+            pattern,
+            is_global,
+        })
     }
 
     pub fn is_valid(&self) -> bool {
@@ -59,7 +63,11 @@ impl Replacement {
             let group = |index| groups.get(index).map_or("", |group| group.as_str());
             out.extend(self.template.as_ref()?.iter().map(|piece| piece.text(group)));
             copied = found.end();
-            let step = if found.is_empty() { text[copied..].chars().next().map(char::len_utf8) } else { Some(0) };
+            let step = if found.is_empty() {
+                text[copied..].chars().next().map(char::len_utf8)
+            } else {
+                Some(0)
+            };
             from = step.filter(|_| self.is_global).map(|step| copied + step);
         }
         Some(out + &text[copied..])
@@ -95,7 +103,10 @@ fn translate(pattern: &str) -> Result<String, String> {
             '\\' => rest = translate_escape(rest, &mut out)?,
             '[' => {
                 // A `]` at the start of a class is a literal.
-                let start = ["^]", "]"].into_iter().find(|start| rest.starts_with(start)).unwrap_or_default();
+                let start = ["^]", "]"]
+                    .into_iter()
+                    .find(|start| rest.starts_with(start))
+                    .unwrap_or_default();
                 (depth, rest) = (depth + 1, &rest[start.len()..]);
                 out.extend(["[", start]);
             }
@@ -167,7 +178,10 @@ fn parse_reference<'t>(text: &'t str, pattern: &Regex) -> Option<(usize, &'t str
         let (name, rest) = text.split_once('}')?;
         // `${1}` is an error in Java, and has only one possible meaning.
         let number = name.parse().ok().filter(|index| *index < pattern.captures_len());
-        return Some((number.or_else(|| pattern.capture_names().position(|known| known == Some(name)))?, rest));
+        return Some((
+            number.or_else(|| pattern.capture_names().position(|known| known == Some(name)))?,
+            rest,
+        ));
     }
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let group = |len: usize| text[..len].parse().ok().filter(|index| *index < pattern.captures_len());

@@ -19,12 +19,22 @@ impl Principal<'_> {
     /// Returns `None` for a malformed name, or one with an empty part.
     fn read(name: &str) -> Option<Principal<'_>> {
         let Some((names, realm)) = name.split_once('@') else {
-            return (!name.is_empty()).then_some(Principal { first: name, host: None, realm: None });
+            return (!name.is_empty()).then_some(Principal {
+                first: name,
+                host: None,
+                realm: None,
+            });
         };
-        let (first, host) = names.split_once('/').map_or((names, None), |(first, host)| (first, Some(host)));
+        let (first, host) = names
+            .split_once('/')
+            .map_or((names, None), |(first, host)| (first, Some(host)));
         let is_plain = |part: &str| !part.is_empty() && !part.contains(['/', '@']);
         let is_one = is_plain(first) && host.is_none_or(is_plain) && is_plain(realm);
-        is_one.then_some(Principal { first, host, realm: Some(realm) })
+        is_one.then_some(Principal {
+            first,
+            host,
+            realm: Some(realm),
+        })
     }
 }
 
@@ -45,7 +55,12 @@ pub struct PrincipalMapping {
 impl PartialEq for PrincipalMapping {
     fn eq(&self, other: &PrincipalMapping) -> bool {
         let all = |names: &PrincipalMapping| {
-            (names.text.clone(), names.realm.clone(), names.removes_host, names.removes_realm)
+            (
+                names.text.clone(),
+                names.realm.clone(),
+                names.removes_host,
+                names.removes_realm,
+            )
         };
         all(self) == all(other)
     }
@@ -75,12 +90,22 @@ impl PrincipalMapping {
             rules.push(rule);
             rest = after.trim_start();
         }
-        Ok(PrincipalMapping { rules, text: text.to_owned(), realm: None, removes_host: false, removes_realm: false })
+        Ok(PrincipalMapping {
+            rules,
+            text: text.to_owned(),
+            realm: None,
+            removes_host: false,
+            removes_realm: false,
+        })
     }
 
     /// Describes the rules that ZooKeeper accepts at startup, but that fail for every name.
     pub fn warnings(&self) -> Vec<String> {
-        let defects = self.rules.iter().zip(1..).filter_map(|(rule, number)| Some((number, rule.defect()?)));
+        let defects = self
+            .rules
+            .iter()
+            .zip(1..)
+            .filter_map(|(rule, number)| Some((number, rule.defect()?)));
         defects
             .map(|(number, defect)| format!("rule {number} {defect}, so its principals keep their full names"))
             .collect()
@@ -89,10 +114,17 @@ impl PrincipalMapping {
     /// Returns the identity of an authenticated name, or `None` if the name is malformed.
     pub fn identity(&self, name: &str) -> Option<String> {
         let Principal { first, host, realm } = Principal::read(name)?;
-        let Some(realm) = realm else { return Some(name.to_owned()) };
+        let Some(realm) = realm else {
+            return Some(name.to_owned());
+        };
         let parts: Vec<&str> = [realm, first].into_iter().chain(host).collect();
-        let outcome = self.rules.iter().find_map(|rule| rule.apply(&parts, self.realm.as_deref()));
-        let Some(Outcome::Mapped(mut identity)) = outcome else { return Some(name.to_owned()) };
+        let outcome = self
+            .rules
+            .iter()
+            .find_map(|rule| rule.apply(&parts, self.realm.as_deref()));
+        let Some(Outcome::Mapped(mut identity)) = outcome else {
+            return Some(name.to_owned());
+        };
         if let Some(host) = host.filter(|_| !self.removes_host) {
             identity += &format!("/{host}");
         }
@@ -109,8 +141,14 @@ impl PrincipalMapping {
 /// If an identity is empty, which is a bug.
 pub fn fuzz_auth_to_local(bytes: &[u8]) {
     let mut lines = std::str::from_utf8(bytes).unwrap_or_default().lines();
-    let Ok(names) = PrincipalMapping::new(lines.next().unwrap_or_default()) else { return };
-    let names = PrincipalMapping { removes_host: true, removes_realm: true, ..names };
+    let Ok(names) = PrincipalMapping::new(lines.next().unwrap_or_default()) else {
+        return;
+    };
+    let names = PrincipalMapping {
+        removes_host: true,
+        removes_realm: true,
+        ..names
+    };
     lines.for_each(|name| assert_ne!(names.identity(name).as_deref(), Some("")));
 }
 
@@ -119,7 +157,10 @@ mod tests {
     use super::*;
 
     fn identity(rules: &str, name: &str) -> Option<String> {
-        let names = PrincipalMapping { realm: Some("OURS".to_owned()), ..PrincipalMapping::new(rules).unwrap() };
+        let names = PrincipalMapping {
+            realm: Some("OURS".to_owned()),
+            ..PrincipalMapping::new(rules).unwrap()
+        };
         names.identity(name)
     }
 
@@ -149,8 +190,14 @@ mod tests {
     #[test]
     fn hadoops_lower_case_flag_and_groups_in_a_filter_are_accepted() {
         assert_eq!(identity("RULE:[1:$1]/L", "Bob@OURS").as_deref(), Some("bob@OURS"));
-        assert_eq!(identity("RULE:[1:$1]s/b/X/g/L DEFAULT", "Bob@OURS").as_deref(), Some("box@OURS"));
-        assert_eq!(identity("RULE:[1:$1]((al|b)ob)s/(o)/$1w/", "bob@OURS").as_deref(), Some("bowb@OURS"));
+        assert_eq!(
+            identity("RULE:[1:$1]s/b/X/g/L DEFAULT", "Bob@OURS").as_deref(),
+            Some("box@OURS")
+        );
+        assert_eq!(
+            identity("RULE:[1:$1]((al|b)ob)s/(o)/$1w/", "bob@OURS").as_deref(),
+            Some("bowb@OURS")
+        );
     }
 
     #[test]
@@ -165,7 +212,13 @@ mod tests {
             let error = PrincipalMapping::new(&format!("RULE:[1:$1]s/{pattern}/x/")).unwrap_err();
             assert!(error.to_string().contains("not supported"), "{pattern}: {error}");
         }
-        assert_eq!(PrincipalMapping::new("RULE:[1:$2] DEFAULT RULE:[1:$1]s/a/$1/").unwrap().warnings().len(), 2);
+        assert_eq!(
+            PrincipalMapping::new("RULE:[1:$2] DEFAULT RULE:[1:$1]s/a/$1/")
+                .unwrap()
+                .warnings()
+                .len(),
+            2
+        );
     }
 
     #[test]
@@ -179,8 +232,14 @@ mod tests {
             Some("bob@OURS"),
             "a result that contains @ is rejected"
         );
-        for wrong in ["default", "RULE:[1:$1", "RULE:[x:$1]", "RULE:[1:$1](", "RULE:[1:$1]s/a/b", "RULE:[1:$1]s/a/b/x"]
-        {
+        for wrong in [
+            "default",
+            "RULE:[1:$1",
+            "RULE:[x:$1]",
+            "RULE:[1:$1](",
+            "RULE:[1:$1]s/a/b",
+            "RULE:[1:$1]s/a/b/x",
+        ] {
             assert!(PrincipalMapping::new(wrong).is_err(), "{wrong}");
         }
     }

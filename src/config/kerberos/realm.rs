@@ -36,8 +36,13 @@ pub fn default_realm<'p>(files: impl IntoIterator<Item = &'p Path>) -> Result<Op
 }
 
 fn search(path: &Path, files_left: &mut usize) -> Result<Option<String>, RealmError> {
-    let failed = |problem| RealmError { path: path.to_owned(), problem };
-    *files_left = files_left.checked_sub(1).ok_or_else(|| failed(io::Error::other("too many includes")))?;
+    let failed = |problem| RealmError {
+        path: path.to_owned(),
+        problem,
+    };
+    *files_left = files_left
+        .checked_sub(1)
+        .ok_or_else(|| failed(io::Error::other("too many includes")))?;
     let bytes = match user_file::read(path, user_file::TEXT_LEN_MAX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         bytes => bytes.map_err(failed)?,
@@ -73,7 +78,9 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 fn directives(text: &str) -> Vec<Directive<'_>> {
     let (mut found, mut is_defaults, mut depth) = (Vec::new(), false, 0usize);
     for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim) {
-        let (key, value) = line.split_once('=').map_or((line, ""), |(key, value)| (key.trim(), value.trim()));
+        let (key, value) = line
+            .split_once('=')
+            .map_or((line, ""), |(key, value)| (key.trim(), value.trim()));
         if line.starts_with(['#', ';']) {
             continue;
         } else if let Some(file) = line.strip_prefix("include ") {
@@ -114,12 +121,23 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
         let realm = |name: &str| default_realm([Path::new("/nowhere"), &dir.path().join(name)]);
-        write("main.cfg", &format!("includedir {}\n[libdefaults]\ndefault_realm = MAIN", dir.path().display()));
+        write(
+            "main.cfg",
+            &format!(
+                "includedir {}\n[libdefaults]\ndefault_realm = MAIN",
+                dir.path().display()
+            ),
+        );
         write("a.conf.old", "[libdefaults]\ndefault_realm = OLD");
         assert_eq!(realm("main.cfg").unwrap().as_deref(), Some("MAIN"));
         write("b.conf", "[libdefaults]\ndefault_realm = INCLUDED");
         assert_eq!(realm("main.cfg").unwrap().as_deref(), Some("INCLUDED"));
         write("cycle.cfg", &format!("include {}/cycle.cfg", dir.path().display()));
-        assert!(realm("cycle.cfg").unwrap_err().to_string().contains("too many includes"));
+        assert!(
+            realm("cycle.cfg")
+                .unwrap_err()
+                .to_string()
+                .contains("too many includes")
+        );
     }
 }

@@ -44,7 +44,10 @@ impl Rule {
         if let Some(rest) = text.strip_prefix("DEFAULT") {
             return Ok((Rule::Default, rest));
         }
-        let (head, rest) = text.strip_prefix("RULE:[").and_then(|rest| rest.split_once(']')).ok_or(SYNTAX)?;
+        let (head, rest) = text
+            .strip_prefix("RULE:[")
+            .and_then(|rest| rest.split_once(']'))
+            .ok_or(SYNTAX)?;
         let (components, format) = head.split_once(':').ok_or(SYNTAX)?;
         let components = components.parse().map_err(|_| SYNTAX)?;
         let (filter, rest) = parse_filter(rest)?;
@@ -52,7 +55,16 @@ impl Rule {
         let rest = rest.strip_prefix('/').unwrap_or(rest);
         let (is_lower_case, rest) = rest.strip_prefix('L').map_or((false, rest), |rest| (true, rest));
         let format = parse_format(format, components);
-        Ok((Rule::Custom(Box::new(Custom { components, format, filter, substitution, is_lower_case })), rest))
+        Ok((
+            Rule::Custom(Box::new(Custom {
+                components,
+                format,
+                filter,
+                substitution,
+                is_lower_case,
+            })),
+            rest,
+        ))
     }
 
     /// Describes why the rule cannot produce a name, if so.
@@ -61,7 +73,10 @@ impl Rule {
         if rule.format.is_none() {
             return Some("has a $ in its format that is not the number of a component");
         }
-        let is_invalid = rule.substitution.as_ref().is_some_and(|substitution| !substitution.is_valid());
+        let is_invalid = rule
+            .substitution
+            .as_ref()
+            .is_some_and(|substitution| !substitution.is_valid());
         is_invalid.then_some("has a $ or \\ in its replacement that refers to nothing")
     }
 
@@ -74,8 +89,12 @@ impl Rule {
             return None;
         }
         // Java's `.` and `$` treat more characters as line ends than ours do.
-        let has_line_end = parts.iter().any(|part| part.contains(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']));
-        let Some(format) = rule.format.as_ref().filter(|_| !has_line_end) else { return Some(Outcome::Failed) };
+        let has_line_end = parts
+            .iter()
+            .any(|part| part.contains(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']));
+        let Some(format) = rule.format.as_ref().filter(|_| !has_line_end) else {
+            return Some(Outcome::Failed);
+        };
         let name: String = format.iter().map(|piece| piece.text(|index| parts[index])).collect();
         if rule.filter.as_ref().is_some_and(|filter| !filter.is_match(&name)) {
             return None;
@@ -84,17 +103,21 @@ impl Rule {
             Some(substitution) => substitution.apply(&name),
             None => Some(name),
         };
-        Some(match name.filter(|name| !name.is_empty() && !name.contains(['/', '@'])) {
-            Some(name) if rule.is_lower_case => Outcome::Mapped(name.to_lowercase()),
-            Some(name) => Outcome::Mapped(name),
-            None => Outcome::Failed,
-        })
+        Some(
+            match name.filter(|name| !name.is_empty() && !name.contains(['/', '@'])) {
+                Some(name) if rule.is_lower_case => Outcome::Mapped(name.to_lowercase()),
+                Some(name) => Outcome::Mapped(name),
+                None => Outcome::Failed,
+            },
+        )
     }
 }
 
 /// The filter ends at the first `)` that is not part of the expression.
 fn parse_filter(text: &str) -> Result<(Option<Regex>, &str), String> {
-    let Some(text) = text.strip_prefix('(') else { return Ok((None, text)) };
+    let Some(text) = text.strip_prefix('(') else {
+        return Ok((None, text));
+    };
     let mut problem = SYNTAX.to_owned();
     for (end, _) in text.match_indices(')') {
         match java_regex::compile_anchored(&text[..end]) {
@@ -106,7 +129,9 @@ fn parse_filter(text: &str) -> Result<(Option<Regex>, &str), String> {
 }
 
 fn parse_substitution(text: &str) -> Result<(Option<Replacement>, &str), String> {
-    let Some(text) = text.strip_prefix("s/") else { return Ok((None, text)) };
+    let Some(text) = text.strip_prefix("s/") else {
+        return Ok((None, text));
+    };
     let (from, rest) = text.split_once('/').ok_or(SYNTAX)?;
     let (to, rest) = rest.split_once('/').ok_or(SYNTAX)?;
     let (is_global, rest) = rest.strip_prefix('g').map_or((false, rest), |rest| (true, rest));
@@ -118,7 +143,10 @@ fn parse_format(format: &str, components: usize) -> Option<Vec<Piece>> {
     let mut pieces = vec![Piece::Literal(sections.next()?.to_owned())];
     for section in sections {
         let literal = section.trim_start_matches(|c: char| c.is_ascii_digit());
-        let index = section[..section.len() - literal.len()].parse().ok().filter(|index| *index <= components)?;
+        let index = section[..section.len() - literal.len()]
+            .parse()
+            .ok()
+            .filter(|index| *index <= components)?;
         pieces.extend([Piece::Group(index), Piece::Literal(literal.to_owned())]);
     }
     Some(pieces)

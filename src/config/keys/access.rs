@@ -6,8 +6,9 @@ use super::{Key, ValueKind, key, natural, unset};
 const NO_TICKETS: &str = "the system's Kerberos library obtains and renews tickets";
 
 /// Java's names for the supported hash functions. They are case-insensitive, as in Java.
-const DIGESTS: &[&str] =
-    &["SHA1", "SHA-1", "SHA", "SHA-256", "SHA-384", "SHA-512", "SHA3-256", "SHA3-384", "SHA3-512", "MD5"];
+const DIGESTS: &[&str] = &[
+    "SHA1", "SHA-1", "SHA", "SHA-256", "SHA-384", "SHA-512", "SHA3-256", "SHA3-384", "SHA3-512", "MD5",
+];
 
 pub(super) const KEYS: &[Key] = &[
     key("skipACL", Property, ValueKind::Word(&["yes", "no"], false), "no").about("With `yes`, every ACL check passes."),
@@ -17,10 +18,20 @@ pub(super) const KEYS: &[Key] = &[
         .about("The digest credentials of the super user, as `user:base64(hash(user:password))`."),
     unset("superDigest", Property, ValueKind::Secret)
         .about("A short name for `DigestAuthenticationProvider.superDigest`, ignored if both are set."),
-    key("DigestAuthenticationProvider.enabled", Property, ValueKind::Bool, "true")
-        .about("Enables the digest authentication scheme."),
-    key("DigestAuthenticationProvider.digestAlg", Property, ValueKind::Word(DIGESTS, true), "SHA1")
-        .about("The hash function of the digest scheme."),
+    key(
+        "DigestAuthenticationProvider.enabled",
+        Property,
+        ValueKind::Bool,
+        "true",
+    )
+    .about("Enables the digest authentication scheme."),
+    key(
+        "DigestAuthenticationProvider.digestAlg",
+        Property,
+        ValueKind::Word(DIGESTS, true),
+        "SHA1",
+    )
+    .about("The hash function of the digest scheme."),
     key("enforce.auth.enabled", Property, ValueKind::Bool, "false")
         .about("Disconnects clients that send requests without authenticating by one of `enforce.auth.schemes`."),
     unset("enforce.auth.schemes", Property, ValueKind::Text)
@@ -41,8 +52,13 @@ pub(super) const KEYS: &[Key] = &[
         .about("The DIGEST-MD5 password of the user `super`, who must also be listed in the login file."),
     unset("X509AuthenticationProvider.superUser", Property, ValueKind::Text)
         .about("The certificate subject of the super user, in Java's format."),
-    key("IPAuthenticationProvider.usexforwardedfor", Property, ValueKind::Bool, "false")
-        .about("On the admin port, takes the client's address from a proxy's `X-Forwarded-For` header."),
+    key(
+        "IPAuthenticationProvider.usexforwardedfor",
+        Property,
+        ValueKind::Bool,
+        "false",
+    )
+    .about("On the admin port, takes the client's address from a proxy's `X-Forwarded-For` header."),
     key("kerberos.removeHostFromPrincipal", Property, ValueKind::Bool, "false")
         .about("Removes the host from a Kerberos principal when it is mapped to a user name."),
     key("kerberos.removeRealmFromPrincipal", Property, ValueKind::Bool, "false")

@@ -8,8 +8,11 @@ const NO_JVM: &str = "Ringkeeper does not run on a JVM, so there are no JVM paus
 /// Twenty ticks, the default maxSessionTimeout, must fit in 31 bits.
 const TICK_TIME_MAX_MS: i64 = I32_MAX / 20;
 
-const PER_ADDRESS: ValueKind =
-    ValueKind::Raised { floor: 0, max: I32_MAX, unit: "connections per client address; 0 means no limit" };
+const PER_ADDRESS: ValueKind = ValueKind::Raised {
+    floor: 0,
+    max: I32_MAX,
+    unit: "connections per client address; 0 means no limit",
+};
 
 pub(super) const KEYS: &[Key] = &[
     unset("dataDir", File, ValueKind::Path)
@@ -20,17 +23,41 @@ pub(super) const KEYS: &[Key] = &[
         .about("The plaintext port for clients; without a zoo.cfg it is 2181."),
     unset("clientPortAddress", File, ValueKind::Text)
         .about("The address on which `clientPort` listens, or all interfaces if this is not set."),
-    key("clientPortListenBacklog", File, from_minus_one("connections; -1 uses the system's limit"), "-1")
-        .about("The length of the client port's accept queue."),
+    key(
+        "clientPortListenBacklog",
+        File,
+        from_minus_one("connections; -1 uses the system's limit"),
+        "-1",
+    )
+    .about("The length of the client port's accept queue."),
     key("tickTime", File, int(1, TICK_TIME_MAX_MS, "ms"), "3000")
         .about("The time unit for session expiry and the limits given in ticks; without a zoo.cfg it is 2000."),
-    key("minSessionTimeout", File, from_minus_one("ms; -1 means 2 x tickTime"), "-1")
-        .about("The shortest session timeout that a client is granted."),
-    key("maxSessionTimeout", File, from_minus_one("ms; -1 means 20 x tickTime"), "-1")
-        .about("The longest session timeout that a client is granted."),
+    key(
+        "minSessionTimeout",
+        File,
+        from_minus_one("ms; -1 means 2 x tickTime"),
+        "-1",
+    )
+    .about("The shortest session timeout that a client is granted."),
+    key(
+        "maxSessionTimeout",
+        File,
+        from_minus_one("ms; -1 means 20 x tickTime"),
+        "-1",
+    )
+    .about("The longest session timeout that a client is granted."),
     key("maxClientCnxns", File, PER_ADDRESS, "60").about("The maximum number of connections from one client address."),
-    key("autopurge.snapRetainCount", File, ValueKind::Raised { floor: 3, max: I32_MAX, unit: "snapshots" }, "3")
-        .about("How many of the newest snapshots are kept, along with the log since the oldest of them."),
+    key(
+        "autopurge.snapRetainCount",
+        File,
+        ValueKind::Raised {
+            floor: 3,
+            max: I32_MAX,
+            unit: "snapshots",
+        },
+        "3",
+    )
+    .about("How many of the newest snapshots are kept, along with the log since the oldest of them."),
     unset("autopurge.purgeInterval", File, natural("hours; 0 disables purging"))
         .about("The minimum interval between purges of old files; if not set, a purge follows every snapshot."),
     key("standaloneEnabled", File, ValueKind::Bool, "true")
@@ -40,7 +67,9 @@ pub(super) const KEYS: &[Key] = &[
     unset("dynamicConfigFile", File, ValueKind::Path).about("A separate file that holds the server list."),
     unset("server.*", File, ValueKind::Text)
         .about("One member, as `server.ID=host:quorumPort:electionPort[:role][;[clientHost:]clientPort]`."),
-    key("jvm.pause.monitor", File, ValueKind::Bool, "false").never(NO_JVM).about("Monitors the JVM for pauses."),
+    key("jvm.pause.monitor", File, ValueKind::Bool, "false")
+        .never(NO_JVM)
+        .about("Monitors the JVM for pauses."),
     key("jvm.pause.warn-threshold.ms", File, natural("ms"), "10000")
         .never(NO_JVM)
         .about("The length of a JVM pause that is logged as a warning."),

@@ -23,18 +23,37 @@ pub(super) const KEYS: &[Key] = &[
         .about("How long a learner may take to join and synchronize with the leader; an ensemble must set it."),
     key("syncLimit", File, natural("ticks"), "0")
         .about("How long a member may be silent or lag before it is disconnected; an ensemble must set it."),
-    key("connectToLearnerMasterLimit", File, natural("ticks; 0 means initLimit"), "0")
-        .about("How long a learner tries to connect to its leader."),
-    key("electionAlg", File, int(3, 3, "fast leader election, the only supported algorithm"), "3")
-        .about("The algorithm for leader election."),
-    key("peerType", File, ValueKind::Word(&["participant", "observer"], true), "participant")
-        .about("The expected role of this member; the server list decides, and a mismatch logs a warning."),
+    key(
+        "connectToLearnerMasterLimit",
+        File,
+        natural("ticks; 0 means initLimit"),
+        "0",
+    )
+    .about("How long a learner tries to connect to its leader."),
+    key(
+        "electionAlg",
+        File,
+        int(3, 3, "fast leader election, the only supported algorithm"),
+        "3",
+    )
+    .about("The algorithm for leader election."),
+    key(
+        "peerType",
+        File,
+        ValueKind::Word(&["participant", "observer"], true),
+        "participant",
+    )
+    .about("The expected role of this member; the server list decides, and a mismatch logs a warning."),
     unset("group.*", File, ValueKind::Text)
         .about("One group of a hierarchical quorum, as `group.ID=` and colon-separated server ids."),
     unset("weight.*", File, ValueKind::Text)
         .about("A voter's weight within its group, as `weight.ID=WEIGHT`; a voter without one has weight 1."),
-    unset("observerMasterPort", File, int(i32::MIN as i64, 65_535, "0 or less means not set"))
-        .about("The port on which a voter accepts ZooKeeper observers; a follower relays them to the leader."),
+    unset(
+        "observerMasterPort",
+        File,
+        int(i32::MIN as i64, 65_535, "0 or less means not set"),
+    )
+    .about("The port on which a voter accepts ZooKeeper observers; a follower relays them to the leader."),
     key("quorumListenOnAllIPs", File, ValueKind::Bool, "false")
         .about("Listens for other members on all interfaces instead of only on the address in the server list."),
     key("localSessionsEnabled", File, ValueKind::Bool, "false")
@@ -50,14 +69,29 @@ pub(super) const KEYS: &[Key] = &[
     key("quorum.auth.learnerRequireSasl", File, ValueKind::Bool, "false")
         .among_members()
         .about("Makes this member authenticate with SASL when it connects to other members."),
-    key("quorum.auth.learner.saslLoginContext", File, ValueKind::Text, "QuorumLearner")
-        .among_members()
-        .about("The section of the login file that holds this member's credentials."),
-    key("quorum.auth.server.saslLoginContext", File, ValueKind::Text, "QuorumServer")
-        .among_members()
-        .about("The section of the login file that is used to verify other members."),
-    key("quorum.auth.kerberos.servicePrincipal", File, ValueKind::Text, "zkquorum/localhost")
-        .about("The Kerberos service principal of the other members."),
+    key(
+        "quorum.auth.learner.saslLoginContext",
+        File,
+        ValueKind::Text,
+        "QuorumLearner",
+    )
+    .among_members()
+    .about("The section of the login file that holds this member's credentials."),
+    key(
+        "quorum.auth.server.saslLoginContext",
+        File,
+        ValueKind::Text,
+        "QuorumServer",
+    )
+    .among_members()
+    .about("The section of the login file that is used to verify other members."),
+    key(
+        "quorum.auth.kerberos.servicePrincipal",
+        File,
+        ValueKind::Text,
+        "zkquorum/localhost",
+    )
+    .about("The Kerberos service principal of the other members."),
     key("quorum.cnxn.threads.size", File, natural("threads"), "20")
         .never(NO_THREADS)
         .about("The maximum number of threads that set up connections between members."),
@@ -78,8 +112,13 @@ pub(super) const KEYS: &[Key] = &[
         .about("The timeout for connecting to another member's election port."),
     key("quorumCnxnTimeoutMs", Property, from_minus_one("ms"), "-1")
         .about("How long a peer on the election port has to identify itself; -1 means `syncLimit`."),
-    key("electionPortBindRetry", Property, natural("retries; 0 retries forever"), "3")
-        .about("How often a failed bind of the election port is retried."),
+    key(
+        "electionPortBindRetry",
+        Property,
+        natural("retries; 0 retries forever"),
+        "3",
+    )
+    .about("How often a failed bind of the election port is retried."),
     key("fastleader.minNotificationInterval", Property, positive("ms"), "200")
         .about("The initial interval after which unanswered votes are sent again; it doubles each time."),
     key("fastleader.maxNotificationInterval", Property, positive("ms"), "60000")
@@ -89,21 +128,37 @@ pub(super) const KEYS: &[Key] = &[
         .about("The maximum delay before an observer connects to a known leader."),
     key("observer.election.DelayMs", Property, natural("ms"), "200")
         .about("The maximum delay before an observer that has lost its leader looks for a new one."),
-    key("observerMaster.sizeLimit", Property, int(-1, I32_MAX, "bytes"), "33554432")
-        .never("a follower relays its observers to the leader, and keeps no history for them")
-        .about("How much recent history a follower keeps for its observers."),
+    key(
+        "observerMaster.sizeLimit",
+        Property,
+        int(-1, I32_MAX, "bytes"),
+        "33554432",
+    )
+    .never("a follower relays its observers to the leader, and keeps no history for them")
+    .about("How much recent history a follower keeps for its observers."),
     key("leaderConnectDelayDuringRetryMs", Property, natural("ms"), "100")
         .about("The maximum backoff between attempts to connect to the leader."),
     key("leader.maxConcurrentSnapSyncs", Property, positive("learners"), "10")
         .about("How many learners may receive a snapshot at once; only observers are made to retry."),
     key("leader.maxConcurrentDiffSyncs", Property, positive("learners"), "100")
         .about("How many learners may receive missing transactions at once; only observers are made to retry."),
-    key("leader.maxTimeToWaitForEpoch", Property, from_minus_one("ms; -1 means initLimit"), "-1").about(
+    key(
+        "leader.maxTimeToWaitForEpoch",
+        Property,
+        from_minus_one("ms; -1 means initLimit"),
+        "-1",
+    )
+    .about(
         "How long an elected leader waits for a quorum while a voter is looking for another leader. It resigns \
          earlier if it has lost its voters.",
     ),
-    key("testingonly.initialZxid", Property, int(0, 0xefff_ffff, "the zxid counter at the start of each epoch"), "0")
-        .about("Starts each epoch at a high zxid, to test the rollover of the counter."),
+    key(
+        "testingonly.initialZxid",
+        Property,
+        int(0, 0xefff_ffff, "the zxid counter at the start of each epoch"),
+        "0",
+    )
+    .about("Starts each epoch at a high zxid, to test the rollover of the counter."),
     key("leader.ackLoggingFrequency", Property, natural("proposals"), "1000")
         .never(NO_TRACKER)
         .about("How often the leader logs the acknowledgements of a proposal."),
@@ -122,18 +177,33 @@ pub(super) const KEYS: &[Key] = &[
     key("follower.nodelay", Jvm, ValueKind::Bool, "true")
         .never(ALWAYS_NODELAY)
         .about("Sets TCP_NODELAY on a learner's connection to the leader."),
-    key("forward_learner_requests_to_commit_processor_disabled", Property, ValueKind::Bool, "false")
-        .never(NO_PROCESSORS)
-        .about("Keeps requests that learners forward out of the leader's commit processor."),
-    key("follower.skipLearnerRequestToNextProcessor", Property, ValueKind::Bool, "false")
-        .never(NO_PROCESSORS)
-        .about("Keeps requests that observers forward out of a follower's commit processor."),
+    key(
+        "forward_learner_requests_to_commit_processor_disabled",
+        Property,
+        ValueKind::Bool,
+        "false",
+    )
+    .never(NO_PROCESSORS)
+    .about("Keeps requests that learners forward out of the leader's commit processor."),
+    key(
+        "follower.skipLearnerRequestToNextProcessor",
+        Property,
+        ValueKind::Bool,
+        "false",
+    )
+    .never(NO_PROCESSORS)
+    .about("Keeps requests that observers forward out of a follower's commit processor."),
     unset("commitProcessor.numWorkerThreads", Property, natural("threads"))
         .never(NO_PROCESSORS)
         .about("The number of the commit processor's worker threads."),
-    key("commitProcessor.maxReadBatchSize", Property, from_minus_one("reads"), "-1")
-        .never(NO_PROCESSORS)
-        .about("The maximum number of reads that the commit processor handles before it turns to commits."),
+    key(
+        "commitProcessor.maxReadBatchSize",
+        Property,
+        from_minus_one("reads"),
+        "-1",
+    )
+    .never(NO_PROCESSORS)
+    .about("The maximum number of reads that the commit processor handles before it turns to commits."),
     key("commitProcessor.maxCommitBatchSize", Property, natural("commits"), "1")
         .never(NO_PROCESSORS)
         .about("The maximum number of commits that the commit processor handles before it turns to reads."),

@@ -32,10 +32,30 @@ pub struct KnownSetting {
 
 /// Returns every setting that the server knows, by topic.
 pub fn topics() -> Vec<Topic> {
-    TOPICS.into_iter().map(|(title, keys)| Topic { title, settings: keys.iter().map(describe).collect() }).collect()
+    TOPICS
+        .into_iter()
+        .map(|(title, keys)| Topic {
+            title,
+            settings: keys.iter().map(describe).collect(),
+        })
+        .collect()
 }
 
 fn describe(key: &Key) -> KnownSetting {
-    let Key { name, scope, kind, default, state, description } = *key;
-    KnownSetting { name, description, scope, default, allowed: value::allowed(kind), support: state }
+    let Key {
+        name,
+        scope,
+        kind,
+        default,
+        state,
+        description,
+    } = *key;
+    KnownSetting {
+        name,
+        description,
+        scope,
+        default,
+        allowed: value::allowed(kind),
+        support: state,
+    }
 }

@@ -8,7 +8,12 @@ use super::{Key, ValueKind, int, key, unset};
 /// The prefix of all Ringkeeper keys. An unknown name with this prefix is an error.
 pub(crate) const PREFIX: &str = "ringkeeper.";
 
-const DRIVERS: &[&str] = &["auto", Driver::Glommio.name(), Driver::Uring.name(), Driver::Epoll.name()];
+const DRIVERS: &[&str] = &[
+    "auto",
+    Driver::Glommio.name(),
+    Driver::Uring.name(),
+    Driver::Epoll.name(),
+];
 
 const STRATEGIES: &[&str] = &["auto", "buffered", "blocking", "direct", "direct-dsync", "mapped"];
 

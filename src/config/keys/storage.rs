@@ -7,10 +7,24 @@ const SEGMENTS: &str = "the size of transaction log files is set by ringkeeper.l
 const NO_TIMER: &str = "writes are batched automatically while a sync is in progress, with no timer or batch size";
 
 pub(super) const KEYS: &[Key] = &[
-    key("snapCount", Property, ValueKind::Raised { floor: 2, max: I32_MAX, unit: "transactions" }, "100000")
-        .about("The number of transactions between snapshots, randomized between half of this and all of it."),
-    key("snapSizeLimitInKb", Property, int(i64::MIN, i64::MAX / 1024, "KiB; 0 or less means no limit"), "4194304")
-        .about("The amount of transaction log between snapshots, randomized like `snapCount`."),
+    key(
+        "snapCount",
+        Property,
+        ValueKind::Raised {
+            floor: 2,
+            max: I32_MAX,
+            unit: "transactions",
+        },
+        "100000",
+    )
+    .about("The number of transactions between snapshots, randomized between half of this and all of it."),
+    key(
+        "snapSizeLimitInKb",
+        Property,
+        int(i64::MIN, i64::MAX / 1024, "KiB; 0 or less means no limit"),
+        "4194304",
+    )
+    .about("The amount of transaction log between snapshots, randomized like `snapCount`."),
     key("forceSync", Property, ValueKind::Word(&["yes", "no"], false), "yes")
         .about("Acknowledges a write only after it is synced to disk; `no` gives up durability."),
     key("fsync.warningthresholdms", PropertyOrBare, natural("ms"), "1000")
@@ -20,9 +34,14 @@ pub(super) const KEYS: &[Key] = &[
     key("closeSessionTxn.enabled", Property, ValueKind::Bool, "true")
         .about("Lists the deleted ephemeral znodes in a closeSession transaction, which needs ZooKeeper 3.6."),
     key("datadir.autocreate", Property, ValueKind::Bool, "true").about("Creates missing data directories at startup."),
-    key("txnLogSizeLimitInKb", Property, int(i64::MIN, i64::MAX / 1024, "KiB; 0 or less means no limit"), "-1")
-        .never(SEGMENTS)
-        .about("The size at which a new transaction log file is started."),
+    key(
+        "txnLogSizeLimitInKb",
+        Property,
+        int(i64::MIN, i64::MAX / 1024, "KiB; 0 or less means no limit"),
+        "-1",
+    )
+    .never(SEGMENTS)
+    .about("The size at which a new transaction log file is started."),
     key("preAllocSize", Property, int(i64::MIN, i64::MAX / 1024, "KiB"), "65536")
         .never(SEGMENTS)
         .about("The step in which transaction log files are preallocated."),
@@ -35,15 +54,28 @@ pub(super) const KEYS: &[Key] = &[
     key("maxBatchSize", Property, natural("requests"), "1000")
         .never(NO_TIMER)
         .about("The maximum number of writes in one sync of the transaction log."),
-    key("snapshot.compression.method", Property, ValueKind::Word(&["", "gz", "snappy"], true), "")
-        .not_yet("snapshot compression is not implemented yet")
-        .about("The compression format of snapshots."),
+    key(
+        "snapshot.compression.method",
+        Property,
+        ValueKind::Word(&["", "gz", "snappy"], true),
+        "",
+    )
+    .not_yet("snapshot compression is not implemented yet")
+    .about("The compression format of snapshots."),
     key("snapshot.trust.empty", Property, ValueKind::Bool, "false")
         .not_yet("the server does not read ZooKeeper's snapshots at startup; convert them with ringkeeper import")
         .about("Allows starting from a transaction log without a snapshot, as ZooKeeper 3.4 may leave it."),
-    key("snapshotSizeFactor", Property, ValueKind::Decimal { min: f64::MIN, max: f64::MAX }, "0.33")
-        .not_yet(SYNC)
-        .about("How much log, relative to the snapshot's size, a learner is sent instead of a snapshot."),
+    key(
+        "snapshotSizeFactor",
+        Property,
+        ValueKind::Decimal {
+            min: f64::MIN,
+            max: f64::MAX,
+        },
+        "0.33",
+    )
+    .not_yet(SYNC)
+    .about("How much log, relative to the snapshot's size, a learner is sent instead of a snapshot."),
     key("commitLogCount", Property, natural("proposals"), "500")
         .not_yet(SYNC)
         .about("How many committed proposals are kept in memory to synchronize learners."),

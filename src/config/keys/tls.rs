@@ -6,7 +6,12 @@ use super::{Key, ValueKind, int, key, natural, unset};
 /// The settings that enable TLS for clients.
 pub(super) const FOR_CLIENTS: &[&str] = &["secureClientPort", "client.portUnification"];
 /// The settings that enable TLS between members or on the admin port. Both use the `ssl.quorum.` stores.
-const FOR_MEMBERS: &[&str] = &["sslQuorum", "portUnification", "admin.portUnification", "admin.forceHttps"];
+const FOR_MEMBERS: &[&str] = &[
+    "sslQuorum",
+    "portUnification",
+    "admin.portUnification",
+    "admin.forceHttps",
+];
 const ONE_TLS: &str = "Ringkeeper has only one TLS implementation, rustls";
 const ONE_TIME: &str = "the handshake timeout is nio.sessionlessCnxnTimeout for clients, and 5 s for members";
 const ADDRESSES: &str = "a client's certificate is matched against its IP address, without a reverse DNS lookup";

@@ -44,11 +44,17 @@ where
         let stored = read_stored(&self.disk, &paths)?;
         if let Some((list, true)) = &stored {
             // The previous process may have died between its rename and the directory sync.
-            self.disk.sync_dir(&paths.base).await.map_err(|error| cannot("sync", &paths, &error))?;
+            self.disk
+                .sync_dir(&paths.base)
+                .await
+                .map_err(|error| cannot("sync", &paths, &error))?;
             self.lists.borrow_mut().saved = Some(Arc::clone(list));
         }
         let logged = self.lists.borrow().logged.clone();
-        Ok(logged.into_iter().chain(stored.map(|(list, _)| list)).max_by_key(|list| list.version()))
+        Ok(logged
+            .into_iter()
+            .chain(stored.map(|(list, _)| list))
+            .max_by_key(|list| list.version()))
     }
 
     /// Makes `list` the stored list, durably. Writes nothing if it is stored already.
@@ -57,7 +63,13 @@ where
             return Ok(());
         }
         self.lists.borrow_mut().saved = None;
-        mirrored::save(&self.disk, &self.paths().base, COMMITTED_MEMBERS, list.to_text().as_bytes()).await?;
+        mirrored::save(
+            &self.disk,
+            &self.paths().base,
+            COMMITTED_MEMBERS,
+            list.to_text().as_bytes(),
+        )
+        .await?;
         self.lists.borrow_mut().saved = Some(Arc::clone(list));
         Ok(())
     }
@@ -86,7 +98,10 @@ fn read_stored<D: Disk>(disk: &D, paths: &DataPaths) -> Result<Option<(Arc<Ensem
     let problem = match mirrored::read(disk, &path).map_err(|error| cannot("read", paths, &error))? {
         Contents::Missing => return Ok(None),
         Contents::Value { value, is_redundant } => {
-            match str::from_utf8(&value).ok().and_then(|text| EnsembleConfig::parse(text).ok()) {
+            match str::from_utf8(&value)
+                .ok()
+                .and_then(|text| EnsembleConfig::parse(text).ok())
+            {
                 Some(list) => return Ok(Some((Arc::new(list), is_redundant))),
                 None => "has a member list that this release cannot read: use a newer release".to_owned(),
             }
@@ -103,5 +118,8 @@ fn read_stored<D: Disk>(disk: &D, paths: &DataPaths) -> Result<Option<(Arc<Ensem
 
 fn cannot(doing: &str, paths: &DataPaths, error: &io::Error) -> RunError {
     let path = paths.committed_members();
-    RunError::Fatal(format!("cannot {doing} {}: {error}; check the disk and the file's owner", path.display()))
+    RunError::Fatal(format!(
+        "cannot {doing} {}: {error}; check the disk and the file's owner",
+        path.display()
+    ))
 }

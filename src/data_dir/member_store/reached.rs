@@ -32,7 +32,10 @@ where
         if self.is_damaged() || self.staged.borrow().is_some() || self.register.borrow().is_none() {
             return Ok(());
         }
-        match self.record_reached(Zxid::from_u64(self.log.log().durable_seq()), &recording).await {
+        match self
+            .record_reached(Zxid::from_u64(self.log.log().durable_seq()), &recording)
+            .await
+        {
             Err(error) if error.is_out_of_space() => Ok(()),
             recorded => recorded,
         }
@@ -40,12 +43,29 @@ where
 
     /// Records that the current generation's log reaches `reached`.
     pub(super) async fn record_reached(&self, reached: Zxid, _recording: &MutexGuard<'_>) -> Result<(), RunError> {
-        let Some(mut file) = self.identity.take() else { return Ok(()) };
+        let Some(mut file) = self.identity.take() else {
+            return Ok(());
+        };
         let (known, paths) = (file.identity.clone().unwrap_or_default(), self.paths());
         // A generation that this process has not found at its start was created by it, with its own salt.
-        let created = LogId { generation: paths.generation, salt: self.options.log_at(&paths).salt };
-        let log = known.log.filter(|log| log.generation == paths.generation).unwrap_or(created);
-        let saved = file.save(&self.disk, Identity { log: Some(log), reached, ..known }).await;
+        let created = LogId {
+            generation: paths.generation,
+            salt: self.options.log_at(&paths).salt,
+        };
+        let log = known
+            .log
+            .filter(|log| log.generation == paths.generation)
+            .unwrap_or(created);
+        let saved = file
+            .save(
+                &self.disk,
+                Identity {
+                    log: Some(log),
+                    reached,
+                    ..known
+                },
+            )
+            .await;
         self.identity.replace(Some(file));
         saved
     }

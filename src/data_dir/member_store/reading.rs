@@ -36,7 +36,11 @@ pub const BACKUP_LINK: LinkId = LinkId(u64::MAX);
 const TURN_BYTES: u64 = 256 << 10;
 
 /// The result of `locate` for a zxid that the log cannot be read up to, or from.
-const NOT_FOUND: LogLookup = LogLookup { floor: None, next: None, is_long: false };
+const NOT_FOUND: LogLookup = LogLookup {
+    floor: None,
+    next: None,
+    is_long: false,
+};
 
 /// Log entries with their zxids.
 pub type Entries = Vec<(Zxid, Bytes)>;
@@ -63,7 +67,11 @@ struct Reader<D: Disk> {
 
 impl<D: Disk> Default for Readers<D> {
     fn default() -> Readers<D> {
-        Readers { idle: RefCell::default(), log_version: Cell::new(0), damaged_after: Cell::default() }
+        Readers {
+            idle: RefCell::default(),
+            log_version: Cell::new(0),
+            damaged_after: Cell::default(),
+        }
     }
 }
 
@@ -102,13 +110,23 @@ impl<D: Disk> Readers<D> {
 impl<D: Disk> Reader<D> {
     async fn new(log: &Log<D>, log_version: u64, link: LinkId, after: Zxid) -> Result<Reader<D>, ReadError> {
         let cursor = log.read_after_async(after.to_u64()).await?;
-        Ok(Reader { link, log_version, cursor, after, ahead: VecDeque::new() })
+        Ok(Reader {
+            link,
+            log_version,
+            cursor,
+            after,
+            ahead: VecDeque::new(),
+        })
     }
 
     async fn next(&mut self) -> Result<Option<(Zxid, Bytes)>, ReadError> {
         if self.ahead.is_empty() {
             let records = self.cursor.next_records(TURN_BYTES as usize).await?;
-            self.ahead.extend(records.into_iter().map(|(seq, entry)| (Zxid::from_u64(seq), Bytes::from(entry))));
+            self.ahead.extend(
+                records
+                    .into_iter()
+                    .map(|(seq, entry)| (Zxid::from_u64(seq), Bytes::from(entry))),
+            );
         }
         Ok(self.ahead.pop_front())
     }
@@ -143,7 +161,11 @@ where
         let floor = Zxid::from_u64(located.at_or_below);
         let next = located.above.map(Zxid::from_u64);
         match self.is_long(&log, zxid).await {
-            Ok(is_long) => LogLookup { floor: Some(floor), next, is_long },
+            Ok(is_long) => LogLookup {
+                floor: Some(floor),
+                next,
+                is_long,
+            },
             Err(error) => {
                 tracing::warn!(%zxid, "cannot read the log from this zxid: {}", with_cause(&error));
                 NOT_FOUND
@@ -153,8 +175,12 @@ where
 
     /// Returns whether sending a snapshot is cheaper than sending the log after `zxid`.
     async fn is_long(&self, log: &Log<D>, zxid: Zxid) -> Result<bool, ReadError> {
-        let Ok(snapshots) = self.snapshots().await else { return Ok(false) };
-        let Some((_, snapshot_len)) = snapshots.first() else { return Ok(false) };
+        let Ok(snapshots) = self.snapshots().await else {
+            return Ok(false);
+        };
+        let Some((_, snapshot_len)) = snapshots.first() else {
+            return Ok(false);
+        };
         let limit = self.options.short_log_bytes.max(snapshot_len / SNAPSHOT_SIZE_DIVISOR);
         let mut cursor = log.read_after_async(zxid.to_u64()).await?;
         let mut len = 0;
@@ -192,7 +218,9 @@ where
             Err(error) => {
                 tracing::warn!(%after, "cannot read the log from this zxid: {}", with_cause(&error));
                 if is_damage(&error) {
-                    self.readers.damaged_after.set(self.readers.damaged_after.get().max(Some(after)));
+                    self.readers
+                        .damaged_after
+                        .set(self.readers.damaged_after.get().max(Some(after)));
                 }
                 None
             }

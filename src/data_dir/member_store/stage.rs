@@ -54,7 +54,10 @@ where
         self.drop_staged(&pass).await;
         drop(pass);
         match self.begin_stage(zxid).await {
-            Ok(writer) => drop(self.staged.replace(Some(Staged::Writing { zxid, writer: Box::new(writer) }))),
+            Ok(writer) => drop(self.staged.replace(Some(Staged::Writing {
+                zxid,
+                writer: Box::new(writer),
+            }))),
             Err(error) => tracing::error!("cannot write the leader's state: {}", with_cause(&error)),
         }
         Ok(())
@@ -75,7 +78,9 @@ where
 
     /// Adds a piece of the snapshot's body. If this fails, or staging was not started, `end_state` reports it.
     pub async fn add_state(&self, bytes: &[u8]) {
-        let Some(Staged::Writing { zxid, mut writer }) = self.staged.take() else { return };
+        let Some(Staged::Writing { zxid, mut writer }) = self.staged.take() else {
+            return;
+        };
         match writer.write(bytes).await {
             Ok(()) => drop(self.staged.replace(Some(Staged::Writing { zxid, writer }))),
             Err(error) => {
@@ -92,7 +97,9 @@ where
     /// # Errors
     /// A sync failed. The process must exit.
     pub async fn end_state(&self, metadata: &[u8]) -> Result<bool, MemberStoreError> {
-        let Some(Staged::Writing { zxid, writer }) = self.staged.take() else { return Ok(false) };
+        let Some(Staged::Writing { zxid, writer }) = self.staged.take() else {
+            return Ok(false);
+        };
         let log = match self.end_stage(zxid, *writer, metadata).await {
             Ok(log) => log,
             Err(error) => {
@@ -112,7 +119,10 @@ where
 
     async fn end_stage(&self, zxid: Zxid, writer: SnapshotWriter<D>, metadata: &[u8]) -> Result<Log<D>, StageError> {
         writer.finish(metadata).await?;
-        let options = LogOptions { may_create_after_snapshot: true, ..self.options.log_at(&self.next_paths()) };
+        let options = LogOptions {
+            may_create_after_snapshot: true,
+            ..self.options.log_at(&self.next_paths())
+        };
         let opened = Log::open(self.disk.clone(), options, zxid.to_u64(), |_, _| Ok(()), |_, _| ()).await;
         let (log, _) = opened.map_err(StageError::Open)?;
         Ok(log)

@@ -26,11 +26,18 @@ const SEGMENT_LEN: u64 = 64 << 10;
 
 fn paths(is_one_disk: bool) -> DataPaths {
     let log_base = if is_one_disk { "/data" } else { "/log" };
-    DataPaths { base: "/data".into(), log_base: log_base.into(), generation: 0 }
+    DataPaths {
+        base: "/data".into(),
+        log_base: log_base.into(),
+        generation: 0,
+    }
 }
 
 fn recipe(segment_len: u64) -> StoreOptions {
-    let options = LogOptions { record_len_max: 12 << 10, ..LogOptions::new("", 7) };
+    let options = LogOptions {
+        record_len_max: 12 << 10,
+        ..LogOptions::new("", 7)
+    };
     let log = options.with_segment_len(segment_len);
     StoreOptions {
         log,
@@ -68,12 +75,23 @@ fn zxid(epoch: u32, counter: u32) -> Zxid {
 }
 
 fn epochs(accepted: u32, current: u32) -> Epochs {
-    Epochs { accepted: Epoch::new(accepted), current: Epoch::new(current), ..Epochs::default() }
+    Epochs {
+        accepted: Epoch::new(accepted),
+        current: Epoch::new(current),
+        ..Epochs::default()
+    }
 }
 
 fn txn(zxid: Zxid) -> Txn {
     let op = TxnOp::CreateSession { timeout_ms: 1000 };
-    Txn { session: SessionId::new(zxid.to_u64() as i64), cxid: Xid::new(0), zxid, time: 0, op, digest: None }
+    Txn {
+        session: SessionId::new(zxid.to_u64() as i64),
+        cxid: Xid::new(0),
+        zxid,
+        time: 0,
+        op,
+        digest: None,
+    }
 }
 
 fn append(store: &MemberStore<MemDisk>, zxids: impl IntoIterator<Item = Zxid>) {
@@ -95,8 +113,10 @@ fn first(counters: std::ops::RangeInclusive<u32>) -> impl Iterator<Item = Zxid> 
 }
 
 fn sessions(tree: &Tree) -> Vec<Zxid> {
-    let mut found: Vec<Zxid> =
-        tree.sessions().map(|(session, _)| Zxid::from_u64(session.to_i64().unsigned_abs())).collect();
+    let mut found: Vec<Zxid> = tree
+        .sessions()
+        .map(|(session, _)| Zxid::from_u64(session.to_i64().unsigned_abs()))
+        .collect();
     found.sort_unstable();
     found
 }
@@ -114,7 +134,10 @@ fn tree_of(zxids: impl IntoIterator<Item = Zxid>) -> Tree {
 fn snapshot_of(tree: &mut Tree) -> (Vec<u8>, Vec<u8>) {
     let head = tree.begin_snapshot();
     let mut encoder = Encoder::new(head.sessions);
-    assert!(tree.snapshot_step(10_000, |item| snapshot::encode(item, &mut encoder)).done);
+    assert!(
+        tree.snapshot_step(10_000, |item| snapshot::encode(item, &mut encoder))
+            .done
+    );
     encoder.end();
     (encoder.bytes().to_vec(), snapshot::metadata(&head).to_vec())
 }
@@ -124,7 +147,9 @@ fn write_snapshot(disk: &MemDisk, store: &MemberStore<MemDisk>, tree: &mut Tree)
     let (body, metadata) = snapshot_of(tree);
     block_on(async {
         let dir = store.paths().snapshots();
-        let mut writer = SnapshotWriter::create(disk.clone(), &dir, tree.last_zxid().to_u64()).await.unwrap();
+        let mut writer = SnapshotWriter::create(disk.clone(), &dir, tree.last_zxid().to_u64())
+            .await
+            .unwrap();
         writer.write(&body).await.unwrap();
         writer.finish(&metadata).await.unwrap();
     });
@@ -159,9 +184,21 @@ fn epochs_are_derived_from_the_log_without_a_register() {
     assert_eq!(store.epochs(), epochs(0, 0));
     append_synced(&store, [zxid(4, 1)]);
     let (store, _) = open(&disk);
-    assert_eq!(store.epochs(), Epochs { origin: store.epochs().origin, ..epochs(4, 4) });
-    assert!(store.epochs().origin.decided().is_some(), "existing data has a decided ensemble id");
-    assert!(disk.bytes(&store.paths().register()).is_none(), "nothing was promised yet");
+    assert_eq!(
+        store.epochs(),
+        Epochs {
+            origin: store.epochs().origin,
+            ..epochs(4, 4)
+        }
+    );
+    assert!(
+        store.epochs().origin.decided().is_some(),
+        "existing data has a decided ensemble id"
+    );
+    assert!(
+        disk.bytes(&store.paths().register()).is_none(),
+        "nothing was promised yet"
+    );
 }
 
 #[test]
@@ -172,7 +209,10 @@ fn epochs_survive_a_crash() {
     assert_eq!(block_on(store.save(epochs(5, 1), false)).unwrap(), None);
     let (store, tree) = open(&disk.crash());
     assert_eq!(store.epochs(), epochs(5, 1));
-    assert!(sessions(&tree).into_iter().eq(first(1..=3)), "entries appended before the save are durable too");
+    assert!(
+        sessions(&tree).into_iter().eq(first(1..=3)),
+        "entries appended before the save are durable too"
+    );
 }
 
 #[test]
@@ -181,8 +221,14 @@ fn a_failed_save_of_epochs_is_fatal() {
     let (store, _) = open(&disk);
     block_on(store.save(epochs(1, 1), false)).unwrap();
     disk.fail(Call::Sync, 0, 1, io::ErrorKind::Other);
-    assert!(matches!(block_on(store.save(epochs(2, 1), false)), Err(MemberStoreError::Register(_))));
-    assert!(block_on(store.save(epochs(2, 1), false)).is_err(), "the register stays closed");
+    assert!(matches!(
+        block_on(store.save(epochs(2, 1), false)),
+        Err(MemberStoreError::Register(_))
+    ));
+    assert!(
+        block_on(store.save(epochs(2, 1), false)).is_err(),
+        "the register stays closed"
+    );
     assert_eq!(open(&disk.crash()).0.epochs(), epochs(1, 1));
 }
 
@@ -194,7 +240,9 @@ fn a_record_of_another_format_is_refused() {
         let register = store.register().await.unwrap();
         register.save(&[9; 17]).await.unwrap();
     });
-    let refused = block_on(MemberStore::open(disk, paths(false), recipe(SEGMENT_LEN))).map(|_| ()).unwrap_err();
+    let refused = block_on(MemberStore::open(disk, paths(false), recipe(SEGMENT_LEN)))
+        .map(|_| ())
+        .unwrap_err();
     assert!(refused.to_string().contains("format 9"), "{refused}");
 }
 
@@ -213,8 +261,10 @@ fn an_adopted_state_replaces_the_old_one() {
         let (again, tree) = open_at(&disk.crash(), is_one_disk);
         assert!(sessions(&tree).into_iter().eq((8..=11).map(|counter| zxid(2, counter))));
         assert_eq!((again.epochs(), again.paths().generation), (epochs(2, 2), 1));
-        let is_left =
-            disk.paths().iter().any(|path| path.starts_with("/data/snapshots") || path.starts_with("/log/log"));
+        let is_left = disk
+            .paths()
+            .iter()
+            .any(|path| path.starts_with("/data/snapshots") || path.starts_with("/log/log"));
         assert!(!is_left, "{:?}", disk.paths());
     }
 }
@@ -246,12 +296,24 @@ fn a_reload_discards_the_staged_state() {
     let (store, tree) = open(&disk.crash());
     assert!(sessions(&tree).into_iter().eq(first(1..=4)));
     assert_eq!(store.paths().generation, 0);
-    assert!(!disk.paths().iter().any(|path| path.to_string_lossy().contains("history")), "{:?}", disk.paths());
+    assert!(
+        !disk
+            .paths()
+            .iter()
+            .any(|path| path.to_string_lossy().contains("history")),
+        "{:?}",
+        disk.paths()
+    );
 }
 
 #[test]
 fn a_state_that_cannot_be_written_changes_nothing() {
-    for (call, skips) in [(Call::Write, 0..3), (Call::Rename, 0..2), (Call::Allocate, 0..1), (Call::Open, 0..3)] {
+    for (call, skips) in [
+        (Call::Write, 0..3),
+        (Call::Rename, 0..2),
+        (Call::Allocate, 0..1),
+        (Call::Open, 0..3),
+    ] {
         for skip in skips {
             let disk = new_disk();
             let (store, _) = open(&disk);
@@ -277,7 +339,10 @@ fn truncation_returns_the_tree_at_that_zxid() {
     let tree_at_5 = truncate(&store, zxid(1, 5)).expect("the truncation is possible");
     assert!(sessions(&tree_at_5).into_iter().eq(first(1..=5)));
     assert_eq!(tree_at_5.last_zxid(), zxid(1, 5));
-    assert!(disk.bytes(&snapshot_path(zxid(1, 7))).is_none(), "this snapshot contains truncated transactions");
+    assert!(
+        disk.bytes(&snapshot_path(zxid(1, 7))).is_none(),
+        "this snapshot contains truncated transactions"
+    );
     assert!(disk.bytes(&snapshot_path(zxid(1, 4))).is_some());
     append_synced(&store, [zxid(2, 1)]);
     let (_, tree) = open(&disk.crash());
@@ -292,7 +357,10 @@ fn the_log_can_be_truncated_back_to_its_base_snapshot() {
     block_on(store.save(epochs(1, 1), true)).unwrap();
     append_synced(&store, first(6..=8));
     assert_eq!(sessions(&truncate(&store, zxid(1, 5)).unwrap()), [zxid(1, 5)]);
-    assert!(truncate(&store, zxid(1, 4)).is_none(), "no snapshot or log covers that zxid");
+    assert!(
+        truncate(&store, zxid(1, 4)).is_none(),
+        "no snapshot or log covers that zxid"
+    );
 }
 
 #[test]
@@ -315,7 +383,10 @@ fn an_impossible_truncation_changes_nothing() {
     assert!(truncate(&store, zxid(1, 4)).is_none(), "no such record");
     assert!(truncate(&store, zxid(1, 7)).is_none(), "beyond the end");
     disk.corrupt(&snapshot_path(zxid(1, 2)), |bytes| bytes[4200] ^= 1);
-    assert!(truncate(&store, zxid(1, 3)).is_none(), "the only snapshot is damaged: the next start would refuse");
+    assert!(
+        truncate(&store, zxid(1, 3)).is_none(),
+        "the only snapshot is damaged: the next start would refuse"
+    );
     assert_eq!(disk.paths(), before);
     disk.corrupt(&snapshot_path(zxid(1, 2)), |bytes| bytes[4200] ^= 1);
     let (_, tree) = open(&disk);
@@ -404,7 +475,11 @@ fn locate_finds_the_neighbours_of_a_zxid() {
     let (_disk, store) = purged();
     let located = |at| block_on(store.locate(at));
     let oldest = Zxid::from_u64(store.log().log().oldest());
-    let found = |floor, next| LogLookup { floor: Some(floor), next, is_long: false };
+    let found = |floor, next| LogLookup {
+        floor: Some(floor),
+        next,
+        is_long: false,
+    };
     assert_eq!(located(zxid(1, 25)), found(zxid(1, 25), Some(zxid(1, 26))));
     assert_eq!(
         located(oldest),
@@ -459,7 +534,10 @@ fn the_log_is_read_part_by_part() {
         );
     }
     assert_eq!((after, reads), (zxid(1, 590), 6));
-    assert_eq!(block_on(store.read(LinkId(1), zxid(1, 600), zxid(1, 700))), Some(Vec::new()));
+    assert_eq!(
+        block_on(store.read(LinkId(1), zxid(1, 600), zxid(1, 700))),
+        Some(Vec::new())
+    );
 }
 
 #[test]
@@ -470,10 +548,18 @@ fn cached_readers_are_bounded_and_dropped_with_their_log() {
     }
     assert_eq!(store.readers.len(), 8);
     let entries = block_on(store.read(LinkId(19), zxid(1, 7), zxid(1, 600))).unwrap();
-    assert_eq!(entries[0].0, zxid(1, 8), "a read at another position starts a new cursor");
+    assert_eq!(
+        entries[0].0,
+        zxid(1, 8),
+        "a read at another position starts a new cursor"
+    );
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
     assert_eq!(store.readers.len(), 0);
-    assert_eq!(block_on(store.read(LinkId(19), zxid(1, 7), zxid(1, 600))), None, "the new log does not reach back");
+    assert_eq!(
+        block_on(store.read(LinkId(19), zxid(1, 7), zxid(1, 600))),
+        None,
+        "the new log does not reach back"
+    );
 }
 
 #[test]
@@ -481,7 +567,10 @@ fn purged_entries_cannot_be_read() {
     let (_disk, store) = purged();
     assert_eq!(block_on(store.read(LinkId(1), zxid(1, 1), zxid(1, 30))), None);
     let entries = block_on(store.read(LinkId(1), zxid(1, 28), zxid(1, 30))).unwrap();
-    assert_eq!(entries.iter().map(|(zxid, _)| *zxid).collect::<Vec<_>>(), [zxid(1, 29), zxid(1, 30)]);
+    assert_eq!(
+        entries.iter().map(|(zxid, _)| *zxid).collect::<Vec<_>>(),
+        [zxid(1, 29), zxid(1, 30)]
+    );
 }
 
 fn log_path(store: &MemberStore<MemDisk>) -> PathBuf {
@@ -503,7 +592,10 @@ fn a_learner_that_reconnects_after_log_damage_is_sent_a_snapshot() {
     for at in [zxid(1, 10), after, zxid(1, 590)] {
         assert_eq!(block_on(store.locate(at)).floor, None, "{at}");
     }
-    assert!(truncate(&store, zxid(1, 590)).is_none(), "a member that cannot truncate is also sent a snapshot");
+    assert!(
+        truncate(&store, zxid(1, 590)).is_none(),
+        "a member that cannot truncate is also sent a snapshot"
+    );
     append_synced(&store, [zxid(1, 601)]);
 }
 
@@ -517,13 +609,18 @@ fn startup_works_around_an_unreadable_page_or_reports_it() {
     }
     disk.lose_page(&snapshot_path(zxid(1, 3)), 4096);
     let (_, tree) = open(&disk);
-    assert!(sessions(&tree).into_iter().eq(first(1..=3)), "recovered from the previous snapshot and the log");
+    assert!(
+        sessions(&tree).into_iter().eq(first(1..=3)),
+        "recovered from the previous snapshot and the log"
+    );
     disk.lose_page(&log_path(&store), 4096);
     let error = block_on(MemberStore::open(disk.clone(), paths(false), recipe(SEGMENT_LEN)))
         .err()
         .expect("no readable state remains");
     assert!(
-        error.to_string().contains("segment.0000000000000001 at byte 4096: the disk cannot read this page"),
+        error
+            .to_string()
+            .contains("segment.0000000000000001 at byte 4096: the disk cannot read this page"),
         "{error}"
     );
 }

@@ -57,7 +57,11 @@ pub(super) enum CannotTruncate {
     #[error(transparent)]
     CatchUp(CatchUpError),
     #[error("cannot {doing} {path}: {source}")]
-    Io { doing: &'static str, path: PathBuf, source: io::Error },
+    Io {
+        doing: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
     #[error(transparent)]
     Log(TruncateError),
     #[error(transparent)]
@@ -81,7 +85,10 @@ where
         self.log.sync_locked(&pass).await?;
         let _purging = self.log.purging.lock().await;
         match self.try_truncate(last, reload).await {
-            Ok(tree) => Ok(Some(Truncation { kept: last, tree: tree.map(Box::new) })),
+            Ok(tree) => Ok(Some(Truncation {
+                kept: last,
+                tree: tree.map(Box::new),
+            })),
             Err(CannotTruncate::Log(TruncateError::Sync(error))) => Err(error.into()),
             Err(error) => {
                 tracing::warn!(%last, "cannot truncate the log: {}", with_cause(&error));
@@ -102,7 +109,9 @@ where
         let snapshots = self.snapshots().await.map_err(|source| self.io("list", source))?;
         let tree = self.check_remaining_state(&log, last, &snapshots, reload).await?;
         let recording = self.recording.lock().await;
-        self.record_reached(last, &recording).await.map_err(CannotTruncate::Identity)?;
+        self.record_reached(last, &recording)
+            .await
+            .map_err(CannotTruncate::Identity)?;
         // A requested purge relied on a snapshot that may be removed now.
         self.log.cancel_purges();
         self.readers.clear();
@@ -112,7 +121,11 @@ where
         // A read during the waits above may have cached entries that are now removed.
         self.readers.clear();
         let truncated = truncated.map_err(CannotTruncate::Log)?;
-        assert_eq!(truncated.last_seq, last.to_u64(), "`locate` found a record with this seq");
+        assert_eq!(
+            truncated.last_seq,
+            last.to_u64(),
+            "`locate` found a record with this seq"
+        );
         Ok(tree)
     }
 
@@ -124,7 +137,10 @@ where
         snapshots: &[(u64, u64)],
         reload: bool,
     ) -> Result<Option<Tree>, CannotTruncate> {
-        let kept = snapshots.iter().map(|(seq, _)| *seq).filter(|seq| *seq <= last.to_u64());
+        let kept = snapshots
+            .iter()
+            .map(|(seq, _)| *seq)
+            .filter(|seq| *seq <= last.to_u64());
         let mut base = (kept.clone().next().is_none() && log.oldest() == 0)
             .then(|| reload.then(|| Tree::new(self.options.seed, self.options.tree)));
         for seq in kept.take_while(|seq| *seq >= log.oldest()) {
@@ -137,9 +153,13 @@ where
                 Err(error) => tracing::error!("{}; falling back to the previous snapshot", with_cause(&error)),
             }
         }
-        let Some(mut tree) = base.ok_or(CannotTruncate::NoBaseSnapshot)? else { return Ok(None) };
+        let Some(mut tree) = base.ok_or(CannotTruncate::NoBaseSnapshot)? else {
+            return Ok(None);
+        };
         let rest = async || self.disk.rest(YIELD_PAUSE).await;
-        catch_up(log, &mut tree, last, rest).await.map_err(CannotTruncate::CatchUp)?;
+        catch_up(log, &mut tree, last, rest)
+            .await
+            .map_err(CannotTruncate::CatchUp)?;
         match tree.last_zxid() {
             at if at == last => Ok(Some(tree)),
             at => Err(CannotTruncate::WrongEnd { at }),
@@ -149,16 +169,35 @@ where
     /// Verifies a snapshot, and returns its tree if `reload` is set.
     async fn check_snapshot(&self, seq: u64, reload: bool) -> Result<Option<Tree>, SnapshotError> {
         let path = self.paths.borrow().snapshots().join(storage::snapshot::name(seq));
-        let failed = |doing, source| SnapshotError::Io { doing, path: path.clone(), source };
-        let map = self.disk.map_async(&path).await.map_err(|source| failed("map", source))?;
+        let failed = |doing, source| SnapshotError::Io {
+            doing,
+            path: path.clone(),
+            source,
+        };
+        let map = self
+            .disk
+            .map_async(&path)
+            .await
+            .map_err(|source| failed("map", source))?;
         if !reload {
             let path = path.clone();
             let verify = move || read_to_end(SnapshotReader::new(map, &path)?);
-            return self.disk.unblock(verify).await.map_err(|source| failed("read", source))?.map(|()| None);
+            return self
+                .disk
+                .unblock(verify)
+                .await
+                .map_err(|source| failed("read", source))?
+                .map(|()| None);
         }
         // The thread that keeps a tree must also allocate it (see `read_ahead`).
         let mut reader = SnapshotReader::new(map, &path)?;
-        let loaded = load::load(&mut reader, self.options.seed, self.options.tree, self.options.threads, |_, _| ());
+        let loaded = load::load(
+            &mut reader,
+            self.options.seed,
+            self.options.tree,
+            self.options.threads,
+            |_, _| (),
+        );
         let tree = loaded.map_err(|error| match error {
             LoadError::Read(error) => error,
             LoadError::Refused(source) => SnapshotError::Refused { path, source },
@@ -175,13 +214,20 @@ where
             is_changed = true;
         }
         if is_changed {
-            self.disk.sync_dir(&dir).await.map_err(|source| self.io("sync", source))?;
+            self.disk
+                .sync_dir(&dir)
+                .await
+                .map_err(|source| self.io("sync", source))?;
         }
         Ok(())
     }
 
     fn io(&self, doing: &'static str, source: io::Error) -> CannotTruncate {
-        CannotTruncate::Io { doing, path: self.paths.borrow().snapshots(), source }
+        CannotTruncate::Io {
+            doing,
+            path: self.paths.borrow().snapshots(),
+            source,
+        }
     }
 }
 

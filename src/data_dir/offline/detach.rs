@@ -51,11 +51,16 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     check(&disk, config).await?;
     let _locks = lock(&DataPaths::new(config), config)?;
     let DirCheck { paths, kept, .. } = check(&disk, config).await?;
-    let (advice, known) = (DirAdvice { config, paths: &paths }, kept.identity.clone().unwrap_or_default());
+    let (advice, known) = (
+        DirAdvice { config, paths: &paths },
+        kept.identity.clone().unwrap_or_default(),
+    );
     if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
         // In a copy of a running member, the log can be older than the record of its end.
         if !copy::is_copied(&disk, &paths) {
-            return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
+            return Err(RunError::DataDirectory(
+                advice.on(&DirMismatch::OldLog { ends, reached }).into(),
+            ));
         }
         tracing::warn!("the copy's log ends at zxid {ends}, but the original had reached {reached}");
     }
@@ -63,14 +68,30 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let last = tree.last_zxid();
     let epochs = epochs::peek(&disk, &paths).map_or([last.epoch(); 2], |epochs| [epochs.accepted, epochs.current]);
     if last < known.reached_as_standalone() {
-        let mismatch = DirMismatch::OldLog { ends: last, reached: known.reached };
+        let mismatch = DirMismatch::OldLog {
+            ends: last,
+            reached: known.reached,
+        };
         return Err(RunError::DataDirectory(advice.on(&mismatch).into()));
     }
     let went_on = Some(last.max(known.skip_to));
-    import::write(&OsDisk::new(), &import::begin(config)?, config, &mut tree, epochs, went_on, None).await?;
+    import::write(
+        &OsDisk::new(),
+        &import::begin(config)?,
+        config,
+        &mut tree,
+        epochs,
+        went_on,
+        None,
+    )
+    .await?;
     restored::keep_replaced(&paths)?;
     restored::commit(config)?;
-    Ok(Detached { last, nodes: tree.node_count(), replaced: restored::replaced(&paths.base) })
+    Ok(Detached {
+        last,
+        nodes: tree.node_count(),
+        replaced: restored::replaced(&paths.base),
+    })
 }
 
 /// Loads the state of the copy. A log that ends before the newest snapshot is left unchanged, so that a member still
@@ -78,16 +99,19 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
 async fn load(disk: &OsDisk, advice: DirAdvice<'_>, kept: &IdentityFile<OsDisk>) -> Result<Tree, RunError> {
     match open_unchanged::<OsHost>(disk, advice, kept, strategy(advice.config.local.storage.strategy)).await {
         Ok((_, tree, _)) => Ok(tree),
-        Err(error) if ends_before_snapshot(&error) => {
-            repair::snapshot_of_copy(disk, advice, kept).await?.ok_or_else(|| with_repair_advice(error, advice))
-        }
+        Err(error) if ends_before_snapshot(&error) => repair::snapshot_of_copy(disk, advice, kept)
+            .await?
+            .ok_or_else(|| with_repair_advice(error, advice)),
         Err(error) => Err(with_repair_advice(error, advice)),
     }
 }
 
 async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
     // A copy of any member may become any member, so the member number is not compared.
-    let standalone = Config { membership: None, ..config.clone() };
+    let standalone = Config {
+        membership: None,
+        ..config.clone()
+    };
     let finding = dir_check::check(disk, &standalone, &DataPaths::new(config)).await?;
     let problem = match &finding.mismatch {
         None if finding.is_new => format!(
@@ -95,7 +119,11 @@ async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
             config.local.data_dir.display()
         ),
         None | Some(DirMismatch::OlderCopy { .. }) => return Ok(finding),
-        Some(mismatch) => DirAdvice { config, paths: &finding.paths }.on(mismatch),
+        Some(mismatch) => DirAdvice {
+            config,
+            paths: &finding.paths,
+        }
+        .on(mismatch),
     };
     Err(RunError::DataDirectory(problem.into()))
 }

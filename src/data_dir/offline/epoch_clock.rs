@@ -45,7 +45,10 @@ pub fn restored_epoch_min(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -
     if epochs.seed().is_none() {
         return Epoch::default();
     }
-    let reserved = Identity::peek(disk, &paths.identity()).unwrap_or_default().skip_to.epoch();
+    let reserved = Identity::peek(disk, &paths.identity())
+        .unwrap_or_default()
+        .skip_to
+        .epoch();
     reserved.max(Epoch::new(clock_epoch(now_ms()).unwrap_or(0)))
 }
 
@@ -53,7 +56,10 @@ pub fn restored_epoch_min(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -
 /// be in that epoch, in milliseconds since 1970. The caller must call [`wait_for_next_epoch`] before it reports success.
 pub fn next_epoch(epoch: Epoch, at_ms: Option<i64>) -> Epoch {
     let now_ms = now_ms();
-    let reached = Reached { epoch, at_ms: at_ms.unwrap_or(now_ms) };
+    let reached = Reached {
+        epoch,
+        at_ms: at_ms.unwrap_or(now_ms),
+    };
     let next = reached.epoch_at(now_ms.saturating_add(1000));
     if next.is_none_or(|next| next <= epoch) {
         tracing::warn!(
@@ -79,13 +85,18 @@ impl Reached {
     fn lead(self) -> u32 {
         let Some(clock) = clock_epoch(self.at_ms) else { return 0 };
         let skipped_to = self.epoch.to_u32().saturating_add(EPOCH_GAP);
-        skipped_to.saturating_sub(clock).min(LEAD_MAX).next_multiple_of(LEAD_STEP)
+        skipped_to
+            .saturating_sub(clock)
+            .min(LEAD_MAX)
+            .next_multiple_of(LEAD_STEP)
     }
 }
 
 /// Returns the clock's epoch at a time, or `None` if the time is outside its range.
 fn clock_epoch(time_ms: i64) -> Option<u32> {
-    u32::try_from(time_ms / 1000 - ORIGIN_S).ok().filter(|epoch| *epoch <= CLOCK_EPOCH_MAX)
+    u32::try_from(time_ms / 1000 - ORIGIN_S)
+        .ok()
+        .filter(|epoch| *epoch <= CLOCK_EPOCH_MAX)
 }
 
 fn now_ms() -> i64 {
@@ -102,13 +113,19 @@ mod tests {
     #[test]
     fn each_restore_of_a_restored_ensemble_begins_above_the_skip_and_above_earlier_ones() {
         for age_ms in [0, 1000, 3_600_000, 65_536_000, 200_000_000] {
-            let mut backup = Reached { epoch: Epoch::new(7), at_ms: START_MS };
+            let mut backup = Reached {
+                epoch: Epoch::new(7),
+                at_ms: START_MS,
+            };
             for _ in 0..10 {
                 let at = |later_s: i64| backup.epoch_at(backup.at_ms + 1000 * later_s).unwrap();
                 let epochs = [1, 2, 65_536, 65_537, 86_400, 86_401, 10_000_000].map(at);
                 assert!(epochs.is_sorted_by(|one, other| one < other), "{epochs:?}");
                 assert!(epochs[0].to_u32() > backup.epoch.to_u32() + EPOCH_GAP);
-                backup = Reached { epoch: epochs[0], at_ms: backup.at_ms + 1000 + age_ms };
+                backup = Reached {
+                    epoch: epochs[0],
+                    at_ms: backup.at_ms + 1000 + age_ms,
+                };
             }
         }
     }
@@ -116,8 +133,17 @@ mod tests {
     #[test]
     fn only_data_that_was_restored_a_short_time_ago_has_a_lead() {
         let restored = Epoch::new(clock_epoch(START_MS).unwrap());
-        let lead = |epoch, hours: i64| Reached { epoch, at_ms: START_MS + hours * 3_600_000 }.lead();
-        assert_eq!([0, 18, 19].map(|hours| lead(restored, hours)), [LEAD_STEP, LEAD_STEP, 0]);
+        let lead = |epoch, hours: i64| {
+            Reached {
+                epoch,
+                at_ms: START_MS + hours * 3_600_000,
+            }
+            .lead()
+        };
+        assert_eq!(
+            [0, 18, 19].map(|hours| lead(restored, hours)),
+            [LEAD_STEP, LEAD_STEP, 0]
+        );
         assert_eq!([lead(Epoch::new(7), 0), lead(Epoch::new(u32::MAX), 0)], [0, LEAD_MAX]);
     }
 
@@ -131,7 +157,13 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_out_of_range_uses_no_epochs() {
-        let backup = Reached { epoch: Epoch::new(7), at_ms: 0 };
-        assert_eq!([i64::MIN, 0, 4_000_000_000_000, i64::MAX].map(|time_ms| backup.epoch_at(time_ms)), [None; 4]);
+        let backup = Reached {
+            epoch: Epoch::new(7),
+            at_ms: 0,
+        };
+        assert_eq!(
+            [i64::MIN, 0, 4_000_000_000_000, i64::MAX].map(|time_ms| backup.epoch_at(time_ms)),
+            [None; 4]
+        );
     }
 }

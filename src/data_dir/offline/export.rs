@@ -72,7 +72,11 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
     let written = as_caller(|| write_member_files(dir, member).and_then(|()| write(&mut tree, &dir.join(VERSION_DIR))));
     let snapshot = written
         .map_err(|error| RunError::DataDirectory(format!("cannot write to {}: {error}", dir.display()).into()))?;
-    Ok(Exported { snapshot, last: tree.last_zxid(), nodes: tree.node_count() })
+    Ok(Exported {
+        snapshot,
+        last: tree.last_zxid(),
+        nodes: tree.node_count(),
+    })
 }
 
 /// Reads an export, which is complete without a log. Returns `None` if `dir` is not an export, is damaged, or has been
@@ -80,11 +84,15 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
 pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<ImportedState> {
     let dir = version_dir(dir);
     let (marker, expected) = (dir.join(MARKER), marker_text(&dir).ok()?);
-    let has_len = marker.metadata().is_ok_and(|file| file.is_file() && file.len() == expected.len() as u64);
+    let has_len = marker
+        .metadata()
+        .is_ok_and(|file| file.is_file() && file.len() == expected.len() as u64);
     if !has_len || fs::read(&marker).ok()? != expected.as_bytes() {
         return None;
     }
-    java_dir::read(&dir, &dir, options, Zxid::MAX).ok().filter(|found| found.is_digest_right != Some(false))
+    java_dir::read(&dir, &dir, options, Zxid::MAX)
+        .ok()
+        .filter(|found| found.is_digest_right != Some(false))
 }
 
 fn write_marker(dir: &Path) -> io::Result<()> {
@@ -100,13 +108,21 @@ fn write_marker(dir: &Path) -> io::Result<()> {
 fn marker_text(dir: &Path) -> io::Result<String> {
     let line = |path: PathBuf| {
         let (name, file) = (path.file_name().unwrap_or_default().display(), path.metadata()?);
-        Ok(format!("{name} {} {}.{:09}\n", file.len(), file.mtime(), file.mtime_nsec()))
+        Ok(format!(
+            "{name} {} {}.{:09}\n",
+            file.len(),
+            file.mtime(),
+            file.mtime_nsec()
+        ))
     };
     zookeeper_files(dir)?.into_iter().map(line).collect()
 }
 
 fn zookeeper_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let data = files(dir, SNAPSHOT)?.into_iter().chain(files(dir, LOG)?).map(|(_, path)| path);
+    let data = files(dir, SNAPSHOT)?
+        .into_iter()
+        .chain(files(dir, LOG)?)
+        .map(|(_, path)| path);
     let epochs = [ACCEPTED_EPOCH, CURRENT_EPOCH].map(|name| dir.join(name));
     Ok(data.chain(epochs.into_iter().filter(|path| path.exists())).collect())
 }

@@ -50,9 +50,11 @@ pub async fn import(
         return Err(RunError::DataDirectory(text.into()));
     }
     let found = prepare(config, read).await?;
-    replace_dir(&disk, &paths.import_dir(), &paths.base).await.map_err(|error| {
-        RunError::DataDirectory(format!("cannot rename {}: {error}", paths.import_dir().display()).into())
-    })?;
+    replace_dir(&disk, &paths.import_dir(), &paths.base)
+        .await
+        .map_err(|error| {
+            RunError::DataDirectory(format!("cannot rename {}: {error}", paths.import_dir().display()).into())
+        })?;
     if found.went_on.is_some() {
         epoch_clock::wait_for_next_epoch().await;
     }
@@ -68,16 +70,29 @@ pub async fn prepare(
     read: impl FnOnce(TreeOptions) -> Result<ImportedState, UnreadableData>,
 ) -> Result<ImportedState, RunError> {
     let unfinished = begin(config)?;
-    let options = TreeOptions { digest: true, ..tree_options(&config.ensemble) };
+    let options = TreeOptions {
+        digest: true,
+        ..tree_options(&config.ensemble)
+    };
     let mut found = match read(options) {
         Ok(found) => found,
         Err(UnreadableData { path, problem }) => {
             fs::remove_dir_all(&unfinished.base).map_err(|error| cannot("remove", &unfinished, &error))?;
-            return Err(RunError::Recovery(format!("{}: {problem}. Nothing was changed", path.display()).into()));
+            return Err(RunError::Recovery(
+                format!("{}: {problem}. Nothing was changed", path.display()).into(),
+            ));
         }
     };
-    write(&OsDisk::new(), &unfinished, config, &mut found.tree, found.epochs, found.went_on, found.went_on_at_ms)
-        .await?;
+    write(
+        &OsDisk::new(),
+        &unfinished,
+        config,
+        &mut found.tree,
+        found.epochs,
+        found.went_on,
+        found.went_on_at_ms,
+    )
+    .await?;
     Ok(found)
 }
 
@@ -112,7 +127,10 @@ pub async fn write(
     if went_on.is_some() || config.membership.is_none() {
         copy::clear_members(tree);
     } else if let Some(members) = copy::other_members(config, tree) {
-        tracing::warn!(members, "the data lists members at other addresses; only those of the configuration are used");
+        tracing::warn!(
+            members,
+            "the data lists members at other addresses; only those of the configuration are used"
+        );
         copy::clear_members(tree);
     }
     write_snapshot(disk, paths, tree).await?;
@@ -125,21 +143,46 @@ pub async fn write(
         let skip_to = went_on.map_or(Zxid::ZERO, |_| skip_to.max(after_later_elections(tree.last_zxid())));
         return IdentityFile::open(disk, paths.identity())
             .await?
-            .save(disk, Identity { skip_to: skip_to.max(after_earlier_restores), ..Identity::default() })
+            .save(
+                disk,
+                Identity {
+                    skip_to: skip_to.max(after_earlier_restores),
+                    ..Identity::default()
+                },
+            )
             .await;
     };
     let epochs = match went_on {
         // The version of a later member list is a zxid, and must be above that of the configured one.
-        Some(_) => restored_epochs(tree, accepted.max(skip_to.epoch()).max(Zxid::from_u64(membership.version).epoch())),
+        Some(_) => restored_epochs(
+            tree,
+            accepted
+                .max(skip_to.epoch())
+                .max(Zxid::from_u64(membership.version).epoch()),
+        ),
         // ZooKeeper stores no ensemble id: the next leader provides it.
-        None => Epochs { accepted, current, origin: DataOrigin::Unknown },
+        None => Epochs {
+            accepted,
+            current,
+            origin: DataOrigin::Unknown,
+        },
     };
     let refused = |error: RegisterError| RunError::DataDirectory(error.into());
     let (register, _) = Register::open(disk, &paths.register()).await.map_err(refused)?;
-    register.save(&EpochRecord { epochs, generation: 0 }.encode()).await.map_err(refused)?;
+    register
+        .save(&EpochRecord { epochs, generation: 0 }.encode())
+        .await
+        .map_err(refused)?;
     // The time of the restore must not be part of the epochs: a member that is restored late could not follow its leader.
-    let identity = Identity { member: Some(membership.my_id), skip_to: after_earlier_restores, ..Identity::default() };
-    IdentityFile::open(disk, paths.identity()).await?.save(disk, identity).await
+    let identity = Identity {
+        member: Some(membership.my_id),
+        skip_to: after_earlier_restores,
+        ..Identity::default()
+    };
+    IdentityFile::open(disk, paths.identity())
+        .await?
+        .save(disk, identity)
+        .await
 }
 
 /// Returns a zxid above those of the elections that followed `last`. A state in epoch 0 is a standalone server's, which has none.
@@ -166,7 +209,9 @@ async fn write_snapshot(disk: &impl Disk, paths: &DataPaths, tree: &mut Tree) ->
     let dir = paths.snapshots();
     Snapshots::open(disk.clone(), &dir).await.map_err(refused)?;
     let (head, mut body) = SnapshotBody::begin(tree);
-    let mut writer = SnapshotWriter::create(disk.clone(), &dir, head.zxid.to_u64()).await.map_err(refused)?;
+    let mut writer = SnapshotWriter::create(disk.clone(), &dir, head.zxid.to_u64())
+        .await
+        .map_err(refused)?;
     while let Some(bytes) = body.next_slice() {
         writer.write(bytes).await.map_err(refused)?;
     }
@@ -178,5 +223,6 @@ async fn replace_dir(disk: &OsDisk, from: &Path, to: &Path) -> io::Result<()> {
     disk.sync_dir(from).await?;
     fs::remove_dir_all(to)?;
     fs::rename(from, to)?;
-    disk.sync_dir(to.parent().expect("it is below the data directory")).await
+    disk.sync_dir(to.parent().expect("it is below the data directory"))
+        .await
 }

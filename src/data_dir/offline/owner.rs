@@ -35,13 +35,19 @@ pub fn switch(config: &Config) -> Result<(), RunError> {
     };
     let uid = Uid::from_raw(metadata.uid());
     let failed = |error| {
-        let text = format!("cannot switch to user {uid}, who owns {}: {error}; run this as that user", dir.display());
+        let text = format!(
+            "cannot switch to user {uid}, who owns {}: {error}; run this as that user",
+            dir.display()
+        );
         RunError::DataDirectory(text.into())
     };
     become_user(uid, Gid::from_raw(metadata.gid())).map_err(failed)?;
     // A copy in root's home directory keeps its owner, but no server can run there as that user.
     if dir.metadata().is_err() {
-        tracing::warn!("user {uid} owns {} but cannot reach it, so new files will belong to root", dir.display());
+        tracing::warn!(
+            "user {uid} owns {} but cannot reach it, so new files will belong to root",
+            dir.display()
+        );
         return set_ids(ROOT).map_err(failed);
     }
     tracing::info!("running as user {uid}, who owns {}", dir.display());
@@ -67,12 +73,19 @@ pub fn as_caller<T>(work: impl FnOnce() -> T) -> T {
 /// After [`switch`], returns the fix for each `version-2` directory in which the owner cannot replace its data.
 pub fn advice(config: &Config) -> Vec<String> {
     let DataPaths { base, log_base, .. } = DataPaths::new(config);
-    let mut parents: Vec<PathBuf> = [base, log_base].iter().filter_map(|dir| Some(dir.parent()?.to_owned())).collect();
+    let mut parents: Vec<PathBuf> = [base, log_base]
+        .iter()
+        .filter_map(|dir| Some(dir.parent()?.to_owned()))
+        .collect();
     parents.dedup();
     parents.retain(|dir| has_switched() && unistd::access(dir, AccessFlags::W_OK) == Err(nix::Error::EACCES));
     let uid = Uid::effective();
     let fix = |dir: &PathBuf| {
-        format!("user {uid} cannot write to {}; to allow it, run: sudo chown {uid} {}", dir.display(), quoted(dir))
+        format!(
+            "user {uid} cannot write to {}; to allow it, run: sudo chown {uid} {}",
+            dir.display(),
+            quoted(dir)
+        )
     };
     parents.iter().map(fix).collect()
 }
@@ -92,10 +105,19 @@ pub fn foreign_directory_warning(config: &Config) -> Option<String> {
 
 /// Returns a warning if there is no data yet, and the process would create it as root.
 pub fn new_data_warning(config: &Config) -> Option<String> {
-    let missing = directories(config).into_iter().filter(|(_, base)| Uid::effective().is_root() && !base.exists());
+    let missing = directories(config)
+        .into_iter()
+        .filter(|(_, base)| Uid::effective().is_root() && !base.exists());
     // An existing directory may contain other programs' files.
     let top = |(configured, base): (&Path, PathBuf)| {
-        Some(quoted(if configured.exists() { base.parent()? } else { configured }).to_string())
+        Some(
+            quoted(if configured.exists() {
+                base.parent()?
+            } else {
+                configured
+            })
+            .to_string(),
+        )
     };
     let mut dirs: Vec<String> = missing.filter_map(top).collect();
     dirs.dedup();
@@ -115,7 +137,10 @@ fn is_inside(dir: &Path, parent: &Path) -> bool {
 
 /// Switches to `uid` with the groups of its account, or with only `fallback` if it has no account.
 fn become_user(uid: Uid, fallback: Gid) -> nix::Result<()> {
-    let account = User::from_uid(uid).ok().flatten().and_then(|user| Some((CString::new(user.name).ok()?, user.gid)));
+    let account = User::from_uid(uid)
+        .ok()
+        .flatten()
+        .and_then(|user| Some((CString::new(user.name).ok()?, user.gid)));
     match &account {
         Some((name, gid)) => unistd::initgroups(name, *gid)?,
         None => unistd::setgroups(&[])?,

@@ -44,7 +44,9 @@ pub async fn restore(
 pub(super) fn commit(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     let target = restored(&paths);
-    let renamed = remove(&target).and_then(|()| fs::rename(paths.import_dir(), &target)).and_then(|()| sync(&target));
+    let renamed = remove(&target)
+        .and_then(|()| fs::rename(paths.import_dir(), &target))
+        .and_then(|()| sync(&target));
     renamed.map_err(|error| RunError::DataDirectory(format!("cannot rename to {}: {error}", target.display()).into()))
 }
 
@@ -72,7 +74,11 @@ pub fn finish(config: &Config) -> Result<(), RunError> {
         return Ok(());
     }
     let _locks = lock(&paths, config)?;
-    let bases = if paths.has_separate_log_dir() { vec![&paths.log_base, &paths.base] } else { vec![&paths.base] };
+    let bases = if paths.has_separate_log_dir() {
+        vec![&paths.log_base, &paths.base]
+    } else {
+        vec![&paths.base]
+    };
     let put = bases.into_iter().try_for_each(|base| put_aside(base)).and_then(|()| {
         fs::rename(&new, &paths.base)?;
         sync(&new)
@@ -82,7 +88,11 @@ pub fn finish(config: &Config) -> Result<(), RunError> {
 
 /// Renames the files that an earlier restore or `detach` has replaced, so that the next one does not remove them.
 pub(super) fn keep_replaced(paths: &DataPaths) -> Result<(), RunError> {
-    for old in [&paths.base, &paths.log_base].map(|base| replaced(base)).iter().filter(|old| old.exists()) {
+    for old in [&paths.base, &paths.log_base]
+        .map(|base| replaced(base))
+        .iter()
+        .filter(|old| old.exists())
+    {
         let renamed = fs::rename(old, unused_sibling(old)).and_then(|()| sync(old));
         renamed.map_err(|error| RunError::DataDirectory(format!("cannot rename {}: {error}", old.display()).into()))?;
     }

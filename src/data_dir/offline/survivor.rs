@@ -43,11 +43,17 @@ impl<H: Host> Survivor<H> {
         if check_directories(&disk, config, &paths).await?.is_new {
             return Err(no_data(config));
         }
-        let locks = if H::NEEDS_LOCKS { lock(&paths, config)? } else { Vec::new() };
+        let locks = if H::NEEDS_LOCKS {
+            lock(&paths, config)?
+        } else {
+            Vec::new()
+        };
         let DirCheck { paths, kept, .. } = check_directories(&disk, config, &paths).await?;
         let advice = DirAdvice { config, paths: &paths };
         if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
-            return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
+            return Err(RunError::DataDirectory(
+                advice.on(&DirMismatch::OldLog { ends, reached }).into(),
+            ));
         }
         let opened = open_unchanged::<H>(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
         let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
@@ -57,10 +63,20 @@ impl<H: Host> Survivor<H> {
         if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
             return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
         }
-        let committed = if config.ensemble.reconfig_enabled { store.committed_members().await? } else { None };
+        let committed = if config.ensemble.reconfig_enabled {
+            store.committed_members().await?
+        } else {
+            None
+        };
         let last = member_list::unless_replaced(&disk, config, config_in_tree(&tree));
         let electorate = Electorate::new(member_list::in_effect(&disk, config, membership, committed), last);
-        Ok(Survivor { last: tree.last_zxid(), nodes: tree.node_count(), electorate, store, _locks: locks })
+        Ok(Survivor {
+            last: tree.last_zxid(),
+            nodes: tree.node_count(),
+            electorate,
+            store,
+            _locks: locks,
+        })
     }
 
     /// Returns the saved epochs.

@@ -49,7 +49,9 @@ impl DirAdvice<'_> {
                 self.or_fetch()
             ),
             DirMismatch::DataGone { last } => {
-                let last = last.as_ref().map_or(String::new(), |dir| format!(" (it was in {})", dir.display()));
+                let last = last
+                    .as_ref()
+                    .map_or(String::new(), |dir| format!(" (it was in {})", dir.display()));
                 format!(
                     "{log} holds a server's log, but its data is not in {data}{last}: check that the disk is \
                          mounted and that dataDir is correct. If the data is lost, this command checks whether the \
@@ -105,7 +107,9 @@ impl DirAdvice<'_> {
 
     /// Returns the message for a member's file copy whose log ends before its newest snapshot.
     pub fn on_short_member_copy(self) -> String {
-        let rejoin = self.fetch_from_others().map(|fetch| format!("To rejoin the ensemble: {fetch}; otherwise, to"));
+        let rejoin = self
+            .fetch_from_others()
+            .map(|fetch| format!("To rejoin the ensemble: {fetch}; otherwise, to"));
         format!(
             "the data in {} is a file copy of a member, and its log ends before the newest snapshot, so it may lack writes \
              that the member has acknowledged. {} start an independent server or ensemble from that snapshot: {}",
@@ -132,7 +136,9 @@ impl DirAdvice<'_> {
             lines(data_dir, log_dir),
         );
         if is_same_dir(data_dir, &local.data_dir) {
-            let from = DataPaths::within(data_dir, log_dir).with_generation(self.paths.generation).log();
+            let from = DataPaths::within(data_dir, log_dir)
+                .with_generation(self.paths.generation)
+                .log();
             text.push_str(&format!(
                 ", or move the log while the server is stopped: {}",
                 self.move_log(&from, &self.paths.log())
@@ -143,7 +149,11 @@ impl DirAdvice<'_> {
 
     fn on_shared_log(self, original: &Path) -> String {
         let local = &self.config.local;
-        let (data, log, other) = (local.data_dir.display(), local.data_log_dir.display(), original.display());
+        let (data, log, other) = (
+            local.data_dir.display(),
+            local.data_log_dir.display(),
+            original.display(),
+        );
         let text = format!(
             "the log in {log} belongs to the server with dataDir={other}, not to the data in {data}. If {data} is a copy, \
              copy the log directory too, and set dataLogDir to that copy"
@@ -164,7 +174,9 @@ impl DirAdvice<'_> {
     }
 
     fn on_copy_without_log(self, original: &Path, log_dir: &Path) -> String {
-        let from = DataPaths::within(original, log_dir).with_generation(self.paths.generation).log();
+        let from = DataPaths::within(original, log_dir)
+            .with_generation(self.paths.generation)
+            .log();
         let to = quoted(self.paths.log());
         format!(
             "{} is a copy of {}, but its log in {} was not copied. Copy it too: mkdir -p {to} && cp -p {}/segment.* {to}",
@@ -227,8 +239,10 @@ impl DirAdvice<'_> {
         self.config.membership.as_ref()?;
         let mut bases = vec![&self.paths.base];
         bases.extend(self.paths.has_separate_log_dir().then_some(&self.paths.log_base));
-        let moves: Vec<String> =
-            bases.iter().map(|base| format!("mv -T {} {}", quoted(base), quoted(unused_sibling(base)))).collect();
+        let moves: Vec<String> = bases
+            .iter()
+            .map(|base| format!("mv -T {} {}", quoted(base), quoted(unused_sibling(base))))
+            .collect();
         Some(format!(
             "if the other members are healthy and up to date, let this one fetch its state from them by \
                  starting it without data: {}",
@@ -238,7 +252,8 @@ impl DirAdvice<'_> {
 
     /// Returns the resync advice as a suffix for a command. The semicolon keeps that command intact if both are pasted.
     fn or_fetch(self) -> String {
-        self.fetch_from_others().map_or(String::new(), |text| format!("; or better, {text}"))
+        self.fetch_from_others()
+            .map_or(String::new(), |text| format!("; or better, {text}"))
     }
 }
 
@@ -246,7 +261,10 @@ impl DirAdvice<'_> {
 pub(crate) fn unused_sibling(path: &Path) -> std::path::PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let names = (1..).map(|number| path.with_file_name(format!("{name}.aside-{number}")));
-    names.into_iter().find(|path| !path.exists()).expect("an unbounded sequence has an unused name")
+    names
+        .into_iter()
+        .find(|path| !path.exists())
+        .expect("an unbounded sequence has an unused name")
 }
 
 #[cfg(test)]
@@ -260,8 +278,14 @@ mod tests {
         let mut config = config::load(None, &[]).unwrap().config;
         (config.local.data_dir, config.local.data_log_dir) = ("/my data".into(), "/log".into());
         let paths = DataPaths::new(&config);
-        let advice = DirAdvice { config: &config, paths: &paths };
-        assert_eq!(advice.repair_command(), "ringkeeper repair -DdataDir='/my data' -DdataLogDir=/log");
+        let advice = DirAdvice {
+            config: &config,
+            paths: &paths,
+        };
+        assert_eq!(
+            advice.repair_command(),
+            "ringkeeper repair -DdataDir='/my data' -DdataLogDir=/log"
+        );
     }
 
     /// A repair makes a member lose writes that it has acknowledged.
@@ -271,13 +295,24 @@ mod tests {
         let (file, data_dir) = (dir.path().join("zoo.cfg"), dir.path().display());
         std::fs::write(dir.path().join("myid"), "1").unwrap();
         for (members, is_sent_to_others) in [("", false), ("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n", true)] {
-            std::fs::write(&file, format!("dataDir={data_dir}\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n{members}"))
-                .unwrap();
+            std::fs::write(
+                &file,
+                format!("dataDir={data_dir}\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n{members}"),
+            )
+            .unwrap();
             let config = config::load(Some(&file), &[]).unwrap().config;
             let paths = DataPaths::new(&config);
-            let text = DirAdvice { config: &config, paths: &paths }.on_damage();
-            let repair = text.find("ringkeeper repair ").expect("repair is offered as a last resort");
-            let is_first = text.find("let this one fetch its state").is_some_and(|fetch| fetch < repair);
+            let text = DirAdvice {
+                config: &config,
+                paths: &paths,
+            }
+            .on_damage();
+            let repair = text
+                .find("ringkeeper repair ")
+                .expect("repair is offered as a last resort");
+            let is_first = text
+                .find("let this one fetch its state")
+                .is_some_and(|fetch| fetch < repair);
             assert_eq!(is_first, is_sent_to_others, "{text}");
         }
     }

@@ -31,7 +31,9 @@ pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<
         identity.is_some_and(|identity| is_same_dir(&identity.other_dir, log_dir))
     };
     let candidates = named.into_iter().chain([log_dir.to_owned()]);
-    candidates.filter(|dir| !dir.as_os_str().is_empty() && !is_same_dir(dir, data_dir)).find(uses_the_log)
+    candidates
+        .filter(|dir| !dir.as_os_str().is_empty() && !is_same_dir(dir, data_dir))
+        .find(uses_the_log)
 }
 
 /// Returns whether a process on this host is known to hold the lock of `data_dir`.
@@ -39,18 +41,24 @@ pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<
 /// It reads the kernel's list of locks, because trying the lock could keep that server from starting.
 pub fn is_in_use(data_dir: &Path) -> bool {
     let lock = DataPaths::within(data_dir, data_dir).base.join(LOCK_NAME);
-    let (Ok(pid), Ok(metadata)) = (fs::read_to_string(&lock), lock.metadata()) else { return false };
+    let (Ok(pid), Ok(metadata)) = (fs::read_to_string(&lock), lock.metadata()) else {
+        return false;
+    };
     // A line is `1: FLOCK  ADVISORY  WRITE <pid> <major>:<minor>:<inode> 0 EOF`.
     let (holder, inode) = (format!(" {} ", pid.trim()), format!(":{} ", metadata.ino()));
     let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
-    locks.lines().any(|line| line.contains("FLOCK") && line.contains(&holder) && line.contains(&inode))
+    locks
+        .lines()
+        .any(|line| line.contains("FLOCK") && line.contains(&holder) && line.contains(&inode))
 }
 
 /// Returns whether the data directory was copied since a server last started in it.
 pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
     let path = paths.stamp();
     let recorded = disk.read_text(&path).ok().filter(|text| text.ends_with(b"\n"));
-    recorded.zip(creation_time(disk, &path)).is_some_and(|(recorded, actual)| recorded != actual.as_bytes())
+    recorded
+        .zip(creation_time(disk, &path))
+        .is_some_and(|(recorded, actual)| recorded != actual.as_bytes())
 }
 
 /// Writes the stamp's own creation time into it, which a copy of the file does not keep.
@@ -75,12 +83,18 @@ pub async fn stamp(disk: &impl Disk, paths: &DataPaths) {
 /// Returns the creation time of a file as a line of text, or its inode number if the file system records none.
 fn creation_time(disk: &impl Disk, path: &Path) -> Option<String> {
     let metadata = disk.metadata(path).ok()?;
-    Some(format!("{}\n", metadata.created.map_or(metadata.inode.into(), |time| time.as_nanos())))
+    Some(format!(
+        "{}\n",
+        metadata.created.map_or(metadata.inode.into(), |time| time.as_nanos())
+    ))
 }
 
 /// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.
 pub fn clear_members(tree: &mut Tree) {
-    if tree.get(CONFIG).is_some_and(|node| node.data().is_some_and(|data| !data.as_slice().is_empty())) {
+    if tree
+        .get(CONFIG)
+        .is_some_and(|node| node.data().is_some_and(|data| !data.as_slice().is_empty()))
+    {
         tree.set_config("", Zxid::ZERO, 0);
     }
 }
@@ -96,7 +110,10 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
     let has_names = membership.members.iter().any(|member| !is_wildcard(&member.host));
     let mut addresses = stored.members().values().flat_map(|member| &member.addresses);
     let is_shared = addresses.any(|address| {
-        let mut configured = membership.members.iter().filter(|member| !has_names || !is_wildcard(&member.host));
+        let mut configured = membership
+            .members
+            .iter()
+            .filter(|member| !has_names || !is_wildcard(&member.host));
         configured
             .any(|member| member.host.eq_ignore_ascii_case(&address.host) && member.quorum_port == address.quorum_port)
     });

@@ -14,7 +14,10 @@ use crate::member_store::peek_members;
 /// `None` for errors that need an operator, such as wrong permissions or a newer format.
 pub fn describe(error: &RunError) -> Option<String> {
     let RunError::Recovery(cause) = error else { return None };
-    cause.downcast_ref().and_then(describe_log).or_else(|| cause.downcast_ref().and_then(describe_snapshots))
+    cause
+        .downcast_ref()
+        .and_then(describe_log)
+        .or_else(|| cause.downcast_ref().and_then(describe_snapshots))
 }
 
 fn describe_log(error: &OpenError) -> Option<String> {
@@ -28,9 +31,13 @@ fn describe_log(error: &OpenError) -> Option<String> {
 
 fn describe_snapshots(error: &SnapshotError) -> Option<String> {
     match error {
-        SnapshotError::NoneReadable { causes, .. } => {
-            Some(causes.iter().map(describe_snapshots).collect::<Option<Vec<String>>>()?.join("; "))
-        }
+        SnapshotError::NoneReadable { causes, .. } => Some(
+            causes
+                .iter()
+                .map(describe_snapshots)
+                .collect::<Option<Vec<String>>>()?
+                .join("; "),
+        ),
         SnapshotError::Io { source, .. } if Errno::from_io_error(source) == Some(Errno::IO) => Some(error.to_string()),
         SnapshotError::Damaged { .. } | SnapshotError::Refused { .. } => Some(error.to_string()),
         _ => None,
@@ -39,7 +46,9 @@ fn describe_snapshots(error: &SnapshotError) -> Option<String> {
 
 /// Returns whether other members have this server's data, and can elect a leader without it.
 pub fn can_heal(disk: &impl Disk, config: &Config, paths: &DataPaths) -> bool {
-    let Some(membership) = &config.membership else { return false };
+    let Some(membership) = &config.membership else {
+        return false;
+    };
     let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
     // Data that comes from a standalone server or a restore exists nowhere else until a leader has sent it to others.
     let is_replicated =

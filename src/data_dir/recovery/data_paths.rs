@@ -48,12 +48,20 @@ impl DataPaths {
     /// Returns the paths of generation 0 in the given directories.
     pub fn within(data_dir: &Path, data_log_dir: &Path) -> DataPaths {
         let below = |dir: &Path| dir.join("version-2").join("ringkeeper");
-        DataPaths { base: below(data_dir), log_base: below(data_log_dir), generation: 0 }
+        DataPaths {
+            base: below(data_dir),
+            log_base: below(data_log_dir),
+            generation: 0,
+        }
     }
 
     /// Returns the paths of generation 0, with snapshots and log under the same `base`.
     pub fn in_one(base: PathBuf) -> DataPaths {
-        DataPaths { log_base: base.clone(), base, generation: 0 }
+        DataPaths {
+            log_base: base.clone(),
+            base,
+            generation: 0,
+        }
     }
 
     /// Returns the directory that an import fills and then renames to `base`.
@@ -64,7 +72,10 @@ impl DataPaths {
     /// Returns the same paths for another generation.
     #[must_use]
     pub fn with_generation(&self, generation: u64) -> DataPaths {
-        DataPaths { generation, ..self.clone() }
+        DataPaths {
+            generation,
+            ..self.clone()
+        }
     }
 
     /// Returns the snapshot directory.

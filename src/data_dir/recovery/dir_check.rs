@@ -82,19 +82,37 @@ pub enum DirMismatch {
 /// If they cannot be read.
 pub async fn check<D: Disk>(disk: &D, config: &Config, first: &DataPaths) -> Result<DirCheck<D>, RunError> {
     let kept = IdentityFile::open(disk, first.identity()).await?;
-    let remembered = epochs::open_register(disk, first).await.map_err(|error| RunError::Recovery(error.into()))?;
-    let paths = first.with_generation(remembered.and_then(|(_, record)| record).map_or(0, |record| record.generation));
-    let search = Search { disk, config, paths: &paths, identity: kept.identity.as_ref() };
+    let remembered = epochs::open_register(disk, first)
+        .await
+        .map_err(|error| RunError::Recovery(error.into()))?;
+    let paths = first.with_generation(
+        remembered
+            .and_then(|(_, record)| record)
+            .map_or(0, |record| record.generation),
+    );
+    let search = Search {
+        disk,
+        config,
+        paths: &paths,
+        identity: kept.identity.as_ref(),
+    };
     let mismatch = search.mismatch().await?;
     let is_new = kept.identity.is_none() && mismatch.is_none() && !search.has_data();
-    Ok(DirCheck { kept, is_new, mismatch, paths })
+    Ok(DirCheck {
+        kept,
+        is_new,
+        mismatch,
+        paths,
+    })
 }
 
 /// Returns the end of a member's log and the zxid that it had reached, if the end is earlier. Call this before the log is
 /// opened, which would wipe the remains of a damaged end.
 pub async fn shortened_log<D: Disk>(disk: &D, paths: &DataPaths, kept: &IdentityFile<D>) -> Option<(Zxid, Zxid)> {
     let reached = kept.identity.as_ref()?.reached_as_member(paths.generation);
-    let LogPresence::Log(Some(newest)) = inspect_log(disk, paths).await.ok()? else { return None };
+    let LogPresence::Log(Some(newest)) = inspect_log(disk, paths).await.ok()? else {
+        return None;
+    };
     if newest.prev_seq >= reached.to_u64() {
         return None;
     }
@@ -124,8 +142,9 @@ impl<D: Disk> Search<'_, D> {
             return Ok(Some(DirMismatch::OtherMember { member, me }));
         }
         // A member records a zxid only while it has epochs.
-        let had_epochs =
-            self.identity.is_some_and(|identity| identity.member.is_some() && identity.reached > Zxid::ZERO);
+        let had_epochs = self
+            .identity
+            .is_some_and(|identity| identity.member.is_some() && identity.reached > Zxid::ZERO);
         if had_epochs && me.is_some() && !self.disk.exists(&self.paths.register()) {
             return Ok(Some(DirMismatch::EpochsGone));
         }
@@ -169,9 +188,14 @@ impl<D: Disk> Search<'_, D> {
 
     /// Returns other directories that may hold the log: its previous location and the data directory.
     fn other_log_dirs(&self) -> impl Iterator<Item = &Path> {
-        let last = self.identity.map(|identity| &*identity.other_dir).filter(|dir| !dir.as_os_str().is_empty());
+        let last = self
+            .identity
+            .map(|identity| &*identity.other_dir)
+            .filter(|dir| !dir.as_os_str().is_empty());
         let local = &self.config.local;
-        last.into_iter().chain([&*local.data_dir]).filter(|dir| !is_same_dir(dir, &local.data_log_dir))
+        last.into_iter()
+            .chain([&*local.data_dir])
+            .filter(|dir| !is_same_dir(dir, &local.data_log_dir))
     }
 
     /// Looks for a longer copy of the log in another directory. One exists if the log was copied and the configuration
@@ -185,11 +209,17 @@ impl<D: Disk> Search<'_, D> {
             if let Some(original) = original.clone().filter(|original| copy::is_in_use(original)) {
                 let has_our_log = matches!(log_id(self.disk, &there).await, Ok(Some(mark)) if mark.salt == here.salt);
                 if has_our_log || self.is_same_member(&original) {
-                    return Ok(self.config.membership.is_some().then_some(DirMismatch::OlderCopy { original }));
+                    return Ok(self
+                        .config
+                        .membership
+                        .is_some()
+                        .then_some(DirMismatch::OlderCopy { original }));
                 }
                 continue;
             }
-            let LogPresence::Log(Some(sign)) = inspect_log(self.disk, &there).await? else { continue };
+            let LogPresence::Log(Some(sign)) = inspect_log(self.disk, &there).await? else {
+                continue;
+            };
             if sign.salt != here.salt || is_same_dir(&there.log(), &self.paths.log()) {
                 continue;
             }
@@ -225,7 +255,10 @@ impl<D: Disk> Search<'_, D> {
                 && self.is_ours(sign)
             {
                 return Ok(match self.original(log_dir) {
-                    Some(original) => DirMismatch::CopyWithoutLog { original, log_dir: log_dir.to_owned() },
+                    Some(original) => DirMismatch::CopyWithoutLog {
+                        original,
+                        log_dir: log_dir.to_owned(),
+                    },
                     None => self.elsewhere(&self.config.local.data_dir, log_dir),
                 });
             }
@@ -252,7 +285,10 @@ impl<D: Disk> Search<'_, D> {
         }
         let log_dir = if has_log { &local.data_log_dir } else { &local.data_dir };
         let owner = IdentityFile::open(self.disk, DataPaths::within(log_dir, log_dir).owner()).await?;
-        let last = owner.identity.map(|owner| owner.other_dir).filter(|dir| !dir.as_os_str().is_empty());
+        let last = owner
+            .identity
+            .map(|owner| owner.other_dir)
+            .filter(|dir| !dir.as_os_str().is_empty());
         let others = last.as_deref().into_iter().chain([&*local.data_log_dir]);
         let found = others
             .filter(|dir| !is_same_dir(dir, &local.data_dir))
@@ -260,17 +296,24 @@ impl<D: Disk> Search<'_, D> {
         Ok(Some(match found {
             Some(data_dir) => self.elsewhere(data_dir, log_dir),
             None if log_is_with_data => self.elsewhere(log_dir, log_dir),
-            None => DirMismatch::DataGone { last: last.filter(|dir| !is_same_dir(dir, &local.data_dir)) },
+            None => DirMismatch::DataGone {
+                last: last.filter(|dir| !is_same_dir(dir, &local.data_dir)),
+            },
         }))
     }
 
     fn elsewhere(&self, data_dir: &Path, log_dir: &Path) -> DirMismatch {
-        DirMismatch::Elsewhere { data_dir: data_dir.to_owned(), log_dir: log_dir.to_owned() }
+        DirMismatch::Elsewhere {
+            data_dir: data_dir.to_owned(),
+            log_dir: log_dir.to_owned(),
+        }
     }
 }
 
 fn has_data(disk: &impl Disk, paths: &DataPaths) -> bool {
-    [paths.register(), paths.snapshots()].iter().any(|path| disk.exists(path))
+    [paths.register(), paths.snapshots()]
+        .iter()
+        .any(|path| disk.exists(path))
 }
 
 async fn inspect_log(disk: &impl Disk, paths: &DataPaths) -> Result<LogPresence, RunError> {
@@ -292,9 +335,14 @@ fn names_in(disk: &impl Disk, dir: &Path) -> Result<Vec<String>, RunError> {
 /// Returns whether a log of any generation exists.
 async fn has_any_log(disk: &impl Disk, paths: &DataPaths) -> Result<bool, RunError> {
     let entries = names_in(disk, &paths.log_base)?;
-    let numbers = entries.iter().filter_map(|name| name.strip_prefix("history-")?.parse().ok());
+    let numbers = entries
+        .iter()
+        .filter_map(|name| name.strip_prefix("history-")?.parse().ok());
     for generation in numbers.chain([0]) {
-        if matches!(inspect_log(disk, &paths.with_generation(generation)).await?, LogPresence::Log(_)) {
+        if matches!(
+            inspect_log(disk, &paths.with_generation(generation)).await?,
+            LogPresence::Log(_)
+        ) {
             return Ok(true);
         }
     }
@@ -306,8 +354,13 @@ async fn has_any_log(disk: &impl Disk, paths: &DataPaths) -> Result<bool, RunErr
 /// # Errors
 /// If the log cannot be read.
 pub async fn log_id(disk: &impl Disk, paths: &DataPaths) -> Result<Option<LogId>, RunError> {
-    let LogPresence::Log(Some(sign)) = inspect_log(disk, paths).await? else { return Ok(None) };
-    Ok(Some(LogId { generation: paths.generation, salt: sign.salt }))
+    let LogPresence::Log(Some(sign)) = inspect_log(disk, paths).await? else {
+        return Ok(None);
+    };
+    Ok(Some(LogId {
+        generation: paths.generation,
+        salt: sign.salt,
+    }))
 }
 
 #[cfg(test)]

@@ -59,8 +59,19 @@ impl EpochRecord {
     /// the tree's `digest`, so that copies of the same data get the same id.
     pub fn first(last: Zxid, digest: u64) -> EpochRecord {
         let id = EnsembleId::new(digest ^ last.to_u64().rotate_left(32));
-        let origin = if last == Zxid::ZERO { DataOrigin::Unknown } else { DataOrigin::Decided(id) };
-        EpochRecord { epochs: Epochs { accepted: last.epoch(), current: last.epoch(), origin }, generation: 0 }
+        let origin = if last == Zxid::ZERO {
+            DataOrigin::Unknown
+        } else {
+            DataOrigin::Decided(id)
+        };
+        EpochRecord {
+            epochs: Epochs {
+                accepted: last.epoch(),
+                current: last.epoch(),
+                origin,
+            },
+            generation: 0,
+        }
     }
 
     /// Encodes the record.
@@ -96,8 +107,15 @@ impl EpochRecord {
         let [_, a0, a1, a2, a3, c0, c1, c2, c3, generation @ ..] = *plain.ok_or(RecordError::Length(bytes.len()))?;
         let epoch = |bytes| Epoch::new(u32::from_le_bytes(bytes));
         let origin = decode_origin(&bytes[PLAIN_LEN..])?;
-        let epochs = Epochs { accepted: epoch([a0, a1, a2, a3]), current: epoch([c0, c1, c2, c3]), origin };
-        Ok(EpochRecord { epochs, generation: u64::from_le_bytes(generation) })
+        let epochs = Epochs {
+            accepted: epoch([a0, a1, a2, a3]),
+            current: epoch([c0, c1, c2, c3]),
+            origin,
+        };
+        Ok(EpochRecord {
+            epochs,
+            generation: u64::from_le_bytes(generation),
+        })
     }
 }
 
@@ -108,8 +126,12 @@ pub(crate) fn peek<D: Disk>(disk: &D, paths: &DataPaths) -> Option<Epochs> {
 }
 
 fn decode_origin(bytes: &[u8]) -> Result<DataOrigin, RecordError> {
-    let Some((kind, id)) = bytes.split_first() else { return Ok(DataOrigin::Unknown) };
-    let id = EnsembleId::new(u64::from_le_bytes(id.try_into().expect("the record's length was checked")));
+    let Some((kind, id)) = bytes.split_first() else {
+        return Ok(DataOrigin::Unknown);
+    };
+    let id = EnsembleId::new(u64::from_le_bytes(
+        id.try_into().expect("the record's length was checked"),
+    ));
     match kind {
         1 => Ok(DataOrigin::Founder),
         2 => Ok(DataOrigin::Tentative(id)),
@@ -140,11 +162,17 @@ pub async fn open_register<D: Disk>(
     paths: &DataPaths,
 ) -> Result<Option<(Register<D>, Option<EpochRecord>)>, ReadEpochsError> {
     let path = paths.register();
-    if disk.map(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+    if disk
+        .map(&path)
+        .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    {
         return Ok(None);
     }
     let (register, value) = Register::open(disk, &path).await.map_err(ReadEpochsError::Register)?;
-    let record = value.map(|value| EpochRecord::decode(&value)).transpose().map_err(ReadEpochsError::Record)?;
+    let record = value
+        .map(|value| EpochRecord::decode(&value))
+        .transpose()
+        .map_err(ReadEpochsError::Record)?;
     Ok(Some((register, record)))
 }
 
@@ -153,12 +181,22 @@ mod tests {
     use super::*;
 
     const RECORD: EpochRecord = EpochRecord {
-        epochs: Epochs { accepted: Epoch::new(0x0403_0201), current: Epoch::new(7), origin: DataOrigin::Unknown },
+        epochs: Epochs {
+            accepted: Epoch::new(0x0403_0201),
+            current: Epoch::new(7),
+            origin: DataOrigin::Unknown,
+        },
         generation: 0x0102_0304_0506_0708,
     };
 
     fn of(origin: DataOrigin) -> EpochRecord {
-        EpochRecord { epochs: Epochs { origin, ..RECORD.epochs }, ..RECORD }
+        EpochRecord {
+            epochs: Epochs {
+                origin,
+                ..RECORD.epochs
+            },
+            ..RECORD
+        }
     }
 
     /// The first releases wrote this format, and must still be able to read it.
@@ -190,8 +228,14 @@ mod tests {
         let error = EpochRecord::decode(&bytes).unwrap_err();
         assert_eq!(error, RecordError::Format(3));
         assert!(error.to_string().contains("format 3"));
-        assert_eq!(EpochRecord::decode(&RECORD.encode()[..16]), Err(RecordError::Length(16)));
-        assert_eq!(EpochRecord::decode(&of(DataOrigin::Founder).encode()[..17]), Err(RecordError::Length(17)));
+        assert_eq!(
+            EpochRecord::decode(&RECORD.encode()[..16]),
+            Err(RecordError::Length(16))
+        );
+        assert_eq!(
+            EpochRecord::decode(&of(DataOrigin::Founder).encode()[..17]),
+            Err(RecordError::Length(17))
+        );
         assert_eq!(EpochRecord::decode(&[]), Err(RecordError::Length(0)));
     }
 
@@ -199,7 +243,10 @@ mod tests {
     fn data_without_a_record_gets_an_ensemble_id_from_its_content() {
         let of = |last, digest| EpochRecord::first(Zxid::from_u64(last), digest).epochs.origin;
         assert_eq!(of(0, 5), DataOrigin::Unknown, "there is no data");
-        assert!(of(3, 5).decided().is_some() && of(3, 5) == of(3, 5), "copies get the same id");
+        assert!(
+            of(3, 5).decided().is_some() && of(3, 5) == of(3, 5),
+            "copies get the same id"
+        );
         assert!(of(3, 5) != of(4, 5) && of(3, 5) != of(3, 6));
     }
 }

@@ -21,7 +21,10 @@ const PREFIXES: [&str; 2] = ["snapshot.", "log."];
 /// A message with the command that imports the data.
 pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), RunError> {
     // Generations after the first use other directories, but always have a register.
-    if [paths.snapshots(), paths.log(), paths.register()].iter().any(|path| path.exists()) {
+    if [paths.snapshots(), paths.log(), paths.register()]
+        .iter()
+        .any(|path| path.exists())
+    {
         return Ok(());
     }
     if paths.import_dir().exists() {
@@ -34,7 +37,9 @@ pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), Run
         return Err(RunError::DataDirectory(text.into()));
     }
     let dirs = [&config.local.data_dir, &config.local.data_log_dir];
-    let Some(file) = dirs.into_iter().find_map(|dir| foreign_file(dir)) else { return Ok(()) };
+    let Some(file) = dirs.into_iter().find_map(|dir| foreign_file(dir)) else {
+        return Ok(());
+    };
     let data = quoted(&config.local.data_dir);
     let log = match is_same_dir(&config.local.data_dir, &config.local.data_log_dir) {
         true => String::new(),

@@ -51,7 +51,10 @@ pub struct StoreOptions {
 impl StoreOptions {
     /// Returns the options for a server with this configuration, whose log is written with `strategy`.
     pub fn new(config: &Config, strategy: Strategy) -> StoreOptions {
-        let log = LogOptions { strategy, ..log_options(config) };
+        let log = LogOptions {
+            strategy,
+            ..log_options(config)
+        };
         StoreOptions {
             log,
             tree: tree_options(&config.ensemble),
@@ -65,7 +68,11 @@ impl StoreOptions {
     /// Returns the options for one generation's log. Each generation has a separate log, and so its own salt.
     pub fn log_at(&self, paths: &DataPaths) -> LogOptions {
         let salt = self.log.salt ^ paths.generation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        LogOptions { dir: paths.log(), salt, ..self.log.clone() }
+        LogOptions {
+            dir: paths.log(),
+            salt,
+            ..self.log.clone()
+        }
     }
 }
 
@@ -82,9 +89,16 @@ where
     D::Map: Send,
 {
     let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
-    let StoreOptions { tree: options, seed, threads, .. } = *recipe;
+    let StoreOptions {
+        tree: options,
+        seed,
+        threads,
+        ..
+    } = *recipe;
     let began = runtime::now();
-    let snapshots = Snapshots::open(disk.clone(), &paths.snapshots()).await.map_err(|error| fail(error.into()))?;
+    let snapshots = Snapshots::open(disk.clone(), &paths.snapshots())
+        .await
+        .map_err(|error| fail(error.into()))?;
     let loaded = snapshots
         .load(|reader| {
             let mut progress = Progress::new("reading the snapshot");
@@ -136,7 +150,10 @@ where
         Ok(exam)
     };
     let opened = Log::open_by(disk.clone(), options, from, read).await;
-    let replay::Replayed { mismatches, committed_members } = replayed;
+    let replay::Replayed {
+        mismatches,
+        committed_members,
+    } = replayed;
     if mismatches > 0 {
         tracing::error!(
             mismatches,
@@ -168,7 +185,11 @@ impl Progress {
 
     fn new(what: &'static str) -> Progress {
         let now = runtime::now();
-        Progress { what, started: now, last_logged: now }
+        Progress {
+            what,
+            started: now,
+            last_logged: now,
+        }
     }
 
     fn at(&mut self, done: u64, total: u64) {
@@ -181,12 +202,26 @@ impl Progress {
         let left_s = (total.saturating_sub(done) as f64 / rate).ceil() as u64;
         let percent = done.saturating_mul(100) / total.max(1);
         let mib_per_s = (rate / f64::from(1 << 20)).round() as u64;
-        tracing::info!(percent, mib_per_s, left_s, "{}: {} of {} MiB", self.what, done >> 20, total >> 20);
+        tracing::info!(
+            percent,
+            mib_per_s,
+            left_s,
+            "{}: {} of {} MiB",
+            self.what,
+            done >> 20,
+            total >> 20
+        );
     }
 }
 
 /// Returns the tree's options.
 pub fn tree_options(ensemble: &EnsembleSettings) -> TreeOptions {
-    let owners = OwnerRules { extended_types: ensemble.extended_types, emulate_353: ensemble.emulate_353_ttl };
-    TreeOptions { owners, digest: ensemble.digest_enabled }
+    let owners = OwnerRules {
+        extended_types: ensemble.extended_types,
+        emulate_353: ensemble.emulate_353_ttl,
+    };
+    TreeOptions {
+        owners,
+        digest: ensemble.digest_enabled,
+    }
 }

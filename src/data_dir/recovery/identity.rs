@@ -61,26 +61,45 @@ impl Identity {
     /// Returns the zxid that the log must reach if it is that of a standalone server. A member's does not apply to a copy
     /// of its files, because it changes while they are copied.
     pub fn reached_as_standalone(&self) -> Zxid {
-        if self.member.is_none() { self.reached } else { Zxid::ZERO }
+        if self.member.is_none() {
+            self.reached
+        } else {
+            Zxid::ZERO
+        }
     }
 
     fn encode(&self) -> Vec<u8> {
         let mark = self.log.unwrap_or(LogId { generation: 0, salt: 0 });
         let mut bytes = vec![FORMAT, u8::from(self.log.is_some())];
         let member = self.member.map_or(NO_MEMBER, Sid::to_u64);
-        for number in [member, mark.generation, mark.salt, self.reached.to_u64(), self.skip_to.to_u64()] {
+        for number in [
+            member,
+            mark.generation,
+            mark.salt,
+            self.reached.to_u64(),
+            self.skip_to.to_u64(),
+        ] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
         assert_eq!(bytes.len(), PATH_AT, "the layout in the module documentation");
-        let path = self.other_dir.to_str().filter(|path| PATH_AT + path.len() <= VALUE_LEN_MAX);
+        let path = self
+            .other_dir
+            .to_str()
+            .filter(|path| PATH_AT + path.len() <= VALUE_LEN_MAX);
         bytes.extend_from_slice(path.unwrap_or_default().as_bytes());
         bytes
     }
 
     fn decode(bytes: &[u8]) -> Option<Identity> {
         let (head, path) = bytes.split_at_checked(PATH_AT)?;
-        let [FORMAT, has_log, numbers @ ..] = head else { return None };
-        let mut numbers = numbers.as_chunks::<8>().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
+        let [FORMAT, has_log, numbers @ ..] = head else {
+            return None;
+        };
+        let mut numbers = numbers
+            .as_chunks::<8>()
+            .0
+            .iter()
+            .map(|bytes| u64::from_le_bytes(*bytes));
         let mut next = || numbers.next();
         let (member, generation, salt) = (next()?, next()?, next()?);
         Some(Identity {
@@ -107,15 +126,28 @@ impl<D: Disk> IdentityFile<D> {
     /// # Errors
     /// If the file exists but cannot be read.
     pub async fn open(disk: &D, path: PathBuf) -> Result<IdentityFile<D>, RunError> {
-        if disk.map(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
-            return Ok(IdentityFile { path, register: None, identity: None });
+        if disk
+            .map(&path)
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+        {
+            return Ok(IdentityFile {
+                path,
+                register: None,
+                identity: None,
+            });
         }
-        let (register, value) = Register::open(disk, &path).await.map_err(|error| explain(error, &path))?;
+        let (register, value) = Register::open(disk, &path)
+            .await
+            .map_err(|error| explain(error, &path))?;
         let identity = match value {
             Some(value) => Some(Identity::decode(&value).ok_or_else(|| unknown_format(&path))?),
             None => None,
         };
-        Ok(IdentityFile { path, register: Some(register), identity })
+        Ok(IdentityFile {
+            path,
+            register: Some(register),
+            identity,
+        })
     }
 
     /// Saves the identity durably. If it is unchanged, only repairs a damaged slot.
@@ -123,18 +155,33 @@ impl<D: Disk> IdentityFile<D> {
     /// # Errors
     /// If the file cannot be written.
     pub async fn save(&mut self, disk: &D, identity: Identity) -> Result<(), RunError> {
-        if self.identity.as_ref().is_some_and(|known| known.encode() == identity.encode()) {
+        if self
+            .identity
+            .as_ref()
+            .is_some_and(|known| known.encode() == identity.encode())
+        {
             let Some(register) = &self.register else { return Ok(()) };
-            let restored = register.restore_redundancy().await.map_err(|error| explain(error, &self.path));
+            let restored = register
+                .restore_redundancy()
+                .await
+                .map_err(|error| explain(error, &self.path));
             // The register is closed after an error. A server must also start on a full disk.
             self.register.take_if(|_| restored.is_err());
             return restored.or_else(|error| if error.is_out_of_space() { Ok(()) } else { Err(error) });
         }
         let register = match self.register.take() {
             Some(register) => register,
-            None => Register::open(disk, &self.path).await.map_err(|error| explain(error, &self.path))?.0,
+            None => {
+                Register::open(disk, &self.path)
+                    .await
+                    .map_err(|error| explain(error, &self.path))?
+                    .0
+            }
         };
-        register.save(&identity.encode()).await.map_err(|error| explain(error, &self.path))?;
+        register
+            .save(&identity.encode())
+            .await
+            .map_err(|error| explain(error, &self.path))?;
         self.register = Some(register);
         self.identity = Some(identity);
         Ok(())
@@ -143,7 +190,11 @@ impl<D: Disk> IdentityFile<D> {
 
 fn unknown_format(path: &Path) -> RunError {
     RunError::DataDirectory(
-        format!("{} was written by a newer version of Ringkeeper: use that version", path.display()).into(),
+        format!(
+            "{} was written by a newer version of Ringkeeper: use that version",
+            path.display()
+        )
+        .into(),
     )
 }
 
@@ -169,7 +220,10 @@ mod tests {
     fn identity(path: &str) -> Identity {
         Identity {
             member: Some(Sid::new(3)),
-            log: Some(LogId { generation: 2, salt: 0x0807_0605_0403_0201 }),
+            log: Some(LogId {
+                generation: 2,
+                salt: 0x0807_0605_0403_0201,
+            }),
             reached: Zxid::from_u64(4),
             skip_to: Zxid::from_u64(5),
             other_dir: path.into(),
@@ -179,12 +233,19 @@ mod tests {
     #[test]
     fn an_identity_has_a_stable_encoding() {
         let bytes = identity("/b").encode();
-        let numbers = [[3, 0, 0, 0, 0, 0, 0, 0], [2, 0, 0, 0, 0, 0, 0, 0], [1, 2, 3, 4, 5, 6, 7, 8]];
+        let numbers = [
+            [3, 0, 0, 0, 0, 0, 0, 0],
+            [2, 0, 0, 0, 0, 0, 0, 0],
+            [1, 2, 3, 4, 5, 6, 7, 8],
+        ];
         assert_eq!(bytes[..2], [1, 1]);
         assert_eq!(bytes[2..26], numbers.concat());
         assert_eq!((bytes[26], bytes[34], &bytes[42..]), (4, 5, &b"/b"[..]));
         assert_eq!(Identity::decode(&bytes), Some(identity("/b")));
-        assert_eq!(Identity::decode(&Identity::default().encode()), Some(Identity::default()));
+        assert_eq!(
+            Identity::decode(&Identity::default().encode()),
+            Some(Identity::default())
+        );
     }
 
     #[test]

@@ -63,7 +63,10 @@ pub fn load<M: DiskMap + Send>(
     // A snapshot that was written with `digest.enabled=false` records no digest.
     match noted.and_then(|(digest, _)| RecordedDigest::of(zxid, digest)) {
         Some(RecordedDigest { digest, .. }) if options.digest && digest != tree.digest() => {
-            let wrong = format!("the tree's digest is {:#x}, but the snapshot recorded {digest:#x}", tree.digest());
+            let wrong = format!(
+                "the tree's digest is {:#x}, but the snapshot recorded {digest:#x}",
+                tree.digest()
+            );
             Err(LoadError::Refused(wrong.into()))
         }
         _ => Ok(tree),
@@ -93,7 +96,11 @@ fn decode<M: DiskMap>(
         progress(reader.payload_read(), total);
     }
     pass(&mut batch);
-    if decoder.is_done() { Ok(()) } else { Err(LoadError::Refused("the body has no end marker".into())) }
+    if decoder.is_done() {
+        Ok(())
+    } else {
+        Err(LoadError::Refused("the body has no end marker".into()))
+    }
 }
 
 impl Batch {
@@ -114,12 +121,23 @@ impl Batch {
         self.items.push(match item {
             Item::Session { id, timeout_ms } => BatchItem::Session { id, timeout_ms },
             Item::Acl { key, list } => BatchItem::Acl { key, list },
-            Item::Node { path, data, acl_key, stat } => {
+            Item::Node {
+                path,
+                data,
+                acl_key,
+                stat,
+            } => {
                 self.paths.push_str(&path);
                 self.data.extend_from_slice(data.unwrap_or_default());
                 let hashes = hasher.node(&path, data, &stat);
                 let (path_len, data_len) = (path.len(), data.map(<[u8]>::len));
-                BatchItem::Node(BatchNode { path_len, data_len, acl_key, stat, hashes })
+                BatchItem::Node(BatchNode {
+                    path_len,
+                    data_len,
+                    acl_key,
+                    stat,
+                    hashes,
+                })
             }
             Item::End => return,
         });

@@ -52,17 +52,21 @@ pub fn read_ahead<B: Default + Send, R: Send>(
         returned.send(B::default()).expect("the receiver is still in scope");
     }
     thread::scope(|scope| {
-        let reader = thread::Builder::new().name("read-ahead".into()).spawn_scoped(scope, move || {
-            leave_pinned_cpu();
-            let mut pass = |batch: &mut B| {
-                let used = used.recv().expect("every batch is returned after `take`");
-                passed.send(std::mem::replace(batch, used)).expect("the consumer runs until the last batch");
-            };
-            let result = read(&mut pass);
-            drop(passed);
-            used.into_iter().for_each(drop);
-            result
-        })?;
+        let reader = thread::Builder::new()
+            .name("read-ahead".into())
+            .spawn_scoped(scope, move || {
+                leave_pinned_cpu();
+                let mut pass = |batch: &mut B| {
+                    let used = used.recv().expect("every batch is returned after `take`");
+                    passed
+                        .send(std::mem::replace(batch, used))
+                        .expect("the consumer runs until the last batch");
+                };
+                let result = read(&mut pass);
+                drop(passed);
+                used.into_iter().for_each(drop);
+                result
+            })?;
         for mut batch in full {
             take(&mut batch);
             // Return even the last batches, because the reader must free them.

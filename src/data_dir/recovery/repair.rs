@@ -82,7 +82,10 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
     let disk = OsDisk::new();
     let first = DataPaths::new(config);
     let nothing = || {
-        let text = format!("there is no data in {}: nothing was changed", config.local.data_dir.display());
+        let text = format!(
+            "there is no data in {}: nothing was changed",
+            config.local.data_dir.display()
+        );
         RunError::Recovery(text.into())
     };
     // Check before locking, because locking would create files.
@@ -90,20 +93,30 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
         return Err(nothing());
     }
     let _locks = lock(&first, config)?;
-    let DirCheck { paths, mut kept, mismatch, is_new } = dir_check::check(&disk, config, &first).await?;
-    let case = DirRepair { disk: &disk, advice: DirAdvice { config, paths: &paths } };
+    let DirCheck {
+        paths,
+        mut kept,
+        mismatch,
+        is_new,
+    } = dir_check::check(&disk, config, &first).await?;
+    let case = DirRepair {
+        disk: &disk,
+        advice: DirAdvice { config, paths: &paths },
+    };
     match &mismatch {
         None if is_new => Err(nothing()),
         Some(DirMismatch::LogGone) => {
             let from = case.newest_snapshot().await?;
             let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| identity.reached);
-            case.accept(&mut kept, &case.log_gone(from, reached.max(from)), Some(from), agree).await
+            case.accept(&mut kept, &case.log_gone(from, reached.max(from)), Some(from), agree)
+                .await
         }
         Some(DirMismatch::DataGone { .. }) => {
             let has_log = dir_check::log_id(&disk, &paths).await?.is_some();
             let last = inspect::last_seq(&disk, &paths.log(), 0).await.ok().filter(|_| has_log);
             let last = last.ok_or_else(|| RunError::DataDirectory(case.unrecoverable_message().into()))?;
-            case.accept(&mut kept, &case.data_gone(Zxid::from_u64(last)), None, agree).await
+            case.accept(&mut kept, &case.data_gone(Zxid::from_u64(last)), None, agree)
+                .await
         }
         None | Some(DirMismatch::OlderCopy { .. }) => case.cut(&mut kept, agree).await,
         Some(mismatch) => Err(RunError::DataDirectory(case.advice.on(mismatch).into())),
@@ -122,11 +135,21 @@ pub(crate) async fn snapshot_of_copy<D: Disk>(
     kept: &IdentityFile<D>,
 ) -> Result<Option<Tree>, RunError> {
     let dir = advice.paths.log();
-    let Ok(LogPresence::Log(Some(sign))) = inspect::inspect(disk, &dir).await else { return Ok(None) };
-    let Some(tree) = (DirRepair { disk, advice }).load_newest_snapshot().await? else { return Ok(None) };
+    let Ok(LogPresence::Log(Some(sign))) = inspect::inspect(disk, &dir).await else {
+        return Ok(None);
+    };
+    let Some(tree) = (DirRepair { disk, advice }).load_newest_snapshot().await? else {
+        return Ok(None);
+    };
     // An error means that the last segment is full, and the next one was not copied.
-    let ends = inspect::last_seq(disk, &dir, sign.prev_seq).await.map_or(tree.last_zxid(), Zxid::from_u64);
-    Ok(kept.identity.as_ref().is_none_or(|identity| ends >= identity.reached_as_standalone()).then_some(tree))
+    let ends = inspect::last_seq(disk, &dir, sign.prev_seq)
+        .await
+        .map_or(tree.last_zxid(), Zxid::from_u64);
+    Ok(kept
+        .identity
+        .as_ref()
+        .is_none_or(|identity| ends >= identity.reached_as_standalone())
+        .then_some(tree))
 }
 
 /// Sets aside a log that ends before the newest snapshot, and begins a new one there. The caller holds the locks.
@@ -155,13 +178,21 @@ impl<D: Disk> DirRepair<'_, D> {
     ) -> Result<RepairOutcome, RunError> {
         let paths = self.advice.paths;
         let from = self.newest_snapshot().await?;
-        let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| match self.is_standalone() {
-            true => identity.reached_as_standalone(),
-            false => identity.reached_as_member(paths.generation),
-        });
-        match inspect::last_seq(self.disk, &paths.log(), from.to_u64()).await.map(Zxid::from_u64) {
+        let reached = kept
+            .identity
+            .as_ref()
+            .map_or(Zxid::ZERO, |identity| match self.is_standalone() {
+                true => identity.reached_as_standalone(),
+                false => identity.reached_as_member(paths.generation),
+            });
+        match inspect::last_seq(self.disk, &paths.log(), from.to_u64())
+            .await
+            .map(Zxid::from_u64)
+        {
             Ok(ends) if ends < reached => {
-                return self.accept(kept, &self.old_log(ends, reached), Some(reached), agree).await;
+                return self
+                    .accept(kept, &self.old_log(ends, reached), Some(reached), agree)
+                    .await;
             }
             // Record the skip before truncating, so that a crash after the truncation cannot lead to reused zxids.
             Err(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. }) => {
@@ -176,7 +207,9 @@ impl<D: Disk> DirRepair<'_, D> {
         }
         // Keep the salt, so that the log keeps its identity however much is removed.
         let mut options = StoreOptions::new(self.advice.config, Strategy::default()).log_at(paths);
-        options.salt = dir_check::log_id(self.disk, paths).await?.map_or(options.salt, |mark| mark.salt);
+        options.salt = dir_check::log_id(self.disk, paths)
+            .await?
+            .map_or(options.salt, |mark| mark.salt);
         // Each round after the first sets one segment aside.
         let rounds_max = 1 + self.disk.names(&paths.log()).map_or(0, |names| names.len());
         let mut rounds = 0;
@@ -190,7 +223,8 @@ impl<D: Disk> DirRepair<'_, D> {
                 Err(error) => return Err(RunError::Recovery(error.into())),
             }
         };
-        self.accept_remaining_data(kept, Some(Zxid::from_u64(repaired.last_seq))).await?;
+        self.accept_remaining_data(kept, Some(Zxid::from_u64(repaired.last_seq)))
+            .await?;
         let skip_to = kept.identity.as_ref().map(|identity| identity.skip_to);
         let next = skip_to.filter(|next| self.is_standalone() && *next > Zxid::ZERO);
         Ok(RepairOutcome::Cut { repaired, next })
@@ -215,10 +249,16 @@ impl<D: Disk> DirRepair<'_, D> {
     /// If `last` is set, the transactions after it are lost, and a standalone server continues with unused zxids.
     async fn accept_remaining_data(&self, kept: &mut IdentityFile<D>, last: Option<Zxid>) -> Result<(), RunError> {
         let known = kept.identity.clone().unwrap_or_default();
-        let skip_to =
-            last.filter(|_| self.is_standalone()).map_or(Zxid::ZERO, |last| first_unused_zxid(last.max(known.reached)));
+        let skip_to = last
+            .filter(|_| self.is_standalone())
+            .map_or(Zxid::ZERO, |last| first_unused_zxid(last.max(known.reached)));
         let log = dir_check::log_id(self.disk, self.advice.paths).await?;
-        let identity = Identity { log, reached: Zxid::ZERO, skip_to: skip_to.max(known.skip_to), ..known };
+        let identity = Identity {
+            log,
+            reached: Zxid::ZERO,
+            skip_to: skip_to.max(known.skip_to),
+            ..known
+        };
         kept.save(self.disk, identity).await
     }
 
@@ -275,7 +315,10 @@ impl<D: Disk> DirRepair<'_, D> {
     fn clients(&self, last: Zxid) -> Option<String> {
         let text = "clients will see older data than before, and sessions created later have expired. New transactions";
         self.is_standalone().then(|| {
-            format!("{text} start at zxid {}, so that no zxid of a lost transaction is reused", first_unused_zxid(last))
+            format!(
+                "{text} start at zxid {}, so that no zxid of a lost transaction is reused",
+                first_unused_zxid(last)
+            )
         })
     }
 
@@ -295,7 +338,10 @@ impl<D: Disk> DirRepair<'_, D> {
 
     /// Returns the zxid of the newest readable snapshot, or 0 if there is none.
     async fn newest_snapshot(&self) -> Result<Zxid, RunError> {
-        Ok(self.load_newest_snapshot().await?.map_or(Zxid::ZERO, |tree| tree.last_zxid()))
+        Ok(self
+            .load_newest_snapshot()
+            .await?
+            .map_or(Zxid::ZERO, |tree| tree.last_zxid()))
     }
 
     async fn load_newest_snapshot(&self) -> Result<Option<Tree>, RunError> {
@@ -305,9 +351,14 @@ impl<D: Disk> DirRepair<'_, D> {
         }
         let fail = |error: storage::SnapshotError| RunError::Recovery(error.into());
         let recipe = StoreOptions::new(self.advice.config, Strategy::default());
-        let snapshots = Snapshots::open(self.disk.clone(), &self.advice.paths.snapshots()).await.map_err(fail)?;
+        let snapshots = Snapshots::open(self.disk.clone(), &self.advice.paths.snapshots())
+            .await
+            .map_err(fail)?;
         let load = |reader: &mut _| load::load(reader, recipe.seed, recipe.tree, recipe.threads, |_, _| ());
-        Ok(snapshots.load(|reader| load(reader)).map_err(fail)?.map(|loaded| loaded.state))
+        Ok(snapshots
+            .load(|reader| load(reader))
+            .map_err(fail)?
+            .map(|loaded| loaded.state))
     }
 }
 
@@ -326,6 +377,10 @@ mod tests {
         let after = |last| first_unused_zxid(Zxid::from_u64(last)).to_u64();
         assert_eq!(after(0), 0x1_0000_0001);
         assert_eq!(after(0x1_2345), 0x1_0000_0001);
-        assert_eq!(after(0x7_ffff_fff0), 0x9_0000_0001, "a nearly exhausted epoch may have rolled over since");
+        assert_eq!(
+            after(0x7_ffff_fff0),
+            0x9_0000_0001,
+            "a nearly exhausted epoch may have rolled over since"
+        );
     }
 }

@@ -67,7 +67,12 @@ struct Applier<'t> {
 
 impl<'t> Applier<'t> {
     fn new(tree: &'t mut Tree) -> Applier<'t> {
-        Applier { tree, effects: Effects::without_changes(), found: Replayed::default(), proposed_in: None }
+        Applier {
+            tree,
+            effects: Effects::without_changes(),
+            found: Replayed::default(),
+            proposed_in: None,
+        }
     }
 
     fn apply(&mut self, batch: &mut Batch) {

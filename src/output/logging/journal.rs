@@ -11,7 +11,9 @@ use tracing::Level;
 /// is redirected still inherits the variable.
 pub(super) fn is_connected() -> bool {
     static IS_CONNECTED: LazyLock<bool> = LazyLock::new(|| {
-        let Ok(stream) = env::var("JOURNAL_STREAM") else { return false };
+        let Ok(stream) = env::var("JOURNAL_STREAM") else {
+            return false;
+        };
         rustix::fs::fstat(io::stderr()).is_ok_and(|stat| stream == format!("{}:{}", stat.st_dev, stat.st_ino))
     });
     *IS_CONNECTED
@@ -25,7 +27,11 @@ pub(super) fn with_priority(level: Level, text: &[u8]) -> Vec<u8> {
         Level::INFO => b"<6>",
         _ => b"<7>",
     };
-    text.split_inclusive(|byte| *byte == b'\n').flat_map(|line| [prefix, line]).flatten().copied().collect()
+    text.split_inclusive(|byte| *byte == b'\n')
+        .flat_map(|line| [prefix, line])
+        .flatten()
+        .copied()
+        .collect()
 }
 
 /// Returns the level of a command's message, from its first word.

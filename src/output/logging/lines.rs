@@ -42,7 +42,12 @@ struct State {
 impl LineQueue {
     /// Creates an empty queue. The writer thread starts with the first line.
     pub const fn new() -> LineQueue {
-        let state = State { waiting: VecDeque::new(), waiting_bytes: 0, is_writing: false, has_writer: false };
+        let state = State {
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            is_writing: false,
+            has_writer: false,
+        };
         LineQueue {
             state: Mutex::new(state),
             filled: Condvar::new(),
@@ -65,7 +70,10 @@ impl LineQueue {
         let mut state = self.state();
         if !state.has_writer {
             // If the thread cannot start, this line is dropped and the next one tries again.
-            state.has_writer = thread::Builder::new().name("log-lines".to_owned()).spawn(|| self.write_all()).is_ok();
+            state.has_writer = thread::Builder::new()
+                .name("log-lines".to_owned())
+                .spawn(|| self.write_all())
+                .is_ok();
         }
         if !state.has_writer || state.waiting_bytes + line.len() > WAITING_BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -109,7 +117,10 @@ impl LineQueue {
             self.emptied.notify_all();
         }
         let is_empty = |state: &mut State| state.waiting.is_empty();
-        let mut state = self.filled.wait_while(state, is_empty).unwrap_or_else(PoisonError::into_inner);
+        let mut state = self
+            .filled
+            .wait_while(state, is_empty)
+            .unwrap_or_else(PoisonError::into_inner);
         state.is_writing = true;
         state.waiting_bytes = 0;
         std::mem::take(&mut state.waiting)

@@ -18,7 +18,10 @@ const EVENTS_MAX: usize = 100;
 /// The maximum length of an event's text in bytes.
 const TEXT_LEN_MAX: usize = 1000;
 
-static KEPT: Mutex<RecentEvents> = Mutex::new(RecentEvents { last: 0, events: VecDeque::new() });
+static KEPT: Mutex<RecentEvents> = Mutex::new(RecentEvents {
+    last: 0,
+    events: VecDeque::new(),
+});
 
 #[derive(Default)]
 struct RecentEvents {
@@ -125,6 +128,9 @@ mod tests {
         assert_eq!((kept.len(), warnings_count()), (EVENTS_MAX, EVENTS_MAX as u64 + 1));
         assert_eq!((kept[0].is_error, &*kept[0].text), (false, "a warning number=1"));
         let last = kept.last().unwrap();
-        assert!(last.is_error && last.text.len() <= TEXT_LEN_MAX + '…'.len_utf8(), "{last:?}");
+        assert!(
+            last.is_error && last.text.len() <= TEXT_LEN_MAX + '…'.len_utf8(),
+            "{last:?}"
+        );
     }
 }

@@ -24,7 +24,10 @@ const MOVED: &[(&str, &str)] = &[
     ("server::log::recovery::progress", "codec::progress"),
     ("server::logging", "output::logging"),
     ("server::reload", "server::process::reload"),
-    ("server::replica::member::ballots", "server::replica::member::election_port"),
+    (
+        "server::replica::member::ballots",
+        "server::replica::member::election_port",
+    ),
     ("server::replica::member::change", "server::replica::member::reconfig"),
     ("server::replica::member::facts", "server::replica::member::stats"),
     ("server::replica::member::hear", "server::replica::member::incoming"),
@@ -58,7 +61,10 @@ const MOVED: &[(&str, &str)] = &[
     ("server::replica::driver::local", "server::replica::sessions"),
     ("server::replica::driver::read_only", "server::replica::looking"),
     ("server::replica::driver::suspension", "server::replica::looking"),
-    ("server::replica::driver::transfer", "server::replica::control::transfer"),
+    (
+        "server::replica::driver::transfer",
+        "server::replica::control::transfer",
+    ),
     ("server::serve::auth::sasl", "server::serve::auth"),
     ("server::serve::connection::handshake", "server::serve::handshake"),
     ("server::serve::connection::tls", "server::serve::auth"),
@@ -84,7 +90,9 @@ const TARGETS: &[(&str, &str)] = &[
 /// Returns the target to print for a module path, if the two differ.
 pub(super) fn public_name(module: &str) -> Option<String> {
     let module = module.strip_prefix(CRATE_PREFIX)?;
-    let found = TARGETS.iter().find_map(|(target, path)| Some((*target, module.strip_prefix(path)?)));
+    let found = TARGETS
+        .iter()
+        .find_map(|(target, path)| Some((*target, module.strip_prefix(path)?)));
     let (target, below) = found.unwrap_or((module, ""));
     Some(format!("{PUBLIC_PREFIX}{target}{below}"))
 }
@@ -122,21 +130,44 @@ mod tests {
             ("ringkeeper::server::admin=off", "ringkeeper_admin=off"),
             ("ringkeeper::server::http::restore=off", "ringkeeper_admin::restore=off"),
             ("ringkeeper::server=debug", "ringkeeper_data_dir::offline=debug"),
-            ("ringkeeper::server::serve::budget=off", "ringkeeper_server::frontend::connection::budget=off"),
-            ("ringkeeper::server::replica::member::leading=off", "ringkeeper_server::replica::driver::terms=off"),
+            (
+                "ringkeeper::server::serve::budget=off",
+                "ringkeeper_server::frontend::connection::budget=off",
+            ),
+            (
+                "ringkeeper::server::replica::member::leading=off",
+                "ringkeeper_server::replica::driver::terms=off",
+            ),
             ("ringkeeper::command=warn", "ringkeeper::command=warn"),
             ("ringkeeper::command=warn", "ringkeeper_cli::command::group=warn"),
         ] {
-            assert!(expand(directive).iter().any(|found| found == expected), "{:?}", expand(directive));
+            assert!(
+                expand(directive).iter().any(|found| found == expected),
+                "{:?}",
+                expand(directive)
+            );
         }
-        assert!(!expand("ringkeeper::server=debug").iter().any(|found| found.contains("frontend")));
+        assert!(
+            !expand("ringkeeper::server=debug")
+                .iter()
+                .any(|found| found.contains("frontend"))
+        );
         assert_eq!(expand("storage=debug"), ["storage=debug"]);
     }
 
     #[test]
     fn the_servers_other_crates_log_under_its_name() {
-        assert_eq!(public_name("ringkeeper_admin::restore").unwrap(), "ringkeeper::server::admin::restore");
-        assert_eq!(public_name("ringkeeper_data_dir::recovery").unwrap(), "ringkeeper::server::log::recovery");
-        assert_eq!(public_name("ringkeeper_proxy::relay").unwrap(), "ringkeeper::proxy::relay");
+        assert_eq!(
+            public_name("ringkeeper_admin::restore").unwrap(),
+            "ringkeeper::server::admin::restore"
+        );
+        assert_eq!(
+            public_name("ringkeeper_data_dir::recovery").unwrap(),
+            "ringkeeper::server::log::recovery"
+        );
+        assert_eq!(
+            public_name("ringkeeper_proxy::relay").unwrap(),
+            "ringkeeper::proxy::relay"
+        );
     }
 }

@@ -22,13 +22,25 @@ use tracing_subscriber::layer::Context;
 use super::Format;
 
 /// For lines about one connection or request, which a client in a retry loop repeats without end.
-const CLIENTS: Rate = Rate { burst: 20, pause: Duration::from_secs(10) };
+const CLIENTS: Rate = Rate {
+    burst: 20,
+    pause: Duration::from_secs(10),
+};
 /// For lines that are also the record of elections, and come in larger numbers in a healthy ensemble.
-const ENSEMBLE: Rate = Rate { burst: 100, pause: Duration::from_secs(1) };
+const ENSEMBLE: Rate = Rate {
+    burst: 100,
+    pause: Duration::from_secs(1),
+};
 /// For lines that are already limited per address. Such a line is not repeated soon if it is dropped here.
-const PER_ADDRESS: Rate = Rate { burst: 100, pause: Duration::from_secs(1) };
+const PER_ADDRESS: Rate = Rate {
+    burst: 100,
+    pause: Duration::from_secs(1),
+};
 /// For the replica's lines about one session. After a partition, they are the only record of which sessions have ended.
-const SESSIONS: Rate = Rate { burst: 10_000, pause: Duration::from_millis(100) };
+const SESSIONS: Rate = Rate {
+    burst: 10_000,
+    pause: Duration::from_millis(100),
+};
 
 const REPLICA: &str = "ringkeeper_server::replica";
 
@@ -60,9 +72,14 @@ pub(super) struct ThrottleLayer {
 impl<S: Subscriber> Layer<S> for ThrottleLayer {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let metadata = event.metadata();
-        let Some(rate) = rate_of_statement(metadata).filter(|_| self.is_enabled) else { return true };
+        let Some(rate) = rate_of_statement(metadata).filter(|_| self.is_enabled) else {
+            return true;
+        };
         let now = Instant::now();
-        budgets().entry(metadata.callsite()).or_insert_with(|| Budget::new(now)).admit(rate, now)
+        budgets()
+            .entry(metadata.callsite())
+            .or_insert_with(|| Budget::new(now))
+            .admit(rate, now)
     }
 }
 
@@ -76,13 +93,19 @@ impl LineEdit {
     /// Returns the changes for the next line of a statement, and resets its count of suppressed lines.
     pub fn take(metadata: &Metadata<'_>, format: Format) -> Option<LineEdit> {
         entry_of(metadata.target())?;
-        let suppressed = budgets().get_mut(&metadata.callsite()).map_or(0, |budget| mem::take(&mut budget.suppressed));
+        let suppressed = budgets()
+            .get_mut(&metadata.callsite())
+            .map_or(0, |budget| mem::take(&mut budget.suppressed));
         Some(LineEdit { format, suppressed })
     }
 
     /// Escapes the line breaks within `line`, and adds the number of suppressed lines as a field.
     pub fn apply(&self, line: &str) -> String {
-        let line = line.strip_suffix('\n').unwrap_or(line).replace('\n', "\\n").replace('\r', "\\r");
+        let line = line
+            .strip_suffix('\n')
+            .unwrap_or(line)
+            .replace('\n', "\\n")
+            .replace('\r', "\\r");
         match (self.suppressed, self.format) {
             (0, _) => line + "\n",
             (count, Format::Text) => format!("{line} suppressed={count}\n"),
@@ -106,7 +129,10 @@ struct Budget {
 
 impl Budget {
     fn new(now: Instant) -> Budget {
-        Budget { full_at: now, suppressed: 0 }
+        Budget {
+            full_at: now,
+            suppressed: 0,
+        }
     }
 
     /// Returns whether a line may be logged now, and counts it either way.
@@ -128,7 +154,11 @@ fn entry_of(module: &str) -> Option<&'static (&'static str, Option<Rate>)> {
 
 fn rate_of_statement(metadata: &Metadata<'_>) -> Option<Rate> {
     let is_about_session = metadata.target().starts_with(REPLICA) && metadata.fields().field("session").is_some();
-    if is_about_session { Some(SESSIONS) } else { rate_of(metadata.target(), *metadata.level()) }
+    if is_about_session {
+        Some(SESSIONS)
+    } else {
+        rate_of(metadata.target(), *metadata.level())
+    }
 }
 
 fn rate_of(module: &str, level: Level) -> Option<Rate> {
@@ -161,22 +191,38 @@ mod tests {
     fn a_line_reports_the_suppressed_ones_in_its_own_format() {
         let edit = |format, line| LineEdit { format, suppressed: 7 }.apply(line);
         assert_eq!(edit(Format::Text, "refused peer=a\n"), "refused peer=a suppressed=7\n");
-        assert_eq!(edit(Format::Json, "{\"peer\":\"a\"}\n"), "{\"peer\":\"a\",\"suppressed\":7}\n");
+        assert_eq!(
+            edit(Format::Json, "{\"peer\":\"a\"}\n"),
+            "{\"peer\":\"a\",\"suppressed\":7}\n"
+        );
     }
 
     #[test]
     fn text_from_a_peer_cannot_start_a_new_line() {
-        let edit = LineEdit { format: Format::Text, suppressed: 0 };
-        assert_eq!(edit.apply("refused a\r\n INFO forged\n"), "refused a\\r\\n INFO forged\n");
+        let edit = LineEdit {
+            format: Format::Text,
+            suppressed: 0,
+        };
+        assert_eq!(
+            edit.apply("refused a\r\n INFO forged\n"),
+            "refused a\\r\\n INFO forged\n"
+        );
     }
 
     #[test]
     fn the_audit_log_and_lines_that_the_operator_asks_for_are_not_throttled() {
-        for module in [crate::logging::AUDIT_TARGET, "ringkeeper_process::dump", "ringkeeper_process::reload"] {
+        for module in [
+            crate::logging::AUDIT_TARGET,
+            "ringkeeper_process::dump",
+            "ringkeeper_process::reload",
+        ] {
             assert_eq!(rate_of(module, Level::ERROR), None, "{module}");
         }
         for module in ["ringkeeper_admin::request_log", "ringkeeper_server::frontend::control"] {
-            assert_eq!([Level::INFO, Level::WARN].map(|level| rate_of(module, level)), [None, Some(CLIENTS)]);
+            assert_eq!(
+                [Level::INFO, Level::WARN].map(|level| rate_of(module, level)),
+                [None, Some(CLIENTS)]
+            );
         }
     }
 }

@@ -110,16 +110,31 @@ impl DataLimit {
 
     /// Records that the leader has refused a write at its limit, which may differ from this server's.
     pub fn on_refused(&self, tree: &Tree, now: Millis) {
-        *self.last_refusal() =
-            Some(Refusal { at: now, data_bytes: tree.memory_bytes(), own_limit_bytes: self.bytes() });
+        *self.last_refusal() = Some(Refusal {
+            at: now,
+            data_bytes: tree.memory_bytes(),
+            own_limit_bytes: self.bytes(),
+        });
     }
 
     /// Returns the cause if writes that add data to the served `tree` are refused.
     pub fn refusal(&self, tree: &Tree, orders_writes: bool, now: Millis) -> Option<WriteRefusal> {
         let data_bytes = tree.memory_bytes();
-        let is_at_own = orders_writes && self.enforced(tree).is_some_and(|limit| data_bytes + ROOM_MIN_BYTES > limit);
-        let is_full = is_at_own || self.last_refusal().is_some_and(|refusal| self.persists(refusal, data_bytes, now));
-        is_full.then(|| if self.is_bound_by_volume() { WriteRefusal::VolumeLimit } else { WriteRefusal::DataLimit })
+        let is_at_own = orders_writes
+            && self
+                .enforced(tree)
+                .is_some_and(|limit| data_bytes + ROOM_MIN_BYTES > limit);
+        let is_full = is_at_own
+            || self
+                .last_refusal()
+                .is_some_and(|refusal| self.persists(refusal, data_bytes, now));
+        is_full.then(|| {
+            if self.is_bound_by_volume() {
+                WriteRefusal::VolumeLimit
+            } else {
+                WriteRefusal::DataLimit
+            }
+        })
     }
 
     /// Returns whether nothing has happened since `refusal` that would let the write succeed.
@@ -137,7 +152,8 @@ impl DataLimit {
     fn decide(&self, tree: &Tree) -> bool {
         let is_first = self.auto_state.load(Relaxed) == UNDECIDED;
         let is_enforced = !self.is_near(tree) || (is_first && !self.exceeds_auto(tree));
-        self.auto_state.fetch_max(if is_enforced { ENFORCED } else { SUSPENDED }, Relaxed);
+        self.auto_state
+            .fetch_max(if is_enforced { ENFORCED } else { SUSPENDED }, Relaxed);
         is_enforced
     }
 
@@ -181,7 +197,11 @@ mod tests {
     fn auto_is_suspended_only_by_the_first_tree_and_until_it_shrinks() {
         let (limit, small, large) = (auto(LIMIT), tree_of(1), tree_of(20_000));
         assert_eq!((limit.enforced(&large), limit.is_near(&large)), (None, true));
-        assert_eq!(limit.enforced(&tree_of(8_000)), None, "it would reject writes almost at once");
+        assert_eq!(
+            limit.enforced(&tree_of(8_000)),
+            None,
+            "it would reject writes almost at once"
+        );
         assert!(!limit.was_under_auto());
         assert_eq!([limit.enforced(&small), limit.enforced(&large)], [Some(LIMIT); 2]);
         assert!(limit.was_under_auto());
@@ -193,7 +213,10 @@ mod tests {
         let suspends = |tree: &Tree, percent| auto(tree.memory_bytes() * 100 / percent).enforced(tree).is_none();
         // A third of the empty tree is ACLs, which may use the reserve.
         assert_eq!([109, 120].map(|percent| suspends(&tree_of(1), percent)), [false, true]);
-        assert_eq!([100, 101].map(|percent| suspends(&tree_of(200_000), percent)), [false, true]);
+        assert_eq!(
+            [100, 101].map(|percent| suspends(&tree_of(200_000), percent)),
+            [false, true]
+        );
     }
 
     #[test]

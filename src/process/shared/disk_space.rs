@@ -62,6 +62,9 @@ impl DiskSpace {
 
     /// Sets that cause, and returns the previous one.
     pub fn replace_obstacle(&self, obstacle: Option<WriteRefusal>) -> Option<WriteRefusal> {
-        std::mem::replace(&mut *self.obstacle.lock().unwrap_or_else(PoisonError::into_inner), obstacle)
+        std::mem::replace(
+            &mut *self.obstacle.lock().unwrap_or_else(PoisonError::into_inner),
+            obstacle,
+        )
     }
 }

@@ -41,7 +41,12 @@ impl Scrubbing {
 
     /// Writes the scrubber's gauge as a line of `mntr`.
     pub fn write_gauges(&self, out: &mut String) {
-        line(out, "", "scrub_last_pass_time_seconds", self.last_pass_s.load(Ordering::Relaxed));
+        line(
+            out,
+            "",
+            "scrub_last_pass_time_seconds",
+            self.last_pass_s.load(Ordering::Relaxed),
+        );
     }
 
     /// Returns the damaged snapshots that have not been set aside yet.
@@ -61,11 +66,16 @@ pub struct SnapshotFile {
 impl SnapshotFile {
     /// Identifies the file at `path`.
     pub async fn at(disk: &impl Disk, path: PathBuf) -> io::Result<SnapshotFile> {
-        Ok(SnapshotFile { metadata: disk.metadata_async(&path).await?, path })
+        Ok(SnapshotFile {
+            metadata: disk.metadata_async(&path).await?,
+            path,
+        })
     }
 
     /// Returns whether the file still has its name.
     pub async fn is_in_place(&self, disk: &impl Disk) -> bool {
-        disk.metadata_async(&self.path).await.is_ok_and(|metadata| metadata == self.metadata)
+        disk.metadata_async(&self.path)
+            .await
+            .is_ok_and(|metadata| metadata == self.metadata)
     }
 }

@@ -111,7 +111,10 @@ impl Shedding {
 
 impl fmt::Debug for Shedding {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Shedding").field("is_draining", &self.is_draining).finish_non_exhaustive()
+        formatter
+            .debug_struct("Shedding")
+            .field("is_draining", &self.is_draining)
+            .finish_non_exhaustive()
     }
 }
 
@@ -138,7 +141,13 @@ struct Shed {
 impl RecentlyShed {
     /// Records that a session was disconnected.
     pub fn record(&mut self, session: SessionId, now: Millis) {
-        self.0.insert(session, Shed { at: now, has_returned: false });
+        self.0.insert(
+            session,
+            Shed {
+                at: now,
+                has_returned: false,
+            },
+        );
     }
 
     /// Returns how many more sessions may be disconnected. The limit is one for each of the ensemble's `connections`,
@@ -150,7 +159,11 @@ impl RecentlyShed {
 
     /// Handles an attempt to resume a session.
     pub fn admit(&mut self, session: SessionId, timeout_ms: i32, now: Millis) -> Admission {
-        let Some(shed) = self.0.get_mut(&session).filter(|shed| now < shed.at.plus(REMEMBERED_MS)) else {
+        let Some(shed) = self
+            .0
+            .get_mut(&session)
+            .filter(|shed| now < shed.at.plus(REMEMBERED_MS))
+        else {
             return Admission::Ordinary;
         };
         let is_first = !std::mem::replace(&mut shed.has_returned, true);
@@ -178,10 +191,16 @@ mod tests {
     fn only_a_prompt_first_return_with_a_long_timeout_is_refused() {
         let mut recent = shed(3);
         let mut admit = |id, timeout_ms, ms| recent.admit(SessionId::new(id), timeout_ms, START.plus(ms));
-        assert_eq!([admit(1, 30_000, 0), admit(1, 30_000, 0)], [Admission::Refused, Admission::Returned]);
+        assert_eq!(
+            [admit(1, 30_000, 0), admit(1, 30_000, 0)],
+            [Admission::Refused, Admission::Returned]
+        );
         assert_eq!(admit(2, REFUSED_TIMEOUT_MIN_MS - 1, 0), Admission::Returned);
         assert_eq!(admit(3, 30_000, REFUSED_WITHIN_MS), Admission::Returned);
-        assert_eq!([admit(3, 30_000, REMEMBERED_MS), admit(4, 30_000, 0)], [Admission::Ordinary; 2]);
+        assert_eq!(
+            [admit(3, 30_000, REMEMBERED_MS), admit(4, 30_000, 0)],
+            [Admission::Ordinary; 2]
+        );
     }
 
     #[test]

@@ -25,7 +25,11 @@ impl Discovery {
     }
 
     pub fn for_handshake(self) -> ProxyExtensions {
-        ProxyExtensions(if let Discovery::Decided(extensions) = self { Some(extensions) } else { None })
+        ProxyExtensions(if let Discovery::Decided(extensions) = self {
+            Some(extensions)
+        } else {
+            None
+        })
     }
 
     pub fn on_forwarded(&mut self, frame: &[u8]) {

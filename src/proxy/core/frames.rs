@@ -29,13 +29,26 @@ pub struct Credentials {
 impl Credentials {
     /// Returns the credentials that ask for a new session.
     pub fn for_new_session(timeout_ms: i32) -> Credentials {
-        Credentials { session_id: 0, timeout_ms, password: [0; PASSWORD_LEN].into() }
+        Credentials {
+            session_id: 0,
+            timeout_ms,
+            password: [0; PASSWORD_LEN].into(),
+        }
     }
 
     /// Returns the session that a member has granted, or `None` if it refused.
     pub fn granted(response: &ConnectResponse<'_>) -> Option<Credentials> {
-        let &ConnectResponse { session_id, timeout_ms, password, .. } = response;
-        (timeout_ms > 0).then(|| Credentials { session_id, timeout_ms, password: password.unwrap_or_default().into() })
+        let &ConnectResponse {
+            session_id,
+            timeout_ms,
+            password,
+            ..
+        } = response;
+        (timeout_ms > 0).then(|| Credentials {
+            session_id,
+            timeout_ms,
+            password: password.unwrap_or_default().into(),
+        })
     }
 
     /// Encodes the handshake. It names no last zxid, because a member that lags by microseconds would refuse it. The
@@ -61,10 +74,21 @@ pub fn request<'a>(xid: i32, op: i32, record: &impl Record<'a>) -> Vec<u8> {
 }
 
 pub fn sync() -> Vec<u8> {
-    request(SYNC_XID, OpCode::Sync.to_wire(), &SyncRequest { path: Some("/".into()) })
+    request(
+        SYNC_XID,
+        OpCode::Sync.to_wire(),
+        &SyncRequest { path: Some("/".into()) },
+    )
 }
 
 /// Returns a read that is sent only for the zxid in its reply.
 pub fn probe() -> Vec<u8> {
-    request(PROBE_XID, OpCode::Exists.to_wire(), &ExistsRequest { path: "/".into(), watch: false })
+    request(
+        PROBE_XID,
+        OpCode::Exists.to_wire(),
+        &ExistsRequest {
+            path: "/".into(),
+            watch: false,
+        },
+    )
 }

@@ -32,8 +32,11 @@ impl Links for Sink {
 /// # Panics
 /// If the pool counts the session on a member to which it has no connection, which is a bug.
 pub fn fuzz_proxy_session(mut bytes: &[u8]) {
-    let (mut pool, mut now, mut sink) =
-        (Pool::new(Settings::default(), 0), Millis::new(0), Sink { is_connected: false });
+    let (mut pool, mut now, mut sink) = (
+        Pool::new(Settings::default(), 0),
+        Millis::new(0),
+        Sink { is_connected: false },
+    );
     pool.set_members(&MEMBERS.map(|name| (name, 1)), now);
     let mut session = Session::new(SessionKey(0), [127, 0, 0, 1].into(), &mut pool, now);
     while let [event, len, rest @ ..] = bytes
@@ -41,7 +44,14 @@ pub fn fuzz_proxy_session(mut bytes: &[u8]) {
     {
         bytes = rest;
         now = now.plus(if event % 8 == 5 { i64::from(*event) * 4 } else { 0 });
-        let (member, cx) = (MEMBERS[usize::from(event >> 7)], &mut Context { pool: &mut pool, links: &mut sink, now });
+        let (member, cx) = (
+            MEMBERS[usize::from(event >> 7)],
+            &mut Context {
+                pool: &mut pool,
+                links: &mut sink,
+                now,
+            },
+        );
         match event % 8 {
             0 => drop(session.on_client_frame(frame, cx)),
             1 => session.on_member_frame(frame, cx),
@@ -56,6 +66,9 @@ pub fn fuzz_proxy_session(mut bytes: &[u8]) {
                 session.on_wake(cx);
             }
         }
-        assert_eq!(pool.members().map(|member| member.sessions).sum::<usize>(), usize::from(sink.is_connected));
+        assert_eq!(
+            pool.members().map(|member| member.sessions).sum::<usize>(),
+            usize::from(sink.is_connected)
+        );
     }
 }

@@ -53,7 +53,12 @@ pub enum Output {
     Send(Vec<u8>),
     Disconnect,
     /// The member has accepted the session. ZooKeeper sends no welcome.
-    Welcome(Option<ProxyWelcome>, Option<ProxyEnsemble>, Option<ProxyLimit>, Extensions),
+    Welcome(
+        Option<ProxyWelcome>,
+        Option<ProxyEnsemble>,
+        Option<ProxyLimit>,
+        Extensions,
+    ),
     /// The address leads to a proxy.
     NotAMember,
     /// The text of the ensemble's configuration.
@@ -155,7 +160,12 @@ impl HealthCheck {
     }
 
     pub fn on_closed(&mut self, now: Millis) {
-        (self.status, self.link) = (Status::Refusing, Link::Closed { until: now.plus(RETRY_PAUSE_MS) });
+        (self.status, self.link) = (
+            Status::Refusing,
+            Link::Closed {
+                until: now.plus(RETRY_PAUSE_MS),
+            },
+        );
         (self.waiting_since, self.steady_since, self.requires_auth, self.zxid) = (None, None, false, 0);
         self.server = None;
     }
@@ -168,7 +178,9 @@ impl HealthCheck {
             let server = self.server;
             self.on_closed(now);
             self.server = server;
-            self.link = Link::Closed { until: now.plus(HANDSHAKE_INTERVAL_MS) };
+            self.link = Link::Closed {
+                until: now.plus(HANDSHAKE_INTERVAL_MS),
+            };
         }
         has_answered
     }
@@ -198,7 +210,12 @@ impl HealthCheck {
         self.server = Some(credentials.session_id.to_be_bytes()[0]);
         (self.credentials, self.link) = (credentials, Link::Open);
         let (limit, extensions) = (ProxyLimit::find(frame), ProxyExtensions::of_member(frame));
-        out.push(Output::Welcome(ProxyWelcome::find(frame), ProxyEnsemble::find(frame), limit, extensions));
+        out.push(Output::Welcome(
+            ProxyWelcome::find(frame),
+            ProxyEnsemble::find(frame),
+            limit,
+            extensions,
+        ));
         if self.requires_auth {
             self.on_answer_without_auth(prompt_ms, now, out);
         } else {
@@ -223,7 +240,9 @@ impl HealthCheck {
             xid::NOTIFICATION => out.push(read_config()),
             CONFIG_XID if header.err == 0 => {
                 let config: GetDataResponse<'_> = decode(&frame[REPLY_HEADER_LEN..]).ok()?;
-                out.push(Output::Config(String::from_utf8_lossy(config.data.unwrap_or_default()).into_owned()));
+                out.push(Output::Config(
+                    String::from_utf8_lossy(config.data.unwrap_or_default()).into_owned(),
+                ));
             }
             _ => {}
         }
@@ -232,8 +251,17 @@ impl HealthCheck {
 
     fn on_answer_without_auth(&mut self, prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
         self.on_answer(prompt_ms, now);
-        let pause_ms = if self.wanted > self.answered { 0 } else { HANDSHAKE_INTERVAL_MS };
-        (self.requires_auth, self.link) = (true, Link::Closed { until: now.plus(pause_ms) });
+        let pause_ms = if self.wanted > self.answered {
+            0
+        } else {
+            HANDSHAKE_INTERVAL_MS
+        };
+        (self.requires_auth, self.link) = (
+            true,
+            Link::Closed {
+                until: now.plus(pause_ms),
+            },
+        );
         out.push(Output::Disconnect);
     }
 
@@ -253,7 +281,12 @@ impl HealthCheck {
         self.link = Link::Handshake;
         out.push(Output::Connect);
         // No client can have taken this session over, so it counts as having seen everything.
-        self.start(self.credentials.handshake(ProxyHello { is_health_check: true }, i64::MAX), now, out);
+        self.start(
+            self.credentials
+                .handshake(ProxyHello { is_health_check: true }, i64::MAX),
+            now,
+            out,
+        );
     }
 
     fn sync(&mut self, now: Millis, out: &mut Vec<Output>) {
@@ -268,6 +301,9 @@ impl HealthCheck {
 }
 
 fn read_config() -> Output {
-    let request = GetDataRequest { path: CONFIG_PATH.into(), watch: true };
+    let request = GetDataRequest {
+        path: CONFIG_PATH.into(),
+        watch: true,
+    };
     Output::Send(frames::request(CONFIG_XID, OpCode::GetData.to_wire(), &request))
 }

@@ -165,7 +165,10 @@ impl Pool {
 
     /// Runs the health checks. The driver calls this every [`Settings::check_interval_ms`].
     pub fn on_tick(&mut self, now: Millis) {
-        let (rate, interval_ms) = (u64::from(self.settings.moves_per_second), self.settings.check_interval_ms);
+        let (rate, interval_ms) = (
+            u64::from(self.settings.moves_per_second),
+            self.settings.check_interval_ms,
+        );
         self.move_credit = (self.move_credit + rate * interval_ms.unsigned_abs()).min(rate * 1000);
         self.drop_removed_members();
         let timeout_ms = self.settings.check_timeout_ms;
@@ -176,7 +179,9 @@ impl Pool {
 
     /// Handles a frame from a member's health connection.
     pub fn on_check_frame(&mut self, name: &str, frame: &[u8], now: Millis) {
-        let (Some(at), prompt_ms) = (self.index_of(name), prompt_ms(&self.settings)) else { return };
+        let (Some(at), prompt_ms) = (self.index_of(name), prompt_ms(&self.settings)) else {
+            return;
+        };
         self.update_check(at, now, |check, out| check.on_frame(frame, prompt_ms, now, out));
     }
 
@@ -194,7 +199,9 @@ impl Pool {
     /// Returns a member for a connection without a session, such as a four-letter command.
     pub fn any_member(&mut self) -> Option<Target> {
         let usable = self.members.iter().filter(|member| member.is_usable(&self.settings));
-        usable.min_by_key(|member| (!member.is_in_step(), self.random.random::<u32>())).map(Member::target)
+        usable
+            .min_by_key(|member| (!member.is_in_step(), self.random.random::<u32>()))
+            .map(Member::target)
     }
 
     /// Returns the state of each member.
@@ -217,8 +224,11 @@ impl Pool {
         now: Millis,
         update: impl FnOnce(&mut HealthCheck, &mut Vec<Output>) -> T,
     ) -> T {
-        let (name, before, mut outputs) =
-            (Rc::clone(&self.members[at].name), self.members[at].check.status, Vec::new());
+        let (name, before, mut outputs) = (
+            Rc::clone(&self.members[at].name),
+            self.members[at].check.status,
+            Vec::new(),
+        );
         let result = update(&mut self.members[at].check, &mut outputs);
         for output in outputs {
             let name = Rc::clone(&name);
@@ -254,13 +264,16 @@ impl Pool {
             }
             self.actions.extend(member.suspects.iter().copied().map(Action::Wake));
         }
-        let is_busy = member.answered_move_at.is_some_and(|at| now < at.plus(self.settings.check_timeout_ms));
+        let is_busy = member
+            .answered_move_at
+            .is_some_and(|at| now < at.plus(self.settings.check_timeout_ms));
         let has_failed = status == Status::Silent && has_alternative && !is_busy;
         if has_failed && !member.has_failed {
             self.actions.extend(member.sessions.iter().copied().map(Action::Wake));
         }
         member.has_failed = has_failed;
-        self.actions.extend(std::mem::take(&mut member.in_doubt).into_iter().map(Action::Wake));
+        self.actions
+            .extend(std::mem::take(&mut member.in_doubt).into_iter().map(Action::Wake));
         // A silent member stays up, so that an election does not restart every member's ramp-up.
         if !member.is_usable(&self.settings) || status == Status::Refusing {
             self.balancer.mark(&member.name, false, now);
@@ -270,9 +283,12 @@ impl Pool {
     }
 
     fn drop_removed_members(&mut self) {
-        let removed = self.members.extract_if(.., |member| member.weight == 0 && member.sessions.is_empty());
+        let removed = self
+            .members
+            .extract_if(.., |member| member.weight == 0 && member.sessions.is_empty());
         let before = self.actions.len();
-        self.actions.extend(removed.map(|member| Action::Disconnect(member.name)));
+        self.actions
+            .extend(removed.map(|member| Action::Disconnect(member.name)));
         if self.actions.len() > before {
             self.list_in_balancer();
         }
@@ -280,7 +296,11 @@ impl Pool {
 
     /// A removed member stays listed, and down, so that the balancer keeps counting its sessions.
     fn list_in_balancer(&mut self) {
-        let list: Vec<_> = self.members.iter().map(|member| (&*member.name, member.weight.max(1))).collect();
+        let list: Vec<_> = self
+            .members
+            .iter()
+            .map(|member| (&*member.name, member.weight.max(1)))
+            .collect();
         self.balancer.replace(&list);
     }
 
@@ -319,7 +339,8 @@ impl Member {
     }
 
     fn is_steady(&self, settings: &Settings, now: Millis) -> bool {
-        self.check.is_steady(prompt_ms(settings), STEADY_INTERVALS * settings.check_interval_ms, now)
+        self.check
+            .is_steady(prompt_ms(settings), STEADY_INTERVALS * settings.check_interval_ms, now)
     }
 
     fn is_usable(&self, settings: &Settings) -> bool {
@@ -329,7 +350,10 @@ impl Member {
     }
 
     fn target(&self) -> Target {
-        Target { name: Rc::clone(&self.name), proxy_protocol_port: self.proxy_protocol_port }
+        Target {
+            name: Rc::clone(&self.name),
+            proxy_protocol_port: self.proxy_protocol_port,
+        }
     }
 
     fn mark_as_proxy(&mut self) {

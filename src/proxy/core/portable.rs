@@ -116,7 +116,10 @@ impl Portable {
 impl LastEvents {
     fn add(&mut self, zxid: i64, record: &[u8]) {
         if zxid > self.zxid {
-            *self = LastEvents { zxid, ..LastEvents::default() };
+            *self = LastEvents {
+                zxid,
+                ..LastEvents::default()
+            };
         }
         self.bytes = self.bytes.saturating_add(record.len());
         self.is_incomplete |= zxid <= 0 || self.bytes > EVENT_BYTES_MAX;
@@ -127,7 +130,10 @@ impl LastEvents {
 
     /// Removes one delivery of this event. Returns whether there was one.
     pub fn take(&mut self, zxid: i64, record: &[u8]) -> bool {
-        let count = self.counts.get_mut(record).filter(|count| zxid == self.zxid && **count > 0);
+        let count = self
+            .counts
+            .get_mut(record)
+            .filter(|count| zxid == self.zxid && **count > 0);
         count.map(|count| *count -= 1).is_some()
     }
 }

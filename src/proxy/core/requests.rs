@@ -66,7 +66,11 @@ pub struct Requests {
 
 impl Requests {
     pub fn new(random: u32) -> Requests {
-        Requests { queue: VecDeque::new(), bytes: 0, last_write_xid: (random >> 1).cast_signed() }
+        Requests {
+            queue: VecDeque::new(),
+            bytes: 0,
+            last_write_xid: (random >> 1).cast_signed(),
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -83,7 +87,9 @@ impl Requests {
 
     /// Returns the xids under which the unanswered writes have been sent.
     pub fn write_xids(&self) -> impl Iterator<Item = i32> {
-        self.iter().filter(|request| request.op.is_write()).flat_map(Request::xids)
+        self.iter()
+            .filter(|request| request.op.is_write())
+            .flat_map(Request::xids)
     }
 
     /// Returns whether every unanswered write may be sent once more.
@@ -98,7 +104,9 @@ impl Requests {
 
     /// Returns a zxid that precedes those of all unanswered writes.
     pub fn writes_after_zxid(&self) -> Option<i64> {
-        self.iter().find(|request| request.op.is_write()).map(|request| request.sent_after_zxid)
+        self.iter()
+            .find(|request| request.op.is_write())
+            .map(|request| request.sent_after_zxid)
     }
 
     /// Returns whether a request may be forwarded now.
@@ -115,7 +123,14 @@ impl Requests {
     /// Adds a request, whose frame starts with a complete header, and returns it as it is to be sent.
     pub fn push(&mut self, op: OpCode, client_xid: i32, frame: &[u8], sent_after_zxid: i64) -> &Request {
         let (reply_xid, client_xid, earlier_xids) = (client_xid, Some(client_xid), Vec::new());
-        let mut request = Request { op, client_xid, reply_xid, earlier_xids, sent_after_zxid, frame: frame.into() };
+        let mut request = Request {
+            op,
+            client_xid,
+            reply_xid,
+            earlier_xids,
+            sent_after_zxid,
+            frame: frame.into(),
+        };
         if op == OpCode::Ping {
             request.reply_xid = xid::PING;
         } else if op.is_write() {
@@ -154,7 +169,10 @@ impl Requests {
     /// Removes the request that a reply belongs to, and returns it with whether it was the oldest. It usually is, but
     /// members reject some requests ahead of their turn.
     pub fn take(&mut self, reply_xid: i32) -> Option<(Request, bool)> {
-        let at = self.queue.iter().position(|request| request.xids().any(|xid| xid == reply_xid))?;
+        let at = self
+            .queue
+            .iter()
+            .position(|request| request.xids().any(|xid| xid == reply_xid))?;
         let request = self.queue.remove(at)?;
         self.bytes -= request.frame.len();
         Some((request, at == 0))

@@ -111,7 +111,11 @@ impl Session {
     /// Returns why the connection must close, if it must. The driver sends what is queued for the client, closes both
     /// connections and calls [`Session::end`].
     pub fn close_reason(&self) -> Option<CloseReason> {
-        if let Phase::Closed(reason) = self.phase { Some(reason) } else { None }
+        if let Phase::Closed(reason) = self.phase {
+            Some(reason)
+        } else {
+            None
+        }
     }
 
     /// Returns when the driver must call [`Session::on_wake`]. This is `None` while a healthy member serves the session.
@@ -142,7 +146,11 @@ impl Session {
         let is_multi_read = |oldest: &Request| oldest.op == OpCode::MultiRead && oldest.reply_xid == reply_xid;
         self.extensions() != Extensions::Off
             && matches!(self.phase, Phase::Forwarding | Phase::Leaving(_))
-            && self.requests.iter().next().map_or(self.portable.is_none(), is_multi_read)
+            && self
+                .requests
+                .iter()
+                .next()
+                .map_or(self.portable.is_none(), is_multi_read)
     }
 
     /// Called when the driver has sent part of such a reply. The wait for a member that has failed its check starts again.
@@ -239,7 +247,9 @@ impl Session {
             }
             // The last reply to a quiet client may be older than the members' history.
             let checked = self.member.as_ref().filter(|_| op.is_write());
-            let zxid = portable.replied_zxid.max(checked.map_or(0, |name| cx.pool.applied_zxid(name)));
+            let zxid = portable
+                .replied_zxid
+                .max(checked.map_or(0, |name| cx.pool.applied_zxid(name)));
             let request = self.requests.push(op, client_xid, frame, zxid);
             cx.links.send_to_member(&[&request.frame]);
             if op == OpCode::Auth && !portable.watches.is_empty() {
@@ -258,7 +268,9 @@ impl Session {
     }
 
     fn forward_to_client(&mut self, frame: &[u8], cx: &mut Context<'_>) {
-        let Ok(header) = decode::<ReplyHeader>(frame) else { return self.close(CloseReason::InvalidFrame, cx) };
+        let Ok(header) = decode::<ReplyHeader>(frame) else {
+            return self.close(CloseReason::InvalidFrame, cx);
+        };
         if header.xid == xid::NOTIFICATION {
             if let Some(portable) = &mut self.portable {
                 portable.on_event(header.zxid, &frame[REPLY_HEADER_LEN..]);
@@ -292,7 +304,8 @@ impl Session {
     ) {
         if let Some(client_xid) = request.client_xid {
             let xid = if request.op.is_write() { client_xid } else { header.xid };
-            cx.links.send_to_client(&[&xid.to_be_bytes(), &frame[size_of::<i32>()..]]);
+            cx.links
+                .send_to_client(&[&xid.to_be_bytes(), &frame[size_of::<i32>()..]]);
         }
         self.waiting_since = cx.now;
         if request.op == OpCode::Ping {
@@ -308,7 +321,8 @@ impl Session {
 
     /// Pins the session unless its state is known, and within the memory limit.
     fn pin_unless(&mut self, is_tracked: bool, cx: &Context<'_>) {
-        self.portable.take_if(|portable| !is_tracked || portable.watches.bytes() > cx.pool.settings.watch_bytes_max);
+        self.portable
+            .take_if(|portable| !is_tracked || portable.watches.bytes() > cx.pool.settings.watch_bytes_max);
     }
 
     /// Connects to an allowed member, if there is one, and sends it a handshake.

@@ -63,7 +63,12 @@ impl Watches {
     pub fn on_set_watches(&mut self, op: OpCode, body: &[u8]) -> Option<()> {
         let lists = if op == OpCode::SetWatches2 {
             let request: SetWatches2<'_> = decode(body).ok()?;
-            let SetWatches2 { data_watches, exist_watches, child_watches, .. } = request;
+            let SetWatches2 {
+                data_watches,
+                exist_watches,
+                child_watches,
+                ..
+            } = request;
             vec![
                 data_watches,
                 exist_watches,
@@ -72,7 +77,12 @@ impl Watches {
                 request.persistent_recursive_watches,
             ]
         } else {
-            let SetWatches { data_watches, exist_watches, child_watches, .. } = decode(body).ok()?;
+            let SetWatches {
+                data_watches,
+                exist_watches,
+                child_watches,
+                ..
+            } = decode(body).ok()?;
             vec![data_watches, exist_watches, child_watches]
         };
         for (kind, paths) in LISTS.into_iter().zip(lists) {
@@ -93,8 +103,11 @@ impl Watches {
             OpCode::GetChildren | OpCode::GetChildren2 => self.on_read(body, CHILD)?,
             OpCode::AddWatch => {
                 let request: AddWatchRequest<'_> = decode(body).ok()?;
-                let kind =
-                    if Watch::from_add_mode(request.mode)? == Watch::Persistent { PERSISTENT } else { RECURSIVE };
+                let kind = if Watch::from_add_mode(request.mode)? == Watch::Persistent {
+                    PERSISTENT
+                } else {
+                    RECURSIVE
+                };
                 self.change(&request.path?, kind, 0);
             }
             OpCode::RemoveWatches => {
@@ -172,7 +185,13 @@ impl Watches {
 }
 
 fn batch(relative_zxid: i64, lists: [WatchList<'_>; 5]) -> SetWatches2<'_> {
-    let [data_watches, exist_watches, child_watches, persistent_watches, persistent_recursive_watches] = lists;
+    let [
+        data_watches,
+        exist_watches,
+        child_watches,
+        persistent_watches,
+        persistent_recursive_watches,
+    ] = lists;
     SetWatches2 {
         relative_zxid,
         data_watches,

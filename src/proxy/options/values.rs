@@ -11,16 +11,24 @@ pub(super) fn client_listen(text: &str) -> Result<Address, String> {
     if !is_port_only(text) {
         return text.parse::<Address>().map_err(|error| error.to_string());
     }
-    let port =
-        text.trim_start_matches(':').parse().map_err(|_| format!("expected a port up to 65535, but found {text}"))?;
-    Ok(Address { host: "0.0.0.0".into(), port })
+    let port = text
+        .trim_start_matches(':')
+        .parse()
+        .map_err(|_| format!("expected a port up to 65535, but found {text}"))?;
+    Ok(Address {
+        host: "0.0.0.0".into(),
+        port,
+    })
 }
 
 /// Parses the address of the metrics port, which has no default port.
 pub(super) fn metrics_listen(text: &str) -> Result<Address, String> {
     let address = client_listen(text)?;
     if text.trim_matches(['[', ']']) == &*address.host {
-        return Err(format!("expected an address with a port, as in {}", Address { port: 7001, ..address }));
+        return Err(format!(
+            "expected an address with a port, as in {}",
+            Address { port: 7001, ..address }
+        ));
     }
     Ok(address)
 }
@@ -36,7 +44,9 @@ where
     T: TryFrom<i64> + PartialOrd + Display + Clone,
 {
     move |text| {
-        let ms = T::try_from(duration::to_millis(duration::millis(text)?)).ok().filter(|ms| range.contains(ms));
+        let ms = T::try_from(duration::to_millis(duration::millis(text)?))
+            .ok()
+            .filter(|ms| range.contains(ms));
         ms.ok_or_else(|| format!("expected a duration from {} ms to {} ms", range.start(), range.end()))
     }
 }
@@ -78,7 +88,11 @@ mod tests {
 
     #[test]
     fn a_port_alone_means_all_addresses_and_only_client_ports_have_a_default() {
-        for (text, expected) in [("2190", "0.0.0.0:2190"), (":2190", "0.0.0.0:2190"), ("[::1]:2181", "[::1]:2181")] {
+        for (text, expected) in [
+            ("2190", "0.0.0.0:2190"),
+            (":2190", "0.0.0.0:2190"),
+            ("[::1]:2181", "[::1]:2181"),
+        ] {
             assert_eq!(client_listen(text).unwrap().to_string(), expected);
             assert_eq!(metrics_listen(text), client_listen(text));
         }
@@ -90,11 +104,27 @@ mod tests {
 
     #[test]
     fn sizes_take_binary_and_decimal_units() {
-        for (text, expected) in [("7", 7), ("64MiB", 64 << 20), ("256Mi", 256 << 20), ("1.5g", 3 << 29), ("2 kB", 2000)]
-        {
+        for (text, expected) in [
+            ("7", 7),
+            ("64MiB", 64 << 20),
+            ("256Mi", 256 << 20),
+            ("1.5g", 3 << 29),
+            ("2 kB", 2000),
+        ] {
             assert_eq!(size(text), Some(expected), "{text}");
         }
-        for text in ["", "MiB", "-1k", "1.5", "1,5G", "1e3", "inf", "5x", "5µ", "99999999999GiB"] {
+        for text in [
+            "",
+            "MiB",
+            "-1k",
+            "1.5",
+            "1,5G",
+            "1e3",
+            "inf",
+            "5x",
+            "5µ",
+            "99999999999GiB",
+        ] {
             assert_eq!(size(text), None, "{text}");
         }
     }

@@ -23,6 +23,10 @@ pub(super) enum ZnodeState {
 
 impl ZnodeState {
     pub fn into_znode(self) -> Option<Znode> {
-        if let ZnodeState::Present(znode) = self { Some(znode) } else { None }
+        if let ZnodeState::Present(znode) = self {
+            Some(znode)
+        } else {
+            None
+        }
     }
 }

@@ -43,7 +43,10 @@ pub(super) struct Census {
 impl Count {
     pub async fn read(client: &Client, root: &str, depth: Depth) -> Result<Count, ClientError> {
         let request = match depth {
-            Depth::One => Request::Exists(ExistsRequest { path: root.into(), watch: false }),
+            Depth::One => Request::Exists(ExistsRequest {
+                path: root.into(),
+                watch: false,
+            }),
             Depth::All => Request::GetAllChildrenNumber(GetAllChildrenNumberRequest { path: root.into() }),
         };
         let reply = match client.read(&request, root).await {
@@ -97,12 +100,20 @@ impl Known<'_> {
 
     fn has_denied(&self) -> bool {
         self.retained().is_some_and(|snapshot| !snapshot.denied.is_empty())
-            || self.batch.znodes.values().any(|state| matches!(state, ZnodeState::Denied))
+            || self
+                .batch
+                .znodes
+                .values()
+                .any(|state| matches!(state, ZnodeState::Denied))
     }
 
     /// Returns the number of znodes, including the root and the unreadable ones.
     fn count(&self) -> i64 {
-        let existing = self.batch.znodes.values().filter(|state| !matches!(state, ZnodeState::Absent));
+        let existing = self
+            .batch
+            .znodes
+            .values()
+            .filter(|state| !matches!(state, ZnodeState::Absent));
         let mut count = existing.count();
         if let Some(Snapshot { root, view, denied, .. }) = self.retained() {
             let was_known = |path: &&String| {
@@ -126,13 +137,22 @@ mod tests {
 
     #[test]
     fn a_difference_that_two_full_reads_leave_is_accepted() {
-        let batch = Batch { is_full: true, ..Batch::default() };
-        let known = Known { published: &Snapshot::default(), batch: &batch };
+        let batch = Batch {
+            is_full: true,
+            ..Batch::default()
+        };
+        let known = Known {
+            published: &Snapshot::default(),
+            batch: &batch,
+        };
         let mut census = Census::default();
         for is_accepted in [false, true] {
             census.on_full_read();
             assert_eq!(census.agrees(Count::Znodes(2), &known), is_accepted);
         }
-        assert_eq!([2, 0, 3].map(|count| census.agrees(Count::Znodes(count), &known)), [true, false, false]);
+        assert_eq!(
+            [2, 0, 3].map(|count| census.agrees(Count::Znodes(count), &known)),
+            [true, false, false]
+        );
     }
 }

@@ -67,7 +67,10 @@ enum Watch {
 
 impl Watch {
     async fn one_time(client: &Client, root: &str) -> Result<Watch, ClientError> {
-        Ok(Watch::OneTime { events: client.chroot(root)?.events(), session: client.connected().await? })
+        Ok(Watch::OneTime {
+            events: client.chroot(root)?.events(),
+            session: client.connected().await?,
+        })
     }
 }
 
@@ -97,18 +100,31 @@ impl<'a> Reader<'a> {
         self.client.connected().await?;
         let needs_count = take(&mut self.needs_count);
         let mut batch = Batch::default();
-        if self.is_current(&Known { published, batch: &batch }).await? && !needs_count {
+        if self
+            .is_current(&Known {
+                published,
+                batch: &batch,
+            })
+            .await?
+            && !needs_count
+        {
             return Ok(None);
         }
         for _ in 0..ROUNDS_MAX {
             let count = Box::pin(self.read_round(published, &mut batch)).await?;
-            let known = Known { published, batch: &batch };
+            let known = Known {
+                published,
+                batch: &batch,
+            };
             if !self.is_current(&known).await? {
                 continue;
             }
             if self.census.agrees(count, &known) {
                 let is_new = !batch.znodes.is_empty() || !published.is_consistent;
-                return Ok(is_new.then_some(Batch { is_consistent: true, ..batch }));
+                return Ok(is_new.then_some(Batch {
+                    is_consistent: true,
+                    ..batch
+                }));
             }
             self.needs_full_read = true;
         }
@@ -164,7 +180,11 @@ impl<'a> Reader<'a> {
     }
 
     async fn count(&self) -> Result<Count, ClientError> {
-        if self.sets_watches() { Ok(Count::Unavailable) } else { Count::read(self.client, self.root, self.depth).await }
+        if self.sets_watches() {
+            Ok(Count::Unavailable)
+        } else {
+            Count::read(self.client, self.root, self.depth).await
+        }
     }
 
     /// Takes the waiting events, and returns whether nothing has to be read.
@@ -190,7 +210,11 @@ impl<'a> Reader<'a> {
                         self.needs_full_read = true;
                         continue;
                     };
-                    let below = event.path.strip_prefix(self.root).unwrap_or_default().trim_start_matches('/');
+                    let below = event
+                        .path
+                        .strip_prefix(self.root)
+                        .unwrap_or_default()
+                        .trim_start_matches('/');
                     if self.depth == Depth::All || !below.contains('/') {
                         self.stale.insert(below.to_owned());
                     }
@@ -221,8 +245,11 @@ impl<'a> Reader<'a> {
         let (mut znodes, mut level) = (BTreeMap::new(), vec![String::new()]);
         while !level.is_empty() {
             let read = self.read_znodes(level).await?;
-            let parents: Vec<&str> =
-                read.iter().filter(|(path, state)| self.must_list(path, state)).map(|(path, _)| &**path).collect();
+            let parents: Vec<&str> = read
+                .iter()
+                .filter(|(path, state)| self.must_list(path, state))
+                .map(|(path, _)| &**path)
+                .collect();
             let Listing { children, denied } = self.list(&parents).await?;
             znodes.extend(read);
             znodes.extend(denied.into_iter().map(|path| (path, ZnodeState::Denied)));
@@ -232,34 +259,63 @@ impl<'a> Reader<'a> {
     }
 
     fn must_list(&self, path: &str, state: &ZnodeState) -> bool {
-        let ZnodeState::Present(znode) = state else { return false };
+        let ZnodeState::Present(znode) = state else {
+            return false;
+        };
         (self.depth == Depth::All || path.is_empty()) && (znode.stat.num_children > 0 || self.sets_watches())
     }
 
     async fn read_znodes(&self, znodes: Vec<String>) -> Result<Vec<(String, ZnodeState)>, ClientError> {
-        let (paths, watch): (Vec<_>, _) = (znodes.iter().map(|below| self.path(below)).collect(), self.sets_watches());
-        let reads: Vec<_> =
-            paths.iter().map(|path| Request::GetData(GetDataRequest { path: path.into(), watch })).collect();
+        let (paths, watch): (Vec<_>, _) = (
+            znodes.iter().map(|below| self.path(below)).collect(),
+            self.sets_watches(),
+        );
+        let reads: Vec<_> = paths
+            .iter()
+            .map(|path| {
+                Request::GetData(GetDataRequest {
+                    path: path.into(),
+                    watch,
+                })
+            })
+            .collect();
         let replies = self.client.read_all(&reads, &paths).await;
-        let states = znodes.into_iter().zip(&paths).zip(replies).map(|((below, path), reply)| {
-            let state = match reply {
-                Ok(Some(reply)) => {
-                    let GetDataResponse { data, stat } = decoded(&reply.record, path)?;
-                    ZnodeState::Present(Znode { data: data.unwrap_or_default().to_vec(), stat })
-                }
-                Ok(None) => ZnodeState::Absent,
-                Err(error) if error.is(Code::NoAuth) => ZnodeState::Denied,
-                Err(error) => return Err(error),
-            };
-            Ok((below, state))
-        });
+        let states = znodes
+            .into_iter()
+            .zip(&paths)
+            .zip(replies)
+            .map(|((below, path), reply)| {
+                let state = match reply {
+                    Ok(Some(reply)) => {
+                        let GetDataResponse { data, stat } = decoded(&reply.record, path)?;
+                        ZnodeState::Present(Znode {
+                            data: data.unwrap_or_default().to_vec(),
+                            stat,
+                        })
+                    }
+                    Ok(None) => ZnodeState::Absent,
+                    Err(error) if error.is(Code::NoAuth) => ZnodeState::Denied,
+                    Err(error) => return Err(error),
+                };
+                Ok((below, state))
+            });
         states.collect()
     }
 
     async fn list(&self, parents: &[&str]) -> Result<Listing, ClientError> {
-        let (paths, watch): (Vec<_>, _) = (parents.iter().map(|below| self.path(below)).collect(), self.sets_watches());
-        let lists: Vec<_> =
-            paths.iter().map(|path| Request::GetChildren(GetChildrenRequest { path: path.into(), watch })).collect();
+        let (paths, watch): (Vec<_>, _) = (
+            parents.iter().map(|below| self.path(below)).collect(),
+            self.sets_watches(),
+        );
+        let lists: Vec<_> = paths
+            .iter()
+            .map(|path| {
+                Request::GetChildren(GetChildrenRequest {
+                    path: path.into(),
+                    watch,
+                })
+            })
+            .collect();
         let replies = self.client.read_all(&lists, &paths).await;
         let mut listing = Listing::default();
         for ((parent, path), reply) in parents.iter().zip(&paths).zip(replies) {
@@ -270,7 +326,12 @@ impl<'a> Reader<'a> {
             let Some(reply) = reply? else { continue };
             let response: GetChildrenResponse<'_> = decoded(&reply.record, path)?;
             let separator = if parent.is_empty() { "" } else { "/" };
-            listing.children.extend(response.children.iter().map(|name| format!("{parent}{separator}{name}")));
+            listing.children.extend(
+                response
+                    .children
+                    .iter()
+                    .map(|name| format!("{parent}{separator}{name}")),
+            );
         }
         Ok(listing)
     }

@@ -56,7 +56,11 @@ impl Election {
         let lock = Lock::new(&background, &path, Mode::Leader, name);
         let task = |shared: Arc<Shared<Standing>>| async move {
             let campaign = recovering(&background, || campaign(&background, &lock, &shared));
-            let ended = future::or(campaign, recovering(&background, || observe(&background, &path, &shared))).await;
+            let ended = future::or(
+                campaign,
+                recovering(&background, || observe(&background, &path, &shared)),
+            )
+            .await;
             ended.inspect_err(|error| tracing::warn!(path, %error, "left the election"))
         };
         Ok(Election(Background::spawn(client, Standing::default(), task, async {})))
@@ -77,7 +81,9 @@ impl Election {
     /// # Errors
     /// The same as [`elected`](Election::elected).
     pub async fn leader_changed(&self, known: Option<&Participant>) -> Result<Option<Participant>, ClientError> {
-        self.0.when(|standing| Some(standing.leader()).filter(|leader| leader.as_ref() != known)).await
+        self.0
+            .when(|standing| Some(standing.leader()).filter(|leader| leader.as_ref() != known))
+            .await
     }
 
     /// Waits until this candidate is the leader.
@@ -103,10 +109,12 @@ impl Election {
             let (mut lost, mut work) = (Box::pin(term.lost()), Box::pin(work(term.clone())));
             // After a pause of the process, the clock ends the term before the background task does.
             let finished =
-                future::poll_fn(|context| match term.is_held() && lost.as_mut().poll(context).is_pending() {
-                    true => work.as_mut().poll(context).map(Some),
-                    false => None.into(),
-                });
+                future::poll_fn(
+                    |context| match term.is_held() && lost.as_mut().poll(context).is_pending() {
+                        true => work.as_mut().poll(context).map(Some),
+                        false => None.into(),
+                    },
+                );
             if let Some(result) = finished.await.filter(|_| term.is_held()) {
                 return Ok(result);
             }
@@ -143,7 +151,10 @@ impl Leadership {
 
 impl Standing {
     fn leadership(&self) -> Option<Leadership> {
-        self.term.as_ref().map(|(term, _)| term.clone()).filter(Leadership::is_held)
+        self.term
+            .as_ref()
+            .map(|(term, _)| term.clone())
+            .filter(Leadership::is_held)
     }
 
     fn own(&self) -> Option<Participant> {
@@ -152,7 +163,9 @@ impl Standing {
 
     /// Returns whether this candidate's last term has ended, and `other` appears to have joined before it.
     fn has_ended_term_after(&self, other: Option<&Participant>) -> bool {
-        let (Some((term, own)), Some(other)) = (&self.term, other) else { return false };
+        let (Some((term, own)), Some(other)) = (&self.term, other) else {
+            return false;
+        };
         !term.is_held() && other.token <= own.token && other.session != own.session
     }
 
@@ -177,13 +190,21 @@ async fn campaign(client: &Client, lock: &Lock, shared: &Shared<Standing>) -> Re
         let term = Leadership(Arc::new(lock.lock().await?));
         let _end = EndOnDrop(term.clone());
         let (path, token) = (term.znode(), term.token());
-        let Some(znode) = client.get(path, false).await? else { continue };
+        let Some(znode) = client.get(path, false).await? else {
+            continue;
+        };
         tracing::info!(path, token, "became the leader");
         shared.update(|standing| standing.term = Some((term.clone(), Participant::of(&znode, true, false))));
         term.lost().await;
         tracing::warn!(path, token, "lost the leadership; rejoining the election");
         shared.update(|_| {});
-        client.sleep_until(client.now().plus(client.timeout_ms().unwrap_or_default() / NOTICE_DIVISOR)).await;
+        client
+            .sleep_until(
+                client
+                    .now()
+                    .plus(client.timeout_ms().unwrap_or_default() / NOTICE_DIVISOR),
+            )
+            .await;
     }
 }
 

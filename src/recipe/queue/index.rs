@@ -77,13 +77,18 @@ impl EntryIndex {
         if let Updates::NotStarted = self.updates {
             self.updates = Updates::Watcher(Box::new(self.client.watch(&self.path, WatchScope::Subtree).await?));
         }
-        let Updates::Watcher(watcher) = &mut self.updates else { return Ok(()) };
+        let Updates::Watcher(watcher) = &mut self.updates else {
+            return Ok(());
+        };
         while let Some(event) = watcher.try_next().await? {
             let WatchEvent::Changed(event) = event else {
                 self.is_stale = true;
                 continue;
             };
-            match (event.path.rsplit_once('/').filter(|(parent, _)| *parent == self.path), event.change) {
+            match (
+                event.path.rsplit_once('/').filter(|(parent, _)| *parent == self.path),
+                event.change,
+            ) {
                 (Some((_, name)), Change::Created) => drop(self.entries.insert(entry(name, false))),
                 (Some((_, name)), Change::Deleted) => drop(self.entries.remove(&entry(name, false))),
                 _ => {}

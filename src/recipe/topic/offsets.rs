@@ -48,15 +48,26 @@ impl Offsets {
             let expected = expected_offsets(&stat.unwrap_or_default());
             counter = expected.end;
             if is_plausible(client, parent, &expected).await? {
-                return Ok(Offsets { runs: vec![expected], next: counter, is_counter_behind: false });
+                return Ok(Offsets {
+                    runs: vec![expected],
+                    next: counter,
+                    is_counter_behind: false,
+                });
             }
         }
         let names = client.children(parent, false).await?.unwrap_or_default();
         let messages = names.iter().filter(|name| name.starts_with(MESSAGE));
-        let mut runs: Vec<_> = messages.filter_map(|name| sequence_number(name)).map(|at| at..at + 1).collect();
+        let mut runs: Vec<_> = messages
+            .filter_map(|name| sequence_number(name))
+            .map(|at| at..at + 1)
+            .collect();
         runs.sort_unstable_by_key(|run| run.start);
         let next = runs.last().map_or(0, |run| run.end).max(counter);
-        Ok(Offsets { runs, next, is_counter_behind: counter < next })
+        Ok(Offsets {
+            runs,
+            next,
+            is_counter_behind: counter < next,
+        })
     }
 
     /// Returns the lowest offset from `offset` on that has a message.
@@ -84,7 +95,11 @@ async fn is_plausible(client: &Client, parent: &str, offsets: &Range<i64>) -> Re
         return Ok(false);
     }
     // A message that was published in the meantime has also advanced the counter.
-    Ok(after?.is_none() || client.exists(parent, false).await?.is_some_and(|stat| next_number(&stat) > offsets.end))
+    Ok(after?.is_none()
+        || client
+            .exists(parent, false)
+            .await?
+            .is_some_and(|stat| next_number(&stat) > offsets.end))
 }
 
 /// Returns the offsets of the retained messages, assuming that only the oldest were deleted.
@@ -100,7 +115,14 @@ mod tests {
     #[test]
     fn retained_offsets_follow_from_the_parents_stat() {
         // Ten creates and four deletes make 14 changes.
-        assert_eq!(expected_offsets(&Stat { cversion: 14, num_children: 6, ..Stat::default() }), 4..10);
+        assert_eq!(
+            expected_offsets(&Stat {
+                cversion: 14,
+                num_children: 6,
+                ..Stat::default()
+            }),
+            4..10
+        );
         assert!(expected_offsets(&Stat::default()).is_empty());
     }
 }

@@ -24,7 +24,11 @@ pub(crate) struct Epoll {
 impl Epoll {
     pub fn new() -> io::Result<Epoll> {
         let fd = epoll::create(CreateFlags::CLOEXEC)?;
-        Ok(Epoll { fd, sources: Slab::new(), events: Vec::with_capacity(EVENTS_MAX) })
+        Ok(Epoll {
+            fd,
+            sources: Slab::new(),
+            events: Vec::with_capacity(EVENTS_MAX),
+        })
     }
 
     /// Starts reporting the events of `source`. Returns the key for [`unwatch`](Epoll::unwatch).

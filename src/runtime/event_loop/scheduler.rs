@@ -51,14 +51,26 @@ struct AliveGuard {
 impl Scheduler {
     /// Creates a scheduler. Other threads write to `eventfd` to end the loop's sleep; a loop that never sleeps needs none.
     pub fn new(eventfd: Option<OwnedFd>) -> Scheduler {
-        let inbox = Mutex::new(Inbox { tasks: Vec::new(), is_main_woken: true, is_sleeping: false });
+        let inbox = Mutex::new(Inbox {
+            tasks: Vec::new(),
+            is_main_woken: true,
+            is_sleeping: false,
+        });
         let remote = Arc::new(Remote { inbox, eventfd });
-        Scheduler { runnable: RefCell::default(), yielded: RefCell::default(), alive: RefCell::default(), remote }
+        Scheduler {
+            runnable: RefCell::default(),
+            yielded: RefCell::default(),
+            alive: RefCell::default(),
+            remote,
+        }
     }
 
     /// Creates a task and polls it once.
     pub fn spawn<T: 'static>(self: &Rc<Self>, future: impl Future<Output = T> + 'static) -> Task<T> {
-        let guard = AliveGuard { scheduler: Rc::clone(self), key: self.alive.borrow().vacant_key() };
+        let guard = AliveGuard {
+            scheduler: Rc::clone(self),
+            key: self.alive.borrow().vacant_key(),
+        };
         // An `async` block that held the guard would store the future twice, which doubles the size of a task.
         let holds_guard = poll_fn(move |_| {
             let _ = &guard;
@@ -96,7 +108,10 @@ impl Scheduler {
 
     /// Runs tasks until none is runnable, or `count_max` have run. Returns how many have run.
     pub fn run_tasks(&self, count_max: usize) -> usize {
-        iter::from_fn(|| self.runnable.borrow_mut().pop_front()).take(count_max).map(Runnable::run).count()
+        iter::from_fn(|| self.runnable.borrow_mut().pop_front())
+            .take(count_max)
+            .map(Runnable::run)
+            .count()
     }
 
     /// Returns whether there is nothing to run. If so, the next wake-up from another thread writes to the eventfd.

@@ -20,7 +20,10 @@ pub struct SimulatedExecutor {
 impl SimulatedExecutor {
     /// Creates an executor that runs `main`, and the tasks that it spawns, until `main` completes.
     pub fn new(main: MainFuture) -> SimulatedExecutor {
-        SimulatedExecutor { event_loop: EventLoop::without_poller(), main: Some(main) }
+        SimulatedExecutor {
+            event_loop: EventLoop::without_poller(),
+            main: Some(main),
+        }
     }
 
     /// Returns whether the main future has completed.
@@ -46,7 +49,10 @@ impl SimulatedExecutor {
         self.event_loop.timers.fire(crate::now());
         scheduler.collect_tasks();
         if scheduler.take_main_wake_up()
-            && main.as_mut().poll(&mut Context::from_waker(&scheduler.main_waker())).is_ready()
+            && main
+                .as_mut()
+                .poll(&mut Context::from_waker(&scheduler.main_waker()))
+                .is_ready()
         {
             self.main = None;
             return;

@@ -30,12 +30,20 @@ struct CancelOnDrop<'t>(&'t Timers, Key);
 impl Timers {
     /// Creates the timers. `timerfd` ends the loop's sleep; a simulated loop and glommio need none.
     pub fn new(timerfd: Option<OwnedFd>) -> Timers {
-        Timers { waiting: RefCell::default(), serial: Cell::new(0), timerfd, armed: Cell::new(None) }
+        Timers {
+            waiting: RefCell::default(),
+            serial: Cell::new(0),
+            timerfd,
+            armed: Cell::new(None),
+        }
     }
 
     /// Returns the earliest deadline.
     pub fn earliest(&self) -> Option<Instant> {
-        self.waiting.borrow().first_key_value().map(|(&(deadline, _), _)| deadline)
+        self.waiting
+            .borrow()
+            .first_key_value()
+            .map(|(&(deadline, _), _)| deadline)
     }
 
     /// Completes after `deadline`. It yields even if the deadline has passed, so that a loop of short sleeps cannot
@@ -65,14 +73,21 @@ impl Timers {
 
     /// Makes the timerfd expire no later than the earliest deadline.
     pub fn arm(&self) {
-        let (Some(earliest), Some(timerfd)) = (self.earliest(), &self.timerfd) else { return };
+        let (Some(earliest), Some(timerfd)) = (self.earliest(), &self.timerfd) else {
+            return;
+        };
         if self.armed.get().is_some_and(|armed| armed <= earliest) {
             return;
         }
         // A value of zero would disarm the timerfd.
-        let left = earliest.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
+        let left = earliest
+            .saturating_duration_since(Instant::now())
+            .max(Duration::from_nanos(1));
         let it_value = Timespec::try_from(left).expect("the difference of two instants fits");
-        let once = Itimerspec { it_interval: Timespec::default(), it_value };
+        let once = Itimerspec {
+            it_interval: Timespec::default(),
+            it_value,
+        };
         timerfd_settime(timerfd, TimerfdTimerFlags::empty(), &once).expect("the arguments are valid");
         self.armed.set(Some(earliest));
     }

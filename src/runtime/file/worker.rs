@@ -29,7 +29,9 @@ pub(super) async fn start() -> bool {
     if let Some(has_worker) = HAS_WORKER.get() {
         return has_worker;
     }
-    let Ok(probe) = eventfd(0, EventfdFlags::CLOEXEC) else { return false };
+    let Ok(probe) = eventfd(0, EventfdFlags::CLOEXEC) else {
+        return false;
+    };
     let synced = if let Some(ring) = EventLoop::current_ring() {
         let completion = ring.borrow_mut().sync_data(Arc::new(probe.into()));
         completion.await.expect("the ring outlives its tasks").1.map(drop)

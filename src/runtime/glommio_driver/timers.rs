@@ -79,7 +79,11 @@ impl GlommioTimers {
         {
             return current;
         }
-        let current = Rc::new(GlommioTimers { executor_id, timers: Timers::new(None), alarms: RefCell::default() });
+        let current = Rc::new(GlommioTimers {
+            executor_id,
+            timers: Timers::new(None),
+            alarms: RefCell::default(),
+        });
         CURRENT.set(Rc::downgrade(&current));
         current
     }

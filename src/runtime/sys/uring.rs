@@ -6,7 +6,10 @@
 //!
 //! Invariant: the descriptor and the buffer of a request are owned by its [`Operation`], which is removed only after the
 //! request's last completion. If the ring is dropped earlier, the buffer is leaked.
-#![expect(unsafe_code, reason = "the kernel accesses a request's buffer after the call that submits it")]
+#![expect(
+    unsafe_code,
+    reason = "the kernel accesses a request's buffer after the call that submits it"
+)]
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -43,8 +46,15 @@ pub(crate) struct Ring {
 }
 
 enum Operation {
-    Watch { source: Rc<Source>, is_cancelled: bool },
-    File { _file: Arc<fs::File>, buffer: Vec<u8>, done: oneshot::Sender<Completion> },
+    Watch {
+        source: Rc<Source>,
+        is_cancelled: bool,
+    },
+    File {
+        _file: Arc<fs::File>,
+        buffer: Vec<u8>,
+        done: oneshot::Sender<Completion>,
+    },
 }
 
 /// Checks that io_uring is allowed, and has the operations of Linux 5.8.
@@ -81,20 +91,33 @@ impl Ring {
         })?;
         // A filter may allow io_uring_setup, but not io_uring_enter.
         ring.submit().map_err(explain)?;
-        Ok(Ring { ring, operations: Slab::new(), queued: VecDeque::new() })
+        Ok(Ring {
+            ring,
+            operations: Slab::new(),
+            queued: VecDeque::new(),
+        })
     }
 
     /// Starts reporting the events of `source`. Returns the key for [`unwatch`](Ring::unwatch).
     pub fn watch(&mut self, source: Rc<Source>) -> usize {
-        self.start(poll_request(&source), Operation::Watch { source, is_cancelled: false })
+        self.start(
+            poll_request(&source),
+            Operation::Watch {
+                source,
+                is_cancelled: false,
+            },
+        )
     }
 
     /// Stops reporting a source's events. The source is released by a later poll.
     pub fn unwatch(&mut self, key: usize) {
-        let Operation::Watch { is_cancelled, .. } = &mut self.operations[key] else { unreachable!("a watch's key") };
+        let Operation::Watch { is_cancelled, .. } = &mut self.operations[key] else {
+            unreachable!("a watch's key")
+        };
         *is_cancelled = true;
         // `PollRemove` would fail while an event of the poll is being delivered.
-        self.queued.push_back(opcode::AsyncCancel::new(key as u64).build().user_data(CANCELLATION));
+        self.queued
+            .push_back(opcode::AsyncCancel::new(key as u64).build().user_data(CANCELLATION));
     }
 
     /// Starts writing `buffer[range]` at `offset`.
@@ -105,13 +128,24 @@ impl Ring {
         range: Range<usize>,
         offset: u64,
     ) -> oneshot::Receiver<Completion> {
-        let (bytes, len) = (buffer[range.clone()].as_ptr(), u32::try_from(range.len()).unwrap_or(u32::MAX));
-        self.start_on_file(opcode::Write::new(Fd(file.as_raw_fd()), bytes, len).offset(offset).build(), file, buffer)
+        let (bytes, len) = (
+            buffer[range.clone()].as_ptr(),
+            u32::try_from(range.len()).unwrap_or(u32::MAX),
+        );
+        self.start_on_file(
+            opcode::Write::new(Fd(file.as_raw_fd()), bytes, len)
+                .offset(offset)
+                .build(),
+            file,
+            buffer,
+        )
     }
 
     /// Starts an fdatasync.
     pub fn sync_data(&mut self, file: Arc<fs::File>) -> oneshot::Receiver<Completion> {
-        let request = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC).build();
+        let request = opcode::Fsync::new(Fd(file.as_raw_fd()))
+            .flags(FsyncFlags::DATASYNC)
+            .build();
         self.start_on_file(request, file, Vec::new())
     }
 
@@ -122,7 +156,14 @@ impl Ring {
         buffer: Vec<u8>,
     ) -> oneshot::Receiver<Completion> {
         let (done, completion) = oneshot::channel();
-        self.start(request, Operation::File { _file: file, buffer, done });
+        self.start(
+            request,
+            Operation::File {
+                _file: file,
+                buffer,
+                done,
+            },
+        );
         completion
     }
 
@@ -165,7 +206,11 @@ impl Ring {
         //   `complete`, after the kernel has finished with both, and `drop` leaks the buffers of the remaining ones;
         // - not moved: the buffer is a `Vec`, whose contents stay in place when the slab grows;
         // - not modified: nothing accesses the buffer while its `Operation` owns it.
-        while self.queued.front().is_some_and(|request| unsafe { submissions.push(request) }.is_ok()) {
+        while self
+            .queued
+            .front()
+            .is_some_and(|request| unsafe { submissions.push(request) }.is_ok())
+        {
             self.queued.pop_front();
         }
         submissions.len() as u32
@@ -179,9 +224,18 @@ impl Ring {
         // SAFETY:
         // - no argument: the flags ask for none, and none is passed;
         // - the submitted requests are valid, as argued in `fill_submission_queue`.
-        match unsafe { self.ring.submitter().enter::<()>(submissions, waits.into(), flags.bits(), None) } {
+        match unsafe {
+            self.ring
+                .submitter()
+                .enter::<()>(submissions, waits.into(), flags.bits(), None)
+        } {
             Ok(_) => true,
-            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INTR | Errno::AGAIN | Errno::BUSY)) => {
+            Err(error)
+                if matches!(
+                    Errno::from_io_error(&error),
+                    Some(Errno::INTR | Errno::AGAIN | Errno::BUSY)
+                ) =>
+            {
                 false
             }
             Err(error) => panic!("io_uring_enter failed: {error}"),
@@ -192,7 +246,9 @@ impl Ring {
     fn deliver_completions(&mut self) -> usize {
         let mut count = 0;
         loop {
-            let Some(completion) = self.ring.completion().next() else { return count };
+            let Some(completion) = self.ring.completion().next() else {
+                return count;
+            };
             self.complete(&completion);
             count += 1;
         }
@@ -205,7 +261,10 @@ impl Ring {
         let (key, is_last) = (completion.user_data() as usize, !cqueue::more(completion.flags()));
         let result = u32::try_from(completion.result()).map_err(|_| io::Error::from_raw_os_error(-completion.result()));
         match &self.operations[key] {
-            Operation::Watch { source, is_cancelled: false } => {
+            Operation::Watch {
+                source,
+                is_cancelled: false,
+            } => {
                 source.on_event(result.map_or(EventFlags::empty(), EventFlags::from_bits_retain));
                 if is_last {
                     // The kernel ends a multishot poll if the completion queue overflows, or if it is short of memory. A
@@ -224,7 +283,9 @@ impl Ring {
 }
 
 fn poll_request(source: &Source) -> squeue::Entry {
-    opcode::PollAdd::new(Fd(source.as_fd().as_raw_fd()), source.interest.bits()).multi(true).build()
+    opcode::PollAdd::new(Fd(source.as_fd().as_raw_fd()), source.interest.bits())
+        .multi(true)
+        .build()
 }
 
 impl Drop for Ring {
@@ -254,7 +315,10 @@ mod tests {
     /// the process ran out of descriptors.
     #[test]
     fn one_poll_releases_a_burst_of_closed_sockets() {
-        let (mut ring, source) = (Ring::new().unwrap(), Source::wake_up(eventfd(0, EventfdFlags::CLOEXEC).unwrap()));
+        let (mut ring, source) = (
+            Ring::new().unwrap(),
+            Source::wake_up(eventfd(0, EventfdFlags::CLOEXEC).unwrap()),
+        );
         for _ in 0..COMPLETIONS_MAX {
             let key = ring.watch(Rc::clone(&source));
             ring.unwatch(key);

@@ -43,7 +43,11 @@ fn a_sync_does_not_wait_for_another_file_operation() {
     on_each_driver(async || {
         let (release, released) = mpsc::channel();
         let stalled = spawn(unblock(move || Ok(released.recv())));
-        File::new(tempfile::tempfile().unwrap()).unwrap().sync_data().await.unwrap();
+        File::new(tempfile::tempfile().unwrap())
+            .unwrap()
+            .sync_data()
+            .await
+            .unwrap();
         release.send(()).unwrap();
         stalled.await.unwrap().unwrap();
     });
@@ -57,7 +61,11 @@ fn a_sync_completes_although_the_executor_never_sleeps() {
                 yield_now().await;
             }
         });
-        File::new(tempfile::tempfile().unwrap()).unwrap().sync_data().await.unwrap();
+        File::new(tempfile::tempfile().unwrap())
+            .unwrap()
+            .sync_data()
+            .await
+            .unwrap();
     });
 }
 
@@ -83,8 +91,15 @@ fn writes_and_syncs_succeed_at_the_limit_on_processes() {
     const IS_CHILD: &str = "RINGKEEPER_TEST_CHILD";
     if env::var_os(IS_CHILD).is_none() {
         let mut child = Command::new(env::current_exe().unwrap());
-        let output = child.arg("at_the_limit_on_processes").env(IS_CHILD, "1").output().unwrap();
-        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        let output = child
+            .arg("at_the_limit_on_processes")
+            .env(IS_CHILD, "1")
+            .output()
+            .unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"),
+            "{output:?}"
+        );
         return;
     }
     for (syncs_before_limit, syncs_before_write) in [(false, false), (false, true), (true, true)] {
@@ -117,7 +132,14 @@ fn forbid_new_threads() -> Rlimit {
         rustix::thread::set_thread_uid(Uid::from_raw(65534)).unwrap();
     }
     let limit = getrlimit(Resource::Nproc);
-    setrlimit(Resource::Nproc, Rlimit { current: Some(0), ..limit }).unwrap();
+    setrlimit(
+        Resource::Nproc,
+        Rlimit {
+            current: Some(0),
+            ..limit
+        },
+    )
+    .unwrap();
     assert!(thread::Builder::new().spawn(|| ()).is_err());
     limit
 }

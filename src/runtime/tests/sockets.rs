@@ -109,7 +109,10 @@ fn connect_succeeds_or_reports_why_not() {
         assert_eq!(read_to_end(&stream, 8).await, b"hello");
         // The accepted connection keeps the port in use, so no other test can start listening there.
         drop(listener);
-        assert_eq!(Stream::connect(address, HANG).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+        assert_eq!(
+            Stream::connect(address, HANG).await.unwrap_err().kind(),
+            ErrorKind::ConnectionRefused
+        );
     });
 }
 
@@ -130,7 +133,14 @@ fn a_dropped_stream_is_closed_even_if_an_event_is_pending() {
 #[test]
 fn thousands_of_sockets_can_be_ready_at_once() {
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: limit.maximum,
+            ..limit
+        },
+    )
+    .unwrap();
     on_event_loop(async || {
         let (listening, mut readers, mut peers) = (listen(), Vec::new(), Vec::new());
         for _ in 0..COMPLETIONS_MAX + 500 {

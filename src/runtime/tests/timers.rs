@@ -82,7 +82,11 @@ fn an_earlier_timer_replaces_the_one_that_the_loop_slept_for() {
 fn timeout_returns_the_output_or_none() {
     on_each_driver(async || {
         assert_eq!(timeout(FOREVER, yield_now()).await, Some(()));
-        assert_eq!(timeout(Duration::ZERO, async { 7 }).await, Some(7), "a ready future wins");
+        assert_eq!(
+            timeout(Duration::ZERO, async { 7 }).await,
+            Some(7),
+            "a ready future wins"
+        );
         assert_eq!(timeout(Duration::from_millis(1), sleep(FOREVER)).await, None);
     });
 }

@@ -105,7 +105,10 @@ fn load() -> Result<Functions, String> {
 
 fn library() -> Result<&'static Functions, GssError> {
     static LIBRARY: OnceLock<Result<Functions, String>> = OnceLock::new();
-    LIBRARY.get_or_init(load).as_ref().map_err(|error| GssError(error.clone()))
+    LIBRARY
+        .get_or_init(load)
+        .as_ref()
+        .map_err(|error| GssError(error.clone()))
 }
 
 /// A Kerberos error, usually with the library's own message.
@@ -138,18 +141,28 @@ impl Functions {
             String::from_utf8_lossy(&self.take(buffer)).into_owned()
         };
         // The major code says little about the cause, so prefer the minor code.
-        let text = if minor == 0 { explain(major, GSS_C_GSS_CODE) } else { explain(minor, GSS_C_MECH_CODE) };
+        let text = if minor == 0 {
+            explain(major, GSS_C_GSS_CODE)
+        } else {
+            explain(minor, GSS_C_MECH_CODE)
+        };
         Err(GssError(text))
     }
 }
 
 fn empty() -> Buffer {
-    Buffer { len: 0, value: ptr::null_mut() }
+    Buffer {
+        len: 0,
+        value: ptr::null_mut(),
+    }
 }
 
 fn input_buffer(bytes: &[u8]) -> Buffer {
     // The library never writes to an input buffer, so the cast to `*mut` is harmless.
-    Buffer { len: bytes.len(), value: bytes.as_ptr().cast_mut().cast() }
+    Buffer {
+        len: bytes.len(),
+        value: bytes.as_ptr().cast_mut().cast(),
+    }
 }
 
 /// A principal name owned by the library.
@@ -158,7 +171,10 @@ struct Name(Handle);
 impl Name {
     fn of(principal: &str) -> Result<Name, GssError> {
         let library = library()?;
-        let kind = Oid { len: PRINCIPAL.len() as u32, elements: PRINCIPAL.as_ptr() };
+        let kind = Oid {
+            len: PRINCIPAL.len() as u32,
+            elements: PRINCIPAL.as_ptr(),
+        };
         let (mut minor, mut name) = (0, ptr::null_mut());
         // SAFETY: the text and the name type outlive the call, which copies both.
         let major = unsafe { (library.import_name)(&mut minor, &input_buffer(principal.as_bytes()), &kind, &mut name) };
@@ -205,13 +221,23 @@ impl Credentials {
         let library = library()?;
         let name = principal.map(Name::of).transpose()?;
         let values = store.iter().map(|(_, value)| CString::new(value.as_bytes()));
-        let values: Vec<CString> =
-            values.collect::<Result<_, _>>().map_err(|_| GssError("a path must not contain a NUL byte".to_owned()))?;
-        let pairs =
-            store.iter().zip(&values).map(|((key, _), value)| Pair { key: key.as_ptr(), value: value.as_ptr() });
+        let values: Vec<CString> = values
+            .collect::<Result<_, _>>()
+            .map_err(|_| GssError("a path must not contain a NUL byte".to_owned()))?;
+        let pairs = store.iter().zip(&values).map(|((key, _), value)| Pair {
+            key: key.as_ptr(),
+            value: value.as_ptr(),
+        });
         let pairs: Vec<Pair> = pairs.collect();
-        let store = Pairs { count: pairs.len() as u32, elements: pairs.as_ptr() };
-        let store = if pairs.is_empty() { ptr::null() } else { &raw const store };
+        let store = Pairs {
+            count: pairs.len() as u32,
+            elements: pairs.as_ptr(),
+        };
+        let store = if pairs.is_empty() {
+            ptr::null()
+        } else {
+            &raw const store
+        };
         let (mut minor, mut credentials) = (0, ptr::null_mut());
         let name = name.as_ref().map_or(ptr::null_mut(), |name| name.0);
         // SAFETY: the name, `store` and everything that it points to outlive the call. The name, the store, the
@@ -257,7 +283,10 @@ unsafe impl Send for Context {}
 
 impl Default for Context {
     fn default() -> Context {
-        Context { handle: ptr::null_mut(), peer: None }
+        Context {
+            handle: ptr::null_mut(),
+            peer: None,
+        }
     }
 }
 

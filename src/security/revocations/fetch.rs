@@ -48,7 +48,9 @@ pub(super) async fn ocsp_response(address: &str, request: Vec<u8>) -> Result<Byt
 }
 
 async fn in_time(fetch: impl Future<Output = Result<Bytes, String>>) -> Result<Bytes, String> {
-    timeout(TIMEOUT, fetch).await.map_err(|_| format!("timed out after {TIMEOUT:?}"))?
+    timeout(TIMEOUT, fetch)
+        .await
+        .map_err(|_| format!("timed out after {TIMEOUT:?}"))?
 }
 
 /// Converts `/path`, `///path` or `//localhost/path` to a path, and decodes percent escapes.
@@ -69,7 +71,11 @@ fn local_path(location: &str) -> Option<PathBuf> {
 
 fn read_file(path: &Path) -> io::Result<Bytes> {
     // Without NONBLOCK, opening a named pipe would wait for a writer.
-    let file = File::from(rustix::fs::open(path, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?);
+    let file = File::from(rustix::fs::open(
+        path,
+        OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?);
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("is not a regular file"));
     }
@@ -85,7 +91,10 @@ async fn download(address: &str, body: Option<Bytes>, len_max: usize) -> Result<
     let mut uri: Uri = address.parse().map_err(|_| "is not a valid address")?;
     for _ in 0..=REDIRECTS_MAX {
         let response = send(&uri, body.clone()).await?;
-        let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+        let location = response
+            .headers()
+            .get(LOCATION)
+            .and_then(|location| location.to_str().ok());
         match (response.status(), location) {
             (StatusCode::OK, _) => return read_body(response, len_max).await,
             (status, Some(location)) if status.is_redirection() => {
@@ -126,13 +135,20 @@ fn resolve(base: &Uri, location: &str) -> Option<Uri> {
 async fn send(uri: &Uri, body: Option<Bytes>) -> Result<Response<Incoming>, String> {
     let server = uri.authority().ok_or("is not a valid address")?;
     let target = (server.host().trim_matches(['[', ']']), server.port_u16().unwrap_or(80));
-    let stream = TcpStream::connect(target).await.map_err(|error| format!("cannot connect to {server}: {error}"))?;
+    let stream = TcpStream::connect(target)
+        .await
+        .map_err(|error| format!("cannot connect to {server}: {error}"))?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = Request::builder().uri(path).header(HOST, server.as_str());
     if body.is_some() {
-        request = request.method(Method::POST).header(CONTENT_TYPE, "application/ocsp-request");
+        request = request
+            .method(Method::POST)
+            .header(CONTENT_TYPE, "application/ocsp-request");
     }
-    Connection::open(stream).await?.send(request, body.unwrap_or_default()).await
+    Connection::open(stream)
+        .await?
+        .send(request, body.unwrap_or_default())
+        .await
 }
 
 #[cfg(test)]
@@ -152,7 +168,11 @@ mod tests {
             ("file:///y", None),
             ("https://x/y", None),
         ] {
-            assert_eq!(resolve(&base, location).map(|uri| uri.to_string()).as_deref(), expected, "{location}");
+            assert_eq!(
+                resolve(&base, location).map(|uri| uri.to_string()).as_deref(),
+                expected,
+                "{location}"
+            );
         }
     }
 

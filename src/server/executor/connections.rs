@@ -81,7 +81,15 @@ impl Connections {
         acceptor: Option<ClientTlsAcceptor>,
     ) -> Connections {
         let (handshaking, headers) = (Handshaking::default(), HeaderReader::default());
-        Connections { roles, shared, number, pool, handshaking, headers, tls_acceptor: acceptor }
+        Connections {
+            roles,
+            shared,
+            number,
+            pool,
+            handshaking,
+            headers,
+            tls_acceptor: acceptor,
+        }
     }
 
     /// Accepts connections until a listening socket fails. Runs on frontend 0; `others` are the frontends from 1 on.
@@ -95,8 +103,10 @@ impl Connections {
     ) -> io::Result<()> {
         assert_eq!(self.number, 0, "the first frontend accepts");
         // Poll all sockets in one task, so that cancelling it stops them all.
-        let mut accepting: Vec<_> =
-            listeners.iter().map(|listener| Box::pin(self.accept_from(listener, &others))).collect();
+        let mut accepting: Vec<_> = listeners
+            .iter()
+            .map(|listener| Box::pin(self.accept_from(listener, &others)))
+            .collect();
         poll_fn(|context| {
             let mut polled = accepting.iter_mut().map(|accepting| accepting.as_mut().poll(context));
             polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
@@ -115,7 +125,10 @@ impl Connections {
             if count.is_multiple_of(ACCEPT_SLICE) {
                 runtime::yield_now().await;
             }
-            let accepted = IncomingConnection { accepted: listener.accept_any().await?, tls_mode: *tls_mode };
+            let accepted = IncomingConnection {
+                accepted: listener.accept_any().await?,
+                tls_mode: *tls_mode,
+            };
             let frontend = self.shared.assign();
             if frontend == self.number {
                 self.start_serving(accepted);
@@ -162,7 +175,9 @@ impl Connections {
                     let (mut frontend, what) =
                         (self.roles.frontend(), "closing a connection on the PROXY protocol port");
                     frontend.metrics.count(counter, 1);
-                    frontend.authenticator().log_failure(sender, what, &rejection.to_string());
+                    frontend
+                        .authenticator()
+                        .log_failure(sender, what, &rejection.to_string());
                 }
                 self.shared.unassign(self.number);
             }
@@ -183,7 +198,9 @@ impl Connections {
             return self.shared.unassign(self.number);
         };
         if let Some((sender, header)) = forwarded {
-            self.roles.frontend().authenticate(id, now, |auth, client| auth.on_header(client, sender, header));
+            self.roles
+                .frontend()
+                .authenticate(id, now, |auth, client| auth.on_header(client, sender, header));
         }
         self.handshaking.borrow_mut().push_back((now.monotonic, id));
         if tls_mode != Some(PortTlsMode::Required) {
@@ -191,8 +208,12 @@ impl Connections {
         }
         let this = Rc::clone(self);
         match tls_mode {
-            None => self.roles.spawn_client(move || serve(Rc::clone(&this.roles), link, id, resume, inbox)),
-            Some(tls_mode) => self.roles.spawn_client(move || this.serve_tls(link, id, resume, inbox, tls_mode)),
+            None => self
+                .roles
+                .spawn_client(move || serve(Rc::clone(&this.roles), link, id, resume, inbox)),
+            Some(tls_mode) => self
+                .roles
+                .spawn_client(move || this.serve_tls(link, id, resume, inbox, tls_mode)),
         }
     }
 
@@ -221,7 +242,9 @@ impl Connections {
     ) {
         // Box the handshake future, which needs several KiB, so that the long-lived task stays small.
         if let Err(refusal) = Box::pin(self.tls_handshake(&link, id, &mut inbox, tls_mode)).await {
-            self.roles.frontend().authenticate(id, Now::read(), |auth, client| auth.on_tls_rejection(client, &refusal));
+            self.roles
+                .frontend()
+                .authenticate(id, Now::read(), |auth, client| auth.on_tls_rejection(client, &refusal));
             if let TlsRejection::Reported(_) = refusal {
                 link.finish(&mut inbox, CLOSE_TIMEOUT).await;
             }
@@ -246,7 +269,9 @@ impl Connections {
             Some([own, ..]) => self
                 .roles
                 .frontend()
-                .authenticate(id, Now::read(), |_, client| add_certificate(client, own, acceptor.checks_addresses()))
+                .authenticate(id, Now::read(), |_, client| {
+                    add_certificate(client, own, acceptor.checks_addresses())
+                })
                 .unwrap_or(Err(TlsRejection::Gone)),
             _ => Ok(()),
         }
@@ -283,7 +308,9 @@ async fn disconnect(roles: &Roles, id: ConnId) {
 
 /// Returns the listen backlog to request. The kernel may cap it.
 pub fn accept_queue(local: &LocalSettings) -> u32 {
-    local.listen_backlog.unwrap_or(ListenOptions::default().backlog.unsigned_abs())
+    local
+        .listen_backlog
+        .unwrap_or(ListenOptions::default().backlog.unsigned_abs())
 }
 
 /// Binds the client ports. A port that is in use is retried for a while: the kernel tears down a killed server's
@@ -296,17 +323,29 @@ pub async fn listen(config: &Config, pool: &Rc<Pool>) -> Result<Vec<ClientListen
     let mut listeners = Vec::new();
     let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
     if local.client_port != 0 || secure.is_none() {
-        let tls_mode = local.tls.as_ref().filter(|tls| tls.is_plain_port_shared).map(|_| PortTlsMode::Optional);
+        let tls_mode = local
+            .tls
+            .as_ref()
+            .filter(|tls| tls.is_plain_port_shared)
+            .map(|_| PortTlsMode::Optional);
         let bound = listen_at(local, &local.client_addresses, local.client_port, pool).await?;
         listeners.extend(bound.into_iter().map(|listener| (listener, tls_mode)));
     }
     if let Some((addresses, port)) = secure {
         let bound = listen_at(local, addresses, *port, pool).await?;
-        listeners.extend(bound.into_iter().map(|listener| (listener, Some(PortTlsMode::Required))));
+        listeners.extend(
+            bound
+                .into_iter()
+                .map(|listener| (listener, Some(PortTlsMode::Required))),
+        );
     }
     if let Some((addresses, port)) = local.proxy_protocol_port() {
         let bound = listen_at(local, addresses, port, pool).await?;
-        listeners.extend(bound.into_iter().map(|listener| (listener, proxy_port::tls_mode(local))));
+        listeners.extend(
+            bound
+                .into_iter()
+                .map(|listener| (listener, proxy_port::tls_mode(local))),
+        );
     }
     Ok(listeners)
 }
@@ -317,10 +356,15 @@ async fn listen_at(
     port: u16,
     pool: &Rc<Pool>,
 ) -> Result<Vec<Listener>, RunError> {
-    let at: Vec<SocketAddr> = addresses.iter().map(|address| SocketAddr::new(*address, port)).collect();
+    let at: Vec<SocketAddr> = addresses
+        .iter()
+        .map(|address| SocketAddr::new(*address, port))
+        .collect();
     let options = ListenOptions {
         backlog: i32::try_from(accept_queue(local)).unwrap_or(i32::MAX),
-        connection: ConnectionOptions { keepalive: local.client_tcp_keep_alive },
+        connection: ConnectionOptions {
+            keepalive: local.client_tcp_keep_alive,
+        },
     };
     let give_up = runtime::now() + BIND_RETRY_TIMEOUT;
     let bound = loop {
@@ -337,7 +381,15 @@ async fn listen_at(
     };
     bound.map_err(|source| {
         let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        let addresses = if addresses.is_empty() { "every address".to_owned() } else { addresses.join(", ") };
-        RunError::Listen { address: addresses, port, source }
+        let addresses = if addresses.is_empty() {
+            "every address".to_owned()
+        } else {
+            addresses.join(", ")
+        };
+        RunError::Listen {
+            address: addresses,
+            port,
+            source,
+        }
     })
 }

@@ -28,17 +28,28 @@ pub async fn take_marker<D: Disk>(
     store: &MemberStore<D>,
     epochs: Epochs,
 ) -> Result<Epochs, RunError> {
-    let mut markers: Vec<PathBuf> =
-        [&config.local.data_log_dir, &config.local.data_dir].map(|dir| dir.join(MARKER)).into();
+    let mut markers: Vec<PathBuf> = [&config.local.data_log_dir, &config.local.data_dir]
+        .map(|dir| dir.join(MARKER))
+        .into();
     markers.dedup();
     markers.retain(|marker| disk.exists(marker));
     if markers.is_empty() {
         return Ok(epochs);
     }
     let is_founder = config.membership.is_some() && epochs.are_blank();
-    let epochs = if is_founder { Epochs { origin: DataOrigin::Founder, ..epochs } } else { epochs };
+    let epochs = if is_founder {
+        Epochs {
+            origin: DataOrigin::Founder,
+            ..epochs
+        }
+    } else {
+        epochs
+    };
     if is_founder {
-        store.save(epochs, false).await.map_err(|error| RunError::Fatal(with_cause(&error)))?;
+        store
+            .save(epochs, false)
+            .await
+            .map_err(|error| RunError::Fatal(with_cause(&error)))?;
         tracing::info!("found the initialize file: this member votes although it has no data");
     }
     for marker in markers {

@@ -70,7 +70,9 @@ pub async fn flush_rest(roles: Rc<Roles>) {
 pub async fn serve_status_queries(roles: Rc<Roles>, channel: RequestChannel<FourLetterCommand, StatusReport>) {
     loop {
         let (request, now) = (channel.next().await, Now::read());
-        roles.serve(now, |frontend| frontend.query_status(Requester::Thread(request.reply), request.body, now));
+        roles.serve(now, |frontend| {
+            frontend.query_status(Requester::Thread(request.reply), request.body, now)
+        });
     }
 }
 
@@ -106,10 +108,14 @@ pub async fn time_out_status_queries(roles: Rc<Roles>) {
 
 /// Sends clients the results of their Kerberos ticket verification.
 pub async fn deliver_kerberos_results(roles: Rc<Roles>) {
-    let Some(mut results) = roles.frontend().authenticator().kerberos.results.take() else { return };
+    let Some(mut results) = roles.frontend().authenticator().kerberos.results.take() else {
+        return;
+    };
     while let Some(result) = results.next().await {
         let now = Now::read();
-        roles.serve(now, |it| it.authenticate(result.conn, now, |auth, client| auth.on_verified(client, result)));
+        roles.serve(now, |it| {
+            it.authenticate(result.conn, now, |auth, client| auth.on_verified(client, result))
+        });
     }
 }
 
@@ -118,7 +124,13 @@ pub(super) async fn serve_shed_orders(roles: Rc<Roles>, orders: RequestChannel<S
     loop {
         let order = orders.next().await;
         let (_, sessions) = roles.frontend().connections_and_sessions();
-        let (mut outcome, mut next_slot) = (ShedOutcome { sessions, ..ShedOutcome::default() }, Some(0));
+        let (mut outcome, mut next_slot) = (
+            ShedOutcome {
+                sessions,
+                ..ShedOutcome::default()
+            },
+            Some(0),
+        );
         while let Some(slot) = next_slot.filter(|_| !order.reply.is_canceled()) {
             let now = Now::read();
             next_slot = roles.serve(now, |frontend| frontend.shed(order.body, slot, &mut outcome, now));
@@ -137,8 +149,12 @@ pub async fn browse(roles: Rc<Roles>, query: NodeQuery, reply: oneshot::Sender<R
         Ok(browsing) => browsing,
         Err(code) => return drop(reply.send(Err(code))),
     };
-    while roles.serve(Now::read(), |it| it.tree_replacements() == tree && browsing.step(it.context())) {
+    while roles.serve(Now::read(), |it| {
+        it.tree_replacements() == tree && browsing.step(it.context())
+    }) {
         runtime::yield_now().await;
     }
-    drop(reply.send(Ok(roles.serve(Now::read(), |frontend| browsing.end(frontend.context())))));
+    drop(reply.send(Ok(
+        roles.serve(Now::read(), |frontend| browsing.end(frontend.context())),
+    )));
 }

@@ -129,13 +129,21 @@ impl<H: Host> Housekeeping<H> {
     ///
     /// A server that has not been added yet keeps its own list, because it could not start with one that lacks it.
     async fn save_config_changes(self: Rc<Self>) {
-        let Some(file) = self.config().local.file.clone() else { return };
-        let Some(changed) = self.roles.replica().member().map(|it| Rc::clone(&it.config_changed)) else { return };
-        let Some(membership) = self.config().membership.clone() else { return };
+        let Some(file) = self.config().local.file.clone() else {
+            return;
+        };
+        let Some(changed) = self.roles.replica().member().map(|it| Rc::clone(&it.config_changed)) else {
+            return;
+        };
+        let Some(membership) = self.config().membership.clone() else {
+            return;
+        };
         let mut has_joined = membership.version != 0;
         loop {
             changed.wait().await;
-            let Some((text, names_client)) = self.roles.replica().member().map(Member::config_to_save) else { return };
+            let Some((text, names_client)) = self.roles.replica().member().map(Member::config_to_save) else {
+                return;
+            };
             let list = EnsembleConfig::parse(&text).expect("it was written from a configuration");
             has_joined |= list.member(membership.my_id).is_some();
             if !has_joined {
@@ -156,7 +164,9 @@ impl<H: Host> Housekeeping<H> {
         let settings = &config.ensemble.containers;
         let interval = Duration::from_millis(settings.check_interval_ms.into());
         let spacing = Duration::from_micros(60_000_000 / u64::from(settings.max_per_minute.max(1)));
-        let never_used_ms = settings.never_used_interval_ms.map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX));
+        let never_used_ms = settings
+            .never_used_interval_ms
+            .map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX));
         loop {
             sleep(interval).await;
             let mut due = Vec::new();
@@ -166,7 +176,8 @@ impl<H: Host> Housekeeping<H> {
             }
             for path in due {
                 let now = Now::read();
-                self.roles.with_replica(now, |replica| replica.delete_container(&path, &sweep, now));
+                self.roles
+                    .with_replica(now, |replica| replica.delete_container(&path, &sweep, now));
                 sleep(spacing).await;
             }
         }
@@ -186,8 +197,12 @@ impl<H: Host> Housekeeping<H> {
         loop {
             let config = self.config();
             let storage = &config.local.storage;
-            let bytes = log_bytes_between_snapshots::<H>(&config).await.map_or(u64::MAX, randomise);
-            self.snapshot_control.wait_until_due(randomise(storage.snap_count.into()), bytes).await;
+            let bytes = log_bytes_between_snapshots::<H>(&config)
+                .await
+                .map_or(u64::MAX, randomise);
+            self.snapshot_control
+                .wait_until_due(randomise(storage.snap_count.into()), bytes)
+                .await;
             let is_wanted = !self.wanted.borrow().is_empty() || self.snapshot_control.space.is_wanted.get();
             if !is_worth_it && !is_wanted {
                 let least = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE;
@@ -195,7 +210,11 @@ impl<H: Host> Housekeeping<H> {
             }
             is_worth_it = false;
             self.take_snapshot().await;
-            let hours = if let Purge::Hours(hours) = self.config().local.storage.retention.purge { hours } else { 0 };
+            let hours = if let Purge::Hours(hours) = self.config().local.storage.retention.purge {
+                hours
+            } else {
+                0
+            };
             if runtime::since(purged) >= Duration::from_secs(3600 * u64::from(hours)) {
                 self.purge().await;
                 purged = runtime::now();
@@ -221,7 +240,9 @@ impl<H: Host> Housekeeping<H> {
         let mut seen = 0;
         loop {
             let added = reloads.next_added(&mut seen).await;
-            self.shared.leader_priority.store(added.leader_priority, Ordering::Relaxed);
+            self.shared
+                .leader_priority
+                .store(added.leader_priority, Ordering::Relaxed);
         }
     }
 
@@ -293,12 +314,17 @@ impl<H: Host> Housekeeping<H> {
         };
         let took = runtime::since(started);
         tracing::info!(zxid = %head.zxid, znodes = head.nodes, ?took, "snapshot written");
-        self.roles.replica().metrics.record(Summary::Snapshot, took.as_millis() as u64);
+        self.roles
+            .replica()
+            .metrics
+            .record(Summary::Snapshot, took.as_millis() as u64);
         self.has_written.set(true);
         set_aside_damaged(&H::disk(), &self.shared.scrubbing).await;
         let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
         // The requester may have timed out.
-        wanted.into_iter().for_each(|answer| drop(answer.send(Some(path.clone()))));
+        wanted
+            .into_iter()
+            .for_each(|answer| drop(answer.send(Some(path.clone()))));
         SnapshotAttempt::Finished
     }
 
@@ -340,7 +366,10 @@ async fn log_bytes_between_snapshots<H: Host>(config: &Config) -> Option<u64> {
         return configured;
     }
     let volume = H::disk().free_async(&DataPaths::new(config).log_base).await;
-    configured.into_iter().chain(volume.map(|volume| volume.total_bytes / VOLUME_DIVISOR)).min()
+    configured
+        .into_iter()
+        .chain(volume.map(|volume| volume.total_bytes / VOLUME_DIVISOR))
+        .min()
 }
 
 /// Returns a random number between `most / 2` and `most`, so that members do not all write snapshots at the same time.

@@ -36,7 +36,12 @@ pub struct LimitTracker<H> {
 
 /// Sets the limits with which a server starts.
 pub fn publish_first<H: Host>(context: &ExecutorContext) {
-    publish(context, &context.config, &context.added, H::resources(&context.config.local));
+    publish(
+        context,
+        &context.config,
+        &context.added,
+        H::resources(&context.config.local),
+    );
 }
 
 impl<H: Host> LimitTracker<H> {
@@ -48,8 +53,14 @@ impl<H: Host> LimitTracker<H> {
             context.shared.data_limit.remember_under_auto();
         }
         let (config, added) = (Arc::new(context.config.clone()), context.added);
-        let tracker =
-            LimitTracker::<H> { context: context.clone(), config, added, paths, has_marker, host: PhantomData };
+        let tracker = LimitTracker::<H> {
+            context: context.clone(),
+            config,
+            added,
+            paths,
+            has_marker,
+            host: PhantomData,
+        };
         runtime::spawn(tracker.run()).detach();
     }
 
@@ -61,8 +72,11 @@ impl<H: Host> LimitTracker<H> {
                 sleep(CHECK_INTERVAL).await;
                 None
             };
-            if let Some(added) =
-                future::or(async { Some(self.context.reloads.next_added(&mut seen).await) }, timeout).await
+            if let Some(added) = future::or(
+                async { Some(self.context.reloads.next_added(&mut seen).await) },
+                timeout,
+            )
+            .await
             {
                 self.added = added;
                 self.config = self.context.reloads.latest().unwrap_or(self.config);
@@ -84,7 +98,11 @@ impl<H: Host> LimitTracker<H> {
             return;
         }
         let (disk, path) = (H::disk(), self.paths.within_data_limit());
-        let changed = if is_wanted { disk.write_text(&path, MARKER_TEXT).await } else { disk.remove(&path).await };
+        let changed = if is_wanted {
+            disk.write_text(&path, MARKER_TEXT).await
+        } else {
+            disk.remove(&path).await
+        };
         let is_changed = changed.is_ok() || disk.metadata_async(&path).await.is_ok() == is_wanted;
         if is_changed && disk.sync_dir(&self.paths.base).await.is_ok() {
             self.has_marker = is_wanted;
@@ -96,7 +114,9 @@ fn publish(context: &ExecutorContext, config: &Config, added: &AddedSettings, re
     let (shared, limits) = (&context.shared, Limits::new(config, added, context.copies, resources));
     let before = shared.client_limits.get();
     shared.client_limits.set(limits);
-    shared.data_limit.set_auto(limits.auto_data_bytes, limits.is_data_bound_by_volume);
+    shared
+        .data_limit
+        .set_auto(limits.auto_data_bytes, limits.is_data_bound_by_volume);
     shared.data_limit.set(added.data_limit_bytes);
     if before.is_some_and(|before| before.auto_data_bytes != limits.auto_data_bytes) {
         tracing::info!(

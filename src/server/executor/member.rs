@@ -69,7 +69,9 @@ pub fn parts<H: Host>(
             restored_epoch_min: epoch_clock::restored_epoch_min(&H::disk(), paths, epochs),
         },
         epochs,
-        packet_limits: proto::quorum::Limits { data_len_max: membership.packet_data_max_bytes },
+        packet_limits: proto::quorum::Limits {
+            data_len_max: membership.packet_data_max_bytes,
+        },
         dial_timeout_ms: membership.election.connect_timeout_ms,
         local_sessions: membership.local_sessions,
         read_only_after_ms: serves_read_only.then(|| i64::from(membership.tick_time_ms).max(READ_ONLY_AFTER_MIN_MS)),

@@ -50,13 +50,31 @@ impl<H: Host> ExecutorState<H> {
         replica: Option<ReplicaEnds>,
         mailbox_room: Rc<Notify>,
     ) -> Result<(), RunError> {
-        let RecoveredData { tree, epochs, committed_members, snapshot_dir, record_len_max, cost } = loaded;
+        let RecoveredData {
+            tree,
+            epochs,
+            committed_members,
+            snapshot_dir,
+            record_len_max,
+            cost,
+        } = loaded;
         let tree = Rc::new(RefCell::new(own_tree(tree, replica.is_some()).await));
         let now = Now::read();
-        let ExecutorContext { config, added, layout, shared, frontend_count, .. } = self.context.clone();
+        let ExecutorContext {
+            config,
+            added,
+            layout,
+            shared,
+            frontend_count,
+            ..
+        } = self.context.clone();
         let settings = FrontendSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
         let result_buffer_bytes = settings.result_buffer_bytes.min(H::limits().result_buffer_bytes_max);
-        let settings = Rc::new(FrontendSettings { result_buffer_bytes, added, ..settings });
+        let settings = Rc::new(FrontendSettings {
+            result_buffer_bytes,
+            added,
+            ..settings
+        });
         let replica = replica.map(|ends| {
             let (links, log) = (ends.to_link, self.log.as_ref().filter(|_| !self.context.has_peers));
             let mut prep = settings.prep();
@@ -92,7 +110,13 @@ impl<H: Host> ExecutorState<H> {
             sockets = Some((ends.number, ends.hand_over, ends.take_over));
             let (tree, settings) = (Rc::clone(&tree), Rc::clone(&settings));
             let context = Context::new((ends.number, frontend_count), settings, tree, ends.to_replica, shared);
-            (Frontend::new(Context { requests: Rc::clone(&self.requests), ..context }), ends.from_replica)
+            (
+                Frontend::new(Context {
+                    requests: Rc::clone(&self.requests),
+                    ..context
+                }),
+                ends.from_replica,
+            )
         });
         let roles = Roles::start(frontend, replica, self.links.clone(), mailbox_room);
         self.roles = Some(Rc::clone(&roles));
@@ -125,7 +149,15 @@ impl<H: Host> ExecutorState<H> {
     ) -> Option<MemberParts> {
         let config = &self.context.config;
         let membership = config.membership.as_ref()?;
-        Some(member::parts::<H>(config, membership, &self.paths, epochs, committed, links, self.context.stop.clone()))
+        Some(member::parts::<H>(
+            config,
+            membership,
+            &self.paths,
+            epochs,
+            committed,
+            links,
+            self.context.stop.clone(),
+        ))
     }
 
     /// Starts accepting connections, from the listening socket or from the frontend that owns it.
@@ -137,20 +169,40 @@ impl<H: Host> ExecutorState<H> {
         take_over: Option<Inlet<IncomingConnection>>,
     ) -> Result<(), RunError> {
         let pool = Pool::new();
-        let listener = if take_over.is_none() { Some(listen(&self.context.config, &pool).await?) } else { None };
+        let listener = if take_over.is_none() {
+            Some(listen(&self.context.config, &pool).await?)
+        } else {
+            None
+        };
         runtime::spawn(frontend_tasks::step_long_replies(Rc::clone(roles))).detach();
         runtime::spawn(frontend_tasks::flush_rest(Rc::clone(roles))).detach();
         runtime::spawn(frontend_tasks::check_connections(Rc::clone(roles))).detach();
         runtime::spawn(frontend_tasks::time_out_status_queries(Rc::clone(roles))).detach();
         frontend_tasks::reports::start(roles);
         runtime::spawn(frontend_tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
-        runtime::spawn(frontend_tasks::apply_reloads(Rc::clone(roles), self.context.reloads.clone())).detach();
+        runtime::spawn(frontend_tasks::apply_reloads(
+            Rc::clone(roles),
+            self.context.reloads.clone(),
+        ))
+        .detach();
         let orders = self.context.shared.shedding.orders[usize::from(number)].clone();
         runtime::spawn(frontend_tasks::serve_shed_orders(Rc::clone(roles), orders)).detach();
         runtime::spawn(saturation::hint_when_saturated(Rc::clone(roles), H::cpus())).detach();
-        let tls = self.context.config.local.tls.clone().zip(self.context.certificates.clone());
+        let tls = self
+            .context
+            .config
+            .local
+            .tls
+            .clone()
+            .zip(self.context.certificates.clone());
         let acceptor = tls.map(|(tls, certificates)| ClientTlsAcceptor::new(tls, certificates));
-        let connections = Connections::new(Rc::clone(roles), Arc::clone(&self.context.shared), number, pool, acceptor);
+        let connections = Connections::new(
+            Rc::clone(roles),
+            Arc::clone(&self.context.shared),
+            number,
+            pool,
+            acceptor,
+        );
         let connections = Rc::new(connections);
         let timeout_ms = i64::from(self.context.config.local.sessionless_timeout_ms);
         runtime::spawn(Rc::clone(&connections).expire_handshakes(timeout_ms)).detach();
@@ -158,10 +210,16 @@ impl<H: Host> ExecutorState<H> {
             runtime::spawn(Rc::clone(&connections).take_over(inlet)).detach();
         }
         if let Some(listener) = listener {
-            runtime::spawn(frontend_tasks::serve_status_queries(Rc::clone(roles), self.context.status_queries.clone()))
-                .detach();
-            runtime::spawn(frontend_tasks::serve_node_queries(Rc::clone(roles), self.context.node_queries.clone()))
-                .detach();
+            runtime::spawn(frontend_tasks::serve_status_queries(
+                Rc::clone(roles),
+                self.context.status_queries.clone(),
+            ))
+            .detach();
+            runtime::spawn(frontend_tasks::serve_node_queries(
+                Rc::clone(roles),
+                self.context.node_queries.clone(),
+            ))
+            .detach();
             roles.frontend().open();
             self.accepting = Some(runtime::spawn(connections.accept(listener, hand_over)));
             if let Some(greeting) = self.context.greeting.take() {

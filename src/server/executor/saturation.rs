@@ -64,7 +64,12 @@ pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
 /// Returns the settings that limit the number of frontends.
 fn plan_options(config: &Config) -> PlanOptions {
     let (layout, spin_us) = (config.local.layout.clone(), config.local.spin_us);
-    PlanOptions { has_peers: config.membership.is_some(), layout, spin_us, ..PlanOptions::default() }
+    PlanOptions {
+        has_peers: config.membership.is_some(),
+        layout,
+        spin_us,
+        ..PlanOptions::default()
+    }
 }
 
 /// A frontend's totals at one moment.
@@ -106,7 +111,11 @@ impl SaturationDetector {
     /// cannot be told from work by the CPU time.
     fn new(frontends: usize, frontends_max: usize, spin_us: Option<u32>, first: Sample) -> Option<SaturationDetector> {
         let polls = spin_us.is_some_and(|spin_us| spin_us > 0);
-        let detector = SaturationDetector { last: first, saturated_ms: 0, hinted_at: None };
+        let detector = SaturationDetector {
+            last: first,
+            saturated_ms: 0,
+            hinted_at: None,
+        };
         (frontends < frontends_max && !polls).then_some(detector)
     }
 
@@ -141,10 +150,21 @@ mod tests {
         connections: usize,
     }
 
-    const READS: Load = Load { cpu_ms: 4_500, requests: 1_000_000, writes: 200_000, connections: 2 };
+    const READS: Load = Load {
+        cpu_ms: 4_500,
+        requests: 1_000_000,
+        writes: 200_000,
+        connections: 2,
+    };
 
     fn start() -> Sample {
-        Sample { at: Millis::new(0), cpu_ms: 0, requests: 0, zxid: 0, connections: 0 }
+        Sample {
+            at: Millis::new(0),
+            cpu_ms: 0,
+            requests: 0,
+            zxid: 0,
+            connections: 0,
+        }
     }
 
     /// Returns the seconds at which the hint is logged.
@@ -171,17 +191,39 @@ mod tests {
     #[test]
     fn bursts_do_not_add_up() {
         let pause = Load { cpu_ms: 100, ..READS };
-        assert_eq!(hints(&[READS, READS, pause, READS, READS, pause, READS, READS, READS]), [45]);
+        assert_eq!(
+            hints(&[READS, READS, pause, READS, READS, pause, READS, READS, READS]),
+            [45]
+        );
     }
 
     #[test]
     fn there_is_no_hint_if_more_cores_would_not_help() {
         for (name, load) in [
             ("not saturated", Load { cpu_ms: 4_499, ..READS }),
-            ("writes", Load { writes: 200_001, ..READS }),
+            (
+                "writes",
+                Load {
+                    writes: 200_001,
+                    ..READS
+                },
+            ),
             ("writes through other members", Load { requests: 10, ..READS }),
-            ("no requests", Load { requests: 0, writes: 0, ..READS }),
-            ("one connection", Load { connections: 1, ..READS }),
+            (
+                "no requests",
+                Load {
+                    requests: 0,
+                    writes: 0,
+                    ..READS
+                },
+            ),
+            (
+                "one connection",
+                Load {
+                    connections: 1,
+                    ..READS
+                },
+            ),
         ] {
             assert_eq!(hints(&[load; 10]), [] as [i64; 0], "{name}");
         }

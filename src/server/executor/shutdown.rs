@@ -98,7 +98,9 @@ impl<H: Host> ExecutorState<H> {
         if let Some(Err(error)) = timeout(drain_max, log.log.mark()).await {
             return Err(RunError::Fatal(error.to_string()));
         }
-        timeout(drain_max, log.store.record_durable_end()).await.unwrap_or(Ok(()))
+        timeout(drain_max, log.store.record_durable_end())
+            .await
+            .unwrap_or(Ok(()))
     }
 
     /// Waits until the replica has sent `End` and all connections are closed.

@@ -164,7 +164,10 @@ impl<H: Host> SpaceKeeper<H> {
         Some(Survey {
             log_volume,
             snapshot_volume_bytes,
-            snapshot_bytes: self.snapshot_len().saturating_sub(written_bytes).max(space.incoming_bytes.get()),
+            snapshot_bytes: self
+                .snapshot_len()
+                .saturating_sub(written_bytes)
+                .max(space.incoming_bytes.get()),
             segment_bytes,
             next_segment_bytes: next_segment_bytes.unwrap_or(segment_bytes),
             log_floor_bytes: self.shared.disk_space.log_floor_bytes(),
@@ -196,7 +199,9 @@ impl<H: Host> SpaceKeeper<H> {
         if H::disk().is_reclaiming() {
             return Step::Waiting;
         }
-        let Some(guard) = self.control.begin_trim() else { return Step::Idle };
+        let Some(guard) = self.control.begin_trim() else {
+            return Step::Idle;
+        };
         self.free(survey, &guard).await.unwrap_or_else(|error| {
             tracing::warn!("cannot free disk space: {error}");
             Step::Stuck(WriteRefusal::DiskFull)
@@ -211,7 +216,13 @@ impl<H: Host> SpaceKeeper<H> {
             // The writer may have just renamed a snapshot, which a power failure could still undo.
             disk.sync_dir(&dir).await?;
         }
-        let Some(purged) = self.shared.disk_space.purges.request(oldest.map_or(0, |(seq, _)| *seq)).await else {
+        let Some(purged) = self
+            .shared
+            .disk_space
+            .purges
+            .request(oldest.map_or(0, |(seq, _)| *seq))
+            .await
+        else {
             return Ok(Step::Idle);
         };
         if purged.has_freed {
@@ -228,7 +239,11 @@ impl<H: Host> SpaceKeeper<H> {
             }
             self.unreadable.set(newest);
         }
-        Ok(self.request_snapshot(survey, guard, newest.max(purged.oldest_end).filter(|_| purged.oldest_end.is_some())))
+        Ok(self.request_snapshot(
+            survey,
+            guard,
+            newest.max(purged.oldest_end).filter(|_| purged.oldest_end.is_some()),
+        ))
     }
 
     fn is_newest_intact(&self) -> bool {

@@ -64,8 +64,9 @@ impl Roles {
         let (frontend, from_replica) = serve.unzip();
         let (replica, inlets) = replica.unzip();
         let (near_replica, far_replica) = from_replica.into_iter().partition::<Vec<_>, _>(Inlet::is_near);
-        let (log, from_link, from_frontend) =
-            inlets.map_or((None, None, Vec::new()), |inlets| (Some(inlets.log), inlets.link, inlets.frontends));
+        let (log, from_link, from_frontend) = inlets.map_or((None, None, Vec::new()), |inlets| {
+            (Some(inlets.log), inlets.link, inlets.frontends)
+        });
         let (near_frontend, far_frontends) = from_frontend.into_iter().partition::<Vec<_>, _>(Inlet::is_near);
         let roles = Rc::new(Roles {
             frontend: frontend.map(RefCell::new),
@@ -128,7 +129,10 @@ impl Roles {
     /// # Panics
     /// If it is not on this executor.
     pub fn frontend(&self) -> RefMut<'_, Frontend> {
-        self.frontend.as_ref().expect("the frontend is on this executor").borrow_mut()
+        self.frontend
+            .as_ref()
+            .expect("the frontend is on this executor")
+            .borrow_mut()
     }
 
     /// Borrows the replica without starting a turn.
@@ -136,7 +140,10 @@ impl Roles {
     /// # Panics
     /// If it is not on this executor.
     pub fn replica(&self) -> RefMut<'_, Replica> {
-        self.replica.as_ref().expect("the replica is on this executor").borrow_mut()
+        self.replica
+            .as_ref()
+            .expect("the replica is on this executor")
+            .borrow_mut()
     }
 
     /// Whether the frontend is on this executor.
@@ -213,14 +220,18 @@ impl Roles {
 
     /// Lets the replica handle the messages of the local frontend. Returns `false` if there were none.
     fn drain_to_replica(&self, now: Now) -> bool {
-        let Some(messages) = self.from_frontend.as_ref().and_then(Inlet::drain) else { return false };
+        let Some(messages) = self.from_frontend.as_ref().and_then(Inlet::drain) else {
+            return false;
+        };
         handle_all(&mut self.replica(), messages, now);
         true
     }
 
     /// Lets the frontend handle the messages of the local replica. Returns `false` if there were none.
     fn drain_to_frontend(&self, now: Now) -> bool {
-        let Some(messages) = self.from_replica.as_ref().and_then(Inlet::drain) else { return false };
+        let Some(messages) = self.from_replica.as_ref().and_then(Inlet::drain) else {
+            return false;
+        };
         let applied = self.frontend().take(messages, now);
         if let (Some(upto), Some(replica)) = (applied, &self.replica) {
             replica.borrow_mut().on_applied(upto, now);
@@ -232,7 +243,11 @@ impl Roles {
     async fn receive_from_log(self: Rc<Self>, inlet: Inlet<FromLog>) {
         while let Some(reports) = inlet.receive().await {
             let now = Now::read();
-            self.turn(Cause::Log, now, || reports.into_iter().for_each(|report| self.replica().on_log(report, now)));
+            self.turn(Cause::Log, now, || {
+                reports
+                    .into_iter()
+                    .for_each(|report| self.replica().on_log(report, now))
+            });
             self.announce(Replica::announce);
         }
     }
@@ -242,7 +257,9 @@ impl Roles {
         let mut yielded_at = Duration::ZERO;
         while let Some(messages) = inlet.receive().await {
             let now = Now::read();
-            self.turn(Cause::Members, now, || self.replica().on_link(messages.into_iter(), now));
+            self.turn(Cause::Members, now, || {
+                self.replica().on_link(messages.into_iter(), now)
+            });
             self.announce(Replica::announce_without_expiry);
             self.yield_if_due(&mut yielded_at).await;
         }
@@ -280,7 +297,8 @@ impl Roles {
             return self.has_backlog.set(false);
         }
         let now = Now::read();
-        self.has_backlog.set(self.turn(Cause::Commits, now, || slice(&mut self.replica(), now)));
+        self.has_backlog
+            .set(self.turn(Cause::Commits, now, || slice(&mut self.replica(), now)));
         if self.has_backlog.get() {
             self.replica().backlog().notify();
         }
@@ -305,7 +323,9 @@ impl Roles {
             let now = Now::read();
             taken += messages.len();
             self.replica().prefetch_requests(&messages);
-            self.turn(Cause::Requests, now, || handle_all(&mut self.replica(), messages.into_iter(), now));
+            self.turn(Cause::Requests, now, || {
+                handle_all(&mut self.replica(), messages.into_iter(), now)
+            });
             // Let a link or a log on this executor start, but not after each small batch: the log would conclude that the
             // server is idle, and block the thread for its sync.
             if taken >= BATCH_LEN_MAX {
@@ -350,7 +370,9 @@ fn handle_all(replica: &mut Replica, messages: impl Iterator<Item = ToReplica>, 
         replica.handle(message, now);
     }
     if writes > 0 {
-        replica.metrics.time_many(Latency::StagePrepare, runtime::since(began) / count, writes);
+        replica
+            .metrics
+            .time_many(Latency::StagePrepare, runtime::since(began) / count, writes);
         replica.metrics.time(Latency::PrepWait, waited);
         replica.metrics.record(Summary::PrepQueue, writes - 1);
     }

@@ -130,7 +130,11 @@ pub fn wire_heartbeat(plan: &Plan, all: &mut [Wiring]) -> Option<Wiring> {
         (MailboxEnds::between_executors(), MailboxEnds::between_executors());
     link.to_heartbeat.push(to_thread);
     link.from_heartbeat.push(from_thread);
-    Some(Wiring { to_link: vec![commands], from_link: vec![events], ..Wiring::default() })
+    Some(Wiring {
+        to_link: vec![commands],
+        from_link: vec![events],
+        ..Wiring::default()
+    })
 }
 
 /// Returns the wiring for each executor of the plan.
@@ -209,18 +213,37 @@ impl Wiring {
         Wired {
             frontend: frontend.map(|((number, to_replica), from_replica)| {
                 let take_over = take_over.pop();
-                FrontendEnds { number, to_replica, from_replica, hand_over, take_over }
+                FrontendEnds {
+                    number,
+                    to_replica,
+                    from_replica,
+                    hand_over,
+                    take_over,
+                }
             }),
             replica: to_log.pop().zip(from_log.pop()).map(|(to_log, log)| {
-                let inlets = ReplicaInlets { frontends: from_frontend, log, link: from_link.pop() };
-                ReplicaEnds { to_frontends, to_log, to_link: to_link.pop(), inlets }
+                let inlets = ReplicaInlets {
+                    frontends: from_frontend,
+                    log,
+                    link: from_link.pop(),
+                };
+                ReplicaEnds {
+                    to_frontends,
+                    to_log,
+                    to_link: to_link.pop(),
+                    inlets,
+                }
             }),
             log: log.map(|(from_replica, to_replica)| LogEnds {
                 from_replica,
                 to_replica,
                 deliveries: self.deliveries,
             }),
-            link: link.map(|(from_replica, to_replica)| LinkEnds { from_replica, to_replica, mailbox_room: link_room }),
+            link: link.map(|(from_replica, to_replica)| LinkEnds {
+                from_replica,
+                to_replica,
+                mailbox_room: link_room,
+            }),
             heartbeat: heartbeat.map(|(to_thread, from_thread)| HeartbeatEnds { to_thread, from_thread }),
             loaded: self.loaded,
         }
@@ -239,36 +262,68 @@ mod tests {
     /// Describes the mailboxes of each executor of a layout.
     fn wired(layout: &str, has_peers: bool) -> Vec<String> {
         let layout: Layout = layout.parse().unwrap();
-        let plan = plan(&Machine::uniform(4), &PlanOptions { layout, has_peers, ..PlanOptions::default() }).unwrap();
+        let plan = plan(
+            &Machine::uniform(4),
+            &PlanOptions {
+                layout,
+                has_peers,
+                ..PlanOptions::default()
+            },
+        )
+        .unwrap();
         let connect = |wiring: Wiring| {
-            thread::spawn(|| Executor::new(None).unwrap().run(async { shape(&wiring.connect(&Rc::default()).await) }))
+            thread::spawn(|| {
+                Executor::new(None)
+                    .unwrap()
+                    .run(async { shape(&wiring.connect(&Rc::default()).await) })
+            })
         };
         let threads: Vec<_> = wire(&plan).into_iter().map(connect).collect();
-        threads.into_iter().map(|thread| thread.join().expect("everything is connected")).collect()
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("everything is connected"))
+            .collect()
     }
 
     /// Lists each role with the roles it receives from. Roles on other executors are in capitals.
     fn shape(wired: &Wired) -> String {
         fn from<T: Send>(name: &str, inlet: &Inlet<T>) -> String {
-            if inlet.is_near() { name.to_owned() } else { name.to_uppercase() }
+            if inlet.is_near() {
+                name.to_owned()
+            } else {
+                name.to_uppercase()
+            }
         }
         let mut roles = Vec::new();
         if let Some(ends) = &wired.frontend {
             let number = ends.number;
-            let accepts = if ends.take_over.is_some() { "takes over" } else { "accepts" };
+            let accepts = if ends.take_over.is_some() {
+                "takes over"
+            } else {
+                "accepts"
+            };
             let hands_over = ends.hand_over.len();
-            roles.push(format!("serve {number} < {}, {accepts}, {hands_over}", from("replica", &ends.from_replica)));
+            roles.push(format!(
+                "serve {number} < {}, {accepts}, {hands_over}",
+                from("replica", &ends.from_replica)
+            ));
         }
         if let Some(ends) = &wired.replica {
             assert_eq!(ends.to_frontends.len(), ends.inlets.frontends.len());
             assert_eq!(ends.to_link.is_some(), ends.inlets.link.is_some());
             let frontend = ends.inlets.frontends.iter().map(|inlet| from("serve", inlet));
             let others = [from("log", &ends.inlets.log)].into_iter();
-            let heard = frontend.chain(others).chain(ends.inlets.link.iter().map(|inlet| from("link", inlet)));
+            let heard = frontend
+                .chain(others)
+                .chain(ends.inlets.link.iter().map(|inlet| from("link", inlet)));
             roles.push(format!("replica < {}", heard.collect::<Vec<_>>().join(" ")));
         }
         if let Some(ends) = &wired.log {
-            roles.push(format!("log < {}, {} trees", from("replica", &ends.from_replica), ends.deliveries.len()));
+            roles.push(format!(
+                "log < {}, {} trees",
+                from("replica", &ends.from_replica),
+                ends.deliveries.len()
+            ));
         }
         if let Some(ends) = &wired.link {
             roles.push(format!("link < {}", from("replica", &ends.from_replica)));
@@ -300,6 +355,10 @@ mod tests {
     fn only_members_have_a_link() {
         let apart = "replica=0/link=1/log=2/serve=3";
         assert_eq!(wired(apart, true)[..2], ["replica < SERVE LOG LINK", "link < REPLICA"]);
-        assert!(wired(apart, false).iter().all(|executor| !executor.to_lowercase().contains("link")));
+        assert!(
+            wired(apart, false)
+                .iter()
+                .all(|executor| !executor.to_lowercase().contains("link"))
+        );
     }
 }

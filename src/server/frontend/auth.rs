@@ -40,7 +40,10 @@ pub(crate) struct Authenticator {
 
 impl Default for Authenticator {
     fn default() -> Authenticator {
-        Authenticator { kerberos: KerberosVerifier::default(), failures: LogThrottle::of_clients() }
+        Authenticator {
+            kerberos: KerberosVerifier::default(),
+            failures: LogThrottle::of_clients(),
+        }
     }
 }
 
@@ -52,8 +55,13 @@ impl Authenticator {
         request: RequestContext,
         body: &[u8],
     ) -> Option<ReaderAction> {
-        let Ok(packet) = decode::<AuthPacket<'_>>(body) else { return Some(ReaderAction::Close) };
-        let (scheme, settings) = (packet.scheme.as_deref().unwrap_or_default(), &client.context.settings.auth);
+        let Ok(packet) = decode::<AuthPacket<'_>>(body) else {
+            return Some(ReaderAction::Close);
+        };
+        let (scheme, settings) = (
+            packet.scheme.as_deref().unwrap_or_default(),
+            &client.context.settings.auth,
+        );
         let outcome = match scheme {
             // The certificate has already provided the identity.
             "x509" if client.conn.identities.iter().any(|it| &*it.scheme == "x509") => AuthOutcome::Added(Vec::new()),
@@ -94,12 +102,21 @@ impl Authenticator {
         request: RequestContext,
         body: &[u8],
     ) -> Option<ReaderAction> {
-        let Ok(SaslRequest { token: Some(token) }) = decode(body) else { return Some(ReaderAction::Close) };
+        let Ok(SaslRequest { token: Some(token) }) = decode(body) else {
+            return Some(ReaderAction::Close);
+        };
         let sasl = &client.context.settings.auth.sasl;
         match client.conn.login.step(sasl, token) {
             SaslStep::Verify(exchange, keytab) => {
                 let (conn, token, names) = (client.conn.id, token.to_vec(), sasl.names.clone());
-                self.kerberos.submit(VerifyRequest { conn, request, exchange, token, keytab, names });
+                self.kerberos.submit(VerifyRequest {
+                    conn,
+                    request,
+                    exchange,
+                    token,
+                    keytab,
+                    names,
+                });
                 Some(ReaderAction::Wait)
             }
             step => self.answer_sasl(client, request, step),
@@ -115,12 +132,18 @@ impl Authenticator {
 
     /// Gives a new connection the identities that its PROXY protocol header states.
     pub fn on_header(&mut self, client: &mut Responder<'_>, sender: SocketAddr, header: &Header) {
-        client.conn.sender = Some(ProxySender { address: sender.ip(), terminates_tls: header.subject.is_some() });
+        client.conn.sender = Some(ProxySender {
+            address: sender.ip(),
+            terminates_tls: header.subject.is_some(),
+        });
         if header.addresses.is_none() {
             client.conn.identities = Arc::from([]);
         }
-        if let Some(Err(reason)) =
-            header.subject.as_deref().filter(|it| !it.is_empty()).map(|it| add_subject(client, it))
+        if let Some(Err(reason)) = header
+            .subject
+            .as_deref()
+            .filter(|it| !it.is_empty())
+            .map(|it| add_subject(client, it))
         {
             self.log_failure(client.conn.peer(), "client rejected", reason);
             client.conn.close();
@@ -130,9 +153,14 @@ impl Authenticator {
     /// Counts and logs a rejected TLS connection.
     pub fn on_tls_rejection(&mut self, client: &mut Responder<'_>, rejection: &TlsRejection) {
         let is_crowded = matches!(rejection, TlsRejection::TooManyHandshakes);
-        client
-            .metrics
-            .count(if is_crowded { Counter::TlsHandshakeExceeded } else { Counter::UnsuccessfulHandshake }, 1);
+        client.metrics.count(
+            if is_crowded {
+                Counter::TlsHandshakeExceeded
+            } else {
+                Counter::UnsuccessfulHandshake
+            },
+            1,
+        );
         if let TlsRejection::Reported(reason) = rejection {
             client.context.shared.count_failed_auth();
             self.log_failure(client.conn.peer(), "client rejected on a TLS port", reason);
@@ -141,7 +169,10 @@ impl Authenticator {
 
     /// Logs an authentication failure, unless the same one was logged recently.
     pub fn log_failure(&mut self, peer: SocketAddr, what: &str, reason: &str) {
-        if self.failures.on_failed(&peer.ip().to_string(), reason, clock::monotonic()) {
+        if self
+            .failures
+            .on_failed(&peer.ip().to_string(), reason, clock::monotonic())
+        {
             tracing::warn!(%peer, "{what}: {reason}");
         }
     }
@@ -167,8 +198,16 @@ impl Authenticator {
             false if settings.sasl.is_failure_allowed => Code::Ok,
             false => Code::AuthFailed,
         };
-        let next = if code == Code::Ok { "continuing unauthenticated" } else { "closing the connection" };
-        self.log_failure(client.conn.peer(), "SASL authentication failed", &format!("{reason}; {next}"));
+        let next = if code == Code::Ok {
+            "continuing unauthenticated"
+        } else {
+            "closing the connection"
+        };
+        self.log_failure(
+            client.conn.peer(),
+            "SASL authentication failed",
+            &format!("{reason}; {next}"),
+        );
         reply(client, request, code, None)
     }
 }
@@ -180,8 +219,14 @@ pub(crate) fn add_certificate(
     certificate: &CertificateDer<'_>,
     checks_address: bool,
 ) -> Result<(), TlsRejection> {
-    let (is_senders, rejection) = (client.conn.has_forwarded_subject(), |it: &str| TlsRejection::Reported(it.into()));
-    let address = if is_senders { client.conn.sender_address() } else { client.conn.peer().ip() };
+    let (is_senders, rejection) = (client.conn.has_forwarded_subject(), |it: &str| {
+        TlsRejection::Reported(it.into())
+    });
+    let address = if is_senders {
+        client.conn.sender_address()
+    } else {
+        client.conn.peer().ip()
+    };
     if checks_address && !name::is_for(certificate, &address.to_string()) {
         let text = "the certificate does not match the client's address, which ssl.clientHostnameVerification requires";
         return Err(rejection(text));
@@ -190,14 +235,23 @@ pub(crate) fn add_certificate(
         return Ok(());
     }
     let subject = name::of(certificate).ok_or("the certificate cannot be parsed");
-    subject.and_then(|subject| add_subject(client, &subject)).map_err(rejection)
+    subject
+        .and_then(|subject| add_subject(client, &subject))
+        .map_err(rejection)
 }
 
 fn add_subject(client: &mut Responder<'_>, subject: &str) -> Result<(), &'static str> {
     let is_super = client.context.settings.auth.x509_super.as_deref() == Some(subject);
-    let identities = ["x509"].into_iter().chain(is_super.then_some("super")).map(|it| Identity::new(it, subject));
+    let identities = ["x509"]
+        .into_iter()
+        .chain(is_super.then_some("super"))
+        .map(|it| Identity::new(it, subject));
     tracing::debug!(peer = %client.conn.peer().ip(), subject, is_super, "client authenticated with a certificate");
-    client.conn.add_identities(identities.collect()).then_some(()).ok_or("the certificate's subject is too long")
+    client
+        .conn
+        .add_identities(identities.collect())
+        .then_some(())
+        .ok_or("the certificate's subject is too long")
 }
 
 /// Replies to an auth or SASL packet. A failure ends the connection.
@@ -208,5 +262,7 @@ fn reply(
     token: Option<&[u8]>,
 ) -> Option<ReaderAction> {
     client.reply_to_auth(request, code, token);
-    (code != Code::Ok).then(|| client.conn.finish()).map(|()| ReaderAction::Finish)
+    (code != Code::Ok)
+        .then(|| client.conn.finish())
+        .map(|()| ReaderAction::Finish)
 }

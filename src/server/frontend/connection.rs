@@ -132,7 +132,10 @@ impl ConnStats {
 
     /// Resets the statistics, for `crst`.
     pub fn reset(&mut self) {
-        *self = ConnStats { last_zxid: -1, ..ConnStats::new(self.established) };
+        *self = ConnStats {
+            last_zxid: -1,
+            ..ConnStats::new(self.established)
+        };
     }
 }
 
@@ -255,7 +258,11 @@ impl Conn {
     /// Reports to the replica that the session is alive, unless that was done very recently.
     #[inline]
     pub fn touch(&mut self, context: &Context, now: Now) {
-        let interval = touch_interval(now.monotonic.to_i64(), self.timeout_ms.into(), context.settings.tick_time_ms);
+        let interval = touch_interval(
+            now.monotonic.to_i64(),
+            self.timeout_ms.into(),
+            context.settings.tick_time_ms,
+        );
         if std::mem::replace(&mut self.touched_tick, interval) != interval {
             context.to_replica.post(ToReplica::Touch(self.session));
         }
@@ -283,7 +290,8 @@ impl Conn {
 
     /// Returns the address at the other end of the TCP connection, which may be a load balancer's.
     pub fn sender_address(&self) -> IpAddr {
-        self.sender.map_or_else(|| self.link.peer_addr().ip(), |sender| sender.address)
+        self.sender
+            .map_or_else(|| self.link.peer_addr().ip(), |sender| sender.address)
     }
 
     /// Returns whether a trusted sender has stated the client's address and certificate subject.
@@ -293,7 +301,10 @@ impl Conn {
 
     /// Adds the identities that the connection does not have yet. Returns false if that would exceed the size limit.
     pub fn add_identities(&mut self, added: Vec<Identity>) -> bool {
-        let new: Vec<Identity> = added.into_iter().filter(|identity| !self.identities.contains(identity)).collect();
+        let new: Vec<Identity> = added
+            .into_iter()
+            .filter(|identity| !self.identities.contains(identity))
+            .collect();
         let size = |identity: &Identity| size_of::<Identity>() + identity.scheme.len() + identity.id.len();
         if self.identities.iter().chain(&new).map(size).sum::<usize>() > IDENTITIES_MAX_BYTES {
             return false;

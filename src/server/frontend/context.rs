@@ -58,7 +58,11 @@ impl Context {
         to_replica: Outlet<ToReplica>,
         shared: Arc<Shared>,
     ) -> Context {
-        let mode = if settings.config.membership.is_some() { Mode::Idle } else { Mode::Standalone };
+        let mode = if settings.config.membership.is_some() {
+            Mode::Idle
+        } else {
+            Mode::Standalone
+        };
         let (mode_since, (is_suspended, backlog, requests, wakeups)) = (settings.started, Default::default());
         Context {
             index,
@@ -84,14 +88,22 @@ impl Context {
     }
 
     pub fn origin(&self, conn: ConnId) -> ClientConn {
-        ClientConn { frontend: self.index, conn }
+        ClientConn {
+            frontend: self.index,
+            conn,
+        }
     }
 
     /// Returns whether clients are served. They are not without a leader, or on a leader with `leaderServes=no`.
     pub fn serves_clients(&self) -> bool {
         match self.mode {
             Mode::Idle => false,
-            Mode::Leader => self.settings.config.membership.as_ref().is_none_or(|membership| membership.leader_serves),
+            Mode::Leader => self
+                .settings
+                .config
+                .membership
+                .as_ref()
+                .is_none_or(|membership| membership.leader_serves),
             Mode::Standalone | Mode::Follower | Mode::Observer | Mode::ReadOnly => true,
         }
     }

@@ -33,18 +33,58 @@ const LIST_LEN_MAX: usize = 64 << 10;
 
 /// Passes a control request to the replica, or rejects it.
 pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: RequestContext, body: &[u8]) {
-    let Ok(record) = decode(body) else { return client.refuse_in_turn(request, Code::MarshallingError) };
-    let needed = if matches!(record, ControlRequest::Status { .. }) { perms::READ } else { perms::WRITE };
-    let (conn, Context { settings, tree, to_replica, .. }) = (&client.conn, client.context);
-    let identities = conn.identities.iter().map(|one| (one.scheme.to_string(), one.id.to_string())).collect();
-    let caller = ControlCaller { session: conn.session.to_i64(), ip: java_address(conn.peer().ip()), identities };
+    let Ok(record) = decode(body) else {
+        return client.refuse_in_turn(request, Code::MarshallingError);
+    };
+    let needed = if matches!(record, ControlRequest::Status { .. }) {
+        perms::READ
+    } else {
+        perms::WRITE
+    };
+    let (
+        conn,
+        Context {
+            settings,
+            tree,
+            to_replica,
+            ..
+        },
+    ) = (&client.conn, client.context);
+    let identities = conn
+        .identities
+        .iter()
+        .map(|one| (one.scheme.to_string(), one.id.to_string()))
+        .collect();
+    let caller = ControlCaller {
+        session: conn.session.to_i64(),
+        ip: java_address(conn.peer().ip()),
+        identities,
+    };
     if !is_allowed(&caller, needed, &tree.borrow(), &settings.schemes) {
-        audit_control(&mut client.output.audit, settings, &record, &caller, AuditOutcome::Failure);
-        auth.log_failure(conn.peer(), "control request refused", "no permission on /zookeeper/config");
+        audit_control(
+            &mut client.output.audit,
+            settings,
+            &record,
+            &caller,
+            AuditOutcome::Failure,
+        );
+        auth.log_failure(
+            conn.peer(),
+            "control request refused",
+            "no permission on /zookeeper/config",
+        );
         return client.refuse_in_turn(request, Code::NoAuth);
     }
-    let (reply_to, list_len_max) = (client.submit(request, 0), LIST_LEN_MAX.min(settings.frame_len_max_bytes) as i32);
-    to_replica.post(ToReplica::Control(Box::new(ControlCall { reply_to, caller, request: record, list_len_max })));
+    let (reply_to, list_len_max) = (
+        client.submit(request, 0),
+        LIST_LEN_MAX.min(settings.frame_len_max_bytes) as i32,
+    );
+    to_replica.post(ToReplica::Control(Box::new(ControlCall {
+        reply_to,
+        caller,
+        request: record,
+        list_len_max,
+    })));
 }
 
 /// Logs a change that this server executes for another member's client.
@@ -53,9 +93,14 @@ pub fn log_execution(
     auditor: &mut Auditor,
     settings: &FrontendSettings,
 ) {
-    let Some((operation, target)) = change(request) else { return };
+    let Some((operation, target)) = change(request) else {
+        return;
+    };
     let identities = identities(caller);
-    let users: Vec<&str> = identities.iter().map(|identity| settings.schemes.user_name(identity)).collect();
+    let users: Vec<&str> = identities
+        .iter()
+        .map(|identity| settings.schemes.user_name(identity))
+        .collect();
     tracing::info!(ip = %caller.ip, ?users, operation, target, "executing a control request from another member");
     audit_control(auditor, settings, request, caller, AuditOutcome::Success);
 }
@@ -63,7 +108,9 @@ pub fn log_execution(
 /// Logs the result of a change, even if the client has disconnected meanwhile.
 pub fn log_result(call: &ControlCall, reply: &ControlReply, auditor: &mut Auditor, settings: &FrontendSettings) {
     let ControlCall { request, caller, .. } = call;
-    let (Some((operation, target)), ip) = (change(request), &caller.ip) else { return };
+    let (Some((operation, target)), ip) = (change(request), &caller.ip) else {
+        return;
+    };
     let outcome = match reply {
         // Like a dry run, this changes nothing.
         ControlReply::TransferLeader { leader, successor, .. } if leader == successor => return,
@@ -90,7 +137,9 @@ fn audit_control(
     caller: &ControlCaller,
     outcome: AuditOutcome,
 ) {
-    let (Some(audit), Some((operation, target))) = (&settings.audit, change(request)) else { return };
+    let (Some(audit), Some((operation, target))) = (&settings.audit, change(request)) else {
+        return;
+    };
     let user = user_names(&identities(caller), audit, &settings.schemes);
     let event = AuditEvent {
         session: Some(SessionId::new(caller.session)),
@@ -116,17 +165,24 @@ pub struct StatusScope {
 impl StatusScope {
     pub fn new(context: &Context, envelope: &ControlEnvelope) -> StatusScope {
         let (wanted, shows_ids) = match &envelope.message {
-            ControlMessage::Request { request: ControlRequest::Status { session, .. }, caller } => {
-                (SessionId::new(*session), shows_session_ids(context, caller))
-            }
+            ControlMessage::Request {
+                request: ControlRequest::Status { session, .. },
+                caller,
+            } => (SessionId::new(*session), shows_session_ids(context, caller)),
             _ => (SessionId::NONE, false),
         };
-        StatusScope { wanted, has_session: context.tree.borrow().has_session(wanted), shows_ids }
+        StatusScope {
+            wanted,
+            has_session: context.tree.borrow().has_session(wanted),
+            shows_ids,
+        }
     }
 }
 
 pub fn overloaded() -> ControlReply {
-    ControlReply::Refused { reason: "the member is overloaded; try again".to_owned() }
+    ControlReply::Refused {
+        reason: "the member is overloaded; try again".to_owned(),
+    }
 }
 
 /// Returns the reply to a status request. It sorts all connections, so an executor must not call it.
@@ -139,22 +195,45 @@ pub fn status(
     if !report.is_complete {
         return overloaded();
     }
-    let (StatusScope { wanted, has_session, shows_ids }, now) = (scope, options.now);
+    let (
+        StatusScope {
+            wanted,
+            has_session,
+            shows_ids,
+        },
+        now,
+    ) = (scope, options.now);
     let is_listed = |conn: &&ConnStatus| {
-        conn.session.as_ref().is_some_and(|session| wanted == SessionId::NONE || session.id == wanted)
+        conn.session
+            .as_ref()
+            .is_some_and(|session| wanted == SessionId::NONE || session.id == wanted)
     };
-    let listed =
-        busiest_first(report.frontends.iter().flat_map(|frontend| &frontend.conns).filter(is_listed).collect(), now);
-    let lines: Vec<String> = envelope.fit(listed.iter().map(|conn| cons_line(conn, shows_ids))).collect();
+    let listed = busiest_first(
+        report
+            .frontends
+            .iter()
+            .flat_map(|frontend| &frontend.conns)
+            .filter(is_listed)
+            .collect(),
+        now,
+    );
+    let lines: Vec<String> = envelope
+        .fit(listed.iter().map(|conn| cons_line(conn, shows_ids)))
+        .collect();
     let ensemble = report.replica.ensemble.as_ref();
     ControlReply::Status {
         member: envelope.to,
-        leader: ensemble.and_then(|ensemble| ensemble.leader).map_or(NO_MEMBER, |sid| sid.to_u64().cast_signed()),
+        leader: ensemble
+            .and_then(|ensemble| ensemble.leader)
+            .map_or(NO_MEMBER, |sid| sid.to_u64().cast_signed()),
         epoch: ensemble.map_or(0, |ensemble| ensemble.epoch.into()),
         has_session,
         summary: text::format(FourLetterCommand::Srvr, report, options),
         connections: lines.concat(),
-        average_rates: listed[..lines.len()].iter().map(|conn| average_rate(conn, now)).collect(),
+        average_rates: listed[..lines.len()]
+            .iter()
+            .map(|conn| average_rate(conn, now))
+            .collect(),
         unlisted_count: (listed.len() - lines.len()) as i64,
     }
 }
@@ -180,7 +259,10 @@ fn busiest_first(mut conns: Vec<&ConnStatus>, now: Now) -> Vec<&ConnStatus> {
 
 /// Returns the requests per second since a connection was opened, over at least one second.
 fn average_rate(conn: &ConnStatus, now: Now) -> i64 {
-    let age_ms = conn.session.as_ref().map_or(0, |session| now.wall.to_i64() - session.established_ms);
+    let age_ms = conn
+        .session
+        .as_ref()
+        .map_or(0, |session| now.wall.to_i64() - session.established_ms);
     conn.received.cast_signed().saturating_mul(1000) / age_ms.max(1000)
 }
 
@@ -195,12 +277,22 @@ fn cons_line(conn: &ConnStatus, shows_id: bool) -> String {
 /// Returns the name and the target of a request for the logs, or `None` if it changes nothing.
 fn change(request: &ControlRequest) -> Option<(&'static str, String)> {
     match *request {
-        ControlRequest::TransferLeader { successor, is_dry_run: false, .. } => {
-            Some(("transferLeader", if successor == NO_MEMBER { "any".to_owned() } else { successor.to_string() }))
-        }
-        ControlRequest::CloseSession { session, is_dry_run: false } => {
-            Some(("closeSession", SessionId::new(session).to_string()))
-        }
+        ControlRequest::TransferLeader {
+            successor,
+            is_dry_run: false,
+            ..
+        } => Some((
+            "transferLeader",
+            if successor == NO_MEMBER {
+                "any".to_owned()
+            } else {
+                successor.to_string()
+            },
+        )),
+        ControlRequest::CloseSession {
+            session,
+            is_dry_run: false,
+        } => Some(("closeSession", SessionId::new(session).to_string())),
         _ => None,
     }
 }

@@ -58,7 +58,11 @@ impl Digests {
     /// A member that has closed its client connections reports no difference. It may be replacing its trees, and could
     /// serve again before this frontend has the new one.
     pub fn publish(&mut self, context: &Context) {
-        let difference = if has_clients(context) { context.tree.borrow().digest_check().difference } else { 0 };
+        let difference = if has_clients(context) {
+            context.tree.borrow().digest_check().difference
+        } else {
+            0
+        };
         let change = difference.wrapping_sub(std::mem::replace(&mut self.difference, difference));
         context.shared.digest_difference.fetch_add(change, Ordering::Relaxed);
     }

@@ -100,7 +100,15 @@ impl Dispatcher<'_> {
                 None => pass.on_frame_handled(),
             }
         };
-        let Responder { conn, context, budget, stats, metrics, now, .. } = &mut self.client;
+        let Responder {
+            conn,
+            context,
+            budget,
+            stats,
+            metrics,
+            now,
+            ..
+        } = &mut self.client;
         self.intake.backpressure.end_pass(pass, conn, inbox, context);
         if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
             budget.keep_received(conn, inbox.bytes().len(), pass.is_served);
@@ -127,7 +135,9 @@ impl Dispatcher<'_> {
                 Ok(None) => {}
             }
         }
-        let Responder { conn, context, budget, .. } = &self.client;
+        let Responder {
+            conn, context, budget, ..
+        } = &self.client;
         let is_first = match conn.phase {
             _ if slice.is_used_up() && !inbox.bytes().is_empty() => return Some(ReaderAction::Yield),
             Phase::Finished => return Some(ReaderAction::Finish),
@@ -138,12 +148,20 @@ impl Dispatcher<'_> {
             phase => phase == Phase::Handshake,
         };
         let usual = context.settings.frame_len_max_bytes;
-        let len_max =
-            if is_first { usual.min(FIRST_FRAME_MAX) } else { conn.extensions().frame_len_max(inbox.bytes(), usual) };
+        let len_max = if is_first {
+            usual.min(FIRST_FRAME_MAX)
+        } else {
+            conn.extensions().frame_len_max(inbox.bytes(), usual)
+        };
         if let Some(cause) = self.intake.backpressure.cause(conn, inbox, pass, context, budget) {
             return Some(self.pause(cause, *pass));
         }
-        if is_first && let Some(command) = inbox.bytes().first_chunk().copied().and_then(FourLetterCommand::from_bytes)
+        if is_first
+            && let Some(command) = inbox
+                .bytes()
+                .first_chunk()
+                .copied()
+                .and_then(FourLetterCommand::from_bytes)
         {
             return Some(four_letter::run(
                 &mut self.client,
@@ -166,33 +184,56 @@ impl Dispatcher<'_> {
 
     /// Called when all complete frames are handled. Continues receiving if there is memory for the next frame.
     fn receive_more(&mut self, inbox: &ReceiveBuffer, pass: ReadPass) -> ReaderAction {
-        let Responder { conn, context, budget, now, .. } = &mut self.client;
+        let Responder {
+            conn,
+            context,
+            budget,
+            now,
+            ..
+        } = &mut self.client;
         conn.pause.held_since = None;
         // A busy server needs several rounds to read a large request, and the client's pings wait behind it.
         if conn.phase == Phase::Serving && conn.memory.is_advancing(inbox) {
             conn.touch(context, *now);
         }
-        match budget.admit(conn, inbox, pass.is_served, self.intake.backpressure.has_to_queue(PauseCause::Memory, pass))
-        {
+        match budget.admit(
+            conn,
+            inbox,
+            pass.is_served,
+            self.intake.backpressure.has_to_queue(PauseCause::Memory, pass),
+        ) {
             true => ReaderAction::Receive,
             false => self.pause(PauseCause::Memory, pass),
         }
     }
 
     fn pause(&mut self, cause: PauseCause, pass: ReadPass) -> ReaderAction {
-        self.intake.backpressure.pause(self.client.conn, cause, pass, self.client.metrics, self.client.now);
+        self.intake
+            .backpressure
+            .pause(self.client.conn, cause, pass, self.client.metrics, self.client.now);
         ReaderAction::Wait
     }
 
     /// Closes a connection that starts with the bytes `first` instead of a ConnectRequest.
     fn reject_protocol(&mut self, first: [u8; 4]) -> Option<ReaderAction> {
-        self.intake.wrong_protocol.warn(self.client.conn.peer(), first, self.client.now.instant);
+        self.intake
+            .wrong_protocol
+            .warn(self.client.conn.peer(), first, self.client.now.instant);
         Some(ReaderAction::Close)
     }
 
     #[inline]
     fn dispatch(&mut self, frame: Frame<'_>) -> Option<ReaderAction> {
-        let (bytes, Responder { conn, context, metrics, now, .. }) = (frame.bytes(), &mut self.client);
+        let (
+            bytes,
+            Responder {
+                conn,
+                context,
+                metrics,
+                now,
+                ..
+            },
+        ) = (frame.bytes(), &mut self.client);
         work::charge(1);
         metrics.count(Counter::BytesReceived, bytes.len() as u64 + 4);
         metrics.packets_received += 1;
@@ -207,17 +248,33 @@ impl Dispatcher<'_> {
                 metrics.count(Counter::ConnectionRejected, 1);
                 return Some(ReaderAction::Close);
             }
-            return Some(handshake::begin(&mut self.client, &record, bytes, &mut self.intake.handshakes));
+            return Some(handshake::begin(
+                &mut self.client,
+                &record,
+                bytes,
+                &mut self.intake.handshakes,
+            ));
         }
-        let Ok(header) = decode::<RequestHeader>(bytes) else { return Some(ReaderAction::Close) };
+        let Ok(header) = decode::<RequestHeader>(bytes) else {
+            return Some(ReaderAction::Close);
+        };
         if conn.replay.is_some() && header.op != RESUME_OP {
             tracing::debug!(peer = %conn.peer(), op = header.op, "closing a connection: a request interrupts its resume");
             return Some(ReaderAction::Close);
         }
         let (op, extension) = conn.extensions().interpret(header.op);
         let op = op.filter(|op| op.is_client_request());
-        let xid = if op == Some(OpCode::Ping) { xid::PING } else { header.xid };
-        let request = RequestContext { xid, op, extension, received: conn.pause.held_since.unwrap_or(now.instant) };
+        let xid = if op == Some(OpCode::Ping) {
+            xid::PING
+        } else {
+            header.xid
+        };
+        let request = RequestContext {
+            xid,
+            op,
+            extension,
+            received: conn.pause.held_since.unwrap_or(now.instant),
+        };
         let (body, enforced) = (&bytes[HEADER_LEN..], &context.settings.auth.enforced_schemes);
         match op {
             _ if throttle::refuses_large(bytes.len(), context, metrics) => Some(ReaderAction::Close),
@@ -240,8 +297,13 @@ impl Dispatcher<'_> {
     /// Samples a request for the web page's top lists.
     fn sample(&mut self, opcode: i32, body: &[u8]) {
         let is_multi = matches!(OpCode::from_wire(opcode), Some(OpCode::Multi | OpCode::MultiRead));
-        let path = body.get(if is_multi { MULTI_HEADER_LEN } else { 0 }..).and_then(codec::request::peek_path);
-        let client = SampledClient { session: self.client.conn.session, peer: self.client.conn.peer() };
+        let path = body
+            .get(if is_multi { MULTI_HEADER_LEN } else { 0 }..)
+            .and_then(codec::request::peek_path);
+        let client = SampledClient {
+            session: self.client.conn.session,
+            peer: self.client.conn.peer(),
+        };
         self.client.stats.sampler.record(client, path, HEADER_LEN + body.len());
     }
 
@@ -249,9 +311,18 @@ impl Dispatcher<'_> {
     #[inline]
     fn start(&mut self, request: RequestContext, op: Result<OpCode, i32>, frame: Frame<'_>) -> Option<ReaderAction> {
         let (client, body) = (&mut self.client, &frame.bytes()[HEADER_LEN..]);
-        assert_ne!(client.conn.session, SessionId::NONE, "a connection that is served has a session");
+        assert_ne!(
+            client.conn.session,
+            SessionId::NONE,
+            "a connection that is served has a session"
+        );
         client.conn.touch(client.context, client.now);
-        let first = client.conn.dialect.extensions.is_none().then(|| FirstRequest::new(request.xid, request.op, body));
+        let first = client
+            .conn
+            .dialect
+            .extensions
+            .is_none()
+            .then(|| FirstRequest::new(request.xid, request.op, body));
         if first.is_some_and(|first| first != FirstRequest::Preliminary) {
             client.conn.dialect.extensions = Some(Extensions::Off);
         }
@@ -266,7 +337,11 @@ impl Dispatcher<'_> {
         match op {
             Ok(OpCode::CloseSession) => {
                 let (reply_to, session) = (client.submit(request, 0), client.conn.session);
-                client.context.to_replica.post(ToReplica::Close { reply_to, session, cxid: Xid::new(request.xid) });
+                client.context.to_replica.post(ToReplica::Close {
+                    reply_to,
+                    session,
+                    cxid: Xid::new(request.xid),
+                });
                 client.conn.stop_reading();
                 return Some(ReaderAction::Wait);
             }
@@ -297,7 +372,14 @@ impl Dispatcher<'_> {
         // `globalOutstandingLimit` counts only positive xids, so it would not bound the reads that a later write makes due at once.
         let is_uncounted = request.xid <= 0 && op != OpCode::Ping;
         let is_long = is_uncounted || read::is_long(&self.client.context.tree.borrow(), (op, request.extension), &body);
-        self.client.conn.pipeline.push(request, Answer::Read { body, identities, is_long });
+        self.client.conn.pipeline.push(
+            request,
+            Answer::Read {
+                body,
+                identities,
+                is_long,
+            },
+        );
     }
 
     #[inline]
@@ -309,7 +391,9 @@ impl Dispatcher<'_> {
             return client.reply_code(turn, 0, code.to_i32());
         }
         let body = self.intake.copier.body(frame, HEADER_LEN);
-        let Some(extension) = request.extension else { return client.submit_write(request, body, 0, None) };
+        let Some(extension) = request.extension else {
+            return client.submit_write(request, body, 0, None);
+        };
         match KeeperWrite::new(extension, &body) {
             write if write.is_prunable() => {
                 client.conn.pipeline.push(request, Answer::Prunable(body.clone()));
@@ -322,10 +406,18 @@ impl Dispatcher<'_> {
     /// Sends a sync through the replica, so that later reads see every write that another frontend has acknowledged.
     fn sync(&mut self, request: RequestContext, frame: Frame<'_>) {
         let (body, Responder { conn, context, .. }) = (self.intake.copier.body(frame, HEADER_LEN), &mut self.client);
-        let reply_to =
-            ReplyTo { origin: context.origin(conn.id), request_id: conn.pipeline.submit_sync(request, &body) };
+        let reply_to = ReplyTo {
+            origin: context.origin(conn.id),
+            request_id: conn.pipeline.submit_sync(request, &body),
+        };
         let (cxid, identities) = (Xid::new(request.xid), Arc::clone(&conn.identities));
-        context.to_replica.post(ToReplica::Sync { reply_to, session: conn.session, cxid, body, identities });
+        context.to_replica.post(ToReplica::Sync {
+            reply_to,
+            session: conn.session,
+            cxid,
+            body,
+            identities,
+        });
     }
 
     /// Rejects a request in its turn, and ends the connection after that.

@@ -16,7 +16,10 @@ use super::responder::Responder;
 /// Returns the extensions that a new connection can have.
 pub fn offered(context: &Context) -> Extensions {
     let is_limited = context.shared.leader_lacks_extensions.load(Ordering::Relaxed);
-    context.settings.extensions().min(if is_limited { Extensions::Reads } else { Extensions::All })
+    context
+        .settings
+        .extensions()
+        .min(if is_limited { Extensions::Reads } else { Extensions::All })
 }
 
 /// Handles a first request that reads `path` to discover the extensions. An ordinary znode at that path takes precedence.
@@ -38,7 +41,10 @@ pub fn grant(Responder { conn, context, now, .. }: &mut Responder<'_>, path: &st
 pub fn close_unsupported(conns: &mut ConnTable, context: &Context) {
     let offered = offered(context);
     if offered < context.settings.extensions() {
-        conns.iter_mut().filter(|conn| conn.extensions() > offered).for_each(Conn::close);
+        conns
+            .iter_mut()
+            .filter(|conn| conn.extensions() > offered)
+            .for_each(Conn::close);
         if context.index == 0 {
             tracing::warn!(
                 "the leader lacks ClickHouse Keeper's writes, so sessions that have them are disconnected; use \

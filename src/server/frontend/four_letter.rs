@@ -46,19 +46,32 @@ pub(super) fn run(
     digests: &Digests,
 ) -> ReaderAction {
     let reporter = Reporter::new(client.context, digests);
-    let mask = inbox.bytes()[COMMAND_LEN..].first_chunk().copied().map(i64::from_be_bytes);
+    let mask = inbox.bytes()[COMMAND_LEN..]
+        .first_chunk()
+        .copied()
+        .map(i64::from_be_bytes);
     let refusal = command.refusal(&client.context.settings.whitelist);
     if command == FourLetterCommand::Stmk && mask.is_none() && refusal.is_none() {
         return ReaderAction::Receive;
     }
-    let member_list = inbox.bytes().starts_with(roster::COMMAND.as_bytes()).then(|| reporter.member_list()).flatten();
+    let member_list = inbox
+        .bytes()
+        .starts_with(roster::COMMAND.as_bytes())
+        .then(|| reporter.member_list())
+        .flatten();
     let identity = admin::identity::respond(inbox.bytes(), &client.context.settings.config, &client.context.shared);
     inbox.skip(inbox.bytes().len());
     client.metrics.packets_received += 1;
     client.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);
     client.conn.stats.received += 1;
-    let text = refusal.or(member_list).or(identity).or_else(|| reporter.local_command_output(command, mask));
-    if text.is_none() && queries.submit(Requester::Client(client.conn.id), command, client.context, client.now).is_ok()
+    let text = refusal
+        .or(member_list)
+        .or(identity)
+        .or_else(|| reporter.local_command_output(command, mask));
+    if text.is_none()
+        && queries
+            .submit(Requester::Client(client.conn.id), command, client.context, client.now)
+            .is_ok()
     {
         client.conn.stop_reading();
         return ReaderAction::Wait;
@@ -84,8 +97,10 @@ impl<'a> Reporter<'a> {
             // A full disk can be the reason why a member has left its ensemble.
             FourLetterCommand::Srvr if self.context.mode == Mode::Idle => {
                 let shared = &self.context.shared;
-                let obstacle =
-                    shared.disk_space.obstacle().filter(|_| shared.log_room() == process::shared::LogRoom::Out);
+                let obstacle = shared
+                    .disk_space
+                    .obstacle()
+                    .filter(|_| shared.log_room() == process::shared::LogRoom::Out);
                 NOT_SERVING.to_owned() + &obstacle.map(status::text::refusal_line).unwrap_or_default()
             }
             _ if self.context.mode == Mode::Idle && command.needs_a_leader() => NOT_SERVING.to_owned(),
@@ -150,7 +165,9 @@ impl<'a> Reporter<'a> {
     /// Builds the status report, without the parts that grow with the data.
     pub(super) fn report(&self, query: &mut StatusQuery, now: Now) -> StatusReport {
         let tree = self.context.tree.borrow();
-        let membership = tree.get(CONFIG).and_then(|node| node.data().map(|data| data.as_slice().to_vec()));
+        let membership = tree
+            .get(CONFIG)
+            .and_then(|node| node.data().map(|data| data.as_slice().to_vec()));
         let is_about = |command| query.command == command;
         StatusReport {
             is_complete: query.missing == 0,
@@ -161,7 +178,9 @@ impl<'a> Reporter<'a> {
             sessions: tree.sessions().len(),
             data_bytes: tree.approximate_data_size(),
             membership: membership.unwrap_or_default(),
-            root_acl: tree.get(tree::path::ROOT).map_or_else(AclList::open, |root| root.acl().clone()),
+            root_acl: tree
+                .get(tree::path::ROOT)
+                .map_or_else(AclList::open, |root| root.acl().clone()),
             gauges: if is_about(FourLetterCommand::Mntr) || is_about(FourLetterCommand::Page) {
                 self.gauges(query, now)
             } else {
@@ -213,8 +232,14 @@ impl<'a> Reporter<'a> {
             ("max_latency", requests.max_ms as i64),
             ("packets_received", metrics.packets_received as i64),
             ("packets_sent", metrics.packets_sent as i64),
-            ("num_alive_connections", sum(query, |frontend| frontend.connections) as i64),
-            ("outstanding_requests", sum(query, |frontend| frontend.in_process) as i64),
+            (
+                "num_alive_connections",
+                sum(query, |frontend| frontend.connections) as i64,
+            ),
+            (
+                "outstanding_requests",
+                sum(query, |frontend| frontend.in_process) as i64,
+            ),
             ("uptime", now.monotonic.to_i64() - self.context.mode_since.to_i64()),
             ("znode_count", tree.node_count() as i64 + 1),
             ("watch_count", sum(query, |frontend| frontend.watch_count) as i64),
@@ -223,7 +248,10 @@ impl<'a> Reporter<'a> {
             ("data_memory_bytes", tree.memory_bytes() as i64),
             ("data_memory_limit_bytes", self.context.shared.data_limit.bytes() as i64),
             ("watch_memory_bytes", sum(query, |frontend| frontend.watch_bytes) as i64),
-            ("watch_memory_limit_bytes", shown(limits.map(|limits| limits.watches.bytes(tree.memory_bytes())))),
+            (
+                "watch_memory_limit_bytes",
+                shown(limits.map(|limits| limits.watches.bytes(tree.memory_bytes()))),
+            ),
             ("session_limit", shown(limits.map(|limits| limits.sessions))),
             ("global_sessions", tree.sessions().len() as i64),
             ("local_sessions", replica.local_sessions as i64),
@@ -236,11 +264,23 @@ impl<'a> Reporter<'a> {
             ("non_mtls_local_conn_count", plain_from_here as i64),
             ("outstanding_tls_handshake", self.context.shared.handshakes() as i64),
             ("log_has_room", i64::from(replica.has_room)),
-            ("writes_refused", self.write_refusal(query, now).map_or(0, |refusal| refusal as i64)),
+            (
+                "writes_refused",
+                self.write_refusal(query, now).map_or(0, |refusal| refusal as i64),
+            ),
             ("outstanding_txns", replica.outstanding as i64),
-            ("connection_memory_bytes", sum(query, |frontend| frontend.held_bytes) as i64),
-            ("connection_memory_limit_bytes", limits.map_or(configured_bytes, |it| it.connection_bytes) as i64),
-            ("result_buffer_bytes", sum(query, |frontend| frontend.result_bytes) as i64),
+            (
+                "connection_memory_bytes",
+                sum(query, |frontend| frontend.held_bytes) as i64,
+            ),
+            (
+                "connection_memory_limit_bytes",
+                limits.map_or(configured_bytes, |it| it.connection_bytes) as i64,
+            ),
+            (
+                "result_buffer_bytes",
+                sum(query, |frontend| frontend.result_bytes) as i64,
+            ),
             ("connections_not_read", sum(query, |frontend| frontend.not_read) as i64),
             ("draining", i64::from(self.context.shared.shedding.is_draining())),
             ("self_heal_waiting", i64::from(self.context.shared.is_damaged())),
@@ -251,8 +291,17 @@ impl<'a> Reporter<'a> {
         for (name, value) in gauges {
             line(&mut out, "", name, value);
         }
-        let drop_probability = query.frontends.iter().map(|frontend| frontend.drop_probability).fold(0.0, f64::max);
-        line(&mut out, "", "connection_drop_probability", decimal_text(drop_probability));
+        let drop_probability = query
+            .frontends
+            .iter()
+            .map(|frontend| frontend.drop_probability)
+            .fold(0.0, f64::max);
+        line(
+            &mut out,
+            "",
+            "connection_drop_probability",
+            decimal_text(drop_probability),
+        );
         if let Some(ensemble) = &replica.ensemble {
             mntr::ensemble(&mut out, ensemble, metrics.proposals);
         }
@@ -267,6 +316,9 @@ fn sum(query: &StatusQuery, of: impl Fn(&FrontendStatus) -> usize) -> usize {
 }
 
 fn envi() -> String {
-    let lines: String = environment().iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+    let lines: String = environment()
+        .iter()
+        .map(|(key, value)| format!("{key}={value}\n"))
+        .collect();
     format!("Environment:\n{lines}")
 }

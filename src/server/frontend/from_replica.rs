@@ -61,17 +61,32 @@ impl Frontend {
             ToFrontend::Committed(batch) => &batch[..],
             _ => &[],
         });
-        self.tree().borrow().prefetch_txns(committed.map(|next| (&next.txn, &next.hashes)));
+        self.tree()
+            .borrow()
+            .prefetch_txns(committed.map(|next| (&next.txn, &next.hashes)));
     }
 
     fn apply(&mut self, committed: &Committed, now: Now) {
         let txn = &committed.txn;
-        let reply_to = committed.reply_to.filter(|reply_to| reply_to.origin.frontend == self.context.index);
+        let reply_to = committed
+            .reply_to
+            .filter(|reply_to| reply_to.origin.frontend == self.context.index);
         if let Some(reply_to) = reply_to {
             self.respond(reply_to.origin.conn, now, |client| client.answer_before_write());
         }
         work::charge(committed.work_units());
-        let Frontend { context, conns, output, watches, effects, results, digests, stats, metrics, .. } = self;
+        let Frontend {
+            context,
+            conns,
+            output,
+            watches,
+            effects,
+            results,
+            digests,
+            stats,
+            metrics,
+            ..
+        } = self;
         let keeps_results = resume::keeps_results(context, results);
         effects.set_skips_changes(watches.is_empty() && !keeps_results);
         // Every frontend applies every transaction, and their metrics and audit lines are added up.
@@ -84,7 +99,9 @@ impl Frontend {
         let before_bytes = context.tree.borrow().memory_bytes();
         let result = context.tree.borrow_mut().apply_hashed(txn, committed.hashes, effects);
         if context.index == 0 {
-            stats.sizes.on_applied(txn, before_bytes, effects, context, metrics, now.monotonic);
+            stats
+                .sizes
+                .on_applied(txn, before_bytes, effects, context, metrics, now.monotonic);
         }
         digests.on_applied(txn.zxid, effects, context, metrics);
         if keeps_results {
@@ -92,12 +109,26 @@ impl Frontend {
         }
         if !watches.is_empty() {
             let (schemes, limit_bytes) = (&context.settings.schemes, self.budget.limit_bytes());
-            Notifier { watches, conns, output, schemes, limit_bytes, metrics }.notify(effects, txn.zxid);
+            Notifier {
+                watches,
+                conns,
+                output,
+                schemes,
+                limit_bytes,
+                metrics,
+            }
+            .notify(effects, txn.zxid);
         }
         effects.clear();
         // If the connection has closed meanwhile, there is no reply, but the write still takes effect.
-        if let Some(ReplyTo { origin: ClientConn { conn, .. }, request_id }) = reply_to {
-            output.audit.on_result((conn, request_id), Some((txn, &result)), &context.settings);
+        if let Some(ReplyTo {
+            origin: ClientConn { conn, .. },
+            request_id,
+        }) = reply_to
+        {
+            output
+                .audit
+                .on_result((conn, request_id), Some((txn, &result)), &context.settings);
             match conns.get(conn).is_some_and(|conn| conn.session == SessionId::NONE) {
                 true => self.end_handshake(conn, txn.session, true, Some(committed), now),
                 false => self.respond(conn, now, |client| client.on_committed(request_id, committed, &result)),
@@ -105,7 +136,10 @@ impl Frontend {
         }
         // A connection that requested the close is still sending the reply.
         if let TxnOp::CloseSession { .. } = txn.op
-            && let Some(conn) = self.conns.unbind(txn.session).filter(|conn| conn.phase != Phase::Finished)
+            && let Some(conn) = self
+                .conns
+                .unbind(txn.session)
+                .filter(|conn| conn.phase != Phase::Finished)
         {
             conn.close();
         }
@@ -118,8 +152,10 @@ impl Frontend {
             return;
         }
         let mut readers = self.long_replies.with_views(&mut self.conns);
-        while readers.pop_if(|id| self.respond(*id, now, |client| client.hurry_long_reply()) != Some(false)).is_some() {
-        }
+        while readers
+            .pop_if(|id| self.respond(*id, now, |client| client.hurry_long_reply()) != Some(false))
+            .is_some()
+        {}
         // Each check visits all saved states, so the number of failures between two checks doubles.
         let mut count = 1;
         while !readers.is_empty() && self.tree().borrow_mut().views_exceed(2 * bytes) {
@@ -182,7 +218,9 @@ impl Frontend {
             ToFrontend::Controlled(call, reply) => {
                 control::log_result(&call, &reply, &mut self.output.audit, &self.context.settings);
                 let (ReplyTo { origin, request_id }, record) = (call.reply_to, proto::jute::encode(&*reply).into());
-                self.respond(origin.conn, now, |client| client.on_result(request_id, Some(Answer::Record(record))))?;
+                self.respond(origin.conn, now, |client| {
+                    client.on_result(request_id, Some(Answer::Record(record)))
+                })?;
             }
             ToFrontend::Executing(call) => {
                 control::log_execution(&call, &mut self.output.audit, &self.context.settings)
@@ -196,8 +234,12 @@ impl Frontend {
     }
 
     fn on_result(&mut self, conn: ConnId, request_id: u32, code: Option<Code>, now: Now) -> Option<()> {
-        self.output.audit.on_result((conn, request_id), None, &self.context.settings);
-        self.respond(conn, now, |client| client.on_result(request_id, code.map(Answer::Refusal)))
+        self.output
+            .audit
+            .on_result((conn, request_id), None, &self.context.settings);
+        self.respond(conn, now, |client| {
+            client.on_result(request_id, code.map(Answer::Refusal))
+        })
     }
 
     /// `created` is the transaction of a new global session.
@@ -209,9 +251,13 @@ impl Frontend {
         created: Option<&Committed>,
         now: Now,
     ) -> Option<()> {
-        let Dispatcher { mut client, results, .. } = self.dispatcher(conn, now)?;
+        let Dispatcher {
+            mut client, results, ..
+        } = self.dispatcher(conn, now)?;
         let turn = client.conn.pipeline.on_handshake_result()?;
-        created.iter().for_each(|committed| client.stats.slow.on_write(*turn, committed, client.context, now));
+        created
+            .iter()
+            .for_each(|committed| client.stats.slow.on_write(*turn, committed, client.context, now));
         handshake::respond(&mut client, turn, session, is_granted, results);
         is_granted.then(|| self.conns.bind(session, conn))
     }
@@ -232,7 +278,10 @@ impl Frontend {
             extensions::close_unsupported(&mut self.conns, &self.context);
         }
         if !self.context.serves_clients() {
-            self.conns.iter_mut().filter(|conn| conn.phase != Phase::Handshake).for_each(Conn::close);
+            self.conns
+                .iter_mut()
+                .filter(|conn| conn.phase != Phase::Handshake)
+                .for_each(Conn::close);
         }
     }
 
@@ -255,8 +304,14 @@ impl Frontend {
         let released = reads(before).saturating_sub(reads(after)) as u64;
         for (summary, value) in [
             (Summary::PendingSessions, before.queues as u64),
-            (Summary::SessionQueue, before.requests.checked_div(before.queues).unwrap_or(0) as u64),
-            (Summary::SessionsDrained, before.queues.saturating_sub(after.queues) as u64),
+            (
+                Summary::SessionQueue,
+                before.requests.checked_div(before.queues).unwrap_or(0) as u64,
+            ),
+            (
+                Summary::SessionsDrained,
+                before.queues.saturating_sub(after.queues) as u64,
+            ),
             (Summary::ReadsReleased, released),
             (Summary::ReadsPerWrite, released / commits),
             (Summary::ReadsWaiting, reads(before) as u64),

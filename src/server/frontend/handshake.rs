@@ -33,7 +33,9 @@ pub fn begin(
     bucket: &mut HandshakeBucket,
 ) -> ReaderAction {
     let (settings, session) = (&client.context.settings, SessionId::new(record.session_id));
-    let timeout_ms = record.timeout_ms.clamp(settings.session_timeout_min_ms, settings.session_timeout_max_ms);
+    let timeout_ms = record
+        .timeout_ms
+        .clamp(settings.session_timeout_min_ms, settings.session_timeout_max_ms);
     client.metrics.count(Counter::ConnectionRequest, 1);
     if !admits(client, record, timeout_ms, bucket) {
         return ReaderAction::Close;
@@ -41,23 +43,40 @@ pub fn begin(
     let conn = &mut *client.conn;
     (conn.phase, conn.timeout_ms) = (Phase::Establishing, timeout_ms);
     (conn.dialect.knows_read_only, conn.proxy) = (record.read_only.is_some(), ProxyHello::find(frame));
-    conn.dialect.extensions =
-        conn.proxy.and_then(|_| ProxyExtensions::of_client(frame)).min(Some(settings.extensions()));
+    conn.dialect.extensions = conn
+        .proxy
+        .and_then(|_| ProxyExtensions::of_client(frame))
+        .min(Some(settings.extensions()));
     if conn.proxy.is_some() && !conn.has_forwarded_subject() {
         // The address and the certificate are the proxy's, and must not become its clients' rights.
         conn.identities = Arc::from([]);
     }
-    let request =
-        RequestContext { xid: 0, op: Some(OpCode::CreateSession), extension: None, received: client.now.instant };
+    let request = RequestContext {
+        xid: 0,
+        op: Some(OpCode::CreateSession),
+        extension: None,
+        received: client.now.instant,
+    };
     // The replica checks whether the client has seen a later state, because this frontend may lag slightly behind it.
     let (reply_to, seen) = (client.submit(request, 0), Zxid::from_wire(record.last_zxid_seen));
     client.context.to_replica.post(if session == SessionId::NONE {
-        ToReplica::Open { reply_to, timeout_ms, seen }
+        ToReplica::Open {
+            reply_to,
+            timeout_ms,
+            seen,
+        }
     } else {
         client.metrics.count(Counter::ConnectionRevalidate, 1);
         let is_password_right = record.password.is_some_and(|presented| is_password(session, presented));
         let moved_after = ProxyMove::find(frame).map(|moved| Zxid::from_wire(moved.seen_zxid.max(0)));
-        ToReplica::Resume(Resume { origin: reply_to.origin, session, timeout_ms, seen, is_password_right, moved_after })
+        ToReplica::Resume(Resume {
+            origin: reply_to.origin,
+            session,
+            timeout_ms,
+            seen,
+            is_password_right,
+            moved_after,
+        })
     });
     ReaderAction::Wait
 }
@@ -65,12 +84,21 @@ pub fn begin(
 /// Sends the ConnectResponse. If the session `is_granted`, the connection starts serving it.
 pub fn respond(client: &mut Responder<'_>, turn: Turn, session: SessionId, is_granted: bool, results: &mut ResultRing) {
     let (conn, secret) = (&mut *client.conn, password(session));
-    let read_only = conn.dialect.knows_read_only.then_some(client.context.mode == Mode::ReadOnly);
+    let read_only = conn
+        .dialect
+        .knows_read_only
+        .then_some(client.context.mode == Mode::ReadOnly);
     let response = if is_granted {
         (conn.phase, conn.session) = (Phase::Serving, session);
         conn.reader.notify();
         let (timeout_ms, session_id) = (conn.timeout_ms, session.to_i64());
-        ConnectResponse { protocol_version: 0, timeout_ms, session_id, password: Some(&secret), read_only }
+        ConnectResponse {
+            protocol_version: 0,
+            timeout_ms,
+            session_id,
+            password: Some(&secret),
+            read_only,
+        }
     } else {
         tracing::info!(peer = %conn.peer(), %session, "session refused: unknown, expired, or wrong password");
         conn.finish();
@@ -105,8 +133,11 @@ fn admits(
 ) -> bool {
     let (context, peer, session) = (client.context, client.conn.peer(), SessionId::new(record.session_id));
     if !context.serves_clients() {
-        let reason =
-            if context.mode == Mode::Idle { "it has no leader" } else { "it is the leader, and leaderServes=no" };
+        let reason = if context.mode == Mode::Idle {
+            "it has no leader"
+        } else {
+            "it is the leader, and leaderServes=no"
+        };
         tracing::debug!(%peer, reason, "closing a connection: this member is not serving clients");
         return false;
     }
@@ -122,11 +153,19 @@ fn admits(
         return false;
     }
     let (shedding, now) = (&context.shared.shedding, client.now.monotonic);
-    if !bucket.admits(session != SessionId::NONE, &context.settings.config, client.metrics, now) {
+    if !bucket.admits(
+        session != SessionId::NONE,
+        &context.settings.config,
+        client.metrics,
+        now,
+    ) {
         return false;
     }
-    let admission =
-        if shedding.is_draining() { Admission::Refused } else { shedding.recent().admit(session, timeout_ms, now) };
+    let admission = if shedding.is_draining() {
+        Admission::Refused
+    } else {
+        shedding.recent().admit(session, timeout_ms, now)
+    };
     client.conn.is_pinned |= admission == Admission::Returned;
     if admission == Admission::Refused {
         tracing::debug!(%peer, "closing a connection: this member is draining, or has just shed the session");

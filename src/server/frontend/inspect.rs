@@ -39,7 +39,11 @@ impl Frontend {
     /// Describes the connections, the queued requests and the last reply in one line, for the thread dump.
     pub fn describe(&self, now: Now) -> String {
         let last = self.stats.last.map_or("nothing answered yet".to_owned(), |(op, at)| {
-            format!("last answered {} {} ms ago", op_letters(op), now.monotonic.to_i64() - at.to_i64())
+            format!(
+                "last answered {} {} ms ago",
+                op_letters(op),
+                now.monotonic.to_i64() - at.to_i64()
+            )
         });
         let (mode, (conns, sessions)) = (self.context.mode.name(), self.connections_and_sessions());
         let (queued, paused) = (self.context.backlog.get().requests, self.intake.backpressure.count());
@@ -65,7 +69,10 @@ impl Frontend {
                 return (outcome.closed < order.count_max).then_some(slot);
             }
             work::charge(1);
-            if self.conns.in_slot(slot).is_some_and(|conn| shed::close_if_in(conn, order, outcome, &self.context, now))
+            if self
+                .conns
+                .in_slot(slot)
+                .is_some_and(|conn| shed::close_if_in(conn, order, outcome, &self.context, now))
             {
                 self.metrics.count(Counter::ConnectionsShed, 1);
             }
@@ -76,9 +83,14 @@ impl Frontend {
     pub(crate) fn query_status(&mut self, requester: Requester, command: FourLetterCommand, now: Now) {
         // A thread that is refused sees its channel close.
         if let Err(Requester::Control(envelope)) =
-            self.intake.status_queries.submit(requester, command, &self.context, now)
+            self.intake
+                .status_queries
+                .submit(requester, command, &self.context, now)
         {
-            self.send_answer(StatusAnswer::Control(Box::new(envelope.answer(control::overloaded()))), now);
+            self.send_answer(
+                StatusAnswer::Control(Box::new(envelope.answer(control::overloaded()))),
+                now,
+            );
         }
     }
 
@@ -111,7 +123,9 @@ impl Frontend {
             FourLetterCommand::Srst => self.metrics.reset(),
             _ => {}
         }
-        self.context.to_replica.post(ToReplica::Status(id, Box::new(RoleStatus::Frontend(status))));
+        self.context
+            .to_replica
+            .post(ToReplica::Status(id, Box::new(RoleStatus::Frontend(status))));
     }
 
     pub(super) fn end_status_query(&mut self, (requester, mut query): (Requester, StatusQuery), now: Now) {
@@ -127,7 +141,9 @@ impl Frontend {
     /// Begins the status query for a request that has left its lane.
     pub(crate) fn request_report(&mut self, command: FourLetterCommand, now: Now) -> oneshot::Receiver<StatusReport> {
         let (reply, report) = oneshot::channel();
-        self.intake.status_queries.begin(Requester::Thread(reply), command, &self.context, now);
+        self.intake
+            .status_queries
+            .begin(Requester::Thread(reply), command, &self.context, now);
         report
     }
 
@@ -135,7 +151,9 @@ impl Frontend {
     pub(crate) fn request_page(&mut self, frontend: u16, scan: Scan) -> oneshot::Receiver<Page> {
         let (reply, page) = oneshot::channel();
         if frontend != self.context.index || matches!(scan, Scan::Expiries(..)) {
-            self.context.to_replica.post(ToReplica::ReadPage(Box::new(PageRequest { frontend, scan, reply })));
+            self.context
+                .to_replica
+                .post(ToReplica::ReadPage(Box::new(PageRequest { frontend, scan, reply })));
         } else {
             drop(reply.send(self.read_page(scan)));
         }
@@ -150,9 +168,9 @@ impl Frontend {
         };
         match scan {
             Scan::Connections(first) => of_conns(first, Scan::Connections, |it| Some(Row::Connection(conn_status(it)))),
-            Scan::Timeouts(first) => {
-                of_conns(first, Scan::Timeouts, |it| Some(Row::Timeout(it.peer(), it.session, it.timeout_ms)))
-            }
+            Scan::Timeouts(first) => of_conns(first, Scan::Timeouts, |it| {
+                Some(Row::Timeout(it.peer(), it.session, it.timeout_ms))
+            }),
             Scan::ResetStats(first) => of_conns(first, Scan::ResetStats, |conn| {
                 conn.stats.reset();
                 None
@@ -163,8 +181,13 @@ impl Frontend {
                 (Scan::Watches(slot), row)
             })),
             Scan::Watchers(first) => Page::fill((first..conns.slot_count() as u32).map(|slot| {
-                let conn = conns.in_slot(slot).filter(|_| self.watches.is_reported(WatcherId(slot)));
-                (Scan::Watchers(slot), conn.map(|conn| Row::Watcher(WatcherId(slot), conn.session)))
+                let conn = conns
+                    .in_slot(slot)
+                    .filter(|_| self.watches.is_reported(WatcherId(slot)));
+                (
+                    Scan::Watchers(slot),
+                    conn.map(|conn| Row::Watcher(WatcherId(slot), conn.session)),
+                )
             })),
             Scan::Ephemerals(first) => Page::of_ephemerals(&tree, first),
             Scan::Sessions(first) => Page::of_sessions(&tree, first),

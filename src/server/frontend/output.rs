@@ -94,7 +94,9 @@ impl Output {
         metrics: &mut Metrics,
     ) {
         self.audit.write();
-        let Some(started) = self.has_unsent().then(runtime::now) else { return };
+        let Some(started) = self.has_unsent().then(runtime::now) else {
+            return;
+        };
         for _ in 0..self.dirty.len().min(FLUSH_TURN_MAX) {
             if let Some(conn) = next(&mut self.dirty).and_then(|id| conns.get(id)) {
                 self.flush(conn, budget);
@@ -107,7 +109,11 @@ impl Output {
     /// znode with thousands of persistent watchers would produce notifications faster than they are sent.
     pub fn flush_excess(&mut self, conns: &mut ConnTable, budget: &mut MemoryBudget) {
         while self.unflushed_bytes > UNFLUSHED_MAX_BYTES {
-            if let Some(conn) = conns.get(self.dirty.pop_front().expect("a connection with notifications is queued")) {
+            if let Some(conn) = conns.get(
+                self.dirty
+                    .pop_front()
+                    .expect("a connection with notifications is queued"),
+            ) {
                 self.flush(conn, budget);
             }
         }
@@ -151,6 +157,9 @@ impl Output {
 
     pub fn check(&self, conns: &ConnTable) {
         let queued = conns.iter().filter(|conn| self.dirty.contains(&conn.id));
-        assert_eq!(self.unflushed_bytes, queued.map(|conn| conn.notifications.unflushed_bytes).sum::<usize>());
+        assert_eq!(
+            self.unflushed_bytes,
+            queued.map(|conn| conn.notifications.unflushed_bytes).sum::<usize>()
+        );
     }
 }

@@ -122,7 +122,14 @@ impl Pipeline {
     /// Creates an empty pipeline that contributes to `totals`.
     pub fn new(totals: &Rc<Cell<Backlog>>) -> Pipeline {
         let (entries, backlog) = Default::default();
-        Pipeline { entries, is_answering: false, is_deferred: false, last_id: 0, backlog, totals: Rc::clone(totals) }
+        Pipeline {
+            entries,
+            is_answering: false,
+            is_deferred: false,
+            last_id: 0,
+            backlog,
+            totals: Rc::clone(totals),
+        }
     }
 
     /// Whether every request has been answered.
@@ -156,12 +163,18 @@ impl Pipeline {
     /// Begins the turn of a new request, if no earlier one is unanswered.
     #[inline]
     pub fn begin(&mut self, request: RequestContext) -> Option<Turn> {
-        self.is_empty().then(|| self.is_answering = true).map(|()| Turn(request))
+        self.is_empty()
+            .then(|| self.is_answering = true)
+            .map(|()| Turn(request))
     }
 
     /// Adds a request that waits only for its turn.
     pub fn push(&mut self, request: RequestContext, answer: Answer) {
-        let body_len = if let Answer::Read { body, .. } | Answer::Prunable(body) = &answer { body.len() } else { 0 };
+        let body_len = if let Answer::Read { body, .. } | Answer::Prunable(body) = &answer {
+            body.len()
+        } else {
+            0
+        };
         self.push_entry(request, Wait::Turn(answer), body_len, false);
     }
 
@@ -175,7 +188,11 @@ impl Pipeline {
 
     /// Keeps the body of the multi that was just submitted.
     pub fn keep_multi(&mut self, kept: KeptMulti) {
-        if let Some(Entry { wait: Wait::Result(_, multi), .. }) = self.entries.back_mut() {
+        if let Some(Entry {
+            wait: Wait::Result(_, multi),
+            ..
+        }) = self.entries.back_mut()
+        {
             *multi = Some(kept);
         }
     }
@@ -183,7 +200,11 @@ impl Pipeline {
     /// Takes the body of the oldest request, if it was kept.
     #[inline]
     pub fn take_multi(&mut self) -> Option<KeptMulti> {
-        if let Wait::Result(_, multi) = &mut self.entries.front_mut()?.wait { multi.take() } else { None }
+        if let Wait::Result(_, multi) = &mut self.entries.front_mut()?.wait {
+            multi.take()
+        } else {
+            None
+        }
     }
 
     /// Adds a sync, and returns its id.
@@ -196,17 +217,33 @@ impl Pipeline {
     /// Records a result that needs no transaction, and may overtake earlier commits. Without an `answer`, the request gets
     /// no reply, and neither does a handshake. Returns the request if it was still waiting.
     pub fn resolve(&mut self, id: u32, answer: Option<Answer>) -> Option<RequestContext> {
-        assert!(!matches!(answer, Some(Answer::Read { is_long: true, .. })), "the totals would change");
+        assert!(
+            !matches!(answer, Some(Answer::Read { is_long: true, .. })),
+            "the totals would change"
+        );
         let entry = self.waiting(id)?;
-        entry.wait = answer.filter(|_| !entry.request.is_handshake()).map_or(Wait::Forever, Wait::Turn);
+        entry.wait = answer
+            .filter(|_| !entry.request.is_handshake())
+            .map_or(Wait::Forever, Wait::Turn);
         Some(entry.request)
     }
 
     /// Turns a completed sync into a read. It checks no ACL, so it needs no identities.
     pub fn on_synced(&mut self, id: u32) {
-        if let Some(Entry { wait: Wait::Sync(_, body), .. }) = self.waiting(id) {
+        if let Some(Entry {
+            wait: Wait::Sync(_, body),
+            ..
+        }) = self.waiting(id)
+        {
             let body = std::mem::take(body);
-            self.resolve(id, Some(Answer::Read { body, identities: Arc::default(), is_long: false }));
+            self.resolve(
+                id,
+                Some(Answer::Read {
+                    body,
+                    identities: Arc::default(),
+                    is_long: false,
+                }),
+            );
         }
     }
 
@@ -215,9 +252,18 @@ impl Pipeline {
     pub fn on_committed(&mut self, id: u32) -> Option<Turn> {
         let turn = self.pop_if(|first| matches!(first.wait, Wait::Result(first, _) if first == id));
         if turn.is_none() {
-            let entry = self.entries.iter_mut().find(|entry| matches!(entry.wait, Wait::Result(..)));
-            let wait = std::mem::replace(&mut entry.expect("a write is queued until its commit").wait, Wait::Forever);
-            assert!(matches!(wait, Wait::Result(first, _) if first == id), "commits arrive in request order");
+            let entry = self
+                .entries
+                .iter_mut()
+                .find(|entry| matches!(entry.wait, Wait::Result(..)));
+            let wait = std::mem::replace(
+                &mut entry.expect("a write is queued until its commit").wait,
+                Wait::Forever,
+            );
+            assert!(
+                matches!(wait, Wait::Result(first, _) if first == id),
+                "commits arrive in request order"
+            );
         }
         turn.map(|(turn, _)| turn)
     }
@@ -231,21 +277,30 @@ impl Pipeline {
     /// Begins the turn of the oldest request, if it waits for nothing else.
     #[inline]
     pub fn next(&mut self) -> Option<(Turn, Answer)> {
-        let (turn, Wait::Turn(answer)) = self.pop_if(|first| matches!(first.wait, Wait::Turn(_)))? else { return None };
+        let (turn, Wait::Turn(answer)) = self.pop_if(|first| matches!(first.wait, Wait::Turn(_)))? else {
+            return None;
+        };
         Some((turn, answer))
     }
 
     /// Whether the oldest request waits for nothing else.
     #[inline]
     pub fn has_turn_next(&self) -> bool {
-        !self.is_answering && self.entries.front().is_some_and(|first| matches!(first.wait, Wait::Turn(_)))
+        !self.is_answering
+            && self
+                .entries
+                .front()
+                .is_some_and(|first| matches!(first.wait, Wait::Turn(_)))
     }
 
     /// Whether the oldest request is a read that waits for nothing else.
     #[inline]
     pub fn has_read_next(&self) -> bool {
         !self.is_answering
-            && self.entries.front().is_some_and(|first| matches!(first.wait, Wait::Turn(Answer::Read { .. })))
+            && self
+                .entries
+                .front()
+                .is_some_and(|first| matches!(first.wait, Wait::Turn(Answer::Read { .. })))
     }
 
     /// Sets whether the reads are left for a later turn, and returns whether they were.
@@ -256,40 +311,66 @@ impl Pipeline {
     /// Ends a turn, because its reply is in the outbox, or because its request is the only one and is submitted again.
     #[inline]
     pub fn end(&mut self, Turn(request): Turn) -> RequestContext {
-        assert!(std::mem::take(&mut self.is_answering), "the turn belongs to another connection");
+        assert!(
+            std::mem::take(&mut self.is_answering),
+            "the turn belongs to another connection"
+        );
         request
     }
 
     /// Interrupts a turn whose reply takes several slices. Its request stays the oldest.
     pub fn interrupt(&mut self, turn: Turn, reply: LongReply) {
-        let entry = Entry { request: self.end(turn), held_bytes: 0, large_bytes: 0, wait: Wait::Long(reply) };
+        let entry = Entry {
+            request: self.end(turn),
+            held_bytes: 0,
+            large_bytes: 0,
+            wait: Wait::Long(reply),
+        };
         self.count(&entry, Backlog::add_assign);
         self.entries.push_front(entry);
     }
 
     pub fn long_reply(&mut self) -> Option<&mut LongReply> {
-        if let Wait::Long(reply) = &mut self.entries.front_mut()?.wait { Some(reply) } else { None }
+        if let Wait::Long(reply) = &mut self.entries.front_mut()?.wait {
+            Some(reply)
+        } else {
+            None
+        }
     }
 
     /// Continues the interrupted turn.
     pub fn take_long_reply(&mut self) -> Option<(Turn, LongReply)> {
-        let (turn, Wait::Long(reply)) = self.pop_if(|first| matches!(first.wait, Wait::Long(_)))? else { return None };
+        let (turn, Wait::Long(reply)) = self.pop_if(|first| matches!(first.wait, Wait::Long(_)))? else {
+            return None;
+        };
         Some((turn, reply))
     }
 
     /// Returns the id of the oldest request, if it is a sync that waits for the replica.
     pub fn first_sync(&self) -> Option<u32> {
-        if let Wait::Sync(id, _) = self.entries.front()?.wait { Some(id) } else { None }
+        if let Wait::Sync(id, _) = self.entries.front()?.wait {
+            Some(id)
+        } else {
+            None
+        }
     }
 
     /// Whether no further reply can follow. The connection must then close, because a client cannot tell.
     pub fn has_ended(&self) -> bool {
-        self.entries.front().is_some_and(|first| matches!(first.wait, Wait::Forever))
+        self.entries
+            .front()
+            .is_some_and(|first| matches!(first.wait, Wait::Forever))
     }
 
     /// Checks all pipelines of a frontend between two turns of its executor.
     pub fn check<'p>(pipelines: impl Iterator<Item = &'p Pipeline>, mut totals: Backlog) {
-        for Pipeline { entries, is_answering, backlog, .. } in pipelines {
+        for Pipeline {
+            entries,
+            is_answering,
+            backlog,
+            ..
+        } in pipelines
+        {
             assert!(!is_answering, "a turn was dropped without a reply");
             assert!(entries.len() <= LEN_MAX && backlog.queues == usize::from(!entries.is_empty()));
             totals -= *backlog;
@@ -298,7 +379,9 @@ impl Pipeline {
     }
 
     fn waiting(&mut self, id: u32) -> Option<&mut Entry> {
-        self.entries.iter_mut().find(|entry| matches!(entry.wait, Wait::Result(at, _) | Wait::Sync(at, _) if at == id))
+        self.entries
+            .iter_mut()
+            .find(|entry| matches!(entry.wait, Wait::Result(at, _) | Wait::Sync(at, _) if at == id))
     }
 
     #[inline]
@@ -306,8 +389,17 @@ impl Pipeline {
         let bytes = |len| u32::try_from(len).unwrap_or(u32::MAX);
         let large_bytes = if is_large { bytes(body_len) } else { 0 };
         // A storm of handshakes must not pause the writes of other clients.
-        let held_bytes = if request.is_handshake() { 0 } else { bytes(size_of::<Entry>() + body_len) };
-        let entry = Entry { request, held_bytes, large_bytes, wait };
+        let held_bytes = if request.is_handshake() {
+            0
+        } else {
+            bytes(size_of::<Entry>() + body_len)
+        };
+        let entry = Entry {
+            request,
+            held_bytes,
+            large_bytes,
+            wait,
+        };
         self.count(&entry, Backlog::add_assign);
         self.entries.push_back(entry);
     }
@@ -324,13 +416,21 @@ impl Pipeline {
     #[inline]
     fn count(
         &mut self,
-        Entry { request, held_bytes, large_bytes, wait }: &Entry,
+        Entry {
+            request,
+            held_bytes,
+            large_bytes,
+            wait,
+        }: &Entry,
         apply: impl Fn(&mut Backlog, Backlog),
     ) {
         let one = Backlog {
             requests: usize::from(request.xid > 0),
             writes: usize::from(request.xid > 0 && request.op.is_some_and(OpCode::is_write)),
-            long_reads: usize::from(matches!(wait, Wait::Turn(Answer::Read { is_long: true, .. }) | Wait::Long(_))),
+            long_reads: usize::from(matches!(
+                wait,
+                Wait::Turn(Answer::Read { is_long: true, .. }) | Wait::Long(_)
+            )),
             queues: usize::from(self.entries.is_empty()),
             held_bytes: *held_bytes as usize,
             large_bytes: *large_bytes as usize,

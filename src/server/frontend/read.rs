@@ -90,10 +90,18 @@ impl<'a> ListRequest<'a> {
         let GetChildrenRequest { path, watch } = GetChildrenRequest::decode(&mut reader).ok()?;
         let (kind, page) = match code {
             (OpCode::GetChildren, _) => (ReadKind::Children, ChildPage::decode(&mut reader).ok()),
-            (_, None) => (ReadKind::ChildrenAndStat(ListFilter::All), ChildPage::decode(&mut reader).ok()),
+            (_, None) => (
+                ReadKind::ChildrenAndStat(ListFilter::All),
+                ChildPage::decode(&mut reader).ok(),
+            ),
             (_, Some(_)) => (ReadKind::ChildrenAndStat(ListFilter::decode(&mut reader).ok()?), None),
         };
-        Some(ListRequest { path, watch, kind, page })
+        Some(ListRequest {
+            path,
+            watch,
+            kind,
+            page,
+        })
     }
 }
 
@@ -119,14 +127,20 @@ impl Reading<'_> {
         body: &[u8],
         frame: &mut ReplyFrame<'_>,
     ) -> Result<(), Unanswered> {
-        let TreeView { tree, schemes, identities } = self.view;
+        let TreeView {
+            tree,
+            schemes,
+            identities,
+        } = self.view;
         match op {
             OpCode::Ping => {}
             OpCode::Sync => frame.writer().string(decoded::<SyncRequest<'_>>(body)?.path.as_deref()),
             OpCode::Exists => self.exists(&decoded(body)?, frame)?,
             OpCode::GetData => self.get_data(&decoded(body)?, frame)?,
             OpCode::GetChildren | OpCode::GetChildren2 => self.get_children((op, extension), body, frame)?,
-            OpCode::MultiRead => self.view.answer_short(body, self.extensions, self.limits, frame, self.traffic)?,
+            OpCode::MultiRead => self
+                .view
+                .answer_short(body, self.extensions, self.limits, frame, self.traffic)?,
             OpCode::GetAcl => {
                 let (acl, stat) = tree.read_acl(&decoded::<GetAclRequest<'_>>(body)?.path, identities, schemes)?;
                 codec::reply::encode_acl(&acl, &mut frame.writer());
@@ -136,7 +150,9 @@ impl Reading<'_> {
                 let request: GetAllChildrenNumberRequest<'_> = decoded(body)?;
                 let node = tree.readable(&request.path, identities, schemes)?;
                 // The node was just found by this path, so a count exists.
-                let count = tree.all_children_number(&request.path).unwrap_or_else(|| node.descendant_count());
+                let count = tree
+                    .all_children_number(&request.path)
+                    .unwrap_or_else(|| node.descendant_count());
                 let total_number = i32::try_from(count).unwrap_or(i32::MAX);
                 GetAllChildrenNumberResponse { total_number }.encode(&mut frame.writer());
             }
@@ -149,22 +165,36 @@ impl Reading<'_> {
             }
             OpCode::AddWatch => {
                 let AddWatchRequest { path, mode } = decoded(body)?;
-                self.watch(true, watched(&path), Watch::from_add_mode(mode).ok_or(Code::MarshallingError)?);
+                self.watch(
+                    true,
+                    watched(&path),
+                    Watch::from_add_mode(mode).ok_or(Code::MarshallingError)?,
+                );
                 ErrorResponse { err: 0 }.encode(&mut frame.writer());
             }
             OpCode::CheckWatches => {
                 let CheckWatchesRequest { path, watcher_type } = decoded(body)?;
                 let kind = WatcherType::from_wire(watcher_type).ok_or(Code::MarshallingError)?;
-                self.watches.contains(self.watcher, watched(&path), kind).then_some(()).ok_or(Code::NoWatcher)?;
+                self.watches
+                    .contains(self.watcher, watched(&path), kind)
+                    .then_some(())
+                    .ok_or(Code::NoWatcher)?;
             }
             OpCode::RemoveWatches => {
                 let RemoveWatchesRequest { path, watcher_type } = decoded(body)?;
                 let kind = WatcherType::from_wire(watcher_type).ok_or(Code::MarshallingError)?;
-                self.watches.remove(self.watcher, watched(&path), kind).then_some(()).ok_or(Code::NoWatcher)?;
+                self.watches
+                    .remove(self.watcher, watched(&path), kind)
+                    .then_some(())
+                    .ok_or(Code::NoWatcher)?;
             }
             OpCode::WhoAmI => {
-                let names = identities.iter().map(|it| ((*it.scheme).into(), schemes.user_name(it).into()));
-                let client_info = names.map(|(auth_scheme, user)| ClientInfo { auth_scheme, user }).collect();
+                let names = identities
+                    .iter()
+                    .map(|it| ((*it.scheme).into(), schemes.user_name(it).into()));
+                let client_info = names
+                    .map(|(auth_scheme, user)| ClientInfo { auth_scheme, user })
+                    .collect();
                 WhoAmIResponse { client_info }.encode(&mut frame.writer());
             }
             other => unreachable!("{other:?} is not a read"),
@@ -173,8 +203,15 @@ impl Reading<'_> {
     }
 
     fn exists(&mut self, request: &ExistsRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
-        let stat = self.view.tree.exists(&request.path, self.view.identities, self.view.schemes);
-        self.watch(request.watch && matches!(stat, Ok(_) | Err(Code::NoNode)), &request.path, Watch::Data);
+        let stat = self
+            .view
+            .tree
+            .exists(&request.path, self.view.identities, self.view.schemes);
+        self.watch(
+            request.watch && matches!(stat, Ok(_) | Err(Code::NoNode)),
+            &request.path,
+            Watch::Data,
+        );
         codec::reply::stat(&stat?).encode(&mut frame.writer());
         self.traffic.read(&request.path, 0);
         Ok(())
@@ -183,7 +220,11 @@ impl Reading<'_> {
     fn get_data(&mut self, request: &GetDataRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
         // ClickHouse never resumes a session. Some of its versions read the flags below their chroot.
         *self.is_pinned |= request.path.ends_with(FLAGS_PATH);
-        let node = match self.view.tree.readable(&request.path, self.view.identities, self.view.schemes) {
+        let node = match self
+            .view
+            .tree
+            .readable(&request.path, self.view.identities, self.view.schemes)
+        {
             Err(Code::NoNode) if !request.watch => return self.announce_extensions(&request.path, frame),
             node => node?,
         };
@@ -195,14 +236,20 @@ impl Reading<'_> {
 
     fn announce_extensions(&self, path: &str, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
         let (_, data) = self.extensions.announcement(path).ok_or(Code::NoNode)?;
-        let stat = codec::reply::stat(&Stat { data_length: data.len() as i32, ..Stat::default() });
+        let stat = codec::reply::stat(&Stat {
+            data_length: data.len() as i32,
+            ..Stat::default()
+        });
         GetDataResponse { data: Some(data), stat }.encode(&mut frame.writer());
         Ok(())
     }
 
     fn get_children(&mut self, code: ReadCode, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
         let request = ListRequest::decode(code, body).ok_or(Code::MarshallingError)?;
-        let node = self.view.tree.readable(&request.path, self.view.identities, self.view.schemes)?;
+        let node = self
+            .view
+            .tree
+            .readable(&request.path, self.view.identities, self.view.schemes)?;
         self.watch(request.watch, &request.path, Watch::Child);
         if listing::is_long(Some(node), request.kind) {
             return Err(Unanswered::ManyChildren);

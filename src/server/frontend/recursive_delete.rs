@@ -51,9 +51,19 @@ impl<'a> KeeperWrite<'a> {
     /// Estimates what its recursive deletes add to its transaction, in bytes. Backpressure counts this too, or a burst of short
     /// requests could occupy the leader for seconds.
     pub fn expansion_bytes(&self) -> usize {
-        let nodes =
-            |op: &WriteOp<'_>| if let WriteOp::RemoveRecursive { limit, .. } = op { *limit as usize } else { 0 };
-        self.0.iter().map(nodes).sum::<usize>().saturating_mul(TYPICAL_DELETE_BYTES).min(EXPANSION_MAX_BYTES)
+        let nodes = |op: &WriteOp<'_>| {
+            if let WriteOp::RemoveRecursive { limit, .. } = op {
+                *limit as usize
+            } else {
+                0
+            }
+        };
+        self.0
+            .iter()
+            .map(nodes)
+            .sum::<usize>()
+            .saturating_mul(TYPICAL_DELETE_BYTES)
+            .min(EXPANSION_MAX_BYTES)
     }
 
     /// Whether it is a recursive delete without a limit, alone or after one check.
@@ -67,16 +77,30 @@ impl<'a> KeeperWrite<'a> {
         let checked = check.map_or(Some(""), |check| check.path.as_deref())?;
         let deletes_left = deletes_left.map_or(GROWTH_MAX * view.tree.get(root)?.descendant_count(), |it| it as usize);
         let (mut bytes, paths) = (0, first_deletes(view, root, room_bytes)?);
-        let fitting = paths.into_iter().filter(|path| !is_within(checked, path)).take_while(|path| {
-            bytes += REQUESTED_DELETE_BYTES + path.len();
-            bytes <= room_bytes
-        });
-        let delete = |path: String| MultiOp::Delete(DeleteRequest { path: Some(path.into()), version: -1 });
-        let deletes: Vec<_> = fitting.take(deletes_left.min(work::slice_len(BATCH_DELETES_MAX))).map(delete).collect();
+        let fitting = paths
+            .into_iter()
+            .filter(|path| !is_within(checked, path))
+            .take_while(|path| {
+                bytes += REQUESTED_DELETE_BYTES + path.len();
+                bytes <= room_bytes
+            });
+        let delete = |path: String| {
+            MultiOp::Delete(DeleteRequest {
+                path: Some(path.into()),
+                version: -1,
+            })
+        };
+        let deletes: Vec<_> = fitting
+            .take(deletes_left.min(work::slice_len(BATCH_DELETES_MAX)))
+            .map(delete)
+            .collect();
         let deletes_left = u32::try_from(deletes_left - deletes.len()).unwrap_or(u32::MAX);
         (!deletes.is_empty()).then(|| {
             let ops = check.cloned().map(MultiOp::Check).into_iter().chain(deletes).collect();
-            Batch { body: proto::jute::encode(&MultiRequest { ops }).into(), deletes_left }
+            Batch {
+                body: proto::jute::encode(&MultiRequest { ops }).into(),
+                deletes_left,
+            }
         })
     }
 
@@ -84,13 +108,25 @@ impl<'a> KeeperWrite<'a> {
     /// the request itself is sent, and reports the error.
     pub fn may_prune_after(&self, batch: &OpResult<'_>) -> bool {
         let OpResult::Multi(results) = batch else { return false };
-        let Some(failed) = results.iter().position(|result| result.header_code() != 0) else { return true };
+        let Some(failed) = results.iter().position(|result| result.header_code() != 0) else {
+            return true;
+        };
         let is_delete = failed + 1 >= self.0.len();
-        is_delete && [Code::NoNode, Code::NotEmpty].map(Code::to_i32).contains(&results[failed].header_code())
+        is_delete
+            && [Code::NoNode, Code::NotEmpty]
+                .map(Code::to_i32)
+                .contains(&results[failed].header_code())
     }
 
     fn root_and_check(&self) -> Option<(&str, Option<&CheckVersionRequest<'a>>)> {
-        let (WriteOp::RemoveRecursive { path: Some(root), limit: u32::MAX }, before) = self.0.split_last()? else {
+        let (
+            WriteOp::RemoveRecursive {
+                path: Some(root),
+                limit: u32::MAX,
+            },
+            before,
+        ) = self.0.split_last()?
+        else {
             return None;
         };
         match before {
@@ -134,5 +170,6 @@ fn first_deletes(view: TreeView<'_>, root: &str, room_bytes: usize) -> Option<Ve
 }
 
 fn is_within(path: &str, root: &str) -> bool {
-    path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    path.strip_prefix(root)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -17,7 +17,9 @@ pub struct RefusalLog {
 
 impl Default for RefusalLog {
     fn default() -> RefusalLog {
-        RefusalLog { throttle: LogThrottle::of_clients() }
+        RefusalLog {
+            throttle: LogThrottle::of_clients(),
+        }
     }
 }
 

@@ -34,8 +34,12 @@ pub struct ReplicaStall {
 
 /// Returns whether the replica's stall puts a session with this timeout at risk.
 pub fn endangers(timeout_ms: i32, context: &Context) -> bool {
-    let Some(stalled_ms) = context.replica_stalled_ms else { return false };
-    let Some(membership) = &context.settings.config.membership else { return false };
+    let Some(stalled_ms) = context.replica_stalled_ms else {
+        return false;
+    };
+    let Some(membership) = &context.settings.config.membership else {
+        return false;
+    };
     // The last report of the session may be a third of its timeout old.
     let may_expire = stalled_ms >= u64::from(timeout_ms.unsigned_abs()) / 2;
     // A read-only member has no leader that could expire a session.
@@ -45,10 +49,14 @@ pub fn endangers(timeout_ms: i32, context: &Context) -> bool {
 impl ReplicaStall {
     /// Closes the connections whose sessions the stall puts at risk. Call it once in each [`CHECK_INTERVAL`].
     pub fn check(&mut self, conns: &mut ConnTable, context: &mut Context) {
-        let Some(membership) = &context.settings.config.membership else { return };
+        let Some(membership) = &context.settings.config.membership else {
+            return;
+        };
         let ticks = context.shared.replica_ticks.load(Ordering::Relaxed);
         context.replica_stalled_ms = self.measure(ticks, u64::from(membership.suspect_after_ms));
-        let Some(stalled_ms) = context.replica_stalled_ms else { return };
+        let Some(stalled_ms) = context.replica_stalled_ms else {
+            return;
+        };
         for conn in conns.iter_mut() {
             if matches!(conn.phase, Phase::Establishing | Phase::Serving) && endangers(conn.timeout_ms, context) {
                 conn.close();
@@ -72,7 +80,10 @@ impl ReplicaStall {
             self.running_ms += ended_ms + INTERVAL_MS;
         }
         if self.running_ms >= long_ms {
-            *self = ReplicaStall { ticks, ..ReplicaStall::default() };
+            *self = ReplicaStall {
+                ticks,
+                ..ReplicaStall::default()
+            };
         }
         None
     }

@@ -11,14 +11,22 @@ use tree::request::CreateKind;
 /// Appends the record of a write's reply. Failed operations have none.
 pub(super) fn encode_result(result: &OpResult<'_>, writer: &mut Writer<'_>) {
     match result {
-        OpResult::Created { kind: CreateKind::Create, path, .. } => writer.string(Some(path)),
+        OpResult::Created {
+            kind: CreateKind::Create,
+            path,
+            ..
+        } => writer.string(Some(path)),
         OpResult::Created { path, stat, .. } => {
             writer.string(Some(path));
             codec::reply::stat(stat).encode(writer);
         }
         OpResult::DataSet(stat) | OpResult::AclSet(stat) => codec::reply::stat(stat).encode(writer),
         OpResult::Reconfigured { text, stat } => {
-            GetDataResponse { data: Some(text), stat: codec::reply::stat(stat) }.encode(writer);
+            GetDataResponse {
+                data: Some(text),
+                stat: codec::reply::stat(stat),
+            }
+            .encode(writer);
         }
         OpResult::Multi(results) => encode_multi(results, writer),
         OpResult::Deleted
@@ -42,9 +50,18 @@ pub(super) fn keeper_reply(op: KeeperOp, body: &[u8], result: &OpResult<'_>) -> 
 /// rollback. Only the request therefore shows whether the client expects a stat.
 pub(super) fn restore_create2<'t>(result: &OpResult<'t>, body: &[u8]) -> Option<OpResult<'t>> {
     let OpResult::Multi(results) = result else { return None };
-    results.iter().find(|result| matches!(result, OpResult::Created { kind: CreateKind::Create, .. }))?;
+    results.iter().find(|result| {
+        matches!(
+            result,
+            OpResult::Created {
+                kind: CreateKind::Create,
+                ..
+            }
+        )
+    })?;
     let ops = WriteOp::decode_all(KeeperOp::Multi, body).ok()?;
-    ops.iter().find(|op| matches!(op, WriteOp::Ordinary(MultiOp::Create2(_))))?;
+    ops.iter()
+        .find(|op| matches!(op, WriteOp::Ordinary(MultiOp::Create2(_))))?;
     let mut results = results.clone();
     // A recursive delete adds results.
     let others = results.iter_mut().filter(|result| **result != OpResult::Deleted);
@@ -60,14 +77,22 @@ fn encode_multi(results: &[OpResult<'_>], writer: &mut Writer<'_>) {
     for result in results {
         let (op, err) = match result {
             OpResult::Error(code) => (OpCode::Error, *code),
-            OpResult::Created { kind: CreateKind::Create, .. } => (OpCode::Create, 0),
+            OpResult::Created {
+                kind: CreateKind::Create,
+                ..
+            } => (OpCode::Create, 0),
             OpResult::Created { .. } => (OpCode::Create2, 0),
             OpResult::Deleted => (OpCode::Delete, 0),
             OpResult::DataSet(_) => (OpCode::SetData, 0),
             OpResult::Checked => (OpCode::Check, 0),
             other => unreachable!("an operation in a multi cannot result in {other:?}"),
         };
-        MultiHeader { op: op.to_wire(), done: false, err }.encode(writer);
+        MultiHeader {
+            op: op.to_wire(),
+            done: false,
+            err,
+        }
+        .encode(writer);
         match result {
             OpResult::Error(code) => ErrorResponse { err: *code }.encode(writer),
             _ => encode_result(result, writer),

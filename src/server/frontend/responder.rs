@@ -64,26 +64,45 @@ impl Responder<'_> {
     /// Adds a request to the pipeline that waits for the replica, and returns where the replica must reply.
     #[inline]
     pub fn submit(&mut self, request: RequestContext, body_len: usize) -> ReplyTo {
-        let request_id = self.conn.pipeline.submit(request, body_len, self.context.settings.is_large(body_len));
-        ReplyTo { origin: self.context.origin(self.conn.id), request_id }
+        let request_id = self
+            .conn
+            .pipeline
+            .submit(request, body_len, self.context.settings.is_large(body_len));
+        ReplyTo {
+            origin: self.context.origin(self.conn.id),
+            request_id,
+        }
     }
 
     /// Adds a write to the pipeline. The replica gets the write, or a batch that prunes its subtree.
     #[inline]
     pub fn submit_write(&mut self, request: RequestContext, body: Bytes, expansion_bytes: usize, batch: Option<Batch>) {
         let (Context { settings, mode, .. }, identities) = (self.context, Arc::clone(&self.conn.identities));
-        let (reply_to, op) = (self.submit(request, body.len() + expansion_bytes), request.op.expect("it is a write"));
+        let (reply_to, op) = (
+            self.submit(request, body.len() + expansion_bytes),
+            request.op.expect("it is a write"),
+        );
         if request.extension.is_some() || (op == OpCode::Multi && *mode != Mode::Standalone) {
-            self.conn
-                .pipeline
-                .keep_multi(KeptMulti { body: body.clone(), pruning_left: batch.as_ref().map(|it| it.deletes_left) });
+            self.conn.pipeline.keep_multi(KeptMulti {
+                body: body.clone(),
+                pruning_left: batch.as_ref().map(|it| it.deletes_left),
+            });
         }
         let (cxid, extension, body) = match batch {
             Some(batch) => (pruning_cxid(request.xid), None, batch.body),
             None => (Xid::new(request.xid), request.extension, body),
         };
         let (session, received) = (self.conn.session, request.received);
-        let write = Write { reply_to, session, cxid, op, extension, body, identities, received };
+        let write = Write {
+            reply_to,
+            session,
+            cxid,
+            op,
+            extension,
+            body,
+            identities,
+            received,
+        };
         if settings.audit.is_some() {
             self.output.audit.remember(&write, self.conn.peer().ip());
         }
@@ -140,16 +159,25 @@ impl Responder<'_> {
         let before = self.conn.link.pending_bytes();
         let op = self.answer_next();
         // A large value is not copied.
-        let len = if op == Some(OpCode::GetData) { 0 } else { self.conn.link.pending_bytes().saturating_sub(before) };
+        let len = if op == Some(OpCode::GetData) {
+            0
+        } else {
+            self.conn.link.pending_bytes().saturating_sub(before)
+        };
         let is_exceeded = self.deferred.add_overdue(len, self.budget.limit_bytes());
         if is_exceeded && before > OUTBOX_HIGH_BYTES {
-            self.budget.evict(self.conn, "it has sent many long reads before a write", self.metrics);
+            self.budget
+                .evict(self.conn, "it has sent many long reads before a write", self.metrics);
         }
     }
 
     /// Answers the oldest request, which waits for nothing else, and returns its operation.
     fn answer_next(&mut self) -> Option<OpCode> {
-        let (turn, answer) = self.conn.pipeline.next().expect("the caller has checked that it is its turn");
+        let (turn, answer) = self
+            .conn
+            .pipeline
+            .next()
+            .expect("the caller has checked that it is its turn");
         let op = turn.op;
         self.conn.reader.notify();
         work::charge(1);
@@ -167,16 +195,48 @@ impl Responder<'_> {
 
     /// Answers one read from the tree. A long one is only begun.
     pub fn answer_read(&mut self, turn: Turn, body: &[u8], identities: &[Identity]) {
-        self.stats.slow.on_read(*turn, body, self.conn.session, self.context, self.now);
+        self.stats
+            .slow
+            .on_read(*turn, body, self.conn.session, self.context, self.now);
         let extensions = self.conn.extensions();
-        let Responder { conn: Conn { id, link, session, is_pinned, .. }, context, watches, metrics, .. } = self;
+        let Responder {
+            conn:
+                Conn {
+                    id,
+                    link,
+                    session,
+                    is_pinned,
+                    ..
+                },
+            context,
+            watches,
+            metrics,
+            ..
+        } = self;
         let (tree, traffic) = (context.tree.borrow(), &mut metrics.namespaces);
-        let view = TreeView { tree: &tree, schemes: &context.settings.schemes, identities };
+        let view = TreeView {
+            tree: &tree,
+            schemes: &context.settings.schemes,
+            identities,
+        };
         let limits = config::multi_read_limits(&context.settings.added);
-        let mut reading =
-            Reading { view, watches, watcher: watcher(*id), session: *session, extensions, limits, is_pinned, traffic };
-        let (op, zxid) = (turn.op.expect("a read has a known operation"), tree.last_zxid().to_wire());
-        let encoded = encode_reply(&**link, turn.xid, zxid, |frame| reading.answer((op, turn.extension), body, frame));
+        let mut reading = Reading {
+            view,
+            watches,
+            watcher: watcher(*id),
+            session: *session,
+            extensions,
+            limits,
+            is_pinned,
+            traffic,
+        };
+        let (op, zxid) = (
+            turn.op.expect("a read has a known operation"),
+            tree.last_zxid().to_wire(),
+        );
+        let encoded = encode_reply(&**link, turn.xid, zxid, |frame| {
+            reading.answer((op, turn.extension), body, frame)
+        });
         drop(tree);
         match encoded {
             Ok(len) => {
@@ -185,7 +245,9 @@ impl Responder<'_> {
                 }
                 if matches!(op, OpCode::GetChildren | OpCode::GetChildren2) && is_long_list(len, self.context) {
                     let path = String::from_utf8_lossy(codec::request::peek_path(body).unwrap_or_default());
-                    self.stats.sizes.on_long_list(&path, len, self.conn, self.metrics, self.now.monotonic);
+                    self.stats
+                        .sizes
+                        .on_long_list(&path, len, self.conn, self.metrics, self.now.monotonic);
                 }
                 self.end_turn(turn, zxid, len);
             }
@@ -219,8 +281,15 @@ impl Responder<'_> {
     /// Answers a write that has just been applied, and the requests that waited for it.
     pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
         let body = match self.conn.pipeline.take_multi() {
-            Some(KeptMulti { body, pruning_left: Some(left) }) => {
-                let turn = self.conn.pipeline.on_committed(request_id).expect("it is the only request");
+            Some(KeptMulti {
+                body,
+                pruning_left: Some(left),
+            }) => {
+                let turn = self
+                    .conn
+                    .pipeline
+                    .on_committed(request_id)
+                    .expect("it is the only request");
                 return self.prune(turn, &body, Some((result, left)));
             }
             kept => kept.map(|kept| kept.body),
@@ -255,8 +324,13 @@ impl Responder<'_> {
 
     /// Handles the result of a request that got no zxid. Without an `answer`, the connection closes after the earlier replies.
     pub fn on_result(&mut self, request_id: u32, answer: Option<Answer>) {
-        let (is_dropped, is_disk_full) = (answer.is_none(), matches!(answer, Some(Answer::Refusal(Code::SystemError))));
-        let Some(request) = self.conn.pipeline.resolve(request_id, answer) else { return };
+        let (is_dropped, is_disk_full) = (
+            answer.is_none(),
+            matches!(answer, Some(Answer::Refusal(Code::SystemError))),
+        );
+        let Some(request) = self.conn.pipeline.resolve(request_id, answer) else {
+            return;
+        };
         if is_dropped {
             self.conn.stop_reading();
         } else if request.is_handshake() {
@@ -293,7 +367,11 @@ impl Responder<'_> {
 
     /// Replies to an auth or SASL packet. As in ZooKeeper, these bypass the pipeline.
     pub fn reply_to_auth(&mut self, request: RequestContext, code: Code, token: Option<&[u8]>) {
-        let header = ReplyHeader { xid: request.xid, zxid: 0, err: code.to_i32() };
+        let header = ReplyHeader {
+            xid: request.xid,
+            zxid: 0,
+            err: code.to_i32(),
+        };
         match request.op {
             Some(OpCode::Auth) if code != Code::Ok => return self.send_header(request, 0, header.err),
             Some(OpCode::Auth) => self.conn.link.outbox().reply_header(header),
@@ -307,7 +385,10 @@ impl Responder<'_> {
 
     /// Sends the output of a four-letter command, and ends the connection.
     pub fn reply_with_text(&mut self, text: String) {
-        assert!(self.conn.pipeline.is_empty(), "a command is its connection's only request");
+        assert!(
+            self.conn.pipeline.is_empty(),
+            "a command is its connection's only request"
+        );
         self.metrics.packets_sent += 1;
         self.conn.link.outbox().raw_shared(text.into());
         self.output.on_reply(self.conn.id);
@@ -323,9 +404,17 @@ impl Responder<'_> {
             return self.conn.close();
         }
         let write = KeeperWrite::new(request.extension.expect("it is a recursive delete"), body);
-        let view = TreeView { tree: &tree.borrow(), schemes: &settings.schemes, identities: &self.conn.identities };
+        let view = TreeView {
+            tree: &tree.borrow(),
+            schemes: &settings.schemes,
+            identities: &self.conn.identities,
+        };
         let deletes_left = previous.map(|(result, left)| if write.may_prune_after(result) { left } else { 0 });
-        let batch = write.next_batch(view, settings.frame_len_max_bytes.saturating_sub(body.len()), deletes_left);
+        let batch = write.next_batch(
+            view,
+            settings.frame_len_max_bytes.saturating_sub(body.len()),
+            deletes_left,
+        );
         self.submit_write(request, body.clone(), write.expansion_bytes(), batch);
     }
 
@@ -349,7 +438,11 @@ impl Responder<'_> {
     }
 
     fn send_header(&mut self, request: RequestContext, zxid: i64, err: i32) {
-        self.conn.link.outbox().reply_header(ReplyHeader { xid: request.xid, zxid, err });
+        self.conn.link.outbox().reply_header(ReplyHeader {
+            xid: request.xid,
+            zxid,
+            err,
+        });
         self.on_replied(request, zxid, REPLY_HEADER_LEN);
         // `cons` does not report a rejected write, because in ZooKeeper it has become an error transaction by then.
         if request.op.is_some_and(OpCode::is_write) {

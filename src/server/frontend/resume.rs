@@ -52,11 +52,20 @@ pub(super) fn welcome(
     let member = ProxyWelcome {
         zxid: context.zxid(),
         replays_after: results.floor().map_or(i64::MAX, Zxid::to_wire),
-        proxy_protocol_port: proxy_protocol.port.filter(|_| proxy_protocol.trusts(sender)).map_or(0, i32::from),
+        proxy_protocol_port: proxy_protocol
+            .port
+            .filter(|_| proxy_protocol.trusts(sender))
+            .map_or(0, i32::from),
     };
     let id = context.shared.ensemble_id.load(Ordering::Relaxed).cast_signed();
-    let ensemble = if context.mode == Mode::Standalone { ProxyEnsemble::STANDALONE } else { ProxyEnsemble { id } };
-    let limit = ProxyLimit { connections_per_address: context.settings.config.local.max_client_cnxns.cast_signed() };
+    let ensemble = if context.mode == Mode::Standalone {
+        ProxyEnsemble::STANDALONE
+    } else {
+        ProxyEnsemble { id }
+    };
+    let limit = ProxyLimit {
+        connections_per_address: context.settings.config.local.max_client_cnxns.cast_signed(),
+    };
     [ensemble.append_to(member.append_to(response)), encode(&limit)].concat()
 }
 
@@ -98,9 +107,20 @@ fn replay_slice(
     results: &ResultRing,
     slice: Slice,
 ) -> Result<bool, Code> {
-    let (id, Responder { conn, context, watches, metrics, .. }) = (watcher(client.conn.id), client);
+    let (
+        id,
+        Responder {
+            conn,
+            context,
+            watches,
+            metrics,
+            ..
+        },
+    ) = (watcher(client.conn.id), client);
     let applied = context.tree.borrow().last_zxid();
-    let Some(after) = replay.position().filter(|after| *after < applied) else { return Ok(true) };
+    let Some(after) = replay.position().filter(|after| *after < applied) else {
+        return Ok(true);
+    };
     let Some(outcomes) = results.after(after) else {
         Probe::ReplayLacksHistory.reach();
         tracing::info!(session = %conn.session, %after, "cannot resume a proxy's session: ringkeeper.resultBufferMb does not reach back far enough");
@@ -124,7 +144,10 @@ fn replay_slice(
             });
         }
         // These writes arrived on the session's previous connection, so they are not in this one's pipeline.
-        if let Some(reply) = outcome.reply_to(conn.session).filter(|reply| replay.take_write(reply.header)) {
+        if let Some(reply) = outcome
+            .reply_to(conn.session)
+            .filter(|reply| replay.take_write(reply.header))
+        {
             let mut outbox = conn.link.outbox();
             let mut frame = outbox.frame();
             reply.header.encode(&mut frame.writer());

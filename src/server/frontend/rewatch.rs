@@ -31,7 +31,10 @@ use super::{ReaderAction, resume};
 
 /// Decodes a setWatches request. As in ZooKeeper, the watches before an invalid null still take effect.
 pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[u8]) {
-    client.stats.slow.on_read(request, body, client.conn.session, client.context, client.now);
+    client
+        .stats
+        .slow
+        .on_read(request, body, client.conn.session, client.context, client.now);
 
     let record = if request.op == Some(OpCode::SetWatches2) {
         decoded(body)
@@ -70,7 +73,11 @@ pub fn step(
 ) -> Result<Option<ReaderAction>, PauseCause> {
     let conn = &mut *client.conn;
     // A replay's own request is excluded, because its memory is freed only when it completes.
-    let replayed_bytes = if conn.replay.is_some() { conn.link.pending_bytes() } else { 0 };
+    let replayed_bytes = if conn.replay.is_some() {
+        conn.link.pending_bytes()
+    } else {
+        0
+    };
     if conn.phase != Phase::Serving || conn.link.is_closed() {
         return Ok(None);
     } else if !conn.pipeline.is_empty() || replayed_bytes > OUTBOX_HIGH_BYTES {
@@ -78,7 +85,9 @@ pub fn step(
     } else if client.budget.is_too_much(replayed_bytes) {
         return Err(PauseCause::Memory);
     }
-    let Some(mut pending) = conn.rewatch.take() else { return Ok(release_withheld(client, slice)) };
+    let Some(mut pending) = conn.rewatch.take() else {
+        return Ok(release_withheld(client, slice));
+    };
     let mut replay = conn.replay.take();
     let is_done = match &mut replay {
         Some(replay) => resume::step(client, &mut pending, replay, results, slice),
@@ -91,14 +100,22 @@ pub fn step(
         client.conn.touch(client.context, client.now);
         return Ok(Some(ReaderAction::Yield));
     }
-    let turn = client.conn.pipeline.begin(pending.request).expect("the earlier requests are answered");
+    let turn = client
+        .conn
+        .pipeline
+        .begin(pending.request)
+        .expect("the earlier requests are answered");
     if let Err(code) = is_done {
         client.reply_last(turn, 0, code);
         return Ok(Some(ReaderAction::Finish));
     }
     client.conn.replay = replay.filter(|replay| !replay.is_complete());
     // Before a proxy's last request, no event has been sent, so the reply has no zxid.
-    let zxid = if client.conn.replay.is_some() { 0 } else { client.context.zxid() };
+    let zxid = if client.conn.replay.is_some() {
+        0
+    } else {
+        client.context.zxid()
+    };
     client.reply_code(turn, zxid, pending.outcome.err().unwrap_or(Code::Ok).to_i32());
     Ok(None)
 }
@@ -109,12 +126,22 @@ fn queue(conn: &mut Conn, request: RequestContext, record: Result<SetWatches2<'_
     let relative_zxid = record.as_ref().map_or(0, |record| record.relative_zxid);
     let outcome = record.and_then(|record| {
         in_order(&record, |list, path| {
-            watches.push_back((list, u32::try_from(path.len()).expect("a path is shorter than its frame")));
+            watches.push_back((
+                list,
+                u32::try_from(path.len()).expect("a path is shorter than its frame"),
+            ));
             paths.push_str(path);
         })
     });
     work::charge(work::units_of_item(body_len));
-    conn.rewatch = Some(Box::new(PendingRewatch { request, relative_zxid, watches, paths, done_len: 0, outcome }));
+    conn.rewatch = Some(Box::new(PendingRewatch {
+        request,
+        relative_zxid,
+        watches,
+        paths,
+        done_len: 0,
+        outcome,
+    }));
 }
 
 /// Restores the next watches, or sends the events that they have missed. Returns true when none is left.
@@ -124,7 +151,10 @@ fn restore(client: &mut Responder<'_>, pending: &mut PendingRewatch, slice: Slic
         && let Some((list, path)) = pending.next_watch()
     {
         work::charge(work::units_of_item(path.len()));
-        if let Some(event) = client.watches.rewatch(tree, watcher(client.conn.id), relative_zxid, list, path) {
+        if let Some(event) = client
+            .watches
+            .rewatch(tree, watcher(client.conn.id), relative_zxid, list, path)
+        {
             Probe::SetWatchesFindsMissedEvent.reach();
             send_or_withhold(client, tree, event, path);
         }
@@ -145,7 +175,12 @@ fn release_withheld(client: &mut Responder<'_>, slice: Slice) -> Option<ReaderAc
     count_withheld(client);
     client.output.on_reply(client.conn.id);
     client.conn.touch(client.context, client.now);
-    client.conn.notifications.withheld.has_due().then_some(ReaderAction::Yield)
+    client
+        .conn
+        .notifications
+        .withheld
+        .has_due()
+        .then_some(ReaderAction::Yield)
 }
 
 fn count_withheld(Responder { conn, watches, .. }: &mut Responder<'_>) {
@@ -198,11 +233,22 @@ mod tests {
     use super::*;
 
     fn list(paths: &[&'static str]) -> WatchList<'static> {
-        Some(paths.iter().map(|path| (*path != "null").then_some(Cow::Borrowed(*path))).collect())
+        Some(
+            paths
+                .iter()
+                .map(|path| (*path != "null").then_some(Cow::Borrowed(*path)))
+                .collect(),
+        )
     }
 
     fn gone_through(lists: [WatchList<'static>; 5]) -> (Vec<(Rewatch, String)>, Result<(), Code>) {
-        let [data_watches, exist_watches, child_watches, persistent_watches, persistent_recursive_watches] = lists;
+        let [
+            data_watches,
+            exist_watches,
+            child_watches,
+            persistent_watches,
+            persistent_recursive_watches,
+        ] = lists;
         let request = SetWatches2 {
             relative_zxid: 0,
             data_watches,
@@ -219,7 +265,10 @@ mod tests {
     #[test]
     fn lists_before_a_null_list_take_effect() {
         let (seen, done) = gone_through([list(&["/a"]), list(&["/b"]), None, list(&["/c"]), list(&[])]);
-        assert_eq!(seen, [(Rewatch::Data, "/a".to_owned()), (Rewatch::Exist, "/b".to_owned())]);
+        assert_eq!(
+            seen,
+            [(Rewatch::Data, "/a".to_owned()), (Rewatch::Exist, "/b".to_owned())]
+        );
         assert_eq!(done, Err(Code::MarshallingError));
     }
 
@@ -229,7 +278,13 @@ mod tests {
         assert_eq!((seen.len(), done), (1, Err(Code::MarshallingError)));
         let (seen, done) = gone_through([list(&[]), list(&[]), list(&[]), list(&["null"]), list(&["null"])]);
         let null = watched(&None).to_owned();
-        assert_eq!(seen, [(Rewatch::Persistent, null.clone()), (Rewatch::PersistentRecursive, null)]);
+        assert_eq!(
+            seen,
+            [
+                (Rewatch::Persistent, null.clone()),
+                (Rewatch::PersistentRecursive, null)
+            ]
+        );
         assert_eq!(done, Ok(()));
     }
 }

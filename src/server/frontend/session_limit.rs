@@ -30,7 +30,11 @@ pub struct SessionLimit {
 
 impl Default for SessionLimit {
     fn default() -> SessionLimit {
-        SessionLimit { opened: HashMap::new(), period_ends: Millis::new(i64::MIN), warnings: LogThrottle::of_clients() }
+        SessionLimit {
+            opened: HashMap::new(),
+            period_ends: Millis::new(i64::MIN),
+            warnings: LogThrottle::of_clients(),
+        }
     }
 }
 

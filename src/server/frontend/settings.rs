@@ -92,9 +92,19 @@ impl FrontendSettings {
     /// Returns the settings for a reloaded configuration.
     #[must_use]
     pub fn reloaded(&self, config: Config) -> FrontendSettings {
-        let new = FrontendSettings::new(config, self.layout.clone(), &self.snapshot_dir, &self.log_dir, self.started);
+        let new = FrontendSettings::new(
+            config,
+            self.layout.clone(),
+            &self.snapshot_dir,
+            &self.log_dir,
+            self.started,
+        );
         // Keep the seed, because existing watches are indexed with it.
-        FrontendSettings { hash_seed: self.hash_seed, added: self.added, ..new }
+        FrontendSettings {
+            hash_seed: self.hash_seed,
+            added: self.added,
+            ..new
+        }
     }
 
     /// Returns the settings for preparing transactions.
@@ -113,7 +123,11 @@ impl FrontendSettings {
             ephemerals_max: u64::MAX,
             request_len_max: self.frame_len_max_bytes,
             // The log has a limit too, which is known once it is open.
-            txn_len_max: self.config.membership.as_ref().map_or(usize::MAX, |members| members.packet_data_max_bytes),
+            txn_len_max: self
+                .config
+                .membership
+                .as_ref()
+                .map_or(usize::MAX, |members| members.packet_data_max_bytes),
         }
     }
 
@@ -124,6 +138,10 @@ impl FrontendSettings {
 
     /// Returns whether a request of this length counts towards `largeRequestMaxBytes`.
     pub(crate) fn is_large(&self, len: usize) -> bool {
-        self.config.local.large_requests.threshold_bytes.is_some_and(|threshold| len > threshold as usize)
+        self.config
+            .local
+            .large_requests
+            .threshold_bytes
+            .is_some_and(|threshold| len > threshold as usize)
     }
 }

@@ -33,7 +33,10 @@ pub struct SizeWarnings {
 
 impl Default for SizeWarnings {
     fn default() -> SizeWarnings {
-        SizeWarnings { growth: RecentGrowth::default(), throttle: LogThrottle::of_clients() }
+        SizeWarnings {
+            growth: RecentGrowth::default(),
+            throttle: LogThrottle::of_clients(),
+        }
     }
 }
 
@@ -63,7 +66,10 @@ impl SizeWarnings {
         }
         if let Some((path, children)) = effects.wide_parent() {
             metrics.count(Counter::WideZnodes, 1);
-            if self.throttle.on_failed("children", &format!("{children}{}", shortened(path)), now) {
+            if self
+                .throttle
+                .on_failed("children", &format!("{children}{}", shortened(path)), now)
+            {
                 tracing::warn!(path = shortened(path), session = %txn.session, "a znode has {children} children; {LIST_ADVICE}");
             }
         }
@@ -74,9 +80,17 @@ impl SizeWarnings {
         if is_rejected(&txn.op) {
             metrics.count(Counter::WritesRefusedDataLimit, 1);
             limit.on_refused(&tree, now);
-            self.warn_of_tree("writes fail because the data has reached the leader's memory limit", context, now);
+            self.warn_of_tree(
+                "writes fail because the data has reached the leader's memory limit",
+                context,
+                now,
+            );
         } else if limit.is_near(&tree) && is_enforced {
-            self.warn_of_tree("the data is near its memory limit, at which writes that add data fail", context, now);
+            self.warn_of_tree(
+                "the data is near its memory limit, at which writes that add data fail",
+                context,
+                now,
+            );
         } else if limit.is_near(&tree) {
             self.warn_of_tree(
                 "the memory limit is suspended, because the data was above it at the start",
@@ -96,8 +110,10 @@ impl SizeWarnings {
     }
 
     fn check_ephemerals(&mut self, session: SessionId, path: &str, context: &Context, now: Millis) {
-        let (count, limit) =
-            (context.tree.borrow().weighted_ephemerals_of(session), context.shared.client_limits.ephemerals_max());
+        let (count, limit) = (
+            context.tree.borrow().weighted_ephemerals_of(session),
+            context.shared.client_limits.ephemerals_max(),
+        );
         if count * 100 / limit >= EPHEMERALS_WARN_PERCENT
             && self.throttle.on_failed("ephemerals", &session.to_string(), now)
         {
@@ -147,7 +163,11 @@ fn is_rejected(op: &TxnOp) -> bool {
 /// Returns a path that `op` changes. Its other paths are usually below the same top-level znode.
 fn changed_path(op: &TxnOp) -> Option<&str> {
     match op {
-        TxnOp::Multi(ops) => ops.iter().find(|op| matches!(op, TxnOp::Create(_))).or(ops.last())?.path(),
+        TxnOp::Multi(ops) => ops
+            .iter()
+            .find(|op| matches!(op, TxnOp::Create(_)))
+            .or(ops.last())?
+            .path(),
         TxnOp::CloseSession { paths } => paths.as_ref()?.first().map(|path| &**path),
         op => op.path(),
     }
@@ -187,11 +207,21 @@ impl RecentGrowth {
     fn add(&mut self, path: &str, session: SessionId, bytes: i64, now: Millis) {
         let period = now.to_i64() / HALF_LIFE_MS;
         if let passed @ 1.. = period - std::mem::replace(&mut self.period, period) {
-            self.by_top.iter_mut().for_each(|subtree| subtree.grown_bytes >>= passed.min(63));
+            self.by_top
+                .iter_mut()
+                .for_each(|subtree| subtree.grown_bytes >>= passed.min(63));
         }
         // The root's own children are counted together.
-        let top = path.bytes().skip(1).position(|byte| byte == b'/').map_or("/", |len| shortened(&path[..=len]));
-        let at = self.by_top.iter().position(|subtree| *subtree.top == *top).unwrap_or_else(|| self.track(top));
+        let top = path
+            .bytes()
+            .skip(1)
+            .position(|byte| byte == b'/')
+            .map_or("/", |len| shortened(&path[..=len]));
+        let at = self
+            .by_top
+            .iter()
+            .position(|subtree| *subtree.top == *top)
+            .unwrap_or_else(|| self.track(top));
         self.by_top[at].grown_bytes += bytes;
         if bytes > 0 {
             self.by_top[at].session = session;
@@ -204,12 +234,19 @@ impl RecentGrowth {
             let least = (0..TRACKED_MAX).min_by_key(|at| self.by_top[*at].grown_bytes.abs());
             self.by_top.swap_remove(least.expect("the list is full"));
         }
-        self.by_top.push(Subtree { top: top.into(), grown_bytes: 0, session: SessionId::NONE });
+        self.by_top.push(Subtree {
+            top: top.into(),
+            grown_bytes: 0,
+            session: SessionId::NONE,
+        });
         self.by_top.len() - 1
     }
 
     fn largest(&self) -> Option<&Subtree> {
-        self.by_top.iter().filter(|subtree| subtree.grown_bytes > 0).max_by_key(|subtree| subtree.grown_bytes)
+        self.by_top
+            .iter()
+            .filter(|subtree| subtree.grown_bytes > 0)
+            .max_by_key(|subtree| subtree.grown_bytes)
     }
 }
 
@@ -229,6 +266,9 @@ mod tests {
             }
         }
         let largest = growth.largest().unwrap();
-        assert_eq!((&*largest.top, largest.session, growth.by_top.len()), ("/leak", leaker, TRACKED_MAX));
+        assert_eq!(
+            (&*largest.top, largest.session, growth.by_top.len()),
+            ("/leak", leaker, TRACKED_MAX)
+        );
     }
 }

@@ -132,23 +132,47 @@ impl Harness {
     }
 
     fn with(defines: &[&str]) -> Harness {
-        let defines: Vec<Define> = ["dataDir=/nowhere"].iter().chain(defines).map(|text| Define::parse(text)).collect();
+        let defines: Vec<Define> = ["dataDir=/nowhere"]
+            .iter()
+            .chain(defines)
+            .map(|text| Define::parse(text))
+            .collect();
         let config = config::load(None, &defines).expect("a configuration").config;
         let dir = Path::new("/nowhere");
         let settings = Rc::new(FrontendSettings::new(config, String::new(), dir, dir, Millis::new(0)));
         let tree = Rc::new(RefCell::new(Tree::new(7, TreeOptions::default())));
         let (outlet, to_replica) = near(Rc::default());
-        let frontend = Frontend::new(Context::new((0, 1), settings, tree, outlet, Arc::new(Shared::new(1, 0))));
-        Harness { frontend, to_replica, pool: Pool::new(), committed: 0 }
+        let frontend = Frontend::new(Context::new(
+            (0, 1),
+            settings,
+            tree,
+            outlet,
+            Arc::new(Shared::new(1, 0)),
+        ));
+        Harness {
+            frontend,
+            to_replica,
+            pool: Pool::new(),
+            committed: 0,
+        }
     }
 
     /// Connects a client and establishes its session.
     fn connect(&mut self) -> Client {
         let outbox = RefCell::new(ReplyBuffer::new(&self.pool));
-        let link = Rc::new(FakeLink { outbox, received: RefCell::default(), is_closed: Cell::new(false) });
+        let link = Rc::new(FakeLink {
+            outbox,
+            received: RefCell::default(),
+            is_closed: Cell::new(false),
+        });
         self.frontend.context.shared.assign();
         let (id, _) = self.frontend.connect(link.clone(), Now::read()).expect("there is room");
-        let mut client = Client { id, link, inbox: ReceiveBuffer::new(&self.pool), session: SessionId::NONE };
+        let mut client = Client {
+            id,
+            link,
+            inbox: ReceiveBuffer::new(&self.pool),
+            session: SessionId::NONE,
+        };
         let handshake = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: 0,
@@ -158,12 +182,18 @@ impl Harness {
             read_only: None,
         };
         self.receive(&mut client, |writer| handshake.encode(writer));
-        let Some(ToReplica::Open { reply_to, timeout_ms, .. }) = self.to_replica.pop() else {
+        let Some(ToReplica::Open {
+            reply_to, timeout_ms, ..
+        }) = self.to_replica.pop()
+        else {
             panic!("expected a request to open a session");
         };
         client.session = SessionId::new(100 + i64::from(id.slot));
         self.commit(client.session, Some(reply_to), TxnOp::CreateSession { timeout_ms });
-        assert!(!client.link.received.take().is_empty(), "the client gets a ConnectResponse");
+        assert!(
+            !client.link.received.take().is_empty(),
+            "the client gets a ConnectResponse"
+        );
         client
     }
 
@@ -182,7 +212,11 @@ impl Harness {
 
     fn send(&mut self, client: &mut Client, xid: i32, request: &Request<'_>) {
         self.receive(client, |writer| {
-            RequestHeader { xid, op: request.op().to_wire() }.encode(writer);
+            RequestHeader {
+                xid,
+                op: request.op().to_wire(),
+            }
+            .encode(writer);
             request.encode(writer);
         });
     }
@@ -190,7 +224,16 @@ impl Harness {
     /// Sends a create request. Returns the id that the replica's response must carry.
     fn send_create(&mut self, client: &mut Client, xid: i32, path: &str) -> ReplyTo {
         let (path, data, acl) = (Some(path.into()), Some(&b"new"[..]), Some(vec![Acl::open()]));
-        self.send(client, xid, &Request::Create(CreateRequest { path, data, acl, flags: 0 }));
+        self.send(
+            client,
+            xid,
+            &Request::Create(CreateRequest {
+                path,
+                data,
+                acl,
+                flags: 0,
+            }),
+        );
         loop {
             match self.to_replica.pop() {
                 Some(ToReplica::Write(write)) => return write.reply_to,
@@ -208,8 +251,20 @@ impl Harness {
     fn commit(&mut self, session: SessionId, reply_to: Option<ReplyTo>, op: TxnOp) {
         self.committed += 1;
         let zxid = Zxid::from_wire(self.committed as i64);
-        let txn = Txn { session, cxid: Xid::new(1), zxid, time: 0, op, digest: None };
-        self.deliver(ToFrontend::Committed(Arc::new([Committed::new(txn, None, reply_to, Instant::now())])));
+        let txn = Txn {
+            session,
+            cxid: Xid::new(1),
+            zxid,
+            time: 0,
+            op,
+            digest: None,
+        };
+        self.deliver(ToFrontend::Committed(Arc::new([Committed::new(
+            txn,
+            None,
+            reply_to,
+            Instant::now(),
+        )])));
     }
 
     fn commit_create(&mut self, client: &Client, reply_to: ReplyTo, path: &str) {
@@ -219,15 +274,29 @@ impl Harness {
 
 fn create_txn(path: &str) -> TxnOp {
     let (kind, data, acl) = (CreateKind::Create, Some(Bytes::from_static(b"new")), AclList::open());
-    TxnOp::Create(CreateTxn { kind, path: path.into(), data, acl, ephemeral: false, parent_cversion: 1, ttl: 0 })
+    TxnOp::Create(CreateTxn {
+        kind,
+        path: path.into(),
+        data,
+        acl,
+        ephemeral: false,
+        parent_cversion: 1,
+        ttl: 0,
+    })
 }
 
 fn get_data(path: &str) -> Request<'_> {
-    Request::GetData(GetDataRequest { path: path.into(), watch: false })
+    Request::GetData(GetDataRequest {
+        path: path.into(),
+        watch: false,
+    })
 }
 
 fn watch(path: &str) -> Request<'_> {
-    Request::Exists(ExistsRequest { path: path.into(), watch: true })
+    Request::Exists(ExistsRequest {
+        path: path.into(),
+        watch: true,
+    })
 }
 
 #[test]
@@ -251,7 +320,11 @@ fn a_read_after_a_write_waits_for_it_and_sees_it() {
     harness.send(&mut writer, 2, &get_data("/a"));
     assert!(writer.replies().is_empty(), "the write is not committed");
     harness.send(&mut reader, 1, &get_data("/a"));
-    assert_eq!(reader.replies()[0].0.err, Code::NoNode.to_i32(), "a client without pending writes does not wait");
+    assert_eq!(
+        reader.replies()[0].0.err,
+        Code::NoNode.to_i32(),
+        "a client without pending writes does not wait"
+    );
     harness.commit_create(&writer, reply_to, "/a");
     let replies = writer.replies();
     let (header, record) = replies.last().expect("two answers");
@@ -296,12 +369,27 @@ fn a_session_is_kept_alive_while_its_connection_is_paused() {
     let mut client = harness.connect();
     harness.frontend.context.shared.set_log_is_behind(true);
     let (path, acl) = (Some("/a".into()), Some(vec![Acl::open()]));
-    harness.send(&mut client, 1, &Request::Create(CreateRequest { path, data: None, acl, flags: 0 }));
+    harness.send(
+        &mut client,
+        1,
+        &Request::Create(CreateRequest {
+            path,
+            data: None,
+            acl,
+            flags: 0,
+        }),
+    );
     assert!(harness.to_replica.pop().is_none(), "the write is not read");
     let now = Now::read();
-    harness.frontend.check_connections(Now { monotonic: now.monotonic.plus(60_000), ..now });
+    harness.frontend.check_connections(Now {
+        monotonic: now.monotonic.plus(60_000),
+        ..now
+    });
     let told = harness.to_replica.pop();
-    assert!(matches!(told, Some(ToReplica::Touch(session)) if session == client.session), "{told:?}");
+    assert!(
+        matches!(told, Some(ToReplica::Touch(session)) if session == client.session),
+        "{told:?}"
+    );
 }
 
 #[test]
@@ -323,11 +411,22 @@ fn a_read_between_an_unanswered_sync_and_a_write_does_not_see_the_write() {
     let mut harness = Harness::new();
     let mut client = harness.connect();
     harness.send(&mut client, 1, &Request::Sync(SyncRequest { path: Some("/".into()) }));
-    harness.send(&mut client, 2, &Request::Exists(ExistsRequest { path: "/a".into(), watch: false }));
+    harness.send(
+        &mut client,
+        2,
+        &Request::Exists(ExistsRequest {
+            path: "/a".into(),
+            watch: false,
+        }),
+    );
     while harness.to_replica.pop().is_some() {}
     let reply_to = harness.send_create(&mut client, 3, "/a");
     harness.commit_create(&client, reply_to, "/a");
-    let replies: Vec<(i32, i32)> = client.replies().iter().map(|(header, _)| (header.xid, header.err)).collect();
+    let replies: Vec<(i32, i32)> = client
+        .replies()
+        .iter()
+        .map(|(header, _)| (header.xid, header.err))
+        .collect();
     assert_eq!(replies, [(1, 0), (2, Code::NoNode.to_i32()), (3, 0)]);
 }
 
@@ -342,10 +441,15 @@ fn a_commit_sends_the_oldest_pending_notifications_but_not_all_of_them() {
     }
     while harness.to_replica.pop().is_some() {}
     let reply_to = [(1, "/a"), (2, "/b")].map(|(xid, path)| (harness.send_create(&mut writer, xid, path), path));
-    reply_to.into_iter().for_each(|(reply_to, path)| harness.commit_create(&writer, reply_to, path));
+    reply_to
+        .into_iter()
+        .for_each(|(reply_to, path)| harness.commit_create(&writer, reply_to, path));
     assert_eq!(writer.reply_xids(), [1, 2], "replies do not wait for the notifications");
     let notified: Vec<bool> = watchers.iter().map(|watcher| !watcher.replies().is_empty()).collect();
-    assert!(notified[0] && notified[notified.len() - 1] && notified.contains(&false), "{notified:?}");
+    assert!(
+        notified[0] && notified[notified.len() - 1] && notified.contains(&false),
+        "{notified:?}"
+    );
 }
 
 /// Each commit notified all watchers but flushed only a few, so their notifications accumulated without a limit.
@@ -357,19 +461,33 @@ fn notifications_that_wait_for_a_flush_are_bounded() {
     const PERSISTENT_RECURSIVE: i32 = 1;
     let mut harness = Harness::with(&["maxClientCnxns=0"]);
     let mut watchers: Vec<Client> = (0..WATCHERS).map(|_| harness.connect()).collect();
-    let request = Request::AddWatch(AddWatchRequest { path: Some("/".into()), mode: PERSISTENT_RECURSIVE });
-    watchers.iter_mut().for_each(|watcher| harness.send(watcher, 1, &request));
+    let request = Request::AddWatch(AddWatchRequest {
+        path: Some("/".into()),
+        mode: PERSISTENT_RECURSIVE,
+    });
+    watchers
+        .iter_mut()
+        .for_each(|watcher| harness.send(watcher, 1, &request));
     let one_commit_bytes = WATCHERS * (NAME_LEN + 64);
     for number in 0..COMMITS {
         harness.commit(watchers[0].session, None, create_txn(&format!("/{number:0NAME_LEN$}")));
         let pending: usize = watchers.iter().map(|watcher| watcher.link.pending_bytes()).sum();
-        assert!(pending <= UNFLUSHED_MAX_BYTES + one_commit_bytes, "{pending} bytes after commit {number}");
+        assert!(
+            pending <= UNFLUSHED_MAX_BYTES + one_commit_bytes,
+            "{pending} bytes after commit {number}"
+        );
     }
-    let waiting = watchers.iter().position(|watcher| watcher.link.pending_bytes() > 0).expect("most are not flushed");
+    let waiting = watchers
+        .iter()
+        .position(|watcher| watcher.link.pending_bytes() > 0)
+        .expect("most are not flushed");
     assert!(!harness.frontend.disconnect(watchers.swap_remove(waiting).id));
     while harness.frontend.has_unsent() {
         harness.frontend.end_turn();
     }
     harness.frontend.output.check(&harness.frontend.conns);
-    assert!(watchers.iter().all(|watcher| watcher.replies().len() == 1 + COMMITS), "the reply and all notifications");
+    assert!(
+        watchers.iter().all(|watcher| watcher.replies().len() == 1 + COMMITS),
+        "the reply and all notifications"
+    );
 }

@@ -48,13 +48,21 @@ impl HandshakeBucket {
     /// Creates a full bucket.
     pub fn new(settings: ConnectionThrottle, now: Millis) -> HandshakeBucket {
         let tokens = settings.tokens.unwrap_or(0);
-        HandshakeBucket { settings, tokens, filled: now, adjusted: now, drop_probability: 0.0 }
+        HandshakeBucket {
+            settings,
+            tokens,
+            filled: now,
+            adjusted: now,
+            drop_probability: 0.0,
+        }
     }
 
     /// Takes the tokens for a handshake. If it must be rejected, returns `Err` with the token deficit. `draw` is a
     /// random number in 0..1.
     pub fn take(&mut self, kind: HandshakeKind, now: Millis, draw: f64) -> Result<(), u32> {
-        let Some(size) = self.settings.tokens else { return Ok(()) };
+        let Some(size) = self.settings.tokens else {
+            return Ok(());
+        };
         let cost = match kind {
             _ if !self.settings.weight_enabled => 1,
             HandshakeKind::Global => self.settings.global_session_weight,
@@ -80,13 +88,17 @@ impl HandshakeBucket {
         let period = i64::from(self.settings.fill_time_ms.max(1));
         if passed > period {
             let refill = passed.saturating_mul(i64::from(self.settings.fill_count)) / period;
-            self.tokens = u32::try_from(i64::from(self.tokens).saturating_add(refill)).unwrap_or(size).min(size);
+            self.tokens = u32::try_from(i64::from(self.tokens).saturating_add(refill))
+                .unwrap_or(size)
+                .min(size);
             self.filled = now;
         }
     }
 
     fn adjust(&mut self, size: u32, now: Millis) {
-        let Some(freeze_ms) = self.settings.freeze_time_ms else { return };
+        let Some(freeze_ms) = self.settings.freeze_time_ms else {
+            return;
+        };
         if now.to_i64() - self.adjusted.to_i64() <= i64::from(freeze_ms) {
             return;
         }
@@ -125,7 +137,11 @@ pub(super) fn check_wait(client: &mut Responder<'_>, request: RequestContext) ->
         return Err(Some(ReaderAction::Close));
     }
     let is_exempt = matches!(request.op, None | Some(OpCode::Ping | OpCode::CloseSession));
-    if !is_exempt && throttle.op_wait_time_ms.is_some_and(|ms| waited > Duration::from_millis(ms.into())) {
+    if !is_exempt
+        && throttle
+            .op_wait_time_ms
+            .is_some_and(|ms| waited > Duration::from_millis(ms.into()))
+    {
         client.metrics.count(Counter::ThrottledOps, 1);
         client.refuse_in_turn(request, Code::ThrottledOp);
         return Err(None);
@@ -136,11 +152,18 @@ pub(super) fn check_wait(client: &mut Responder<'_>, request: RequestContext) ->
 /// Returns whether a request is large and would exceed `largeRequestMaxBytes`. Its connection is then closed.
 #[inline]
 pub(super) fn refuses_large(frame_len: usize, context: &Context, metrics: &mut Metrics) -> bool {
-    let (in_process, limits) = (context.backlog.get().large_bytes, &context.settings.config.local.large_requests);
+    let (in_process, limits) = (
+        context.backlog.get().large_bytes,
+        &context.settings.config.local.large_requests,
+    );
     let is_refused = context.settings.is_large(frame_len) && in_process + frame_len > limits.max_bytes as usize;
     if is_refused {
         metrics.count(Counter::LargeRequestsRejected, 1);
-        tracing::warn!(frame_len, in_process, "closing a connection: largeRequestMaxBytes reached");
+        tracing::warn!(
+            frame_len,
+            in_process,
+            "closing a connection: largeRequestMaxBytes reached"
+        );
     }
     is_refused
 }
@@ -152,13 +175,22 @@ pub(super) fn refuses_large(frame_len: usize, context: &Context, metrics: &mut M
 /// their replies must be sent first.
 #[inline]
 pub(super) fn eager_refusal(Responder { conn, context, .. }: &Responder<'_>, op: OpCode, body: &[u8]) -> Option<Code> {
-    let is_checked = matches!(op, OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl);
+    let is_checked = matches!(
+        op,
+        OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl
+    );
     if !context.settings.auth.eager_acl_check || !is_checked || !conn.pipeline.is_empty() {
         return None;
     }
     let decoded = proto::record::Request::decode(op, body)?.ok()?;
     let request = codec::request::to_tree(&decoded)?;
-    eager_check(&context.tree.borrow(), &context.settings.prep(), &conn.identities, &request).err()
+    eager_check(
+        &context.tree.borrow(),
+        &context.settings.prep(),
+        &conn.identities,
+        &request,
+    )
+    .err()
 }
 
 #[cfg(test)]
@@ -193,8 +225,13 @@ mod tests {
 
     #[test]
     fn weights_make_new_sessions_cost_more_than_renewals() {
-        let mut bucket =
-            HandshakeBucket::new(ConnectionThrottle { weight_enabled: true, ..settings() }, Millis::new(0));
+        let mut bucket = HandshakeBucket::new(
+            ConnectionThrottle {
+                weight_enabled: true,
+                ..settings()
+            },
+            Millis::new(0),
+        );
         assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(1), 0.5), Ok(()));
         assert_eq!(bucket.take(HandshakeKind::Renewal, Millis::new(1), 0.5), Err(1));
         assert_eq!(bucket.take(HandshakeKind::Local, Millis::new(1), 0.5), Ok(()));
@@ -202,7 +239,10 @@ mod tests {
 
     #[test]
     fn a_bucket_that_stays_empty_drops_at_random_and_one_with_room_stops() {
-        let with_freeze = ConnectionThrottle { freeze_time_ms: Some(5), ..settings() };
+        let with_freeze = ConnectionThrottle {
+            freeze_time_ms: Some(5),
+            ..settings()
+        };
         let mut bucket = HandshakeBucket::new(with_freeze, Millis::new(0));
         for _ in 0..4 {
             assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(1), 0.9), Ok(()));
@@ -214,12 +254,21 @@ mod tests {
             "the random number is below the drop probability"
         );
         assert!(bucket.take(HandshakeKind::Global, Millis::new(200), 0.9).is_ok());
-        assert!((bucket.drop_probability() - 0.25).abs() < 1e-9, "full again: the probability falls");
+        assert!(
+            (bucket.drop_probability() - 0.25).abs() < 1e-9,
+            "full again: the probability falls"
+        );
     }
 
     #[test]
     fn without_tokens_configured_nothing_is_refused() {
-        let mut bucket = HandshakeBucket::new(ConnectionThrottle { tokens: None, ..settings() }, Millis::new(0));
+        let mut bucket = HandshakeBucket::new(
+            ConnectionThrottle {
+                tokens: None,
+                ..settings()
+            },
+            Millis::new(0),
+        );
         assert!((0..1000).all(|at| bucket.take(HandshakeKind::Global, Millis::new(at), 0.0).is_ok()));
     }
 }

@@ -34,8 +34,17 @@ pub struct WatchBudget {
 
 impl WatchBudget {
     pub fn new(context: &Context) -> WatchBudget {
-        let limit = context.shared.client_limits.get().map_or(WatchLimit::fixed(u64::MAX), |limits| limits.watches);
-        WatchBudget { limit, published_bytes: 0, due_above_bytes: 0, warnings: LogThrottle::of_clients() }
+        let limit = context
+            .shared
+            .client_limits
+            .get()
+            .map_or(WatchLimit::fixed(u64::MAX), |limits| limits.watches);
+        WatchBudget {
+            limit,
+            published_bytes: 0,
+            due_above_bytes: 0,
+            warnings: LogThrottle::of_clients(),
+        }
     }
 
     pub fn set_limit(&mut self, limit: WatchLimit) {
@@ -52,7 +61,10 @@ impl WatchBudget {
     pub fn check(&mut self, watches: &Watches, conns: &mut ConnTable, context: &Context, metrics: &mut Metrics) {
         let limit_bytes = self.limit.bytes(context.tree.borrow().memory_bytes());
         let (own_bytes, share_bytes) = (watches.memory_bytes(), limit_bytes / context.count as u64);
-        let total_bytes = context.shared.client_limits.change_watch_bytes(self.published_bytes, own_bytes);
+        let total_bytes = context
+            .shared
+            .client_limits
+            .change_watch_bytes(self.published_bytes, own_bytes);
         self.published_bytes = own_bytes;
         self.due_above_bytes = own_bytes + share_bytes / STEPS;
         // If every frontend stays within its share, the limit holds.
@@ -69,13 +81,21 @@ impl WatchBudget {
             self.warn(conns.in_slot(slot).expect("it was just listed"), bytes, limit_bytes);
         }
         while let Some((bytes, slot)) = open.pop().filter(|_| excess_bytes > 0) {
-            close(conns.in_slot(slot).expect("it was just listed"), bytes, limit_bytes, metrics);
+            close(
+                conns.in_slot(slot).expect("it was just listed"),
+                bytes,
+                limit_bytes,
+                metrics,
+            );
             excess_bytes = excess_bytes.saturating_sub(bytes);
         }
     }
 
     fn warn(&mut self, conn: &Conn, bytes: u64, limit_bytes: u64) {
-        if self.warnings.on_failed("watches", &conn.session.to_string(), clock::monotonic()) {
+        if self
+            .warnings
+            .on_failed("watches", &conn.session.to_string(), clock::monotonic())
+        {
             tracing::warn!(
                 session = %conn.session, peer = %conn.peer(), bytes, limit_mib = limit_bytes >> 20,
                 "the watches are near their memory limit, at which the connection with the most is closed; fix this client \

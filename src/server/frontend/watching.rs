@@ -99,7 +99,9 @@ impl Notifier<'_> {
             if is_late {
                 late_watchers.push(notification.watcher);
             }
-            let Some(conn) = self.conns.in_slot(notification.watcher.0) else { return };
+            let Some(conn) = self.conns.in_slot(notification.watcher.0) else {
+                return;
+            };
             let len = match &mut events {
                 Some(events) => events.add_current(conn, &notification, self.schemes, &mut sender),
                 None => sender.encode(conn, &notification, zxid, self.schemes),
@@ -194,7 +196,14 @@ impl<'a> Sender<'a> {
     }
 
     fn record(self, kind: ChangeKind, metrics: &mut Metrics) {
-        let Sender { of_node, of_children, encoded, bytes, disconnected, .. } = self;
+        let Sender {
+            of_node,
+            of_children,
+            encoded,
+            bytes,
+            disconnected,
+            ..
+        } = self;
         metrics.count(Counter::ConnectionsLetGo, disconnected);
         work::charge(encoded + (of_node + of_children) / SHARED_PER_UNIT);
         metrics.packets_sent += of_node + of_children;
@@ -247,7 +256,12 @@ pub fn send_notification(
     let len = if is_held {
         encode_frame(&mut conn.notifications.held, zxid, notification.kind, notification.path)
     } else {
-        put_event(&mut conn.link.outbox(), zxid.to_wire(), notification.kind, notification.path)
+        put_event(
+            &mut conn.link.outbox(),
+            zxid.to_wire(),
+            notification.kind,
+            notification.path,
+        )
     };
     count_unsent(conn, len, is_held);
     Some(len)
@@ -283,11 +297,19 @@ fn encode_frame(out: &mut Vec<u8>, zxid: Zxid, kind: EventKind, path: &str) -> u
     writer.i32(0);
     encode_event(&mut writer, zxid.to_wire(), kind, path);
     let len = writer.position() - start;
-    writer.patch_i32(start, i32::try_from(len - proto::frame::HEADER_LEN).expect("a path fits into a frame"));
+    writer.patch_i32(
+        start,
+        i32::try_from(len - proto::frame::HEADER_LEN).expect("a path fits into a frame"),
+    );
     len
 }
 
 fn encode_event(writer: &mut Writer<'_>, zxid: i64, kind: EventKind, path: &str) {
-    ReplyHeader { xid: xid::NOTIFICATION, zxid, err: 0 }.encode(writer);
+    ReplyHeader {
+        xid: xid::NOTIFICATION,
+        zxid,
+        err: 0,
+    }
+    .encode(writer);
     WatcherEvent::new(kind.to_wire(), path).encode(writer);
 }

@@ -26,7 +26,12 @@ pub fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> 
     };
     let me = membership.me();
     let host = (!membership.listen.on_all_addresses).then(|| me.host.clone());
-    let endpoint = |port| vec![Endpoint { host: host.clone(), port }];
+    let endpoint = |port| {
+        vec![Endpoint {
+            host: host.clone(),
+            port,
+        }]
+    };
     Ok(LinkSettings {
         tls,
         election: endpoint(me.election_port),
@@ -45,6 +50,13 @@ pub(crate) fn server_link_settings(membership: &Membership, port: Option<u16>) -
     let connect_timeout = Duration::from_millis(membership.election.connect_timeout_ms.into());
     // Neither a leader nor an observer waits longer for the other.
     let stall_max = Duration::from_millis(membership.init_limit_ms.max(membership.sync_limit_ms));
-    let observer_master = port.map(|port| ObserverMasterSettings { port, connect_timeout, stall_max });
-    Ok(LinkSettings { observer_master, ..link_settings(membership)? })
+    let observer_master = port.map(|port| ObserverMasterSettings {
+        port,
+        connect_timeout,
+        stall_max,
+    });
+    Ok(LinkSettings {
+        observer_master,
+        ..link_settings(membership)?
+    })
 }

@@ -45,6 +45,10 @@ impl Counts {
     }
 
     pub fn start_ids_at(&self, first: u64) {
-        assert_eq!(self.next_accepted.replace(first), 0, "no connection has been accepted yet");
+        assert_eq!(
+            self.next_accepted.replace(first),
+            0,
+            "no connection has been accepted yet"
+        );
     }
 }

@@ -29,7 +29,10 @@ impl LinkError {
 
     /// Returns whether nothing listens at the address. A failure of TLS, Kerberos or the resolver does not show that.
     pub fn is_unreachable(&self) -> bool {
-        matches!(self, LinkError::Unreachable(_) | LinkError::Lookup(LookupError::NoSuchHost(_)))
+        matches!(
+            self,
+            LinkError::Unreachable(_) | LinkError::Lookup(LookupError::NoSuchHost(_))
+        )
     }
 }
 
@@ -79,7 +82,10 @@ mod tests {
             LinkError::Lookup(io::Error::other(format!("failed to lookup address information: {detail}")).into())
         });
         assert_eq!(unknown.to_string(), "no such host name: Name or service not known");
-        assert_eq!(down.to_string(), "cannot resolve the host name: Temporary failure in name resolution");
+        assert_eq!(
+            down.to_string(),
+            "cannot resolve the host name: Temporary failure in name resolution"
+        );
         assert!(unknown.is_unreachable() && !down.is_unreachable());
     }
 }

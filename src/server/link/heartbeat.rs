@@ -48,7 +48,9 @@ pub async fn run(settings: LinkSettings, ends: LinkEnds, stop: Stop, finished: i
 impl Links {
     /// Starts the link role with the quorum port, and leaves the election port to the heartbeat thread.
     pub fn start_quorum_port(mut self, ends: HeartbeatEnds) -> Rc<Links> {
-        self.ports.get_mut().retain(|port| port.member_port == MemberPort::Quorum);
+        self.ports
+            .get_mut()
+            .retain(|port| port.member_port == MemberPort::Quorum);
         self.to_elections = Some(ends.to_thread);
         let links = Rc::new(self);
         links.spawn();
@@ -58,7 +60,9 @@ impl Links {
 
     /// Starts the heartbeat thread's part of the link role.
     fn start_election_port(mut self) -> Rc<Links> {
-        self.ports.get_mut().retain(|port| port.member_port == MemberPort::Election);
+        self.ports
+            .get_mut()
+            .retain(|port| port.member_port == MemberPort::Election);
         self.counts.start_ids_at(ELECTION_ACCEPTED_FIRST);
         let links = Rc::new(self);
         links.spawn_mailbox_tasks();
@@ -81,7 +85,10 @@ impl Links {
 
     /// Returns the heartbeat, if there is a member to send it to.
     fn current_heartbeat(&self) -> Option<Rc<Heartbeat>> {
-        self.heartbeat.borrow().clone().filter(|heartbeat| !heartbeat.sockets.is_empty())
+        self.heartbeat
+            .borrow()
+            .clone()
+            .filter(|heartbeat| !heartbeat.sockets.is_empty())
     }
 
     /// Sleeps until the replica's next tick would be overdue, and sends heartbeats if it is. Never returns.
@@ -106,7 +113,12 @@ impl Links {
     ///
     /// A stall is logged only once it would have cost this member its role, because short ones are common on a busy host.
     async fn bridge_stall(self: &Rc<Self>, heartbeat: &Heartbeat, ticked_at: Millis, series: &mut StallSeries) {
-        let HeartbeatTiming { after_ms, interval_ms, suspect_ms, .. } = heartbeat.timing;
+        let HeartbeatTiming {
+            after_ms,
+            interval_ms,
+            suspect_ms,
+            ..
+        } = heartbeat.timing;
         let stall = series.begin(ticked_at, &heartbeat.timing);
         let noticed_at = clock::monotonic();
         let (mut has_warned, mut has_given_up) = (false, false);
@@ -120,10 +132,16 @@ impl Links {
                     self.send_heartbeat(&current, current.term.1, stall.id);
                 }
                 if is_long && !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(stalled_ms, "this member is stalled: sending heartbeats from a separate thread");
+                    tracing::warn!(
+                        stalled_ms,
+                        "this member is stalled: sending heartbeats from a separate thread"
+                    );
                 }
             } else if is_long && !std::mem::replace(&mut has_given_up, true) {
-                tracing::warn!(stalled_ms, "this member is stalled for too long: no longer sending heartbeats");
+                tracing::warn!(
+                    stalled_ms,
+                    "this member is stalled for too long: no longer sending heartbeats"
+                );
             }
             sleep(Duration::from_millis(interval_ms.unsigned_abs())).await;
         }
@@ -148,6 +166,9 @@ impl Links {
         let mut bytes = Vec::new();
         encode_heartbeat((heartbeat.term.0, epoch), stall, &heartbeat.config, &mut bytes);
         let bytes = bytes.into();
-        heartbeat.sockets.iter().for_each(|socket| self.send_if_idle(*socket, &bytes));
+        heartbeat
+            .sockets
+            .iter()
+            .for_each(|socket| self.send_if_idle(*socket, &bytes));
     }
 }

@@ -103,10 +103,16 @@ impl Links {
     /// Creates the link role, without connections or listening ports. A port that cannot be bound later stops the
     /// server through `stop`.
     pub fn new(settings: LinkSettings, ends: LinkEnds, stop: Stop) -> Links {
-        let LinkEnds { from_replica, to_replica, mailbox_room } = ends;
+        let LinkEnds {
+            from_replica,
+            to_replica,
+            mailbox_room,
+        } = ends;
         let peers = Rc::new(Peers::new(settings.clone(), Pool::new()));
         Links {
-            observer_master: settings.observer_master.map(|settings| ObserverMaster::new(settings, Rc::clone(&peers))),
+            observer_master: settings
+                .observer_master
+                .map(|settings| ObserverMaster::new(settings, Rc::clone(&peers))),
             peers,
             counts: Counts::default(),
             ports: RefCell::new(Port::all(&settings)),
@@ -216,7 +222,11 @@ impl Links {
         for message in messages {
             match message {
                 _ if self.is_ended.get() => {}
-                ToLink::Dial { member_port: MemberPort::Election, .. } | ToLink::Heartbeat(_)
+                ToLink::Dial {
+                    member_port: MemberPort::Election,
+                    ..
+                }
+                | ToLink::Heartbeat(_)
                     if self.to_elections.is_some() =>
                 {
                     self.forward(message);
@@ -235,7 +245,13 @@ impl Links {
                     self.heartbeat.replace(Some(heartbeat.into()));
                     self.has_heartbeat.notify();
                 }
-                ToLink::Dial { socket, member_port, host, port, timeout_ms } => {
+                ToLink::Dial {
+                    socket,
+                    member_port,
+                    host,
+                    port,
+                    timeout_ms,
+                } => {
                     let timeout = Duration::from_millis(timeout_ms.into());
                     self.dial(socket, member_port, DialTarget { host, port, timeout });
                 }
@@ -274,7 +290,10 @@ impl Links {
 
     fn dial(self: &Rc<Self>, id: SocketId, member_port: MemberPort, call: DialTarget) {
         let dialling = Rc::new(Dialling::default());
-        let before = self.sockets.borrow_mut().insert(id, SocketState::Dialling(Rc::clone(&dialling)));
+        let before = self
+            .sockets
+            .borrow_mut()
+            .insert(id, SocketState::Dialling(Rc::clone(&dialling)));
         assert!(before.is_none(), "the replica has dialled {id:?} before");
         let links = Rc::clone(self);
         runtime::spawn(async move {
@@ -333,7 +352,9 @@ impl Links {
     }
 
     pub(super) fn options(&self) -> ConnectionOptions {
-        ConnectionOptions { keepalive: self.settings.keepalive }
+        ConnectionOptions {
+            keepalive: self.settings.keepalive,
+        }
     }
 
     /// Starts using an established outgoing connection. `received` holds bytes that were already read. If `reports_open` is
@@ -390,11 +411,15 @@ impl Links {
 
     /// Handles an incoming connection.
     pub(super) fn on_accepted(self: &Rc<Self>, member_port: MemberPort, accepted: Accepted) {
-        let Ok(connection) = accepted.bind(&self.peers.pool) else { return };
+        let Ok(connection) = accepted.bind(&self.peers.pool) else {
+            return;
+        };
         let from = connection.peer_addr();
         let master = self.observer_master_at(member_port);
         let counts = master.map_or(&self.counts, |master| &master.counts);
-        let Some(slot) = counts.admit(from, self.settings.accepted_max) else { return };
+        let Some(slot) = counts.admit(from, self.settings.accepted_max) else {
+            return;
+        };
         // A member that has just started may have a new address.
         self.peers.names_outdated.notify();
         if master.is_some() || self.settings.login.is_some() || self.settings.tls.is_some() {
@@ -402,14 +427,20 @@ impl Links {
             return;
         }
         let id = self.counts.next_id();
-        self.to_replica.post(FromLink::Accepted { socket: id, member_port, from });
+        self.to_replica.post(FromLink::Accepted {
+            socket: id,
+            member_port,
+            from,
+        });
         self.to_replica.dispatch();
         self.start(id, connection, Some(slot));
     }
 
     pub(super) fn start(self: &Rc<Self>, id: SocketId, connection: Connection, incoming: Option<Slot>) -> Rc<Socket> {
         let socket = Rc::new(Socket::new(id, connection));
-        self.sockets.borrow_mut().insert(id, SocketState::Open(Rc::clone(&socket)));
+        self.sockets
+            .borrow_mut()
+            .insert(id, SocketState::Open(Rc::clone(&socket)));
         let (links, served, slot) = (Rc::clone(self), Rc::clone(&socket), self.counts.establish());
         runtime::spawn(async move {
             links.serve(&served).await;
@@ -432,7 +463,10 @@ impl Links {
                     return socket.connection.close();
                 }
                 ReadOutcome::Closed { finish: true } => {
-                    return socket.connection.finish(&mut ReceiveBuffer::new(&self.peers.pool), FINISH_MAX).await;
+                    return socket
+                        .connection
+                        .finish(&mut ReceiveBuffer::new(&self.peers.pool), FINISH_MAX)
+                        .await;
                 }
                 ReadOutcome::Closed { finish: false } => return,
             }

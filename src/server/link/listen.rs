@@ -62,9 +62,10 @@ impl Port {
         let listen = async move {
             let error = listen_with_retries(&links, member_port, &at, patience).await;
             let advice = port::advice(at.port, &error);
-            links
-                .stop
-                .set(StopReason::Fatal(format!("cannot listen on {at} for {}: {error}{advice}", name(member_port))));
+            links.stop.set(StopReason::Fatal(format!(
+                "cannot listen on {at} for {}: {error}{advice}",
+                name(member_port)
+            )));
         };
         runtime::spawn(future::or(listen, async move { shut.wait().await })).detach();
     }
@@ -91,8 +92,15 @@ impl Links {
         match (find(MemberPort::ObserverMaster), find(MemberPort::Quorum)) {
             (Some(open), _) if !is_wanted => ports.remove(open).close(),
             (None, Some(quorum)) if is_wanted => {
-                let at = Endpoint { host: ports[quorum].at.host.clone(), port: master.settings.port };
-                let mut port = Port { member_port: MemberPort::ObserverMaster, at, shut: None };
+                let at = Endpoint {
+                    host: ports[quorum].at.host.clone(),
+                    port: master.settings.port,
+                };
+                let mut port = Port {
+                    member_port: MemberPort::ObserverMaster,
+                    at,
+                    shut: None,
+                };
                 port.open(self, None);
                 ports.push(port);
             }
@@ -103,14 +111,20 @@ impl Links {
 
     /// Returns the observer master, if `member_port` is its port.
     pub(super) fn observer_master_at(&self, member_port: MemberPort) -> Option<&ObserverMaster> {
-        self.observer_master.as_ref().filter(|_| member_port == MemberPort::ObserverMaster)
+        self.observer_master
+            .as_ref()
+            .filter(|_| member_port == MemberPort::ObserverMaster)
     }
 
     /// Moves each port whose address has changed. A port that listens on all addresses keeps doing so.
     pub(super) fn rebind(self: &Rc<Self>, address: &MemberAddress) {
         let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
         for port in self.ports.borrow_mut().iter_mut() {
-            let host = port.at.host.clone().map(|host| if is_wildcard(&host) { host } else { address.host.clone() });
+            let host = port
+                .at
+                .host
+                .clone()
+                .map(|host| if is_wildcard(&host) { host } else { address.host.clone() });
             let number = match port.member_port {
                 MemberPort::Election => address.election_port,
                 MemberPort::Quorum => address.quorum_port,
@@ -130,7 +144,9 @@ impl Links {
         let from = connection.peer_addr();
         let admitted = match self.observer_master_at(member_port) {
             Some(master) => master.admit(&connection, &self.blocks).await,
-            None => with_handshake_timeout(self.peers.admit(member_port, &connection, &self.blocks)).await.map(Some),
+            None => with_handshake_timeout(self.peers.admit(member_port, &connection, &self.blocks))
+                .await
+                .map(Some),
         };
         if self.is_ended.get() {
             return; // The replica has stopped.
@@ -138,7 +154,11 @@ impl Links {
         match admitted {
             Ok(Some(received)) => {
                 let id = self.counts.next_id();
-                self.to_replica.post(FromLink::Accepted { socket: id, member_port, from });
+                self.to_replica.post(FromLink::Accepted {
+                    socket: id,
+                    member_port,
+                    from,
+                });
                 let socket = self.start(id, connection, Some(slot));
                 self.forward_received(&socket, received);
             }
@@ -208,11 +228,19 @@ async fn accept(
             listeners.pop_front();
         }
         let address = listener.local_addr()?;
-        listeners.push_back((address, Box::pin(accept_on(links, member_port, listener, failing_since))));
+        listeners.push_back((
+            address,
+            Box::pin(accept_on(links, member_port, listener, failing_since)),
+        ));
         let bound: Vec<SocketAddr> = listeners.iter().map(|(address, _)| *address).collect();
         let failed = future::poll_fn(|context| {
-            let mut polls = listeners.iter_mut().map(|(_, accepting)| accepting.as_mut().poll(context));
-            polls.find(Poll::is_ready).unwrap_or(Poll::Pending).map_ok(|never| match never {})
+            let mut polls = listeners
+                .iter_mut()
+                .map(|(_, accepting)| accepting.as_mut().poll(context));
+            polls
+                .find(Poll::is_ready)
+                .unwrap_or(Poll::Pending)
+                .map_ok(|never| match never {})
         });
         let moved = async { Ok(bind_when_moved(links, member_port, at, &bound).await) };
         listener = future::or(failed, moved).await?;
@@ -241,12 +269,19 @@ async fn accept_on(
 /// Waits until the host name has none of the addresses in `bound`, and returns a listener on its new one.
 async fn bind_when_moved(links: &Links, member_port: MemberPort, at: &Endpoint, bound: &[SocketAddr]) -> Listener {
     let is_name = |host: &&str| host.trim_matches(['[', ']']).parse::<IpAddr>().is_err();
-    let Some(host) = at.host.as_deref().filter(is_name) else { return future::pending().await };
+    let Some(host) = at.host.as_deref().filter(is_name) else {
+        return future::pending().await;
+    };
     let mut unusable = None;
     loop {
         sleep(LOOKUP_INTERVAL).await;
-        let Ok(addresses) = links.peers.names.resolve(host, bound[0].port()).await else { continue };
-        if addresses.iter().any(|address| bound.iter().any(|bound| bound.ip() == address.ip())) {
+        let Ok(addresses) = links.peers.names.resolve(host, bound[0].port()).await else {
+            continue;
+        };
+        if addresses
+            .iter()
+            .any(|address| bound.iter().any(|bound| bound.ip() == address.ip()))
+        {
             continue;
         }
         let moved = addresses[0];
@@ -263,13 +298,18 @@ async fn bind_when_moved(links: &Links, member_port: MemberPort, at: &Endpoint, 
 }
 
 fn bind(links: &Links, address: ListenAddress) -> io::Result<Listener> {
-    let options = ListenOptions { backlog: BACKLOG, connection: links.options() };
+    let options = ListenOptions {
+        backlog: BACKLOG,
+        connection: links.options(),
+    };
     Listener::bind(address, &options, &links.peers.pool)
 }
 
 /// Resolves the endpoint. Uses the host's first address, because peers will pick that one too.
 async fn address(links: &Links, at: &Endpoint) -> io::Result<ListenAddress> {
-    let Some(host) = &at.host else { return Ok(ListenAddress::Any { port: at.port }) };
+    let Some(host) = &at.host else {
+        return Ok(ListenAddress::Any { port: at.port });
+    };
     let addresses = links.peers.names.resolve(host, at.port).await;
     Ok(ListenAddress::At(addresses.map_err(io::Error::other)?[0]))
 }

@@ -86,7 +86,9 @@ impl SaslConnection<'_> {
     async fn log_in_with_password(&mut self, user: &str, password: &Secret) -> Result<(), LinkError> {
         self.send(Status::InProgress, b"").await?;
         let refused = || format!("the peer rejected our login as {user}: check QuorumLearner in the login file").into();
-        let SaslInput::Packet(Status::InProgress, challenge) = self.next().await? else { return Err(refused()) };
+        let SaslInput::Packet(Status::InProgress, challenge) = self.next().await? else {
+            return Err(refused());
+        };
         let cnonce = random::nonce()?;
         let (answer, expected) = digest_md5::answer(MEMBERS, &challenge, user, password.reveal(), &cnonce)
             .ok_or("the peer does not use DIGEST-MD5")?;
@@ -181,7 +183,12 @@ impl Peers {
         blocks: &Blocks,
         credentials: MemberCredentials<'_>,
     ) -> Result<Bytes, LinkError> {
-        let mut sasl = SaslConnection { peers: self, blocks, connection, received: BytesMut::new() };
+        let mut sasl = SaslConnection {
+            peers: self,
+            blocks,
+            connection,
+            received: BytesMut::new(),
+        };
         match credentials {
             MemberCredentials::Password(user, password) => sasl.log_in_with_password(user, password).await?,
             MemberCredentials::Ticket(context) => sasl.log_in_with_ticket(context).await?,
@@ -197,9 +204,20 @@ impl Peers {
         blocks: &Blocks,
     ) -> Result<Bytes, LinkError> {
         let received = self.secure_accepted(connection).await?;
-        let Some(login) = &self.settings.login else { return Ok(received) };
-        let mut sasl = SaslConnection { peers: self, blocks, connection, received: received.into() };
-        let mut begun = if port == MemberPort::Election { sasl.initial_message().await? } else { BytesMut::new() };
+        let Some(login) = &self.settings.login else {
+            return Ok(received);
+        };
+        let mut sasl = SaslConnection {
+            peers: self,
+            blocks,
+            connection,
+            received: received.into(),
+        };
+        let mut begun = if port == MemberPort::Election {
+            sasl.initial_message().await?
+        } else {
+            BytesMut::new()
+        };
         sasl.authenticate_peer(login).await?;
         begun.unsplit(sasl.received);
         Ok(begun.freeze())

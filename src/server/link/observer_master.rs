@@ -42,13 +42,23 @@ pub(super) struct ObserverMaster {
 impl ObserverMaster {
     pub(super) fn new(settings: ObserverMasterSettings, peers: Rc<Peers>) -> ObserverMaster {
         let route = RefCell::new(ObserverRoute::PortClosed);
-        ObserverMaster { settings, counts: Counts::default(), peers, route, hangups: RefCell::default() }
+        ObserverMaster {
+            settings,
+            counts: Counts::default(),
+            peers,
+            route,
+            hangups: RefCell::default(),
+        }
     }
 
     /// Sets the route of new connections, and ends the relays unless this member still follows.
     pub(super) fn set_route(&self, route: ObserverRoute) {
         if !matches!(route, ObserverRoute::Relay(_)) {
-            self.hangups.take().iter().filter_map(Weak::upgrade).for_each(|hangup| hangup.notify());
+            self.hangups
+                .take()
+                .iter()
+                .filter_map(Weak::upgrade)
+                .for_each(|hangup| hangup.notify());
         }
         self.route.replace(route);
     }
@@ -56,7 +66,9 @@ impl ObserverMaster {
     /// Authenticates an incoming connection. If this member leads, returns the bytes that have arrived for the replica.
     /// Otherwise returns `None` when the connection must be closed, which on a follower is after its relay has ended.
     pub(super) async fn admit(&self, observer: &Connection, blocks: &Blocks) -> Result<Option<Bytes>, LinkError> {
-        let Some(received) = with_handshake_timeout(self.identify(observer, blocks)).await? else { return Ok(None) };
+        let Some(received) = with_handshake_timeout(self.identify(observer, blocks)).await? else {
+            return Ok(None);
+        };
         let route = self.route.borrow().clone();
         match route {
             ObserverRoute::PortClosed | ObserverRoute::Refuse => Ok(None),
@@ -81,9 +93,11 @@ impl ObserverMaster {
         }
         match received.starts_with(&EXPECTED) {
             true => Ok(Some(received.freeze())),
-            false => Err("observerMasterPort accepts only observers: check the peer's port, sslQuorum and \
+            false => Err(
+                "observerMasterPort accepts only observers: check the peer's port, sslQuorum and \
                           quorum.auth settings"
-                .into()),
+                    .into(),
+            ),
         }
     }
 
@@ -110,7 +124,10 @@ impl ObserverMaster {
         let stall_max = self.settings.stall_max;
         let to_leader = copy(observer, &leader, from_observer, blocks, stall_max);
         let to_observer = copy(&leader, observer, from_leader, blocks, stall_max);
-        let reason = future::or(to_leader, to_observer).await.err().unwrap_or(LinkError::Closed);
+        let reason = future::or(to_leader, to_observer)
+            .await
+            .err()
+            .unwrap_or(LinkError::Closed);
         tracing::info!(%from, "stopped relaying an observer: {reason}");
     }
 
@@ -118,8 +135,14 @@ impl ObserverMaster {
     async fn connect(&self, leader: &MemberAddress, blocks: &Blocks) -> Result<(Connection, Bytes), LinkError> {
         let (peers, timeout) = (&self.peers, self.settings.connect_timeout);
         let credentials = peers.credentials(&leader.host).await?;
-        let target = DialTarget { host: leader.host.clone(), port: leader.quorum_port, timeout };
-        let options = ConnectionOptions { keepalive: peers.settings.keepalive };
+        let target = DialTarget {
+            host: leader.host.clone(),
+            port: leader.quorum_port,
+            timeout,
+        };
+        let options = ConnectionOptions {
+            keepalive: peers.settings.keepalive,
+        };
         let connection = dial(&target, &peers.names, options, &peers.pool).await?;
         with_handshake_timeout(peers.secure_dialled(&connection, &leader.host)).await?;
         let received = match credentials {

@@ -52,7 +52,10 @@ impl Peers {
     pub(super) fn new(settings: LinkSettings, pool: Rc<Pool>) -> Peers {
         Peers {
             hosts: RefCell::default(),
-            names: Resolver::new(ThreadPool::parallel("names", BLOCKING_CALLS_MAX), settings.names.clone()),
+            names: Resolver::new(
+                ThreadPool::parallel("names", BLOCKING_CALLS_MAX),
+                settings.names.clone(),
+            ),
             names_outdated: Notify::default(),
             handshakes: Handshakes::default(),
             ticket_requests: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
@@ -66,7 +69,12 @@ impl Peers {
     /// Keeps the last known addresses of the members current.
     pub(super) async fn refresh_names(self: Rc<Self>) {
         loop {
-            let names = self.hosts.borrow().iter().filter(|host| self.names.refresh(host)).count();
+            let names = self
+                .hosts
+                .borrow()
+                .iter()
+                .filter(|host| self.names.refresh(host))
+                .count();
             if names == 0 {
                 self.names_outdated.wait().await;
             } else {
@@ -79,13 +87,18 @@ impl Peers {
     /// Keeps a valid ticket for every member, if Kerberos is in use.
     pub(super) async fn renew_tickets(self: Rc<Self>) {
         let own = self.settings.login.as_ref().and_then(|login| login.own.as_ref());
-        let Some(MemberLoginMethod::Ticket(ticket)) = own else { return };
+        let Some(MemberLoginMethod::Ticket(ticket)) = own else {
+            return;
+        };
         loop {
             sleep(CHECK_INTERVAL).await;
             let hosts: BTreeSet<Box<str>> = self.hosts.borrow().iter().cloned().collect();
             for host in hosts {
                 if let Err(reason) = self.ticket(ticket, &host).await
-                    && self.failed_logins.borrow_mut().on_failed(&host, &reason.to_string(), clock::monotonic())
+                    && self
+                        .failed_logins
+                        .borrow_mut()
+                        .on_failed(&host, &reason.to_string(), clock::monotonic())
                 {
                     tracing::warn!("{host} may be unreachable if the leader fails: {reason}");
                 }
@@ -103,7 +116,11 @@ impl Peers {
             let begun = GssContext::begin(&ticket.client, &ticket.service, &host);
             begun.map_err(|error| error.to_string())
         });
-        let requested = async { Ok(begun.await.map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??) };
+        let requested = async {
+            Ok(begun
+                .await
+                .map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??)
+        };
         with_handshake_timeout(requested).await.map_err(|reason| match reason {
             LinkError::HandshakeTimedOut => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
             _ => reason,
@@ -112,6 +129,8 @@ impl Peers {
 
     /// Whether this failure should be logged, because it was not logged recently.
     pub(super) fn should_log(&self, peer: SocketAddr, reason: &LinkError) -> bool {
-        self.failed_logins.borrow_mut().on_failed(&peer.ip().to_string(), &reason.to_string(), clock::monotonic())
+        self.failed_logins
+            .borrow_mut()
+            .on_failed(&peer.ip().to_string(), &reason.to_string(), clock::monotonic())
     }
 }

@@ -20,7 +20,14 @@ impl Port {
     pub(super) fn all(settings: &LinkSettings) -> Vec<Port> {
         let election = settings.election.iter().map(|at| (MemberPort::Election, at));
         let quorum = settings.quorum.iter().map(|at| (MemberPort::Quorum, at));
-        election.chain(quorum).map(|(member_port, at)| Port { member_port, at: at.clone(), shut: None }).collect()
+        election
+            .chain(quorum)
+            .map(|(member_port, at)| Port {
+                member_port,
+                at: at.clone(),
+                shut: None,
+            })
+            .collect()
     }
 
     /// Stops listening.

@@ -111,7 +111,9 @@ impl Socket {
                 self.wake_reader.wait().await;
                 None
             };
-            let Some(received) = future::or(receive, look_around).await else { continue };
+            let Some(received) = future::or(receive, look_around).await else {
+                continue;
+            };
             if !self.is_open() {
                 continue;
             }
@@ -143,7 +145,10 @@ impl Socket {
     /// If fewer bytes were in flight.
     pub(super) fn taken(&self, len: usize) {
         let unread = self.unread.get();
-        assert!(len <= unread, "the replica took {len} bytes of a connection that had given it {unread}");
+        assert!(
+            len <= unread,
+            "the replica took {len} bytes of a connection that had given it {unread}"
+        );
         self.unread.set(unread - len);
         self.resume_reading();
     }

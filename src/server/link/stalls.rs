@@ -32,7 +32,13 @@ impl HeartbeatTiming {
         // The others need `suspect_ms` to notice the silence. They get as much again for the election, or half of the
         // remaining time if that is less.
         let until_ms = (sync_ms - 2 * suspect_ms).max((sync_ms - suspect_ms) / 2);
-        HeartbeatTiming { after_ms, interval_ms, suspect_ms, until_ms, sync_ms }
+        HeartbeatTiming {
+            after_ms,
+            interval_ms,
+            suspect_ms,
+            until_ms,
+            sync_ms,
+        }
     }
 }
 
@@ -64,11 +70,20 @@ pub struct StallSeries {
 impl StallSeries {
     /// Returns the stall that follows the tick at `ticked_at`.
     pub fn begin(&self, ticked_at: Millis, timing: &HeartbeatTiming) -> Stall {
-        match self.last.filter(|(_, ended_at)| since(*ended_at, ticked_at) < timing.suspect_ms) {
-            Some((last, ended_at)) => {
-                Stall { id: last.id, began_at: ticked_at, used_ms: last.used_ms + since(last.began_at, ended_at) }
-            }
-            None => Stall { id: ticked_at, began_at: ticked_at, used_ms: 0 },
+        match self
+            .last
+            .filter(|(_, ended_at)| since(*ended_at, ticked_at) < timing.suspect_ms)
+        {
+            Some((last, ended_at)) => Stall {
+                id: last.id,
+                began_at: ticked_at,
+                used_ms: last.used_ms + since(last.began_at, ended_at),
+            },
+            None => Stall {
+                id: ticked_at,
+                began_at: ticked_at,
+                used_ms: 0,
+            },
         }
     }
 
@@ -175,10 +190,16 @@ mod tests {
         for suspect_ms in [30, 500, 4000] {
             for sync_ms in suspect_ms..suspect_ms * 5 {
                 let until_ms = HeartbeatTiming::new(10, suspect_ms, sync_ms).until_ms;
-                assert!(until_ms + suspect_ms <= sync_ms, "{until_ms} + {suspect_ms} > {sync_ms}");
+                assert!(
+                    until_ms + suspect_ms <= sync_ms,
+                    "{until_ms} + {suspect_ms} > {sync_ms}"
+                );
             }
         }
-        assert_eq!((usual().until_ms, HeartbeatTiming::new(30, 500, 1000).until_ms), (9000, 250));
+        assert_eq!(
+            (usual().until_ms, HeartbeatTiming::new(30, 500, 1000).until_ms),
+            (9000, 250)
+        );
     }
 
     #[test]
@@ -198,14 +219,20 @@ mod tests {
         let (timing, mut series) = (usual(), StallSeries::default());
         series.end(series.begin(at(0), &timing), at(200), &timing);
         series.end(series.begin(at(200), &timing), at(2000), &timing);
-        assert_eq!([2000, 2500].map(|ms| series.begin(at(ms), &timing).id), [at(200), at(2500)]);
+        assert_eq!(
+            [2000, 2500].map(|ms| series.begin(at(ms), &timing).id),
+            [at(200), at(2500)]
+        );
     }
 
     #[test]
     fn repeated_stalls_do_not_keep_a_dead_connection_alive() {
         let mut filter = StallFilter::default();
         let accepts = |filter: &mut StallFilter, id, now| filter.accepts(Stalled::Partner, at(id), at(now), &usual());
-        assert_eq!([0, 300, 600, 900].map(|id| accepts(&mut filter, id, id + 125)), [true, true, false, false]);
+        assert_eq!(
+            [0, 300, 600, 900].map(|id| accepts(&mut filter, id, id + 125)),
+            [true, true, false, false]
+        );
         filter.on_received(at(1200));
         assert!(accepts(&mut filter, 1200, 1325));
         assert!(filter.accepts(Stalled::OwnLink, at(7), at(1400), &usual()));

@@ -44,7 +44,10 @@ struct Member {
 }
 
 fn loopback() -> LinkSettings {
-    let here = vec![Endpoint { host: Some("127.0.0.1".into()), port: 0 }];
+    let here = vec![Endpoint {
+        host: Some("127.0.0.1".into()),
+        port: 0,
+    }];
     LinkSettings {
         tls: None,
         election: here.clone(),
@@ -61,10 +64,22 @@ fn loopback() -> LinkSettings {
 impl Member {
     fn of(settings: LinkSettings) -> Member {
         let ((_, from_replica), (to_replica, inlet)) = (near(Rc::default()), near(Rc::default()));
-        let (ends, stop) = (LinkEnds { from_replica, to_replica, mailbox_room: Rc::default() }, Stop::default());
+        let (ends, stop) = (
+            LinkEnds {
+                from_replica,
+                to_replica,
+                mailbox_room: Rc::default(),
+            },
+            Stop::default(),
+        );
         let links = Rc::new(Links::new(settings, ends, stop.clone()));
         links.take([ToLink::Listen].into_iter());
-        Member { links, inlet, heard: VecDeque::new(), stop }
+        Member {
+            links,
+            inlet,
+            heard: VecDeque::new(),
+            stop,
+        }
     }
 
     async fn listening() -> Member {
@@ -82,7 +97,12 @@ impl Member {
     }
 
     fn address(&self, member_port: MemberPort) -> SocketAddr {
-        self.links.listening().iter().find(|listed| listed.0 == member_port).expect("it listens there").1
+        self.links
+            .listening()
+            .iter()
+            .find(|listed| listed.0 == member_port)
+            .expect("it listens there")
+            .1
     }
 
     fn command(&self, messages: impl IntoIterator<Item = ToLink>) {
@@ -106,7 +126,10 @@ impl Member {
     }
 
     fn send(&self, socket: SocketId, bytes: impl Into<Bytes>) {
-        self.command([ToLink::Send { socket, bytes: bytes.into() }]);
+        self.command([ToLink::Send {
+            socket,
+            bytes: bytes.into(),
+        }]);
     }
 
     async fn recv(&mut self) -> FromLink {
@@ -150,7 +173,10 @@ impl Member {
 
     async fn expect_opened(&mut self, socket: SocketId) {
         let heard = self.recv_skipping_drained().await;
-        assert!(matches!(heard, FromLink::Opened(opened) if opened == socket), "{heard:?}");
+        assert!(
+            matches!(heard, FromLink::Opened(opened) if opened == socket),
+            "{heard:?}"
+        );
     }
 
     /// Receives `len` bytes, and acknowledges each piece with `Taken`.
@@ -159,7 +185,10 @@ impl Member {
         while all.len() < len {
             match self.recv_skipping_drained().await {
                 FromLink::Bytes(socket, bytes) if socket == of => {
-                    self.command([ToLink::Taken { socket, len: bytes.len() }]);
+                    self.command([ToLink::Taken {
+                        socket,
+                        len: bytes.len(),
+                    }]);
                     all.extend_from_slice(&bytes);
                 }
                 other => panic!("{other:?} after {} of {len} bytes", all.len()),
@@ -239,7 +268,10 @@ fn full_listener() -> (SocketAddr, OwnedFd, Vec<TcpStream>) {
 fn unlistened_port() -> (SocketAddr, OwnedFd) {
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
     rustix::net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-    (SocketAddr::try_from(rustix::net::getsockname(&socket).unwrap()).unwrap(), socket)
+    (
+        SocketAddr::try_from(rustix::net::getsockname(&socket).unwrap()).unwrap(),
+        socket,
+    )
 }
 
 #[test]
@@ -249,15 +281,27 @@ fn bytes_arrive_complete_and_in_order_in_both_directions_at_once() {
         let ((there, there_all), (back, back_all)) = (pieces(1, 8 << 20), pieces(2, 8 << 20));
         let turns = there.chunks(20).zip(back.chunks(20)).count();
         assert!(turns > 10, "sent in many turns");
-        there
-            .chunks(20)
-            .for_each(|turn| left.command(turn.iter().map(|b| ToLink::Send { socket: dialled, bytes: b.clone() })));
-        back.chunks(20)
-            .for_each(|turn| right.command(turn.iter().map(|b| ToLink::Send { socket: accepted, bytes: b.clone() })));
-        let (at_right, at_left) =
-            future::zip(right.expect_bytes(accepted, there_all.len()), left.expect_bytes(dialled, back_all.len()))
-                .await;
-        assert!(at_right == there_all && at_left == back_all, "what has arrived is what was sent");
+        there.chunks(20).for_each(|turn| {
+            left.command(turn.iter().map(|b| ToLink::Send {
+                socket: dialled,
+                bytes: b.clone(),
+            }))
+        });
+        back.chunks(20).for_each(|turn| {
+            right.command(turn.iter().map(|b| ToLink::Send {
+                socket: accepted,
+                bytes: b.clone(),
+            }))
+        });
+        let (at_right, at_left) = future::zip(
+            right.expect_bytes(accepted, there_all.len()),
+            left.expect_bytes(dialled, back_all.len()),
+        )
+        .await;
+        assert!(
+            at_right == there_all && at_left == back_all,
+            "what has arrived is what was sent"
+        );
     });
 }
 
@@ -268,9 +312,19 @@ fn small_sends_leave_in_the_same_turn_and_report_drained() {
         let mut peer = TcpStream::connect(member.address(MemberPort::Election)).unwrap();
         let heard = member.recv().await;
         let local = peer.local_addr().unwrap();
-        let FromLink::Accepted { socket, member_port: MemberPort::Election, from } = heard else { panic!("{heard:?}") };
+        let FromLink::Accepted {
+            socket,
+            member_port: MemberPort::Election,
+            from,
+        } = heard
+        else {
+            panic!("{heard:?}")
+        };
         assert_eq!(from, local);
-        let bytes = |text: &'static [u8]| ToLink::Send { socket, bytes: Bytes::from_static(text) };
+        let bytes = |text: &'static [u8]| ToLink::Send {
+            socket,
+            bytes: Bytes::from_static(text),
+        };
         member.command([bytes(b"small "), bytes(b"pieces")]);
         // No other task has run since.
         let mut read = [0; 12];
@@ -288,16 +342,30 @@ fn no_more_is_read_than_the_replica_takes() {
         left.send(dialled, vec![7; FLOOD_BYTES]);
         let mut under_way = 0;
         while let Some(heard) = right.recv_within(SILENCE).await {
-            let FromLink::Bytes(_, bytes) = heard else { panic!("{heard:?}") };
+            let FromLink::Bytes(_, bytes) = heard else {
+                panic!("{heard:?}")
+            };
             under_way += bytes.len();
         }
         assert_eq!(under_way, UNREAD_MAX_BYTES);
-        assert!(left.recv_within(SILENCE).await.is_none(), "not drained: the peer's socket is full");
-        right.command([ToLink::Taken { socket: accepted, len: 10 }]);
+        assert!(
+            left.recv_within(SILENCE).await.is_none(),
+            "not drained: the peer's socket is full"
+        );
+        right.command([ToLink::Taken {
+            socket: accepted,
+            len: 10,
+        }]);
         let heard = right.recv().await;
-        assert!(matches!(&heard, FromLink::Bytes(_, bytes) if bytes.len() == 10), "{heard:?}");
+        assert!(
+            matches!(&heard, FromLink::Bytes(_, bytes) if bytes.len() == 10),
+            "{heard:?}"
+        );
         right.expect_nothing().await;
-        right.command([ToLink::Taken { socket: accepted, len: UNREAD_MAX_BYTES }]);
+        right.command([ToLink::Taken {
+            socket: accepted,
+            len: UNREAD_MAX_BYTES,
+        }]);
         let rest = FLOOD_BYTES - UNREAD_MAX_BYTES - 10;
         assert!(right.expect_bytes(accepted, rest).await.iter().all(|byte| *byte == 7));
         left.expect_drained(dialled).await;
@@ -327,11 +395,23 @@ fn nothing_is_reported_after_the_replica_closes_a_connection() {
             left.expect_drained(dialled).await;
             left.send(dialled, "more");
             // The bytes are in the socket, and may have been partly read.
-            right.command([ToLink::Close { socket: accepted, finish }]);
+            right.command([ToLink::Close {
+                socket: accepted,
+                finish,
+            }]);
             right.command([
-                ToLink::Taken { socket: accepted, len: 5 },
-                ToLink::Send { socket: accepted, bytes: Bytes::from_static(b"no") },
-                ToLink::Close { socket: accepted, finish },
+                ToLink::Taken {
+                    socket: accepted,
+                    len: 5,
+                },
+                ToLink::Send {
+                    socket: accepted,
+                    bytes: Bytes::from_static(b"no"),
+                },
+                ToLink::Close {
+                    socket: accepted,
+                    finish,
+                },
             ]);
             while let Some(heard) = right.heard.pop_front() {
                 assert!(matches!(heard, FromLink::Bytes(..)), "{heard:?}");
@@ -350,7 +430,10 @@ fn closing_ends_a_reader_under_backpressure() {
         let (left, dialled, mut right, accepted) = pair().await;
         left.send(dialled, vec![7; FLOOD_BYTES]);
         while right.recv_within(SILENCE).await.is_some() {}
-        right.command([ToLink::Close { socket: accepted, finish: false }]);
+        right.command([ToLink::Close {
+            socket: accepted,
+            finish: false,
+        }]);
         right.until(Links::has_no_connections).await;
         left.until(Links::has_no_connections).await;
         right.expect_nothing().await;
@@ -363,7 +446,10 @@ fn queued_bytes_are_sent_before_a_graceful_close() {
         let (mut left, dialled, mut right, accepted) = pair().await;
         let (sent, all) = pieces(3, 12 << 20);
         left.command(sent.into_iter().map(|bytes| ToLink::Send { socket: dialled, bytes }));
-        left.command([ToLink::Close { socket: dialled, finish: true }]);
+        left.command([ToLink::Close {
+            socket: dialled,
+            finish: true,
+        }]);
         assert!(right.expect_bytes(accepted, all.len()).await == all);
         assert_eq!(right.expect_closed(accepted).await, "closed by the peer");
         left.until(Links::has_no_connections).await;
@@ -381,7 +467,11 @@ fn a_finish_waits_a_second_for_a_peer_that_does_not_read() {
         let begun = Instant::now();
         member.command([ToLink::Close { socket, finish: true }]);
         member.until(Links::has_no_connections).await;
-        assert!(begun.elapsed() >= FINISH_MAX && begun.elapsed() < FINISH_MAX * 3, "{:?}", begun.elapsed());
+        assert!(
+            begun.elapsed() >= FINISH_MAX && begun.elapsed() < FINISH_MAX * 3,
+            "{:?}",
+            begun.elapsed()
+        );
         member.expect_nothing().await;
     });
 }
@@ -394,7 +484,9 @@ fn a_port_that_stays_taken_stops_the_server() {
         let mut settings = loopback();
         settings.election[0].port = port;
         let member = Member::of(settings);
-        let StopReason::Fatal(reason) = member.stop.wait().await else { panic!("no signal was sent") };
+        let StopReason::Fatal(reason) = member.stop.wait().await else {
+            panic!("no signal was sent")
+        };
         let begin = format!("cannot listen on 127.0.0.1:{port} for elections: ");
         assert!(reason.starts_with(&begin) && reason.contains("in use"), "{reason}");
     });
@@ -457,7 +549,11 @@ fn what_a_peer_sent_before_it_closed_arrives_though_nothing_can_be_sent_to_it() 
 fn a_silent_peer_is_accepted_if_login_is_optional() {
     run(|| async {
         for is_required in [false, true] {
-            let login = Some(MemberLogin { own: None, others: MemberVerifier::Users(BTreeMap::new()), is_required });
+            let login = Some(MemberLogin {
+                own: None,
+                others: MemberVerifier::Users(BTreeMap::new()),
+                is_required,
+            });
             let mut member = Member::of(LinkSettings { login, ..loopback() });
             member.until(|links| links.listening().len() == 2).await;
             let mut peer = TcpStream::connect(member.address(MemberPort::Quorum)).unwrap();
@@ -477,7 +573,10 @@ fn a_silent_peer_is_accepted_if_login_is_optional() {
 #[test]
 fn incoming_connections_are_limited() {
     run(|| async {
-        let mut member = Member::of(LinkSettings { accepted_max: 2, ..loopback() });
+        let mut member = Member::of(LinkSettings {
+            accepted_max: 2,
+            ..loopback()
+        });
         member.until(|links| links.listening().len() == 2).await;
         let address = member.address(MemberPort::Election);
         let first = TcpStream::connect(address).unwrap();
@@ -501,7 +600,13 @@ fn end_flushes_and_closes_everything() {
         left.dial(2, full);
         let ports = [left.address(MemberPort::Election), left.address(MemberPort::Quorum)];
         let last = vec![9; 3 << 20];
-        left.command([ToLink::Send { socket: dialled, bytes: last.clone().into() }, ToLink::End]);
+        left.command([
+            ToLink::Send {
+                socket: dialled,
+                bytes: last.clone().into(),
+            },
+            ToLink::End,
+        ]);
         left.links.ended.wait().await;
         assert!(right.expect_bytes(accepted, last.len()).await == last);
         assert_eq!(right.expect_closed(accepted).await, "closed by the peer");
@@ -525,14 +630,23 @@ fn end_flushes_and_closes_everything() {
 #[test]
 fn a_slow_replica_on_another_executor_loses_no_bytes() {
     const PEERS: usize = 40;
-    let ((to_link, from_replica), (to_replica, from_link)) =
-        (MailboxEnds::<ToLink>::between_executors(), MailboxEnds::<FromLink>::between_executors());
+    let ((to_link, from_replica), (to_replica, from_link)) = (
+        MailboxEnds::<ToLink>::between_executors(),
+        MailboxEnds::<FromLink>::between_executors(),
+    );
     let link = on_thread(move || async move {
         let mailbox_room = Rc::new(Notify::default());
         let from_replica = from_replica.connect(&mailbox_room).await.1.expect("it hears");
         let to_replica = to_replica.connect(&mailbox_room).await.0.expect("it posts");
-        let links =
-            Rc::new(Links::new(loopback(), LinkEnds { from_replica, to_replica, mailbox_room }, Stop::default()));
+        let links = Rc::new(Links::new(
+            loopback(),
+            LinkEnds {
+                from_replica,
+                to_replica,
+                mailbox_room,
+            },
+            Stop::default(),
+        ));
         links.spawn();
         while links.listening().len() < 2 {
             sleep(Duration::from_millis(1)).await;
@@ -560,12 +674,17 @@ fn a_slow_replica_on_another_executor_loses_no_bytes() {
         let (mut by_socket, mut total) = (HashMap::new(), 0);
         while total < PEERS * UNREAD_MAX_BYTES {
             for message in from_link.receive().await.unwrap() {
-                let FromLink::Bytes(socket, bytes) = message else { continue };
+                let FromLink::Bytes(socket, bytes) = message else {
+                    continue;
+                };
                 total += bytes.len();
                 let (first, len) = by_socket.entry(socket).or_insert((bytes[0], 0));
                 assert!(bytes.iter().all(|byte| byte == first), "bytes of another connection");
                 *len += bytes.len();
-                to_link.post(ToLink::Taken { socket, len: bytes.len() });
+                to_link.post(ToLink::Taken {
+                    socket,
+                    len: bytes.len(),
+                });
             }
             to_link.dispatch();
         }

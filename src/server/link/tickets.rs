@@ -20,7 +20,9 @@ impl SaslConnection<'_> {
         let refused =
             || "the peer rejected our Kerberos ticket: check its log, and that its member list names our host".into();
         self.send(Status::InProgress, &introduction.ticket).await?;
-        let SaslInput::Packet(Status::InProgress, offer) = self.next().await? else { return Err(refused()) };
+        let SaslInput::Packet(Status::InProgress, offer) = self.next().await? else {
+            return Err(refused());
+        };
         let choice = introduction.accept_offer(&offer).map_err(|error| error.to_string())?;
         self.send(Status::InProgress, &choice).await?;
         match self.next().await? {
@@ -33,7 +35,7 @@ impl SaslConnection<'_> {
     pub(super) async fn verify_ticket(&mut self, reader: &TicketVerifier, mut token: Vec<u8>) -> Result<(), LinkError> {
         if token.is_empty() {
             return Err(
-                "the peer uses a password, but QuorumServer in our login file is configured for Kerberos".into()
+                "the peer uses a password, but QuorumServer in our login file is configured for Kerberos".into(),
             );
         }
         let mut exchange = Exchange::default();
@@ -48,7 +50,12 @@ impl SaslConnection<'_> {
                 };
                 (exchange, answer)
             };
-            let (next, answer) = self.peers.ticket_checks.run(verify).await.map_err(|error| error.to_string())?;
+            let (next, answer) = self
+                .peers
+                .ticket_checks
+                .run(verify)
+                .await
+                .map_err(|error| error.to_string())?;
             exchange = next;
             match answer? {
                 GssStep::Known(_) => return Ok(()),
@@ -64,7 +71,10 @@ impl SaslConnection<'_> {
 
 /// Whether `principal` is a service principal of one of `hosts`.
 fn names_one_of(principal: &str, hosts: &[Box<str>], is_canonical: bool) -> bool {
-    let own = principal.split_once('@').and_then(|(name, _)| name.split_once('/')).map(|(_, host)| host);
+    let own = principal
+        .split_once('@')
+        .and_then(|(name, _)| name.split_once('/'))
+        .map(|(_, host)| host);
     own.is_some_and(|own| {
         hosts
             .iter()

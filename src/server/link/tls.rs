@@ -28,14 +28,20 @@ pub struct LinkTls {
 impl Peers {
     /// Performs the TLS handshake on an outgoing connection to `host`, if TLS is enabled.
     pub(super) async fn secure_dialled(&self, connection: &Connection, host: &str) -> Result<(), LinkError> {
-        let Some(tls) = self.settings.tls.as_ref().filter(|tls| tls.rules.dials) else { return Ok(()) };
+        let Some(tls) = self.settings.tls.as_ref().filter(|tls| tls.rules.dials) else {
+            return Ok(());
+        };
         let address = connection.peer_addr().ip();
         let name = ServerName::try_from(host.to_owned()).unwrap_or(ServerName::IpAddress(address.into()));
         let session = Session::client(tls.certificates.client(), name).map_err(|error| error.to_string())?;
-        self.tls_handshake(connection, session, ReceiveBuffer::new(&self.pool)).await?;
-        tls.certificates.check_for(connection.peer_certificates(), Purpose::Server).await?;
+        self.tls_handshake(connection, session, ReceiveBuffer::new(&self.pool))
+            .await?;
+        tls.certificates
+            .check_for(connection.peer_certificates(), Purpose::Server)
+            .await?;
         if tls.rules.checks_servers {
-            self.verify_host(connection, &[host.into()], tls.rules.reverse_dns).await
+            self.verify_host(connection, &[host.into()], tls.rules.reverse_dns)
+                .await
         } else {
             Ok(())
         }
@@ -44,7 +50,9 @@ impl Peers {
     /// Performs the TLS handshake on an incoming connection. If the peer uses plaintext and that is allowed, returns
     /// the bytes already read.
     pub(super) async fn secure_accepted(&self, connection: &Connection) -> Result<Bytes, LinkError> {
-        let Some(tls) = &self.settings.tls else { return Ok(Bytes::new()) };
+        let Some(tls) = &self.settings.tls else {
+            return Ok(Bytes::new());
+        };
         let mut first = ReceiveBuffer::new(&self.pool);
         if connection.receive(&mut first).await? == 0 {
             return Err(LinkError::Closed);
@@ -52,10 +60,9 @@ impl Peers {
         if first.bytes().first() != Some(&FIRST_BYTE) {
             return match tls.rules.takes_plain {
                 true => Ok(Bytes::copy_from_slice(first.bytes())),
-                false => {
-                    Err("the peer does not use TLS: check sslQuorum on the peer, or set portUnification=true here"
-                        .into())
-                }
+                false => Err(
+                    "the peer does not use TLS: check sslQuorum on the peer, or set portUnification=true here".into(),
+                ),
             };
         }
         let session = Session::server(tls.certificates.server(first.bytes())).map_err(|error| error.to_string())?;
@@ -77,7 +84,10 @@ impl Peers {
         hosts: &[Box<str>],
         reverse_dns: ReverseDns,
     ) -> Result<(), LinkError> {
-        let Some(own) = connection.peer_certificates().and_then(|chain| chain.into_iter().next()) else {
+        let Some(own) = connection
+            .peer_certificates()
+            .and_then(|chain| chain.into_iter().next())
+        else {
             return Ok(());
         };
         let address = connection.peer_addr().ip().to_canonical();
@@ -85,7 +95,11 @@ impl Peers {
             return Ok(());
         }
         if reverse_dns != ReverseDns::Off
-            && self.names.confirmed_name(address).await.is_some_and(|host| name::is_for(&own, &host))
+            && self
+                .names
+                .confirmed_name(address)
+                .await
+                .is_some_and(|host| name::is_for(&own, &host))
         {
             for host in hosts {
                 if reverse_dns == ReverseDns::All || self.names.has_address(host, address).await {
@@ -107,11 +121,12 @@ impl Peers {
         session: Session,
         first: ReceiveBuffer,
     ) -> Result<(), LinkError> {
-        self.handshakes.secure(connection, session, first).await.map_err(|error| {
-            match error.get_ref().and_then(|error| error.downcast_ref()) {
+        self.handshakes
+            .secure(connection, session, first)
+            .await
+            .map_err(|error| match error.get_ref().and_then(|error| error.downcast_ref()) {
                 Some(error) => format!("TLS: {}", verify::explain(error, "ssl.quorum.")).into(),
                 None => error.into(),
-            }
-        })
+            })
     }
 }

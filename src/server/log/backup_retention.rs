@@ -41,9 +41,16 @@ impl Requests {
 
     fn holds(&mut self, bytes_max: u64, now: Instant) -> BackupHolds {
         self.0.retain(|(_, at)| now.duration_since(*at) < HOLD_TIME);
-        let mut holds = BackupHolds { bytes_max, ..BackupHolds::default() };
+        let mut holds = BackupHolds {
+            bytes_max,
+            ..BackupHolds::default()
+        };
         for (position, at) in &self.0 {
-            let list = if now.duration_since(*at) < RUNNING_TIME { &mut holds.running } else { &mut holds.idle };
+            let list = if now.duration_since(*at) < RUNNING_TIME {
+                &mut holds.running
+            } else {
+                &mut holds.idle
+            };
             list.push(position.after);
         }
         holds
@@ -83,13 +90,19 @@ mod tests {
     #[test]
     fn holds_are_bounded_in_number_and_time() {
         let (mut requests, start) = (Requests::default(), Instant::now());
-        let position = |backup, after| BackupPosition { backup, after: Zxid::from_u64(after) };
+        let position = |backup, after| BackupPosition {
+            backup,
+            after: Zxid::from_u64(after),
+        };
         (0..=BACKUPS_MAX as u32).for_each(|backup| requests.insert(position(backup, backup.into()), start));
         requests.insert(position(5, 99), start + CHECK_INTERVAL);
         let held = requests.holds(1, start + CHECK_INTERVAL).running;
         assert_eq!((held.len(), held[0]), (BACKUPS_MAX, Zxid::from_u64(1)));
         let later = requests.holds(1, start + RUNNING_TIME);
-        assert_eq!((later.running, later.idle.len()), (vec![Zxid::from_u64(99)], BACKUPS_MAX - 1));
+        assert_eq!(
+            (later.running, later.idle.len()),
+            (vec![Zxid::from_u64(99)], BACKUPS_MAX - 1)
+        );
         assert_eq!(requests.holds(1, start + HOLD_TIME).idle, [Zxid::from_u64(99)]);
     }
 }

@@ -39,7 +39,10 @@ where
                 self.sync_and_report().await?;
                 let cut = store.truncate(last, reload).await?;
                 let (kept, tree) = cut.map(|cut| (cut.kept, cut.tree)).unzip();
-                self.report(FromLog::Truncated { kept, tree: tree.flatten() });
+                self.report(FromLog::Truncated {
+                    kept,
+                    tree: tree.flatten(),
+                });
             }
             ToLog::BeginState { zxid } => {
                 self.sync_and_report().await?;
@@ -59,12 +62,22 @@ where
             ToLog::Damaged => store.mark_damaged(),
             ToLog::Locate { link, zxid } => {
                 let this = self.clone();
-                let locate = async move { FromLog::Located { link, located: this.store.locate(zxid).await } };
+                let locate = async move {
+                    FromLog::Located {
+                        link,
+                        located: this.store.locate(zxid).await,
+                    }
+                };
                 self.report_when_done(locate);
             }
             ToLog::Read { link, after, upto } => {
                 let this = self.clone();
-                let read = async move { FromLog::Read { link, entries: this.store.read(link, after, upto).await } };
+                let read = async move {
+                    FromLog::Read {
+                        link,
+                        entries: this.store.read(link, after, upto).await,
+                    }
+                };
                 self.report_when_done(read);
             }
             ToLog::Entry { .. } | ToLog::Entries(_) | ToLog::PurgeBefore(_) | ToLog::End => {
@@ -83,8 +96,15 @@ where
                 return Err(MemberStoreError::Members { path, source });
             }
             if !std::mem::replace(&mut is_logged, true) {
-                let effect = if is_required { "the log waits" } else { "the next change of members will wait" };
-                tracing::error!("cannot save the member list in {}: {source}; {effect} for free space", path.display());
+                let effect = if is_required {
+                    "the log waits"
+                } else {
+                    "the next change of members will wait"
+                };
+                tracing::error!(
+                    "cannot save the member list in {}: {source}; {effect} for free space",
+                    path.display()
+                );
             }
             if !is_required {
                 break;

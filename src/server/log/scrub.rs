@@ -84,7 +84,9 @@ impl<D: Disk> Scrubber<D> {
             scrubbing.is_running.store(false, Ordering::Relaxed);
             match result {
                 Ok(()) => {
-                    scrubbing.last_pass_s.store(Now::read().wall.to_i64() / 1000, Ordering::Relaxed);
+                    scrubbing
+                        .last_pass_s
+                        .store(Now::read().wall.to_i64() / 1000, Ordering::Relaxed);
                     scrubbing.passes.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) => tracing::warn!("the scrubber's pass is incomplete: {error}; the next pass tries again"),
@@ -118,7 +120,9 @@ impl<D: Disk> Scrubber<D> {
             return Ok(());
         }
         let target = self.disk.scrub_target(&file.path);
-        if let Err(error) = self.run_paced(move |on_read| verify_snapshot(&target, seq, on_read)).await?
+        if let Err(error) = self
+            .run_paced(move |on_read| verify_snapshot(&target, seq, on_read))
+            .await?
             && file.is_in_place(&self.disk).await
         {
             Probe::ScrubberFindsDamagedSnapshot.reach();
@@ -131,7 +135,9 @@ impl<D: Disk> Scrubber<D> {
     async fn scrub_segments(&self, was_open: Option<SegmentId>) -> io::Result<()> {
         let segments = self.segments();
         if !segments.is_empty() {
-            self.damaged_segments.borrow_mut().retain(|(id, _)| segments.iter().any(|segment| segment.id == *id));
+            self.damaged_segments
+                .borrow_mut()
+                .retain(|(id, _)| segments.iter().any(|segment| segment.id == *id));
         }
         let (mut result, mut previous_end) = (Ok(()), None);
         for segment in segments {
@@ -142,11 +148,17 @@ impl<D: Disk> Scrubber<D> {
                 continue;
             }
             let target = self.disk.scrub_target(&segment.path);
-            match self.run_paced(move |on_read| segment.verify(&target, previous, on_read)).await? {
+            match self
+                .run_paced(move |on_read| segment.verify(&target, previous, on_read))
+                .await?
+            {
                 Ok(end) => previous_end = Some(end),
                 Err(_) if self.segments().iter().all(|current| current.id != id) => {}
                 Err(error) => match self.report(error) {
-                    Ok(()) => self.damaged_segments.borrow_mut().push((id, self.store.log().log().prevent_reuse(id))),
+                    Ok(()) => self
+                        .damaged_segments
+                        .borrow_mut()
+                        .push((id, self.store.log().log().prevent_reuse(id))),
                     Err(error) => result = result.and(Err(error)),
                 },
             }
@@ -164,7 +176,10 @@ impl<D: Disk> Scrubber<D> {
             shared.scrubbing.bytes.fetch_add(len, Ordering::Relaxed);
             blocking::pause(Duration::from_nanos(len * 1_000_000_000 / bytes_per_s));
         };
-        self.pool.run(move || verify(&mut on_read)).await.map_err(io::Error::other)
+        self.pool
+            .run(move || verify(&mut on_read))
+            .await
+            .map_err(io::Error::other)
     }
 
     /// Logs and counts damage, and starts healing. Returns any other error.
@@ -207,9 +222,13 @@ impl<D: Disk> Scrubber<D> {
             Some(segment) => Zxid::from_u64(segment.last_seq),
             None => Zxid::ZERO,
         };
-        let Some(path) = self.shared.scrubbing.snapshots.request(covered).await.flatten() else { return false };
+        let Some(path) = self.shared.scrubbing.snapshots.request(covered).await.flatten() else {
+            return false;
+        };
         // The tree may have been replaced by an older one while the request waited.
-        let seq = path.file_name().and_then(|name| storage::snapshot::seq_of(name.to_str()?));
+        let seq = path
+            .file_name()
+            .and_then(|name| storage::snapshot::seq_of(name.to_str()?));
         seq >= Some(covered.to_u64())
     }
 
@@ -224,6 +243,10 @@ impl<D: Disk> Scrubber<D> {
     /// Returns the segments of the current generation, or none while the log writes to a staged one.
     fn segments(&self) -> Vec<DurableSegment> {
         let log = self.store.log().log();
-        if log.options().dir == self.store.paths().log() { log.durable_segments() } else { Vec::new() }
+        if log.options().dir == self.store.paths().log() {
+            log.durable_segments()
+        } else {
+            Vec::new()
+        }
     }
 }

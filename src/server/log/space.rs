@@ -26,7 +26,9 @@ where
 {
     pub(super) fn spawn_space_tasks(&self) {
         let is_limited = self.log.log().check_free_space();
-        self.shared.disk_space.set_log_floor_bytes(self.log.log().free_bytes_wanted());
+        self.shared
+            .disk_space
+            .set_log_floor_bytes(self.log.log().free_bytes_wanted());
         runtime::spawn(self.clone().prepare_segments()).detach();
         runtime::spawn(self.clone().serve_urgent_purges()).detach();
         if is_limited {
@@ -39,7 +41,9 @@ where
         let mut is_short = false;
         loop {
             self.log.log().check_free_space_async().await;
-            self.shared.disk_space.set_log_floor_bytes(self.log.log().free_bytes_wanted());
+            self.shared
+                .disk_space
+                .set_log_floor_bytes(self.log.log().free_bytes_wanted());
             self.publish_room();
             let was_short = std::mem::replace(&mut is_short, self.log.log().is_low_on_space());
             if is_short && !was_short {
@@ -66,7 +70,9 @@ where
     async fn prepare_segments(self) {
         let mut is_full = false;
         loop {
-            let Some(made) = self.prepare_segment().await else { continue };
+            let Some(made) = self.prepare_segment().await else {
+                continue;
+            };
             let was_full = std::mem::replace(&mut is_full, made.is_err());
             match made {
                 Ok(()) if was_full => tracing::info!("the log disk has free space again; writes are accepted"),
@@ -96,7 +102,9 @@ where
     /// Announces the space that the next segment needs. Waits for the answer only if space is short.
     async fn may_allocate(&self) -> bool {
         let bytes = self.log.log().next_allocation_bytes();
-        let Some(free) = self.log.log().free_space().await.filter(|_| bytes > 0) else { return true };
+        let Some(free) = self.log.log().free_space().await.filter(|_| bytes > 0) else {
+            return true;
+        };
         let segments = self.shared.disk_space.segments.clone();
         let answer = async move { segments.request(bytes).await.unwrap_or(true) };
         if self.shared.disk_space.is_ample(free.bytes.saturating_sub(bytes)) {

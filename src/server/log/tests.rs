@@ -26,8 +26,16 @@ impl Role {
     async fn start() -> Role {
         let dir = tempfile::tempdir().unwrap();
         let base = dir.path().to_owned();
-        let paths = DataPaths { log_base: base.clone(), base, generation: 0 };
-        let log = LogOptions { record_len_max: 64 << 10, ..LogOptions::new("", 7) }.with_segment_len(1 << 20);
+        let paths = DataPaths {
+            log_base: base.clone(),
+            base,
+            generation: 0,
+        };
+        let log = LogOptions {
+            record_len_max: 64 << 10,
+            ..LogOptions::new("", 7)
+        }
+        .with_segment_len(1 << 20);
         let recipe = StoreOptions {
             log,
             tree: TreeOptions::default(),
@@ -52,13 +60,20 @@ impl Role {
         };
         pipeline.spawn();
         runtime::spawn(pipeline.take_entries(entries, Rc::default())).detach();
-        Role { orders, reports, _dir: dir }
+        Role {
+            orders,
+            reports,
+            _dir: dir,
+        }
     }
 
     fn append(&self, zxid: Zxid) {
         let mut bytes = Vec::new();
         codec::txn::encode(&txn(zxid), &mut bytes);
-        self.orders.post(ToLog::Entry { zxid, bytes: bytes.into() });
+        self.orders.post(ToLog::Entry {
+            zxid,
+            bytes: bytes.into(),
+        });
     }
 
     /// Collects reports until one satisfies `is_last`, leaving out `FromLog::Room`.
@@ -74,7 +89,14 @@ impl Role {
 
 fn txn(zxid: Zxid) -> Txn {
     let op = TxnOp::CreateSession { timeout_ms: 1000 };
-    Txn { session: SessionId::new(zxid.to_u64() as i64), cxid: Xid::new(0), zxid, time: 0, op, digest: None }
+    Txn {
+        session: SessionId::new(zxid.to_u64() as i64),
+        cxid: Xid::new(0),
+        zxid,
+        time: 0,
+        op,
+        digest: None,
+    }
 }
 
 fn zxid(counter: u32) -> Zxid {
@@ -85,22 +107,53 @@ fn zxid(counter: u32) -> Zxid {
 fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
     Executor::new(None).unwrap().run(async {
         let role = Role::start().await;
-        let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() };
+        let epochs = Epochs {
+            accepted: Epoch::new(1),
+            current: Epoch::new(1),
+            ..Epochs::default()
+        };
         (1..=3).for_each(|counter| role.append(zxid(counter)));
         role.orders.post(ToLog::Save { epochs, adopt: false });
-        let reports = role.until(|report| matches!(report, FromLog::Saved { snapshot_dir: None })).await;
-        assert!(matches!(reports[..], [FromLog::Durable { batch: 3, .. }, FromLog::Saved { .. }]), "{reports:?}");
+        let reports = role
+            .until(|report| matches!(report, FromLog::Saved { snapshot_dir: None }))
+            .await;
+        assert!(
+            matches!(reports[..], [FromLog::Durable { batch: 3, .. }, FromLog::Saved { .. }]),
+            "{reports:?}"
+        );
         (4..=6).for_each(|counter| role.append(zxid(counter)));
-        role.orders.post(ToLog::Truncate { last: zxid(5), reload: true });
+        role.orders.post(ToLog::Truncate {
+            last: zxid(5),
+            reload: true,
+        });
         role.append(zxid(8));
-        let reports = role.until(|report| matches!(report, FromLog::Durable { upto, .. } if *upto == zxid(8))).await;
-        let [FromLog::Durable { batch: 3, .. }, FromLog::Truncated { kept, tree: Some(tree) }, _] = &reports[..] else {
+        let reports = role
+            .until(|report| matches!(report, FromLog::Durable { upto, .. } if *upto == zxid(8)))
+            .await;
+        let [
+            FromLog::Durable { batch: 3, .. },
+            FromLog::Truncated { kept, tree: Some(tree) },
+            _,
+        ] = &reports[..]
+        else {
             panic!("{reports:?}");
         };
         assert_eq!((*kept, tree.last_zxid()), (Some(zxid(5)), zxid(5)));
-        role.orders.post(ToLog::Read { link: LinkId(7), after: zxid(4), upto: zxid(8) });
+        role.orders.post(ToLog::Read {
+            link: LinkId(7),
+            after: zxid(4),
+            upto: zxid(8),
+        });
         let reports = role.until(|report| matches!(report, FromLog::Read { .. })).await;
-        let [FromLog::Read { link: LinkId(7), entries: Some(entries) }] = &reports[..] else { panic!("{reports:?}") };
+        let [
+            FromLog::Read {
+                link: LinkId(7),
+                entries: Some(entries),
+            },
+        ] = &reports[..]
+        else {
+            panic!("{reports:?}")
+        };
         assert!(entries.iter().map(|(zxid, _)| *zxid).eq([zxid(5), zxid(8)]));
     });
 }
@@ -111,26 +164,54 @@ fn new_segments_are_created_in_the_adopted_generation() {
         let role = Role::start().await;
         role.append(zxid(1));
         // Wait until the next segment is ready, so that the preparing task is blocked on the old log.
-        while !role.reports.receive().await.unwrap().iter().any(|report| matches!(report, FromLog::Room)) {}
+        while !role
+            .reports
+            .receive()
+            .await
+            .unwrap()
+            .iter()
+            .any(|report| matches!(report, FromLog::Room))
+        {}
         let mut tree = Tree::new(7, TreeOptions::default());
         tree.apply(&txn(zxid(9)), &mut tree::effects::Effects::without_changes());
         let head = tree.begin_snapshot();
         let mut encoder = Encoder::new(head.sessions);
-        assert!(tree.snapshot_step(1000, |item| snapshot::encode(item, &mut encoder)).done);
+        assert!(
+            tree.snapshot_step(1000, |item| snapshot::encode(item, &mut encoder))
+                .done
+        );
         encoder.end();
         role.orders.post(ToLog::BeginState { zxid: zxid(9) });
         role.orders.post(ToLog::State(encoder.bytes().to_vec().into()));
-        role.orders.post(ToLog::EndState { metadata: snapshot::metadata(&head).to_vec() });
+        role.orders.post(ToLog::EndState {
+            metadata: snapshot::metadata(&head).to_vec(),
+        });
         role.append(zxid(10));
-        let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() };
+        let epochs = Epochs {
+            accepted: Epoch::new(1),
+            current: Epoch::new(1),
+            ..Epochs::default()
+        };
         role.orders.post(ToLog::Save { epochs, adopt: true });
         let reports = role.until(|report| matches!(report, FromLog::Saved { .. })).await;
-        assert!(reports.iter().any(|report| matches!(report, FromLog::StateReady { is_ready: true })), "{reports:?}");
-        assert!(matches!(reports.last(), Some(FromLog::Saved { snapshot_dir: Some(_) })), "{reports:?}");
+        assert!(
+            reports
+                .iter()
+                .any(|report| matches!(report, FromLog::StateReady { is_ready: true })),
+            "{reports:?}"
+        );
+        assert!(
+            matches!(reports.last(), Some(FromLog::Saved { snapshot_dir: Some(_) })),
+            "{reports:?}"
+        );
         // Append more than the first segment holds.
         for counter in 11..=60 {
-            role.orders.post(ToLog::Entry { zxid: zxid(counter), bytes: vec![0; 60 << 10].into() });
+            role.orders.post(ToLog::Entry {
+                zxid: zxid(counter),
+                bytes: vec![0; 60 << 10].into(),
+            });
         }
-        role.until(|report| matches!(report, FromLog::Durable { upto, .. } if *upto == zxid(60))).await;
+        role.until(|report| matches!(report, FromLog::Durable { upto, .. } if *upto == zxid(60)))
+            .await;
     });
 }

@@ -53,7 +53,12 @@ pub struct RecentLoad {
 impl Default for RecentLoad {
     /// A disk is assumed to be slow until it has been measured.
     fn default() -> RecentLoad {
-        RecentLoad { sync_time: SYNC_TIME_MAX * 2, interval: Duration::ZERO, others: 0.0, last: None }
+        RecentLoad {
+            sync_time: SYNC_TIME_MAX * 2,
+            interval: Duration::ZERO,
+            others: 0.0,
+            last: None,
+        }
     }
 }
 
@@ -82,7 +87,11 @@ impl RecentLoad {
         }
         let is_alone = self.sync_time.mul_f64(self.others) * SYNCS_PER_OTHER <= self.interval;
         let is_small = batch.entries <= ENTRIES_MAX && batch.bytes <= BYTES_MAX;
-        if is_small && is_alone && self.sync_time <= SYNC_TIME_MAX { Wait::Blocking } else { Wait::Async }
+        if is_small && is_alone && self.sync_time <= SYNC_TIME_MAX {
+            Wait::Blocking
+        } else {
+            Wait::Async
+        }
     }
 }
 
@@ -122,30 +131,69 @@ mod tests {
         choices[99]
     }
 
-    const WRITER: Load =
-        Load { batch: AppendTotals { entries: 1, bytes: 200 }, others: 0, pause_us: 250, sync_us: 150 };
+    const WRITER: Load = Load {
+        batch: AppendTotals { entries: 1, bytes: 200 },
+        others: 0,
+        pause_us: 250,
+        sync_us: 150,
+    };
 
     #[test]
     fn the_thread_blocks_when_there_is_no_other_work() {
         assert_eq!(settled(&WRITER), Wait::Blocking);
         assert_eq!(
-            settled(&Load { batch: AppendTotals { entries: ENTRIES_MAX, bytes: BYTES_MAX }, ..WRITER }),
+            settled(&Load {
+                batch: AppendTotals {
+                    entries: ENTRIES_MAX,
+                    bytes: BYTES_MAX
+                },
+                ..WRITER
+            }),
             Wait::Blocking
         );
         // One get every 10 ms, with 100 sets per second.
-        assert_eq!(settled(&Load { others: 1, pause_us: 10_000, ..WRITER }), Wait::Blocking);
+        assert_eq!(
+            settled(&Load {
+                others: 1,
+                pause_us: 10_000,
+                ..WRITER
+            }),
+            Wait::Blocking
+        );
     }
 
     #[test]
     fn the_sync_is_async_with_other_requests_or_a_large_batch() {
         assert_eq!(settled(&Load { others: 1, ..WRITER }), Wait::Async);
         assert_eq!(
-            settled(&Load { batch: AppendTotals { entries: ENTRIES_MAX + 1, bytes: 200 }, ..WRITER }),
+            settled(&Load {
+                batch: AppendTotals {
+                    entries: ENTRIES_MAX + 1,
+                    bytes: 200
+                },
+                ..WRITER
+            }),
             Wait::Async
         );
-        assert_eq!(settled(&Load { batch: AppendTotals { entries: 1, bytes: BYTES_MAX + 1 }, ..WRITER }), Wait::Async);
+        assert_eq!(
+            settled(&Load {
+                batch: AppendTotals {
+                    entries: 1,
+                    bytes: BYTES_MAX + 1
+                },
+                ..WRITER
+            }),
+            Wait::Async
+        );
         // 9,000 gets and 100 sets per second.
-        assert_eq!(settled(&Load { others: 90, pause_us: 10_000, ..WRITER }), Wait::Async);
+        assert_eq!(
+            settled(&Load {
+                others: 90,
+                pause_us: 10_000,
+                ..WRITER
+            }),
+            Wait::Async
+        );
     }
 
     #[test]
@@ -155,6 +203,13 @@ mod tests {
         rule.on_synced(Duration::from_millis(20));
         let after = choices(&mut rule, &WRITER);
         assert_eq!((after[0], after[99]), (Wait::Async, Wait::Blocking));
-        assert_eq!(settled(&Load { sync_us: 3_000, pause_us: 10_000, ..WRITER }), Wait::Async);
+        assert_eq!(
+            settled(&Load {
+                sync_us: 3_000,
+                pause_us: 10_000,
+                ..WRITER
+            }),
+            Wait::Async
+        );
     }
 }

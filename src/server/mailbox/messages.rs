@@ -83,7 +83,12 @@ pub struct Committed {
 impl Committed {
     /// Creates the entry for a transaction that was prepared here, or received from the leader, at `prepared`.
     pub fn new(txn: Txn, hashes: Option<NodeHashes>, reply_to: Option<ReplyTo>, prepared: Instant) -> Committed {
-        Committed { txn, hashes, reply_to, stages: StageTimes::new(prepared) }
+        Committed {
+            txn,
+            hashes,
+            reply_to,
+            stages: StageTimes::new(prepared),
+        }
     }
 
     /// Returns the units of work for applying the transaction, without its notifications.
@@ -121,7 +126,11 @@ pub struct StageTimes {
 impl StageTimes {
     /// Sets all times to `prepared`.
     pub fn new(prepared: Instant) -> StageTimes {
-        StageTimes { prepared, synced: prepared, committed: prepared }
+        StageTimes {
+            prepared,
+            synced: prepared,
+            committed: prepared,
+        }
     }
 }
 
@@ -404,14 +413,19 @@ impl Entries {
         if self.is_empty() {
             return None;
         }
-        let (bytes, ends) = (Vec::with_capacity(self.bytes.len()), Vec::with_capacity(self.ends.len()));
+        let (bytes, ends) = (
+            Vec::with_capacity(self.bytes.len()),
+            Vec::with_capacity(self.ends.len()),
+        );
         Some(std::mem::replace(self, Entries { bytes, ends }))
     }
 
     /// Iterates over the entries and their zxids, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Zxid, &[u8])> {
         let mut start = 0;
-        self.ends.iter().map(move |&(zxid, end)| (zxid, &self.bytes[std::mem::replace(&mut start, end)..end]))
+        self.ends
+            .iter()
+            .map(move |&(zxid, end)| (zxid, &self.bytes[std::mem::replace(&mut start, end)..end]))
     }
 }
 
@@ -488,7 +502,11 @@ impl Weigh for ToFrontend {
     fn weight_bytes(&self) -> usize {
         match self {
             ToFrontend::Committed(batch) => {
-                let units = batch.iter().map(Committed::work_units).sum::<u64>().min(work::SLICE_UNITS);
+                let units = batch
+                    .iter()
+                    .map(Committed::work_units)
+                    .sum::<u64>()
+                    .min(work::SLICE_UNITS);
                 let by_work = (units * (BATCH_MAX_BYTES as u64 / work::SLICE_UNITS)) as usize;
                 by_work.max(batch.len() * (BATCH_MAX_BYTES / BATCH_LEN_MAX))
             }
@@ -510,7 +528,9 @@ impl Weigh for ToLog {
 impl Weigh for FromLog {
     fn weight_bytes(&self) -> usize {
         match self {
-            FromLog::Read { entries: Some(entries), .. } => entries.iter().map(|(_, bytes)| bytes.len()).sum(),
+            FromLog::Read {
+                entries: Some(entries), ..
+            } => entries.iter().map(|(_, bytes)| bytes.len()).sum(),
             _ => 0,
         }
     }

@@ -39,8 +39,15 @@ async fn until_drained(outlet: &Outlet<Weighed>) {
 fn a_near_mailbox_delivers_in_order_within_the_turn() {
     let (outlet, inlet) = near(Rc::default());
     (0..5).for_each(|number| outlet.post(Weighed(number, 1 << 30)));
-    assert!(!outlet.is_full(), "a mailbox that is drained in the same turn is never full");
-    let taken: Vec<usize> = inlet.drain().expect("they are there").map(|message| message.0).collect();
+    assert!(
+        !outlet.is_full(),
+        "a mailbox that is drained in the same turn is never full"
+    );
+    let taken: Vec<usize> = inlet
+        .drain()
+        .expect("they are there")
+        .map(|message| message.0)
+        .collect();
     assert_eq!(taken, [0, 1, 2, 3, 4]);
 }
 

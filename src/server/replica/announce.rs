@@ -42,13 +42,23 @@ impl Announcer {
     /// Records the result of a sync.
     pub fn on_log(&mut self, report: &FromLog, metrics: &mut Metrics, now: Now) {
         match *report {
-            FromLog::Durable { upto, took, batch, wait, .. } => {
+            FromLog::Durable {
+                upto,
+                took,
+                batch,
+                wait,
+                ..
+            } => {
                 metrics.record(Summary::Fsync, took.as_millis() as u64);
                 metrics.record(Summary::SyncBatch, batch);
                 metrics.record(Summary::SyncQueue, batch.saturating_sub(1));
                 metrics.count(Counter::SyncQueued, batch);
                 metrics.count(
-                    if wait == storage::Wait::Blocking { Counter::SyncsBlocking } else { Counter::SyncsAsync },
+                    if wait == storage::Wait::Blocking {
+                        Counter::SyncsBlocking
+                    } else {
+                        Counter::SyncsAsync
+                    },
                     1,
                 );
                 self.syncs.note(upto, CompletedSync { at: now.instant, took });
@@ -62,7 +72,11 @@ impl Announcer {
     pub fn announce_slice(&mut self, requests: &mut Requests<'_>) {
         // They are applied to this tree in the same turn.
         let due = requests.db.committed_txns().take(ANNOUNCE_TURN_MAX);
-        requests.db.tree().borrow().prefetch_txns(due.map(|next| (&next.txn, &next.hashes)));
+        requests
+            .db
+            .tree()
+            .borrow()
+            .prefetch_txns(due.map(|next| (&next.txn, &next.hashes)));
         // A learner that is catching up must apply transactions as fast as it receives them.
         let is_catching_up = requests.db.outstanding().len() > OUTSTANDING_KEPT_MAX;
         let (mut count, mut units) = (0_usize, 0);
@@ -97,27 +111,54 @@ impl Announcer {
         requests.clients.frontends.post_gathered();
         requests.db.shrink_if_empty();
         if requests.member.is_some() {
-            let commits = if requests.role.leads() { Counter::Commits } else { Counter::LearnerCommits };
+            let commits = if requests.role.leads() {
+                Counter::Commits
+            } else {
+                Counter::LearnerCommits
+            };
             requests.metrics.count(commits, count as u64);
             requests.metrics.count(Counter::CommitsApplied, count as u64);
         }
     }
 
-    fn time(&mut self, Committed { txn, stages, reply_to, .. }: &mut Committed, now: Now) -> CommitTiming {
+    fn time(
+        &mut self,
+        Committed {
+            txn, stages, reply_to, ..
+        }: &mut Committed,
+        now: Now,
+    ) -> CommitTiming {
         // A quorum may have committed it before our own disk has it.
-        let sync = self.syncs.of(txn.zxid).unwrap_or(CompletedSync { at: now.instant, took: Duration::ZERO });
+        let sync = self.syncs.of(txn.zxid).unwrap_or(CompletedSync {
+            at: now.instant,
+            took: Duration::ZERO,
+        });
         (stages.synced, stages.committed) = (sync.at, now.instant);
-        CommitTiming { prepared: stages.prepared, sync, txn_time_ms: txn.time, has_local_client: reply_to.is_some() }
+        CommitTiming {
+            prepared: stages.prepared,
+            sync,
+            txn_time_ms: txn.time,
+            has_local_client: reply_to.is_some(),
+        }
     }
 }
 
 impl CommitTiming {
     /// Records the latencies of `count` committed transactions.
     fn record(self, count: u64, role: &Role, metrics: &mut Metrics, now: Now) {
-        let CommitTiming { prepared, sync, txn_time_ms, has_local_client } = self;
+        let CommitTiming {
+            prepared,
+            sync,
+            txn_time_ms,
+            has_local_client,
+        } = self;
         let on_disk = sync.at.saturating_duration_since(prepared);
         metrics.time_many(Latency::StageSync, on_disk, count);
-        metrics.time_many(Latency::StageQuorum, now.instant.saturating_duration_since(sync.at), count);
+        metrics.time_many(
+            Latency::StageQuorum,
+            now.instant.saturating_duration_since(sync.at),
+            count,
+        );
         // The other latencies are reported in whole milliseconds.
         let mut time = |latency, ms| metrics.time_many(latency, Duration::from_millis(ms), count);
         time(Latency::LogWait, on_disk.saturating_sub(sync.took).as_millis() as u64);
@@ -126,7 +167,10 @@ impl CommitTiming {
             return;
         }
         let ms_since = |then: Instant| now.instant.saturating_duration_since(then).as_millis() as u64;
-        let (here_ms, made_ms) = (ms_since(prepared), (now.wall.to_i64() - txn_time_ms).max(0).unsigned_abs());
+        let (here_ms, made_ms) = (
+            ms_since(prepared),
+            (now.wall.to_i64() - txn_time_ms).max(0).unsigned_abs(),
+        );
         time(Latency::Propagation, made_ms);
         if has_local_client {
             time(Latency::WriteCommit, here_ms);

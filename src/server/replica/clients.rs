@@ -31,20 +31,31 @@ impl Clients {
     pub fn new(frontends: Frontends, first_session: SessionId, locals: LocalSessionSet) -> Clients {
         let (frontends, (forwarded, syncs, held)) = (Rc::new(frontends), Default::default());
         let sessions = Sessions::new(Rc::clone(&frontends), first_session, locals);
-        Clients { frontends, sessions, forwarded, syncs, held }
+        Clients {
+            frontends,
+            sessions,
+            forwarded,
+            syncs,
+            held,
+        }
     }
 
     /// Closes the local connection of `session`, and stops waiting for the results of its requests. Later transactions
     /// of the session may have the same cxids.
     pub fn abandon(&mut self, session: SessionId) {
         self.sessions.evict(session);
-        self.forwarded.discard(session).for_each(|reply_to| self.frontends.reject_former_owner(reply_to));
+        self.forwarded
+            .discard(session)
+            .for_each(|reply_to| self.frontends.reject_former_owner(reply_to));
     }
 
     /// Closes all connections and discards their requests.
     pub fn disconnect_all(&mut self) {
         (self.forwarded, self.syncs, self.held) = Default::default();
         self.sessions.release_all();
-        self.frontends.post_to_all(|| ToFrontend::SetMode { mode: Mode::Idle, config: None });
+        self.frontends.post_to_all(|| ToFrontend::SetMode {
+            mode: Mode::Idle,
+            config: None,
+        });
     }
 }

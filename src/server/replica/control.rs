@@ -44,7 +44,10 @@ impl Controls {
             Ok(to) => to,
             Err(reason) => return reply_to_client(frontends, call, ControlReply::Refused { reason }),
         };
-        let message = ControlMessage::Request { request: call.request.clone(), caller: call.caller.clone() };
+        let message = ControlMessage::Request {
+            request: call.request.clone(),
+            caller: call.caller.clone(),
+        };
         // Another member would close the link on a packet that is too large.
         if to != from && proto::jute::encode(&message).len() > call.list_len_max as usize {
             let reason = "the request is too large for another member; pass fewer credentials".to_owned();
@@ -52,8 +55,15 @@ impl Controls {
         }
         // Starting from the clock keeps a reply to an earlier process from matching a request of this one.
         self.last_number = now.wall.to_i64().max(self.last_number + 1);
-        let envelope = ControlEnvelope { from, to, number: self.last_number, list_len_max: call.list_len_max, message };
-        self.waiting.push((self.last_number, now.monotonic.plus(REPLY_TIMEOUT_MS), call));
+        let envelope = ControlEnvelope {
+            from,
+            to,
+            number: self.last_number,
+            list_len_max: call.list_len_max,
+            message,
+        };
+        self.waiting
+            .push((self.last_number, now.monotonic.plus(REPLY_TIMEOUT_MS), call));
         self.route(requests, envelope);
     }
 
@@ -97,11 +107,20 @@ impl Controls {
             }
         };
         match *request {
-            ControlRequest::Status { .. } => {
-                requests.clients.frontends.post(0, ToFrontend::Describe(Box::new(envelope.clone())))
-            }
-            ControlRequest::TransferLeader { successor, ref draining, ref unchecked, is_dry_run } => {
-                let member = requests.member.as_ref().expect("a standalone server refuses this request");
+            ControlRequest::Status { .. } => requests
+                .clients
+                .frontends
+                .post(0, ToFrontend::Describe(Box::new(envelope.clone()))),
+            ControlRequest::TransferLeader {
+                successor,
+                ref draining,
+                ref unchecked,
+                is_dry_run,
+            } => {
+                let member = requests
+                    .member
+                    .as_ref()
+                    .expect("a standalone server refuses this request");
                 let plan = transfer::plan(member, requests.role, successor, draining, unchecked)?;
                 // The reply must leave before the handover closes the links.
                 self.route(requests, envelope.answer(plan.clone()));
@@ -139,11 +158,23 @@ impl Controls {
             (&ControlRequest::CloseSession { session: id, .. }, Some(member)) => {
                 let session = SessionId::new(id);
                 if requests.db.tree().borrow().has_session(session) {
-                    return if requests.role.follows_zookeeper() { Ok(own) } else { leader_id(member) };
+                    return if requests.role.follows_zookeeper() {
+                        Ok(own)
+                    } else {
+                        leader_id(member)
+                    };
                 }
                 // A local session is known only to the member that created it, whose id is the top byte of the session's.
-                let may_be_local = requests.clients.sessions.locals().may_be_elsewhere(session, member.me());
-                let creator = member.config().members().keys().find(|sid| sid.to_u64() as u8 == id.to_be_bytes()[0]);
+                let may_be_local = requests
+                    .clients
+                    .sessions
+                    .locals()
+                    .may_be_elsewhere(session, member.me());
+                let creator = member
+                    .config()
+                    .members()
+                    .keys()
+                    .find(|sid| sid.to_u64() as u8 == id.to_be_bytes()[0]);
                 Ok(creator.filter(|_| may_be_local).map_or(own, |sid| wire_id(*sid)))
             }
         }
@@ -156,21 +187,38 @@ pub fn wire_id(sid: Sid) -> i64 {
 }
 
 fn own_id(requests: &Requests<'_>) -> i64 {
-    requests.member.as_ref().map_or(NO_MEMBER, |member| wire_id(member.me()))
+    requests
+        .member
+        .as_ref()
+        .map_or(NO_MEMBER, |member| wire_id(member.me()))
 }
 
 fn leader_id(member: &Member) -> Result<i64, String> {
-    Ok(wire_id(member.peer().leader().ok_or("this member has no leader; try again after the election")?))
+    Ok(wire_id(
+        member
+            .peer()
+            .leader()
+            .ok_or("this member has no leader; try again after the election")?,
+    ))
 }
 
 fn reply_to_client(frontends: &Frontends, call: Box<ControlCall>, reply: ControlReply) {
-    frontends.post(call.reply_to.origin.frontend, ToFrontend::Controlled(call, Box::new(reply)));
+    frontends.post(
+        call.reply_to.origin.frontend,
+        ToFrontend::Controlled(call, Box::new(reply)),
+    );
 }
 
 /// Checks the permission for a change. The client's member may have an outdated ACL, or `skipACL=yes`.
 fn check_permission(requests: &Requests<'_>, message: &ControlMessage) -> Result<(), String> {
-    let ControlMessage::Request { request, caller } = message else { return Ok(()) };
-    let (tree, schemes, id) = (requests.db.tree().borrow(), &requests.db.settings().schemes, own_id(requests));
+    let ControlMessage::Request { request, caller } = message else {
+        return Ok(());
+    };
+    let (tree, schemes, id) = (
+        requests.db.tree().borrow(),
+        &requests.db.settings().schemes,
+        own_id(requests),
+    );
     if matches!(request, ControlRequest::Status { .. }) || is_allowed(caller, perms::WRITE, &tree, schemes) {
         return Ok(());
     }
@@ -185,7 +233,10 @@ fn log_execution(requests: &Requests<'_>, envelope: &ControlEnvelope) {
     if let ControlMessage::Request { request, caller } = &envelope.message
         && envelope.from != own_id(requests)
     {
-        requests.clients.frontends.post(0, ToFrontend::Executing(Box::new((request.clone(), caller.clone()))));
+        requests
+            .clients
+            .frontends
+            .post(0, ToFrontend::Executing(Box::new((request.clone(), caller.clone()))));
     }
 }
 
@@ -200,10 +251,16 @@ fn relay(member: &mut Member, envelope: &ControlEnvelope) -> Result<(), String> 
         (None, None) => return Err(format!("member {id} is down")),
     };
     if member.connections.supports(link, Capabilities::RELAYS_CONTROL) {
-        member.connections.send(link, &PeerPacket::Control(Box::new(envelope.clone())));
+        member
+            .connections
+            .send(link, &PeerPacket::Control(Box::new(envelope.clone())));
         return Ok(());
     }
-    let program = if is_ringkeeper { "an older version of Ringkeeper" } else { "ZooKeeper" };
+    let program = if is_ringkeeper {
+        "an older version of Ringkeeper"
+    } else {
+        "ZooKeeper"
+    };
     Err(if leader == wire_id(member.me()) {
         format!("member {id} runs {program}, which does not support this request")
     } else if leader == envelope.to {
@@ -239,5 +296,8 @@ fn close_session(
         log_execution(requests, envelope);
         requests.end_session(session);
     }
-    Ok(ControlReply::CloseSession { ephemeral_count: ephemeral_count as i64, ephemerals })
+    Ok(ControlReply::CloseSession {
+        ephemeral_count: ephemeral_count as i64,
+        ephemerals,
+    })
 }

@@ -131,7 +131,13 @@ impl Database {
     }
 
     pub fn progress(&self) -> String {
-        let Database { prepared, durable, committed, announced, .. } = self;
+        let Database {
+            prepared,
+            durable,
+            committed,
+            announced,
+            ..
+        } = self;
         format!("prepared up to {prepared}, durable {durable}, committed {committed}, announced {announced}")
     }
 
@@ -169,7 +175,13 @@ impl Database {
     /// Whether a learner must let its log catch up. A snapshot waits for the entries that its tree has, so they must fit too.
     pub fn outruns_volume(&self) -> bool {
         let unsynced_bytes = self.logged_bytes - self.synced_bytes;
-        self.is_behind() && self.snapshots.space.log_bytes_max.get().is_some_and(|bytes| unsynced_bytes > bytes / 2)
+        self.is_behind()
+            && self
+                .snapshots
+                .space
+                .log_bytes_max
+                .get()
+                .is_some_and(|bytes| unsynced_bytes > bytes / 2)
     }
 
     /// Makes a leader's first transaction follow `start`.
@@ -193,13 +205,20 @@ impl Database {
     }
 
     pub fn on_synced(&mut self, synced_bytes: u64) {
-        assert!(synced_bytes <= self.logged_bytes, "more bytes are durable than were written");
+        assert!(
+            synced_bytes <= self.logged_bytes,
+            "more bytes are durable than were written"
+        );
         self.synced_bytes = synced_bytes;
     }
 
     /// Commits what a standalone server has on disk.
     pub fn commit_durable(&mut self, upto: Zxid) {
-        assert!(upto <= self.prepared, "the disk confirmed {upto}, but only {} was prepared", self.prepared);
+        assert!(
+            upto <= self.prepared,
+            "the disk confirmed {upto}, but only {} was prepared",
+            self.prepared
+        );
         self.durable = self.durable.max(upto);
         self.commit(upto);
     }
@@ -220,14 +239,19 @@ impl Database {
 
     /// Iterates over the transactions that are committed but not yet announced.
     pub fn committed_txns(&self) -> impl Iterator<Item = &Committed> + Clone {
-        self.outstanding.iter().take_while(|next| next.txn.zxid <= self.committed)
+        self.outstanding
+            .iter()
+            .take_while(|next| next.txn.zxid <= self.committed)
     }
 
     /// Takes the next transaction to announce.
     #[inline]
     pub fn pop_committed(&mut self) -> Option<Committed> {
         let next = self.outstanding.pop_front_if(|next| next.txn.zxid <= self.committed)?;
-        assert!(next.txn.zxid > self.announced, "transactions are announced in order, once");
+        assert!(
+            next.txn.zxid > self.announced,
+            "transactions are announced in order, once"
+        );
         self.announced = next.txn.zxid;
         Some(next)
     }
@@ -243,7 +267,9 @@ impl Database {
     pub fn apply(&mut self, committed: &Committed) -> bool {
         let Some(effects) = &mut self.effects else { return false };
         work::charge(committed.work_units());
-        self.tree.borrow_mut().apply_hashed(&committed.txn, committed.hashes, effects);
+        self.tree
+            .borrow_mut()
+            .apply_hashed(&committed.txn, committed.hashes, effects);
         effects.clear();
         true
     }
@@ -271,7 +297,10 @@ impl Database {
     }
 
     pub fn on_truncated(&mut self, kept: Zxid) {
-        assert!(self.tree.borrow().last_zxid() <= kept, "a tree that is past the truncation point is reloaded");
+        assert!(
+            self.tree.borrow().last_zxid() <= kept,
+            "a tree that is past the truncation point is reloaded"
+        );
         self.outstanding.retain(|waiting| waiting.txn.zxid <= kept);
         self.prepared = kept;
     }
@@ -291,7 +320,10 @@ impl Database {
 
     /// Resumes snapshots, in `dir` if a new generation was adopted, unless there is no tree to write.
     pub fn allow_snapshots(&self, dir: Option<PathBuf>) {
-        assert!(dir.is_none() || !self.is_tree_discarded, "a state is adopted after its tree has been received");
+        assert!(
+            dir.is_none() || !self.is_tree_discarded,
+            "a state is adopted after its tree has been received"
+        );
         if !self.is_tree_discarded {
             self.snapshots.allow(dir);
         }
@@ -327,9 +359,23 @@ impl Database {
     }
 
     pub fn check(&self) {
-        assert!(self.tree.borrow().last_zxid() <= self.announced, "only announced transactions are applied");
-        assert!(self.announced <= self.committed, "only committed transactions are announced");
-        assert!(self.outstanding.front().is_none_or(|first| first.txn.zxid > self.announced));
-        assert!(self.outstanding.back().is_none_or(|last| last.txn.zxid <= self.prepared));
+        assert!(
+            self.tree.borrow().last_zxid() <= self.announced,
+            "only announced transactions are applied"
+        );
+        assert!(
+            self.announced <= self.committed,
+            "only committed transactions are announced"
+        );
+        assert!(
+            self.outstanding
+                .front()
+                .is_none_or(|first| first.txn.zxid > self.announced)
+        );
+        assert!(
+            self.outstanding
+                .back()
+                .is_none_or(|last| last.txn.zxid <= self.prepared)
+        );
     }
 }

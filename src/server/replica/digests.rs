@@ -51,7 +51,9 @@ impl DigestPoll {
         self.end_poll(member);
         if own.difference != 0 {
             self.ends_at = member.clock().plus(POLL_MS);
-            let Some(link) = member.leader_link() else { return self.poll(member, own, None) };
+            let Some(link) = member.leader_link() else {
+                return self.poll(member, own, None);
+            };
             send(member, link, &PeerPacket::DigestReport(own));
         }
         Ok(())
@@ -65,7 +67,11 @@ impl DigestPoll {
         link: LinkId,
         check: DigestCheck,
     ) -> Result<(), Diverged> {
-        match member.learner(link).filter(|learner| learner.is_serving).map(|learner| learner.sid) {
+        match member
+            .learner(link)
+            .filter(|learner| learner.is_serving)
+            .map(|learner| learner.sid)
+        {
             Some(sid) if check.difference != 0 || !self.reports.is_empty() => {
                 self.poll(member, own, Some((sid, check)))
             }
@@ -84,7 +90,9 @@ impl DigestPoll {
         let learners: Vec<_> = learners.map(|(link, learner)| (learner.sid, link)).collect();
         if self.reports.is_empty() {
             self.ends_at = member.clock().plus(POLL_MS);
-            learners.iter().for_each(|(_, link)| send(member, *link, &PeerPacket::DigestQuery));
+            learners
+                .iter()
+                .for_each(|(_, link)| send(member, *link, &PeerPacket::DigestQuery));
         }
         self.reports.extend(report.into_iter().chain([(member.me(), own)]));
         let outliers = outliers(&self.reports, member.config().verifier()).unwrap_or_default();
@@ -107,7 +115,10 @@ impl DigestPoll {
         let is_undecided = !reports.is_empty() && outliers(&reports, member.config().verifier()).is_none();
         if is_undecided && member.clock() >= self.next_error_at {
             self.next_error_at = member.clock().plus(ERROR_INTERVAL_MS);
-            let differing = reports.iter().filter(|(_, check)| check.difference != 0).map(|(sid, _)| sid.to_u64());
+            let differing = reports
+                .iter()
+                .filter(|(_, check)| check.difference != 0)
+                .map(|(sid, _)| sid.to_u64());
             tracing::error!(
                 members = ?differing.collect::<Vec<u64>>(),
                 "the trees of these members differ from the leader's, and no quorum agrees on one tree, so none is replaced. \
@@ -127,17 +138,32 @@ pub fn send(member: &mut Member, link: LinkId, packet: &PeerPacket) {
 /// Returns how this member's trees compare. A frontend on another executor has its own tree, which can be the only wrong one.
 pub fn own_check(tree: &Tree, shared: &Shared) -> DigestCheck {
     let (check, difference) = (tree.digest_check(), shared.digest_difference.load(Ordering::Relaxed));
-    if check.difference == 0 { DigestCheck { difference, ..check } } else { check }
+    if check.difference == 0 {
+        DigestCheck { difference, ..check }
+    } else {
+        check
+    }
 }
 
 /// Returns the members whose trees differ from a quorum's, or `None` if no quorum has the same tree.
 fn outliers(reports: &BTreeMap<Sid, DigestCheck>, quorum: &QuorumVerifier) -> Option<Vec<Sid>> {
     // A member that has not applied the transaction with which the difference began only seems to agree.
     let since = reports.values().map(|check| check.since).max()?;
-    let difference = |sid: Sid| reports.get(&sid).filter(|check| check.zxid >= since).map(|check| check.difference);
+    let difference = |sid: Sid| {
+        reports
+            .get(&sid)
+            .filter(|check| check.zxid >= since)
+            .map(|check| check.difference)
+    };
     let mut differences = reports.keys().filter_map(|sid| difference(*sid));
     let agreed = differences.find(|value| quorum.is_quorum(|sid| difference(sid) == Some(*value)))?;
-    Some(reports.keys().copied().filter(|sid| difference(*sid).is_some_and(|value| value != agreed)).collect())
+    Some(
+        reports
+            .keys()
+            .copied()
+            .filter(|sid| difference(*sid).is_some_and(|value| value != agreed))
+            .collect(),
+    )
 }
 
 #[cfg(test)]
@@ -150,25 +176,53 @@ mod tests {
     fn decide(reports: &[(u64, u64, u64)]) -> Option<Vec<u64>> {
         let report = |&(sid, zxid, difference): &(u64, u64, u64)| {
             let since = Zxid::from_u64(if difference == 0 { 0 } else { 5 });
-            (Sid::new(sid), DigestCheck { zxid: Zxid::from_u64(zxid), difference, since })
+            (
+                Sid::new(sid),
+                DigestCheck {
+                    zxid: Zxid::from_u64(zxid),
+                    difference,
+                    since,
+                },
+            )
         };
         let quorum = QuorumVerifier::majority([1, 2, 3].map(Sid::new).into());
-        Some(outliers(&reports.iter().map(report).collect(), &quorum)?.into_iter().map(Sid::to_u64).collect())
+        Some(
+            outliers(&reports.iter().map(report).collect(), &quorum)?
+                .into_iter()
+                .map(Sid::to_u64)
+                .collect(),
+        )
     }
 
     #[test]
     fn members_that_differ_from_a_quorum_are_outliers() {
         assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (3, 5, 0)]), Some(vec![2]));
-        assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (3, 8, 7)]), Some(vec![1]), "the leader is the one that differs");
+        assert_eq!(
+            decide(&[(1, 9, 0), (2, 9, 7), (3, 8, 7)]),
+            Some(vec![1]),
+            "the leader is the one that differs"
+        );
         assert_eq!(decide(&[(1, 9, 0), (2, 9, 0), (4, 9, 7)]), Some(vec![4]), "an observer");
-        assert_eq!(decide(&[(1, 9, 7), (2, 9, 7), (3, 9, 7)]), Some(vec![]), "only the transaction's digest is wrong");
+        assert_eq!(
+            decide(&[(1, 9, 7), (2, 9, 7), (3, 9, 7)]),
+            Some(vec![]),
+            "only the transaction's digest is wrong"
+        );
     }
 
     #[test]
     fn without_a_quorum_for_one_tree_there_is_no_decision() {
         assert_eq!(decide(&[(1, 9, 0), (2, 9, 7)]), None, "one member has not answered");
-        assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (3, 4, 0)]), None, "one member has not applied the transaction");
+        assert_eq!(
+            decide(&[(1, 9, 0), (2, 9, 7), (3, 4, 0)]),
+            None,
+            "one member has not applied the transaction"
+        );
         assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (3, 9, 8)]), None, "all three differ");
-        assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (4, 9, 0)]), None, "an observer does not vote");
+        assert_eq!(
+            decide(&[(1, 9, 0), (2, 9, 7), (4, 9, 0)]),
+            None,
+            "an observer does not vote"
+        );
     }
 }

@@ -148,7 +148,9 @@ impl Driver<'_> {
         self.with_election(ElectionPort::update_looking);
         self.close_unidentified();
         self.with_election(ElectionPort::on_tick);
-        self.state.heartbeats.on_tick(self.member, &mut self.state.election, now);
+        self.state
+            .heartbeats
+            .on_tick(self.member, &mut self.state.election, now);
         self.run_actions();
         self.dial_leader_if_due();
         self.drive(|peer, clock, out| peer.on_tick(clock, out));
@@ -181,7 +183,9 @@ impl Driver<'_> {
             FromLog::Located { link, located } => self.drive(|peer, _, out| peer.on_located(link, located, out)),
             FromLog::Read { link, entries } => {
                 let progress =
-                    self.state.sending.on_read(link, entries.unwrap_or_default(), &mut self.member.connections);
+                    self.state
+                        .sending
+                        .on_read(link, entries.unwrap_or_default(), &mut self.member.connections);
                 self.on_progress(progress);
             }
             FromLog::StateReady { is_ready } => self.end_receiving(is_ready),
@@ -208,7 +212,10 @@ impl Driver<'_> {
     }
 
     pub fn status(&mut self, command: FourLetterCommand) -> EnsembleStatus {
-        let status = self.state.stats.status(self.member, self.clients.syncs.len(), self.now.monotonic);
+        let status = self
+            .state
+            .stats
+            .status(self.member, self.clients.syncs.len(), self.now.monotonic);
         if command == FourLetterCommand::Mntr {
             // The timer may not have sampled a learner since it joined, or since a reset: its series would be missing.
             stats::record_lag(&status.members, self.metrics);
@@ -255,8 +262,27 @@ impl Driver<'_> {
 
     /// Runs `act` on the handler of requests, and executes the resulting actions.
     fn with_requests(&mut self, act: impl FnOnce(&mut Requests<'_>, &mut Controls)) {
-        let Driver { member, role, clients, db, controls, metrics, now, .. } = self;
-        act(&mut Requests { role, clients, db, member: Some(member), metrics, now: *now }, controls);
+        let Driver {
+            member,
+            role,
+            clients,
+            db,
+            controls,
+            metrics,
+            now,
+            ..
+        } = self;
+        act(
+            &mut Requests {
+                role,
+                clients,
+                db,
+                member: Some(member),
+                metrics,
+                now: *now,
+            },
+            controls,
+        );
         self.run_actions();
     }
 
@@ -268,8 +294,20 @@ impl Driver<'_> {
 
     /// Runs `act` if this member is between two terms.
     fn while_looking(&mut self, act: impl FnOnce(&mut Waiting<'_>)) {
-        if let Driver { role: Role::Looking(looking), clients, db, member, .. } = self {
-            act(&mut Waiting { looking, clients, db, accepted: member.peer().epochs().accepted });
+        if let Driver {
+            role: Role::Looking(looking),
+            clients,
+            db,
+            member,
+            ..
+        } = self
+        {
+            act(&mut Waiting {
+                looking,
+                clients,
+                db,
+                accepted: member.peer().epochs().accepted,
+            });
         }
     }
 
@@ -279,7 +317,9 @@ impl Driver<'_> {
             // A member that is stopping must not be elected.
             Action::Notify { .. } if state.is_stopping => {}
             Action::Notify { to, notification } => {
-                state.election.drive(member, |conns, clock, out| conns.on_send(to, *notification, clock, out));
+                state
+                    .election
+                    .drive(member, |conns, clock, out| conns.on_send(to, *notification, clock, out));
             }
             Action::ConnectAll => state.election.drive(member, ElectionConnManager::connect_all),
             Action::Connect { to, link } => self.dial_leader(to, link),
@@ -313,9 +353,12 @@ impl Driver<'_> {
                 self.discard_tree();
             }
             Action::LookUp { link, zxid } => self.db.log().post(ToLog::Locate { link, zxid }),
-            Action::SendHistory { link, after, upto, as_inform } => {
-                state.sending.send_log(link, after, upto, as_inform, self.db.log())
-            }
+            Action::SendHistory {
+                link,
+                after,
+                upto,
+                as_inform,
+            } => state.sending.send_log(link, after, upto, as_inform, self.db.log()),
             Action::SendSnapshot { link } => {
                 state.sending.queue_snapshot(link);
                 self.advance_transfers();
@@ -323,9 +366,9 @@ impl Driver<'_> {
             Action::Members { committed, proposed } => {
                 member.save_committed_config(self.db.log(), false);
                 member.set_config(&committed);
-                state
-                    .election
-                    .drive(member, |conns, clock, out| conns.on_config(&committed, proposed.as_deref(), clock, out));
+                state.election.drive(member, |conns, clock, out| {
+                    conns.on_config(&committed, proposed.as_deref(), clock, out)
+                });
             }
             Action::Deliver { upto } if self.role.is_serving() => self.db.commit(upto),
             Action::Deliver { upto } => self.while_looking(|waiting| waiting.deliver(upto)),
@@ -360,7 +403,10 @@ impl Driver<'_> {
             assert_eq!(txn.zxid, zxid, "a packet leads to one entry");
             self.db.push(Committed::new(txn, None, None, self.now.instant));
         } else {
-            assert!(self.role.leads(), "a learner appends only transactions that it received in a packet");
+            assert!(
+                self.role.leads(),
+                "a learner appends only transactions that it received in a packet"
+            );
         }
         if read_config(&entry).is_some() {
             self.member.save_committed_config(self.db.log(), true);
@@ -389,7 +435,12 @@ impl Driver<'_> {
         {
             self.on_progress(Progress::Failed(link, CloseReason::Silent { for_ms }));
         }
-        if self.state.receiving.take_if(|snapshot| snapshot.is_lost(&self.member.connections)).is_some() {
+        if self
+            .state
+            .receiving
+            .take_if(|snapshot| snapshot.is_lost(&self.member.connections))
+            .is_some()
+        {
             self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
         }
         let progress = self.state.sending.begin_next(self.member, self.db);
@@ -416,8 +467,14 @@ impl Driver<'_> {
 
     /// Called when the log has stored the leader's snapshot, or has failed to.
     fn end_receiving(&mut self, is_stored: bool) {
-        let Some(snapshot) = self.state.receiving.take() else { return };
-        self.db.snapshots().space.incoming_bytes.set(if is_stored { 0 } else { snapshot.body_len() });
+        let Some(snapshot) = self.state.receiving.take() else {
+            return;
+        };
+        self.db
+            .snapshots()
+            .space
+            .incoming_bytes
+            .set(if is_stored { 0 } else { snapshot.body_len() });
         let tree = snapshot.end(&mut self.member.connections).filter(|_| is_stored);
         let last = tree.as_ref().map(Tree::last_zxid);
         if let Some(tree) = tree {
@@ -444,7 +501,10 @@ impl Driver<'_> {
 
     fn on_reloaded(&mut self, tree: Tree) {
         let superseded = self.state.shared.superseded_config.load(Ordering::Relaxed);
-        let (last, seen) = (tree.last_zxid(), config_in_tree(&tree).filter(|seen| seen.version() > superseded));
+        let (last, seen) = (
+            tree.last_zxid(),
+            config_in_tree(&tree).filter(|seen| seen.version() > superseded),
+        );
         tracing::info!(zxid = %last, "reloaded the state from disk");
         self.replace_tree(tree);
         self.db.allow_snapshots(None);
@@ -457,7 +517,10 @@ impl Driver<'_> {
     /// Frees the tree here and on every frontend, so that its memory can hold the next one. Zab reloads the state from disk
     /// before it takes part in an election, unless another tree arrives.
     fn discard_tree(&mut self) {
-        assert!(!self.role.is_serving() && !self.role.is_read_only(), "clients would see an empty tree");
+        assert!(
+            !self.role.is_serving() && !self.role.is_read_only(),
+            "clients would see an empty tree"
+        );
         self.state.sending.cancel_snapshot(self.db);
         self.clients.frontends.post_to_all(|| ToFrontend::Discard);
         self.db.discard_tree();
@@ -465,7 +528,10 @@ impl Driver<'_> {
 
     /// Replaces the tree here and on every frontend.
     fn replace_tree(&mut self, tree: Tree) {
-        assert!(!self.role.is_serving() && !self.role.is_read_only(), "clients would see the state change under them");
+        assert!(
+            !self.role.is_serving() && !self.role.is_read_only(),
+            "clients would see the state change under them"
+        );
         self.state.sending.cancel_snapshot(self.db);
         self.db.replace_tree(self.clients.frontends.distribute(tree));
     }

@@ -21,11 +21,17 @@ pub struct Frontends {
 
 impl Frontends {
     pub fn new(outlets: Vec<Outlet<ToFrontend>>) -> Frontends {
-        Frontends { outlets, gathered: RefCell::default() }
+        Frontends {
+            outlets,
+            gathered: RefCell::default(),
+        }
     }
 
     pub fn outlets(&self) -> impl Iterator<Item = &Outlet<ToFrontend>> {
-        assert!(self.gathered.borrow().is_empty(), "announced transactions are posted first");
+        assert!(
+            self.gathered.borrow().is_empty(),
+            "announced transactions are posted first"
+        );
         self.outlets.iter()
     }
 
@@ -39,7 +45,9 @@ impl Frontends {
         let gathered = &mut *self.gathered.borrow_mut();
         if !gathered.is_empty() {
             let batch: Arc<[Committed]> = gathered.drain(..).collect();
-            self.outlets.iter().for_each(|outlet| outlet.post(ToFrontend::Committed(Arc::clone(&batch))));
+            self.outlets
+                .iter()
+                .for_each(|outlet| outlet.post(ToFrontend::Committed(Arc::clone(&batch))));
         }
     }
 
@@ -77,7 +85,11 @@ impl Frontends {
         monitor::notify(|monitor| monitor.on_tree_replaced(&tree));
         let tree = Arc::new(tree);
         for outlet in self.outlets() {
-            outlet.post(if outlet.is_near() { ToFrontend::Replaced } else { ToFrontend::Replace(Arc::clone(&tree)) });
+            outlet.post(if outlet.is_near() {
+                ToFrontend::Replaced
+            } else {
+                ToFrontend::Replace(Arc::clone(&tree))
+            });
         }
         Arc::unwrap_or_clone(tree)
     }

@@ -64,7 +64,10 @@ impl Sequencer {
     /// Starts from the tree. Every session gets its full timeout again.
     pub fn new(db: &Database, tick_ms: i64, now: Millis) -> Sequencer {
         let (mut tracker, settings) = (SessionTracker::new(tick_ms), db.settings().clone());
-        db.tree().borrow().sessions().for_each(|(session, timeout_ms)| tracker.track(session, timeout_ms, now));
+        db.tree()
+            .borrow()
+            .sessions()
+            .for_each(|(session, timeout_ms)| tracker.track(session, timeout_ms, now));
         Sequencer {
             prep: Prep::new(),
             unfinished: None,
@@ -119,7 +122,13 @@ pub struct RequestSource<'a> {
 impl RequestSource<'_> {
     /// For a request that the server itself issues.
     pub fn by_server(session: SessionId) -> RequestSource<'static> {
-        RequestSource { reply_to: None, session, cxid: Xid::new(0), identities: &[], frame: None }
+        RequestSource {
+            reply_to: None,
+            session,
+            cxid: Xid::new(0),
+            identities: &[],
+            frame: None,
+        }
     }
 }
 
@@ -140,8 +149,23 @@ impl Leading<'_> {
     /// Handles a write, a close or a closed connection of a client of this server.
     pub fn handle(&mut self, message: &ToReplica) {
         match *message {
-            ToReplica::Write(Write { reply_to, session, cxid, op, extension, ref body, ref identities, .. }) => {
-                let source = RequestSource { reply_to: Some(reply_to), session, cxid, identities, frame: Some(body) };
+            ToReplica::Write(Write {
+                reply_to,
+                session,
+                cxid,
+                op,
+                extension,
+                ref body,
+                ref identities,
+                ..
+            }) => {
+                let source = RequestSource {
+                    reply_to: Some(reply_to),
+                    session,
+                    cxid,
+                    identities,
+                    frame: Some(body),
+                };
                 if !self.admit(reply_to, session) {
                     return;
                 }
@@ -151,7 +175,11 @@ impl Leading<'_> {
                     self.frontends.refuse(reply_to, code);
                 }
             }
-            ToReplica::Close { reply_to, session, cxid } => {
+            ToReplica::Close {
+                reply_to,
+                session,
+                cxid,
+            } => {
                 if self.admit(reply_to, session) {
                     self.close_session(&RequestSource {
                         reply_to: Some(reply_to),
@@ -172,9 +200,20 @@ impl Leading<'_> {
         if self.is_leaving(link) {
             return;
         }
-        let ForwardedRequest { session, cxid, ref body, .. } = *request;
+        let ForwardedRequest {
+            session,
+            cxid,
+            ref body,
+            ..
+        } = *request;
         let identities = request.identities.as_deref().unwrap_or_default();
-        let source = RequestSource { reply_to: None, session, cxid, identities, frame: Some(body) };
+        let source = RequestSource {
+            reply_to: None,
+            session,
+            cxid,
+            identities,
+            frame: Some(body),
+        };
         if let Err(code) = self.order_forwarded(link, request.opcode, body, &source) {
             self.order(&Request::Refused(code), &source);
         }
@@ -194,24 +233,51 @@ impl Leading<'_> {
         time: Millis,
         steps: &mut usize,
     ) -> bool {
-        assert!(!self.sequencer.is_preparing(), "no transaction overtakes a partly prepared one");
+        assert!(
+            !self.sequencer.is_preparing(),
+            "no transaction overtakes a partly prepared one"
+        );
         self.protect_java_members(request);
-        let &RequestSource { reply_to, session, cxid, identities, frame } = source;
+        let &RequestSource {
+            reply_to,
+            session,
+            cxid,
+            identities,
+            frame,
+        } = source;
         // A standalone server has no epochs. As in ZooKeeper, the counter overflows into the high half.
         let zxid = match self.member {
-            Some(_) => {
-                self.db.prepared().next().expect("a leader starts a new epoch long before the counter overflows")
-            }
+            Some(_) => self
+                .db
+                .prepared()
+                .next()
+                .expect("a leader starts a new epoch long before the counter overflows"),
             None => Zxid::from_u64(self.db.prepared().to_u64() + 1),
         };
         // An admitted session that is not tracked here is local to some server.
         let is_local = self.sessions.locals().are_enabled() && self.state(session) == SessionState::Unknown;
-        let standing = if is_local { SessionState::Local } else { SessionState::Open };
+        let standing = if is_local {
+            SessionState::Local
+        } else {
+            SessionState::Open
+        };
         let (Sequencer { prep, settings, .. }, time) = (&mut *self.sequencer, time.to_i64());
         settings.data_limit_bytes = self.db.data_limit_bytes();
         settings.ephemerals_max = self.db.ephemerals_max();
-        let context = PrepContext { session, standing, cxid, zxid, time, identities, frame, settings };
-        let (closing, touched) = (matches!(request, Request::CloseSession).then(runtime::now), prep.touched());
+        let context = PrepContext {
+            session,
+            standing,
+            cxid,
+            zxid,
+            time,
+            identities,
+            frame,
+            settings,
+        };
+        let (closing, touched) = (
+            matches!(request, Request::CloseSession).then(runtime::now),
+            prep.touched(),
+        );
         let txn = prep.prepare_slice(&self.db.tree().borrow(), &context, request, steps);
         self.metrics.count(Counter::ChangesQueued, prep.touched() - touched);
         let Some(mut txn) = txn else { return false };
@@ -231,7 +297,8 @@ impl Leading<'_> {
         } else {
             self.db.on_logged(self.db.log().append(&mut txn));
         }
-        self.db.push(Committed::new(txn, prep.hashes(), reply_to, self.now.instant));
+        self.db
+            .push(Committed::new(txn, prep.hashes(), reply_to, self.now.instant));
         true
     }
 
@@ -255,7 +322,9 @@ impl Leading<'_> {
     }
 
     pub fn create_session(&mut self, timeout_ms: i32, source: &RequestSource<'_>) {
-        self.sequencer.tracker.track(source.session, timeout_ms, self.now.monotonic);
+        self.sequencer
+            .tracker
+            .track(source.session, timeout_ms, self.now.monotonic);
         self.order(&Request::CreateSession { timeout_ms }, source);
     }
 
@@ -317,7 +386,10 @@ impl Leading<'_> {
 
     pub fn delete_container(&mut self, path: &str, sweep: &ReaperSweep) {
         if self.may_order() && sweep.is_still_due(&self.db.tree().borrow(), &self.sequencer.prep, path) {
-            self.order(&Request::DeleteContainer { path }, &RequestSource::by_server(SessionId::NONE));
+            self.order(
+                &Request::DeleteContainer { path },
+                &RequestSource::by_server(SessionId::NONE),
+            );
         }
     }
 
@@ -355,7 +427,10 @@ impl Leading<'_> {
                 let state = self.state(session);
                 if state != SessionState::Unknown || !self.sessions.locals().may_be_elsewhere(session, me) {
                     state.check()?;
-                    self.sessions.claim(session, link).then_some(()).ok_or(Code::SessionMoved)?;
+                    self.sessions
+                        .claim(session, link)
+                        .then_some(())
+                        .ok_or(Code::SessionMoved)?;
                     // The learner's next ping reports this too, but the session might expire before then.
                     self.touch(session);
                 }
@@ -373,7 +448,9 @@ impl Leading<'_> {
     /// Decodes and orders a client's write. For a reconfig, computes the new configuration first.
     fn order_write(&mut self, op: OpCode, body: &[u8], source: &RequestSource<'_>) -> Result<(), Code> {
         with_decoded(op, body, |request, reconfig| {
-            let (Some(reconfig), Some(member)) = (reconfig, &self.member) else { return self.order(request, source) };
+            let (Some(reconfig), Some(member)) = (reconfig, &self.member) else {
+                return self.order(request, source);
+            };
             match member.next_config(reconfig, self.sequencer.settings.reconfig_enabled, self.db.prepared()) {
                 Ok(text) => self.order(&Request::Reconfig { text: Some(&text) }, source),
                 Err(code) => self.order(&Request::Refused(code), source),
@@ -389,7 +466,11 @@ impl Leading<'_> {
     /// Closes sessions as soon as the log has room. Their clients see them as expired.
     fn end_sessions(&mut self, sessions: &[SessionId]) {
         for &session in sessions {
-            assert_eq!(self.state(session), SessionState::Closing, "no write may follow a session's close");
+            assert_eq!(
+                self.state(session),
+                SessionState::Closing,
+                "no write may follow a session's close"
+            );
             if let Some(Owner::Here(owner)) = self.sessions.owner(session) {
                 self.frontends.post(owner.frontend, ToFrontend::Expiring(owner.conn));
             }
@@ -407,13 +488,26 @@ impl Leading<'_> {
     /// and must not start to fail when a member of a Ringkeeper ensemble is down.
     fn protect_java_members(&mut self, request: &Request<'_>) {
         let Some(member) = &self.member else { return };
-        let Some(path) = crashes_java(&self.db.tree().borrow(), request) else { return };
+        let Some(path) = crashes_java(&self.db.tree().borrow(), request) else {
+            return;
+        };
         // The request does not show which nodes a recursive delete reaches.
         let is_recursive = |op: &Request<'_>| matches!(op, Request::RemoveRecursive { .. });
         let is_misuse = misuses_quota_node(&self.db.tree().borrow(), request).is_some()
             || matches!(request, Request::Multi(ops) if ops.iter().any(is_recursive));
-        let (Sequencer { settings, java_warning_at, .. }, now) = (&mut *self.sequencer, self.now.monotonic);
-        settings.spares_java = if is_misuse { member.may_have_java_members() } else { member.has_java_members() };
+        let (
+            Sequencer {
+                settings,
+                java_warning_at,
+                ..
+            },
+            now,
+        ) = (&mut *self.sequencer, self.now.monotonic);
+        settings.spares_java = if is_misuse {
+            member.may_have_java_members()
+        } else {
+            member.has_java_members()
+        };
         if settings.spares_java && java_warning_at.is_none_or(|at| now >= at.plus(JAVA_WARNING_INTERVAL_MS)) {
             *java_warning_at = Some(now);
             tracing::warn!(
@@ -457,5 +551,12 @@ pub fn with_decoded<R>(
         Err(error) if op == OpCode::Multi && *error != DecodeError::NullAcl => Request::MultiUndecodable,
         Err(_) => return Err(Code::MarshallingError),
     };
-    Ok(act(&request, if let Ok(wire::Request::Reconfig(record)) = &decoded { Some(record) } else { None }))
+    Ok(act(
+        &request,
+        if let Ok(wire::Request::Reconfig(record)) = &decoded {
+            Some(record)
+        } else {
+            None
+        },
+    ))
 }

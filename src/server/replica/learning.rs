@@ -45,16 +45,31 @@ impl Learning<'_> {
             ToReplica::Write(write) => {
                 let (session, cxid, body) = (write.session, write.cxid, write.body.clone());
                 let opcode = write.extension.map_or(write.op.to_wire(), KeeperOp::to_wire);
-                let request =
-                    ForwardedRequest { session, cxid, opcode, body, identities: Some(Arc::clone(&write.identities)) };
+                let request = ForwardedRequest {
+                    session,
+                    cxid,
+                    opcode,
+                    body,
+                    identities: Some(Arc::clone(&write.identities)),
+                };
                 self.member.send_to_leader(&PeerPacket::Request(request));
                 self.await_result(write.session, ForwardedOp::Write(write));
             }
-            ToReplica::Close { reply_to, session, cxid } => {
+            ToReplica::Close {
+                reply_to,
+                session,
+                cxid,
+            } => {
                 self.send(session, cxid, OpCode::CloseSession, Bytes::new(), None);
                 self.await_result(session, ForwardedOp::Close { reply_to, cxid });
             }
-            ToReplica::Sync { reply_to, session, cxid, body, identities } => {
+            ToReplica::Sync {
+                reply_to,
+                session,
+                cxid,
+                body,
+                identities,
+            } => {
                 self.send(session, cxid, OpCode::Sync, body, Some(identities));
                 self.clients.syncs.forwarded.push_back(SyncWaiter::Client(reply_to));
             }
@@ -65,7 +80,13 @@ impl Learning<'_> {
 
     pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
         self.clients.sessions.report(session, timeout_ms);
-        self.send(session, Xid::new(0), OpCode::CreateSession, timeout_ms.to_be_bytes().to_vec().into(), None);
+        self.send(
+            session,
+            Xid::new(0),
+            OpCode::CreateSession,
+            timeout_ms.to_be_bytes().to_vec().into(),
+            None,
+        );
         self.await_result(session, ForwardedOp::CreateSession { reply_to, timeout_ms });
     }
 
@@ -76,19 +97,33 @@ impl Learning<'_> {
 
     /// Sends a sync of the path "/" that belongs to no session. Leaders of both kinds answer it.
     pub fn sync(&mut self, waiter: SyncWaiter) {
-        self.send(SessionId::NONE, Xid::new(0), OpCode::Sync, Bytes::from_static(b"\0\0\0\x01/"), Some(Arc::default()));
+        self.send(
+            SessionId::NONE,
+            Xid::new(0),
+            OpCode::Sync,
+            Bytes::from_static(b"\0\0\0\x01/"),
+            Some(Arc::default()),
+        );
         self.clients.syncs.forwarded.push_back(waiter);
     }
 
     fn send(&mut self, session: SessionId, cxid: Xid, op: OpCode, body: Bytes, identities: Option<Arc<[Identity]>>) {
         let opcode = op.to_wire();
-        self.member.send_to_leader(&PeerPacket::Request(ForwardedRequest { session, cxid, opcode, body, identities }));
+        self.member.send_to_leader(&PeerPacket::Request(ForwardedRequest {
+            session,
+            cxid,
+            opcode,
+            body,
+            identities,
+        }));
     }
 
     fn await_result(&mut self, session: SessionId, op: ForwardedOp) {
         if !matches!(op, ForwardedOp::CreateSession { .. }) {
             self.revalidations.set_queued(session, true);
         }
-        self.clients.forwarded.push(session, op, self.member.clock_read_at().monotonic);
+        self.clients
+            .forwarded
+            .push(session, op, self.member.clock_read_at().monotonic);
     }
 }

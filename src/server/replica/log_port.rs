@@ -64,7 +64,15 @@ impl LogPort {
         record_len_max: usize,
     ) -> LogPort {
         let (scratch, block, gathered) = Default::default();
-        LogPort { log, to_log, shared, record_len_max, scratch, block, gathered }
+        LogPort {
+            log,
+            to_log,
+            shared,
+            record_len_max,
+            scratch,
+            block,
+            gathered,
+        }
     }
 
     /// Appends a transaction and returns its encoded length. The caller must have checked [`room`](LogPort::room).
@@ -72,7 +80,10 @@ impl LogPort {
         monitor::notify(|monitor| monitor.on_appended(txn));
         let Some(log) = &self.log else {
             let zxid = txn.zxid;
-            return self.gathered.borrow_mut().push(zxid, |out| encode_within(self.record_len_max, txn, out));
+            return self
+                .gathered
+                .borrow_mut()
+                .push(zxid, |out| encode_within(self.record_len_max, txn, out));
         };
         let scratch = &mut *self.scratch.borrow_mut();
         scratch.clear();
@@ -123,7 +134,9 @@ impl LogPort {
     /// If the log is reached through its mailbox, the value may be slightly stale. A write that does not fit then waits
     /// at the log until there is room, and is neither lost nor acknowledged.
     pub fn room(&self) -> LogRoom {
-        self.log.as_ref().map_or_else(|| self.shared.log_room(), |log| log.room())
+        self.log
+            .as_ref()
+            .map_or_else(|| self.shared.log_room(), |log| log.room())
     }
 
     /// Whether the mailbox to the log is full.
@@ -166,10 +179,19 @@ mod tests {
     /// ZOOKEEPER-4306: closing a session with many ephemerals produced a transaction too large to read back.
     #[test]
     fn a_close_session_fits_into_a_record() {
-        let paths = (0..100).map(|number| format!("/ephemeral-{number}").into_boxed_str()).collect();
+        let paths = (0..100)
+            .map(|number| format!("/ephemeral-{number}").into_boxed_str())
+            .collect();
         let op = TxnOp::CloseSession { paths: Some(paths) };
         let (session, cxid, zxid) = (SessionId::new(1), Xid::new(0), Zxid::from_u64(1));
-        let mut txn = Txn { session, cxid, zxid, time: 0, op, digest: None };
+        let mut txn = Txn {
+            session,
+            cxid,
+            zxid,
+            time: 0,
+            op,
+            digest: None,
+        };
         let mut out = vec![0; 4_000];
         encode_within(4_000, &mut txn, &mut out);
         assert!(matches!(txn.op, TxnOp::CloseSession { paths: Some(_) }));

@@ -67,7 +67,11 @@ pub struct Suspension {
 impl Looking {
     /// Returns the state at the end of a term.
     pub fn after(served_epoch: Epoch, is_paused: bool) -> Looking {
-        Looking { served_epoch, is_paused, ..Looking::default() }
+        Looking {
+            served_epoch,
+            is_paused,
+            ..Looking::default()
+        }
     }
 
     pub fn is_paused(&self) -> bool {
@@ -95,7 +99,10 @@ impl Looking {
     /// This detects a move under a new leader that runs ZooKeeper.
     pub fn shows_move(&self, txn: &Txn) -> bool {
         // The server's own transactions, such as the upgrade of a local session, have cxid 0.
-        self.suspension.as_ref().is_some_and(|suspension| txn.zxid > suspension.committed) && txn.cxid != Xid::new(0)
+        self.suspension
+            .as_ref()
+            .is_some_and(|suspension| txn.zxid > suspension.committed)
+            && txn.cxid != Xid::new(0)
     }
 
     /// Whether read-only mode should start, because the election has lasted `after_ms`.
@@ -138,7 +145,11 @@ impl Waiting<'_> {
         if self.looking.suspension.is_some() {
             return;
         }
-        self.clients.forwarded.opening().into_iter().for_each(|session| self.clients.abandon(session));
+        self.clients
+            .forwarded
+            .opening()
+            .into_iter()
+            .for_each(|session| self.clients.abandon(session));
         // A request that was already unanswered counts towards the wait.
         let since = |session| self.clients.forwarded.waiting_since(session).unwrap_or(now);
         let deadline =
@@ -149,10 +160,21 @@ impl Waiting<'_> {
             return self.drop_clients();
         }
         Probe::ClientsSuspended.reach();
-        tracing::info!(sessions = deadlines.len(), "keeping the clients connected until there is a new leader");
+        tracing::info!(
+            sessions = deadlines.len(),
+            "keeping the clients connected until there is a new leader"
+        );
         let (committed, logged_bytes, requests) = (self.db.committed(), self.db.logged_bytes(), Vec::new());
-        let mut suspension = Suspension { committed, withheld: committed, logged_bytes, deadlines, requests };
-        std::mem::take(&mut self.clients.held).into_iter().for_each(|message| suspension.hold(message, self.clients));
+        let mut suspension = Suspension {
+            committed,
+            withheld: committed,
+            logged_bytes,
+            deadlines,
+            requests,
+        };
+        std::mem::take(&mut self.clients.held)
+            .into_iter()
+            .for_each(|message| suspension.hold(message, self.clients));
         self.looking.suspension = Some(suspension);
         self.clients.frontends.post_to_all(|| ToFrontend::Suspend);
     }
@@ -162,7 +184,12 @@ impl Waiting<'_> {
     /// While a member catches up, they are part of the new leader's history but not always committed. Waiting clients
     /// must not see them before the leader is active.
     pub fn deliver(&mut self, upto: Zxid) {
-        let Looking { suspension: Some(suspension), joined: None, .. } = self.looking else {
+        let Looking {
+            suspension: Some(suspension),
+            joined: None,
+            ..
+        } = self.looking
+        else {
             return self.db.commit(upto);
         };
         suspension.withheld = suspension.withheld.max(upto);
@@ -183,7 +210,10 @@ impl Waiting<'_> {
     /// Called when this member has joined an active leader, which has committed everything up to `committed`.
     pub fn join(&mut self, committed: Zxid) {
         self.check_epoch();
-        self.looking.suspension.iter().for_each(|suspension| self.db.commit(suspension.withheld));
+        self.looking
+            .suspension
+            .iter()
+            .for_each(|suspension| self.db.commit(suspension.withheld));
         self.looking.joined = Some((committed, false));
     }
 
@@ -197,12 +227,17 @@ impl Waiting<'_> {
         Probe::SuspensionEndsForHandover.reach_if(self.looking.suspension.is_some());
         self.abandon("the new leader is already handing over");
         self.looking.is_paused = true;
-        self.looking.joined.iter_mut().for_each(|(_, is_paused)| *is_paused = true);
+        self.looking
+            .joined
+            .iter_mut()
+            .for_each(|(_, is_paused)| *is_paused = true);
     }
 
     /// Closes the connections that have waited too long, so that their clients can try another member in time.
     pub fn expire(&mut self, now: Millis) {
-        let Some(suspension) = &mut self.looking.suspension else { return };
+        let Some(suspension) = &mut self.looking.suspension else {
+            return;
+        };
         while let Some((_, session)) = suspension.deadlines.pop_if(|(deadline, _)| *deadline <= now) {
             Probe::SuspendedClientTimesOut.reach();
             self.clients.sessions.evict(session);
@@ -241,7 +276,11 @@ impl Waiting<'_> {
     /// Closes all client connections and discards their requests.
     pub fn drop_clients(&mut self) {
         self.looking.is_paused = false;
-        self.looking.suspension.take().iter().for_each(|suspension| self.db.commit(suspension.withheld));
+        self.looking
+            .suspension
+            .take()
+            .iter()
+            .for_each(|suspension| self.db.commit(suspension.withheld));
         self.clients.disconnect_all();
     }
 
@@ -268,8 +307,14 @@ mod tests {
     #[test]
     fn time_without_a_leader_counts_from_the_last_election_that_ended() {
         let mut looking = Looking::default();
-        assert_eq!([100, 2099, 2100].map(|ms| looking.is_read_only_due(2000, Millis::new(ms))), [false, false, true]);
+        assert_eq!(
+            [100, 2099, 2100].map(|ms| looking.is_read_only_due(2000, Millis::new(ms))),
+            [false, false, true]
+        );
         looking.electing_since = None;
-        assert_eq!([2200, 4200].map(|ms| looking.is_read_only_due(2000, Millis::new(ms))), [false, true]);
+        assert_eq!(
+            [2200, 4200].map(|ms| looking.is_read_only_due(2000, Millis::new(ms))),
+            [false, true]
+        );
     }
 }

@@ -118,9 +118,20 @@ pub struct Member {
 impl Member {
     /// Creates a member with its recovered tree.
     pub(super) fn new(parts: MemberParts, tree: &Tree, shared: &Arc<Shared>, now: Millis) -> Member {
-        let MemberParts { me, election, limits, epochs, first_counter, new_id, may_begin, .. } = parts;
+        let MemberParts {
+            me,
+            election,
+            limits,
+            epochs,
+            first_counter,
+            new_id,
+            may_begin,
+            ..
+        } = parts;
         let reader: Option<ConfigReader> = parts.is_dynamic.then_some(read_config);
-        let committed = parts.committed.filter(|committed| committed.version() > parts.config.version());
+        let committed = parts
+            .committed
+            .filter(|committed| committed.version() > parts.config.version());
         let config = committed.unwrap_or_else(|| Arc::clone(&parts.config));
         let (last, seen) = (tree.last_zxid(), config_in_tree(tree));
         let mut peer = Peer::new(PeerInit {
@@ -146,9 +157,16 @@ impl Member {
             outbox: Outbox::new(),
             standing: ServingState::Idle,
             clock: now,
-            clock_read_at: Now { monotonic: now, ..Now::read() },
+            clock_read_at: Now {
+                monotonic: now,
+                ..Now::read()
+            },
             config_text: parts.config.to_text().into(),
-            own: parts.config.member(me).expect("the initial configuration contains this server").clone(),
+            own: parts
+                .config
+                .member(me)
+                .expect("the initial configuration contains this server")
+                .clone(),
             config: parts.config,
             voters_min: parts.voters_min,
             shared: Arc::clone(shared),
@@ -184,7 +202,11 @@ impl Member {
     /// Returns the priority that this member has as a successor.
     pub(super) fn reported_priority(&self) -> Priority {
         let priority = self.peer.priority_to_report(self.priority(), self.clock);
-        if self.shared.shedding.is_draining() { Priority::DRAINING } else { priority }
+        if self.shared.shedding.is_draining() {
+            Priority::DRAINING
+        } else {
+            priority
+        }
     }
 
     pub(super) fn link(&self) -> &Outlet<ToLink> {
@@ -239,21 +261,30 @@ impl Member {
 
     /// Returns the link to the leader, if this member is in sync with one.
     pub(super) fn leader_link(&self) -> Option<LinkId> {
-        if let ServingState::Learning { link, .. } = self.standing { Some(link) } else { None }
+        if let ServingState::Learning { link, .. } = self.standing {
+            Some(link)
+        } else {
+            None
+        }
     }
 
     /// Whether this member follows a leader that cannot prepare ClickHouse Keeper's writes.
     pub(super) fn leader_lacks_extensions(&self) -> bool {
-        self.leader_link().is_some_and(|link| !self.connections.supports(link, Capabilities::PREPARES_KEEPER_WRITES))
+        self.leader_link()
+            .is_some_and(|link| !self.connections.supports(link, Capabilities::PREPARES_KEEPER_WRITES))
     }
 
     pub(super) fn send_to_leader(&mut self, packet: &PeerPacket) {
-        self.connections.send(self.leader_link().expect("a learner has a leader"), packet);
+        self.connections
+            .send(self.leader_link().expect("a learner has a leader"), packet);
     }
 
     /// Returns this leader's view of the learner on `link`.
     pub(super) fn learner(&self, link: LinkId) -> Option<&LearnerHandler> {
-        self.peer.handlers().find(|(other, _)| *other == link).map(|(_, learner)| learner)
+        self.peer
+            .handlers()
+            .find(|(other, _)| *other == link)
+            .map(|(_, learner)| learner)
     }
 
     /// Whether the learner on `link` is up to date, so that it may forward requests.
@@ -304,32 +335,55 @@ impl Member {
         }
         let history = self.peer.history();
         let clock = self.clock.to_i64();
-        let handler_of = |sid| self.peer.handlers().map(|(_, handler)| handler).find(|handler| handler.sid == sid);
+        let handler_of = |sid| {
+            self.peer
+                .handlers()
+                .map(|(_, handler)| handler)
+                .find(|handler| handler.sid == sid)
+        };
         let members = self.config.members();
-        let listed = members.iter().filter(|(sid, _)| **sid != self.me()).map(|(sid, spec)| (*sid, spec.is_observer));
+        let listed = members
+            .iter()
+            .filter(|(sid, _)| **sid != self.me())
+            .map(|(sid, spec)| (*sid, spec.is_observer));
         // Include learners that are not members yet, so that an operator can see their progress before a reconfig.
-        let joiners = self.peer.handlers().map(|(_, handler)| (handler.sid, handler.is_observer));
-        let status = listed.chain(joiners.filter(|(sid, _)| !members.contains_key(sid))).map(|(sid, is_observer)| {
-            let Some(handler) = handler_of(sid) else { return LearnerStatus::down(sid, is_observer) };
-            // An observer sends no ACKs, so use the last zxid sent to it.
-            let last = if is_observer { handler.sent } else { handler.acked.max(handler.last.min(handler.sent)) };
-            let lag_zxids = lag(last, history.last());
-            let lag_ms = handler.behind_ms(self.clock);
-            let is_behind = !handler.is_serving || handler.is_window_full() || lag_ms > LAGGING_AFTER_MS;
-            LearnerStatus {
-                sid,
-                is_observer,
-                is_joining: !members.contains_key(&sid),
-                is_serving: handler.is_serving,
-                state: if is_behind { MemberState::Lagging } else { MemberState::Up },
-                last,
-                lag_zxids,
-                lag_ms,
-                seen_ms: clock - handler.heard.to_i64(),
-                priority: handler.is_serving.then_some(handler.priority.to_i32()),
-                is_reachable: handler.unreached_by.is_none(),
-            }
-        });
+        let joiners = self
+            .peer
+            .handlers()
+            .map(|(_, handler)| (handler.sid, handler.is_observer));
+        let status = listed
+            .chain(joiners.filter(|(sid, _)| !members.contains_key(sid)))
+            .map(|(sid, is_observer)| {
+                let Some(handler) = handler_of(sid) else {
+                    return LearnerStatus::down(sid, is_observer);
+                };
+                // An observer sends no ACKs, so use the last zxid sent to it.
+                let last = if is_observer {
+                    handler.sent
+                } else {
+                    handler.acked.max(handler.last.min(handler.sent))
+                };
+                let lag_zxids = lag(last, history.last());
+                let lag_ms = handler.behind_ms(self.clock);
+                let is_behind = !handler.is_serving || handler.is_window_full() || lag_ms > LAGGING_AFTER_MS;
+                LearnerStatus {
+                    sid,
+                    is_observer,
+                    is_joining: !members.contains_key(&sid),
+                    is_serving: handler.is_serving,
+                    state: if is_behind {
+                        MemberState::Lagging
+                    } else {
+                        MemberState::Up
+                    },
+                    last,
+                    lag_zxids,
+                    lag_ms,
+                    seen_ms: clock - handler.heard.to_i64(),
+                    priority: handler.is_serving.then_some(handler.priority.to_i32()),
+                    is_reachable: handler.unreached_by.is_none(),
+                }
+            });
         status.collect()
     }
 
@@ -345,5 +399,9 @@ impl Member {
 /// Returns the number of transactions from `last` to `end`. Across epochs, only those of the later epoch are counted,
 /// because the end of the earlier one is unknown.
 fn lag(last: Zxid, end: Zxid) -> u64 {
-    if last.epoch() == end.epoch() { end.to_u64().saturating_sub(last.to_u64()) } else { u64::from(end.counter()) }
+    if last.epoch() == end.epoch() {
+        end.to_u64().saturating_sub(last.to_u64())
+    } else {
+        u64::from(end.counter())
+    }
 }

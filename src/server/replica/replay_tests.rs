@@ -33,14 +33,21 @@ fn loaded(body: &[u8]) -> Tree {
 
 /// Loads a snapshot body as if received from a leader. Also returns the bytes after it.
 fn received(stream: &[u8]) -> (Tree, Vec<u8>) {
-    let (mut decoder, mut loader) =
-        (Decoder::new(), TreeLoader::with_source(SnapshotSource::Leader, SEED, TreeOptions::default(), 0));
+    let (mut decoder, mut loader) = (
+        Decoder::new(),
+        TreeLoader::with_source(SnapshotSource::Leader, SEED, TreeOptions::default(), 0),
+    );
     decoder.push(stream);
     while let Some(item) = decoder.next_item().unwrap() {
         match item {
             Item::Session { id, timeout_ms } => loader.session(id, timeout_ms),
             Item::Acl { key, list } => loader.acl(key, &list),
-            Item::Node { path, data, acl_key, stat } => loader.node(&path, data, acl_key, stat).unwrap(),
+            Item::Node {
+                path,
+                data,
+                acl_key,
+                stat,
+            } => loader.node(&path, data, acl_key, stat).unwrap(),
             Item::End => break,
         }
     }
@@ -63,8 +70,16 @@ fn contents(tree: &mut Tree) -> Vec<String> {
         .snapshot_step(100, |item| match item {
             SnapshotItem::Session { id, timeout_ms } => seen.push(format!("{id} {timeout_ms}")),
             SnapshotItem::Acl { key, list } => drop(lists.insert(key, list.clone())),
-            SnapshotItem::Node { path: "/zookeeper/config", .. } => {}
-            SnapshotItem::Node { path, data, acl_key, stat } => {
+            SnapshotItem::Node {
+                path: "/zookeeper/config",
+                ..
+            } => {}
+            SnapshotItem::Node {
+                path,
+                data,
+                acl_key,
+                stat,
+            } => {
                 let data = data.map(|data| data.as_slice().to_vec());
                 seen.push(format!("{path} {data:?} {:?} {stat:?}", lists[&acl_key]));
             }
@@ -97,7 +112,10 @@ fn the_captured_stream_of_an_empty_server_is_an_empty_tree() {
     let (tree, rest) = received(&testdata::empty_stream());
     assert_eq!(check_signature(&rest), Ok(Some(rest.len())));
     let config = tree.get("/zookeeper/config").unwrap();
-    assert!(config.data().unwrap().as_slice().starts_with(b"server.1="), "the leader wrote its configuration there");
+    assert!(
+        config.data().unwrap().as_slice().starts_with(b"server.1="),
+        "the leader wrote its configuration there"
+    );
     assert_eq!(tree.node_count(), Tree::new(SEED, TreeOptions::default()).node_count());
     assert_eq!(tree.digest(), EMPTY_DIGEST);
 }

@@ -39,15 +39,41 @@ impl Requests<'_> {
     #[inline]
     pub fn leading(&mut self) -> Option<Leading<'_>> {
         let (is_paused, now) = (self.role.is_paused(), self.now);
-        let Requests { role, clients: Clients { sessions, frontends, .. }, db, member, metrics, .. } = self;
-        let (Role::Standalone(sequencer) | Role::Leader(_, sequencer, _)) = role else { return None };
-        Some(Leading { sequencer, sessions, frontends, db, member: member.as_deref_mut(), metrics, is_paused, now })
+        let Requests {
+            role,
+            clients: Clients {
+                sessions, frontends, ..
+            },
+            db,
+            member,
+            metrics,
+            ..
+        } = self;
+        let (Role::Standalone(sequencer) | Role::Leader(_, sequencer, _)) = role else {
+            return None;
+        };
+        Some(Leading {
+            sequencer,
+            sessions,
+            frontends,
+            db,
+            member: member.as_deref_mut(),
+            metrics,
+            is_paused,
+            now,
+        })
     }
 
     /// Returns the handler of a follower or an observer.
     fn learning(&mut self) -> Option<Learning<'_>> {
-        let Role::Learner(_, revalidations) = self.role else { return None };
-        Some(Learning { revalidations, clients: self.clients, member: self.member.as_deref_mut()? })
+        let Role::Learner(_, revalidations) = self.role else {
+            return None;
+        };
+        Some(Learning {
+            revalidations,
+            clients: self.clients,
+            member: self.member.as_deref_mut()?,
+        })
     }
 
     /// Handles a request, or holds it until the log has room or there is a new leader.
@@ -79,7 +105,11 @@ impl Requests<'_> {
     /// Restarts the timeout of `session`. Has no effect if it is closing or gone.
     pub fn touch(&mut self, session: SessionId) {
         if self.clients.sessions.is_local(session) {
-            self.clients.sessions.locals_mut().tracker_mut().touch(session, self.now.monotonic);
+            self.clients
+                .sessions
+                .locals_mut()
+                .tracker_mut()
+                .touch(session, self.now.monotonic);
         } else if let Some(mut leading) = self.leading() {
             leading.touch(session);
         } else {
@@ -102,7 +132,13 @@ impl Requests<'_> {
     pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
         Probe::LocalSessionUpgraded.reach_if(reply_to.is_none());
         if let Some(mut leading) = self.leading() {
-            leading.create_session(timeout_ms, &RequestSource { reply_to, ..RequestSource::by_server(session) });
+            leading.create_session(
+                timeout_ms,
+                &RequestSource {
+                    reply_to,
+                    ..RequestSource::by_server(session)
+                },
+            );
         } else if let Some(mut learning) = self.learning() {
             learning.create_session(session, timeout_ms, reply_to);
         }
@@ -110,11 +146,16 @@ impl Requests<'_> {
 
     /// Starts a sync. A leader adds it to a confirmation round, and a learner forwards it.
     pub fn sync(&mut self, waiter: SyncWaiter) {
-        let Some(member) = &mut self.member else { return self.complete_sync(waiter) };
+        let Some(member) = &mut self.member else {
+            return self.complete_sync(waiter);
+        };
         if self.role.leads() {
             // If the term has just ended, no round confirms the sync. It is then repeated or discarded with the others.
             let round = member.input(|peer, _, out| peer.on_own_sync(out)).unwrap_or(u64::MAX);
-            self.clients.syncs.unconfirmed.push_back((round, self.db.prepared(), waiter));
+            self.clients
+                .syncs
+                .unconfirmed
+                .push_back((round, self.db.prepared(), waiter));
         } else if let Some(mut learning) = self.learning() {
             learning.sync(waiter);
         }
@@ -144,7 +185,12 @@ impl Requests<'_> {
         if self.member.is_some() {
             self.match_forwarded(committed);
         }
-        if let Txn { op: TxnOp::CloseSession { .. }, session, .. } = committed.txn {
+        if let Txn {
+            op: TxnOp::CloseSession { .. },
+            session,
+            ..
+        } = committed.txn
+        {
             self.clients.sessions.on_closed(session, self.now.monotonic);
             match self.role {
                 Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) => sequencer.on_closed(session),
@@ -169,7 +215,11 @@ impl Requests<'_> {
         match message {
             // The client's connection is being closed.
             _ if !self.role.is_serving() && !self.role.is_read_only() => {}
-            ToReplica::Open { reply_to, timeout_ms, seen } => self.open(reply_to, timeout_ms, seen),
+            ToReplica::Open {
+                reply_to,
+                timeout_ms,
+                seen,
+            } => self.open(reply_to, timeout_ms, seen),
             ToReplica::Resume(request) => self.resume(request),
             ToReplica::Close { reply_to, session, .. } if sessions.is_local(session) => {
                 self.close_local(reply_to, session)
@@ -204,9 +254,16 @@ impl Requests<'_> {
         }
         if is_local {
             let session = self.clients.sessions.create(reply_to.origin);
-            self.clients.sessions.locals_mut().tracker_mut().track(session, timeout_ms, self.now.monotonic);
+            self.clients
+                .sessions
+                .locals_mut()
+                .tracker_mut()
+                .track(session, timeout_ms, self.now.monotonic);
             self.clients.sessions.grant_after(None, session, reply_to.origin);
-        } else if !self.leading().is_some_and(|leading| leading.reject_if_unavailable(reply_to)) {
+        } else if !self
+            .leading()
+            .is_some_and(|leading| leading.reject_if_unavailable(reply_to))
+        {
             let session = self.clients.sessions.create(reply_to.origin);
             self.create_session(session, timeout_ms, Some(reply_to));
         }
@@ -220,17 +277,25 @@ impl Requests<'_> {
         // A member enters an epoch only when its log has all earlier transactions. A serving member has also applied
         // them, but one without a leader may not have.
         let is_applied = self.role.is_serving() || self.db.outstanding().is_empty();
-        let epoch_start = if is_applied { Zxid::new(self.epoch(), 0) } else { Zxid::ZERO };
+        let epoch_start = if is_applied {
+            Zxid::new(self.epoch(), 0)
+        } else {
+            Zxid::ZERO
+        };
         let is_ahead = seen.to_wire() > self.db.announced().max(epoch_start).to_wire();
         if is_ahead {
             Probe::ClientAheadOfServer.reach();
-            self.clients.frontends.post(origin.frontend, ToFrontend::Ahead(origin.conn, seen));
+            self.clients
+                .frontends
+                .post(origin.frontend, ToFrontend::Ahead(origin.conn, seen));
         }
         is_ahead
     }
 
     fn epoch(&self) -> Epoch {
-        self.member.as_ref().map_or(Epoch::default(), |member| member.peer().epochs().current)
+        self.member
+            .as_ref()
+            .map_or(Epoch::default(), |member| member.peer().epochs().current)
     }
 
     fn close_local(&mut self, ReplyTo { origin, request_id }: ReplyTo, session: SessionId) {
@@ -239,7 +304,9 @@ impl Requests<'_> {
         }
         self.clients.sessions.release(session, origin);
         self.clients.sessions.end_local(session);
-        self.clients.frontends.post(origin.frontend, ToFrontend::Closed(origin.conn, request_id));
+        self.clients
+            .frontends
+            .post(origin.frontend, ToFrontend::Closed(origin.conn, request_id));
     }
 
     /// Handles a write of a local session. Creating an ephemeral requires a global session, so an upgrade is ordered first.
@@ -253,7 +320,12 @@ impl Requests<'_> {
                 Some(timeout_ms) => self.create_session(session, timeout_ms, None),
                 // The reply to a multi must identify the failed operation, so the leader rejects it instead.
                 None if write.op == OpCode::Multi => {}
-                None => return self.clients.frontends.refuse(write.reply_to, Code::EphemeralOnLocalSession),
+                None => {
+                    return self
+                        .clients
+                        .frontends
+                        .refuse(write.reply_to, Code::EphemeralOnLocalSession);
+                }
             }
         }
         self.order_or_forward(ToReplica::Write(write));
@@ -268,7 +340,9 @@ impl Requests<'_> {
             Match::Oldest(request) if is_refused_as_moved(&txn.op) => {
                 Probe::ForwardedWriteRejectedAsMoved.reach();
                 self.clients.abandon(session);
-                request.into_iter().for_each(|request| self.clients.frontends.reject_former_owner(request));
+                request
+                    .into_iter()
+                    .for_each(|request| self.clients.frontends.reject_former_owner(request));
             }
             Match::Oldest(request) => *reply_to = request,
             Match::None if txn.is_fence() => self.on_fence(txn),
@@ -296,7 +370,9 @@ impl Requests<'_> {
     fn complete_sync(&mut self, waiter: SyncWaiter) {
         match waiter {
             SyncWaiter::Client(ReplyTo { origin, request_id }) => {
-                self.clients.frontends.post(origin.frontend, ToFrontend::Synced(origin.conn, request_id));
+                self.clients
+                    .frontends
+                    .post(origin.frontend, ToFrontend::Synced(origin.conn, request_id));
             }
             // The backup may have timed out.
             SyncWaiter::Backup(sender) => _ = sender.send(self.db.announced()),

@@ -34,11 +34,19 @@ impl Role {
     }
 
     pub fn term(&mut self) -> Option<&mut Term> {
-        if let Role::Leader(term, ..) | Role::Learner(term, _) = self { Some(term) } else { None }
+        if let Role::Leader(term, ..) | Role::Learner(term, _) = self {
+            Some(term)
+        } else {
+            None
+        }
     }
 
     pub fn sequencer(&self) -> Option<&Sequencer> {
-        if let Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) = self { Some(sequencer) } else { None }
+        if let Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) = self {
+            Some(sequencer)
+        } else {
+            None
+        }
     }
 
     /// Whether this server orders writes.

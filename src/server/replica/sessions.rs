@@ -45,7 +45,15 @@ pub struct Sessions {
 impl Sessions {
     pub fn new(frontends: Rc<Frontends>, first: SessionId, locals: LocalSessionSet) -> Sessions {
         let (owners, handshakes, reported, touched) = Default::default();
-        Sessions { frontends, owners, handshakes, next_id: first.to_i64(), locals, reported, touched }
+        Sessions {
+            frontends,
+            owners,
+            handshakes,
+            next_id: first.to_i64(),
+            locals,
+            reported,
+            touched,
+        }
     }
 
     /// Returns the number of sessions that have an owner.
@@ -88,11 +96,14 @@ impl Sessions {
     pub fn grant_after(&mut self, zxid: Option<Zxid>, session: SessionId, origin: ClientConn) {
         assert!(self.is_owner(session, origin), "a session is granted only to its owner");
         let Some(zxid) = zxid else {
-            return self.frontends.post(origin.frontend, ToFrontend::SessionGranted(origin.conn, session));
+            return self
+                .frontends
+                .post(origin.frontend, ToFrontend::SessionGranted(origin.conn, session));
         };
         // Clients may reconnect any number of times while the disk is stalled.
         if self.handshakes.len() > 2 * self.owners.len() {
-            self.handshakes.retain(|(_, session, origin)| self.owners.get(session) == Some(&Owner::Here(*origin)));
+            self.handshakes
+                .retain(|(_, session, origin)| self.owners.get(session) == Some(&Owner::Here(*origin)));
         }
         let at = self.handshakes.partition_point(|(other, ..)| *other <= zxid);
         self.handshakes.insert(at, (zxid, session, origin));
@@ -140,7 +151,11 @@ impl Sessions {
     /// Keeps only the local owners of a leader that has handed over. It must now report their sessions.
     pub fn on_handed_over(&mut self, tracker: &SessionTracker) {
         self.owners.retain(|_, owner| matches!(owner, Owner::Here(_)));
-        self.reported.extend(self.owners.keys().filter_map(|&session| Some((session, tracker.timeout_ms(session)?))));
+        self.reported.extend(
+            self.owners
+                .keys()
+                .filter_map(|&session| Some((session, tracker.timeout_ms(session)?))),
+        );
     }
 
     /// Starts reporting the activity of a global session to the leader.
@@ -173,8 +188,15 @@ impl Sessions {
 
     /// Iterates over the sessions that a learner's connections own, with their timeouts in ms.
     pub fn timeouts(&self) -> impl Iterator<Item = (SessionId, i32)> {
-        let timeout_ms = |id| self.reported.get(&id).copied().or_else(|| self.locals.tracker().timeout_ms(id));
-        self.owners.keys().map(move |&session| (session, timeout_ms(session).unwrap_or(0)))
+        let timeout_ms = |id| {
+            self.reported
+                .get(&id)
+                .copied()
+                .or_else(|| self.locals.tracker().timeout_ms(id))
+        };
+        self.owners
+            .keys()
+            .map(move |&session| (session, timeout_ms(session).unwrap_or(0)))
     }
 
     pub fn locals(&self) -> &LocalSessionSet {
@@ -209,12 +231,21 @@ impl Sessions {
 
     /// Checks some of the sessions. `tracker` is set if this server orders writes.
     pub fn check(&self, tracker: Option<&SessionTracker>) {
-        assert!(tracker.is_none() || self.reported.is_empty(), "a leader tracks its clients itself");
+        assert!(
+            tracker.is_none() || self.reported.is_empty(),
+            "a leader tracks its clients itself"
+        );
         for (&session, owner) in self.owners.iter().take(monitor::CHECKED_MAX) {
-            assert!(tracker.is_some() || matches!(owner, Owner::Here(_)), "{owner:?} has outlived its leader");
+            assert!(
+                tracker.is_some() || matches!(owner, Owner::Here(_)),
+                "{owner:?} has outlived its leader"
+            );
             let is_tracked = tracker.is_some_and(|tracker| tracker.state(session) != SessionState::Unknown);
             let is_global = is_tracked || self.reported.contains_key(&session);
-            assert!(!(is_global && self.is_local(session)), "{session} is both local and global");
+            assert!(
+                !(is_global && self.is_local(session)),
+                "{session} is both local and global"
+            );
         }
     }
 

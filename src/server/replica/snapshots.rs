@@ -366,7 +366,9 @@ async fn write_body<D: Disk>(
             || tree.borrow().snapshot_backlog_bytes() > BACKLOG_MAX_BYTES
             || work.0.space.is_short.get();
         let nodes = work::slice_len(SLICE_NODES) * if is_behind { CATCH_UP_FACTOR } else { 1 };
-        let progress = tree.borrow_mut().snapshot_step(nodes, |item| encode(item, &mut encoder));
+        let progress = tree
+            .borrow_mut()
+            .snapshot_step(nodes, |item| encode(item, &mut encoder));
         if progress.is_corrupt {
             writer.abandon().await;
             return Err(WriteError::CorruptTree);

@@ -26,8 +26,9 @@ pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump:
     let mut wirings = wiring::wire(plan);
     let (running, finished) = oneshot::channel();
     let heartbeat = wiring::wire_heartbeat(plan, &mut wirings).zip(context.link.clone());
-    let heartbeat =
-        heartbeat.map(|(wiring, link)| start_heartbeat(wiring, link, &context.stop, finished)).transpose()?;
+    let heartbeat = heartbeat
+        .map(|(wiring, link)| start_heartbeat(wiring, link, &context.stop, finished))
+        .transpose()?;
     let (mut threads, mut results) = (Vec::new(), Vec::new());
     for (planned, wiring) in plan.executors.iter().zip(wirings) {
         let (planned, context, dump, roles) = (planned.clone(), context.clone(), dump.clone(), roles(planned));
@@ -58,7 +59,11 @@ fn start_heartbeat(
 ) -> Result<ExecutorThread<RunError>, RunError> {
     let own_stop = stop.clone();
     let main = move || async move {
-        let ends = wiring.connect(&Rc::default()).await.link.expect("the thread is wired like a link");
+        let ends = wiring
+            .connect(&Rc::default())
+            .await
+            .link
+            .expect("the thread is wired like a link");
         heartbeat::run(settings, ends, own_stop, async { _ = finished.await }).await;
         Ok(())
     };
@@ -77,7 +82,9 @@ fn start<F: Future<Output = Result<(), RunError>> + 'static>(
     let (on_create_error, on_start_error) = (stop_all.clone(), stop_all.clone());
     let create = move || create().inspect_err(on_create_error);
     let started = runtime::start_executor(name, create, move || async move { main().await.inspect_err(stop_all) });
-    started.map_err(|source| RunError::Runtime(source.into())).inspect_err(on_start_error)
+    started
+        .map_err(|source| RunError::Runtime(source.into()))
+        .inspect_err(on_start_error)
 }
 
 /// Creates an executor on this thread, and logs its driver.
@@ -93,8 +100,10 @@ fn create_executor(planned: &tuning::Executor, driver: Option<Driver>) -> Result
 /// Combines the results of all executors. An executor that stopped because another failed returns `Fatal`, so other
 /// errors take precedence: they have the original cause.
 fn finish(results: Vec<Result<(), RunError>>) -> Result<(), RunError> {
-    let (fatal, others): (Vec<_>, Vec<_>) =
-        results.into_iter().filter_map(Result::err).partition(|error| matches!(error, RunError::Fatal(_)));
+    let (fatal, others): (Vec<_>, Vec<_>) = results
+        .into_iter()
+        .filter_map(Result::err)
+        .partition(|error| matches!(error, RunError::Fatal(_)));
     match others.into_iter().chain(fatal).next() {
         Some(error) => Err(error),
         None => {

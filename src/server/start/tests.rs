@@ -34,13 +34,19 @@ fn starts_and_stops(layout: &str) {
     let path = directory.path().join("zoo.cfg");
     let others = "server.2=127.0.0.1:1:2\nserver.3=127.0.0.1:3:4";
     let own = format!("server.1=127.0.0.1:{}:{}", ports[1], ports[0]);
-    let text =
-        format!("dataDir={}\nclientPort=1\ninitLimit=5\nsyncLimit=5\n{own}\n{others}\n", directory.path().display());
+    let text = format!(
+        "dataDir={}\nclientPort=1\ninitLimit=5\nsyncLimit=5\n{own}\n{others}\n",
+        directory.path().display()
+    );
     std::fs::write(&path, text).unwrap();
     std::fs::write(directory.path().join("myid"), "1").unwrap();
     let mut config = config::load(Some(&path), &[]).unwrap().config;
     config.local.client_port = 0;
-    let wishes = PlanOptions { has_peers: true, layout: layout.parse().unwrap(), ..PlanOptions::default() };
+    let wishes = PlanOptions {
+        has_peers: true,
+        layout: layout.parse().unwrap(),
+        ..PlanOptions::default()
+    };
     let plan = tuning::plan(&Machine::read(), &wishes).unwrap();
     let stop = Stop::default();
     let context = ExecutorContext::new(config, AddedSettings::new(&[]), &plan, stop.clone()).unwrap();
@@ -52,7 +58,11 @@ fn starts_and_stops(layout: &str) {
     for peer in &mut peers {
         peer.write_all(b"hello").unwrap();
         peer.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
-        assert_eq!(peer.read(&mut [0; 1]).unwrap_err().kind(), ErrorKind::WouldBlock, "{layout}: it stays open");
+        assert_eq!(
+            peer.read(&mut [0; 1]).unwrap_err().kind(),
+            ErrorKind::WouldBlock,
+            "{layout}: it stays open"
+        );
         peer.set_read_timeout(None).unwrap();
     }
     let begun = Instant::now();
@@ -61,7 +71,11 @@ fn starts_and_stops(layout: &str) {
         assert_eq!(peer.read(&mut [0; 1]).unwrap(), 0, "{layout}: closed at the end");
     }
     server.join().unwrap().unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(2), "{layout}: shutdown ran into a timeout, {:?}", begun.elapsed());
+    assert!(
+        begun.elapsed() < Duration::from_secs(2),
+        "{layout}: shutdown ran into a timeout, {:?}",
+        begun.elapsed()
+    );
 }
 
 #[test]

@@ -46,7 +46,9 @@ impl<'a> Jute<'a> {
 
     fn acl(&mut self) -> AclList {
         let count = self.int();
-        let entries: Vec<Acl> = (0..count).map(|_| Acl::new(self.int(), self.text(), self.text())).collect();
+        let entries: Vec<Acl> = (0..count)
+            .map(|_| Acl::new(self.int(), self.text(), self.text()))
+            .collect();
         AclList::from(entries)
     }
 
@@ -66,18 +68,29 @@ impl<'a> Jute<'a> {
 
     fn op(&mut self, kind: i32) -> TxnOp {
         match kind {
-            -11 => TxnOp::CloseSession { paths: Some((0..self.int()).map(|_| self.text().into()).collect()) },
+            -11 => TxnOp::CloseSession {
+                paths: Some((0..self.int()).map(|_| self.text().into()).collect()),
+            },
             -10 => TxnOp::CreateSession { timeout_ms: self.int() },
             -1 => TxnOp::Error(self.int()),
             1 | 15 | 19 | 21 => self.create(kind),
-            2 => TxnOp::Delete { path: self.text().into() },
+            2 => TxnOp::Delete {
+                path: self.text().into(),
+            },
             5 => TxnOp::SetData(SetDataTxn {
                 path: self.text().into(),
                 data: self.buffer().map(Bytes::copy_from_slice),
                 version: self.int(),
             }),
-            7 => TxnOp::SetAcl { path: self.text().into(), acl: self.acl(), version: self.int() },
-            13 => TxnOp::Check { path: self.text().into(), version: self.int() },
+            7 => TxnOp::SetAcl {
+                path: self.text().into(),
+                acl: self.acl(),
+                version: self.int(),
+            },
+            13 => TxnOp::Check {
+                path: self.text().into(),
+                version: self.int(),
+            },
             14 => TxnOp::Multi((0..self.int()).map(|_| self.sub_op()).collect()),
             other => panic!("type {other}"),
         }
@@ -89,7 +102,11 @@ impl<'a> Jute<'a> {
     }
 
     fn create(&mut self, kind: i32) -> TxnOp {
-        let (path, data, acl) = (self.text().into(), self.buffer().map(Bytes::copy_from_slice), self.acl());
+        let (path, data, acl) = (
+            self.text().into(),
+            self.buffer().map(Bytes::copy_from_slice),
+            self.acl(),
+        );
         let ephemeral = matches!(kind, 1 | 15) && self.take(1) == [1];
         let parent_cversion = self.int();
         let ttl = if kind == 21 { self.long() } else { -1 };
@@ -99,7 +116,15 @@ impl<'a> Jute<'a> {
             19 => CreateKind::Container,
             _ => CreateKind::Ttl,
         };
-        TxnOp::Create(CreateTxn { kind, path, data, acl, ephemeral, parent_cversion, ttl })
+        TxnOp::Create(CreateTxn {
+            kind,
+            path,
+            data,
+            acl,
+            ephemeral,
+            parent_cversion,
+            ttl,
+        })
     }
 
     fn txn(&mut self) -> Txn {
@@ -110,7 +135,14 @@ impl<'a> Jute<'a> {
             assert_eq!(self.int(), crate::digest::VERSION);
             self.long() as u64
         });
-        Txn { session, cxid, zxid, time, op, digest }
+        Txn {
+            session,
+            cxid,
+            zxid,
+            time,
+            op,
+            digest,
+        }
     }
 }
 
@@ -137,7 +169,13 @@ fn java_log() -> Vec<Txn> {
 }
 
 fn options() -> TreeOptions {
-    TreeOptions { owners: OwnerRules { extended_types: true, emulate_353: false }, digest: true }
+    TreeOptions {
+        owners: OwnerRules {
+            extended_types: true,
+            emulate_353: false,
+        },
+        digest: true,
+    }
 }
 
 /// Returns the path, data, ACL and persisted stat of every node, sorted by path.
@@ -149,7 +187,10 @@ fn dump(tree: &Tree) -> Vec<(String, Option<Vec<u8>>, AclList, StatPersisted)> {
         nodes.push((node.path(), data, node.acl().clone(), node.stat_persisted()));
         for name in node.children() {
             let parent = node.path();
-            stack.push(tree.get(&format!("{}/{name}", if parent == "/" { "" } else { &parent })).unwrap());
+            stack.push(
+                tree.get(&format!("{}/{name}", if parent == "/" { "" } else { &parent }))
+                    .unwrap(),
+            );
         }
     }
     nodes.sort_by(|a, b| a.0.cmp(&b.0));
@@ -205,8 +246,14 @@ fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
     };
     assert_eq!(dump(&loaded), dump(&replayed));
     assert_eq!(loaded.digest(), replayed.digest());
-    assert_eq!(loaded.sessions().collect::<Vec<_>>(), replayed.sessions().collect::<Vec<_>>());
-    assert_eq!((loaded.container_count(), loaded.ttl_count()), (replayed.container_count(), replayed.ttl_count()));
+    assert_eq!(
+        loaded.sessions().collect::<Vec<_>>(),
+        replayed.sessions().collect::<Vec<_>>()
+    );
+    assert_eq!(
+        (loaded.container_count(), loaded.ttl_count()),
+        (replayed.container_count(), replayed.ttl_count())
+    );
 }
 
 #[test]
@@ -228,12 +275,22 @@ fn replaying_twice_changes_nothing() {
 #[test]
 fn empty_tree_matches_zookeeper() {
     let tree = Tree::new(1, TreeOptions::default());
-    assert_eq!((tree.node_count(), tree.approximate_data_size(), tree.digest()), (4, 44, 0x51c6_d660));
+    assert_eq!(
+        (tree.node_count(), tree.approximate_data_size(), tree.digest()),
+        (4, 44, 0x51c6_d660)
+    );
     assert_eq!(tree.get("/").unwrap().stat().cversion, -1);
     assert_eq!(tree.get("").unwrap().stat().num_children, 1);
     assert_eq!(tree.get("/zookeeper").unwrap().stat().cversion, -2);
     let config = tree.get("/zookeeper/config").unwrap();
-    assert_eq!((config.stat().aversion, config.acl()[0].perms, config.data().unwrap().as_slice()), (-1, 1, &b""[..]));
+    assert_eq!(
+        (
+            config.stat().aversion,
+            config.acl()[0].perms,
+            config.data().unwrap().as_slice()
+        ),
+        (-1, 1, &b""[..])
+    );
     assert_eq!(tree.get("/").unwrap().descendant_count(), 3);
     tree.check();
 }
@@ -250,16 +307,30 @@ fn stats_follow_the_rules() {
     }
     server.ok(&create("/p/d"));
     let stat = server.stat("/p");
-    assert_eq!((stat.cversion, stat.num_children, stat.pzxid), (7, 1, server.zxid.to_wire()));
-    assert_eq!((stat.mzxid, stat.version), (1, 0), "child changes do not modify the node's mzxid or version");
-    let Request::Create(mut sequential) = create_with("/p/s-", 2) else { unreachable!() };
+    assert_eq!(
+        (stat.cversion, stat.num_children, stat.pzxid),
+        (7, 1, server.zxid.to_wire())
+    );
+    assert_eq!(
+        (stat.mzxid, stat.version),
+        (1, 0),
+        "child changes do not modify the node's mzxid or version"
+    );
+    let Request::Create(mut sequential) = create_with("/p/s-", 2) else {
+        unreachable!()
+    };
     sequential.kind = CreateKind::Create2;
-    let OpResult::Created { path, stat, .. } = server.ok(&Request::Create(sequential)) else { panic!() };
+    let OpResult::Created { path, stat, .. } = server.ok(&Request::Create(sequential)) else {
+        panic!()
+    };
     assert_eq!((path, stat.czxid), ("/p/s-0000000004", server.zxid.to_wire()));
 
     server.ok(&set("/p/d", "longer", 0));
     let stat = server.stat("/p/d");
-    assert_eq!((stat.version, stat.data_length, stat.mzxid), (1, 6, server.zxid.to_wire()));
+    assert_eq!(
+        (stat.version, stat.data_length, stat.mzxid),
+        (1, 6, server.zxid.to_wire())
+    );
     assert_eq!((stat.mtime, stat.ctime), (server.time, server.time - 2));
     assert_eq!(stat.pzxid, stat.czxid);
     server.ok(&set_acl("/p/d", &[READ_ONLY], 0));
@@ -275,7 +346,11 @@ fn null_and_empty_data_are_distinct() {
     server.ok(&create_data("/empty", Some(b"")));
     assert!(server.tree.get("/null").unwrap().data().is_none());
     assert_eq!(server.text("/empty"), "");
-    server.ok(&Request::SetData { path: Some("/empty"), data: None, version: -1 });
+    server.ok(&Request::SetData {
+        path: Some("/empty"),
+        data: None,
+        version: -1,
+    });
     assert!(server.tree.get("/empty").unwrap().data().is_none());
     assert_eq!(server.stat("/empty").data_length, 0);
     server.tree.check();
@@ -288,11 +363,27 @@ fn stat_reports_only_sessions_as_owners() {
     server.ok(&create_as(CreateKind::Container, "/c", 0, -1));
     server.ok(&create_as(CreateKind::Ttl, "/t", 5, 1000));
     assert_eq!(server.stat("/e").ephemeral_owner, server.session.to_i64());
-    assert_eq!((server.stat("/c").ephemeral_owner, server.stat("/t").ephemeral_owner), (0, 0));
-    assert_eq!(server.tree.get("/t").unwrap().stat_persisted().ephemeral_owner as u64, 0xff00_0000_0000_03e8);
+    assert_eq!(
+        (server.stat("/c").ephemeral_owner, server.stat("/t").ephemeral_owner),
+        (0, 0)
+    );
+    assert_eq!(
+        server.tree.get("/t").unwrap().stat_persisted().ephemeral_owner as u64,
+        0xff00_0000_0000_03e8
+    );
     let own = |prefix: &str| server.tree.ephemerals_of(server.session, prefix).collect::<Vec<_>>();
-    assert_eq!((own("/"), own("/e"), own("/x")), (vec_of(&["/e"]), vec_of(&["/e"]), Vec::new()));
-    assert_eq!((server.tree.ephemeral_count(), server.tree.container_count(), server.tree.ttl_count()), (1, 1, 1));
+    assert_eq!(
+        (own("/"), own("/e"), own("/x")),
+        (vec_of(&["/e"]), vec_of(&["/e"]), Vec::new())
+    );
+    assert_eq!(
+        (
+            server.tree.ephemeral_count(),
+            server.tree.container_count(),
+            server.tree.ttl_count()
+        ),
+        (1, 1, 1)
+    );
 }
 
 #[test]
@@ -371,10 +462,20 @@ fn inapplicable_txns_never_panic() {
         create("/zookeeper"),
         TxnOp::Delete { path: "/".into() },
         TxnOp::Delete { path: "/nobody".into() },
-        TxnOp::SetData(SetDataTxn { path: "/nobody".into(), data: None, version: 1 }),
-        TxnOp::SetAcl { path: "/nobody".into(), acl: AclList::open(), version: 1 },
+        TxnOp::SetData(SetDataTxn {
+            path: "/nobody".into(),
+            data: None,
+            version: 1,
+        }),
+        TxnOp::SetAcl {
+            path: "/nobody".into(),
+            acl: AclList::open(),
+            version: 1,
+        },
         TxnOp::Multi(Vec::from([TxnOp::Multi(Vec::new())])),
-        TxnOp::CloseSession { paths: Some(Vec::from(["/nobody".into()])) },
+        TxnOp::CloseSession {
+            paths: Some(Vec::from(["/nobody".into()])),
+        },
         TxnOp::Error(-9999),
     ];
     for (zxid, op) in (1..).zip(ops) {

@@ -73,7 +73,10 @@ impl Prep {
         }
         let requested_path = create.path.ok_or(Code::MarshallingError)?;
         let parent_path = path::parent_of_unchecked(requested_path).map_err(|_| Code::BadArguments)?;
-        let acl = cx.settings.schemes.fix_up(tree, create.acl.as_deref(), cx.identities, &mut self.expansion_left)?;
+        let acl = cx
+            .settings
+            .schemes
+            .fix_up(tree, create.acl.as_deref(), cx.identities, &mut self.expansion_left)?;
         let parent = self.lookup(tree, parent_path).ok_or(Code::NoNode)?;
         cx.allow(tree, &parent.state, perms::CREATE)?;
         let final_path = final_path(requested_path, mode, parent.state.next_child);
@@ -133,7 +136,12 @@ impl Prep {
         }
         let content_crc = state.content_crc;
         let digest = self.record_state(tree, cx.zxid, &txn.path, hash, state);
-        self.hashes = Some(NodeHashes { path_hash: hash, content_crc, digest, changed });
+        self.hashes = Some(NodeHashes {
+            path_hash: hash,
+            content_crc,
+            digest,
+            changed,
+        });
     }
 }
 
@@ -146,7 +154,11 @@ fn new_state(tree: &Tree, cx: &PrepContext<'_>, txn: &CreateTxn) -> NodeState {
         next_child: 0,
         child_count: 0,
         data_len: data.map_or(0, <[u8]>::len),
-        content_crc: if has_digest { digest::content_crc(&txn.path, data) } else { 0 },
+        content_crc: if has_digest {
+            digest::content_crc(&txn.path, data)
+        } else {
+            0
+        },
         digest: None,
         acl: pending_acl(tree, &txn.acl),
     }
@@ -154,7 +166,11 @@ fn new_state(tree: &Tree, cx: &PrepContext<'_>, txn: &CreateTxn) -> NodeState {
 
 /// Refers to the open list by id, which every table has, to avoid touching its reference count.
 fn pending_acl(tree: &Tree, list: &AclList) -> PendingAcl {
-    if tree.acls.is_open(list) { PendingAcl::Table(crate::acl_table::OPEN) } else { PendingAcl::List(list.clone()) }
+    if tree.acls.is_open(list) {
+        PendingAcl::Table(crate::acl_table::OPEN)
+    } else {
+        PendingAcl::List(list.clone())
+    }
 }
 
 /// Validates the flags and TTL, and that extended types are enabled if needed.
@@ -163,9 +179,17 @@ fn check_mode(tree: &Tree, create: &Create<'_>) -> Result<CreateFlags, Code> {
     if mode.ttl && !tree.options().owners.extended_types {
         return Err(Code::Unimplemented);
     }
-    let is_ttl_right = if mode.ttl { (1..=owner::TTL_MAX_MS).contains(&create.ttl) } else { create.ttl < 0 };
+    let is_ttl_right = if mode.ttl {
+        (1..=owner::TTL_MAX_MS).contains(&create.ttl)
+    } else {
+        create.ttl < 0
+    };
     let is_kind_right = (create.kind == CreateKind::Ttl) == mode.ttl;
-    if is_ttl_right && is_kind_right { Ok(mode) } else { Err(Code::BadArguments) }
+    if is_ttl_right && is_kind_right {
+        Ok(mode)
+    } else {
+        Err(Code::BadArguments)
+    }
 }
 
 /// Returns the requested path, with the parent's counter appended if the node is sequential.

@@ -52,10 +52,18 @@ impl Growth {
 
     /// Returns whether the request keeps the limit, or does not grow the tree.
     pub(crate) fn fits(&mut self, tree: &Tree, limit_bytes: Option<u64>) -> bool {
-        let Some(limit_bytes) = limit_bytes.filter(|_| self.request_bytes > 0) else { return true };
+        let Some(limit_bytes) = limit_bytes.filter(|_| self.request_bytes > 0) else {
+            return true;
+        };
         self.expire(tree.last_zxid());
-        let reserve_bytes = if self.ordinary_bytes > 0 { 0 } else { limit_bytes / RESERVE_DIVISOR };
-        let after_bytes = tree.memory_bytes().saturating_add_signed(self.pending_bytes + self.request_bytes);
+        let reserve_bytes = if self.ordinary_bytes > 0 {
+            0
+        } else {
+            limit_bytes / RESERVE_DIVISOR
+        };
+        let after_bytes = tree
+            .memory_bytes()
+            .saturating_add_signed(self.pending_bytes + self.request_bytes);
         if after_bytes > limit_bytes {
             Probe::DataLimitReserveUsed.reach_if(after_bytes - limit_bytes <= reserve_bytes);
         }
@@ -90,7 +98,10 @@ impl Growth {
 
 /// Returns whether a node with this owner field may use the reserve.
 pub(crate) fn uses_reserve(tree: &Tree, owner: i64) -> bool {
-    matches!(tree.options().owners.classify(owner), Owner::Session(_) | Owner::Container)
+    matches!(
+        tree.options().owners.classify(owner),
+        Owner::Session(_) | Owner::Container
+    )
 }
 
 #[cfg(test)]
@@ -136,9 +147,19 @@ mod tests {
     #[test]
     fn prepared_writes_count_once() {
         let mut server = with_room(2 * SMALL);
-        let requests = [create("/b"), create("/c"), create("/d"), delete("/b", -1), create("/d"), create("/e")];
+        let requests = [
+            create("/b"),
+            create("/c"),
+            create("/d"),
+            delete("/b", -1),
+            create("/d"),
+            create("/e"),
+        ];
         let txns = requests.map(|request| server.prepare(&request));
-        assert_eq!(txns.each_ref().map(|txn| txn.op == REJECTED), [false, false, true, false, false, true]);
+        assert_eq!(
+            txns.each_ref().map(|txn| txn.op == REJECTED),
+            [false, false, true, false, false, true]
+        );
         txns.into_iter().for_each(|txn| _ = server.apply(txn));
         assert_eq!(Some(server.tree.memory_bytes()), server.settings.data_limit_bytes);
         server.ok(&delete("/c", -1));
@@ -149,13 +170,24 @@ mod tests {
     fn a_multi_is_judged_by_its_net_effect() {
         let mut server = with_room(0);
         server.ok(&Request::Multi(Vec::from([create("/b"), delete("/a", -1)])));
-        let txn = server.prepare(&Request::Multi(Vec::from([check("/b", -1), create("/c"), check("/b", -1)])));
+        let txn = server.prepare(&Request::Multi(Vec::from([
+            check("/b", -1),
+            create("/c"),
+            check("/b", -1),
+        ])));
         let TxnOp::Multi(ops) = &txn.op else { panic!("{txn:?}") };
         assert_eq!(ops[1..], [REJECTED, TxnOp::Error(Code::RuntimeInconsistency.to_i32())]);
         server.apply(txn);
         assert!(server.exists("/b") && !server.exists("/c"));
-        server.prepare(&Request::Multi(Vec::from([delete("/large", -1), check("/missing", -1)])));
-        assert_eq!(server.prepare(&create("/c")).op, REJECTED, "a failed multi frees nothing");
+        server.prepare(&Request::Multi(Vec::from([
+            delete("/large", -1),
+            check("/missing", -1),
+        ])));
+        assert_eq!(
+            server.prepare(&create("/c")).op,
+            REJECTED,
+            "a failed multi frees nothing"
+        );
     }
 
     #[test]
@@ -191,8 +223,17 @@ mod tests {
     #[test]
     fn acl_lists_count_while_they_are_used() {
         let mut server = with_room(2_000);
-        let (before, ids) = (server.tree.memory_bytes(), ["a", "b"].map(|user| format!("{user}:{:01000}", 0)));
-        let [first, second] = ids.each_ref().map(|id| [AclEntry { perms: 31, scheme: Some("digest"), id: Some(id) }]);
+        let (before, ids) = (
+            server.tree.memory_bytes(),
+            ["a", "b"].map(|user| format!("{user}:{:01000}", 0)),
+        );
+        let [first, second] = ids.each_ref().map(|id| {
+            [AclEntry {
+                perms: 31,
+                scheme: Some("digest"),
+                id: Some(id),
+            }]
+        });
         server.ok(&create_acl("/b", &first));
         server.fails(&create_acl("/c", &second), Code::SystemError);
         server.ok(&create_acl("/c", &first));

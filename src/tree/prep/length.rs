@@ -43,7 +43,11 @@ fn of_create(create: &CreateTxn) -> usize {
 }
 
 fn of_acl(acl: &AclList) -> usize {
-    INT_LEN + acl.iter().map(|entry| INT_LEN + of_text(&entry.scheme) + of_text(&entry.id)).sum::<usize>()
+    INT_LEN
+        + acl
+            .iter()
+            .map(|entry| INT_LEN + of_text(&entry.scheme) + of_text(&entry.id))
+            .sum::<usize>()
 }
 
 fn of_data(data: Option<&[u8]>) -> usize {

@@ -81,7 +81,10 @@ impl Prep {
                 Request::CreateIfNotExists(ref create) => {
                     self.create_if_not_exists(tree, cx, create, requests.len() > 1)?
                 }
-                Request::RemoveRecursive { path: Some(path), limit } => {
+                Request::RemoveRecursive {
+                    path: Some(path),
+                    limit,
+                } => {
                     let begin = || SubtreeDeletes::new(self, cx, only_root(requests).unwrap_or_default(), steps);
                     let deleting = multi.deleting.get_or_insert_with(begin);
                     let Some(deletes) = deleting.advance(self, tree, cx, (path, limit), steps)? else {
@@ -133,7 +136,10 @@ impl Prep {
         create: &Create<'_>,
         is_batched: bool,
     ) -> Result<TxnOp, Code> {
-        let path = create.path.filter(|_| !create.is_sequential()).ok_or(Code::BadArguments)?;
+        let path = create
+            .path
+            .filter(|_| !create.is_sequential())
+            .ok_or(Code::BadArguments)?;
         match self.create_in_multi(tree, cx, create) {
             Err(Code::NodeExists) => Ok(TxnOp::no_change(path)),
             Err(Code::NoAuth) if is_batched && self.lookup(tree, path).is_some() => Ok(TxnOp::no_change(path)),
@@ -162,15 +168,21 @@ impl PartialMulti {
             return TxnOp::Error(Code::MarshallingError.to_i32());
         }
         self.ops.push(TxnOp::Error(code.to_i32()));
-        self.ops.resize_with(requests.len(), || TxnOp::Error(Code::RuntimeInconsistency.to_i32()));
+        self.ops
+            .resize_with(requests.len(), || TxnOp::Error(Code::RuntimeInconsistency.to_i32()));
         TxnOp::Multi(self.ops)
     }
 }
 
 /// Returns the path of the recursive delete, unless there are several.
 fn only_root<'a>(requests: &[Request<'a>]) -> Option<&'a str> {
-    let mut roots =
-        requests.iter().filter_map(|it| if let Request::RemoveRecursive { path, .. } = it { *path } else { None });
+    let mut roots = requests.iter().filter_map(|it| {
+        if let Request::RemoveRecursive { path, .. } = it {
+            *path
+        } else {
+            None
+        }
+    });
     roots.next().filter(|_| roots.next().is_none())
 }
 

@@ -26,7 +26,11 @@ pub(crate) struct PreparedNode<'p> {
 impl PreparedNode<'_> {
     /// Describes the node for the transaction that gives it the digest `digest`. Returns `None` if its id is unknown.
     pub(crate) fn changed(&self, digest: u64) -> Option<ChangedNode> {
-        Some(ChangedNode { id: self.state.id?, hash: short_hash(self.hash), digest })
+        Some(ChangedNode {
+            id: self.state.id?,
+            hash: short_hash(self.hash),
+            digest,
+        })
     }
 }
 
@@ -76,12 +80,22 @@ impl Prep {
         node: PreparedNode<'_>,
     ) {
         let mut after = parent.state.clone();
-        after.child_count = after.child_count.checked_sub(1).expect("the node is a child of its parent");
+        after.child_count = after
+            .child_count
+            .checked_sub(1)
+            .expect("the node is a child of its parent");
         after.stat.pzxid = after.stat.pzxid.max(cx.zxid.to_wire());
         self.record_change(tree, cx.zxid, &parent, after);
         self.subtract_digest(tree, &node);
-        self.growth.resize(tree, node.path, node.state.stat.ephemeral_owner, Some(node.state.data_len), None);
-        self.overlay.put(tree.options().owners, node.path, node.hash, cx.zxid, None);
+        self.growth.resize(
+            tree,
+            node.path,
+            node.state.stat.ephemeral_owner,
+            Some(node.state.data_len),
+            None,
+        );
+        self.overlay
+            .put(tree.options().owners, node.path, node.hash, cx.zxid, None);
     }
 
     pub(crate) fn set_data(
@@ -106,15 +120,30 @@ impl Prep {
         after.stat.mzxid = cx.zxid.to_wire();
         after.stat.mtime = cx.time;
         after.data_len = data_len;
-        self.growth.resize(tree, path, after.stat.ephemeral_owner, Some(node.state.data_len), Some(data_len));
+        self.growth.resize(
+            tree,
+            path,
+            after.stat.ephemeral_owner,
+            Some(node.state.data_len),
+            Some(data_len),
+        );
         if tree.options().digest && !digest::is_excluded(path) {
             after.content_crc = digest::content_crc(path, data);
         }
         let content_crc = after.content_crc;
         let digest = self.record_change(tree, cx.zxid, &node, after);
-        self.hashes = Some(NodeHashes { path_hash: node.hash, content_crc, digest, changed: node.changed(digest) });
+        self.hashes = Some(NodeHashes {
+            path_hash: node.hash,
+            content_crc,
+            digest,
+            changed: node.changed(digest),
+        });
         let data = data.map(|data| data_for_txn(cx.frame, data));
-        Ok(TxnOp::SetData(SetDataTxn { path: path.into(), data, version }))
+        Ok(TxnOp::SetData(SetDataTxn {
+            path: path.into(),
+            data,
+            version,
+        }))
     }
 
     /// Prepares a reconfiguration, which requires WRITE on the configuration node.
@@ -129,7 +158,11 @@ impl Prep {
         after.data_len = text.len();
         self.record_change(tree, cx.zxid, &node, after);
         let data = Some(Bytes::copy_from_slice(text.as_bytes()));
-        Ok(TxnOp::Reconfig(SetDataTxn { path: CONFIG.into(), data, version: CONFIG_VERSION }))
+        Ok(TxnOp::Reconfig(SetDataTxn {
+            path: CONFIG.into(),
+            data,
+            version: CONFIG_VERSION,
+        }))
     }
 
     pub(crate) fn set_acl(
@@ -142,7 +175,10 @@ impl Prep {
     ) -> Result<TxnOp, Code> {
         cx.standing.check()?;
         let path = valid(path)?;
-        let acl = cx.settings.schemes.fix_up(tree, acl, cx.identities, &mut self.expansion_left)?;
+        let acl = cx
+            .settings
+            .schemes
+            .fix_up(tree, acl, cx.identities, &mut self.expansion_left)?;
         let node = self.lookup(tree, path).ok_or(Code::NoNode)?;
         cx.allow(tree, &node.state, perms::ADMIN)?;
         let version = next_version(node.state.stat.aversion, version)?;
@@ -151,7 +187,11 @@ impl Prep {
         after.acl = PendingAcl::List(acl.clone());
         self.growth.use_acl(tree, &acl, true);
         self.record_change(tree, cx.zxid, &node, after);
-        Ok(TxnOp::SetAcl { path: path.into(), acl, version })
+        Ok(TxnOp::SetAcl {
+            path: path.into(),
+            acl,
+            version,
+        })
     }
 
     pub(crate) fn check_version(
@@ -166,7 +206,10 @@ impl Prep {
         let node = self.lookup(tree, path).ok_or(Code::NoNode)?;
         cx.allow(tree, &node.state, perms::READ)?;
         let version = next_version(node.state.stat.version, version)?;
-        Ok(TxnOp::Check { path: path.into(), version })
+        Ok(TxnOp::Check {
+            path: path.into(),
+            version,
+        })
     }
 
     pub(crate) fn check_not_exists(
@@ -194,7 +237,8 @@ impl PrepContext<'_> {
 
 /// Validates a path. A null path is invalid too.
 pub(super) fn valid(path: Option<&str>) -> Result<&str, Code> {
-    path.filter(|path| path::validate(path).is_ok()).ok_or(Code::BadArguments)
+    path.filter(|path| path::validate(path).is_ok())
+        .ok_or(Code::BadArguments)
 }
 
 /// Returns the parent of a path to delete, rejecting built-in nodes. The path is not otherwise validated.

@@ -43,8 +43,17 @@ impl SubtreeDeletes {
     pub(super) fn new(prep: &Prep, cx: &PrepContext<'_>, prefix: &str, steps: &mut usize) -> SubtreeDeletes {
         let pending: BTreeSet<_> = prep.overlay.existing(prefix).map(Box::from).collect();
         *steps = steps.saturating_sub(pending.len() + prep.overlay.len() / SCANNED_PER_STEP);
-        let bytes_left = cx.settings.request_len_max.saturating_sub(cx.frame.map_or(0, Bytes::len));
-        SubtreeDeletes { pending, found: Vec::new(), deleted: Vec::new(), nodes_left: 0, bytes_left }
+        let bytes_left = cx
+            .settings
+            .request_len_max
+            .saturating_sub(cx.frame.map_or(0, Bytes::len));
+        SubtreeDeletes {
+            pending,
+            found: Vec::new(),
+            deleted: Vec::new(),
+            nodes_left: 0,
+            bytes_left,
+        }
     }
 
     /// Called when the multi creates a node.
@@ -87,14 +96,24 @@ impl SubtreeDeletes {
         if !exists(root) {
             return Ok(());
         }
-        let parent = prep.lookup(tree, crate::path::split(root).0).expect("a node has a parent");
+        let parent = prep
+            .lookup(tree, crate::path::split(root).0)
+            .expect("a node has a parent");
         cx.allow(tree, &parent.state, perms::DELETE)?;
         self.add(root.into(), steps)?;
         // At most as many descendants are already deleted as the overlay has nodes.
-        self.check_room(root, tree.get(root).map_or(0, |it| it.descendant_count().saturating_sub(prep.overlay.len())))?;
+        self.check_room(
+            root,
+            tree.get(root)
+                .map_or(0, |it| it.descendant_count().saturating_sub(prep.overlay.len())),
+        )?;
         // "0" is the character after "/".
         let below = Box::from(format!("{root}/"))..Box::from(format!("{root}0"));
-        let pending: Vec<_> = self.pending.extract_if(below, |_| true).filter(|path| exists(path)).collect();
+        let pending: Vec<_> = self
+            .pending
+            .extract_if(below, |_| true)
+            .filter(|path| exists(path))
+            .collect();
         pending.into_iter().try_for_each(|path| self.add(path, steps))
     }
 
@@ -111,21 +130,37 @@ impl SubtreeDeletes {
         cx.allow(tree, &node.state, perms::DELETE)?;
         let child_count = node.state.child_count;
         if child_count == 0 {
-            check_safe_for_java(tree, cx, &Request::Delete { path: Some(&path), version: -1 })?;
-            let parent = prep.lookup(tree, crate::path::split(&path).0).expect("a node has a parent");
+            check_safe_for_java(
+                tree,
+                cx,
+                &Request::Delete {
+                    path: Some(&path),
+                    version: -1,
+                },
+            )?;
+            let parent = prep
+                .lookup(tree, crate::path::split(&path).0)
+                .expect("a node has a parent");
             prep.record_delete(tree, cx, parent, node);
             self.deleted.push(TxnOp::Delete { path });
             return Ok(());
         }
         self.check_room(&path, child_count as usize)?;
         self.found.push(path.clone());
-        let (names, before) = (tree.get(&path).expect("its children are in the tree").children(), self.nodes_left);
+        let (names, before) = (
+            tree.get(&path).expect("its children are in the tree").children(),
+            self.nodes_left,
+        );
         for child in names.map(|name| format!("{path}/{name}")) {
             if prep.overlay.exists(tree, &child, tree.hash_of(&child)) {
                 self.add(child.into(), steps)?;
             }
         }
-        assert_eq!(before - self.nodes_left, child_count, "the tree has all remaining children");
+        assert_eq!(
+            before - self.nodes_left,
+            child_count,
+            "the tree has all remaining children"
+        );
         Ok(())
     }
 
@@ -139,7 +174,10 @@ impl SubtreeDeletes {
     fn add(&mut self, path: Box<str>, steps: &mut usize) -> Result<(), Code> {
         *steps = steps.saturating_sub(1);
         self.nodes_left = self.nodes_left.checked_sub(1).ok_or(Code::NotEmpty)?;
-        self.bytes_left = self.bytes_left.checked_sub(DELETE_BYTES + path.len()).ok_or(Code::NotEmpty)?;
+        self.bytes_left = self
+            .bytes_left
+            .checked_sub(DELETE_BYTES + path.len())
+            .ok_or(Code::NotEmpty)?;
         self.found.push(path);
         Ok(())
     }

@@ -13,7 +13,11 @@ use crate::request::{Create, CreateKind};
 use crate::session::SessionState;
 use crate::txn::SetDataTxn;
 
-const NOTHING: AclEntry<'static> = AclEntry { perms: 0, scheme: Some("world"), id: Some("anyone") };
+const NOTHING: AclEntry<'static> = AclEntry {
+    perms: 0,
+    scheme: Some("world"),
+    id: Some("anyone"),
+};
 
 fn created(result: OpResult<'_>) -> (CreateKind, String) {
     match result {
@@ -23,7 +27,9 @@ fn created(result: OpResult<'_>) -> (CreateKind, String) {
 }
 
 fn multi_codes(result: &OpResult<'_>) -> Vec<i32> {
-    let OpResult::Multi(results) = result else { panic!("{result:?}") };
+    let OpResult::Multi(results) = result else {
+        panic!("{result:?}")
+    };
     results.iter().map(OpResult::header_code).collect()
 }
 
@@ -64,7 +70,10 @@ fn outside_a_multi_the_opcode_decides_the_kind() {
     for (path, flags) in [("/c0", 0), ("/c1", 1), ("/c4", 4)] {
         server.ok(&create_as(CreateKind::Container, path, flags, -1));
     }
-    assert_eq!(created(server.ok(&create_as(CreateKind::Container, "/c-", 2, -1))).1, "/c-0000000005");
+    assert_eq!(
+        created(server.ok(&create_as(CreateKind::Container, "/c-", 2, -1))).1,
+        "/c-0000000005"
+    );
     assert_eq!((server.tree.container_count(), server.tree.ephemeral_count()), (4, 0));
     let mine = server.tree.get("/c1").unwrap().stat_persisted();
     assert_eq!(mine.ephemeral_owner, owner_of_container());
@@ -88,13 +97,31 @@ fn inside_a_multi_the_flags_decide_the_kind() {
     let OpResult::Multi(results) = result else { panic!() };
     let kinds: Vec<CreateKind> = results.into_iter().map(|result| created(result).0).collect();
     let (plain, container) = (CreateKind::Create, CreateKind::Container);
-    assert_eq!(kinds, [container, CreateKind::Create2, plain, container, container, CreateKind::Ttl]);
+    assert_eq!(
+        kinds,
+        [
+            container,
+            CreateKind::Create2,
+            plain,
+            container,
+            container,
+            CreateKind::Ttl
+        ]
+    );
     assert_eq!((server.tree.container_count(), server.tree.ttl_count()), (3, 1));
-    for bad in [create_with("/x", 7), create_with("/x", 5), create_as(CreateKind::Container, "/x", 6, -1)] {
+    for bad in [
+        create_with("/x", 7),
+        create_with("/x", 5),
+        create_as(CreateKind::Container, "/x", 6, -1),
+    ] {
         server.fails(&Request::Multi(Vec::from([create("/y"), bad])), Code::MarshallingError);
     }
     let odd_ttl = Request::Multi(Vec::from([create("/y"), create_as(CreateKind::Ttl, "/x", 7, 5)]));
-    assert_eq!(multi_codes(&server.run(&odd_ttl)), [0, -8], "opcode 21 is decoded whatever its flags");
+    assert_eq!(
+        multi_codes(&server.run(&odd_ttl)),
+        [0, -8],
+        "opcode 21 is decoded whatever its flags"
+    );
 }
 
 #[test]
@@ -118,8 +145,20 @@ fn create_checks_in_zookeepers_order() {
     server.fails(&create("/e/x"), Code::NoChildrenForEphemerals);
     server.ok(&create_as(CreateKind::Ttl, "/ttl", 5, 9));
     server.ok(&create("/ttl/x"));
-    server.fails(&Request::Create(Create { path: None, ..plain_create("/") }), Code::MarshallingError);
-    server.fails(&Request::Create(Create { acl: None, ..plain_create("/n") }), Code::InvalidAcl);
+    server.fails(
+        &Request::Create(Create {
+            path: None,
+            ..plain_create("/")
+        }),
+        Code::MarshallingError,
+    );
+    server.fails(
+        &Request::Create(Create {
+            acl: None,
+            ..plain_create("/n")
+        }),
+        Code::InvalidAcl,
+    );
     let null_id = AclEntry { id: None, ..OPEN };
     server.fails(&create_acl("/n", &[null_id]), Code::MarshallingError);
 }
@@ -152,7 +191,9 @@ fn the_sequential_counter_sticks_at_its_maximum() {
     let mut server = Server::new();
     server.ok(&create("/q"));
     let id = server.tree.find("/q").unwrap();
-    server.tree.change(id, |tree| tree.slab[id].extra_mut().cversion = i32::MAX);
+    server
+        .tree
+        .change(id, |tree| tree.slab[id].extra_mut().cversion = i32::MAX);
     assert_eq!(created(server.ok(&create_with("/q/a", 2))).1, "/q/a2147483647");
     server.fails(&create_with("/q/a", 2), Code::NodeExists);
     let pzxid = server.stat("/q").pzxid;
@@ -166,7 +207,14 @@ fn the_sequential_counter_sticks_at_its_maximum() {
 #[test]
 fn delete_checks_in_zookeepers_order() {
     let mut server = Server::new();
-    for special in ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "nopath", "/a\0"] {
+    for special in [
+        "/",
+        "/zookeeper",
+        "/zookeeper/quota",
+        "/zookeeper/config",
+        "nopath",
+        "/a\0",
+    ] {
         server.fails(&delete(special, -1), Code::BadArguments);
     }
     server.fails(&delete("/x/y", -1), Code::NoNode);
@@ -181,7 +229,13 @@ fn delete_checks_in_zookeepers_order() {
     server.ok(&delete("/a/b", 0));
     server.ok(&delete("/a", -1));
     server.ok(&delete("/locked", -1));
-    server.fails(&Request::Delete { path: None, version: -1 }, Code::MarshallingError);
+    server.fails(
+        &Request::Delete {
+            path: None,
+            version: -1,
+        },
+        Code::MarshallingError,
+    );
 }
 
 #[test]
@@ -189,7 +243,14 @@ fn set_data_and_set_acl_check_in_zookeepers_order() {
     let mut server = Server::new();
     server.fails(&set("/a/", "x", -1), Code::BadArguments);
     server.fails(&set("/a", "x", -1), Code::NoNode);
-    server.fails(&Request::SetData { path: None, data: None, version: -1 }, Code::BadArguments);
+    server.fails(
+        &Request::SetData {
+            path: None,
+            data: None,
+            version: -1,
+        },
+        Code::BadArguments,
+    );
     server.ok(&create_acl("/locked", &[READ_ONLY]));
     server.fails(&set("/locked", "x", 7), Code::NoAuth);
     server.fails(&set_acl("/locked", &[OPEN], 7), Code::NoAuth);
@@ -292,21 +353,43 @@ fn a_failed_multi_changes_nothing_and_reports_the_failed_op() {
     let mut server = Server::new();
     server.ok(&create("/a"));
     let digest = server.tree.digest();
-    let ops = [create("/a/b"), set("/a", "x", -1), check("/a", 9), create("/a/c"), delete("/a", -1)];
+    let ops = [
+        create("/a/b"),
+        set("/a", "x", -1),
+        check("/a", 9),
+        create("/a/c"),
+        delete("/a", -1),
+    ];
     let txn = server.prepare(&Request::Multi(ops.to_vec()));
     let TxnOp::Multi(records) = &txn.op else { panic!() };
-    assert!(matches!(records[0], TxnOp::Create(_)), "operations before the failure stay in the record");
+    assert!(
+        matches!(records[0], TxnOp::Create(_)),
+        "operations before the failure stay in the record"
+    );
     assert_eq!(txn.digest, Some(digest));
     let result = server.apply(txn);
-    assert_eq!((result.header_code(), multi_codes(&result)), (0, Vec::from([0, 0, -103, -2, -2])));
+    assert_eq!(
+        (result.header_code(), multi_codes(&result)),
+        (0, Vec::from([0, 0, -103, -2, -2]))
+    );
     assert_eq!(server.tree.digest(), digest);
-    assert!(server.prep.overlay.is_empty(), "the failed multi leaves nothing in the overlay");
+    assert!(
+        server.prep.overlay.is_empty(),
+        "the failed multi leaves nothing in the overlay"
+    );
     // The failed multi was rolled back completely, including the next sequence number.
     assert_eq!(created(server.ok(&create_with("/a/s-", 2))).1, "/a/s-0000000000");
-    for bad in [set_acl("/a", &[OPEN], -1), Request::CloseSession, Request::Multi(Vec::new())] {
+    for bad in [
+        set_acl("/a", &[OPEN], -1),
+        Request::CloseSession,
+        Request::Multi(Vec::new()),
+    ] {
         server.fails(&Request::Multi(Vec::from([create("/z"), bad])), Code::MarshallingError);
     }
-    server.fails(&Request::Multi(Vec::from([Request::Delete { path: None, version: 0 }])), Code::MarshallingError);
+    server.fails(
+        &Request::Multi(Vec::from([Request::Delete { path: None, version: 0 }])),
+        Code::MarshallingError,
+    );
     server.fails(
         &Request::Multi(Vec::from([create_acl("/n", &[AclEntry { id: None, ..OPEN }])])),
         Code::MarshallingError,
@@ -375,7 +458,9 @@ fn close_session_lists_pending_ephemerals() {
         server.prepare(&create_with("/p/new", 1)),
     ]);
     let close = server.prepare(&Request::CloseSession);
-    let TxnOp::CloseSession { paths: Some(paths) } = &close.op else { panic!() };
+    let TxnOp::CloseSession { paths: Some(paths) } = &close.op else {
+        panic!()
+    };
     assert_eq!(paths.iter().map(|path| &**path).collect::<Vec<_>>(), ["/old", "/p/new"]);
     // Later requests already see the ephemerals as deleted.
     server.session = SessionId::new(2);
@@ -444,20 +529,30 @@ fn a_standalone_server_refuses_reconfiguration() {
 #[test]
 fn reconfig_requires_write_on_the_config_node() {
     let mut server = Server::new();
-    let reconfig = Request::Reconfig { text: Some("server.1=a:1:2\nversion=7") };
+    let reconfig = Request::Reconfig {
+        text: Some("server.1=a:1:2\nversion=7"),
+    };
     server.fails(&reconfig, Code::NoAuth);
     server.identities.push(Identity::new("super", ""));
     server.ok(&reconfig);
     assert_eq!(server.stat("/zookeeper/config").version, -1);
     server.ok(&reconfig);
-    assert_eq!(server.stat("/zookeeper/config").version, -1, "its version is in the text");
+    assert_eq!(
+        server.stat("/zookeeper/config").version,
+        -1,
+        "its version is in the text"
+    );
 }
 
 #[test]
 fn acl_checks_use_the_identities_of_the_request() {
     let mut server = Server::new();
     server.identities.push(Identity::new("digest", "bob:hash"));
-    let creator = AclEntry { perms: 31, scheme: Some("auth"), id: Some("") };
+    let creator = AclEntry {
+        perms: 31,
+        scheme: Some("auth"),
+        id: Some(""),
+    };
     server.ok(&create_acl("/bobs", &[creator]));
     let acl = server.tree.get("/bobs").unwrap().acl();
     assert_eq!((acl.len(), &*acl[0].scheme, &*acl[0].id), (1, "digest", "bob:hash"));
@@ -465,18 +560,45 @@ fn acl_checks_use_the_identities_of_the_request() {
     server.fails(&set("/bobs", "x", -1), Code::NoAuth);
     server.fails(&create_acl("/nobodys", &[creator]), Code::InvalidAcl);
     let schemes = server.settings.schemes.clone();
-    assert_eq!(server.tree.readable("/bobs", &server.identities, &schemes).err(), Some(Code::NoAuth));
-    assert_eq!(server.tree.exists("/a\0", &server.identities, &schemes).err(), Some(Code::BadArguments));
-    assert_eq!(server.tree.exists("nopath", &server.identities, &schemes).err(), Some(Code::NoNode));
-    server
-        .ok(&create_acl("/masked", &[READ_ONLY, AclEntry { perms: 16, scheme: Some("digest"), id: Some("bob:hash") }]));
+    assert_eq!(
+        server.tree.readable("/bobs", &server.identities, &schemes).err(),
+        Some(Code::NoAuth)
+    );
+    assert_eq!(
+        server.tree.exists("/a\0", &server.identities, &schemes).err(),
+        Some(Code::BadArguments)
+    );
+    assert_eq!(
+        server.tree.exists("nopath", &server.identities, &schemes).err(),
+        Some(Code::NoNode)
+    );
+    server.ok(&create_acl(
+        "/masked",
+        &[
+            READ_ONLY,
+            AclEntry {
+                perms: 16,
+                scheme: Some("digest"),
+                id: Some("bob:hash"),
+            },
+        ],
+    ));
     let bob = [Identity::new("digest", "bob:hash")];
     let (masked, _) = server.tree.read_acl("/masked", &server.identities, &schemes).unwrap();
     assert_eq!(&*masked[1].id, "bob:x");
-    assert_eq!(&*server.tree.read_acl("/masked", &bob, &schemes).unwrap().0[1].id, "bob:hash");
-    assert_eq!(server.tree.read_acl("/bobs", &server.identities, &schemes).err(), Some(Code::NoAuth));
+    assert_eq!(
+        &*server.tree.read_acl("/masked", &bob, &schemes).unwrap().0[1].id,
+        "bob:hash"
+    );
+    assert_eq!(
+        server.tree.read_acl("/bobs", &server.identities, &schemes).err(),
+        Some(Code::NoAuth)
+    );
     server.ok(&create_acl("/nothing", &[NOTHING]));
-    assert_eq!(server.tree.readable("/nothing", &server.identities, &schemes).err(), Some(Code::NoAuth));
+    assert_eq!(
+        server.tree.readable("/nothing", &server.identities, &schemes).err(),
+        Some(Code::NoAuth)
+    );
 }
 
 fn with_quota(server: &mut Server, covered: &str, limits: &str) {
@@ -486,8 +608,14 @@ fn with_quota(server: &mut Server, covered: &str, limits: &str) {
         path.push_str(name);
         server.run(&create(&path));
     }
-    server.ok(&create_data(&alloc::format!("{path}/zookeeper_limits"), Some(limits.as_bytes())));
-    server.ok(&create_data(&alloc::format!("{path}/zookeeper_stats"), Some(b"count=0,bytes=0")));
+    server.ok(&create_data(
+        &alloc::format!("{path}/zookeeper_limits"),
+        Some(limits.as_bytes()),
+    ));
+    server.ok(&create_data(
+        &alloc::format!("{path}/zookeeper_stats"),
+        Some(b"count=0,bytes=0"),
+    ));
 }
 
 #[test]
@@ -503,11 +631,18 @@ fn quota_usage_is_updated_without_transactions() {
     server.ok(&set("/a", "", -1));
     assert_eq!(server.text(stats), "count=2,bytes=1");
     let after = server.stat(stats);
-    assert_eq!((after.mzxid, after.version, after.mtime), (before.mzxid, before.version, before.mtime));
+    assert_eq!(
+        (after.mzxid, after.version, after.mtime),
+        (before.mzxid, before.version, before.mtime)
+    );
     with_quota(&mut server, "/a/b", "count=-1,bytes=-1");
     server.ok(&create_data("/a/b/c", Some(b"22")));
     assert_eq!(server.text("/zookeeper/quota/a/b/zookeeper_stats"), "count=2,bytes=3");
-    assert_eq!(server.text(stats), "count=2,bytes=1", "only the deepest quota is updated");
+    assert_eq!(
+        server.text(stats),
+        "count=2,bytes=1",
+        "only the deepest quota is updated"
+    );
     server.ok(&delete("/zookeeper/quota/a/b/zookeeper_limits", -1));
     server.ok(&delete("/a/b/c", -1));
     assert_eq!(server.text(stats), "count=1,bytes=-1");
@@ -526,7 +661,10 @@ fn hard_limits_refuse_only_when_enforced() {
     server.ok(&set("/a/1", "", -1));
     server.ok(&create_data("/a/2", None));
     server.fails(&create_data("/a/3", None), Code::QuotaExceeded);
-    let result = server.run(&Request::Multi(Vec::from([set("/a/1", "12345", -1), create_data("/a/3", None)])));
+    let result = server.run(&Request::Multi(Vec::from([
+        set("/a/1", "12345", -1),
+        create_data("/a/3", None),
+    ])));
     assert_eq!(multi_codes(&result), [0, -125]);
     server.ok(&delete("/a/2", -1));
     server.fails(&create_data("/a/3", Some(b"12345678901")), Code::QuotaExceeded);
@@ -545,13 +683,21 @@ fn odd_quota_nodes_do_no_harm() {
     server.ok(&delete("/zookeeper/f/zookeeper_limits", -1));
     server.ok(&create("/a"));
     with_quota(&mut server, "/a", "no limits at all");
-    server.ok(&Request::SetData { path: Some("/zookeeper/quota/a/zookeeper_stats"), data: None, version: -1 });
+    server.ok(&Request::SetData {
+        path: Some("/zookeeper/quota/a/zookeeper_stats"),
+        data: None,
+        version: -1,
+    });
     server.ok(&create_data("/a/1", Some(b"12")));
     assert_eq!(server.text("/zookeeper/quota/a/zookeeper_stats"), "count=1,bytes=2");
     server.ok(&set("/zookeeper/quota/a/zookeeper_stats", "nonsense", -1));
     server.ok(&delete("/a/1", -1));
     assert_eq!(server.text("/zookeeper/quota/a/zookeeper_stats"), "count=-1,bytes=-2");
-    server.ok(&Request::SetData { path: Some("/zookeeper/quota/a/zookeeper_limits"), data: None, version: -1 });
+    server.ok(&Request::SetData {
+        path: Some("/zookeeper/quota/a/zookeeper_limits"),
+        data: None,
+        version: -1,
+    });
     server.ok(&create("/a/2"));
     server.tree.check();
 }

@@ -22,7 +22,9 @@ impl QuotaPaths {
     }
 
     pub(super) fn insert(&mut self, path: &str) {
-        let entry = self.covered.entry(Self::hash(path), |it| **it == *path, |covered| Self::hash(covered));
+        let entry = self
+            .covered
+            .entry(Self::hash(path), |it| **it == *path, |covered| Self::hash(covered));
         entry.or_insert_with(|| path.into());
         self.sorted.insert(path.into());
     }
@@ -35,7 +37,9 @@ impl QuotaPaths {
     }
 
     pub(super) fn iter_from(&self, first: &str) -> impl Iterator<Item = &str> {
-        self.sorted.range::<str, _>((Bound::Included(first), Bound::Unbounded)).map(|path| &**path)
+        self.sorted
+            .range::<str, _>((Bound::Included(first), Bound::Unbounded))
+            .map(|path| &**path)
     }
 
     /// Returns the deepest covered path among `path` and its ancestors.
@@ -45,7 +49,11 @@ impl QuotaPaths {
         }
         let (mut at, hashes) = (path, PrefixHashes::new(0, path.as_bytes()));
         while !at.is_empty() {
-            if self.covered.find(hashes.hash(at.len()), |covered| **covered == *at).is_some() {
+            if self
+                .covered
+                .find(hashes.hash(at.len()), |covered| **covered == *at)
+                .is_some()
+            {
                 return Some(at);
             }
             at = &at[..at.rfind('/')?];

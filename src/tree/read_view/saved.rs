@@ -45,7 +45,11 @@ impl SavedNode {
             Data::Slice(bytes) => Bytes::copy_from_slice(bytes),
             Data::Shared(bytes) => bytes.clone(),
         });
-        SavedNode { stat, data, acl: acl.clone() }
+        SavedNode {
+            stat,
+            data,
+            acl: acl.clone(),
+        }
     }
 }
 
@@ -57,13 +61,19 @@ impl SavedNodes {
 
     /// Whether an open view reads the node at `path` from the current tree.
     pub(crate) fn needs(&self, path: &str) -> bool {
-        let newest = self.open.iter().rfind(|(_, prefix)| path.as_bytes().starts_with(prefix));
+        let newest = self
+            .open
+            .iter()
+            .rfind(|(_, prefix)| path.as_bytes().starts_with(prefix));
         newest.is_some_and(|(view, _)| self.get(*view, path).is_none())
     }
 
     pub(crate) fn save(&mut self, path: &str, node: Option<SavedNode>) {
         self.bytes += memory_of(path, node.as_ref());
-        self.by_path.entry(path.into()).or_insert_with(|| Vec::with_capacity(1)).push((self.newest, node));
+        self.by_path
+            .entry(path.into())
+            .or_insert_with(|| Vec::with_capacity(1))
+            .push((self.newest, node));
     }
 
     pub(super) fn open(&mut self) -> u64 {
@@ -92,8 +102,10 @@ impl SavedNodes {
         self.by_path.retain(|path, states| {
             let mut first_view = 0;
             states.retain(|(number, node)| {
-                let is_seen =
-                    self.open.range(first_view..=*number).any(|(_, prefix)| path.as_bytes().starts_with(prefix));
+                let is_seen = self
+                    .open
+                    .range(first_view..=*number)
+                    .any(|(_, prefix)| path.as_bytes().starts_with(prefix));
                 self.bytes -= if is_seen { 0 } else { memory_of(path, node.as_ref()) };
                 first_view = number + 1;
                 is_seen
@@ -109,12 +121,16 @@ impl SavedNodes {
 
     pub(super) fn get(&self, view: u64, path: &str) -> Option<&Option<SavedNode>> {
         let states = self.by_path.get(path)?;
-        states.get(states.partition_point(|(number, _)| *number < view)).map(|(_, node)| node)
+        states
+            .get(states.partition_point(|(number, _)| *number < view))
+            .map(|(_, node)| node)
     }
 
     /// Returns the paths that have a saved state, in order.
     pub(super) fn paths_from<'s>(&'s self, first: &str) -> impl Iterator<Item = &'s str> + use<'s> {
-        self.by_path.range::<str, _>((Bound::Included(first), Bound::Unbounded)).map(|(path, _)| &**path)
+        self.by_path
+            .range::<str, _>((Bound::Included(first), Bound::Unbounded))
+            .map(|(path, _)| &**path)
     }
 }
 

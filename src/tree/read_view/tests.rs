@@ -15,11 +15,18 @@ fn content(node: ViewedNode<'_>) -> (Stat, Option<Vec<u8>>, &AclList) {
 }
 
 fn children(tree: &Tree, path: &str) -> BTreeSet<Box<str>> {
-    tree.get(path).iter().flat_map(NodeRef::children).map(Box::from).collect()
+    tree.get(path)
+        .iter()
+        .flat_map(NodeRef::children)
+        .map(Box::from)
+        .collect()
 }
 
 fn assert_same(tree: &Tree, view: ReadView, copy: &Tree, path: &str) {
-    assert_eq!(tree.get_in(view, path).map(content), copy.get_in(ReadView::CURRENT, path).map(content));
+    assert_eq!(
+        tree.get_in(view, path).map(content),
+        copy.get_in(ReadView::CURRENT, path).map(content)
+    );
     let (then, now) = (children(copy, path), children(tree, path));
     assert_eq!(tree.deleted_children(view, path).collect::<BTreeSet<_>>(), &then - &now);
     assert!(then == now || tree.get_in(view, path).is_none_or(|node| node.unchanged.is_none()));

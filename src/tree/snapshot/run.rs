@@ -88,7 +88,13 @@ impl SnapshotRun {
                 Data::Shared(bytes) => OwnedData::Large(bytes.clone()),
             });
             let lowest_path = Arc::clone(&lowest_path);
-            let image = NodeImage { lowest_path, path_len, data, acl: node.acl, stat: node.stat() };
+            let image = NodeImage {
+                lowest_path,
+                path_len,
+                data,
+                acl: node.acl,
+                stat: node.stat(),
+            };
             self.queued_bytes += image.memory_bytes();
             self.queue.push_back(image);
         }

@@ -17,7 +17,11 @@ const ME: WatcherId = WatcherId(3);
 fn events_of(server: &mut Server, request: &Request<'_>) -> Vec<(EventKind, String)> {
     server.notifications.clear();
     server.ok(request);
-    server.notifications.drain(..).map(|(_, kind, path)| (kind, path)).collect()
+    server
+        .notifications
+        .drain(..)
+        .map(|(_, kind, path)| (kind, path))
+        .collect()
 }
 
 fn event(kind: EventKind, path: &str) -> (EventKind, String) {
@@ -48,13 +52,19 @@ fn each_kind_of_watch_receives_the_right_events() {
     let one = |kind, path| Vec::from([event(kind, path)]);
     let (children, data, gone) = (one(ChildrenChanged, "/w"), one(DataChanged, "/w"), one(Deleted, "/w"));
     assert_eq!(run_row(&[Watch::Data]), [none(), none(), data.clone(), gone.clone()]);
-    assert_eq!(run_row(&[Watch::Child]), [children.clone(), children.clone(), none(), gone.clone()]);
+    assert_eq!(
+        run_row(&[Watch::Child]),
+        [children.clone(), children.clone(), none(), gone.clone()]
+    );
     let all = [children.clone(), children, data.clone(), gone.clone()];
     assert_eq!(run_row(&[Watch::Data, Watch::Child]), all);
     assert_eq!(run_row(&[Watch::Persistent]), all);
     assert_eq!(run_row(&[Watch::Persistent, Watch::Data, Watch::Child]), all);
     let below = |kind| one(kind, "/w/c");
-    assert_eq!(run_row(&[Watch::PersistentRecursive]), [below(Created), below(Deleted), data, gone]);
+    assert_eq!(
+        run_row(&[Watch::PersistentRecursive]),
+        [below(Created), below(Deleted), data, gone]
+    );
 }
 
 #[test]
@@ -99,7 +109,10 @@ fn recursive_watches_fire_once_for_each_descendant_change() {
     assert_eq!(events_of(&mut server, &create("/ab")), [event(Created, "/ab")]);
     assert!(server.watches.remove(ME, "/", WatcherType::PersistentRecursive));
     assert_eq!(events_of(&mut server, &create("/abc")), []);
-    assert_eq!(events_of(&mut server, &set("/a/b", "x", -1)), [event(DataChanged, "/a/b")]);
+    assert_eq!(
+        events_of(&mut server, &set("/a/b", "x", -1)),
+        [event(DataChanged, "/a/b")]
+    );
 }
 
 #[test]
@@ -107,7 +120,11 @@ fn multi_and_session_end_fire_one_by_one() {
     let mut server = Server::new();
     server.watches.add(ME, "/a", Watch::Persistent);
     let multi = Request::Multi(Vec::from([create("/a"), create_with("/a/e", 1), set("/a", "x", -1)]));
-    let expected = [event(Created, "/a"), event(ChildrenChanged, "/a"), event(DataChanged, "/a")];
+    let expected = [
+        event(Created, "/a"),
+        event(ChildrenChanged, "/a"),
+        event(DataChanged, "/a"),
+    ];
     assert_eq!(events_of(&mut server, &multi), expected);
     server.watches.add(WatcherId(9), "/a/e", Watch::Data);
     let end = events_of(&mut server, &Request::CloseSession);
@@ -125,7 +142,11 @@ fn notifications_carry_the_acl_to_filter_by() {
     let mut effects = crate::effects::Effects::new();
     server.tree.apply(&txn, &mut effects);
     let changes: Vec<_> = effects.changes().collect();
-    assert_eq!((changes[0].acl[0].perms, changes[0].parent_acl[0].perms), (1, 31), "the deleted node's last ACL");
+    assert_eq!(
+        (changes[0].acl[0].perms, changes[0].parent_acl[0].perms),
+        (1, 31),
+        "the deleted node's last ACL"
+    );
     let mut perms = Vec::new();
     server.watches.fire(&changes[0], |note| perms.push(note.acl[0].perms));
     assert_eq!(perms, [1]);
@@ -176,7 +197,14 @@ fn rewatch_returns_missed_events() {
     assert!(watches.contains(ME, "/a", WatcherType::Data) && watches.contains(ME, "/gone", WatcherType::Data));
     assert!(watches.contains(ME, "/a", WatcherType::Children) && watches.contains(ME, "/p", WatcherType::Persistent));
     assert_eq!(watches.len(), 6, "data: /a /gone /p /r; child: /a /p");
-    assert_eq!(watches.totals(), WatchTotals { connections: 1, paths: 4, watches: 4 });
+    assert_eq!(
+        watches.totals(),
+        WatchTotals {
+            connections: 1,
+            paths: 4,
+            watches: 4
+        }
+    );
 }
 
 #[test]
@@ -188,7 +216,17 @@ fn reports_cover_the_data_table() {
     watches.add(WatcherId(2), "/c", Watch::Child);
     let listed = Vec::from_iter(watches.slots_from(0).filter_map(|(_, watch)| watch));
     assert_eq!(listed, [1, 1, 2].map(|id| (WatcherId(id), "/a")));
-    assert_eq!((watches.totals(), watches.len()), (WatchTotals { connections: 2, paths: 1, watches: 2 }, 4));
+    assert_eq!(
+        (watches.totals(), watches.len()),
+        (
+            WatchTotals {
+                connections: 2,
+                paths: 1,
+                watches: 2
+            },
+            4
+        )
+    );
 }
 
 /// A naive model of ZooKeeper's watch manager: the set of modes per path and watcher.

@@ -38,12 +38,22 @@ struct ChunkUsage {
 }
 
 impl ChunkUsage {
-    const UNUSED: ChunkUsage = ChunkUsage { first_free: NONE, used: 0, count: 0 };
+    const UNUSED: ChunkUsage = ChunkUsage {
+        first_free: NONE,
+        used: 0,
+        count: 0,
+    };
 }
 
 impl Slab {
     pub(crate) fn new() -> Slab {
-        Slab { chunks: Vec::new(), usage: Vec::new(), open: Vec::new(), bound: 0, count: 0 }
+        Slab {
+            chunks: Vec::new(),
+            usage: Vec::new(),
+            open: Vec::new(),
+            bound: 0,
+            count: 0,
+        }
     }
 
     /// Returns the number of nodes.
@@ -122,7 +132,9 @@ impl Slab {
     fn slot_mut(&mut self, id: NodeId) -> &mut Node {
         #[cfg(test)]
         crate::tests::effort::visit();
-        let slots = self.chunks[id as usize / CHUNK_NODES].as_mut().expect("the chunk of a node is allocated");
+        let slots = self.chunks[id as usize / CHUNK_NODES]
+            .as_mut()
+            .expect("the chunk of a node is allocated");
         &mut slots[id as usize % CHUNK_NODES]
     }
 }
@@ -134,7 +146,9 @@ impl Index<NodeId> for Slab {
     fn index(&self, id: NodeId) -> &Node {
         #[cfg(test)]
         crate::tests::effort::visit();
-        let slots = self.chunks[id as usize / CHUNK_NODES].as_ref().expect("the chunk of a node is allocated");
+        let slots = self.chunks[id as usize / CHUNK_NODES]
+            .as_ref()
+            .expect("the chunk of a node is allocated");
         let node = &slots[id as usize % CHUNK_NODES];
         debug_assert!(!node.is_free(), "node {id} is free");
         node
@@ -162,7 +176,9 @@ mod tests {
     use crate::stat::StatPersisted;
 
     fn fill(slab: &mut Slab, count: usize) -> Vec<NodeId> {
-        (0..count).map(|_| slab.insert(Node::new("x", None, None, &StatPersisted::default()))).collect()
+        (0..count)
+            .map(|_| slab.insert(Node::new("x", None, None, &StatPersisted::default())))
+            .collect()
     }
 
     #[test]

@@ -27,7 +27,9 @@ impl Election {
 
     /// Returns whether this server yields, and `vote` is for another server that lacks none of its history.
     pub(super) fn yields_to(&self, vote: &Vote) -> bool {
-        let Some(own) = self.yields_with.map(|history| self.history_vote(history)) else { return false };
+        let Some(own) = self.yields_with.map(|history| self.history_vote(history)) else {
+            return false;
+        };
         !vote.is_for(self.me) && (vote.epoch, vote.zxid) >= (own.epoch, own.zxid)
     }
 
@@ -40,7 +42,12 @@ impl Election {
         // A joining member that does not yet know that it is a voter votes for no server. Still adopt its round,
         // because it would ignore votes from an older one.
         let is_newcomer = notification.vote.leader().is_none() && notification.state == PeerState::Looking;
-        if !is_newcomer && !notification.vote.leader().is_some_and(|leader| self.electorate.is_voter(leader)) {
+        if !is_newcomer
+            && !notification
+                .vote
+                .leader()
+                .is_some_and(|leader| self.electorate.is_voter(leader))
+        {
             return;
         }
         match notification.state {
@@ -123,20 +130,31 @@ impl Election {
         theirs: &CountedVote,
         votes: fn(&RunningElection) -> &BTreeMap<Sid, CountedVote>,
     ) -> bool {
-        let (Some(running), Some(leader)) = (&self.running, theirs.vote.leader()) else { return false };
+        let (Some(running), Some(leader)) = (&self.running, theirs.vote.leader()) else {
+            return false;
+        };
         let votes = votes(running);
         let leads = if leader == self.me {
             theirs.round == self.round
         } else {
             votes.get(&leader).is_some_and(|vote| vote.state == PeerState::Leading)
         };
-        leads && self.electorate.may_be_quorum(|sid| votes.get(&sid).is_some_and(|vote| vote.agrees(theirs)))
+        leads
+            && self
+                .electorate
+                .may_be_quorum(|sid| votes.get(&sid).is_some_and(|vote| vote.agrees(theirs)))
     }
 
     /// Returns our proposal as a counted vote.
     pub(super) fn own_vote(&self) -> CountedVote {
         let (vote, round) = (self.proposal, self.round);
-        CountedVote { vote, round, state: PeerState::Looking, version: 0, is_ringkeeper: true }
+        CountedVote {
+            vote,
+            round,
+            state: PeerState::Looking,
+            version: 0,
+            is_ringkeeper: true,
+        }
     }
 
     /// Switches to a new proposal, or to the same one in a new round, and sends it.
@@ -171,8 +189,13 @@ impl Election {
         let mine = self.own_vote();
         let skips_wait = self.premature_decisions < PREMATURE_DECISIONS_MAX && self.is_unanimous();
         let settle_ms = self.settings.settle_ms;
-        let Some(running) = self.running.as_mut().filter(|_| self.electorate.is_voter(self.me)) else { return };
-        if !self.electorate.is_quorum(|sid| running.received.get(&sid).is_some_and(|vote| vote.agrees(&mine))) {
+        let Some(running) = self.running.as_mut().filter(|_| self.electorate.is_voter(self.me)) else {
+            return;
+        };
+        if !self
+            .electorate
+            .is_quorum(|sid| running.received.get(&sid).is_some_and(|vote| vote.agrees(&mine)))
+        {
             running.decide_at = None;
             return;
         }
@@ -191,17 +214,24 @@ impl Election {
             let has_it = vote.state != PeerState::Looking && vote.round == mine.round;
             vote.agrees(&mine) || (has_it && vote.vote.leader == mine.vote.leader)
         };
-        self.electorate.voters().iter().all(|sid| match running.received.get(sid) {
-            Some(vote) if supports(vote) => vote.is_ringkeeper,
-            _ => self.unreachable.contains(sid),
-        }) && !self.unreachable.iter().any(|sid| mine.vote.is_for(*sid))
+        self.electorate
+            .voters()
+            .iter()
+            .all(|sid| match running.received.get(sid) {
+                Some(vote) if supports(vote) => vote.is_ringkeeper,
+                _ => self.unreachable.contains(sid),
+            })
+            && !self.unreachable.iter().any(|sid| mine.vote.is_for(*sid))
     }
 
     /// Sends the result to the voters that may have seen no quorum, because they hear only the winner.
     fn notify_dependent_voters(&mut self) {
         let Some(running) = &self.running else { return };
         let is_dependent = |sid: Sid| sid != self.me && !self.electorate.is_quorum(|it| it == self.me || it == sid);
-        let voters = running.received.iter().filter(|(sid, vote)| vote.is_ringkeeper && is_dependent(**sid));
+        let voters = running
+            .received
+            .iter()
+            .filter(|(sid, vote)| vote.is_ringkeeper && is_dependent(**sid));
         self.result_waiters.extend(voters.map(|(sid, _)| *sid));
     }
 
@@ -215,12 +245,23 @@ impl Election {
         }
         self.outcome = self.running.take().map(|running| {
             let votes = || running.established.iter().chain(&running.received);
-            let supporters = votes().filter(|(_, counted)| counted.vote.is_for(leader)).map(|(sid, _)| *sid).collect();
+            let supporters = votes()
+                .filter(|(_, counted)| counted.vote.is_for(leader))
+                .map(|(sid, _)| *sid)
+                .collect();
             let own = || votes().filter(|(sid, _)| **sid == leader).map(|(_, counted)| counted);
             let is_ringkeeper = own().any(|counted| counted.is_ringkeeper);
-            Outcome { supporters, is_ringkeeper, is_zookeeper: own().any(|counted| !counted.is_ringkeeper) }
+            Outcome {
+                supporters,
+                is_ringkeeper,
+                is_zookeeper: own().any(|counted| !counted.is_ringkeeper),
+            }
         });
-        out.push(ElectionAction::Elected { leader, vote, round: self.round });
+        out.push(ElectionAction::Elected {
+            leader,
+            vote,
+            round: self.round,
+        });
         for asker in core::mem::take(&mut self.result_waiters) {
             self.send(asker, self.current, self.round, out);
         }

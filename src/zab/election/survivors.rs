@@ -15,7 +15,10 @@ impl Election {
     /// Returns two voters that were recovered separately, if this member is empty and has heard both.
     pub(crate) fn rival_survivors(&self) -> Option<(Sid, Sid)> {
         let (first, seed) = self.survivors.first_key_value()?;
-        self.survivors.iter().find(|(_, other)| *other != seed).map(|(second, _)| (*first, *second))
+        self.survivors
+            .iter()
+            .find(|(_, other)| *other != seed)
+            .map(|(second, _)| (*first, *second))
     }
 
     /// Returns whether this member may adopt `vote` although it abstains.
@@ -32,7 +35,12 @@ impl Election {
             self.survivors.insert(from, holds);
         }
         let has_changed = had_rivals != self.rival_survivors().is_some();
-        if let Some(candidacy) = self.running.as_ref().filter(|_| has_changed).map(|running| running.candidacy) {
+        if let Some(candidacy) = self
+            .running
+            .as_ref()
+            .filter(|_| has_changed)
+            .map(|running| running.candidacy)
+        {
             self.start(candidacy, now, out);
         }
     }

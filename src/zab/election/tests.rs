@@ -14,14 +14,22 @@ pub(super) fn sid(raw: u64) -> Sid {
 
 /// Returns a configuration with voters 1 to `voters`, followed by `observers` observers.
 pub(super) fn config(voters: u64, observers: u64, version: u64) -> Arc<EnsembleConfig> {
-    let line = |sid| format!("server.{sid}=h{sid}:1:2:{}\n", if sid <= voters { "participant" } else { "observer" });
+    let line = |sid| {
+        format!(
+            "server.{sid}=h{sid}:1:2:{}\n",
+            if sid <= voters { "participant" } else { "observer" }
+        )
+    };
     let lines: String = (1..=voters + observers).map(line).collect();
     Arc::new(EnsembleConfig::parse(&format!("{lines}version={version:x}")).unwrap())
 }
 
 pub(super) fn candidacy(epoch: u32, counter: u32) -> Candidacy {
     let current_epoch = Epoch::new(epoch);
-    Candidacy { last: Some(Zxid::new(current_epoch, counter)), current_epoch }
+    Candidacy {
+        last: Some(Zxid::new(current_epoch, counter)),
+        current_epoch,
+    }
 }
 
 fn vote(leader: u64, epoch: u32, counter: u32) -> Vote {
@@ -30,7 +38,15 @@ fn vote(leader: u64, epoch: u32, counter: u32) -> Vote {
 
 /// Returns a notification as a Java server sends it.
 fn notification_of(state: PeerState, vote: Vote, round: i64) -> Notification {
-    Notification { state, vote, round, version: 2, config: None, is_ringkeeper: false, holds: HeldData::Nothing }
+    Notification {
+        state,
+        vote,
+        round,
+        version: 2,
+        config: None,
+        is_ringkeeper: false,
+        holds: HeldData::Nothing,
+    }
 }
 
 fn looking(vote: Vote, round: i64) -> Notification {
@@ -49,7 +65,11 @@ struct Probe {
 impl Probe {
     fn of(me: u64, config: Arc<EnsembleConfig>, candidacy: Candidacy) -> Probe {
         let election = Election::new(sid(me), config, None, candidacy, ElectionSettings::default());
-        Probe { election, now: START, out: Vec::new() }
+        Probe {
+            election,
+            now: START,
+            out: Vec::new(),
+        }
     }
 
     /// Returns server `me` of three voters and one observer, with last zxid 1.5, looking in round 1.
@@ -66,7 +86,8 @@ impl Probe {
 
     fn receive(&mut self, from: u64, notification: &Notification) -> &mut Probe {
         self.out.clear();
-        self.election.on_notification(sid(from), notification, self.now, &mut self.out);
+        self.election
+            .on_notification(sid(from), notification, self.now, &mut self.out);
         self
     }
 
@@ -100,8 +121,13 @@ impl Probe {
 fn the_first_vote_is_for_oneself_and_goes_to_all_voters() {
     let probe = Probe::looking(2);
     let mine = vote(2, 1, 5);
-    assert_eq!(probe.sent(), [(1, PeerState::Looking, mine, 1), (3, PeerState::Looking, mine, 1)]);
-    let ElectionAction::Send { notification, .. } = &probe.out[0] else { panic!("nothing was sent") };
+    assert_eq!(
+        probe.sent(),
+        [(1, PeerState::Looking, mine, 1), (3, PeerState::Looking, mine, 1)]
+    );
+    let ElectionAction::Send { notification, .. } = &probe.out[0] else {
+        panic!("nothing was sent")
+    };
     assert_eq!(notification.config.as_deref(), Some(&*config(3, 1, 0).to_text()));
     assert_eq!((notification.version, notification.is_ringkeeper), (2, true));
 }
@@ -113,7 +139,12 @@ fn an_observer_sends_an_empty_vote_to_all_voters() {
     assert_eq!(told.iter().map(|told| told.0).collect::<Vec<_>>(), [1, 2, 3]);
     assert!(told.iter().all(|told| told.2 == Vote::NONE));
     probe.receive(1, &notification_of(PeerState::Following, vote(3, 2, 0), 7));
-    assert_eq!(probe.receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 7)).elected(), Some((3, 7)));
+    assert_eq!(
+        probe
+            .receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 7))
+            .elected(),
+        Some((3, 7))
+    );
     assert_eq!(probe.election.state(), PeerState::Observing);
 }
 
@@ -122,8 +153,15 @@ fn a_better_vote_is_adopted_and_passed_on() {
     let mut probe = Probe::looking(2);
     let better = vote(1, 1, 6);
     probe.receive(1, &looking(better, 1));
-    assert_eq!(probe.sent(), [(1, PeerState::Looking, better, 1), (3, PeerState::Looking, better, 1)]);
-    assert_eq!(probe.receive(3, &looking(vote(3, 1, 4), 1)).sent(), [], "a worse vote is counted but not passed on");
+    assert_eq!(
+        probe.sent(),
+        [(1, PeerState::Looking, better, 1), (3, PeerState::Looking, better, 1)]
+    );
+    assert_eq!(
+        probe.receive(3, &looking(vote(3, 1, 4), 1)).sent(),
+        [],
+        "a worse vote is counted but not passed on"
+    );
 }
 
 #[test]
@@ -152,7 +190,10 @@ fn a_later_round_is_joined_with_our_own_vote_if_it_is_better() {
     let mut probe = Probe::looking(2);
     probe.receive(1, &looking(vote(1, 1, 4), 9));
     let mine = vote(2, 1, 5);
-    assert_eq!(probe.sent(), [(1, PeerState::Looking, mine, 9), (3, PeerState::Looking, mine, 9)]);
+    assert_eq!(
+        probe.sent(),
+        [(1, PeerState::Looking, mine, 9), (3, PeerState::Looking, mine, 9)]
+    );
     assert_eq!(probe.election.round(), 9);
 }
 
@@ -177,14 +218,20 @@ fn an_earlier_round_is_answered_and_not_counted() {
 #[test]
 fn an_abstaining_vote_and_its_round_are_ignored() {
     let mut probe = Probe::looking(2);
-    let abstaining = Vote { zxid: -1, ..vote(3, 9, 0) };
+    let abstaining = Vote {
+        zxid: -1,
+        ..vote(3, 9, 0)
+    };
     assert_eq!(probe.receive(3, &looking(abstaining, 8)).sent(), []);
     assert_eq!((probe.election.round(), probe.election.proposal()), (1, vote(2, 1, 5)));
 }
 
 #[test]
 fn an_abstaining_member_does_not_elect_but_joins_a_leader() {
-    let lost = Candidacy { last: None, current_epoch: Epoch::new(0) };
+    let lost = Candidacy {
+        last: None,
+        current_epoch: Epoch::new(0),
+    };
     let mut probe = Probe::of(1, config(3, 0, 0), lost);
     probe.election.start(lost, START, &mut probe.out);
     assert_eq!(probe.sent()[0].2.zxid, -1);
@@ -192,7 +239,12 @@ fn an_abstaining_member_does_not_elect_but_joins_a_leader() {
     probe.receive(3, &looking(vote(3, 1, 5), 1));
     assert_eq!(probe.after(5000).elected(), None);
     probe.receive(2, &notification_of(PeerState::Following, vote(3, 2, 0), 1));
-    assert_eq!(probe.receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 1)).elected(), Some((3, 1)));
+    assert_eq!(
+        probe
+            .receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 1))
+            .elected(),
+        Some((3, 1))
+    );
 }
 
 #[test]
@@ -201,42 +253,84 @@ fn an_established_leader_must_report_that_it_leads() {
     let mut probe = Probe::of(1, five, candidacy(1, 5));
     probe.start();
     for from in [2, 3, 5] {
-        assert_eq!(probe.receive(from, &notification_of(PeerState::Following, vote(4, 2, 0), 6)).elected(), None);
+        assert_eq!(
+            probe
+                .receive(from, &notification_of(PeerState::Following, vote(4, 2, 0), 6))
+                .elected(),
+            None
+        );
     }
-    assert_eq!(probe.receive(4, &notification_of(PeerState::Leading, vote(4, 2, 0), 6)).elected(), Some((4, 6)));
-    assert_eq!((probe.election.round(), probe.election.state()), (6, PeerState::Following));
+    assert_eq!(
+        probe
+            .receive(4, &notification_of(PeerState::Leading, vote(4, 2, 0), 6))
+            .elected(),
+        Some((4, 6))
+    );
+    assert_eq!(
+        (probe.election.round(), probe.election.state()),
+        (6, PeerState::Following)
+    );
 }
 
 #[test]
 fn established_votes_match_regardless_of_round_and_zxid() {
     let mut probe = Probe::looking(1);
     probe.receive(2, &notification_of(PeerState::Following, vote(3, 2, 7), 6));
-    assert_eq!(probe.receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 4)).elected(), Some((3, 4)));
+    assert_eq!(
+        probe
+            .receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 4))
+            .elected(),
+        Some((3, 4))
+    );
 }
 
 #[test]
 fn different_epochs_make_no_quorum_in_different_rounds() {
     let mut probe = Probe::looking(1);
     probe.receive(2, &notification_of(PeerState::Following, vote(3, 1, 7), 6));
-    assert_eq!(probe.receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 6)).elected(), None);
-    assert_eq!(probe.receive(2, &notification_of(PeerState::Following, vote(3, 2, 7), 6)).elected(), Some((3, 6)));
+    assert_eq!(
+        probe
+            .receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 6))
+            .elected(),
+        None
+    );
+    assert_eq!(
+        probe
+            .receive(2, &notification_of(PeerState::Following, vote(3, 2, 7), 6))
+            .elected(),
+        Some((3, 6))
+    );
 }
 
 #[test]
 fn within_a_round_only_the_leader_is_compared() {
     let mut probe = Probe::looking(1);
     probe.receive(2, &notification_of(PeerState::Following, vote(3, 1, 7), 1));
-    assert_eq!(probe.receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 1)).elected(), Some((3, 1)));
+    assert_eq!(
+        probe
+            .receive(3, &notification_of(PeerState::Leading, vote(3, 2, 0), 1))
+            .elected(),
+        Some((3, 1))
+    );
 }
 
 #[test]
 fn a_member_does_not_resume_leadership_from_another_round() {
     let mut probe = Probe::looking(3);
     probe.receive(1, &notification_of(PeerState::Following, vote(3, 1, 5), 7));
-    assert_eq!(probe.receive(2, &notification_of(PeerState::Following, vote(3, 1, 5), 7)).elected(), None);
+    assert_eq!(
+        probe
+            .receive(2, &notification_of(PeerState::Following, vote(3, 1, 5), 7))
+            .elected(),
+        None
+    );
     let mut probe = Probe::looking(3);
     let follows_in_ours = notification_of(PeerState::Following, vote(3, 1, 5), 1);
-    assert_eq!(probe.receive(1, &follows_in_ours).elected(), Some((3, 1)), "with our own vote that is a quorum");
+    assert_eq!(
+        probe.receive(1, &follows_in_ours).elected(),
+        Some((3, 1)),
+        "with our own vote that is a quorum"
+    );
     assert_eq!(probe.election.state(), PeerState::Leading);
 }
 
@@ -257,12 +351,21 @@ fn non_voters_are_always_answered() {
         let mut probe = Probe::looking(2);
         let query = looking(Vote::NONE, 9);
         probe.receive(1, &looking(vote(2, 1, 5), 3));
-        assert_eq!(probe.receive(from, &query).sent(), [(from, PeerState::Looking, vote(2, 1, 5), 3)]);
+        assert_eq!(
+            probe.receive(from, &query).sent(),
+            [(from, PeerState::Looking, vote(2, 1, 5), 3)]
+        );
         assert_eq!(probe.election.round(), 3, "a non-voter's round is not adopted");
         probe.after(200);
         probe.election.refresh_epoch(Epoch::new(2));
-        let mine = Vote { epoch: 2, ..vote(2, 1, 5) };
-        assert_eq!(probe.receive(from, &query).sent(), [(from, PeerState::Leading, mine, 3)]);
+        let mine = Vote {
+            epoch: 2,
+            ..vote(2, 1, 5)
+        };
+        assert_eq!(
+            probe.receive(from, &query).sent(),
+            [(from, PeerState::Leading, mine, 3)]
+        );
         probe.receive(from, &notification_of(PeerState::Following, vote(2, 2, 0), 1));
         assert_eq!(probe.sent().len(), 1, "non-voters are answered in any state");
     }
@@ -306,10 +409,24 @@ fn after_the_election_only_looking_voters_are_answered() {
     probe.receive(1, &looking(vote(3, 1, 5), 1));
     probe.after(200);
     probe.election.refresh_epoch(Epoch::new(2));
-    let mine = Vote { epoch: 2, ..vote(3, 1, 5) };
-    assert_eq!(probe.receive(1, &looking(vote(1, 9, 9), 8)).sent(), [(1, PeerState::Leading, mine, 1)]);
-    assert_eq!(probe.receive(1, &notification_of(PeerState::Following, vote(1, 9, 9), 8)).sent(), []);
-    assert_eq!((probe.election.round(), probe.election.state()), (1, PeerState::Leading));
+    let mine = Vote {
+        epoch: 2,
+        ..vote(3, 1, 5)
+    };
+    assert_eq!(
+        probe.receive(1, &looking(vote(1, 9, 9), 8)).sent(),
+        [(1, PeerState::Leading, mine, 1)]
+    );
+    assert_eq!(
+        probe
+            .receive(1, &notification_of(PeerState::Following, vote(1, 9, 9), 8))
+            .sent(),
+        []
+    );
+    assert_eq!(
+        (probe.election.round(), probe.election.state()),
+        (1, PeerState::Leading)
+    );
 }
 
 #[test]
@@ -322,9 +439,16 @@ fn the_vote_is_resent_with_backoff() {
         probe.after(waits[waits.len() - 1]);
         assert_eq!((probe.sent().len(), &probe.out[0]), (2, &ElectionAction::ConnectAll));
     }
-    assert_eq!(waits, [200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 51_200, 60_000, 60_000]);
+    assert_eq!(
+        waits,
+        [200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 51_200, 60_000, 60_000]
+    );
     probe.start();
-    assert_eq!(probe.election.next_deadline(), Some(probe.now.plus(200)), "a new election resets the interval");
+    assert_eq!(
+        probe.election.next_deadline(),
+        Some(probe.now.plus(200)),
+        "a new election resets the interval"
+    );
 }
 
 #[test]
@@ -373,18 +497,32 @@ fn an_election_needs_a_quorum_of_both_configurations() {
     election.start(candidacy(1, 5), START, &mut out);
     assert_eq!(out.len(), 4, "members of both are asked");
     election.on_notification(sid(1), &looking(vote(3, 1, 5), 1), START, &mut out);
-    assert_eq!(election.next_deadline(), Some(START.plus(200)), "this is the resend deadline");
+    assert_eq!(
+        election.next_deadline(),
+        Some(START.plus(200)),
+        "this is the resend deadline"
+    );
     out.clear();
     election.on_tick(START.plus(200), &mut out);
-    assert!(!out.iter().any(|action| matches!(action, ElectionAction::Elected { .. })), "two of five are no quorum");
+    assert!(
+        !out.iter()
+            .any(|action| matches!(action, ElectionAction::Elected { .. })),
+        "two of five are no quorum"
+    );
     election.on_notification(sid(5), &looking(vote(3, 1, 5), 1), START.plus(200), &mut out);
     election.on_tick(START.plus(400), &mut out);
-    assert!(out.iter().any(|action| matches!(action, ElectionAction::Elected { .. })));
+    assert!(
+        out.iter()
+            .any(|action| matches!(action, ElectionAction::Elected { .. }))
+    );
 }
 
 /// Marks a notification as sent by a Ringkeeper member.
 fn from_ringkeeper(notification: Notification) -> Notification {
-    Notification { is_ringkeeper: true, ..notification }
+    Notification {
+        is_ringkeeper: true,
+        ..notification
+    }
 }
 
 #[test]
@@ -401,14 +539,25 @@ fn a_worse_vote_triggers_an_immediate_resend() {
     let mut probe = Probe::looking(2);
     probe.receive(1, &from_ringkeeper(looking(vote(1, 1, 5), 1)));
     assert_eq!(probe.sent(), [(1, PeerState::Looking, vote(2, 1, 5), 1)]);
-    assert_eq!(probe.receive(3, &looking(vote(1, 1, 5), 1)).sent(), [], "a Java member is not answered");
+    assert_eq!(
+        probe.receive(3, &looking(vote(1, 1, 5), 1)).sent(),
+        [],
+        "a Java member is not answered"
+    );
 }
 
 #[test]
 fn a_follower_of_the_proposed_leader_counts_as_a_vote() {
     let mut probe = Probe::looking(2);
     probe.receive(3, &from_ringkeeper(looking(vote(3, 1, 5), 1)));
-    let follows = from_ringkeeper(notification_of(PeerState::Following, Vote { epoch: 2, ..vote(3, 1, 5) }, 1));
+    let follows = from_ringkeeper(notification_of(
+        PeerState::Following,
+        Vote {
+            epoch: 2,
+            ..vote(3, 1, 5)
+        },
+        1,
+    ));
     assert_eq!(probe.receive(1, &follows).elected(), Some((3, 1)));
 }
 
@@ -429,10 +578,16 @@ fn a_suspect_that_responds_is_waited_for_again() {
     let mut probe = Probe::looking(3);
     probe.election.on_suspect(sid(2), probe.now, &mut probe.out);
     probe.receive(2, &from_ringkeeper(looking(vote(2, 1, 4), 1)));
-    assert_eq!(probe.receive(1, &from_ringkeeper(looking(vote(3, 1, 5), 1))).elected(), None);
+    assert_eq!(
+        probe.receive(1, &from_ringkeeper(looking(vote(3, 1, 5), 1))).elected(),
+        None
+    );
     probe.election.on_suspect(sid(2), probe.now, &mut probe.out);
     probe.election.on_reachable(sid(2), true, probe.now, &mut probe.out);
-    assert_eq!(probe.receive(1, &from_ringkeeper(looking(vote(3, 1, 5), 1))).elected(), None);
+    assert_eq!(
+        probe.receive(1, &from_ringkeeper(looking(vote(3, 1, 5), 1))).elected(),
+        None
+    );
 }
 
 /// Regression: such a server started a round every millisecond, and each restarted the final wait of the others.
@@ -455,14 +610,20 @@ fn repeated_premature_decisions_bring_the_wait_back_until_the_server_serves() {
 
     let mut probe = cut_off_from_best();
     probe.election.on_serving();
-    assert_eq!(probe.receive(2, &from_ringkeeper(looking(second, 1))).elected(), Some((2, 1)));
+    assert_eq!(
+        probe.receive(2, &from_ringkeeper(looking(second, 1))).elected(),
+        Some((2, 1))
+    );
 }
 
 #[test]
 fn one_java_voter_brings_the_wait_back() {
     let mut probe = Probe::looking(3);
     probe.receive(1, &looking(vote(3, 1, 5), 1));
-    assert_eq!(probe.receive(2, &from_ringkeeper(looking(vote(3, 1, 5), 1))).elected(), None);
+    assert_eq!(
+        probe.receive(2, &from_ringkeeper(looking(vote(3, 1, 5), 1))).elected(),
+        None
+    );
     assert_eq!(probe.after(200).elected(), Some((3, 1)));
 }
 
@@ -477,18 +638,31 @@ fn the_wait_is_not_skipped_for_an_unreachable_leader() {
 }
 
 fn with_config(notification: Notification, config: &EnsembleConfig) -> Notification {
-    Notification { config: Some(config.to_text().into()), ..notification }
+    Notification {
+        config: Some(config.to_text().into()),
+        ..notification
+    }
 }
 
 #[test]
 fn a_newer_configuration_is_reported_once_if_enabled() {
-    let (newer, notification) = (config(5, 0, 7), with_config(looking(vote(3, 9, 9), 1), &config(5, 0, 7)));
+    let (newer, notification) = (
+        config(5, 0, 7),
+        with_config(looking(vote(3, 9, 9), 1), &config(5, 0, 7)),
+    );
     let mut probe = Probe::looking(1);
     probe.receive(3, &notification);
-    assert_eq!(probe.election.proposal(), vote(3, 9, 9), "with reconfiguration off, the vote is counted as usual");
+    assert_eq!(
+        probe.election.proposal(),
+        vote(3, 9, 9),
+        "with reconfiguration off, the vote is counted as usual"
+    );
     let mut probe = Probe::looking(1);
     probe.election.settings.takes_newer_config = true;
-    assert_eq!(probe.receive(3, &notification).out, [ElectionAction::NewerConfig(newer.clone())]);
+    assert_eq!(
+        probe.receive(3, &notification).out,
+        [ElectionAction::NewerConfig(newer.clone())]
+    );
     probe.receive(3, &notification);
     assert_eq!(
         probe.election.proposal(),
@@ -497,7 +671,11 @@ fn a_newer_configuration_is_reported_once_if_enabled() {
     );
     probe.out.clear();
     probe.election.on_config(newer, None, probe.now, &mut probe.out);
-    assert_eq!((probe.sent().len(), probe.election.round()), (4, 1), "an accepted configuration restarts the election");
+    assert_eq!(
+        (probe.sent().len(), probe.election.round()),
+        (4, 1),
+        "an accepted configuration restarts the election"
+    );
 }
 
 #[test]
@@ -508,7 +686,9 @@ fn the_same_members_under_a_newer_version_disturb_nothing() {
     assert!(matches!(probe.out[0], ElectionAction::NewerConfig(_)));
     assert_eq!(probe.election.proposal(), vote(3, 9, 9));
     probe.out.clear();
-    probe.election.on_config(config(3, 1, 7), None, probe.now, &mut probe.out);
+    probe
+        .election
+        .on_config(config(3, 1, 7), None, probe.now, &mut probe.out);
     assert_eq!((probe.out.len(), probe.election.proposal()), (0, vote(3, 9, 9)));
 }
 
@@ -516,14 +696,23 @@ fn the_same_members_under_a_newer_version_disturb_nothing() {
 fn configurations_that_are_old_broken_or_come_late_are_ignored() {
     let mut probe = Probe::looking(1);
     probe.election.settings.takes_newer_config = true;
-    let broken = Notification { config: Some("server.1=?".into()), ..looking(vote(2, 1, 6), 1) };
+    let broken = Notification {
+        config: Some("server.1=?".into()),
+        ..looking(vote(2, 1, 6), 1)
+    };
     probe.receive(2, &broken);
     assert_eq!(probe.election.proposal(), vote(2, 1, 6), "the vote is still counted");
     probe.receive(3, &with_config(looking(vote(3, 1, 7), 1), &config(9, 0, 0)));
     assert_eq!(probe.election.proposal(), vote(3, 1, 7));
     probe.receive(2, &looking(vote(3, 1, 7), 1));
     assert!(probe.after(200).elected().is_some());
-    assert_eq!(probe.receive(3, &with_config(looking(vote(3, 1, 7), 1), &config(5, 0, 7))).sent().len(), 1);
+    assert_eq!(
+        probe
+            .receive(3, &with_config(looking(vote(3, 1, 7), 1), &config(5, 0, 7)))
+            .sent()
+            .len(),
+        1
+    );
     assert_eq!(probe.out.len(), 1);
 }
 
@@ -535,7 +724,10 @@ fn a_designated_leader_is_taken_without_an_election() {
     let told = probe.receive(2, &looking(vote(2, 1, 5), 4)).sent();
     assert_eq!((told[0].1, told[0].2.leader, told[0].3), (PeerState::Following, 3, -1));
     probe.election.designate(sid(1), Zxid::new(Epoch::new(2), 9));
-    assert_eq!((probe.election.state(), probe.election.next_deadline()), (PeerState::Leading, None));
+    assert_eq!(
+        (probe.election.state(), probe.election.next_deadline()),
+        (PeerState::Leading, None)
+    );
 }
 
 #[test]
@@ -549,10 +741,22 @@ fn a_notification_with_our_own_id_is_ignored() {
 #[test]
 fn the_round_of_a_joiner_with_an_empty_vote_is_adopted() {
     let mut probe = Probe::of(1, config(1, 0, 5), candidacy(1, 5));
-    probe.election = Election::new(sid(1), config(1, 0, 5), Some(config(2, 0, 6)), candidacy(1, 5), Default::default());
+    probe.election = Election::new(
+        sid(1),
+        config(1, 0, 5),
+        Some(config(2, 0, 6)),
+        candidacy(1, 5),
+        Default::default(),
+    );
     probe.start();
-    let nobody = Vote { leader: Vote::NONE.leader, ..vote(2, 1, 4) };
-    assert_eq!(probe.receive(2, &looking(nobody, 4)).sent(), [(2, PeerState::Looking, vote(1, 1, 5), 4)]);
+    let nobody = Vote {
+        leader: Vote::NONE.leader,
+        ..vote(2, 1, 4)
+    };
+    assert_eq!(
+        probe.receive(2, &looking(nobody, 4)).sent(),
+        [(2, PeerState::Looking, vote(1, 1, 5), 4)]
+    );
     probe.receive(2, &looking(vote(1, 1, 5), 4));
     assert_eq!(probe.after(200).elected(), Some((1, 4)));
 }
@@ -561,7 +765,13 @@ fn the_round_of_a_joiner_with_an_empty_vote_is_adopted() {
 #[test]
 fn a_vote_for_a_merely_proposed_member_is_not_adopted() {
     let mut probe = Probe::of(1, config(2, 0, 5), candidacy(1, 5));
-    probe.election = Election::new(sid(1), config(2, 0, 5), Some(config(3, 0, 6)), candidacy(1, 5), Default::default());
+    probe.election = Election::new(
+        sid(1),
+        config(2, 0, 5),
+        Some(config(3, 0, 6)),
+        candidacy(1, 5),
+        Default::default(),
+    );
     probe.start();
     probe.receive(3, &looking(vote(3, 1, 6), 1));
     assert_eq!(probe.election.proposal(), vote(1, 1, 5));
@@ -575,7 +785,10 @@ fn a_non_voter_does_not_reply_to_replies() {
         let mut probe = Probe::looking(me);
         probe.start();
         for round in [1, 2] {
-            let answer = Notification { is_ringkeeper: true, ..looking(vote(3, 1, 4), round) };
+            let answer = Notification {
+                is_ringkeeper: true,
+                ..looking(vote(3, 1, 4), round)
+            };
             probe.receive(3, &answer);
             assert_eq!(probe.receive(3, &answer).sent(), [], "server {me}, round {round}");
         }

@@ -74,7 +74,11 @@ impl RemoteServer {
     /// Makes `conn` the peer's connection, closing any older one. It sends the queued notification, or else resends the
     /// last one in case it was lost.
     pub(super) fn attach(&mut self, conn: ElectionConnId, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        out.extend(self.link.take().map(|link| ElectionConnAction::Close { conn: link.conn }));
+        out.extend(
+            self.link
+                .take()
+                .map(|link| ElectionConnAction::Close { conn: link.conn }),
+        );
         self.link = Some(ElectionConn {
             conn,
             since: now,
@@ -92,11 +96,16 @@ impl RemoteServer {
     }
 
     pub(super) fn write_next(&mut self, out: &mut Vec<ElectionConnAction>) {
-        let Some(link) = self.link.as_mut().filter(|link| !link.is_writing) else { return };
+        let Some(link) = self.link.as_mut().filter(|link| !link.is_writing) else {
+            return;
+        };
         if let Some(notification) = self.queued.take() {
             link.is_writing = true;
             link.is_unanswered = true;
-            out.push(ElectionConnAction::Write { conn: link.conn, notification: notification.clone() });
+            out.push(ElectionConnAction::Write {
+                conn: link.conn,
+                notification: notification.clone(),
+            });
             self.last_sent = Some(notification);
         }
     }

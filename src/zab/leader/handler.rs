@@ -214,7 +214,10 @@ impl LearnerHandler {
     pub(super) fn answer_syncs(&mut self, link: LinkId, out: &mut Outbox) {
         while self.syncs.front().is_some_and(|last| *last <= self.sent_commit) {
             self.syncs.pop_front();
-            out.push(Action::Send { link, packet: Packet::Sync });
+            out.push(Action::Send {
+                link,
+                packet: Packet::Sync,
+            });
         }
     }
 
@@ -294,7 +297,12 @@ impl LearnerHandler {
         let upto = self.sync_bound(base.min(history.durable()));
         assert!(upto > self.sent, "evicted entries are committed and on disk");
         self.reading_upto = Some(upto);
-        out.push(Action::SendHistory { link, after: self.sent, upto, as_inform: self.is_observer });
+        out.push(Action::SendHistory {
+            link,
+            after: self.sent,
+            upto,
+            as_inform: self.is_observer,
+        });
     }
 
     fn send_proposals(&mut self, link: LinkId, history: &History, out: &mut Outbox) -> bool {
@@ -307,7 +315,13 @@ impl LearnerHandler {
             }
             self.fill_window(history, entry.len());
             self.sent = *zxid;
-            out.push(Action::Send { link, packet: Packet::Proposal { zxid: *zxid, entry: entry.clone() } });
+            out.push(Action::Send {
+                link,
+                packet: Packet::Proposal {
+                    zxid: *zxid,
+                    entry: entry.clone(),
+                },
+            });
         }
         true
     }
@@ -323,14 +337,26 @@ impl LearnerHandler {
 
     /// Sends commits up to `upto`: one cumulative COMMIT to Ringkeeper, or one per proposal to Java.
     fn commit_upto(&mut self, link: LinkId, history: &History, upto: Zxid, out: &mut Outbox) {
-        assert!(upto > self.sent_commit, "syncs up to the last commit sent were already answered");
+        assert!(
+            upto > self.sent_commit,
+            "syncs up to the last commit sent were already answered"
+        );
         if self.is_ringkeeper {
-            out.push(Action::Send { link, packet: Packet::Commit { zxid: upto } });
+            out.push(Action::Send {
+                link,
+                packet: Packet::Commit { zxid: upto },
+            });
         } else {
-            assert!(self.sent_commit >= history.before(), "commits are sent before entries are evicted");
+            assert!(
+                self.sent_commit >= history.before(),
+                "commits are sent before entries are evicted"
+            );
             for (zxid, _) in history.after(self.sent_commit).take_while(|entry| entry.0 <= upto) {
                 self.fill_window(history, 0);
-                out.push(Action::Send { link, packet: Packet::Commit { zxid: *zxid } });
+                out.push(Action::Send {
+                    link,
+                    packet: Packet::Commit { zxid: *zxid },
+                });
             }
         }
         self.sent_commit = upto;
@@ -343,7 +369,13 @@ impl LearnerHandler {
             }
             self.fill_window(history, entry.len());
             (self.sent, self.sent_commit) = (*zxid, *zxid);
-            out.push(Action::Send { link, packet: Packet::Inform { zxid: *zxid, entry: entry.clone() } });
+            out.push(Action::Send {
+                link,
+                packet: Packet::Inform {
+                    zxid: *zxid,
+                    entry: entry.clone(),
+                },
+            });
             self.answer_syncs(link, out);
         }
         true

@@ -57,12 +57,19 @@ impl Leader {
             self.resigned = Some("a handover was requested before a quorum had joined");
             return;
         }
-        self.handing_over = Some(HandOver { leaves, until: now.plus(self.limits.suspect_ms), preferred: None });
+        self.handing_over = Some(HandOver {
+            leaves,
+            until: now.plus(self.limits.suspect_ms),
+            preferred: None,
+        });
         out.push(Action::Pause);
         for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving) {
             if handler.is_ringkeeper {
                 handler.requests = RequestFlow::Pausing;
-                out.push(Action::Send { link: *link, packet: Packet::Pause });
+                out.push(Action::Send {
+                    link: *link,
+                    packet: Packet::Pause,
+                });
             }
         }
     }
@@ -74,10 +81,21 @@ impl Leader {
         let can_follow = |sid: Sid| {
             let is_able =
                 |handler: &LearnerHandler| handler.is_serving && handler.is_ringkeeper && !handler.is_observer;
-            verifier.is_voter(sid) && self.handlers.values().any(|handler| handler.sid == sid && is_able(handler))
+            verifier.is_voter(sid)
+                && self
+                    .handlers
+                    .values()
+                    .any(|handler| handler.sid == sid && is_able(handler))
         };
-        let able = |sid: &Sid| self.handlers.values().find(|handler| handler.sid == *sid && self.can_succeed(handler));
-        let best = candidates.iter().filter_map(able).min_by_key(|handler| Reverse(handler.priority));
+        let able = |sid: &Sid| {
+            self.handlers
+                .values()
+                .find(|handler| handler.sid == *sid && self.can_succeed(handler))
+        };
+        let best = candidates
+            .iter()
+            .filter_map(able)
+            .min_by_key(|handler| Reverse(handler.priority));
         let preferred = best.map(|handler| handler.sid);
         let has_quorum = verifier.is_quorum(|sid| sid == self.me || can_follow(sid));
         let starts = preferred.is_some() && has_quorum && self.is_active() && self.handing_over.is_none();
@@ -104,9 +122,16 @@ impl Leader {
 
     /// Returns the successor once it is known. Call this after every input.
     pub fn successor(&mut self, history: &History, now: Millis, out: &mut Outbox) -> Option<Sid> {
-        let HandOver { leaves, until, preferred } = self.handing_over?;
+        let HandOver {
+            leaves,
+            until,
+            preferred,
+        } = self.handing_over?;
         let is_late = now >= until;
-        let is_paused = self.handlers.values().all(|handler| handler.requests != RequestFlow::Pausing);
+        let is_paused = self
+            .handlers
+            .values()
+            .all(|handler| handler.requests != RequestFlow::Pausing);
         // On a slow link, syncs may not be confirmed in time. This member then repeats its own under the successor.
         let is_quiet = is_paused && !self.rounds.is_waiting();
         let awaits_preferred = self.is_best_behind(self.named.or(preferred));
@@ -138,8 +163,12 @@ impl Leader {
     fn choose_successor(&self, leaves: bool, preferred: Option<Sid>) -> Option<Sid> {
         let verifier = self.electorate.committed().verifier();
         let votes = |handler: &&LearnerHandler| !handler.is_observer && verifier.is_voter(handler.sid);
-        let ready =
-            || self.handlers.values().filter(|handler| handler.is_ready_for_handover(self.committed)).filter(votes);
+        let ready = || {
+            self.handlers
+                .values()
+                .filter(|handler| handler.is_ready_for_handover(self.committed))
+                .filter(votes)
+        };
         let mut voters: BTreeSet<Sid> = ready().map(|handler| handler.sid).collect();
         if !leaves {
             voters.insert(self.me);
@@ -152,19 +181,35 @@ impl Leader {
         }
         let best = able().max_by_key(|handler| {
             let is_reached = handler.unreached_by.is_none();
-            (is_reached, Some(handler.sid) == preferred, handler.priority, handler.sid)
+            (
+                is_reached,
+                Some(handler.sid) == preferred,
+                handler.priority,
+                handler.sid,
+            )
         });
-        best.map(|handler| handler.sid).filter(|_| verifier.contains_quorum(voters))
+        best.map(|handler| handler.sid)
+            .filter(|_| verifier.contains_quorum(voters))
     }
 
     /// Ends the term. Closes all learner links, and sends HANDOVER to the learners that are ready for it.
     pub fn close_learners(&self, successor: Option<Sid>, out: &mut Outbox) {
-        out.extend(self.excluded.values().map(|link| Action::Close { link: *link, reason: CloseReason::TermEnded }));
+        out.extend(self.excluded.values().map(|link| Action::Close {
+            link: *link,
+            reason: CloseReason::TermEnded,
+        }));
         for (link, handler) in &self.handlers {
             // Close gracefully, so that Java members receive the reconfiguration's commit.
-            let mut reason = if self.named.is_some() { CloseReason::HandedOver } else { CloseReason::TermEnded };
+            let mut reason = if self.named.is_some() {
+                CloseReason::HandedOver
+            } else {
+                CloseReason::TermEnded
+            };
             if let Some(successor) = successor.filter(|_| handler.is_ready_for_handover(self.committed)) {
-                out.push(Action::Send { link: *link, packet: Packet::HandOver { successor } });
+                out.push(Action::Send {
+                    link: *link,
+                    packet: Packet::HandOver { successor },
+                });
                 reason = CloseReason::HandedOver;
             }
             out.push(Action::Close { link: *link, reason });

@@ -120,7 +120,11 @@ impl Leader {
         now: Millis,
         out: &mut Outbox,
     ) -> Leader {
-        assert_eq!(history.durable(), history.last(), "a member is elected only with its whole log on disk");
+        assert_eq!(
+            history.durable(),
+            history.last(),
+            "a member is elected only with its whole log on disk"
+        );
         let mut leader = Leader {
             me,
             limits,
@@ -254,14 +258,24 @@ impl Leader {
             return;
         }
         if hello.config_version > self.electorate.committed().version() {
-            return out.push(Action::Close { link, reason: CloseReason::NewerConfig });
+            return out.push(Action::Close {
+                link,
+                reason: CloseReason::NewerConfig,
+            });
         }
-        let same = self.handlers.iter().find(|(_, handler)| handler.sid == hello.sid).map(|(link, _)| *link);
+        let same = self
+            .handlers
+            .iter()
+            .find(|(_, handler)| handler.sid == hello.sid)
+            .map(|(link, _)| *link);
         if let Some(old) = same {
             self.close(old, CloseReason::Superseded, out);
         }
         if self.handlers.len() >= LEARNERS_MAX {
-            return out.push(Action::Close { link, reason: CloseReason::TooMany });
+            return out.push(Action::Close {
+                link,
+                reason: CloseReason::TooMany,
+            });
         }
         self.handlers.insert(link, LearnerHandler::new(hello, now));
         self.note_origin(hello);
@@ -290,7 +304,11 @@ impl Leader {
     fn choose_epoch(&mut self, out: &mut Outbox) {
         if self.phase == Phase::AwaitingHellos && self.is_quorum(&self.hellos) {
             self.phase = Phase::SavingAccepted;
-            let epochs = Epochs { accepted: self.epoch, current: self.start.0, origin: self.origin };
+            let epochs = Epochs {
+                accepted: self.epoch,
+                current: self.start.0,
+                origin: self.origin,
+            };
             out.push(Action::SaveEpochs { epochs, adopt: false });
         }
     }
@@ -304,7 +322,10 @@ impl Leader {
         handler.stage = HandlerStage::Promising;
         let (sid, is_ringkeeper) = (handler.sid, handler.is_ringkeeper);
         self.send_ensemble_id(link, sid, out);
-        let packet = Packet::LeaderInfo { epoch: self.epoch, is_ringkeeper };
+        let packet = Packet::LeaderInfo {
+            epoch: self.epoch,
+            is_ringkeeper,
+        };
         out.push(Action::Send { link, packet });
     }
 
@@ -335,7 +356,11 @@ impl Leader {
 
     /// Returns the last zxid that is committed, or will be once the leader is active.
     fn base(&self, history: &History) -> Zxid {
-        if self.is_active() { self.committed } else { history.last() }
+        if self.is_active() {
+            self.committed
+        } else {
+            history.last()
+        }
     }
 
     fn begin_sync(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
@@ -356,7 +381,11 @@ impl Leader {
 
     /// Handles the result of looking up a learner's last zxid in the log on disk.
     pub fn on_located(&mut self, history: &mut History, link: LinkId, located: LogLookup, out: &mut Outbox) {
-        let Some(handler) = self.handlers.get(&link).filter(|handler| handler.stage == HandlerStage::Locating) else {
+        let Some(handler) = self
+            .handlers
+            .get(&link)
+            .filter(|handler| handler.stage == HandlerStage::Locating)
+        else {
             return;
         };
         let plan = sync::decide_from_log(handler.last, located, handler.is_ringkeeper);
@@ -375,13 +404,19 @@ impl Leader {
             SyncPlan::Diff { after } => {
                 Probe::LeaderSendsDiff.reach_if(after < base);
                 handler.stream_from(after);
-                out.push(Action::Send { link, packet: Packet::Diff { last: base } });
+                out.push(Action::Send {
+                    link,
+                    packet: Packet::Diff { last: base },
+                });
                 "DIFF"
             }
             SyncPlan::Trunc { last } => {
                 Probe::LeaderTruncatesLearner.reach();
                 handler.stream_from(last);
-                out.push(Action::Send { link, packet: Packet::Trunc { last } });
+                out.push(Action::Send {
+                    link,
+                    packet: Packet::Trunc { last },
+                });
                 "TRUNC"
             }
             SyncPlan::Snap => {
@@ -392,17 +427,28 @@ impl Leader {
             }
             SyncPlan::LookUp => {
                 handler.stage = HandlerStage::Locating;
-                out.push(Action::LookUp { link, zxid: handler.last });
+                out.push(Action::LookUp {
+                    link,
+                    zxid: handler.last,
+                });
                 return;
             }
         };
-        out.push(Action::Tell(ZabEvent::Syncing { learner: handler.sid, from: handler.last, by }));
+        out.push(Action::Tell(ZabEvent::Syncing {
+            learner: handler.sid,
+            from: handler.last,
+            by,
+        }));
         self.pump(history, link, out);
     }
 
     /// Called when a snapshot of the state at `zxid` has been sent.
     pub fn on_snapshot_sent(&mut self, history: &mut History, link: LinkId, zxid: Zxid, out: &mut Outbox) {
-        if let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.stage == HandlerStage::Snapshot) {
+        if let Some(handler) = self
+            .handlers
+            .get_mut(&link)
+            .filter(|handler| handler.stage == HandlerStage::Snapshot)
+        {
             handler.stream_from(zxid);
             self.pump(history, link, out);
         }
@@ -430,14 +476,23 @@ impl Leader {
         let has_all = handler.pump(link, history, base, out);
         if handler.is_serving && handler.is_reading() && !handler.is_lagging {
             handler.is_lagging = true;
-            out.push(Action::Tell(ZabEvent::Lagging { learner: handler.sid, at: handler.sent }));
+            out.push(Action::Tell(ZabEvent::Lagging {
+                learner: handler.sid,
+                at: handler.sent,
+            }));
         }
         if has_all && !handler.has_sent_new_leader {
             handler.has_sent_new_leader = true;
             let sid = handler.sid;
             self.send_ensemble_id(link, sid, out);
             let config = Some(self.new_leader_config().to_text().into_boxed_str());
-            out.push(Action::Send { link, packet: Packet::NewLeader { epoch: self.epoch, config } });
+            out.push(Action::Send {
+                link,
+                packet: Packet::NewLeader {
+                    epoch: self.epoch,
+                    config,
+                },
+            });
         }
     }
 
@@ -447,8 +502,12 @@ impl Leader {
         let needs = |handler: &LearnerHandler| {
             handler.sent < history.last() || handler.sent_commit < base || !handler.has_sent_new_leader
         };
-        let links: Vec<LinkId> =
-            self.handlers.iter().filter(|(_, handler)| needs(handler)).map(|(link, _)| *link).collect();
+        let links: Vec<LinkId> = self
+            .handlers
+            .iter()
+            .filter(|(_, handler)| needs(handler))
+            .map(|(link, _)| *link)
+            .collect();
         links.into_iter().for_each(|link| self.pump(history, link, out));
         self.send_round(out);
     }
@@ -478,7 +537,11 @@ impl Leader {
         }
         if zxid > handler.sent {
             self.handlers.remove(&link);
-            return out.push(close_unexpected(link, &Packet::Ack { zxid }, "for a proposal that it was not sent"));
+            return out.push(close_unexpected(
+                link,
+                &Packet::Ack { zxid },
+                "for a proposal that it was not sent",
+            ));
         }
         if zxid > handler.acked {
             handler.acked = zxid;
@@ -502,8 +565,12 @@ impl Leader {
         out.push(Action::Deliver { upto: self.committed });
         out.push(Action::Stand(ServingState::Leading { epoch: self.epoch }));
         self.check_id_decided(out);
-        let ready: Vec<LinkId> =
-            self.handlers.iter().filter(|(_, handler)| handler.has_taken).map(|(link, _)| *link).collect();
+        let ready: Vec<LinkId> = self
+            .handlers
+            .iter()
+            .filter(|(_, handler)| handler.has_taken)
+            .map(|(link, _)| *link)
+            .collect();
         ready.into_iter().for_each(|link| self.send_up_to_date(link, out));
     }
 
@@ -511,7 +578,10 @@ impl Leader {
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.is_serving = true;
         let sid = handler.sid;
-        out.push(Action::Send { link, packet: Packet::UpToDate });
+        out.push(Action::Send {
+            link,
+            packet: Packet::UpToDate,
+        });
         if self.origin.decided().is_some() {
             self.send_ensemble_id(link, sid, out);
         }
@@ -528,7 +598,11 @@ impl Leader {
         if history.durable() == history.last() {
             self.disk_progress_at = now;
         }
-        for handler in self.handlers.values_mut().filter(|handler| handler.acked >= handler.sent) {
+        for handler in self
+            .handlers
+            .values_mut()
+            .filter(|handler| handler.acked >= handler.sent)
+        {
             handler.progress_at = now;
         }
         self.electorate.note(&entry);
@@ -569,7 +643,13 @@ impl HandlerStage {
 }
 
 fn close_unexpected(link: LinkId, packet: &Packet, stage: &'static str) -> Action {
-    Action::Close { link, reason: CloseReason::OutOfTurn { packet: packet.name(), stage } }
+    Action::Close {
+        link,
+        reason: CloseReason::OutOfTurn {
+            packet: packet.name(),
+            stage,
+        },
+    }
 }
 
 /// Saturates, because a voter could claim the maximum epoch even though real elections never reach it.

@@ -33,17 +33,29 @@ impl Leader {
         if !is_binding || !self.is_other_ensemble(origin) {
             return true;
         }
-        out.push(Action::Send { link, packet: Packet::Ensemble { origin: self.origin } });
-        out.push(Action::Close { link, reason: CloseReason::Foreign });
+        out.push(Action::Send {
+            link,
+            packet: Packet::Ensemble { origin: self.origin },
+        });
+        out.push(Action::Close {
+            link,
+            reason: CloseReason::Foreign,
+        });
         false
     }
 
     fn exclude(&mut self, link: LinkId, member: Sid, out: &mut Outbox) {
         if self.electorate.committed().member(member).is_none() {
-            return out.push(Action::Close { link, reason: CloseReason::Foreign });
+            return out.push(Action::Close {
+                link,
+                reason: CloseReason::Foreign,
+            });
         }
         if let Some(link) = self.excluded.insert(member, link) {
-            out.push(Action::Close { link, reason: CloseReason::Superseded });
+            out.push(Action::Close {
+                link,
+                reason: CloseReason::Superseded,
+            });
         }
         out.push(Action::Tell(ZabEvent::Excluded { member }));
     }
@@ -64,25 +76,36 @@ impl Leader {
         };
         if self.origins.len() > 2 * LEARNERS_MAX {
             let (me, handlers) = (self.me, &self.handlers);
-            self.origins.retain(|sid, _| *sid == me || handlers.values().any(|handler| handler.sid == *sid));
+            self.origins
+                .retain(|sid, _| *sid == me || handlers.values().any(|handler| handler.sid == *sid));
         }
     }
 
     /// Returns whether a learner has another ensemble's data, once this ensemble's id is known.
     pub(super) fn is_foreign(&self, sid: Sid) -> bool {
-        self.origins.get(&sid).is_some_and(|origin| self.is_other_ensemble(*origin))
+        self.origins
+            .get(&sid)
+            .is_some_and(|origin| self.is_other_ensemble(*origin))
     }
 
     /// Sends the ensemble id to a learner, if it stores ids.
     pub(super) fn send_ensemble_id(&self, link: LinkId, sid: Sid, out: &mut Outbox) {
         if self.origins.contains_key(&sid) {
-            let origin = if self.origin == DataOrigin::Founder { DataOrigin::Unknown } else { self.origin };
-            out.push(Action::Send { link, packet: Packet::Ensemble { origin } });
+            let origin = if self.origin == DataOrigin::Founder {
+                DataOrigin::Unknown
+            } else {
+                self.origin
+            };
+            out.push(Action::Send {
+                link,
+                packet: Packet::Ensemble { origin },
+            });
         }
     }
 
     fn is_quorum_with_ids(&self, set: &BTreeSet<Sid>) -> bool {
-        self.electorate.is_quorum(|sid| set.contains(&sid) && self.origins.contains_key(&sid))
+        self.electorate
+            .is_quorum(|sid| set.contains(&sid) && self.origins.contains_key(&sid))
     }
 
     /// Picks the ensemble id after a quorum has promised. In order of preference: an id decided by any member of the
@@ -92,10 +115,21 @@ impl Leader {
             self.origin = DataOrigin::Tentative(seed.with_random_bits(self.new_id));
             return;
         }
-        let known =
-            |sid: &Sid| self.origins.get(sid).copied().filter(|origin| !origin.id().is_some_and(EnsembleId::is_seed));
-        let decided = self.origin.decided().or(self.promised.iter().filter_map(known).find_map(DataOrigin::decided));
-        let any = || self.origin.id().or(self.promised.iter().filter_map(known).find_map(DataOrigin::id));
+        let known = |sid: &Sid| {
+            self.origins
+                .get(sid)
+                .copied()
+                .filter(|origin| !origin.id().is_some_and(EnsembleId::is_seed))
+        };
+        let decided = self
+            .origin
+            .decided()
+            .or(self.promised.iter().filter_map(known).find_map(DataOrigin::decided));
+        let any = || {
+            self.origin
+                .id()
+                .or(self.promised.iter().filter_map(known).find_map(DataOrigin::id))
+        };
         let is_kept = self.is_quorum_with_ids(&self.promised);
         self.origin = match (decided, decided.or_else(any)) {
             (Some(id), _) if is_kept => DataOrigin::Decided(id),
@@ -107,7 +141,11 @@ impl Leader {
 
     /// Returns the action that saves the epoch as current, together with the ensemble id.
     pub(super) fn save_current_epoch(&self) -> Action {
-        let epochs = Epochs { accepted: self.epoch, current: self.epoch, origin: self.origin };
+        let epochs = Epochs {
+            accepted: self.epoch,
+            current: self.epoch,
+            origin: self.origin,
+        };
         Action::SaveEpochs { epochs, adopt: false }
     }
 

@@ -47,16 +47,26 @@ impl Leader {
             return None;
         }
         let is_due = |handler: &&LearnerHandler| {
-            handler.steady_since.is_some_and(|since| now >= since.plus(wait_ms(handler.sid)))
+            handler
+                .steady_since
+                .is_some_and(|since| now >= since.plus(wait_ms(handler.sid)))
         };
-        let better = self.handlers.values().filter(|handler| handler.priority > own && self.can_succeed(handler));
-        better.filter(is_due).max_by_key(|handler| (handler.priority, handler.sid)).map(|handler| handler.sid)
+        let better = self
+            .handlers
+            .values()
+            .filter(|handler| handler.priority > own && self.can_succeed(handler));
+        better
+            .filter(is_due)
+            .max_by_key(|handler| (handler.priority, handler.sid))
+            .map(|handler| handler.sid)
     }
 
     /// Records which learners keep up. Without writes a frozen learner has no lag, so silence is checked too.
     pub(super) fn sample_steadiness(&mut self, now: Millis) {
         for handler in self.handlers.values_mut() {
-            let is_silent = handler.unanswered_since.is_some_and(|since| now > since.plus(LAGGING_AFTER_MS));
+            let is_silent = handler
+                .unanswered_since
+                .is_some_and(|since| now > since.plus(LAGGING_AFTER_MS));
             let keeps_up = handler.answers_pings && !is_silent && handler.behind_ms(now) <= LAGGING_AFTER_MS;
             let is_steady = keeps_up && handler.priority != Priority::DRAINING;
             handler.steady_since = is_steady.then(|| handler.steady_since.unwrap_or(now));

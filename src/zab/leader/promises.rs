@@ -53,7 +53,10 @@ impl Leader {
         if self.phase != Phase::AwaitingPromises || !self.is_quorum(&self.promised) {
             return;
         }
-        if self.electorate.may_be_quorum(|sid| !self.promised.contains(&sid) || self.joiners_ahead.contains(&sid)) {
+        if self
+            .electorate
+            .may_be_quorum(|sid| !self.promised.contains(&sid) || self.joiners_ahead.contains(&sid))
+        {
             return;
         }
         self.phase = Phase::SavingCurrent;
@@ -61,7 +64,10 @@ impl Leader {
         self.settle_origin();
         out.push(Action::Tell(ZabEvent::EpochBegins { epoch: self.epoch }));
         out.push(self.save_current_epoch());
-        let waiting = self.handlers.iter().filter(|(_, handler)| handler.stage == HandlerStage::Promised);
+        let waiting = self
+            .handlers
+            .iter()
+            .filter(|(_, handler)| handler.stage == HandlerStage::Promised);
         let waiting: Vec<LinkId> = waiting.map(|(link, _)| *link).collect();
         waiting.into_iter().for_each(|link| self.begin_sync(history, link, out));
     }

@@ -33,7 +33,9 @@ impl Leader {
     /// Returns whether the serving followers, plus this leader if it votes there, are a quorum of `config`.
     pub fn has_quorum_of(&self, config: &EnsembleConfig) -> bool {
         let follows = |sid| {
-            self.handlers.values().any(|handler| handler.sid == sid && handler.is_serving && !handler.is_observer)
+            self.handlers
+                .values()
+                .any(|handler| handler.sid == sid && handler.is_serving && !handler.is_observer)
         };
         // Skip a member that connected as a voter but is now an observer. If it is partitioned, it will reconnect as an
         // observer, and a change that needs its vote would wait forever.
@@ -54,14 +56,23 @@ impl Leader {
             return;
         }
         let follows = |handler: &&LearnerHandler| handler.has_taken && !handler.is_observer;
-        let mut marks: Vec<(Zxid, Sid)> =
-            self.handlers.values().filter(follows).map(|handler| (handler.acked, handler.sid)).collect();
+        let mut marks: Vec<(Zxid, Sid)> = self
+            .handlers
+            .values()
+            .filter(follows)
+            .map(|handler| (handler.acked, handler.sid))
+            .collect();
         marks.push((history.durable(), self.me));
         marks.sort_unstable_by(|one, other| other.cmp(one));
         loop {
             let held = held_by_quorum(&marks, self.electorate.committed().verifier());
-            let change = self.electorate.proposed().filter(|config| config.version() <= held.to_u64());
-            let Some(config) = change else { return self.advance(history, held, out) };
+            let change = self
+                .electorate
+                .proposed()
+                .filter(|config| config.version() <= held.to_u64());
+            let Some(config) = change else {
+                return self.advance(history, held, out);
+            };
             let at = Zxid::from_u64(config.version());
             let is_held = held_by_quorum(&marks, config.verifier()) >= at;
             if at.counter() > 1 {
@@ -116,16 +127,24 @@ impl Leader {
         let can_lead = |handler: &&LearnerHandler| {
             !handler.is_observer && handler.acked >= at && proposed.verifier().weight(handler.sid) > 0
         };
-        let voters = self.handlers.values().filter(|handler| proposed.voters().contains(&handler.sid));
+        let voters = self
+            .handlers
+            .values()
+            .filter(|handler| proposed.voters().contains(&handler.sid));
         let rank = |handler: &&LearnerHandler| (handler.is_ringkeeper, handler.priority, handler.acked, handler.sid);
-        voters.filter(can_lead).max_by_key(rank).map_or(self.me, |handler| handler.sid)
+        voters
+            .filter(can_lead)
+            .max_by_key(rank)
+            .map_or(self.me, |handler| handler.sid)
     }
 }
 
 /// Returns the last zxid that a quorum has. `marks` holds each member's last durable zxid, in descending order.
 fn held_by_quorum(marks: &[(Zxid, Sid)], verifier: &QuorumVerifier) -> Zxid {
     let is_held = |count: &usize| verifier.is_quorum(|sid| marks[..*count].iter().any(|mark| mark.1 == sid));
-    (1..=marks.len()).find(is_held).map_or(Zxid::ZERO, |count| marks[count - 1].0)
+    (1..=marks.len())
+        .find(is_held)
+        .map_or(Zxid::ZERO, |count| marks[count - 1].0)
 }
 
 impl LearnerHandler {
@@ -141,7 +160,11 @@ impl LearnerHandler {
         }
         let packet = if self.is_observer {
             let (_, entry) = next.expect("the next entry was just checked");
-            Packet::InformAndActivate { zxid: at, designated, entry: entry.clone() }
+            Packet::InformAndActivate {
+                zxid: at,
+                designated,
+                entry: entry.clone(),
+            }
         } else if self.sent >= at {
             Packet::CommitAndActivate { zxid: at, designated }
         } else {

@@ -63,7 +63,9 @@ impl Leader {
     /// committed. `flush` sends the round.
     pub fn on_sync(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
         let last = history.last();
-        let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.is_serving) else { return };
+        let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.is_serving) else {
+            return;
+        };
         if !handler.hold_sync(self.rounds.join(last), last) {
             self.close(link, CloseReason::TooMany, out);
         }
@@ -79,14 +81,24 @@ impl Leader {
 
     /// Sends the newest round to each follower that has answered its previous one.
     pub(super) fn send_round(&mut self, out: &mut Outbox) {
-        let Some(&(round, _)) = self.rounds.unconfirmed.back() else { return };
+        let Some(&(round, _)) = self.rounds.unconfirmed.back() else {
+            return;
+        };
         // A learner ignores pings until it has received UPTODATE.
-        let followers = self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving && !handler.is_observer);
+        let followers = self
+            .handlers
+            .iter_mut()
+            .filter(|(_, handler)| handler.is_serving && !handler.is_observer);
         for (link, handler) in followers {
             if handler.round_answered == handler.round_sent && handler.round_sent < round {
                 handler.round_sent = round;
                 self.rounds.is_sent = true;
-                out.push(Action::Send { link: *link, packet: Packet::Ping { last: round_on_wire(round) } });
+                out.push(Action::Send {
+                    link: *link,
+                    packet: Packet::Ping {
+                        last: round_on_wire(round),
+                    },
+                });
             }
         }
     }
@@ -103,10 +115,16 @@ impl Leader {
 
     /// Confirms the newest round that a quorum has answered. During a reconfiguration, that takes both quorums.
     pub(super) fn confirm_answered(&mut self, out: &mut Outbox) {
-        let Some(&(oldest, _)) = self.rounds.unconfirmed.front() else { return };
+        let Some(&(oldest, _)) = self.rounds.unconfirmed.front() else {
+            return;
+        };
         let answer = |handler: &LearnerHandler| (handler.round_answered, handler.sid);
-        let mut answers: Vec<(u64, Sid)> =
-            self.handlers.values().map(answer).filter(|(round, _)| *round >= oldest).collect();
+        let mut answers: Vec<(u64, Sid)> = self
+            .handlers
+            .values()
+            .map(answer)
+            .filter(|(round, _)| *round >= oldest)
+            .collect();
         answers.push((self.rounds.newest, self.me));
         let has_answered = |sid, round| answers.iter().any(|answer| answer.1 == sid && answer.0 >= round);
         let has_quorum = |round: &u64| self.electorate.is_quorum(|sid| has_answered(sid, *round));

@@ -26,7 +26,10 @@ impl Leader {
 
     /// Counts the syncs of `kind` in progress. A sync ends when the learner has everything on disk.
     fn syncs_under_way(&self, kind: SyncKind) -> usize {
-        self.handlers.values().filter(|handler| handler.sync_kind == Some(kind) && !handler.has_taken).count()
+        self.handlers
+            .values()
+            .filter(|handler| handler.sync_kind == Some(kind) && !handler.has_taken)
+            .count()
     }
 }
 

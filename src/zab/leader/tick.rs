@@ -23,8 +23,16 @@ impl Leader {
             && self.handing_over.is_none()
             && self.handlers.values().all(|handler| handler.is_serving);
         let pings = self.handlers.values().map(|handler| handler.ping_at);
-        let losses = self.handlers.values().filter_map(|handler| handler.lost_at(&self.limits)).filter(|at| *at > now);
-        if is_calm { pings.chain(losses).min().map_or(i64::MAX, |at| since(now, at)) } else { 0 }
+        let losses = self
+            .handlers
+            .values()
+            .filter_map(|handler| handler.lost_at(&self.limits))
+            .filter(|at| *at > now);
+        if is_calm {
+            pings.chain(losses).min().map_or(i64::MAX, |at| since(now, at))
+        } else {
+            0
+        }
     }
 
     /// Handles timers.
@@ -80,7 +88,9 @@ impl Leader {
 
     fn phase_deadline(&self) -> Millis {
         if self.phase == Phase::SavingAccepted && self.has_short_deadline() {
-            return self.elected_at.plus(self.limits.suspect_ms.saturating_mul(SUCCESSOR_DISK_FACTOR));
+            return self
+                .elected_at
+                .plus(self.limits.suspect_ms.saturating_mul(SUCCESSOR_DISK_FACTOR));
         }
         self.deadline
     }
@@ -98,7 +108,10 @@ impl Leader {
                 if handler.answers_pings {
                     handler.unanswered_since.get_or_insert(now);
                 }
-                out.push(Action::Send { link: *link, packet: Packet::Ping { last } });
+                out.push(Action::Send {
+                    link: *link,
+                    packet: Packet::Ping { last },
+                });
             }
         }
     }
@@ -106,20 +119,33 @@ impl Leader {
     fn drop_silent(&mut self, now: Millis, out: &mut Outbox) {
         let limits = self.limits;
         // A learner that was waiting for the disk or its link had nothing to acknowledge.
-        self.handlers.values_mut().filter(|handler| handler.acked >= handler.sent).for_each(|handler| {
-            handler.progress_at = now;
-        });
+        self.handlers
+            .values_mut()
+            .filter(|handler| handler.acked >= handler.sent)
+            .for_each(|handler| {
+                handler.progress_at = now;
+            });
         let is_awaited = |handler: &&mut LearnerHandler| handler.round_answered < handler.round_sent;
-        for handler in self.handlers.values_mut().filter(is_awaited).filter(|_| self.rounds.is_waiting()) {
+        for handler in self
+            .handlers
+            .values_mut()
+            .filter(is_awaited)
+            .filter(|_| self.rounds.is_waiting())
+        {
             handler.round_waiting_since.get_or_insert(now);
         }
         let fault = |handler: &LearnerHandler| {
             // A learner is expected to be silent while it waits for the leader.
-            let is_working =
-                matches!(handler.stage, HandlerStage::Greeted | HandlerStage::Promised | HandlerStage::Locating)
-                    || handler.stage == HandlerStage::Snapshot
-                    || handler.is_reading();
-            let limit = if handler.has_taken { limits.sync_ms } else { limits.init_ms };
+            let is_working = matches!(
+                handler.stage,
+                HandlerStage::Greeted | HandlerStage::Promised | HandlerStage::Locating
+            ) || handler.stage == HandlerStage::Snapshot
+                || handler.is_reading();
+            let limit = if handler.has_taken {
+                limits.sync_ms
+            } else {
+                limits.init_ms
+            };
             let silence = since(handler.heard, now);
             let standstill = since(handler.progress_at, now);
             if silence > limit && !is_working {
@@ -135,8 +161,11 @@ impl Leader {
                 (for_ms > limits.sync_ms).then_some(CloseReason::Stuck { for_ms })
             }
         };
-        let bad: Vec<(LinkId, CloseReason)> =
-            self.handlers.iter().filter_map(|(link, handler)| Some((*link, fault(handler)?))).collect();
+        let bad: Vec<(LinkId, CloseReason)> = self
+            .handlers
+            .iter()
+            .filter_map(|(link, handler)| Some((*link, fault(handler)?)))
+            .collect();
         for (link, reason) in bad {
             self.close(link, reason, out);
         }
@@ -162,10 +191,16 @@ impl Leader {
         let in_step = |(link, handler): &(&LinkId, &LearnerHandler)| {
             handler.is_serving && !handler.is_observer && late.iter().all(|(other, _)| other != *link)
         };
-        let mut rest: BTreeSet<Sid> = self.handlers.iter().filter(in_step).map(|(_, handler)| handler.sid).collect();
+        let mut rest: BTreeSet<Sid> = self
+            .handlers
+            .iter()
+            .filter(in_step)
+            .map(|(_, handler)| handler.sid)
+            .collect();
         rest.insert(self.me);
         if self.electorate.is_quorum(|sid| rest.contains(&sid)) {
-            late.into_iter().for_each(|(link, for_ms)| self.close(link, CloseReason::Behind { for_ms }, out));
+            late.into_iter()
+                .for_each(|(link, for_ms)| self.close(link, CloseReason::Behind { for_ms }, out));
         }
     }
 
@@ -205,7 +240,10 @@ impl Leader {
 
     /// Returns whether this leader and the voters selected by `counts` are a quorum.
     fn has_quorum(&self, counts: impl Fn(&LearnerHandler) -> bool) -> bool {
-        let voters = self.handlers.values().filter(|handler| !handler.is_observer && counts(handler));
+        let voters = self
+            .handlers
+            .values()
+            .filter(|handler| !handler.is_observer && counts(handler));
         let mut present: BTreeSet<Sid> = voters.map(|handler| handler.sid).collect();
         present.insert(self.me);
         self.electorate.is_quorum(|sid| present.contains(&sid))
@@ -214,7 +252,11 @@ impl Leader {
     /// Returns how long a follower may be silent and still be in sync. It answers no pings until it has processed
     /// UPTODATE, so this is longer than the timeout for heartbeats.
     fn silence_limit_ms(&self, handler: &LearnerHandler) -> i64 {
-        if handler.is_ringkeeper { self.limits.suspect_ms.saturating_mul(2) } else { self.limits.sync_ms }
+        if handler.is_ringkeeper {
+            self.limits.suspect_ms.saturating_mul(2)
+        } else {
+            self.limits.sync_ms
+        }
     }
 
     fn check_disk(&mut self, history: &History, now: Millis) {
@@ -235,7 +277,11 @@ impl LearnerHandler {
     }
 
     fn ping_interval_ms(&self, limits: &ZabLimits) -> i64 {
-        if self.is_ringkeeper { limits.heartbeat_ms } else { limits.tick_ms / 2 }
+        if self.is_ringkeeper {
+            limits.heartbeat_ms
+        } else {
+            limits.tick_ms / 2
+        }
     }
 
     /// Returns the earliest time at which this follower abandons the leader, if it has missed the unanswered heartbeats.
@@ -244,7 +290,11 @@ impl LearnerHandler {
     /// The time is derived from a heartbeat that was sent, so a leader that is late with its heartbeats does not blame
     /// the follower for the silence.
     fn lost_at(&self, limits: &ZabLimits) -> Option<Millis> {
-        let timeout_ms = if self.is_ringkeeper { limits.suspect_ms } else { limits.sync_ms };
+        let timeout_ms = if self.is_ringkeeper {
+            limits.suspect_ms
+        } else {
+            limits.sync_ms
+        };
         let sent_at = self.unanswered_since.filter(|_| !self.is_observer)?;
         Some(sent_at.plus(timeout_ms - self.ping_interval_ms(limits)))
     }

@@ -39,11 +39,19 @@ impl Learner {
             return;
         }
         if origin.decided().is_some() {
-            out.push(Action::Refuse { leader: self.leader, ours, theirs });
+            out.push(Action::Refuse {
+                leader: self.leader,
+                ours,
+                theirs,
+            });
         }
         // If the leader's id is not decided yet, it may have been elected by mistake, and the next election corrects
         // that.
-        self.abort(CloseReason::OtherEnsemble, "the leader belongs to another ensemble", out);
+        self.abort(
+            CloseReason::OtherEnsemble,
+            "the leader belongs to another ensemble",
+            out,
+        );
     }
 
     /// Ends the process, and returns true, if only one of this member and its leader has restored data.
@@ -58,7 +66,11 @@ impl Learner {
             _ => return false,
         };
         out.push(refusal);
-        self.abort(CloseReason::OtherEnsemble, "the leader belongs to another ensemble", out);
+        self.abort(
+            CloseReason::OtherEnsemble,
+            "the leader belongs to another ensemble",
+            out,
+        );
         true
     }
 
@@ -67,7 +79,10 @@ impl Learner {
         let is_ours = origin.decided().is_some() && epochs.origin.id() == origin.id();
         if self.stage == LearnerStage::Serving && is_ours && !self.is_deciding {
             self.is_deciding = true;
-            out.push(Action::SaveEpochs { epochs: Epochs { origin, ..epochs }, adopt: false });
+            out.push(Action::SaveEpochs {
+                epochs: Epochs { origin, ..epochs },
+                adopt: false,
+            });
         }
     }
 

@@ -22,7 +22,9 @@ impl Learner {
 
     /// Takes the configuration from NEWLEADER. Returns false if it cannot be parsed.
     pub(super) fn learn_config(&mut self, text: Option<&str>) -> bool {
-        let Some(text) = text.filter(|_| self.electorate.is_dynamic()) else { return true };
+        let Some(text) = text.filter(|_| self.electorate.is_dynamic()) else {
+            return true;
+        };
         let config = EnsembleConfig::parse(text).map(Arc::new);
         config.map(|config| self.electorate.on_new_leader(config)).is_ok()
     }
@@ -45,5 +47,8 @@ impl Learner {
 
 /// Returns whether `me` is an observer. A server that is not a member acts as a follower, but its vote is not counted.
 pub fn is_observer(electorate: &Electorate, me: Sid) -> bool {
-    electorate.committed().member(me).is_some_and(|member| member.is_observer)
+    electorate
+        .committed()
+        .member(me)
+        .is_some_and(|member| member.is_observer)
 }

@@ -6,7 +6,11 @@ use ids::{Millis, Zxid};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum LearnerStage {
     /// Connecting to the leader, or waiting until `retry_at` to try again.
-    Connecting { retry_at: Option<Millis>, pause_ms: i64, tries: u32 },
+    Connecting {
+        retry_at: Option<Millis>,
+        pause_ms: i64,
+        tries: u32,
+    },
     /// The hello was sent.
     Greeting,
     /// Saving the new epoch as accepted.

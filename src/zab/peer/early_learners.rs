@@ -25,7 +25,10 @@ impl Peer {
         let is_first = !self.early.contains_key(&link);
         if !matches!(packet, Packet::Hello(_)) || !is_first || self.early.len() >= EARLY_MAX {
             self.early.remove(&link);
-            return out.push(Action::Close { link, reason: CloseReason::TermEnded });
+            return out.push(Action::Close {
+                link,
+                reason: CloseReason::TermEnded,
+            });
         }
         self.early.insert(link, (Vec::from([packet]), now));
     }
@@ -33,7 +36,10 @@ impl Peer {
     /// Closes all waiting links, because this member was not elected.
     pub(super) fn close_early(&mut self, out: &mut Outbox) {
         for (link, _) in core::mem::take(&mut self.early) {
-            out.push(Action::Close { link, reason: CloseReason::TermEnded });
+            out.push(Action::Close {
+                link,
+                reason: CloseReason::TermEnded,
+            });
         }
     }
 
@@ -42,7 +48,10 @@ impl Peer {
         self.early.retain(|link, (_, since)| {
             let is_late = now.to_i64() - since.to_i64() > EARLY_MS;
             if is_late {
-                out.push(Action::Close { link: *link, reason: CloseReason::TermEnded });
+                out.push(Action::Close {
+                    link: *link,
+                    reason: CloseReason::TermEnded,
+                });
             }
             !is_late
         });

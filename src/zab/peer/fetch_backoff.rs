@@ -28,8 +28,17 @@ impl FetchBackoff {
     /// Records that a state from `leader` could not be adopted, or that it must be fetched because the trees differ.
     pub fn on_failure(&mut self, leader: Sid, now: Millis) {
         let is_repeated = self.leader == Some(leader) && now < self.not_before.plus(FORGET_AFTER_MS);
-        let pause_ms = if is_repeated { (self.pause_ms * 2).clamp(PAUSE_FIRST_MS, PAUSE_MAX_MS) } else { 0 };
-        *self = FetchBackoff { leader: Some(leader), pause_ms, not_before: now.plus(pause_ms), waits_since: None };
+        let pause_ms = if is_repeated {
+            (self.pause_ms * 2).clamp(PAUSE_FIRST_MS, PAUSE_MAX_MS)
+        } else {
+            0
+        };
+        *self = FetchBackoff {
+            leader: Some(leader),
+            pause_ms,
+            not_before: now.plus(pause_ms),
+            waits_since: None,
+        };
     }
 
     /// Called when a term under `leader` begins. Returns how long to wait before connecting.
@@ -54,7 +63,10 @@ mod tests {
         let (mut backoff, mut now) = (FetchBackoff::default(), Millis::new(0));
         for expected_ms in [0, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000] {
             backoff.on_failure(leader, now);
-            assert_eq!((backoff.begin_term(leader, now), backoff.begin_term(other, now)), (expected_ms, 0));
+            assert_eq!(
+                (backoff.begin_term(leader, now), backoff.begin_term(other, now)),
+                (expected_ms, 0)
+            );
             now = now.plus(expected_ms);
         }
         now = now.plus(FORGET_AFTER_MS);

@@ -33,8 +33,14 @@ impl FirstContact {
     pub fn start(&mut self, limits: &ZabLimits, leader: Sid, dial_at: Millis) {
         let doublings = self.repeats.saturating_add(self.unreached.contains(&leader).into());
         // `connect_ms` equals `init_ms` unless an operator has chosen it.
-        let max_ms = if limits.connect_ms == limits.init_ms { limits.init_ms / 2 } else { limits.connect_ms };
-        let timeout_ms = limits.suspect_ms.saturating_mul(CONNECT_TIMEOUT_FACTOR << doublings.min(32));
+        let max_ms = if limits.connect_ms == limits.init_ms {
+            limits.init_ms / 2
+        } else {
+            limits.connect_ms
+        };
+        let timeout_ms = limits
+            .suspect_ms
+            .saturating_mul(CONNECT_TIMEOUT_FACTOR << doublings.min(32));
         self.deadline = Some(dial_at.plus(timeout_ms.min(max_ms)));
     }
 
@@ -74,7 +80,14 @@ mod tests {
 
     /// Returns the timeout for `leader` in seconds, and lets it expire.
     fn time_out(timer: &mut FirstContact, connect_ms: i64, leader: u64) -> i64 {
-        timer.start(&ZabLimits { connect_ms, ..ZabLimits::default() }, Sid::new(leader), Millis::new(0));
+        timer.start(
+            &ZabLimits {
+                connect_ms,
+                ..ZabLimits::default()
+            },
+            Sid::new(leader),
+            Millis::new(0),
+        );
         timer.on_expired(Sid::new(leader));
         timer.deadline.unwrap().to_i64() / 1000
     }
@@ -82,14 +95,20 @@ mod tests {
     #[test]
     fn only_a_leader_that_is_tried_again_doubles_the_timeout() {
         let mut timer = FirstContact::default();
-        assert_eq!([5, 4, 3, 5, 2].map(|leader| time_out(&mut timer, 20_000, leader)), [2, 2, 2, 4, 4]);
+        assert_eq!(
+            [5, 4, 3, 5, 2].map(|leader| time_out(&mut timer, 20_000, leader)),
+            [2, 2, 2, 4, 4]
+        );
     }
 
     #[test]
     fn the_timeout_doubles_up_to_half_of_init_limit_or_the_configured_limit() {
         for (connect_ms, expected_s) in [(20_000, [2, 4, 8, 10, 10, 10]), (60_000, [2, 4, 8, 16, 32, 60])] {
             let mut timer = FirstContact::default();
-            assert_eq!([1; 6].map(|leader| time_out(&mut timer, connect_ms, leader)), expected_s);
+            assert_eq!(
+                [1; 6].map(|leader| time_out(&mut timer, connect_ms, leader)),
+                expected_s
+            );
             timer.repeats = u32::MAX;
             assert_eq!(time_out(&mut timer, connect_ms, 1), expected_s[5]);
         }

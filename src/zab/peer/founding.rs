@@ -53,7 +53,9 @@ impl Founding {
     /// Forgets which voters were empty, once in each `epoch` in which this member serves. A voter that gets data does not report that.
     pub fn on_serving(&mut self, epoch: Epoch) {
         if core::mem::replace(&mut self.served_in, epoch) != epoch {
-            self.answers.values_mut().for_each(|answer| *answer = Answer::MayHaveData);
+            self.answers
+                .values_mut()
+                .for_each(|answer| *answer = Answer::MayHaveData);
         }
     }
 }
@@ -62,7 +64,9 @@ impl Peer {
     /// Records that a voter has answered.
     pub(super) fn note_answer(&mut self, from: Sid, notification: &Notification) {
         let is_empty = notification.is_ringkeeper && notification.holds == HeldData::Nothing;
-        self.founding.answers.insert(from, if is_empty { Answer::Empty } else { Answer::MayHaveData });
+        self.founding
+            .answers
+            .insert(from, if is_empty { Answer::Empty } else { Answer::MayHaveData });
         self.founding.answers.retain(|sid, _| self.electorate.is_voter(*sid));
     }
 
@@ -71,7 +75,11 @@ impl Peer {
         if !self.is_new() || self.abstains() || self.founding.is_grace_over {
             return None;
         }
-        self.electorate.voters().iter().copied().find(|sid| !self.has_answered(*sid))
+        self.electorate
+            .voters()
+            .iter()
+            .copied()
+            .find(|sid| !self.has_answered(*sid))
     }
 
     /// Lets a running election end once this member no longer waits for voters.
@@ -94,7 +102,11 @@ impl Peer {
         if !self.electorate.is_quorum(|sid| self.has_answered(sid)) {
             return;
         }
-        let grace_ms = self.limits.suspect_ms.saturating_mul(GRACE_TIMEOUT_FACTOR).min(self.limits.init_ms);
+        let grace_ms = self
+            .limits
+            .suspect_ms
+            .saturating_mul(GRACE_TIMEOUT_FACTOR)
+            .min(self.limits.init_ms);
         self.founding.is_grace_over = now >= *self.founding.grace_ends.get_or_insert(now.plus(grace_ms));
         if self.founding.is_grace_over && self.electorate.is_voter(self.me) {
             Probe::GracePeriodEnds.reach();
@@ -125,7 +137,9 @@ impl Peer {
             && needed_founders
         {
             Probe::LeaderSkipsLostEpochs.reach();
-            leader.begin_above(Epoch::new(self.epochs.current.to_u32().saturating_add(RECOVERY_EPOCH_GAP)));
+            leader.begin_above(Epoch::new(
+                self.epochs.current.to_u32().saturating_add(RECOVERY_EPOCH_GAP),
+            ));
         }
     }
 }

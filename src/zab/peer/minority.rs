@@ -53,7 +53,9 @@ impl Peer {
             return;
         }
         let minority = &self.support.minority;
-        let since = minority.yields_since.unwrap_or(now.plus(-self.limits.suspect_ms.saturating_mul(SILENCE_FACTOR)));
+        let since = minority
+            .yields_since
+            .unwrap_or(now.plus(-self.limits.suspect_ms.saturating_mul(SILENCE_FACTOR)));
         let is_heard = |sid: Sid| minority.heard_at.get(&sid).is_some_and(|at| *at >= since);
         let has_waited = minority.yields() || minority.looking_since <= since;
         let should_yield = has_waited

@@ -86,9 +86,21 @@ impl Peer {
 
     /// Returns what this member votes with.
     pub(super) fn candidacy(&self) -> Candidacy {
-        let own = Candidacy { last: Some(self.history.last()), current_epoch: self.epochs.current };
-        let candidacy = if self.epochs.seed().is_some() { restored::CANDIDACY } else { own };
-        Candidacy { last: candidacy.last.filter(|_| !self.abstains() && !self.support.is_yielding()), ..candidacy }
+        let own = Candidacy {
+            last: Some(self.history.last()),
+            current_epoch: self.epochs.current,
+        };
+        let candidacy = if self.epochs.seed().is_some() {
+            restored::CANDIDACY
+        } else {
+            own
+        };
+        Candidacy {
+            last: candidacy
+                .last
+                .filter(|_| !self.abstains() && !self.support.is_yielding()),
+            ..candidacy
+        }
     }
 
     /// Returns whether this member was just restored, and `sid` is known to have other data.
@@ -129,7 +141,9 @@ impl Peer {
         match &mut self.mode {
             PeerMode::Looking => self.start_election(now, out),
             PeerMode::Leading(leader) if !leader.is_active() => {
-                out.push(Action::Tell(ZabEvent::Resigns { reason: "another member has data, and this one has none" }));
+                out.push(Action::Tell(ZabEvent::Resigns {
+                    reason: "another member has data, and this one has none",
+                }));
                 self.end_term(None, out);
             }
             PeerMode::Learning(learner) => learner.abstain(),
@@ -142,9 +156,13 @@ impl Peer {
     /// That member cannot vote with those restored earlier. It may have been restored a second time, and so have lost
     /// its promises and acknowledgements like a wiped member.
     fn restored_late(&self, other: Sid, holds: HeldData) -> Option<Sid> {
-        let (HeldData::DataOf(theirs), HeldData::DataOf(ours)) = (holds, self.holds()) else { return None };
+        let (HeldData::DataOf(theirs), HeldData::DataOf(ours)) = (holds, self.holds()) else {
+            return None;
+        };
         let is_late = |late: EnsembleId, earlier: EnsembleId| late != earlier && earlier.seed() == Some(late);
-        is_late(theirs, ours).then_some(other).or(is_late(ours, theirs).then_some(self.me))
+        is_late(theirs, ours)
+            .then_some(other)
+            .or(is_late(ours, theirs).then_some(self.me))
     }
 
     /// Reports why there is no leader, if the cause may be a member that has no data, is damaged, was restored late, or
@@ -165,7 +183,9 @@ impl Peer {
             out.push(Action::Tell(match rivals {
                 Some((first, second)) => ZabEvent::RivalSurvivors { first, second },
                 None if self.is_damaged => ZabEvent::WaitsToHeal,
-                None => ZabEvent::Abstains { because: self.newcomer.data_holder },
+                None => ZabEvent::Abstains {
+                    because: self.newcomer.data_holder,
+                },
             }));
         }
     }

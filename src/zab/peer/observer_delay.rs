@@ -19,7 +19,10 @@ pub(super) struct ObserverDelay {
 
 impl ObserverDelay {
     pub fn new(me: Sid, by_chance: EnsembleId) -> ObserverDelay {
-        ObserverDelay { seed: by_chance.to_u64() ^ me.to_u64().rotate_left(32), until: None }
+        ObserverDelay {
+            seed: by_chance.to_u64() ^ me.to_u64().rotate_left(32),
+            until: None,
+        }
     }
 
     /// Returns whether the delay before the election is still running.
@@ -49,6 +52,10 @@ impl Peer {
 
     /// Returns how long to wait before connecting to an elected leader, in ms.
     pub(super) fn connect_delay_ms(&mut self) -> i64 {
-        if self.is_observer() { self.delay.draw(self.limits.observer_reconnect_ms) } else { 0 }
+        if self.is_observer() {
+            self.delay.draw(self.limits.observer_reconnect_ms)
+        } else {
+            0
+        }
     }
 }

@@ -30,7 +30,10 @@ pub(super) struct HandoverBackoff {
 
 impl HandoverBackoff {
     fn wait_ms(&self, successor: Sid, first_ms: i64, now: Millis) -> i64 {
-        let recent = self.last.get(&successor).filter(|(at, _)| now < at.plus(RESET_AFTER_MS));
+        let recent = self
+            .last
+            .get(&successor)
+            .filter(|(at, _)| now < at.plus(RESET_AFTER_MS));
         recent.map_or(first_ms, |(_, wait_ms)| wait_ms.saturating_mul(2).min(WAIT_MAX_MS))
     }
 }
@@ -39,8 +42,15 @@ impl Peer {
     /// Returns the priority to report to the leader. It is at most the default after a handover to this member has failed:
     /// that it can follow does not show that the others can reach it.
     pub fn priority_to_report(&self, configured: Priority, now: Millis) -> Priority {
-        let has_failed = self.handover_backoff.named_at.is_some_and(|at| now < at.plus(WAIVED_MS));
-        if has_failed { configured.min(Priority::DEFAULT) } else { configured }
+        let has_failed = self
+            .handover_backoff
+            .named_at
+            .is_some_and(|at| now < at.plus(WAIVED_MS));
+        if has_failed {
+            configured.min(Priority::DEFAULT)
+        } else {
+            configured
+        }
     }
 
     /// Records the priority that the learner on `link` has reported.
@@ -59,7 +69,9 @@ impl Peer {
 
     /// Returns the best voter above the priority `own` that has kept up for long enough, if this member leads.
     pub fn better_leader(&self, own: Priority, now: Millis) -> Option<Sid> {
-        let PeerMode::Leading(leader) = &self.mode else { return None };
+        let PeerMode::Leading(leader) = &self.mode else {
+            return None;
+        };
         let wait_ms = |sid| self.handover_backoff.wait_ms(sid, self.limits.priority_wait_ms, now);
         leader.better_leader(own, wait_ms, now)
     }
@@ -67,12 +79,16 @@ impl Peer {
     /// Starts a handover to the [`better_leader`](Peer::better_leader), if there is one, and returns it.
     pub fn hand_over_by_priority(&mut self, own: Priority, now: Millis, out: &mut Outbox) -> Option<Sid> {
         let successor = self.better_leader(own, now)?;
-        let PeerMode::Leading(leader) = &mut self.mode else { return None };
+        let PeerMode::Leading(leader) = &mut self.mode else {
+            return None;
+        };
         if !leader.hand_over_to(&[successor], now, out) {
             return None;
         }
         Probe::HandoverByPriority.reach();
-        let waited_ms = self.handover_backoff.wait_ms(successor, self.limits.priority_wait_ms, now);
+        let waited_ms = self
+            .handover_backoff
+            .wait_ms(successor, self.limits.priority_wait_ms, now);
         self.handover_backoff.last.insert(successor, (now, waited_ms));
         self.after_input(now, out);
         Some(successor)

@@ -65,7 +65,8 @@ impl Peer {
         let committed = Arc::clone(self.electorate.committed());
         let proposed = self.electorate.proposed().cloned();
         let mut votes = Vec::new();
-        self.election.on_config(Arc::clone(&committed), proposed.clone(), now, &mut votes);
+        self.election
+            .on_config(Arc::clone(&committed), proposed.clone(), now, &mut votes);
         // Put this before the other actions, so that the new configuration is visible by the time clients are served.
         out.insert(0, Action::Members { committed, proposed });
         self.run_election_actions(votes, now, out);

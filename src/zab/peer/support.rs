@@ -67,7 +67,8 @@ impl Support {
         if !leader.is_active() {
             let is_left = self.stances.values().any(|stance| *stance == Stance::Left);
             let has_timed_out = self.is_overdue || leader.resigned().is_some();
-            self.yielding.on_failed_term(leader.awaits_hellos() && (is_left || has_timed_out));
+            self.yielding
+                .on_failed_term(leader.awaits_hellos() && (is_left || has_timed_out));
         }
     }
 }
@@ -75,7 +76,10 @@ impl Support {
 impl Peer {
     /// Starts tracking the voters of a new term. A designated leader assumes that all of them support it.
     pub(super) fn reset_support(&mut self, now: Millis) {
-        let voters = self.election.outcome().map_or(self.electorate.voters(), |outcome| &outcome.supporters);
+        let voters = self
+            .election
+            .outcome()
+            .map_or(self.electorate.voters(), |outcome| &outcome.supporters);
         self.support = Support {
             stances: voters.iter().map(|sid| (*sid, Stance::Supports)).collect(),
             connect_by: now.plus(self.limits.suspect_ms.saturating_mul(CONNECT_TIMEOUT_FACTOR)),
@@ -130,7 +134,14 @@ impl Peer {
                     && self.fetch_backoff.has_waited(self.limits.suspect_ms, now) =>
             {
                 let reason = "another voter is looking for a leader";
-                self.abandon_term(ZabEvent::LeftLeader { leader: learner.leader(), reason }, now, out);
+                self.abandon_term(
+                    ZabEvent::LeftLeader {
+                        leader: learner.leader(),
+                        reason,
+                    },
+                    now,
+                    out,
+                );
             }
             PeerMode::Learning(learner) if learner.is_dialling() || learner.awaits_quorum() => {
                 let leader = learner.leader();
@@ -163,7 +174,11 @@ impl Peer {
         looking.retain(|_, (first, last)| now <= last.plus(2 * (last.to_i64() - first.to_i64())).plus(suspect_ms));
         looking.entry(from).or_insert((now, now)).1 = now;
         // Every voter looks briefly when it starts.
-        let finds_none = |sid: Sid| looking.get(&sid).is_some_and(|(first, last)| *last >= first.plus(suspect_ms));
+        let finds_none = |sid: Sid| {
+            looking
+                .get(&sid)
+                .is_some_and(|(first, last)| *last >= first.plus(suspect_ms))
+        };
         let can_elect = self.electorate.is_quorum(|sid| sid == self.me || finds_none(sid));
         if can_elect && now >= self.support.connect_by && !self.abstains() && !self.election.has_elected_zookeeper() {
             Probe::LearnerJoinsLookingVoters.reach();
@@ -185,7 +200,9 @@ impl Peer {
 
     /// Resigns if this member is elected but not active, and can no longer get a quorum.
     pub(super) fn resign_if_abandoned(&mut self, now: Millis, out: &mut Outbox) {
-        let Support { stances, is_overdue, .. } = &self.support;
+        let Support {
+            stances, is_overdue, ..
+        } = &self.support;
         let is_waiting = matches!(&self.mode, PeerMode::Leading(leader) if !leader.is_active());
         // As long as no voter looks for a leader, a new election could not succeed either.
         if !is_waiting || stances.values().all(|stance| *stance == Stance::Supports) {
@@ -200,7 +217,13 @@ impl Peer {
             return;
         }
         Probe::ElectedLeaderLosesSupport.reach();
-        self.abandon_term(ZabEvent::Resigns { reason: "too few voters still support this leader" }, now, out);
+        self.abandon_term(
+            ZabEvent::Resigns {
+                reason: "too few voters still support this leader",
+            },
+            now,
+            out,
+        );
     }
 
     /// Ends the term, and logs `event` as the reason.

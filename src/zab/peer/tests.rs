@@ -62,7 +62,9 @@ struct World {
 }
 
 fn config(count: u64) -> Arc<EnsembleConfig> {
-    let lines: Vec<String> = (1..=count).map(|sid| format!("server.{sid}=h{sid}:2888:3888:participant")).collect();
+    let lines: Vec<String> = (1..=count)
+        .map(|sid| format!("server.{sid}=h{sid}:2888:3888:participant"))
+        .collect();
     Arc::new(EnsembleConfig::parse(&format!("{}\nversion=0", lines.join("\n"))).unwrap())
 }
 
@@ -171,7 +173,11 @@ impl World {
                 self.packets.push_back((end, packet));
             }
             // The other end closes the link after it has read everything.
-            Action::Close { reason: CloseReason::HandedOver | CloseReason::Foreign, .. } | Action::Pause => {}
+            Action::Close {
+                reason: CloseReason::HandedOver | CloseReason::Foreign,
+                ..
+            }
+            | Action::Pause => {}
             Action::Confirmed { round } => self.nodes.get_mut(&sid).unwrap().confirmed = round,
             Action::Close { link, .. } => self.close((sid, link)),
             Action::Append { .. }
@@ -182,7 +188,11 @@ impl World {
             | Action::Reload => self.nodes.get_mut(&sid).unwrap().disk_queue.push_back(action),
             // Lookups in the log on disk never find anything in these tests.
             Action::LookUp { link, .. } => {
-                let located = LogLookup { floor: None, next: None, is_long: false };
+                let located = LogLookup {
+                    floor: None,
+                    next: None,
+                    is_long: false,
+                };
                 self.act(sid, |peer, _, out| peer.on_located(link, located, out));
             }
             Action::Deliver { upto } => {
@@ -215,7 +225,9 @@ impl World {
     }
 
     fn step_disk(&mut self, sid: u64) -> bool {
-        let Some(action) = self.nodes.get_mut(&sid).unwrap().disk_queue.pop_front() else { return false };
+        let Some(action) = self.nodes.get_mut(&sid).unwrap().disk_queue.pop_front() else {
+            return false;
+        };
         let node = self.nodes.get_mut(&sid).unwrap();
         match action {
             Action::Append { zxid, .. } => {
@@ -237,7 +249,13 @@ impl World {
             }
             Action::SendSnapshot { link } => {
                 let last = node.delivered;
-                self.carry_out(sid, Action::Send { link, packet: Packet::Snap { last } });
+                self.carry_out(
+                    sid,
+                    Action::Send {
+                        link,
+                        packet: Packet::Snap { last },
+                    },
+                );
                 self.act(sid, |peer, _, out| peer.on_snapshot_sent(link, last, out));
             }
             Action::ReceiveSnapshot { last, .. } => {
@@ -259,7 +277,9 @@ impl World {
         loop {
             if let Some((from, to, note)) = self.notes.pop_front() {
                 if !self.down.contains(&to) && !self.down.contains(&from) {
-                    self.act(to, |peer, now, out| peer.on_notification(Sid::new(from), &note, now, out));
+                    self.act(to, |peer, now, out| {
+                        peer.on_notification(Sid::new(from), &note, now, out)
+                    });
                 }
                 continue;
             }
@@ -271,8 +291,15 @@ impl World {
                 self.act(to, |peer, now, out| peer.on_packet(link, packet, now, out));
                 continue;
             }
-            let sids: Vec<u64> = self.nodes.keys().copied().filter(|sid| !self.down.contains(sid)).collect();
-            let spoke = sids.iter().any(|sid| self.nodes[sid].is_disk_running && self.step_disk(*sid));
+            let sids: Vec<u64> = self
+                .nodes
+                .keys()
+                .copied()
+                .filter(|sid| !self.down.contains(sid))
+                .collect();
+            let spoke = sids
+                .iter()
+                .any(|sid| self.nodes[sid].is_disk_running && self.step_disk(*sid));
             if !spoke {
                 return;
             }
@@ -282,7 +309,12 @@ impl World {
     fn run(&mut self, ms: i64) {
         for _ in 0..ms / 10 {
             self.now += 10;
-            let sids: Vec<u64> = self.nodes.keys().copied().filter(|sid| !self.down.contains(sid)).collect();
+            let sids: Vec<u64> = self
+                .nodes
+                .keys()
+                .copied()
+                .filter(|sid| !self.down.contains(sid))
+                .collect();
             for sid in sids {
                 self.act(sid, |peer, now, out| peer.on_tick(now, out));
             }
@@ -292,12 +324,23 @@ impl World {
 
     fn kill(&mut self, sid: u64) {
         self.down.insert(sid);
-        let ends: Vec<(u64, LinkId)> =
-            self.links.iter().flat_map(|(one, other)| [*one, *other]).filter(|end| end.0 == sid).collect();
+        let ends: Vec<(u64, LinkId)> = self
+            .links
+            .iter()
+            .flat_map(|(one, other)| [*one, *other])
+            .filter(|end| end.0 == sid)
+            .collect();
         ends.into_iter().for_each(|end| self.close(end));
-        let others: Vec<u64> = self.nodes.keys().copied().filter(|other| !self.down.contains(other)).collect();
+        let others: Vec<u64> = self
+            .nodes
+            .keys()
+            .copied()
+            .filter(|other| !self.down.contains(other))
+            .collect();
         for other in others {
-            self.act(other, |peer, now, out| peer.on_reachable(Sid::new(sid), false, now, out));
+            self.act(other, |peer, now, out| {
+                peer.on_reachable(Sid::new(sid), false, now, out)
+            });
         }
         self.settle();
     }
@@ -309,7 +352,8 @@ impl World {
         let (config, seen) = (Arc::clone(electorate.committed()), electorate.proposed().cloned());
         self.add(sid, config, seen, node.peer.epochs(), node.log);
         let greetings = self.said.iter().filter(|((_, to), _)| *to == sid);
-        self.notes.extend(greetings.map(|((from, _), note)| (*from, sid, note.clone())));
+        self.notes
+            .extend(greetings.map(|((from, _), note)| (*from, sid, note.clone())));
     }
 
     fn leader(&self) -> u64 {
@@ -325,7 +369,9 @@ impl World {
 
     fn propose(&mut self, counter: u32) -> Zxid {
         let leader = self.leader();
-        let ServingState::Leading { epoch } = self.nodes[&leader].serving else { unreachable!() };
+        let ServingState::Leading { epoch } = self.nodes[&leader].serving else {
+            unreachable!()
+        };
         let zxid = Zxid::new(epoch, counter);
         self.act(leader, |peer, now, out| {
             peer.propose(zxid, Bytes::from(counter.to_string()), now, out);
@@ -355,7 +401,14 @@ fn the_highest_sid_wins_a_tie_and_all_members_serve() {
     for sid in [1, 2] {
         assert!(matches!(world.nodes[&sid].serving, ServingState::Learning { leader, .. } if leader == Sid::new(3)));
         let (epoch, origin) = (Epoch::new(1), DataOrigin::Decided(EnsembleId::new(3)));
-        assert_eq!(world.nodes[&sid].peer.epochs(), Epochs { accepted: epoch, current: epoch, origin });
+        assert_eq!(
+            world.nodes[&sid].peer.epochs(),
+            Epochs {
+                accepted: epoch,
+                current: epoch,
+                origin
+            }
+        );
     }
 }
 
@@ -380,8 +433,14 @@ fn nothing_is_committed_that_only_a_minority_has_on_disk() {
     assert_eq!(world.nodes[&3].delivered, Zxid::ZERO);
     world.step_disk(1);
     world.settle();
-    assert_eq!(world.nodes[&3].delivered, zxid, "a follower's disk and its own are a quorum");
-    assert_eq!(world.nodes[&2].delivered, zxid, "delivering a commit does not wait for the local disk");
+    assert_eq!(
+        world.nodes[&3].delivered, zxid,
+        "a follower's disk and its own are a quorum"
+    );
+    assert_eq!(
+        world.nodes[&2].delivered, zxid,
+        "delivering a commit does not wait for the local disk"
+    );
 }
 
 #[test]
@@ -476,15 +535,25 @@ fn catching_up() -> World {
 fn the_epoch_is_saved_only_after_the_log() {
     let mut world = catching_up();
     // It has already promised this epoch, so only the appends are pending.
-    let waiting: Vec<bool> =
-        world.nodes[&1].disk_queue.iter().map(|action| matches!(action, Action::SaveEpochs { .. })).collect();
+    let waiting: Vec<bool> = world.nodes[&1]
+        .disk_queue
+        .iter()
+        .map(|action| matches!(action, Action::SaveEpochs { .. }))
+        .collect();
     assert_eq!(waiting, [false; 4]);
     (0..4).for_each(|_| {
         world.step_disk(1);
     });
     world.settle();
-    assert!(matches!(world.nodes[&1].disk_queue.front(), Some(Action::SaveEpochs { .. })));
-    assert_eq!(world.nodes[&1].serving, ServingState::Idle, "NEWLEADER is not acknowledged before the epoch is saved");
+    assert!(matches!(
+        world.nodes[&1].disk_queue.front(),
+        Some(Action::SaveEpochs { .. })
+    ));
+    assert_eq!(
+        world.nodes[&1].serving,
+        ServingState::Idle,
+        "NEWLEADER is not acknowledged before the epoch is saved"
+    );
     world.step_disk(1);
     world.settle();
     assert!(matches!(world.nodes[&1].serving, ServingState::Learning { .. }));
@@ -516,8 +585,14 @@ fn synced_members_sleep_between_pings() {
         }
         world.settle();
     }
-    assert_eq!((world.leader(), world.nodes[&1].idled, world.nodes[&2].idled), (3, 0, 0));
-    assert!(ticks <= 3 * 3000 / ZabLimits::default().heartbeat_ms + 3, "{ticks} ticks");
+    assert_eq!(
+        (world.leader(), world.nodes[&1].idled, world.nodes[&2].idled),
+        (3, 0, 0)
+    );
+    assert!(
+        ticks <= 3 * 3000 / ZabLimits::default().heartbeat_ms + 3,
+        "{ticks} ticks"
+    );
 }
 
 #[test]
@@ -526,7 +601,10 @@ fn a_looking_member_ticks_at_the_minimum_interval() {
     world.kill(1);
     world.kill(2);
     world.run(5000);
-    assert_eq!(world.nodes[&3].peer.pause_ms(Millis::new(world.now)), tick::PAUSE_MIN_MS);
+    assert_eq!(
+        world.nodes[&3].peer.pause_ms(Millis::new(world.now)),
+        tick::PAUSE_MIN_MS
+    );
 }
 
 #[test]
@@ -568,7 +646,11 @@ fn a_synced_follower_owes_no_acknowledgements() {
     assert_eq!(world.leader(), 2);
     world.all_have(zxid);
     let epochs = world.nodes[&2].peer.epochs();
-    assert_eq!(epochs.current, Epoch::new(2), "no follower was dropped for a missing acknowledgement");
+    assert_eq!(
+        epochs.current,
+        Epoch::new(2),
+        "no follower was dropped for a missing acknowledgement"
+    );
 }
 
 /// Regression: a Java follower waited forever when a later commit overtook the answer to a sync.
@@ -576,7 +658,12 @@ fn a_synced_follower_owes_no_acknowledgements() {
 fn a_sync_answer_keeps_its_position_among_the_commits() {
     let mut world = started(3);
     let first = world.propose(1);
-    let link = world.nodes[&3].peer.handlers().find(|(_, handler)| handler.sid == Sid::new(1)).unwrap().0;
+    let link = world.nodes[&3]
+        .peer
+        .handlers()
+        .find(|(_, handler)| handler.sid == Sid::new(1))
+        .unwrap()
+        .0;
     world.act(3, |peer, _, out| peer.on_sync(link, out));
     let second = world.propose(2);
     // One disk sync and one ACK commit both proposals.
@@ -584,12 +671,26 @@ fn a_sync_answer_keeps_its_position_among_the_commits() {
     let mut out = Outbox::new();
     let leader = world.nodes.get_mut(&3).unwrap();
     leader.peer.on_durable(second, Millis::new(0), &mut out);
-    let other = leader.peer.handlers().find(|(_, handler)| handler.sid == Sid::new(2)).unwrap().0;
-    leader.peer.on_packet(other, Packet::Ack { zxid: second }, Millis::new(0), &mut out);
+    let other = leader
+        .peer
+        .handlers()
+        .find(|(_, handler)| handler.sid == Sid::new(2))
+        .unwrap()
+        .0;
+    leader
+        .peer
+        .on_packet(other, Packet::Ack { zxid: second }, Millis::new(0), &mut out);
     let to_first = |action: &Action| match action {
         Action::Send { link: to, packet } if *to == link => Some(packet.clone()),
         _ => None,
     };
     let sent: Vec<Packet> = out.iter().filter_map(to_first).collect();
-    assert_eq!(sent, [Packet::Commit { zxid: first }, Packet::Sync, Packet::Commit { zxid: second }]);
+    assert_eq!(
+        sent,
+        [
+            Packet::Commit { zxid: first },
+            Packet::Sync,
+            Packet::Commit { zxid: second }
+        ]
+    );
 }

@@ -26,7 +26,10 @@ impl Peer {
         for action in votes {
             match action {
                 ElectionAction::Send { to, notification } => {
-                    out.push(Action::Notify { to, notification: Box::new(notification) });
+                    out.push(Action::Notify {
+                        to,
+                        notification: Box::new(notification),
+                    });
                 }
                 ElectionAction::ConnectAll => out.push(Action::ConnectAll),
                 ElectionAction::NewerConfig(config) => self.on_newer_config(config, now, out),
@@ -59,7 +62,10 @@ impl Peer {
     }
 
     fn on_elected(&mut self, leader: Sid, rest_ms: i64, now: Millis, out: &mut Outbox) {
-        assert!(matches!(self.mode, PeerMode::Looking), "an election ends only while looking");
+        assert!(
+            matches!(self.mode, PeerMode::Looking),
+            "an election ends only while looking"
+        );
         self.reset_support(now);
         self.support.yielding.on_elected(leader, &self.limits, now);
         if leader == self.me {
@@ -70,7 +76,9 @@ impl Peer {
             self.mode = PeerMode::Leading(Box::new(leader));
             self.note_saves(out);
             for (link, (packets, _)) in core::mem::take(&mut self.early) {
-                packets.into_iter().for_each(|packet| self.on_packet(link, packet, now, out));
+                packets
+                    .into_iter()
+                    .for_each(|packet| self.on_packet(link, packet, now, out));
             }
             return;
         }

@@ -88,7 +88,9 @@ impl Yielding {
     /// Ends the yield if a winner has used up its attempts. A short one does not count: the first voter to leave a winner
     /// elects it again from the replies of the others, until they leave too.
     fn end_attempt(&mut self, limits: &ZabLimits, now: Millis) {
-        let Some((winner, since)) = self.attempt.take() else { return };
+        let Some((winner, since)) = self.attempt.take() else {
+            return;
+        };
         if self.is_active() && now >= since.plus(limits.suspect_ms) {
             let failures = self.tried.entry(winner).or_default();
             *failures += 1;
@@ -132,8 +134,15 @@ impl Peer {
         }
         self.support.yielding.on_election(&self.limits, now);
         self.support.minority.looking_since = now;
-        let own = Candidacy { last: Some(self.history.last()), current_epoch: self.epochs.current };
-        let history = if self.epochs.seed().is_some() { restored::CANDIDACY } else { own };
+        let own = Candidacy {
+            last: Some(self.history.last()),
+            current_epoch: self.epochs.current,
+        };
+        let history = if self.epochs.seed().is_some() {
+            restored::CANDIDACY
+        } else {
+            own
+        };
         let votes = self.support.is_yielding() && !self.abstains();
         self.election.set_yielding(votes.then_some(history));
     }
@@ -206,7 +215,14 @@ mod tests {
     fn the_third_failed_term_starts_a_backoff_that_doubles_twice() {
         let mut yielding = Yielding::default();
         let until = |ms| State::Until(Millis::new(ms));
-        for expected in [State::Candidate, State::Candidate, until(1000), until(2000), until(4000), until(4000)] {
+        for expected in [
+            State::Candidate,
+            State::Candidate,
+            until(1000),
+            until(2000),
+            until(4000),
+            until(4000),
+        ] {
             yielding.on_failed_term(false);
             yielding.on_election(&ZabLimits::default(), Millis::new(0));
             assert_eq!(yielding.state, expected);

@@ -51,7 +51,9 @@ fn a_segment_is_locked_exactly_while_it_is_open() {
                 let file = OsDisk::new().open(&path, OpenMode::Existing, strategy).await.unwrap();
                 // The first write never goes through io_uring.
                 for _ in 0..2 {
-                    file.write_durable(file.buffer(BLOCK), BLOCK, 0, Wait::Async).await.unwrap();
+                    file.write_durable(file.buffer(BLOCK), BLOCK, 0, Wait::Async)
+                        .await
+                        .unwrap();
                 }
                 assert!(is_locked(&path), "{driver}, {strategy:?}");
                 drop(file);
@@ -94,7 +96,10 @@ fn the_locks_of_a_backup_program_do_not_conflict() {
     drop(lock);
     // Closing any descriptor of the file releases this process's POSIX locks.
     fcntl_lock(&backup, FlockOperation::NonBlockingLockShared).unwrap();
-    assert!(SegmentLock::take(&file, &path).is_none(), "the older lock would hide it");
+    assert!(
+        SegmentLock::take(&file, &path).is_none(),
+        "the older lock would hide it"
+    );
     fcntl_lock(&backup, FlockOperation::NonBlockingLockShared).unwrap();
     DirLock::take(base.path()).unwrap();
 }

@@ -33,7 +33,10 @@ impl<D: Disk> Log<D> {
     pub async fn locate_async(&self, seq: u64) -> Result<Located, ReadError> {
         let mut cursor = self.read_after_async(seq).await?;
         let at_or_below = cursor.scan.at().last_seq;
-        Ok(Located { at_or_below, above: cursor.next_records(1).await?.first().map(|(above, _)| *above) })
+        Ok(Located {
+            at_or_below,
+            above: cursor.next_records(1).await?.first().map(|(above, _)| *above),
+        })
     }
 }
 
@@ -82,7 +85,11 @@ impl<D: Disk> LogView<D> {
             Wait::Blocking => Ok(call()),
             Wait::Async => self.disk.unblock(call).await,
         };
-        result.map_err(|source| ReadError::Io { doing: "read", path: path.to_owned(), source })
+        result.map_err(|source| ReadError::Io {
+            doing: "read",
+            path: path.to_owned(),
+            source,
+        })
     }
 
     /// Runs a call that moves `scan` forward.
@@ -93,7 +100,9 @@ impl<D: Disk> LogView<D> {
         call: impl FnOnce(&mut Scan<D::Map>) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         let mut copy = scan.share();
-        let (result, position) = self.access(&scan.path, wait, move || (call(&mut copy), copy.position)).await?;
+        let (result, position) = self
+            .access(&scan.path, wait, move || (call(&mut copy), copy.position))
+            .await?;
         scan.position = position;
         result
     }
@@ -124,7 +133,11 @@ impl<M: DiskMap> Scan<M> {
 
     fn copy_next(&mut self) -> Result<Option<(u64, Vec<u8>)>, ReadError> {
         let record = self.step()?.map(|(seq, payload)| (seq, self.map[payload].to_vec()));
-        if self.map.lost().is_some() { Err(self.damaged(UNREADABLE)) } else { Ok(record) }
+        if self.map.lost().is_some() {
+            Err(self.damaged(UNREADABLE))
+        } else {
+            Ok(record)
+        }
     }
 }
 

@@ -44,7 +44,10 @@ fn tens(from: u64, to: u64) -> Seen {
 }
 
 fn spares(disk: &MemDisk) -> usize {
-    disk.paths().iter().filter(|path| path.to_string_lossy().contains("/spare.")).count()
+    disk.paths()
+        .iter()
+        .filter(|path| path.to_string_lossy().contains("/spare."))
+        .count()
 }
 
 #[test]
@@ -53,9 +56,15 @@ fn everything_above_any_seq_is_read() {
     let (reopened, ..) = open_from(&disk.copy(), 3990).unwrap();
     for log in [&log, &reopened] {
         assert_eq!(log.oldest(), 0);
-        for number in [0, 1, 2, 3, 100, 120, 121, 122, 123, 124, 125, 126, 127, 128, 240, 398, 399, 400] {
+        for number in [
+            0, 1, 2, 3, 100, 120, 121, 122, 123, 124, 125, 126, 127, 128, 240, 398, 399, 400,
+        ] {
             assert_eq!(read(log, number * 10), tens(number + 1, 400), "after {number}");
-            assert_eq!(read(log, number * 10 + 5), tens(number + 1, 400), "after {number}, between");
+            assert_eq!(
+                read(log, number * 10 + 5),
+                tens(number + 1, 400),
+                "after {number}, between"
+            );
         }
         assert_eq!(read(log, u64::MAX), []);
     }
@@ -64,14 +73,32 @@ fn everything_above_any_seq_is_read() {
 #[test]
 fn neighbours_of_any_seq_are_found() {
     let (_, log) = written(300);
-    assert_eq!(log.locate(5).unwrap(), Located { at_or_below: 0, above: Some(10) });
+    assert_eq!(
+        log.locate(5).unwrap(),
+        Located {
+            at_or_below: 0,
+            above: Some(10)
+        }
+    );
     for number in 1..300 {
         let (at_or_below, above) = (number * 10, Some(number * 10 + 10));
         assert_eq!(log.locate(number * 10).unwrap(), Located { at_or_below, above });
         assert_eq!(log.locate(number * 10 + 9).unwrap(), Located { at_or_below, above });
     }
-    assert_eq!(log.locate(3000).unwrap(), Located { at_or_below: 3000, above: None });
-    assert_eq!(log.locate(9999).unwrap(), Located { at_or_below: 3000, above: None });
+    assert_eq!(
+        log.locate(3000).unwrap(),
+        Located {
+            at_or_below: 3000,
+            above: None
+        }
+    );
+    assert_eq!(
+        log.locate(9999).unwrap(),
+        Located {
+            at_or_below: 3000,
+            above: None
+        }
+    );
     log.append(3010, b"waits").unwrap();
     assert_eq!(log.locate(3000).unwrap().above, None, "pending records are not visible");
 }
@@ -120,13 +147,20 @@ fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
     assert_eq!(early.next().unwrap().unwrap().0, 10);
     let purged = block_on(log.purge_before(3900)).unwrap();
     assert!(purged > 1);
-    assert_eq!(spares(&disk), purged - 1, "the segment being read is not kept as a spare, but the next one is");
+    assert_eq!(
+        spares(&disk),
+        purged - 1,
+        "the segment being read is not kept as a spare, but the next one is"
+    );
     let oldest = log.oldest();
     for number in 2.. {
         match early.next() {
             Ok(found) => assert_eq!(found.unwrap(), (number * 10, payload(number * 10).as_slice())),
             Err(error) => {
-                assert!(matches!(error, ReadError::Purged { oldest: found } if found == oldest), "{error}");
+                assert!(
+                    matches!(error, ReadError::Purged { oldest: found } if found == oldest),
+                    "{error}"
+                );
                 assert!(number > 100);
                 break;
             }
@@ -134,7 +168,10 @@ fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
     }
     assert!(matches!(early.next(), Err(ReadError::Purged { .. })));
     assert_eq!(rest(&mut late).unwrap(), tens(391, 400));
-    assert!(matches!(log.read_after(oldest - 1).err().unwrap(), ReadError::Purged { .. }));
+    assert!(matches!(
+        log.read_after(oldest - 1).err().unwrap(),
+        ReadError::Purged { .. }
+    ));
     assert!(matches!(log.locate(oldest - 1).unwrap_err(), ReadError::Purged { .. }));
     assert_eq!(read(&log, oldest), tens(oldest / 10 + 1, 400));
 }
@@ -146,11 +183,19 @@ fn segment_being_purged_is_hidden_from_new_cursors() {
     let meanwhile = {
         // The first segments become spares, and the purge is cancelled while removing the next.
         let mut purge = pin!(log.purge_before(9900));
-        assert!(purge.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(
+            purge
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
         log.oldest()
     };
     let oldest = log.oldest();
-    assert!(0 < oldest && oldest < meanwhile, "a cancelled purge restores its segment");
+    assert!(
+        0 < oldest && oldest < meanwhile,
+        "a cancelled purge restores its segment"
+    );
     assert_eq!(read(&log, oldest), tens(oldest / 10 + 1, 1000));
     disk.release_syncs();
     assert!(block_on(log.purge_before(9900)).unwrap() > 1);
@@ -233,11 +278,23 @@ fn truncation_ends_cursors_and_the_next_one_reads_the_new_log() {
     block_on(log.truncate_after(1505)).unwrap();
     assert!(matches!(cursor.next(), Err(ReadError::Truncated)));
     assert_eq!(read(&log, 0), tens(1, 150));
-    assert_eq!(log.locate(1500).unwrap(), Located { at_or_below: 1500, above: None });
+    assert_eq!(
+        log.locate(1500).unwrap(),
+        Located {
+            at_or_below: 1500,
+            above: None
+        }
+    );
     write(&log, 1501..=1700);
     assert!(matches!(cursor.next(), Err(ReadError::Truncated)));
     assert_eq!(read(&log, 1400), [tens(141, 150), expected(1501..=1700)].concat());
-    assert_eq!(log.locate(1500).unwrap(), Located { at_or_below: 1500, above: Some(1501) });
+    assert_eq!(
+        log.locate(1500).unwrap(),
+        Located {
+            at_or_below: 1500,
+            above: Some(1501)
+        }
+    );
 }
 
 #[test]
@@ -250,7 +307,11 @@ fn truncated_log_is_read_after_a_restart() {
     for from_seq in [0, 1550, 1700] {
         let (log, ..) = open_from(&disk.copy(), from_seq).unwrap();
         assert_eq!(log.oldest(), 0);
-        assert_eq!(read(&log, 0), [tens(1, 150), expected(1501..=1700)].concat(), "from {from_seq}");
+        assert_eq!(
+            read(&log, 0),
+            [tens(1, 150), expected(1501..=1700)].concat(),
+            "from {from_seq}"
+        );
     }
 }
 
@@ -298,7 +359,10 @@ fn swapped_or_emptied_segment_is_damage() {
     assert!(matches!(rest(&mut cursor).unwrap_err(), ReadError::Damaged { .. }));
     disk.swap(&paths[1], &paths[2]);
     disk.corrupt(&paths[1], |bytes| bytes.truncate(10_000));
-    assert!(matches!(rest(&mut log.read_after(0).unwrap()).unwrap_err(), ReadError::Damaged { .. }));
+    assert!(matches!(
+        rest(&mut log.read_after(0).unwrap()).unwrap_err(),
+        ReadError::Damaged { .. }
+    ));
 }
 
 #[test]
@@ -319,17 +383,26 @@ fn segment_of_another_history_is_damage() {
     let ((disk, log), (foreign, _)) = (other(&[0, 0]), other(&[1, 0]));
     let path = log.segment_path(2);
     disk.corrupt(&path, |bytes| *bytes = foreign.bytes(&path).unwrap());
-    assert!(matches!(rest(&mut log.read_after(0).unwrap()).unwrap_err(), ReadError::Damaged { .. }));
+    assert!(matches!(
+        rest(&mut log.read_after(0).unwrap()).unwrap_err(),
+        ReadError::Damaged { .. }
+    ));
 }
 
 #[test]
 fn failed_map_can_be_retried() {
     let (disk, log) = written(300);
     disk.fail(Call::Map, 0, 1, std::io::ErrorKind::OutOfMemory);
-    assert!(matches!(log.read_after(0).err().unwrap(), ReadError::Io { doing: "map", .. }));
+    assert!(matches!(
+        log.read_after(0).err().unwrap(),
+        ReadError::Io { doing: "map", .. }
+    ));
     disk.fail(Call::Map, 1, 1, std::io::ErrorKind::OutOfMemory);
     let mut cursor = log.read_after(0).unwrap();
-    assert!(matches!(rest(&mut cursor).unwrap_err(), ReadError::Io { doing: "map", .. }));
+    assert!(matches!(
+        rest(&mut cursor).unwrap_err(),
+        ReadError::Io { doing: "map", .. }
+    ));
     let after = cursor.after() / 10;
     assert_eq!(rest(&mut cursor).unwrap(), tens(after + 1, 300));
 }
@@ -418,7 +491,8 @@ impl World {
             }
             Step::Begin(fraction) => {
                 let from = part(fraction, self.purged, self.model.len()) as u64;
-                self.cursors.push((self.log.read_after(from).unwrap(), self.truncations));
+                self.cursors
+                    .push((self.log.read_after(from).unwrap(), self.truncations));
                 if self.cursors.len() > 4 {
                     self.cursors.remove(0);
                 }

@@ -39,7 +39,10 @@ fn written(last: u64) -> MemDisk {
 }
 
 fn segments(disk: &MemDisk) -> usize {
-    disk.paths().iter().filter(|path| path.to_string_lossy().contains("/segment.")).count()
+    disk.paths()
+        .iter()
+        .filter(|path| path.to_string_lossy().contains("/segment."))
+        .count()
 }
 
 fn write_newer(log: &Log<MemDisk>, seqs: impl IntoIterator<Item = u64>) {
@@ -57,7 +60,13 @@ fn later_records_are_removed_and_the_log_continues() {
         let disk = before.copy();
         let (log, ..) = open(&disk);
         let truncated = block_on(log.truncate_after(seq)).unwrap();
-        assert_eq!(truncated, Truncated { last_seq: seq, removed: true });
+        assert_eq!(
+            truncated,
+            Truncated {
+                last_seq: seq,
+                removed: true
+            }
+        );
         assert_eq!((log.last_seq(), log.durable_seq(), log.pending()), (seq, seq, 0));
         assert_eq!(open(&disk.crash()).2, expected(1..=seq), "after {seq}");
         write_newer(&log, seq + 1..=seq + 150);
@@ -106,9 +115,21 @@ fn seq_between_two_records_keeps_the_lower_one() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, [10, 20, 30, 40]);
-    assert_eq!(block_on(log.truncate_after(25)).unwrap(), Truncated { last_seq: 20, removed: true });
+    assert_eq!(
+        block_on(log.truncate_after(25)).unwrap(),
+        Truncated {
+            last_seq: 20,
+            removed: true
+        }
+    );
     write(&log, [21, 25]);
-    assert_eq!(block_on(log.truncate_after(9)).unwrap(), Truncated { last_seq: 0, removed: true });
+    assert_eq!(
+        block_on(log.truncate_after(9)).unwrap(),
+        Truncated {
+            last_seq: 0,
+            removed: true
+        }
+    );
     assert_eq!(open(&disk.crash()).2, expected([]));
 }
 
@@ -118,7 +139,13 @@ fn truncation_at_or_beyond_the_end_changes_nothing() {
     let (log, ..) = open(&disk);
     let before = disk.recorded();
     for seq in [40, 41, u64::MAX] {
-        assert_eq!(block_on(log.truncate_after(seq)).unwrap(), Truncated { last_seq: 40, removed: false });
+        assert_eq!(
+            block_on(log.truncate_after(seq)).unwrap(),
+            Truncated {
+                last_seq: 40,
+                removed: false
+            }
+        );
     }
     assert_eq!(disk.recorded(), before);
 }
@@ -152,9 +179,18 @@ fn below_the_oldest_record_nothing_is_changed() {
         "{error}"
     );
     assert_eq!((disk.recorded(), log.last_seq()), (before, 400));
-    assert_eq!(block_on(log.truncate_after(oldest)).unwrap(), Truncated { last_seq: oldest, removed: true });
+    assert_eq!(
+        block_on(log.truncate_after(oldest)).unwrap(),
+        Truncated {
+            last_seq: oldest,
+            removed: true
+        }
+    );
     write_newer(&log, oldest + 1..=oldest + 9);
-    assert_eq!(open_from(&disk.crash(), oldest).unwrap().2, newly(oldest + 1..=oldest + 9));
+    assert_eq!(
+        open_from(&disk.crash(), oldest).unwrap().2,
+        newly(oldest + 1..=oldest + 9)
+    );
 }
 
 #[test]
@@ -165,7 +201,10 @@ fn damaged_log_is_not_truncated() {
     disk.corrupt(&path, |bytes| bytes[20_000] ^= 1);
     let before = disk.recorded();
     let error = block_on(log.truncate_after(230)).unwrap_err();
-    assert!(matches!(error, TruncateError::Unreachable(ReadError::Damaged { .. })), "{error}");
+    assert!(
+        matches!(error, TruncateError::Unreachable(ReadError::Damaged { .. })),
+        "{error}"
+    );
     assert_eq!(disk.recorded(), before);
     write(&log, [401]);
 }
@@ -228,7 +267,10 @@ fn damage_before_the_truncation_point_is_detected() {
         let disk = disk.copy();
         disk.corrupt(&path, |bytes| bytes[at] ^= 4);
         let error = open_from(&disk, 0).err().unwrap();
-        assert!(matches!(error, crate::error::OpenError::Corrupt { .. }), "byte {at}: {error}");
+        assert!(
+            matches!(error, crate::error::OpenError::Corrupt { .. }),
+            "byte {at}: {error}"
+        );
     }
 }
 
@@ -258,7 +300,11 @@ fn check_crashes(before: &MemDisk, last: u64, seq: u64, prepared: bool) -> usize
         } else {
             let found = recovered.last_seq;
             assert!(found >= seq.max(image.noted) && found <= seq + 3, "{what}: {found}");
-            assert_eq!(seen, [expected(1..=seq), newly(seq + 1..=found)].concat(), "{what}: the truncated log");
+            assert_eq!(
+                seen,
+                [expected(1..=seq), newly(seq + 1..=found)].concat(),
+                "{what}: the truncated log"
+            );
         }
         write_newer(&log, [recovered.last_seq + 1]);
         // The records that one recovery has returned must survive a second crash, during or after that recovery.
@@ -267,7 +313,10 @@ fn check_crashes(before: &MemDisk, last: u64, seq: u64, prepared: bool) -> usize
             let (.., again) = open_from(&second.disk, 0).unwrap_or_else(|error| panic!("{what}: {error}"));
             let gone_on = [seen.clone(), newly([recovered.last_seq + 1])].concat();
             let still_old = second.ops < image.disk.recorded() && image.noted == 0 && recovered.last_seq == seq;
-            assert!(again == seen || again == gone_on || still_old && again == expected(1..=last), "{what}");
+            assert!(
+                again == seen || again == gone_on || still_old && again == expected(1..=last),
+                "{what}"
+            );
         });
     });
     images
@@ -305,7 +354,11 @@ fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
         let last = recovered.last_seq;
         let truncated = [expected(oldest + 1..=450), newly(451..=last)].concat();
         let old = image.noted == 0 && seen == expected(oldest + 1..=500);
-        assert!(old || seen == truncated && last >= image.noted, "operation {}: {last}", image.ops);
+        assert!(
+            old || seen == truncated && last >= image.noted,
+            "operation {}: {last}",
+            image.ops
+        );
     });
 }
 
@@ -315,12 +368,26 @@ fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state()
     // Use a separate directory, so that the log's directory syncs do not make the removal of snapshots durable.
     let dir = Path::new("/snapshots");
     block_on(Snapshots::open(disk.clone(), dir)).unwrap();
-    let snapshot = async |seq| SnapshotWriter::create(disk.clone(), dir, seq).await.unwrap().finish(b"").await.unwrap();
+    let snapshot = async |seq| {
+        SnapshotWriter::create(disk.clone(), dir, seq)
+            .await
+            .unwrap()
+            .finish(b"")
+            .await
+            .unwrap()
+    };
     block_on(snapshot(50));
     block_on(snapshot(150));
     block_on(snapshot(250));
     let disk = disk.copy();
-    let newest = |disk: &MemDisk| block_on(Snapshots::open(disk.clone(), dir)).unwrap().seqs().last().copied().unwrap();
+    let newest = |disk: &MemDisk| {
+        block_on(Snapshots::open(disk.clone(), dir))
+            .unwrap()
+            .seqs()
+            .last()
+            .copied()
+            .unwrap()
+    };
     let (log, ..) = open_from(&disk, 250).unwrap();
     let mut snapshots = block_on(Snapshots::open(disk.clone(), dir)).unwrap();
     assert_eq!(block_on(snapshots.truncate_after(100)).unwrap(), Some(50));
@@ -341,7 +408,11 @@ fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state()
         let last = from + seen.len() as u64;
         let old = image.noted == 0 && seen == expected(from + 1..=300);
         let truncated = || from == 50 && seen == [expected(51..=100), newly(101..=last)].concat();
-        assert!(old || truncated() && last >= image.noted, "operation {}: {from} to {last}", image.ops);
+        assert!(
+            old || truncated() && last >= image.noted,
+            "operation {}: {from} to {last}",
+            image.ops
+        );
     });
 }
 
@@ -349,9 +420,16 @@ fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state()
 fn every_failing_call_leaves_one_log_or_the_other() {
     let before = written(300);
     let mut failed = 0;
-    for call in
-        [Call::Open, Call::Write, Call::Allocate, Call::Sync, Call::Rename, Call::Remove, Call::SyncDir, Call::Map]
-    {
+    for call in [
+        Call::Open,
+        Call::Write,
+        Call::Allocate,
+        Call::Sync,
+        Call::Rename,
+        Call::Remove,
+        Call::SyncDir,
+        Call::Map,
+    ] {
         for skip in 0..8 {
             for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
                 let disk = before.copy();
@@ -366,14 +444,21 @@ fn every_failing_call_leaves_one_log_or_the_other() {
                     Err(_) => {
                         assert_eq!(log.last_seq(), 300, "{what}");
                         assert_eq!(open(&disk.crash()).2, expected(1..=300), "{what}");
-                        assert_eq!(block_on(log.truncate_after(100)).unwrap().last_seq, 100, "{what}: again");
+                        assert_eq!(
+                            block_on(log.truncate_after(100)).unwrap().last_seq,
+                            100,
+                            "{what}: again"
+                        );
                     }
                 }
                 failed += usize::from(result.is_err());
                 drop(log);
                 for disk in [disk.crash(), disk.copy()] {
                     let (log, recovered, seen) = open(&disk);
-                    assert!(recovered.last_seq == 100 || result.is_err() && recovered.last_seq == 300, "{what}");
+                    assert!(
+                        recovered.last_seq == 100 || result.is_err() && recovered.last_seq == 300,
+                        "{what}"
+                    );
                     assert_eq!(seen, expected(1..=recovered.last_seq), "{what}");
                     write_newer(&log, [recovered.last_seq + 1]);
                 }
@@ -434,7 +519,10 @@ fn dropped_truncation_leaves_one_log_or_the_other() {
         for disk in [disk.crash(), disk.copy()] {
             let seen = open(&disk).2;
             let newer = [expected(1..=100), newly([101])].concat();
-            assert!(seen == newer || seen == expected(1..=100) || seen == expected(1..=300), "{syncs}");
+            assert!(
+                seen == newer || seen == expected(1..=100) || seen == expected(1..=300),
+                "{syncs}"
+            );
         }
     }
 }

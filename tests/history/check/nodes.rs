@@ -21,14 +21,28 @@ struct Observation<'a> {
 fn observations<'a>(case: &'a HistoryIndex<'_>) -> Vec<Observation<'a>> {
     let mut looks = Vec::new();
     for call in &case.history.calls {
-        let Answer::Done { nodes, data, .. } = &call.answer else { continue };
+        let Answer::Done { nodes, data, .. } = &call.answer else {
+            continue;
+        };
         let by = call.request.is_write().then_some(call);
         let data = data_of(&call.request).or(data.as_deref());
-        looks.extend(nodes.iter().map(|(path, stat)| Observation { path, stat, data, by, returned: call.returned }));
+        looks.extend(nodes.iter().map(|(path, stat)| Observation {
+            path,
+            stat,
+            data,
+            by,
+            returned: call.returned,
+        }));
     }
     for (path, node) in &case.end.nodes {
         let data = node.data.as_deref().and_then(|data| std::str::from_utf8(data).ok());
-        looks.push(Observation { path, stat: &node.stat, data, by: None, returned: Duration::MAX });
+        looks.push(Observation {
+            path,
+            stat: &node.stat,
+            data,
+            by: None,
+            returned: Duration::MAX,
+        });
     }
     // The load's parent znodes have no data, and znodes outside its root belong to other loads.
     looks.retain(|look| look.data.is_some_and(|data| !data.is_empty()) && look.path.starts_with(&case.history.root));
@@ -42,25 +56,35 @@ pub fn versions_match_writes(case: &HistoryIndex<'_>) -> Vec<String> {
     // For each incarnation (path and czxid), the observations by version.
     let mut lives = BTreeMap::<(&str, i64), BTreeMap<i32, Observation<'_>>>::new();
     for look in observations(case) {
-        let Stat { czxid, mzxid, version, .. } = *look.stat;
+        let Stat {
+            czxid, mzxid, version, ..
+        } = *look.stat;
         if (version == 0) != (czxid == mzxid) {
             broken.push(format!(
                 "version {version} of {} is inconsistent with czxid {czxid:#x} and mzxid {mzxid:#x}",
                 look.path
             ));
         }
-        if let Some(Call { request: Request::Set { version: asked, .. }, .. }) = look.by
+        if let Some(Call {
+            request: Request::Set { version: asked, .. },
+            ..
+        }) = look.by
             && *asked >= 0
             && version != asked + 1
         {
-            broken.push(format!("a set of {} that expected version {asked} produced version {version}", look.path));
+            broken.push(format!(
+                "a set of {} that expected version {asked} produced version {version}",
+                look.path
+            ));
         }
         let life = lives.entry((look.path, czxid)).or_default();
         match life.get(&version) {
             Some(other) if other.stat.mzxid != mzxid => {
                 let pair = (other.stat.mzxid, mzxid);
-                broken
-                    .push(format!("version {version} of {} has two zxids: {:#x} and {:#x}", look.path, pair.0, pair.1));
+                broken.push(format!(
+                    "version {version} of {} has two zxids: {:#x} and {:#x}",
+                    look.path, pair.0, pair.1
+                ));
             }
             Some(Observation { by: Some(_), .. }) => {}
             _ => drop(life.insert(version, look)),
@@ -88,15 +112,23 @@ pub fn versions_match_writes(case: &HistoryIndex<'_>) -> Vec<String> {
             last = look.stat.mzxid;
         }
         before = Some((path, last));
-        let versions = 1 + life.last_key_value().map_or(0, |(version, _)| version.unsigned_abs() as usize);
+        let versions = 1 + life
+            .last_key_value()
+            .map_or(0, |(version, _)| version.unsigned_abs() as usize);
         let known = life.values().filter(|look| look.by.is_some()).count();
         *unexplained.entry(path).or_default() += versions - known.min(versions);
     }
     for (path, count) in unexplained {
-        let lost =
-            [path, without_number(path)].into_iter().filter_map(|path| case.lost.get(path)).max().copied().unwrap_or(0);
+        let lost = [path, without_number(path)]
+            .into_iter()
+            .filter_map(|path| case.lost.get(path))
+            .max()
+            .copied()
+            .unwrap_or(0);
         if count > lost {
-            broken.push(format!("{path}: {count} writes without an acknowledgement, but only {lost} lost replies"));
+            broken.push(format!(
+                "{path}: {count} writes without an acknowledgement, but only {lost} lost replies"
+            ));
         }
     }
     broken
@@ -109,8 +141,12 @@ fn without_number(path: &str) -> &str {
 
 /// Checks that all data comes from exactly one write that was sent and not rejected, and has that write's zxid.
 pub fn data_has_one_origin(case: &HistoryIndex<'_>) -> Vec<String> {
-    let origins: BTreeMap<&str, &Call> =
-        case.history.calls.iter().filter_map(|call| data_of(&call.request).map(|data| (data, call))).collect();
+    let origins: BTreeMap<&str, &Call> = case
+        .history
+        .calls
+        .iter()
+        .filter_map(|call| data_of(&call.request).map(|data| (data, call)))
+        .collect();
     let mut broken = Vec::new();
     let mut places = BTreeMap::<&str, i64>::new();
     for look in observations(case) {
@@ -130,7 +166,10 @@ pub fn data_has_one_origin(case: &HistoryIndex<'_>) -> Vec<String> {
                 }
                 let place = origin.txn().unwrap_or_else(|| *places.entry(data).or_insert(mzxid));
                 if place != mzxid {
-                    broken.push(format!("{data:?} at {} was written at {place:#x} and at {mzxid:#x}", look.path));
+                    broken.push(format!(
+                        "{data:?} at {} was written at {place:#x} and at {mzxid:#x}",
+                        look.path
+                    ));
                 }
             }
         }

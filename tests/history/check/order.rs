@@ -36,11 +36,20 @@ pub fn sequence_numbers_increase(case: &HistoryIndex<'_>) -> Vec<String> {
     let mut numbered: Vec<(i64, &str, i64)> = Vec::new();
     let mut broken = Vec::new();
     for call in &case.history.calls {
-        if let (Request::Create { path: prefix, is_sequential: true, .. }, Answer::Done { nodes, .. }) =
-            (&call.request, &call.answer)
+        if let (
+            Request::Create {
+                path: prefix,
+                is_sequential: true,
+                ..
+            },
+            Answer::Done { nodes, .. },
+        ) = (&call.request, &call.answer)
         {
             for (path, stat) in nodes {
-                match path.strip_prefix(prefix.as_str()).and_then(|digits| digits.parse().ok()) {
+                match path
+                    .strip_prefix(prefix.as_str())
+                    .and_then(|digits| digits.parse().ok())
+                {
                     Some(number) => numbered.push((stat.czxid, path, number)),
                     None => broken.push(format!("{path} is not a sequential znode with prefix {prefix}")),
                 }

@@ -25,12 +25,15 @@ pub fn reply_zxids_are_monotonic(case: &HistoryIndex<'_>) -> Vec<String> {
         for call in calls {
             let Some(zxid) = call.zxid() else { continue };
             if zxid < highest {
-                broken
-                    .push(format!("session {session:#x} had seen {highest:#x}, but received an older reply: {call:?}"));
+                broken.push(format!(
+                    "session {session:#x} had seen {highest:#x}, but received an older reply: {call:?}"
+                ));
             }
             highest = highest.max(zxid);
             if let Answer::Done { nodes, .. } = &call.answer
-                && nodes.iter().any(|(_, stat)| stat.mzxid.max(stat.czxid).max(stat.pzxid) > zxid)
+                && nodes
+                    .iter()
+                    .any(|(_, stat)| stat.mzxid.max(stat.czxid).max(stat.pzxid) > zxid)
             {
                 broken.push(format!("the reply's zxid is older than its contents: {call:?}"));
             }
@@ -58,7 +61,11 @@ pub fn reads_are_not_stale(case: &HistoryIndex<'_>) -> Vec<String> {
 /// Checks that a read after a sync sees every write that was acknowledged to any client before the sync.
 pub fn syncs_catch_up(case: &HistoryIndex<'_>) -> Vec<String> {
     let seen = SeenZxids::new(case.history);
-    let synced = case.history.calls.iter().filter(|call| matches!(call.request, Request::Get { is_synced: true, .. }));
+    let synced = case
+        .history
+        .calls
+        .iter()
+        .filter(|call| matches!(call.request, Request::Get { is_synced: true, .. }));
     let broken = synced.filter_map(|call| {
         let before = seen.before(call.invoked);
         stale(case, call, before)
@@ -69,12 +76,17 @@ pub fn syncs_catch_up(case: &HistoryIndex<'_>) -> Vec<String> {
 
 /// If `call` is a read that returned state older than `seen`, returns the evidence.
 fn stale(case: &HistoryIndex<'_>, call: &Call, seen: i64) -> Option<String> {
-    let Request::Get { path, .. } = &call.request else { return None };
+    let Request::Get { path, .. } = &call.request else {
+        return None;
+    };
     let written = case.last_put(path, seen);
     match (&call.answer, written) {
-        (Answer::Refused { code: code::NO_NODE, .. }, Some(txn)) if !case.may_be_removed_after(path, txn) => {
-            Some(format!("{path} existed at {txn:#x}"))
-        }
+        (
+            Answer::Refused {
+                code: code::NO_NODE, ..
+            },
+            Some(txn),
+        ) if !case.may_be_removed_after(path, txn) => Some(format!("{path} existed at {txn:#x}")),
         (Answer::Done { nodes, .. }, written) => {
             let stat = nodes.first().map(|(_, stat)| stat)?;
             let removed = case.removed_upto(path, seen);
@@ -112,12 +124,23 @@ pub fn ephemerals_match_sessions(case: &HistoryIndex<'_>) -> Vec<String> {
         .collect();
     let lives = |session: &i64| case.history.alive.contains(session) && !undecided.contains(session);
     let mut broken = Vec::new();
-    for session in case.history.expired.iter().filter(|session| !undecided.contains(session)) {
+    for session in case
+        .history
+        .expired
+        .iter()
+        .filter(|session| !undecided.contains(session))
+    {
         broken.push(format!("session {session:#x} expired unexpectedly"));
     }
     for call in &case.history.calls {
-        let (Request::Create { path, is_ephemeral: true, .. }, Answer::Done { nodes, .. }) =
-            (&call.request, &call.answer)
+        let (
+            Request::Create {
+                path,
+                is_ephemeral: true,
+                ..
+            },
+            Answer::Done { nodes, .. },
+        ) = (&call.request, &call.answer)
         else {
             continue;
         };
@@ -126,12 +149,16 @@ pub fn ephemerals_match_sessions(case: &HistoryIndex<'_>) -> Vec<String> {
         }
         let is_there = case.end.nodes.contains_key(path);
         if !is_there && lives(&call.session) && !case.removals.contains_key(path.as_str()) {
-            broken.push(format!("the session is still open, but its ephemeral {path} is missing: {call:?}"));
+            broken.push(format!(
+                "the session is still open, but its ephemeral {path} is missing: {call:?}"
+            ));
         }
     }
     for (owner, paths) in case.end.owned() {
         if closed.contains(&owner) || case.history.expired.contains(&owner) {
-            broken.push(format!("session {owner:#x} has ended, but its ephemerals remain: {paths:?}"));
+            broken.push(format!(
+                "session {owner:#x} has ended, but its ephemerals remain: {paths:?}"
+            ));
         }
     }
     broken

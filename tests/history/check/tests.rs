@@ -35,47 +35,107 @@ impl HistoryBuilder {
         let invoked = Duration::from_secs(self.clock);
         let returned = invoked + Duration::from_millis(500);
         self.clock += 1;
-        self.history.calls.push(Call { session, member: 0, invoked, returned, request, answer });
+        self.history.calls.push(Call {
+            session,
+            member: 0,
+            invoked,
+            returned,
+            request,
+            answer,
+        });
         self.history.calls.last_mut().expect("just pushed")
     }
 
     fn create(&mut self, session: i64, path: &str, data: &str, zxid: i64) {
         let (is_ephemeral, is_sequential) = (path.starts_with("/ephemeral"), path.starts_with("/sequential"));
-        let prefix = if is_sequential { path.trim_end_matches(|letter: char| letter.is_ascii_digit()) } else { path };
-        let request = Request::Create { path: prefix.to_owned(), data: data.to_owned(), is_ephemeral, is_sequential };
+        let prefix = if is_sequential {
+            path.trim_end_matches(|letter: char| letter.is_ascii_digit())
+        } else {
+            path
+        };
+        let request = Request::Create {
+            path: prefix.to_owned(),
+            data: data.to_owned(),
+            is_ephemeral,
+            is_sequential,
+        };
         let mut made = stat(zxid, zxid, 0);
         made.ephemeral_owner = if is_ephemeral { session } else { 0 };
-        self.call(session, request, Answer::Done { zxid, nodes: vec![(path.to_owned(), made)], data: None });
+        self.call(
+            session,
+            request,
+            Answer::Done {
+                zxid,
+                nodes: vec![(path.to_owned(), made)],
+                data: None,
+            },
+        );
     }
 
     fn set(&mut self, session: i64, path: &str, data: &str, stat: Stat) -> &mut Call {
-        let request = Request::Set { path: path.to_owned(), data: data.to_owned(), version: -1 };
+        let request = Request::Set {
+            path: path.to_owned(),
+            data: data.to_owned(),
+            version: -1,
+        };
         let nodes = vec![(path.to_owned(), stat)];
-        self.call(session, request, Answer::Done { zxid: stat.mzxid, nodes, data: None })
+        self.call(
+            session,
+            request,
+            Answer::Done {
+                zxid: stat.mzxid,
+                nodes,
+                data: None,
+            },
+        )
     }
 
     fn lost_set(&mut self, session: i64, path: &str, data: &str) {
-        let request = Request::Set { path: path.to_owned(), data: data.to_owned(), version: -1 };
+        let request = Request::Set {
+            path: path.to_owned(),
+            data: data.to_owned(),
+            version: -1,
+        };
         self.call(session, request, Answer::Lost);
     }
 
     fn delete(&mut self, session: i64, path: &str, zxid: i64) {
-        let answer = Answer::Done { zxid, nodes: Vec::new(), data: None };
+        let answer = Answer::Done {
+            zxid,
+            nodes: Vec::new(),
+            data: None,
+        };
         self.call(session, Request::Delete { path: path.to_owned() }, answer);
     }
 
     fn get(&mut self, session: i64, path: &str, is_synced: bool, zxid: i64, seen: Option<(&str, Stat)>) {
         let answer = match seen {
-            None => Answer::Refused { zxid, code: code::NO_NODE },
-            Some((data, stat)) => {
-                Answer::Done { zxid, nodes: vec![(path.to_owned(), stat)], data: Some(data.to_owned()) }
-            }
+            None => Answer::Refused {
+                zxid,
+                code: code::NO_NODE,
+            },
+            Some((data, stat)) => Answer::Done {
+                zxid,
+                nodes: vec![(path.to_owned(), stat)],
+                data: Some(data.to_owned()),
+            },
         };
-        self.call(session, Request::Get { path: path.to_owned(), is_synced }, answer);
+        self.call(
+            session,
+            Request::Get {
+                path: path.to_owned(),
+                is_synced,
+            },
+            answer,
+        );
     }
 
     fn set_final(&mut self, path: &str, data: &str, stat: Stat) {
-        let node = Node { data: Some(data.as_bytes().to_vec()), acl: Vec::new(), stat };
+        let node = Node {
+            data: Some(data.as_bytes().to_vec()),
+            acl: Vec::new(),
+            stat,
+        };
         self.end.nodes.insert(path.to_owned(), node);
     }
 
@@ -87,7 +147,10 @@ impl HistoryBuilder {
     }
 
     fn assert_valid(&self) {
-        assert_eq!(violations(&self.history, &self.end, Guarantees { sync_is_strict: true }), Vec::<String>::new());
+        assert_eq!(
+            violations(&self.history, &self.end, Guarantees { sync_is_strict: true }),
+            Vec::<String>::new()
+        );
     }
 }
 
@@ -131,7 +194,13 @@ fn an_unanswered_write_may_or_may_not_take_effect() {
 #[test]
 fn an_unanswered_delete_may_or_may_not_take_effect() {
     let mut story = good();
-    story.call(1, Request::Delete { path: "/key/0".to_owned() }, Answer::Lost);
+    story.call(
+        1,
+        Request::Delete {
+            path: "/key/0".to_owned(),
+        },
+        Answer::Lost,
+    );
     story.assert_valid();
     story.end.nodes.remove("/key/0");
     story.assert_valid();
@@ -177,7 +246,12 @@ fn a_duplicate_sequence_number_is_found() {
     story.create(1, "/sequential/n-0000000004", "g", 30);
     story.set_final("/sequential/n-0000000004", "g", stat(30, 30, 0));
     let broken = violations(&story.history, &story.end, Guarantees::default());
-    assert!(broken.iter().any(|line| line.starts_with("sequence numbers do not increase: ")), "{broken:#?}");
+    assert!(
+        broken
+            .iter()
+            .any(|line| line.starts_with("sequence numbers do not increase: ")),
+        "{broken:#?}"
+    );
 }
 
 #[test]
@@ -194,7 +268,11 @@ fn a_version_given_twice_is_found() {
 fn a_conditional_write_at_another_version_is_found() {
     let mut story = good();
     let call = story.set(1, "/key/0", "g", stat(13, 30, 1));
-    call.request = Request::Set { path: "/key/0".to_owned(), data: "g".to_owned(), version: 5 };
+    call.request = Request::Set {
+        path: "/key/0".to_owned(),
+        data: "g".to_owned(),
+        version: 5,
+    };
     story.set_final("/key/0", "g", stat(13, 30, 1));
     story.assert_violation("that expected version 5");
 }
@@ -223,13 +301,19 @@ fn overlapping_incarnations_are_found() {
     let mut story = good();
     story.get(2, "/key/0", false, 16, Some(("b", stat(10, 11, 1))));
     let broken = violations(&story.history, &story.end, Guarantees::default());
-    assert!(broken.iter().any(|line| line.contains("session had seen")), "{broken:#?}");
+    assert!(
+        broken.iter().any(|line| line.contains("session had seen")),
+        "{broken:#?}"
+    );
     let mut story = good();
     story.history.alive.push(3);
     story.lost_set(3, "/key/0", "g");
     story.get(3, "/key/0", false, 50, Some(("g", stat(10, 40, 2))));
     let broken = violations(&story.history, &story.end, Guarantees::default());
-    assert!(broken.iter().any(|line| line.contains("an earlier incarnation")), "{broken:#?}");
+    assert!(
+        broken.iter().any(|line| line.contains("an earlier incarnation")),
+        "{broken:#?}"
+    );
 }
 
 #[test]
@@ -243,8 +327,19 @@ fn data_from_nowhere_is_found() {
 #[test]
 fn data_of_a_refused_write_is_found() {
     let mut story = good();
-    let request = Request::Set { path: "/key/0".to_owned(), data: "g".to_owned(), version: 3 };
-    story.call(1, request, Answer::Refused { zxid: 17, code: code::BAD_VERSION });
+    let request = Request::Set {
+        path: "/key/0".to_owned(),
+        data: "g".to_owned(),
+        version: 3,
+    };
+    story.call(
+        1,
+        request,
+        Answer::Refused {
+            zxid: 17,
+            code: code::BAD_VERSION,
+        },
+    );
     story.lost_set(1, "/key/0", "h");
     story.get(2, "/key/0", false, 30, Some(("g", stat(13, 30, 1))));
     story.assert_violation("its write cannot explain: Call");
@@ -330,7 +425,10 @@ fn a_sync_that_does_not_catch_up_is_found() {
     story.assert_valid();
     story.get(2, "/key/0", true, 29, Some(("c", stat(13, 13, 0))));
     story.assert_violation("before this sync");
-    assert_eq!(violations(&story.history, &story.end, Guarantees::default()), Vec::<String>::new());
+    assert_eq!(
+        violations(&story.history, &story.end, Guarantees::default()),
+        Vec::<String>::new()
+    );
 }
 
 #[test]
@@ -339,7 +437,15 @@ fn ephemerals_that_do_not_match_their_session_are_found() {
     story.end.nodes.remove("/ephemeral/x");
     story.assert_violation("the session is still open");
     let mut story = good();
-    story.call(1, Request::Close, Answer::Done { zxid: 30, nodes: Vec::new(), data: None });
+    story.call(
+        1,
+        Request::Close,
+        Answer::Done {
+            zxid: 30,
+            nodes: Vec::new(),
+            data: None,
+        },
+    );
     story.history.alive = vec![2];
     story.assert_violation("has ended, but its ephemerals remain");
     let mut story = good();

@@ -41,11 +41,21 @@ pub fn assert_ordered(exchanges: &[Exchange]) {
     let mut kinds: BTreeMap<String, (usize, String)> = BTreeMap::new();
     for exchange in exchanges {
         for (violation, at) in violations(exchange) {
-            kinds.entry(format!("{violation:?}")).or_insert_with(|| (0, describe(exchange, at))).0 += 1;
+            kinds
+                .entry(format!("{violation:?}"))
+                .or_insert_with(|| (0, describe(exchange, at)))
+                .0 += 1;
         }
     }
-    let lines = kinds.iter().map(|(kind, (count, example))| format!("{kind}, {count} times. {example}"));
-    assert!(kinds.is_empty(), "in {} connections:\n{}", exchanges.len(), lines.collect::<Vec<_>>().join("\n"));
+    let lines = kinds
+        .iter()
+        .map(|(kind, (count, example))| format!("{kind}, {count} times. {example}"));
+    assert!(
+        kinds.is_empty(),
+        "in {} connections:\n{}",
+        exchanges.len(),
+        lines.collect::<Vec<_>>().join("\n")
+    );
 }
 
 /// Returns the violations in an exchange, each with the index of its request.
@@ -54,7 +64,12 @@ pub fn violations(exchange: &Exchange) -> Vec<(Violation, usize)> {
     for frame in &exchange.frames {
         match *frame {
             Frame::Event(node) => _ = view.watches.remove(&node),
-            Frame::Reply { xid, zxid, code, version } => {
+            Frame::Reply {
+                xid,
+                zxid,
+                code,
+                version,
+            } => {
                 let is_next = usize::try_from(xid) == Ok(answered + 1);
                 let Some(request) = exchange.requests.get(answered).filter(|_| is_next) else {
                     // It is unknown whether the skipped writes took effect, so later replies cannot be judged.
@@ -62,7 +77,11 @@ pub fn violations(exchange: &Exchange) -> Vec<(Violation, usize)> {
                     return found;
                 };
                 if code == 0 {
-                    found.extend(view.on_success(*request, zxid, version).into_iter().map(|kind| (kind, answered)));
+                    found.extend(
+                        view.on_success(*request, zxid, version)
+                            .into_iter()
+                            .map(|kind| (kind, answered)),
+                    );
                 } else if !SESSION_ENDED.contains(&code) {
                     found.push((Violation::BadReply, answered));
                 }
@@ -95,7 +114,9 @@ impl View {
             found.extend(self.watches.remove(&node).map(|_| Violation::MissedWatch));
         }
         let Some(node) = request.reports() else { return found };
-        let Some(version) = version else { return vec![Violation::BadReply] };
+        let Some(version) = version else {
+            return vec![Violation::BadReply];
+        };
         let expected = self.versions.entry(node).or_default();
         if version < *expected {
             found.push(Violation::StaleReply);
@@ -118,9 +139,26 @@ impl View {
 /// Lists the requests around the one with index `at`, each with its reply.
 fn describe(exchange: &Exchange, at: usize) -> String {
     let line = |(request, position): (&Request, i32)| {
-        let reply = exchange.frames.iter().find(|frame| matches!(frame, Frame::Reply { xid, .. } if *xid == position));
-        format!("\n  {position}: {request:?} -> {}", reply.map_or("no reply".to_owned(), |reply| format!("{reply:?}")))
+        let reply = exchange
+            .frames
+            .iter()
+            .find(|frame| matches!(frame, Frame::Reply { xid, .. } if *xid == position));
+        format!(
+            "\n  {position}: {request:?} -> {}",
+            reply.map_or("no reply".to_owned(), |reply| format!("{reply:?}"))
+        )
     };
-    let lines: String = exchange.requests.iter().zip(1..).skip(at.saturating_sub(3)).take(8).map(line).collect();
-    format!("The first is at xid {} of session {:#x}:{lines}", at + 1, exchange.session)
+    let lines: String = exchange
+        .requests
+        .iter()
+        .zip(1..)
+        .skip(at.saturating_sub(3))
+        .take(8)
+        .map(line)
+        .collect();
+    format!(
+        "The first is at xid {} of session {:#x}:{lines}",
+        at + 1,
+        exchange.session
+    )
 }

@@ -59,7 +59,11 @@ impl Load {
     /// If that server does not serve.
     pub fn new(addresses: &[SocketAddr], seed: u64) -> Self {
         connection::create_nodes(Session::open(addresses[0]));
-        Self { addresses: addresses.to_vec(), random: Random::new(seed), exchanges: Vec::new() }
+        Self {
+            addresses: addresses.to_vec(),
+            random: Random::new(seed),
+            exchanges: Vec::new(),
+        }
     }
 
     /// Runs the clients for at least this many sessions.
@@ -79,7 +83,11 @@ impl Load {
         let addresses = &self.addresses;
         thread::scope(|scope| {
             let clients = [(); CLIENTS].map(|()| {
-                let mut client = Client { addresses, random: Random::new(self.random.bits()), exchanges: Vec::new() };
+                let mut client = Client {
+                    addresses,
+                    random: Random::new(self.random.bits()),
+                    exchanges: Vec::new(),
+                };
                 scope.spawn(move || {
                     while !is_over.load(Ordering::Relaxed) {
                         match client.run_session() {
@@ -96,7 +104,11 @@ impl Load {
                 wait_for_more(completed, sessions);
             }));
             is_over.store(true, Ordering::Relaxed);
-            self.exchanges.extend(clients.into_iter().flat_map(|client| client.join().expect("a client has failed")));
+            self.exchanges.extend(
+                clients
+                    .into_iter()
+                    .flat_map(|client| client.join().expect("a client has failed")),
+            );
             outcome.unwrap_or_else(|cause| panic::resume_unwind(cause));
         });
     }
@@ -108,7 +120,10 @@ fn wait_for_more(completed: &AtomicUsize, sessions: usize) {
     for count in before..before + sessions {
         let deadline = Instant::now() + LIMIT;
         while completed.load(Ordering::Relaxed) <= count {
-            assert!(Instant::now() < deadline, "no client has completed a session within {LIMIT:?}");
+            assert!(
+                Instant::now() < deadline,
+                "no client has completed a session within {LIMIT:?}"
+            );
             thread::sleep(POLL);
         }
     }
@@ -129,7 +144,11 @@ impl Client<'_> {
             pipeline.send(&self.burst());
             pipeline.receive()
         });
-        let ended = if is_served { self.end_session(&mut pipeline, address) } else { None };
+        let ended = if is_served {
+            self.end_session(&mut pipeline, address)
+        } else {
+            None
+        };
         self.exchanges.push(pipeline.exchange);
         ended
     }
@@ -139,7 +158,10 @@ impl Client<'_> {
         let mut burst = self.burst();
         let split = self.random.below(BURST_LEN);
         let (mut closer, op, body) =
-            match self.random.pick(&[Closer::Itself, Closer::Operator, Closer::OtherConnection]) {
+            match self
+                .random
+                .pick(&[Closer::Itself, Closer::Operator, Closer::OtherConnection])
+            {
                 Closer::Itself => {
                     burst.insert(split, Request::Close);
                     pipeline.send(&burst);
@@ -147,13 +169,19 @@ impl Client<'_> {
                     return Some(());
                 }
                 Closer::Operator => {
-                    let body = Writer::new().int(CLOSE_SESSION_TAG).long(pipeline.exchange.session).byte(0).done();
+                    let body = Writer::new()
+                        .int(CLOSE_SESSION_TAG)
+                        .long(pipeline.exchange.session)
+                        .byte(0)
+                        .done();
                     (operator(address)?, CONTROL_OP, body)
                 }
                 Closer::OtherConnection => {
                     pipeline.send(&burst.drain(..split).collect::<Vec<_>>());
                     let resumed = open(self.random.pick(self.addresses), &pipeline.resume_handshake());
-                    let Some(resumed) = resumed else { return pipeline.receive().then_some(()) };
+                    let Some(resumed) = resumed else {
+                        return pipeline.receive().then_some(());
+                    };
                     (resumed, opcode::CLOSE_SESSION, Vec::new())
                 }
             };
@@ -163,7 +191,10 @@ impl Client<'_> {
         let reply = closer.receive_reply().ok()?;
         if op == CONTROL_OP {
             // ZooKeeper, against which these clients can be checked, has no control requests.
-            assert!([code::OK, code::UNIMPLEMENTED].contains(&reply.err), "cannot close a session: {reply:?}");
+            assert!(
+                [code::OK, code::UNIMPLEMENTED].contains(&reply.err),
+                "cannot close a session: {reply:?}"
+            );
             closer.try_call(opcode::CLOSE_SESSION, &[]).ok()?;
         }
         Some(())
@@ -191,12 +222,19 @@ impl Client<'_> {
 }
 
 fn open(address: SocketAddr, handshake: &Handshake) -> Option<Session> {
-    Session::handshake(address, handshake).ok().filter(|session| session.id() != 0)
+    Session::handshake(address, handshake)
+        .ok()
+        .filter(|session| session.id() != 0)
 }
 
 /// Opens a session of the super user.
 fn operator(address: SocketAddr) -> Option<Session> {
     let mut session = open(address, &Handshake::default())?;
-    session.try_call(opcode::AUTH, &Writer::new().int(0).string("digest").string(SUPER_LOGIN).done()).ok()?;
+    session
+        .try_call(
+            opcode::AUTH,
+            &Writer::new().int(0).string("digest").string(SUPER_LOGIN).done(),
+        )
+        .ok()?;
     Some(session)
 }

@@ -22,8 +22,12 @@ pub struct Leaders {
 impl Leaders {
     /// Returns every possible succession of leaders.
     pub fn all() -> Vec<Leaders> {
-        let first = vec![Leaders { logs: Arc::new(vec![Vec::new()]) }];
-        (1..=EPOCH_MAX).fold(first, |all, epoch| all.iter().flat_map(|leaders| leaders.successors(epoch)).collect())
+        let first = vec![Leaders {
+            logs: Arc::new(vec![Vec::new()]),
+        }];
+        (1..=EPOCH_MAX).fold(first, |all, epoch| {
+            all.iter().flat_map(|leaders| leaders.successors(epoch)).collect()
+        })
     }
 
     /// Returns the leader's log, including its own proposals.
@@ -46,14 +50,19 @@ impl Leaders {
     }
 
     fn successors(&self, epoch: u8) -> Vec<Leaders> {
-        let mut histories: Vec<&[Zxid]> =
-            self.logs.iter().flat_map(|log| (0..=log.len()).map(|len| &log[..len])).collect();
+        let mut histories: Vec<&[Zxid]> = self
+            .logs
+            .iter()
+            .flat_map(|log| (0..=log.len()).map(|len| &log[..len]))
+            .collect();
         histories.sort_unstable();
         histories.dedup();
         let extend = |history: &[Zxid]| {
             let proposals = (1..=PROPOSALS).map(|counter| Zxid::new(Epoch::new(epoch.into()), counter));
             let log = history.iter().copied().chain(proposals).collect();
-            Leaders { logs: Arc::new(self.logs.iter().cloned().chain([log]).collect()) }
+            Leaders {
+                logs: Arc::new(self.logs.iter().cloned().chain([log]).collect()),
+            }
         };
         histories.into_iter().map(extend).collect()
     }

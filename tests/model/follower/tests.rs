@@ -10,35 +10,70 @@ fn a_crash_after_any_write_is_safe() {
 
 #[test]
 fn saving_the_epoch_before_the_log_is_found() {
-    assert_violates(Follower { bug: Some(Bug::EpochBeforeLog) }, VOTE_HAS_HISTORY);
+    assert_violates(
+        Follower {
+            bug: Some(Bug::EpochBeforeLog),
+        },
+        VOTE_HAS_HISTORY,
+    );
 }
 
 #[test]
 fn adopting_a_snapshot_before_newleader_is_found() {
-    assert_violates(Follower { bug: Some(Bug::SnapshotBeforeNewLeader) }, VOTE_HAS_HISTORY);
+    assert_violates(
+        Follower {
+            bug: Some(Bug::SnapshotBeforeNewLeader),
+        },
+        VOTE_HAS_HISTORY,
+    );
 }
 
 #[test]
 fn saving_the_epoch_before_the_snapshot_is_found() {
-    assert_violates(Follower { bug: Some(Bug::EpochBeforeSnapshot) }, VOTE_HAS_HISTORY);
+    assert_violates(
+        Follower {
+            bug: Some(Bug::EpochBeforeSnapshot),
+        },
+        VOTE_HAS_HISTORY,
+    );
 }
 
 #[test]
 fn acknowledging_an_unsaved_epoch_is_found() {
-    assert_violates(Follower { bug: Some(Bug::AckBeforeEpoch) }, ACK_IS_DURABLE);
+    assert_violates(
+        Follower {
+            bug: Some(Bug::AckBeforeEpoch),
+        },
+        ACK_IS_DURABLE,
+    );
 }
 
 #[test]
 fn sending_an_unsaved_promise_is_found() {
-    assert_violates(Follower { bug: Some(Bug::AckEpochBeforePromise) }, PROMISE_IS_KEPT);
+    assert_violates(
+        Follower {
+            bug: Some(Bug::AckEpochBeforePromise),
+        },
+        PROMISE_IS_KEPT,
+    );
 }
 
 #[test]
 fn following_an_older_epoch_is_found() {
-    assert_violates(Follower { bug: Some(Bug::FollowsOlderEpoch) }, PROMISE_IS_KEPT);
+    assert_violates(
+        Follower {
+            bug: Some(Bug::FollowsOlderEpoch),
+        },
+        PROMISE_IS_KEPT,
+    );
 }
 
 #[test]
 fn a_skipped_truncation_is_found() {
-    assert_violates(Follower { bug: Some(Bug::NoTruncation) }, LOG_IS_PREFIX);
+    assert_violates(
+        Follower {
+            bug: Some(Bug::NoTruncation),
+        },
+        LOG_IS_PREFIX,
+    );
 }

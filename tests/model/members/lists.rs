@@ -57,7 +57,10 @@ thread_local! {
 impl Lists {
     /// Returns the state in which no list is proposed.
     pub fn only(committed: List) -> Lists {
-        Lists { committed, proposed: None }
+        Lists {
+            committed,
+            proposed: None,
+        }
     }
 
     pub fn apply(&mut self, change: Change) {
@@ -83,7 +86,10 @@ impl Lists {
             Change::Truncate(last) => electorate.truncate(last.to_zxid()),
         }
         let proposed = electorate.proposed().map(|config| List::from_config(config));
-        Lists { committed: List::from_config(electorate.committed()), proposed }
+        Lists {
+            committed: List::from_config(electorate.committed()),
+            proposed,
+        }
     }
 
     fn to_electorate(self) -> Electorate {
@@ -99,7 +105,9 @@ impl List {
 
     fn to_config(self) -> Arc<EnsembleConfig> {
         let voters = (0..MEMBERS).filter(|member| self.contains(*member));
-        let text: String = voters.map(|member| format!("server.{member}=host{member}:1:2\n")).collect();
+        let text: String = voters
+            .map(|member| format!("server.{member}=host{member}:1:2\n"))
+            .collect();
         let config = EnsembleConfig::parse(&text).expect("the list is valid");
         Arc::new(config.with_version(self.version.to_zxid().to_u64()))
     }
@@ -108,7 +116,10 @@ impl List {
         let zxid = Zxid::from_u64(config.version());
         let voters = (0..MEMBERS).filter(|member| config.voters().contains(&Sid::new((*member).into())));
         List {
-            version: Position { epoch: zxid.epoch().to_u32() as u8, counter: zxid.counter() as u8 },
+            version: Position {
+                epoch: zxid.epoch().to_u32() as u8,
+                counter: zxid.counter() as u8,
+            },
             voters: voters.map(|member| 1 << member).sum(),
         }
     }

@@ -49,17 +49,30 @@ impl Log {
 
     /// Returns the length of the longest common prefix.
     pub fn common_len(&self, other: &Log) -> u8 {
-        self.entries().iter().zip(other.entries()).take_while(|(ours, theirs)| ours == theirs).count() as u8
+        self.entries()
+            .iter()
+            .zip(other.entries())
+            .take_while(|(ours, theirs)| ours == theirs)
+            .count() as u8
     }
 
     pub fn last(&self) -> Position {
-        Position { epoch: self.entries().last().map_or(0, |entry| entry.epoch), counter: self.len }
+        Position {
+            epoch: self.entries().last().map_or(0, |entry| entry.epoch),
+            counter: self.len,
+        }
     }
 
     /// Returns the member list that the entry at `index` proposes, if any.
     pub fn list_at(&self, index: u8) -> Option<List> {
         let Entry { epoch, voters, .. } = self.entries()[usize::from(index)];
-        (voters != 0).then_some(List { version: Position { epoch, counter: index + 1 }, voters })
+        (voters != 0).then_some(List {
+            version: Position {
+                epoch,
+                counter: index + 1,
+            },
+            voters,
+        })
     }
 
     /// Returns the member lists, newest first.
@@ -70,6 +83,9 @@ impl Log {
     /// Returns the newest list that another list or a later epoch follows. Recovery knows that it is committed.
     pub fn followed_list(&self) -> Option<List> {
         let mut lists = self.lists();
-        lists.next().filter(|last| last.version.epoch < self.last().epoch).or_else(|| lists.next())
+        lists
+            .next()
+            .filter(|last| last.version.epoch < self.last().epoch)
+            .or_else(|| lists.next())
     }
 }

@@ -97,12 +97,20 @@ impl Member {
     }
 
     pub fn leader(&self) -> Option<u8> {
-        if let Role::Copying { leader } | Role::Following { leader } = self.role { Some(leader) } else { None }
+        if let Role::Copying { leader } | Role::Following { leader } = self.role {
+            Some(leader)
+        } else {
+            None
+        }
     }
 
     /// Returns the history that this leader sends before NEWLEADER.
     pub fn base(&self) -> Log {
-        if let Role::Active { committed } = self.role { self.log.prefix(committed) } else { self.log }
+        if let Role::Active { committed } = self.role {
+            self.log.prefix(committed)
+        } else {
+            self.log
+        }
     }
 
     /// Logs an entry. The committed list is stored before a later one is logged.
@@ -131,14 +139,19 @@ impl Member {
     /// Handles NEWLEADER.
     pub fn take_epoch(&mut self, leader: &Member) {
         let proposed = leader.lists.proposed.filter(|_| leader.role == Role::Elected);
-        self.lists.apply(Change::OnNewLeader(proposed.unwrap_or(leader.lists.committed)));
+        self.lists
+            .apply(Change::OnNewLeader(proposed.unwrap_or(leader.lists.committed)));
         (self.current_epoch, self.origin) = (leader.current_epoch, leader.origin);
     }
 
     /// Handles UPTODATE or COMMITANDACTIVATE from an active leader.
     pub fn activate_list(&mut self, leader: &Member) {
-        let epoch_start = Position { epoch: leader.current_epoch, counter: 0 };
-        self.lists.apply(Change::Activate(leader.base().last().max(epoch_start)));
+        let epoch_start = Position {
+            epoch: leader.current_epoch,
+            counter: 0,
+        };
+        self.lists
+            .apply(Change::Activate(leader.base().last().max(epoch_start)));
     }
 
     /// Rebuilds the lists at startup, from the one that is known to be committed and the last one in the data.
@@ -165,7 +178,10 @@ impl Ensemble {
     /// Returns `leader` and those of its followers that have at least `len` entries.
     pub fn holders(&self, leader: u8, len: u8) -> MemberSet {
         let holds = |member: &Member| member.role == Role::Following { leader } && member.log.len() >= len;
-        (0..MEMBERS).filter(|id| *id == leader || holds(self.member(*id))).map(|id| 1 << id).sum()
+        (0..MEMBERS)
+            .filter(|id| *id == leader || holds(self.member(*id)))
+            .map(|id| 1 << id)
+            .sum()
     }
 
     /// Ends the term of a member, and those of its learners.

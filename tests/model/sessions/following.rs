@@ -11,7 +11,10 @@ impl Sessions {
         match state.conn(conn).stage {
             Stage::Connecting => self.on_handshake(state, member, conn),
             Stage::Open { next } => {
-                let write = Write { reconnects: state.conn(conn).reconnects, number: next };
+                let write = Write {
+                    reconnects: state.conn(conn).reconnects,
+                    number: next,
+                };
                 (next < self.writes[usize::from(write.reconnects)]).then_some(())?;
                 state.conn(conn).stage = Stage::Open { next: next + 1 };
                 forward(state, member, conn, write);
@@ -36,10 +39,21 @@ impl Sessions {
         }
         state.conn(conn).stage = Stage::Revalidating;
         let is_move = state.conn(conn).moved_after.is_some();
-        let maybe_queued =
-            if self.has(Bug::ForgetsDiscards) { is_overtaking } else { state.follower(member).maybe_queued };
-        let after_sync = maybe_queued && !self.has(if is_move { Bug::MoveOvertakes } else { Bug::ResumeOvertakes });
-        state.follower(member).requests.push(Request::Revalidate { conn, after_sync });
+        let maybe_queued = if self.has(Bug::ForgetsDiscards) {
+            is_overtaking
+        } else {
+            state.follower(member).maybe_queued
+        };
+        let after_sync = maybe_queued
+            && !self.has(if is_move {
+                Bug::MoveOvertakes
+            } else {
+                Bug::ResumeOvertakes
+            });
+        state
+            .follower(member)
+            .requests
+            .push(Request::Revalidate { conn, after_sync });
     }
 
     /// Handles the next packet from the leader.
@@ -55,7 +69,10 @@ impl Sessions {
     }
 
     fn on_revalidated(&self, state: &mut State, member: u8, conn: u8) {
-        let waiting = state.conns.iter().filter(|conn| conn.member == member && conn.stage == Stage::Revalidating);
+        let waiting = state
+            .conns
+            .iter()
+            .filter(|conn| conn.member == member && conn.stage == Stage::Revalidating);
         if waiting.count() > 1 && !self.has(Bug::AttachesEarly) {
             return state.conn(conn).stage = Stage::Closed;
         }
@@ -81,7 +98,11 @@ impl Sessions {
     pub(super) fn suspend(&self, state: &mut State, member: u8) {
         state.follower(member).requests.clear();
         state.follower(member).replies.clear();
-        for conn in state.conns.iter_mut().filter(|conn| conn.member == member && conn.stage == Stage::Revalidating) {
+        for conn in state
+            .conns
+            .iter_mut()
+            .filter(|conn| conn.member == member && conn.stage == Stage::Revalidating)
+        {
             conn.stage = Stage::Closed;
         }
         if state.serves(member) && state.leader.is_zookeeper && !self.has(Bug::OutlivesZooKeeperLeader) {
@@ -92,8 +113,10 @@ impl Sessions {
 
     /// Applies the new leader's history, and forwards the unanswered requests again.
     pub(super) fn join(&self, state: &mut State, member: u8) {
-        let served_epoch =
-            std::mem::replace(&mut state.followers[usize::from(member)].served_epoch, state.leader.epoch);
+        let served_epoch = std::mem::replace(
+            &mut state.followers[usize::from(member)].served_epoch,
+            state.leader.epoch,
+        );
         if served_epoch + 1 != state.leader.epoch && !self.has(Bug::SkipsEpoch) {
             abandon(state, member);
         }
@@ -105,7 +128,11 @@ impl Sessions {
         if state.conn(owner).stage == Stage::Syncing {
             state.follower(member).requests.push(Request::Sync { conn: owner });
         }
-        let unanswered = if self.has(Bug::RepeatsAnsweredWrites) { before } else { after };
+        let unanswered = if self.has(Bug::RepeatsAnsweredWrites) {
+            before
+        } else {
+            after
+        };
         for (conn, write) in unanswered.into_iter().filter(|(conn, _)| *conn == owner) {
             forward(state, member, conn, write);
         }
@@ -126,8 +153,10 @@ fn resend(state: &mut State, member: u8, conn: u8) {
     if state.is_read_by_proxy(conn) {
         state.proxy_seen = state.follower(member).applied;
         let applied = &state.leader.log[..state.proxy_seen.into()];
-        next =
-            applied.iter().filter(|txn| matches!(txn, Txn::Write { write, .. } if write.reconnects == 0)).count() as u8;
+        next = applied
+            .iter()
+            .filter(|txn| matches!(txn, Txn::Write { write, .. } if write.reconnects == 0))
+            .count() as u8;
     }
     state.conn(conn).stage = Stage::Open { next };
 }

@@ -44,7 +44,9 @@ impl Sessions {
                 state.leader.log.push(Txn::Fence { member, is_by_client });
             }
         }
-        let has_fence = state.leader.log[state.committed().len()..].iter().any(|txn| matches!(txn, Txn::Fence { .. }));
+        let has_fence = state.leader.log[state.committed().len()..]
+            .iter()
+            .any(|txn| matches!(txn, Txn::Fence { .. }));
         let is_waiting = match is_ringkeeper {
             true => has_fence && !self.has(Bug::ReplyBeforeFence),
             // The member syncs before it acts on the reply.

@@ -153,15 +153,22 @@ impl State {
 
     /// Returns whether a client's fence among the first `len` transactions refuses the move of `conn`.
     pub fn is_superseded(&self, conn: u8, len: usize) -> bool {
-        let Some(seen) = self.conns[usize::from(conn)].moved_after else { return false };
-        self.leader.log[..len].iter().skip(seen.into()).any(|txn| matches!(txn, Txn::Fence { is_by_client: true, .. }))
+        let Some(seen) = self.conns[usize::from(conn)].moved_after else {
+            return false;
+        };
+        self.leader.log[..len]
+            .iter()
+            .skip(seen.into())
+            .any(|txn| matches!(txn, Txn::Fence { is_by_client: true, .. }))
     }
 
     /// Returns whether a member waits for a write, but has yet to apply one that an earlier connection sent elsewhere.
     pub fn may_confuse_replies(&self) -> bool {
         self.followers.iter().any(|Follower { applied, forwarded, .. }| {
             self.leader.log[usize::from(*applied)..].iter().any(|txn| {
-                let &Txn::Write { conn, write, .. } = txn else { return false };
+                let &Txn::Write { conn, write, .. } = txn else {
+                    return false;
+                };
                 !forwarded.contains(&(conn, write)) && forwarded.iter().any(|(_, it)| it.reconnects > write.reconnects)
             })
         })
@@ -173,6 +180,12 @@ impl State {
 
     /// Returns the writes that have taken effect, in their order.
     pub fn writes(&self) -> impl Iterator<Item = Write> + Clone {
-        self.committed().iter().filter_map(|txn| if let Txn::Write { write, .. } = txn { Some(*write) } else { None })
+        self.committed().iter().filter_map(|txn| {
+            if let Txn::Write { write, .. } = txn {
+                Some(*write)
+            } else {
+                None
+            }
+        })
     }
 }

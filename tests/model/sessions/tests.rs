@@ -4,17 +4,43 @@ use super::{AT_MOST_ONCE, Bug, IN_ORDER, NOT_AFTER_RESUME, OWN_REPLY, Sessions};
 use crate::search::{assert_safe, assert_violates};
 
 /// The client reconnects once, while its proxy moves the session once. All leaders run Ringkeeper.
-const RACE: Sessions = Sessions { writes: &[2, 1], moves_max: 1, elections_max: 1, has_zookeeper: false, bug: None };
+const RACE: Sessions = Sessions {
+    writes: &[2, 1],
+    moves_max: 1,
+    elections_max: 1,
+    has_zookeeper: false,
+    bug: None,
+};
 /// The client reconnects twice, without a proxy.
-const RECONNECTS: Sessions = Sessions { writes: &[1, 1, 1], moves_max: 0, ..RACE };
+const RECONNECTS: Sessions = Sessions {
+    writes: &[1, 1, 1],
+    moves_max: 0,
+    ..RACE
+};
 /// The same, and either of two leaders may run ZooKeeper.
-const ZOOKEEPER_RECONNECTS: Sessions = Sessions { has_zookeeper: true, ..RECONNECTS };
+const ZOOKEEPER_RECONNECTS: Sessions = Sessions {
+    has_zookeeper: true,
+    ..RECONNECTS
+};
 /// The client gives up on two handshakes.
-const HANDSHAKES: Sessions = Sessions { writes: &[0, 0, 1, 1], ..ZOOKEEPER_RECONNECTS };
+const HANDSHAKES: Sessions = Sessions {
+    writes: &[0, 0, 1, 1],
+    ..ZOOKEEPER_RECONNECTS
+};
 /// The client reconnects once, and any of three leaders may run ZooKeeper.
-const MIXED_RECONNECT: Sessions = Sessions { writes: &[2, 1], elections_max: 2, has_zookeeper: true, ..RECONNECTS };
+const MIXED_RECONNECT: Sessions = Sessions {
+    writes: &[2, 1],
+    elections_max: 2,
+    has_zookeeper: true,
+    ..RECONNECTS
+};
 /// The proxy moves the session twice, and either of two leaders may run ZooKeeper.
-const MIXED_MOVES: Sessions = Sessions { writes: &[2], moves_max: 2, elections_max: 1, ..MIXED_RECONNECT };
+const MIXED_MOVES: Sessions = Sessions {
+    writes: &[2],
+    moves_max: 2,
+    elections_max: 1,
+    ..MIXED_RECONNECT
+};
 
 #[test]
 fn a_move_that_races_with_a_reconnect_is_safe() {
@@ -49,80 +75,179 @@ fn two_moves_are_safe_under_any_leaders() {
 /// The exception in docs/reference/proxy.md.
 #[test]
 fn a_zookeeper_leader_lets_a_proxy_take_a_session_back() {
-    assert_violates(Sessions { has_zookeeper: true, elections_max: 0, ..RACE }, NOT_AFTER_RESUME);
+    assert_violates(
+        Sessions {
+            has_zookeeper: true,
+            elections_max: 0,
+            ..RACE
+        },
+        NOT_AFTER_RESUME,
+    );
 }
 
 #[test]
 fn a_move_that_overtakes_a_discarded_write_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::ForgetsDiscards), ..MIXED_MOVES }, IN_ORDER);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::ForgetsDiscards),
+            ..MIXED_MOVES
+        },
+        IN_ORDER,
+    );
 }
 
 #[test]
 fn a_reconnect_that_overtakes_a_write_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::ResumeOvertakes), ..ZOOKEEPER_RECONNECTS }, IN_ORDER);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::ResumeOvertakes),
+            ..ZOOKEEPER_RECONNECTS
+        },
+        IN_ORDER,
+    );
 }
 
 #[test]
 fn a_move_that_is_accepted_too_late_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::AcceptsLateMove), ..RACE }, NOT_AFTER_RESUME);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::AcceptsLateMove),
+            ..RACE
+        },
+        NOT_AFTER_RESUME,
+    );
 }
 
 #[test]
 fn a_write_from_a_former_owner_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::NoOwnerCheck), ..RACE }, NOT_AFTER_RESUME);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::NoOwnerCheck),
+            ..RACE
+        },
+        NOT_AFTER_RESUME,
+    );
 }
 
 #[test]
 fn a_missing_fence_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::NoFence), ..RECONNECTS }, NOT_AFTER_RESUME);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::NoFence),
+            ..RECONNECTS
+        },
+        NOT_AFTER_RESUME,
+    );
 }
 
 #[test]
 fn a_reply_before_its_fence_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::ReplyBeforeFence), ..RECONNECTS }, NOT_AFTER_RESUME);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::ReplyBeforeFence),
+            ..RECONNECTS
+        },
+        NOT_AFTER_RESUME,
+    );
 }
 
 #[test]
 fn a_move_after_a_reconnect_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::MoveNotRefused), ..RACE }, NOT_AFTER_RESUME);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::MoveNotRefused),
+            ..RACE
+        },
+        NOT_AFTER_RESUME,
+    );
 }
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::MoveWithoutSync), ..RACE }, AT_MOST_ONCE);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::MoveWithoutSync),
+            ..RACE
+        },
+        AT_MOST_ONCE,
+    );
 }
 
 #[test]
 fn a_move_that_overtakes_a_write_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::MoveOvertakes), writes: &[1], ..MIXED_MOVES }, AT_MOST_ONCE);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::MoveOvertakes),
+            writes: &[1],
+            ..MIXED_MOVES
+        },
+        AT_MOST_ONCE,
+    );
 }
 
 #[test]
 fn reading_a_replaced_connection_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::OldConnectionStaysOpen), ..RECONNECTS }, IN_ORDER);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::OldConnectionStaysOpen),
+            ..RECONNECTS
+        },
+        IN_ORDER,
+    );
 }
 
 #[test]
 fn repeating_an_answered_write_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::RepeatsAnsweredWrites), ..RACE }, AT_MOST_ONCE);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::RepeatsAnsweredWrites),
+            ..RACE
+        },
+        AT_MOST_ONCE,
+    );
 }
 
 #[test]
 fn a_connection_that_outlives_a_zookeeper_leader_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::OutlivesZooKeeperLeader), ..MIXED_RECONNECT }, NOT_AFTER_RESUME);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::OutlivesZooKeeperLeader),
+            ..MIXED_RECONNECT
+        },
+        NOT_AFTER_RESUME,
+    );
 }
 
 #[test]
 fn a_connection_that_skips_an_epoch_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::SkipsEpoch), ..MIXED_RECONNECT }, NOT_AFTER_RESUME);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::SkipsEpoch),
+            ..MIXED_RECONNECT
+        },
+        NOT_AFTER_RESUME,
+    );
 }
 
 #[test]
 fn a_connection_that_opens_before_the_last_revalidation_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::AttachesEarly), elections_max: 0, ..HANDSHAKES }, NOT_AFTER_RESUME);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::AttachesEarly),
+            elections_max: 0,
+            ..HANDSHAKES
+        },
+        NOT_AFTER_RESUME,
+    );
 }
 
 #[test]
 fn a_connection_that_opens_before_earlier_writes_commit_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::OpensWithoutSync), ..MIXED_RECONNECT }, OWN_REPLY);
+    assert_violates(
+        Sessions {
+            bug: Some(Bug::OpensWithoutSync),
+            ..MIXED_RECONNECT
+        },
+        OWN_REPLY,
+    );
 }

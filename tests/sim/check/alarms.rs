@@ -28,7 +28,9 @@ const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rej
 pub fn check(node: NodeId, text: &str, rules: &Rules) -> Result<(), String> {
     let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
     let may_fail = rules.may_fill_disk || contains(rules.plan.failed_disks(Micros::MAX), node);
-    let is_damaged = rules.plan.has(|fault| matches!(fault, Fault::Damage { node: other, .. } if *other == node));
+    let is_damaged = rules
+        .plan
+        .has(|fault| matches!(fault, Fault::Damage { node: other, .. } if *other == node));
     let lacks_cause = (has(&DAMAGE) && !is_damaged) || (has(&DISK_FAILURES) && !may_fail);
     if has(&MISTAKES) || (lacks_cause && !rules.is_scripted) {
         return Err(format!("alarms: n{node} logs {text}"));

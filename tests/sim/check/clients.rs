@@ -111,8 +111,21 @@ impl Clients {
     ) -> Result<(), String> {
         if let Traffic::Dialed(node) = traffic {
             let server = (node < facts.rules.servers).then_some(node);
-            let route = Route { conn, client, server, dialed_at: facts.now };
-            self.streams.insert(conn, Stream { route, sent: Vec::new(), received: Vec::new(), phase: Phase::Dialing });
+            let route = Route {
+                conn,
+                client,
+                server,
+                dialed_at: facts.now,
+            };
+            self.streams.insert(
+                conn,
+                Stream {
+                    route,
+                    sent: Vec::new(),
+                    received: Vec::new(),
+                    phase: Phase::Dialing,
+                },
+            );
             self.admissions.on_dialed(route);
             return Ok(());
         }
@@ -120,7 +133,9 @@ impl Clients {
             self.admissions.on_ended(conn, facts.now);
             self.abandoned.on_ended(conn);
         }
-        let Some(mut stream) = self.streams.remove(&conn) else { return Ok(()) };
+        let Some(mut stream) = self.streams.remove(&conn) else {
+            return Ok(());
+        };
         let context = |problem| format!("{problem}, on c{} of n{client}", conn.0);
         match traffic {
             Traffic::Sent(bytes) => {
@@ -141,7 +156,11 @@ impl Clients {
                 }
             }
             Traffic::Left | Traffic::Lost => {
-                self.end(stream, matches!(traffic, Traffic::Lost).then_some(facts.now), facts.rules);
+                self.end(
+                    stream,
+                    matches!(traffic, Traffic::Lost).then_some(facts.now),
+                    facts.rules,
+                );
                 return Ok(());
             }
             Traffic::Dialed(_) => unreachable!("a connection is dialed once"),
@@ -161,7 +180,13 @@ impl Clients {
         event: ProxyEvent,
         facts: Facts<'_>,
     ) -> Result<(), String> {
-        let Some(Stream { phase: Phase::Served(connection), .. }) = self.streams.get_mut(&conn) else { return Ok(()) };
+        let Some(Stream {
+            phase: Phase::Served(connection),
+            ..
+        }) = self.streams.get_mut(&conn)
+        else {
+            return Ok(());
+        };
         let timeout = self.sessions[&connection.session()].lifetime.granted_timeout();
         connection.on_proxy_event(proxy, event, timeout, facts)
     }
@@ -169,7 +194,10 @@ impl Clients {
     /// Forgets the connections of a client that has crashed.
     pub fn on_crash(&mut self, client: NodeId, rules: &Rules) {
         self.abandoned.on_crash(client);
-        let streams: Vec<_> = self.streams.extract_if(.., |_, stream| stream.route.client == client).collect();
+        let streams: Vec<_> = self
+            .streams
+            .extract_if(.., |_, stream| stream.route.client == client)
+            .collect();
         for (_, stream) in streams {
             self.end(stream, None, rules);
         }
@@ -178,7 +206,11 @@ impl Clients {
     /// Handles a proposal.
     pub fn on_proposed(&mut self, txn: &Txn, now: Micros) {
         if let Change::CloseSession { .. } = txn.change {
-            self.sessions.entry(txn.stamp.session).or_default().lifetime.on_closing(now);
+            self.sessions
+                .entry(txn.stamp.session)
+                .or_default()
+                .lifetime
+                .on_closing(now);
         }
     }
 
@@ -187,7 +219,10 @@ impl Clients {
     /// # Errors
     /// If it ends a session too early.
     pub fn on_committed(&mut self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
-        if !matches!(entry.txn.change, Change::OpenSession { .. } | Change::CloseSession { .. }) {
+        if !matches!(
+            entry.txn.change,
+            Change::OpenSession { .. } | Change::CloseSession { .. }
+        ) {
             return Ok(());
         }
         let record = self.sessions.entry(entry.txn.stamp.session).or_default();
@@ -208,8 +243,11 @@ impl Clients {
     /// If one is.
     pub fn check_deadlines(&self, facts: Facts<'_>) -> Result<(), String> {
         for stream in self.streams.values() {
-            let write_sent_at =
-                stream.route.server.and_then(|server| self.write_sent_at.get(&server).copied()).unwrap_or(0);
+            let write_sent_at = stream
+                .route
+                .server
+                .and_then(|server| self.write_sent_at.get(&server).copied())
+                .unwrap_or(0);
             match &stream.phase {
                 Phase::Dialing => overdue::check_silent(stream.route, facts)?,
                 Phase::Handshake(attempt) => {
@@ -225,7 +263,9 @@ impl Clients {
             }
         }
         self.abandoned.check(facts)?;
-        let Some(healthy_since) = facts.healthy_since() else { return Ok(()) };
+        let Some(healthy_since) = facts.healthy_since() else {
+            return Ok(());
+        };
         for (session, _) in facts.history.entry(facts.history.last()).state.sessions() {
             let record = &self.sessions[session];
             // A session that no client knows may be a proxy's own.
@@ -257,7 +297,8 @@ impl Clients {
 
     /// Forgets the global sessions, because a new ensemble has replaced theirs. A member may still have its local ones.
     pub fn forget_sessions(&mut self) {
-        self.streams.retain(|_, stream| !matches!(stream.phase, Phase::Served(_)));
+        self.streams
+            .retain(|_, stream| !matches!(stream.phase, Phase::Served(_)));
         self.sessions.retain(|_, record| !record.lifetime.was_opened());
         for record in self.sessions.values_mut() {
             record.conn = None;
@@ -272,8 +313,10 @@ impl Clients {
         match &mut stream.phase {
             Phase::Dialing => {
                 let handshake = decode_handshake(frame).ok_or("harness: a client has sent an invalid handshake")?;
-                let record =
-                    self.sessions.get_mut(&handshake.session).filter(|it| it.password == Some(handshake.password));
+                let record = self
+                    .sessions
+                    .get_mut(&handshake.session)
+                    .filter(|it| it.password == Some(handshake.password));
                 let earlier = record.and_then(|record| record.on_resume(stream.route, &handshake, facts));
                 if let Some(earlier) = earlier.and_then(|conn| self.streams.remove(&conn)) {
                     if let Phase::Served(_) = earlier.phase {
@@ -285,7 +328,10 @@ impl Clients {
                 Ok(())
             }
             Phase::Served(connection) => {
-                let record = self.sessions.get_mut(&connection.session()).expect("the session was granted");
+                let record = self
+                    .sessions
+                    .get_mut(&connection.session())
+                    .expect("the session was granted");
                 if let Some(closed) = connection.on_request(frame, record, facts)? {
                     self.sessions.entry(closed).or_default().lifetime.allow_early_end();
                 }
@@ -311,7 +357,10 @@ impl Clients {
                 Ok(())
             }
             Phase::Served(connection) => {
-                let record = self.sessions.get_mut(&connection.session()).expect("the session was granted");
+                let record = self
+                    .sessions
+                    .get_mut(&connection.session())
+                    .expect("the session was granted");
                 connection.on_frame(frame, record, facts)?;
                 if let Some(server) = stream.route.server {
                     let write_sent_at = self.write_sent_at.entry(server).or_default();

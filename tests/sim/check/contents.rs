@@ -51,7 +51,12 @@ impl Contents {
                 "ephemerals: n{member} has {found:x?} at {zxid:#x}, but the history has {expected:x?}"
             ));
         }
-        for path in self.znodes.keys().chain(expected.znodes.keys()).filter(|path| &***path != CONFIG) {
+        for path in self
+            .znodes
+            .keys()
+            .chain(expected.znodes.keys())
+            .filter(|path| &***path != CONFIG)
+        {
             let (found, expected) = (self.znodes.get(path), expected.znodes.get(path));
             if found != expected {
                 return Err(format!(
@@ -65,11 +70,17 @@ impl Contents {
     fn of(state: &State) -> Contents {
         let mut contents = Contents::default();
         for (session, open) in state.sessions() {
-            contents.sessions.insert(*session, (open.timeout_ms, open.ephemerals.iter().cloned().collect()));
+            contents
+                .sessions
+                .insert(*session, (open.timeout_ms, open.ephemerals.iter().cloned().collect()));
         }
         for (path, znode) in state.znodes() {
-            let stored =
-                StoredZnode { data: znode.data.clone(), acl: znode.acl.clone(), mode: znode.mode, stat: znode.stat };
+            let stored = StoredZnode {
+                data: znode.data.clone(),
+                acl: znode.acl.clone(),
+                mode: znode.mode,
+                stat: znode.stat,
+            };
             contents.znodes.insert(path.clone(), stored);
         }
         contents

@@ -81,7 +81,11 @@ pub fn epoch_of(zxid: Zxid) -> u32 {
 
 impl Default for History {
     fn default() -> History {
-        History { entries: BTreeMap::from([(0, Entry::default())]), committed: vec![0], applied: BTreeMap::new() }
+        History {
+            entries: BTreeMap::from([(0, Entry::default())]),
+            committed: vec![0],
+            applied: BTreeMap::new(),
+        }
     }
 }
 
@@ -115,7 +119,9 @@ impl History {
     /// Returns the committed transactions after `after` and up to `upto`, in order.
     pub fn between(&self, after: Zxid, upto: Zxid) -> impl DoubleEndedIterator<Item = &Entry> {
         let end_of = |zxid| self.committed.partition_point(|committed| *committed <= zxid);
-        self.committed[end_of(after)..end_of(upto.max(after))].iter().map(|zxid| self.entry(*zxid))
+        self.committed[end_of(after)..end_of(upto.max(after))]
+            .iter()
+            .map(|zxid| self.entry(*zxid))
     }
 
     /// Returns the events of those transactions.
@@ -125,13 +131,19 @@ impl History {
 
     /// Returns a transaction and its predecessors, latest first. The last one is the empty state.
     pub fn lineage(&self, zxid: Zxid) -> impl Iterator<Item = &Entry> {
-        std::iter::successors(self.get(zxid), |entry| (entry.zxid() != 0).then(|| self.entry(entry.prev)))
+        std::iter::successors(self.get(zxid), |entry| {
+            (entry.zxid() != 0).then(|| self.entry(entry.prev))
+        })
     }
 
     /// Returns whether the history that ends with `tip` includes `zxid`.
     pub fn includes(&self, tip: Zxid, zxid: Zxid) -> bool {
         // A log that a restore has begun may end at a zxid that is no transaction.
-        let (tip, _) = self.entries.range(..=tip).next_back().expect("no zxid is below the first");
+        let (tip, _) = self
+            .entries
+            .range(..=tip)
+            .next_back()
+            .expect("no zxid is below the first");
         let mut tips = self.lineage(*tip).map(Entry::zxid);
         tips.find(|tip| epoch_of(*tip) <= epoch_of(zxid))
             .is_some_and(|tip| epoch_of(tip) == epoch_of(zxid) && tip >= zxid)
@@ -157,7 +169,9 @@ impl History {
                 known.txn
             ));
         }
-        let before = self.get(prev).ok_or_else(|| format!("identical history: no leader has proposed {prev:#x}"))?;
+        let before = self
+            .get(prev)
+            .ok_or_else(|| format!("identical history: no leader has proposed {prev:#x}"))?;
         let mut entry = Entry {
             digest: txn.digest.unwrap_or(before.digest),
             txn,
@@ -167,7 +181,9 @@ impl History {
             triggers: Vec::new(),
             members: before.members.clone(),
         };
-        entry.apply(rules).map_err(|problem| format!("{problem}, in {:x?}", entry.txn))?;
+        entry
+            .apply(rules)
+            .map_err(|problem| format!("{problem}, in {:x?}", entry.txn))?;
         self.entries.insert(zxid, entry);
         Ok(())
     }
@@ -181,7 +197,9 @@ impl History {
         self.on_loaded(member, position)?;
         let Entry { txn, prev, .. } = self.entry(position.zxid);
         if txn.payload != payload {
-            return Err(format!("identical history: n{member} applies another transaction than {txn:x?}"));
+            return Err(format!(
+                "identical history: n{member} applies another transaction than {txn:x?}"
+            ));
         }
         if *prev != before {
             let zxid = position.zxid;
@@ -207,7 +225,11 @@ impl History {
                     "identical history: n{member} has the digest {digest:x} at {zxid:#x}, not {expected:x}"
                 ));
             }
-            None => return Err(format!("identical history: n{member} has {zxid:#x}, which no leader has proposed")),
+            None => {
+                return Err(format!(
+                    "identical history: n{member} has {zxid:#x}, which no leader has proposed"
+                ));
+            }
         }
         Ok(())
     }
@@ -222,12 +244,17 @@ impl History {
     /// # Errors
     /// If they do not continue the committed history.
     pub fn commit(&mut self, member: NodeId, zxid: Zxid) -> Result<Vec<Zxid>, String> {
-        let mut new: Vec<Zxid> =
-            self.lineage(zxid).map(Entry::zxid).take_while(|zxid| !self.is_committed(*zxid)).collect();
+        let mut new: Vec<Zxid> = self
+            .lineage(zxid)
+            .map(Entry::zxid)
+            .take_while(|zxid| !self.is_committed(*zxid))
+            .collect();
         new.reverse();
         if let Some(first) = new.first().filter(|first| self.entry(**first).prev != self.last()) {
             let last = self.last();
-            return Err(format!("identical history: n{member} commits {first:#x}, which does not follow {last:#x}"));
+            return Err(format!(
+                "identical history: n{member} commits {first:#x}, which does not follow {last:#x}"
+            ));
         }
         self.committed.extend(&new);
         Ok(new)
@@ -239,7 +266,10 @@ impl History {
     /// If one of them is committed.
     pub fn forget_after(&mut self, last: Zxid) -> Result<(), String> {
         if last < self.last() {
-            return Err(format!("lost write: the server restarted at {last:#x}, but had committed {:#x}", self.last()));
+            return Err(format!(
+                "lost write: the server restarted at {last:#x}, but had committed {:#x}",
+                self.last()
+            ));
         }
         self.entries.split_off(&(last + 1));
         Ok(())
@@ -247,7 +277,11 @@ impl History {
 
     /// Takes back the commits that the history up to `last` does not include.
     pub fn rewind(&mut self, last: Zxid) {
-        let kept = self.lineage(last).map(Entry::zxid).find(|zxid| self.is_committed(*zxid)).unwrap_or(0);
+        let kept = self
+            .lineage(last)
+            .map(Entry::zxid)
+            .find(|zxid| self.is_committed(*zxid))
+            .unwrap_or(0);
         self.committed.retain(|zxid| *zxid <= kept);
     }
 
@@ -279,9 +313,18 @@ impl Entry {
             Change::CloseSession { .. } => self.state.close_session(stamp, &mut self.triggers),
             Change::Members(list) => {
                 let previous = self.members.take();
-                self.members = Some(Rc::new(MemberChange { zxid: stamp.zxid, list: Rc::clone(list), previous }));
+                self.members = Some(Rc::new(MemberChange {
+                    zxid: stamp.zxid,
+                    list: Rc::clone(list),
+                    previous,
+                }));
                 let kind = EventKind::DataChanged;
-                self.triggers.push(Trigger { zxid: stamp.zxid, kind, path: CONFIG.into(), acl: Acl::open() });
+                self.triggers.push(Trigger {
+                    zxid: stamp.zxid,
+                    kind,
+                    path: CONFIG.into(),
+                    acl: Acl::open(),
+                });
             }
         }
         Ok(())
@@ -294,10 +337,15 @@ impl Entry {
         let before = self.state.memory();
         edits.iter().try_for_each(|edit| self.edit(edit))?;
         let after = self.state.memory();
-        let Some(limit_bytes) = rules.service.limits.data_bytes else { return Ok(()) };
+        let Some(limit_bytes) = rules.service.limits.data_bytes else {
+            return Ok(());
+        };
         let allowed_bytes = after.allowed_bytes(before, limit_bytes);
         if after.bytes > before.bytes.max(allowed_bytes + DATA_LIMIT_SLACK_BYTES) {
-            return Err(format!("data limit: a write grows the data to {} bytes, of {allowed_bytes}", after.bytes));
+            return Err(format!(
+                "data limit: a write grows the data to {} bytes, of {allowed_bytes}",
+                after.bytes
+            ));
         }
         Ok(())
     }

@@ -53,7 +53,14 @@ impl Chores {
     }
 
     /// Records a server's new snapshot, or the growth of its log.
-    pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, Facts { now, rules, history, .. }: Facts<'_>) {
+    pub fn on_disk(
+        &mut self,
+        member: NodeId,
+        disk: OnDisk,
+        Facts {
+            now, rules, history, ..
+        }: Facts<'_>,
+    ) {
         let tree_bytes = history.entry(history.last()).state.memory().bytes;
         self.tree_bytes_max = self.tree_bytes_max.max(tree_bytes);
         let most =
@@ -81,7 +88,9 @@ impl Chores {
         }
         self.healed |= 1 << member;
         if needs_repair {
-            Err(format!("scrubbing: n{member} logs that it has healed, but a restart still needs a damaged file"))
+            Err(format!(
+                "scrubbing: n{member} logs that it has healed, but a restart still needs a damaged file"
+            ))
         } else {
             Ok(())
         }
@@ -98,7 +107,9 @@ impl Chores {
     /// If it has claimed to have healed that.
     pub fn on_damage(&self, member: NodeId) -> Result<(), String> {
         if contains(self.healed, member) {
-            return Err(format!("scrubbing: n{member} finds damage at its start, although it has healed its files"));
+            return Err(format!(
+                "scrubbing: n{member} finds damage at its start, although it has healed its files"
+            ));
         }
         Ok(())
     }
@@ -118,16 +129,28 @@ impl Chores {
     /// # Errors
     /// If some is.
     pub fn check(&self, facts: Facts<'_>) -> Result<(), String> {
-        let Some(healthy_since) = facts.healthy_since() else { return Ok(()) };
+        let Some(healthy_since) = facts.healthy_since() else {
+            return Ok(());
+        };
         let failed_disks = facts.rules.plan.failed_disks(facts.now);
-        for ((member, chore), since) in self.due.iter().filter(|((member, _), _)| !contains(failed_disks, *member)) {
+        for ((member, chore), since) in self
+            .due
+            .iter()
+            .filter(|((member, _), _)| !contains(failed_disks, *member))
+        {
             let (check, patience) = match chore {
-                Chore::Repair => ("scrubbing", SCRUB_TIME + 2 * facts.rules.timing.scrub_pause.unwrap_or(0)),
+                Chore::Repair => (
+                    "scrubbing",
+                    SCRUB_TIME + 2 * facts.rules.timing.scrub_pause.unwrap_or(0),
+                ),
                 Chore::Snapshot if facts.rules.has_slow_work => ("housekeeping", SLOW_SNAPSHOT_TIME),
                 Chore::Purge | Chore::Snapshot => ("housekeeping", FILE_TIME),
             };
             if facts.now > healthy_since.max(*since) + patience {
-                return Err(format!("{check}: the files of n{member} have needed {chore:?} since {}", ms(*since)));
+                return Err(format!(
+                    "{check}: the files of n{member} have needed {chore:?} since {}",
+                    ms(*since)
+                ));
             }
         }
         Ok(())
@@ -140,8 +163,13 @@ impl Chores {
 /// If one is not intact, although nothing has damaged it.
 pub fn check_snapshots(member: NodeId, disk: OnDisk, rules: &Rules) -> Result<(), String> {
     let damages = |fault: &Fault| matches!(fault, Fault::Damage { node, .. } if *node == member);
-    match disk.broken_snapshot.filter(|_| !rules.is_scripted && !rules.plan.has(damages)) {
-        Some(zxid) => Err(format!("durability: n{member} has published the snapshot {zxid:#x}, which is not intact")),
+    match disk
+        .broken_snapshot
+        .filter(|_| !rules.is_scripted && !rules.plan.has(damages))
+    {
+        Some(zxid) => Err(format!(
+            "durability: n{member} has published the snapshot {zxid:#x}, which is not intact"
+        )),
         None => Ok(()),
     }
 }
@@ -152,14 +180,19 @@ pub fn check_snapshots(member: NodeId, disk: OnDisk, rules: &Rules) -> Result<()
 /// If it is not due.
 pub fn check_due(znode: Option<&Znode>, now_ms: i64, rules: &Rules) -> Result<(), String> {
     let Some((znode, lifetime)) = znode.and_then(|znode| Some((znode, lifetime(znode, rules)?))) else {
-        return Err(format!("reaping: the leader deletes {znode:x?}, which is no empty container or TTL znode"));
+        return Err(format!(
+            "reaping: the leader deletes {znode:x?}, which is no empty container or TTL znode"
+        ));
     };
     let age_ms = now_ms - znode.stat.mtime;
     let is_due = lifetime == 0 || age_ms > (lifetime / MILLI) as i64;
     if is_due || has_wrong_clocks(rules) {
         return Ok(());
     }
-    Err(format!("reaping: the leader deletes {znode:x?} after {age_ms} ms, before its time of {}", ms(lifetime)))
+    Err(format!(
+        "reaping: the leader deletes {znode:x?} after {age_ms} ms, before its time of {}",
+        ms(lifetime)
+    ))
 }
 
 /// Checks that no znode is overdue while the ensemble is healthy.
@@ -167,16 +200,26 @@ pub fn check_due(znode: Option<&Znode>, now_ms: i64, rules: &Rules) -> Result<()
 /// # Errors
 /// If one is.
 pub fn check_reaped(facts: Facts<'_>) -> Result<(), String> {
-    let Facts { now, rules, history, .. } = facts;
+    let Facts {
+        now, rules, history, ..
+    } = facts;
     let patience = rules.timing.reap_interval + REAP_TIME + 2 * rules.latency_max;
     if facts.healthy_since().is_none_or(|since| now < since + patience) || has_wrong_clocks(rules) {
         return Ok(());
     }
     for (path, znode) in history.entry(history.last()).state.znodes() {
-        let Some(lifetime) = lifetime(znode, rules) else { continue };
-        let changed_at = history.entry(znode.stat.mzxid.max(znode.stat.pzxid) as Zxid).proposal.at;
+        let Some(lifetime) = lifetime(znode, rules) else {
+            continue;
+        };
+        let changed_at = history
+            .entry(znode.stat.mzxid.max(znode.stat.pzxid) as Zxid)
+            .proposal
+            .at;
         if now > changed_at + lifetime + patience {
-            return Err(format!("reaping: {path} has been due since {}, but still exists", ms(changed_at + lifetime)));
+            return Err(format!(
+                "reaping: {path} has been due since {}, but still exists",
+                ms(changed_at + lifetime)
+            ));
         }
     }
     Ok(())
@@ -187,20 +230,39 @@ pub fn check_reaped(facts: Facts<'_>) -> Result<(), String> {
 /// # Errors
 /// If it had.
 pub fn check_scrubbed(member: NodeId, Facts { rules, roles, .. }: Facts<'_>) -> Result<(), String> {
-    let Some(pause) = rules.timing.scrub_pause.filter(|_| !rules.is_scripted && !rules.may_fill_disk) else {
+    let Some(pause) = rules
+        .timing
+        .scrub_pause
+        .filter(|_| !rules.is_scripted && !rules.may_fill_disk)
+    else {
         return Ok(());
     };
     // The scrubber cannot tell that a file is missing.
     let is_unnoticed = |fault: &Fault| {
-        matches!(fault, Fault::Damage { damage: Damage::DeletedFile(_) | Damage::DeletedRecentSegment, .. })
+        matches!(
+            fault,
+            Fault::Damage {
+                damage: Damage::DeletedFile(_) | Damage::DeletedRecentSegment,
+                ..
+            }
+        )
     };
-    let Some(stopped_at) = roles.last_stop_of(member).filter(|_| !rules.plan.has(is_unnoticed)) else { return Ok(()) };
+    let Some(stopped_at) = roles.last_stop_of(member).filter(|_| !rules.plan.has(is_unnoticed)) else {
+        return Ok(());
+    };
     let from = stopped_at.saturating_sub(SCRUB_TIME + 2 * pause);
-    let is_damaged_since =
-        rules.plan.faults.iter().any(|it| matches!(it.fault, Fault::Damage { .. }) && it.begin >= from);
+    let is_damaged_since = rules
+        .plan
+        .faults
+        .iter()
+        .any(|it| matches!(it.fault, Fault::Damage { .. }) && it.begin >= from);
     let was_serving = matches!(roles.at(member, from), Role::Serving { .. });
     if was_serving && !is_damaged_since && rules.plan.is_undisturbed(rules.all_servers(), from, stopped_at - 1) {
-        return Err(format!("scrubbing: n{member} has not repaired its files from {} to {}", ms(from), ms(stopped_at)));
+        return Err(format!(
+            "scrubbing: n{member} has not repaired its files from {} to {}",
+            ms(from),
+            ms(stopped_at)
+        ));
     }
     Ok(())
 }
@@ -217,5 +279,7 @@ fn lifetime(znode: &Znode, rules: &Rules) -> Option<Micros> {
 }
 
 fn has_wrong_clocks(rules: &Rules) -> bool {
-    rules.plan.has(|fault| matches!(fault, Fault::WallJump { .. } | Fault::Drift { .. }))
+    rules
+        .plan
+        .has(|fault| matches!(fault, Fault::WallJump { .. } | Fault::Drift { .. }))
 }

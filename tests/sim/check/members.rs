@@ -46,8 +46,15 @@ impl MemberList {
         if self.groups.is_empty() {
             return 2 * (nodes & self.voters).count_ones() > self.voters.count_ones();
         }
-        let counted: Vec<NodeSet> = self.groups.iter().copied().filter(|group| self.weight(*group) > 0).collect();
-        let won = counted.iter().filter(|group| 2 * self.weight(**group & nodes) > self.weight(**group));
+        let counted: Vec<NodeSet> = self
+            .groups
+            .iter()
+            .copied()
+            .filter(|group| self.weight(*group) > 0)
+            .collect();
+        let won = counted
+            .iter()
+            .filter(|group| 2 * self.weight(**group & nodes) > self.weight(**group));
         2 * won.count() > counted.len()
     }
 
@@ -62,10 +69,16 @@ impl MemberList {
             Some(("server", id)) => {
                 let node = node_of(id);
                 self.remove(node);
-                let role = if value.contains(":observer") { &mut self.observers } else { &mut self.voters };
+                let role = if value.contains(":observer") {
+                    &mut self.observers
+                } else {
+                    &mut self.voters
+                };
                 *role |= 1 << node;
             }
-            Some(("group", _)) => self.groups.push(value.split(':').fold(0, |group, id| group | 1 << node_of(id))),
+            Some(("group", _)) => self
+                .groups
+                .push(value.split(':').fold(0, |group, id| group | 1 << node_of(id))),
             Some(("weight", id)) => _ = self.weights.insert(node_of(id), value.parse().expect("it is a number")),
             _ => assert_eq!(key, "version"),
         }

@@ -62,7 +62,12 @@ impl Progress {
         }
         *count += times;
         let (burst_max, steady_max) = activity.limits();
-        let describe = || format!("storm: n{node} has had {count} times {activity:?} within a second, at {}", ms(now));
+        let describe = || {
+            format!(
+                "storm: n{node} has had {count} times {activity:?} within a second, at {}",
+                ms(now)
+            )
+        };
         if *count > steady_max && STEADY.contains(&now) {
             self.unsteady.get_or_insert_with(describe);
         }
@@ -82,27 +87,35 @@ impl Progress {
             return Err(storm);
         }
         let members = || 0..rules.servers;
-        let Some(candidate) = members().find(|member| can_lead(*member, facts, quorums)) else { return Ok(()) };
+        let Some(candidate) = members().find(|member| can_lead(*member, facts, quorums)) else {
+            return Ok(());
+        };
         if has_known_gap(rules) {
             return Ok(());
         }
         let steady_epoch = |member| roles.steady_epoch(member, STEADY.start, STEADY.end - 1);
         let epoch = members().filter_map(steady_epoch).max();
-        let serving =
-            members().filter(|member| steady_epoch(*member) == epoch).fold(0, |set, member| set | 1 << member);
-        let leader = epoch.and_then(|epoch| roles.leader_of(epoch)).filter(|leader| contains(serving, *leader));
+        let serving = members()
+            .filter(|member| steady_epoch(*member) == epoch)
+            .fold(0, |set, member| set | 1 << member);
+        let leader = epoch
+            .and_then(|epoch| roles.leader_of(epoch))
+            .filter(|leader| contains(serving, *leader));
         let Some(leader) = leader.filter(|_| rules.members.has_quorum(serving)) else {
             let since = ms(STEADY.start);
             return Err(format!(
                 "progress: no leader has served a quorum since {since}, although n{candidate} can lead"
             ));
         };
-        match members()
-            .find(|member| contains(reached_by(leader, facts) & with_data(facts, quorums) & !serving, *member))
-        {
-            Some(member) => {
-                Err(format!("progress: n{member} can reach the leader n{leader}, but has not served steadily"))
-            }
+        match members().find(|member| {
+            contains(
+                reached_by(leader, facts) & with_data(facts, quorums) & !serving,
+                *member,
+            )
+        }) {
+            Some(member) => Err(format!(
+                "progress: n{member} can reach the leader n{leader}, but has not served steadily"
+            )),
             None => Ok(()),
         }
     }
@@ -116,15 +129,18 @@ pub fn check_deposed(Facts { now, rules, roles, .. }: Facts<'_>) -> Result<(), S
     // The leader may take that long to notice, and then its learner.
     let since = now.saturating_sub(2 * rules.timing.sync_limit + 4 * rules.latency_max);
     let members = || 0..rules.servers;
-    let newest = members().filter_map(|member| roles.steady_epoch(member, since, now)).max();
+    let newest = members()
+        .filter_map(|member| roles.steady_epoch(member, since, now))
+        .max();
     let is_deposed = |member: &NodeId| {
         let epoch = roles.steady_epoch(*member, since, now);
         epoch.is_some() && epoch < newest && rules.plan.is_undisturbed(1 << member, since, now)
     };
     match members().find(is_deposed) {
-        Some(member) => {
-            Err(format!("progress: n{member} serves under a leader that was replaced before {}", ms(since)))
-        }
+        Some(member) => Err(format!(
+            "progress: n{member} serves under a leader that was replaced before {}",
+            ms(since)
+        )),
         None => Ok(()),
     }
 }
@@ -137,14 +153,18 @@ fn has_known_gap(rules: &Rules) -> bool {
         Fault::SlowDisk { .. } | Fault::Stall { role: "log", .. } => true,
         _ => false,
     };
-    let has_cuts = rules.plan.has(|fault| matches!(fault, Fault::OneWay { .. } | Fault::Partition { .. }));
+    let has_cuts = rules
+        .plan
+        .has(|fault| matches!(fault, Fault::OneWay { .. } | Fault::Partition { .. }));
     has_cuts && rules.plan.faults.iter().any(only_votes)
 }
 
 /// Returns the healthy members whose links to `member` work in both directions, if that one is healthy too.
 fn reached_by(member: NodeId, Facts { rules, .. }: Facts<'_>) -> NodeSet {
     let is_reached = |other: &NodeId| rules.plan.is_undisturbed(1 << member | 1 << other, 0, STEADY.end);
-    (0..rules.servers).filter(is_reached).fold(0, |set, other| set | 1 << other)
+    (0..rules.servers)
+        .filter(is_reached)
+        .fold(0, |set, other| set | 1 << other)
 }
 
 /// Returns whether a quorum can reach `member`, without any whose history is newer. A leader cannot fetch transactions.
@@ -152,11 +172,16 @@ fn can_lead(member: NodeId, facts: Facts<'_>, quorums: &Quorums) -> bool {
     let rank = |member| (quorums.stored(member).epochs.current, quorums.stored(member).last);
     let not_ahead = (0..facts.rules.servers).filter(|other| rank(*other) <= rank(member));
     let not_ahead: NodeSet = not_ahead.fold(0, |set, other| set | 1 << other);
-    facts.rules.members.has_quorum(reached_by(member, facts) & not_ahead & with_data(facts, quorums))
+    facts
+        .rules
+        .members
+        .has_quorum(reached_by(member, facts) & not_ahead & with_data(facts, quorums))
 }
 
 /// Returns the members that have joined the ensemble, and have a transaction. An empty one trusts only a quorum of others, which it may not reach.
 fn with_data(facts: Facts<'_>, quorums: &Quorums) -> NodeSet {
     let has_data = |member: &NodeId| quorums.stored(*member).epochs.current > 0 && quorums.stored(*member).last > 0;
-    (0..facts.rules.servers).filter(has_data).fold(0, |set, member| set | 1 << member)
+    (0..facts.rules.servers)
+        .filter(has_data)
+        .fold(0, |set, member| set | 1 << member)
 }

@@ -80,13 +80,21 @@ impl Promises {
         }
         let has_new_state = epochs.generation > before.registered.epochs.generation && own.synchronized.is_some();
         if has_new_state && epochs.current < epochs.accepted {
-            return Err(format!("durability: n{member} switches to its leader's state, but not to its epoch"));
+            return Err(format!(
+                "durability: n{member} switches to its leader's state, but not to its epoch"
+            ));
         }
         if disk.durable.epochs.accepted < own.promised {
-            return Err(format!("durability: n{member} has lost its promise of epoch {}", own.promised));
+            return Err(format!(
+                "durability: n{member} has lost its promise of epoch {}",
+                own.promised
+            ));
         }
         if disk.durable.epochs.current < own.adopted {
-            return Err(format!("durability: n{member} has lost its adoption of epoch {}", own.adopted));
+            return Err(format!(
+                "durability: n{member} has lost its adoption of epoch {}",
+                own.adopted
+            ));
         }
         match own.logged_members.take_if(|(zxid, _)| disk.durable.last >= *zxid) {
             Some((zxid, version)) if disk.members_version < version => Err(format!(
@@ -122,7 +130,10 @@ impl Promises {
     /// If it has not, although nothing has damaged it.
     pub fn check_kept(&self, member: NodeId, history: &History, rules: &Rules) -> Result<(), String> {
         let own = &self.members[&member];
-        let (kept, last) = (history.last_upto(own.kept), own.disk.durable.last.max(own.disk.registered.last));
+        let (kept, last) = (
+            history.last_upto(own.kept),
+            own.disk.durable.last.max(own.disk.registered.last),
+        );
         if last < kept && !rules.is_scripted && !contains(rules.plan.damaged_disks(Micros::MAX), member) {
             return Err(format!(
                 "promises: the disk of n{member} is back at {last:#x}, but it has acknowledged {kept:#x}"
@@ -138,7 +149,9 @@ impl Promises {
     pub fn on_vote(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
         let durable = self.members.entry(member).or_default().disk.durable.last;
         if durable != last {
-            return Err(format!("durability: n{member} votes with {last:#x}, but its disk has {durable:#x}"));
+            return Err(format!(
+                "durability: n{member} votes with {last:#x}, but its disk has {durable:#x}"
+            ));
         }
         Ok(())
     }
@@ -151,7 +164,10 @@ impl Promises {
         let Promise { epoch, last, .. } = promise;
         let own = self.members.entry(member).or_default();
         if epoch < own.promised {
-            return Err(format!("promises: n{member} accepts epoch {epoch} after promising epoch {}", own.promised));
+            return Err(format!(
+                "promises: n{member} accepts epoch {epoch} after promising epoch {}",
+                own.promised
+            ));
         }
         let durable = own.disk.durable;
         let abstains = (last as i64).is_negative();
@@ -163,12 +179,21 @@ impl Promises {
             ));
         }
         if own.disk.fallback.accepted < epoch {
-            return Err(format!("durability: n{member} promises epoch {epoch}, which only one slot has"));
+            return Err(format!(
+                "durability: n{member} promises epoch {epoch}, which only one slot has"
+            ));
         }
         own.promised = epoch;
         // A deposed leader does not know what its successor has committed.
-        let is_deposed = self.beginnings.last_key_value().is_some_and(|(latest, _)| *latest > epoch);
-        own.kept = if is_deposed { 0 } else { history.last_upto(own.acknowledged) };
+        let is_deposed = self
+            .beginnings
+            .last_key_value()
+            .is_some_and(|(latest, _)| *latest > epoch);
+        own.kept = if is_deposed {
+            0
+        } else {
+            history.last_upto(own.acknowledged)
+        };
         own.synchronized = None;
         own.logged_members = None;
         Ok(())
@@ -185,19 +210,28 @@ impl Promises {
         let mut upto = zxid;
         if zxid as u32 == 0 {
             if epoch < own.promised {
-                return Err(format!("promises: n{member} adopts epoch {epoch} after promising epoch {}", own.promised));
+                return Err(format!(
+                    "promises: n{member} adopts epoch {epoch} after promising epoch {}",
+                    own.promised
+                ));
             }
             if durable.epochs.current < epoch || durable.last < own.synchronized.unwrap_or(0) {
-                return Err(format!("durability: n{member} acknowledges epoch {epoch}, but its disk has {durable:x?}"));
+                return Err(format!(
+                    "durability: n{member} acknowledges epoch {epoch}, but its disk has {durable:x?}"
+                ));
             }
             if own.disk.fallback.current < epoch {
-                return Err(format!("durability: n{member} acknowledges epoch {epoch}, which only one slot has"));
+                return Err(format!(
+                    "durability: n{member} acknowledges epoch {epoch}, which only one slot has"
+                ));
             }
             own.adopted = own.adopted.max(epoch);
             upto = self.beginnings.get(&epoch).copied().unwrap_or(0);
         }
         if durable.last < upto {
-            return Err(format!("durability: n{member} acknowledges {upto:#x}, but its disk has {durable:x?}"));
+            return Err(format!(
+                "durability: n{member} acknowledges {upto:#x}, but its disk has {durable:x?}"
+            ));
         }
         own.acknowledged = own.acknowledged.max(upto);
         Ok(())
@@ -213,7 +247,9 @@ impl Promises {
 
     /// Records that a member logs the list at `zxid`, while it regards the version `committed` as committed.
     pub fn on_logs_members(&mut self, member: NodeId, zxid: Zxid, committed: Zxid, history: &History) {
-        let previous = history.get(zxid).and_then(|entry| entry.members.as_ref()?.previous.as_ref());
+        let previous = history
+            .get(zxid)
+            .and_then(|entry| entry.members.as_ref()?.previous.as_ref());
         let version = previous.map_or(0, |previous| previous.zxid.min(committed));
         self.members.entry(member).or_default().logged_members = Some((zxid, version));
     }
@@ -225,7 +261,10 @@ impl Promises {
     pub fn on_truncation(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
         let own = self.members.entry(member).or_default();
         if last < own.kept {
-            return Err(format!("promises: n{member} was told to truncate {:#x}, which was committed", own.kept));
+            return Err(format!(
+                "promises: n{member} was told to truncate {:#x}, which was committed",
+                own.kept
+            ));
         }
         own.acknowledged = own.acknowledged.min(last);
         own.cuts.push((own.promised, last));
@@ -246,17 +285,32 @@ impl Promises {
         let own = self.members.entry(member).or_default();
         let fail = |what: String| Err(format!("promises: n{member} restarted {what}"));
         if epochs.accepted < own.promised {
-            return fail(format!("with accepted epoch {}, but had promised {}", epochs.accepted, own.promised));
+            return fail(format!(
+                "with accepted epoch {}, but had promised {}",
+                epochs.accepted, own.promised
+            ));
         }
         if epochs.current < own.adopted {
             return fail(format!("in epoch {}, but had adopted {}", epochs.current, own.adopted));
         }
         let committed = history.last_upto(own.acknowledged);
         if last < committed {
-            return fail(format!("at {last:#x}, but had acknowledged {committed:#x}, which is committed"));
+            return fail(format!(
+                "at {last:#x}, but had acknowledged {committed:#x}, which is committed"
+            ));
         }
-        let cut = own.cuts.iter().filter(|(by, _)| *by > epochs.current).map(|(_, zxid)| *zxid).min();
-        let beginning = self.beginnings.get(&epochs.current).copied().unwrap_or(0).min(cut.unwrap_or(Zxid::MAX));
+        let cut = own
+            .cuts
+            .iter()
+            .filter(|(by, _)| *by > epochs.current)
+            .map(|(_, zxid)| *zxid)
+            .min();
+        let beginning = self
+            .beginnings
+            .get(&epochs.current)
+            .copied()
+            .unwrap_or(0)
+            .min(cut.unwrap_or(Zxid::MAX));
         if last < beginning {
             return fail(format!(
                 "at {last:#x} in epoch {}, whose initial history ends at {beginning:#x}",

@@ -57,8 +57,10 @@ impl Quorums {
     /// Creates the state of members with empty disks.
     pub fn new(rules: &Rules) -> Quorums {
         let damaged = rules.plan.damaged_disks(Micros::MAX);
-        let disk =
-            |member| MemberDisk { is_fragile: rules.is_scripted || contains(damaged, member), ..MemberDisk::default() };
+        let disk = |member| MemberDisk {
+            is_fragile: rules.is_scripted || contains(damaged, member),
+            ..MemberDisk::default()
+        };
         Quorums {
             first: Rc::clone(&rules.members),
             is_first_open: rules.is_dynamic,
@@ -126,7 +128,10 @@ impl Quorums {
     pub fn on_promise(&mut self, member: NodeId, promise: Promise) {
         if promise.is_new {
             let stored = self.stored(member);
-            self.promises.entry((promise.epoch, promise.leader)).or_default().push((member, stored));
+            self.promises
+                .entry((promise.epoch, promise.leader))
+                .or_default()
+                .push((member, stored));
         }
     }
 
@@ -159,7 +164,9 @@ impl Quorums {
         }
         let intact = self.select(|member| !member.has_forgotten);
         let change = history.get(last).and_then(|entry| entry.members.as_deref());
-        let joiners = change.map_or(0, |change| list.voters & !self.list_of(change.previous.as_deref()).voters);
+        let joiners = change.map_or(0, |change| {
+            list.voters & !self.list_of(change.previous.as_deref()).voters
+        });
         // A voter that only the new list has may be ahead, because it cannot be elected until it knows that the list is committed.
         let has_quorum = match earlier {
             Some(earlier) => earlier.has_quorum(not_ahead & intact) && list.has_quorum(promised & intact),
@@ -194,10 +201,14 @@ impl Quorums {
         let has_adopted = |it: Stored| it.epochs.accepted > epoch || history.includes(it.last, last);
         let holders = self.select(|member| member.any_state(|it| it.epochs.current >= epoch && has_adopted(it)));
         let (list, earlier) = self.lists_at(last, history);
-        match [Some(list), earlier].into_iter().flatten().find(|list| !list.has_quorum(holders)) {
-            Some(list) => {
-                Err(format!("quorum: n{leader} serves in epoch {epoch}, which only {holders:#b} of {list:?} have"))
-            }
+        match [Some(list), earlier]
+            .into_iter()
+            .flatten()
+            .find(|list| !list.has_quorum(holders))
+        {
+            Some(list) => Err(format!(
+                "quorum: n{leader} serves in epoch {epoch}, which only {holders:#b} of {list:?} have"
+            )),
             None => Ok(()),
         }
     }
@@ -214,9 +225,9 @@ impl Quorums {
         let holders = self.holders(zxid, history);
         let lists = [&history.entry(entry.prev).members, &entry.members].map(|change| self.list_of(change.as_deref()));
         match lists.into_iter().find(|list| !list.has_quorum(holders)) {
-            Some(list) => {
-                Err(format!("quorum: {zxid:#x} is committed, but only {holders:#b} of {list:?} have it on disk"))
-            }
+            Some(list) => Err(format!(
+                "quorum: {zxid:#x} is committed, but only {holders:#b} of {list:?} have it on disk"
+            )),
             None => Ok(()),
         }
     }
@@ -242,7 +253,9 @@ impl Quorums {
     }
 
     fn select(&self, is_selected: impl Fn(&MemberDisk) -> bool) -> NodeSet {
-        self.members.iter().enumerate().fold(0, |set, (node, member)| set | NodeSet::from(is_selected(member)) << node)
+        self.members.iter().enumerate().fold(0, |set, (node, member)| {
+            set | NodeSet::from(is_selected(member)) << node
+        })
     }
 }
 
@@ -265,18 +278,33 @@ impl Quorums {
     /// # Errors
     /// If they have not.
     pub fn check_founding(&self, leader: NodeId, epoch: u32, facts: Facts<'_>) -> Result<(), String> {
-        let Facts { now, rules, history, roles } = facts;
+        let Facts {
+            now,
+            rules,
+            history,
+            roles,
+        } = facts;
         let survivors = self.select(|member| history.last_upto(member.stored.last) != 0);
         let uptime = |member| roles.running_since(member).map_or(0, |since| now - since);
         let promised = self.promises.get(&(epoch, leader)).into_iter().flatten();
-        let founders = promised.map(|(member, _)| *member).filter(|member| !contains(survivors, *member));
+        let founders = promised
+            .map(|(member, _)| *member)
+            .filter(|member| !contains(survivors, *member));
         let waited = founders.chain([leader]).map(uptime).max().unwrap_or(0);
-        let known = (0..rules.servers).filter(|member| contains(survivors, *member)).map(uptime).max();
+        let known = (0..rules.servers)
+            .filter(|member| contains(survivors, *member))
+            .map(uptime)
+            .max();
         if known.is_some_and(|known| known.min(uptime(leader)) > INTRODUCTION_TIME + 2 * rules.latency_max) {
-            return Err(format!("lineage: n{leader} founds a new ensemble, although a member with data is running"));
+            return Err(format!(
+                "lineage: n{leader} founds a new ensemble, although a member with data is running"
+            ));
         }
         if known.is_some() && waited < GRACE_FACTOR * rules.timing.suspect_after * 9 / 10 {
-            return Err(format!("lineage: n{leader} founds a new ensemble after only {}", ms(waited)));
+            return Err(format!(
+                "lineage: n{leader} founds a new ensemble after only {}",
+                ms(waited)
+            ));
         }
         Ok(())
     }

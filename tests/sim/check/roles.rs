@@ -37,7 +37,11 @@ pub struct Roles {
 impl Role {
     /// Returns the epoch in which the member serves.
     pub fn epoch(self) -> Option<u32> {
-        if let Role::Serving { epoch, .. } = self { Some(epoch) } else { None }
+        if let Role::Serving { epoch, .. } = self {
+            Some(epoch)
+        } else {
+            None
+        }
     }
 
     /// Returns whether the member acts as leader. A deposed one may still do so.
@@ -49,7 +53,11 @@ impl Role {
 impl Roles {
     /// Creates the roles of servers that have not started.
     pub fn new(servers: usize) -> Roles {
-        Roles { changes: vec![vec![(0, Role::Down)]; servers], leaders: BTreeMap::new(), confirmed_at: BTreeMap::new() }
+        Roles {
+            changes: vec![vec![(0, Role::Down)]; servers],
+            leaders: BTreeMap::new(),
+            confirmed_at: BTreeMap::new(),
+        }
     }
 
     /// Records a member's new role.
@@ -58,12 +66,14 @@ impl Roles {
     /// If it leads an epoch that another member has led.
     pub fn set(&mut self, now: Micros, member: NodeId, role: Role) -> Result<(), String> {
         self.changes[member].push((now, role));
-        let Role::Serving { epoch, leads: true } = role else { return Ok(()) };
+        let Role::Serving { epoch, leads: true } = role else {
+            return Ok(());
+        };
         match *self.leaders.entry(epoch).or_insert(member) {
             leader if leader == member => Ok(()),
-            other => {
-                Err(format!("one leader per epoch: n{member} leads epoch {epoch}, which n{other} has already led"))
-            }
+            other => Err(format!(
+                "one leader per epoch: n{member} leads epoch {epoch}, which n{other} has already led"
+            )),
         }
     }
 
@@ -74,8 +84,14 @@ impl Roles {
 
     /// Returns the leaders from `epoch` on, and the learners that have confirmed one since `time`.
     pub fn confirming_since(&self, time: Micros, epoch: u32) -> NodeSet {
-        let learners = self.confirmed_at.iter().filter(|(_, at)| **at >= time).map(|(member, _)| member);
-        learners.chain(self.leaders.range(epoch..).map(|(_, leader)| leader)).fold(0, |set, member| set | 1 << member)
+        let learners = self
+            .confirmed_at
+            .iter()
+            .filter(|(_, at)| **at >= time)
+            .map(|(member, _)| member);
+        learners
+            .chain(self.leaders.range(epoch..).map(|(_, leader)| leader))
+            .fold(0, |set, member| set | 1 << member)
     }
 
     /// Returns whether a member has lost its leader, and then rejoined it or skipped an epoch, between the times `from` and `to`.
@@ -140,29 +156,47 @@ impl Roles {
 
     /// Returns when any member last changed its role.
     pub fn last_change(&self) -> Micros {
-        (0..self.changes.len()).map(|member| self.last_change_of(member)).max().unwrap_or(0)
+        (0..self.changes.len())
+            .map(|member| self.last_change_of(member))
+            .max()
+            .unwrap_or(0)
     }
 
     /// Returns when a member's process last ended.
     pub fn last_stop_of(&self, member: NodeId) -> Option<Micros> {
-        self.of(member)[1..].iter().rfind(|(_, role)| *role == Role::Down).map(|(since, _)| *since)
+        self.of(member)[1..]
+            .iter()
+            .rfind(|(_, role)| *role == Role::Down)
+            .map(|(since, _)| *since)
     }
 
     /// Returns when a member's process loaded its state, if it is running.
     pub fn running_since(&self, member: NodeId) -> Option<Micros> {
-        self.of(member).iter().rev().take_while(|(_, role)| *role != Role::Down).last().map(|(since, _)| *since)
+        self.of(member)
+            .iter()
+            .rev()
+            .take_while(|(_, role)| *role != Role::Down)
+            .last()
+            .map(|(since, _)| *since)
     }
 
     /// Returns the epoch in which a member served without a change from `from` to `to`.
     pub fn steady_epoch(&self, member: NodeId, from: Micros, to: Micros) -> Option<u32> {
         let changes = self.of(member);
         let count_upto = |time| changes.partition_point(|(since, _)| *since <= time);
-        self.at(member, from).epoch().filter(|_| count_upto(from) == count_upto(to))
+        self.at(member, from)
+            .epoch()
+            .filter(|_| count_upto(from) == count_upto(to))
     }
 
     /// Returns the longest time without a leader from `from` to `to`.
     pub fn leaderless_longest(&self, from: Micros, to: Micros) -> Micros {
-        let mut times: Vec<Micros> = self.changes.iter().flatten().map(|(since, _)| (*since).max(from)).collect();
+        let mut times: Vec<Micros> = self
+            .changes
+            .iter()
+            .flatten()
+            .map(|(since, _)| (*since).max(from))
+            .collect();
         times.sort_unstable();
         let mut longest = 0;
         let mut leaderless_since = None;
@@ -182,7 +216,10 @@ impl Facts<'_> {
     /// does not serve, if its disk may be full, or if it is overloaded.
     pub fn healthy_since(self) -> Option<Micros> {
         let do_all_serve = (0..self.rules.servers).all(|member| self.roles.current(member).epoch().is_some());
-        let since = self.roles.last_change().max(self.rules.plan.disturbed_until(NodeSet::MAX, self.now));
+        let since = self
+            .roles
+            .last_change()
+            .max(self.rules.plan.disturbed_until(NodeSet::MAX, self.now));
         (do_all_serve && !self.rules.may_fill_disk && !self.rules.is_overloaded).then_some(since)
     }
 }

@@ -20,54 +20,118 @@ use crate::world::Traffic;
 const FIRST: Zxid = 1 << 32 | 1;
 
 fn members(ids: &[usize]) -> Rc<MemberList> {
-    let lines: String = ids.iter().map(|id| format!("server.{id}=host:1:2:participant\n")).collect();
+    let lines: String = ids
+        .iter()
+        .map(|id| format!("server.{id}=host:1:2:participant\n"))
+        .collect();
     Rc::new(MemberList::parse(&lines))
 }
 
 fn on_disk(accepted: u32, current: u32, last: Zxid) -> CheckEvent {
-    let stored = Stored { epochs: Epochs { accepted, current, generation: 0 }, last };
-    CheckEvent::OnDisk(OnDisk { durable: stored, registered: stored, fallback: stored.epochs, ..OnDisk::default() })
+    let stored = Stored {
+        epochs: Epochs {
+            accepted,
+            current,
+            generation: 0,
+        },
+        last,
+    };
+    CheckEvent::OnDisk(OnDisk {
+        durable: stored,
+        registered: stored,
+        fallback: stored.epochs,
+        ..OnDisk::default()
+    })
 }
 
 fn promise(epoch: u32, leader: NodeId) -> CheckEvent {
-    CheckEvent::Promised(Promise { epoch, leader, last: 0, is_new: true })
+    CheckEvent::Promised(Promise {
+        epoch,
+        leader,
+        last: 0,
+        is_new: true,
+    })
 }
 
 fn adoption(epoch: u32) -> CheckEvent {
-    CheckEvent::AdoptsEpoch(Adoption { epoch, last: 0, is_state_new: false, members: members(&[1, 2, 3]) })
+    CheckEvent::AdoptsEpoch(Adoption {
+        epoch,
+        last: 0,
+        is_state_new: false,
+        members: members(&[1, 2, 3]),
+    })
 }
 
 fn proposal(change: Change) -> CheckEvent {
-    let txn = Txn { stamp: Stamp { zxid: FIRST, ..Stamp::default() }, change, ..Txn::default() };
-    CheckEvent::Proposed { txn: Rc::new(txn), prev: 0, applied: 0 }
+    let txn = Txn {
+        stamp: Stamp {
+            zxid: FIRST,
+            ..Stamp::default()
+        },
+        change,
+        ..Txn::default()
+    };
+    CheckEvent::Proposed {
+        txn: Rc::new(txn),
+        prev: 0,
+        applied: 0,
+    }
 }
 
 fn commit() -> CheckEvent {
-    CheckEvent::Applied { position: Position { zxid: FIRST, digest: 0 }, payload: 0, is_committed: true }
+    CheckEvent::Applied {
+        position: Position { zxid: FIRST, digest: 0 },
+        payload: 0,
+        is_committed: true,
+    }
 }
 
 /// Lets n0 lead n1 in the first epoch, among the voters n0 to n2. Returns the check that one of `events` then fails.
 fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Option<String> {
-    let mut checks = Checks::new(Rules { servers: 5, members: members(&[1, 2, 3]), ..Rules::default() });
-    let serving = CheckEvent::Serving { position: Position::default(), epoch: 1, leads: true };
-    let election = [(0, on_disk(1, 0, 0)), (1, on_disk(1, 0, 0)), (1, promise(1, 0)), (0, adoption(1))];
-    for (node, event) in election.into_iter().chain([(0, on_disk(1, 1, 0)), (1, on_disk(1, 1, 0)), (0, serving)]) {
+    let mut checks = Checks::new(Rules {
+        servers: 5,
+        members: members(&[1, 2, 3]),
+        ..Rules::default()
+    });
+    let serving = CheckEvent::Serving {
+        position: Position::default(),
+        epoch: 1,
+        leads: true,
+    };
+    let election = [
+        (0, on_disk(1, 0, 0)),
+        (1, on_disk(1, 0, 0)),
+        (1, promise(1, 0)),
+        (0, adoption(1)),
+    ];
+    for (node, event) in election
+        .into_iter()
+        .chain([(0, on_disk(1, 1, 0)), (1, on_disk(1, 1, 0)), (0, serving)])
+    {
         checks.on_event(0, node, event).unwrap();
     }
-    let failure = events.into_iter().find_map(|(node, event)| checks.on_event(0, node, event).err())?;
+    let failure = events
+        .into_iter()
+        .find_map(|(node, event)| checks.on_event(0, node, event).err())?;
     Some(failure.split_once(':').unwrap().0.to_owned())
 }
 
 fn commit_on(holders: &[NodeId], change: Change) -> Vec<(NodeId, CheckEvent)> {
     let disks = holders.iter().map(|node| (*node, on_disk(1, 1, FIRST)));
-    [(0, proposal(change))].into_iter().chain(disks).chain([(0, commit())]).collect()
+    [(0, proposal(change))]
+        .into_iter()
+        .chain(disks)
+        .chain([(0, commit())])
+        .collect()
 }
 
 #[test]
 fn a_commit_needs_the_disks_of_a_quorum_and_keeps_them() {
     assert_eq!(failed_check(commit_on(&[0, 1], Change::Nothing)), None);
     assert_eq!(failed_check(commit_on(&[0, 3], Change::Nothing)).unwrap(), "quorum");
-    let dropped = commit_on(&[0, 1], Change::Nothing).into_iter().chain([(1, on_disk(1, 1, 0))]);
+    let dropped = commit_on(&[0, 1], Change::Nothing)
+        .into_iter()
+        .chain([(1, on_disk(1, 1, 0))]);
     assert_eq!(failed_check(dropped).unwrap(), "quorum");
 }
 
@@ -82,15 +146,36 @@ fn a_reconfig_needs_a_quorum_of_both_lists() {
 #[test]
 fn a_learner_sends_only_what_its_disk_has() {
     assert_eq!(failed_check([(1, promise(2, 0))]).unwrap(), "durability");
-    assert_eq!(failed_check([(1, CheckEvent::Acknowledged(FIRST))]).unwrap(), "durability");
-    assert_eq!(failed_check([(1, CheckEvent::Votes { last: FIRST })]).unwrap(), "durability");
+    assert_eq!(
+        failed_check([(1, CheckEvent::Acknowledged(FIRST))]).unwrap(),
+        "durability"
+    );
+    assert_eq!(
+        failed_check([(1, CheckEvent::Votes { last: FIRST })]).unwrap(),
+        "durability"
+    );
 }
 
 #[test]
 fn a_promise_needs_both_slots_of_the_register() {
-    let stored = Stored { epochs: Epochs { accepted: 2, current: 1, generation: 0 }, last: 0 };
-    let fallback = Epochs { accepted: 1, ..stored.epochs };
-    let one_slot = CheckEvent::OnDisk(OnDisk { durable: stored, registered: stored, fallback, ..OnDisk::default() });
+    let stored = Stored {
+        epochs: Epochs {
+            accepted: 2,
+            current: 1,
+            generation: 0,
+        },
+        last: 0,
+    };
+    let fallback = Epochs {
+        accepted: 1,
+        ..stored.epochs
+    };
+    let one_slot = CheckEvent::OnDisk(OnDisk {
+        durable: stored,
+        registered: stored,
+        fallback,
+        ..OnDisk::default()
+    });
     assert_eq!(failed_check([(1, on_disk(2, 1, 0)), (1, promise(2, 2))]), None);
     assert_eq!(failed_check([(1, one_slot), (1, promise(2, 2))]).unwrap(), "durability");
 }
@@ -98,30 +183,88 @@ fn a_promise_needs_both_slots_of_the_register() {
 #[test]
 fn a_member_that_has_healed_needs_no_damaged_file() {
     let check = |events: Vec<CheckEvent>| {
-        let fault = Fault::Damage { node: 0, damage: Damage::WrongByte(0, 0) };
-        let plan = FaultPlan { faults: vec![PlannedFault { begin: 0, end: 1, fault }], quiet_from: 1 };
-        let mut checks = Checks::new(Rules { servers: 3, plan, ..Rules::default() });
+        let fault = Fault::Damage {
+            node: 0,
+            damage: Damage::WrongByte(0, 0),
+        };
+        let plan = FaultPlan {
+            faults: vec![PlannedFault {
+                begin: 0,
+                end: 1,
+                fault,
+            }],
+            quiet_from: 1,
+        };
+        let mut checks = Checks::new(Rules {
+            servers: 3,
+            plan,
+            ..Rules::default()
+        });
         events.into_iter().try_for_each(|event| checks.on_event(0, 0, event))
     };
-    assert!(check(vec![CheckEvent::FoundDamage, CheckEvent::Healed { needs_repair: false }]).is_ok());
+    assert!(
+        check(vec![
+            CheckEvent::FoundDamage,
+            CheckEvent::Healed { needs_repair: false }
+        ])
+        .is_ok()
+    );
     assert!(check(vec![CheckEvent::Healed { needs_repair: true }]).is_err());
-    assert!(check(vec![CheckEvent::Healed { needs_repair: false }, CheckEvent::FoundDamage]).is_err());
+    assert!(
+        check(vec![
+            CheckEvent::Healed { needs_repair: false },
+            CheckEvent::FoundDamage
+        ])
+        .is_err()
+    );
 }
 
 #[test]
 fn a_connection_without_a_handshake_must_be_closed() {
-    let timing = Timing { handshake_timeout: SECOND, sync_limit: SECOND, ..Timing::default() };
-    let rules = Rules { servers: 1, members: members(&[1]), is_standalone: true, timing, ..Rules::default() };
+    let timing = Timing {
+        handshake_timeout: SECOND,
+        sync_limit: SECOND,
+        ..Timing::default()
+    };
+    let rules = Rules {
+        servers: 1,
+        members: members(&[1]),
+        is_standalone: true,
+        timing,
+        ..Rules::default()
+    };
     let mut checks = Checks::new(rules);
-    checks.on_event(0, 0, CheckEvent::Serving { position: Position::default(), epoch: 0, leads: true }).unwrap();
+    checks
+        .on_event(
+            0,
+            0,
+            CheckEvent::Serving {
+                position: Position::default(),
+                epoch: 0,
+                leads: true,
+            },
+        )
+        .unwrap();
     checks.on_traffic(0, 1, StreamId(0), Traffic::Dialed(0)).unwrap();
     assert_eq!(checks.on_event(2 * SECOND, 0, CheckEvent::Dialed), Ok(()));
-    assert!(checks.on_event(3 * SECOND, 0, CheckEvent::Dialed).unwrap_err().starts_with("eviction"));
+    assert!(
+        checks
+            .on_event(3 * SECOND, 0, CheckEvent::Dialed)
+            .unwrap_err()
+            .starts_with("eviction")
+    );
 }
 
 #[test]
 fn the_promise_of_a_wiped_member_does_not_count() {
-    let election = || [(2, on_disk(2, 0, 0)), (1, on_disk(2, 0, 0)), (1, promise(2, 2)), (2, adoption(2))];
+    let election = || {
+        [
+            (2, on_disk(2, 0, 0)),
+            (1, on_disk(2, 0, 0)),
+            (1, promise(2, 2)),
+            (2, adoption(2)),
+        ]
+    };
     let wiped = [(1, CheckEvent::Wiped)].into_iter().chain(election());
     assert_eq!(failed_check(election()), None);
     assert_eq!(failed_check(wiped).unwrap(), "election");

@@ -41,11 +41,21 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
     /// Creates the checker of a run under `profile`.
     pub fn new(config: &WorldConfig<Setup>, profile: Profile, added: C) -> EnsembleChecker<C> {
         let WorldConfig { setup, plan, .. } = config;
-        let clients_end = setup.proxies.as_ref().map_or(config.nodes, |proxies| proxies.nodes.start);
+        let clients_end = setup
+            .proxies
+            .as_ref()
+            .map_or(config.nodes, |proxies| proxies.nodes.start);
         let sends_random_requests =
             |node: &NodeId| setup.usage.is_none() && setup.burst.is_none() && setup.visitor != Some(*node);
-        let is_recovery =
-            |planned: &&PlannedFault| matches!(planned.fault, Fault::Disaster { remedy: Remedy::Recover { .. }, .. });
+        let is_recovery = |planned: &&PlannedFault| {
+            matches!(
+                planned.fault,
+                Fault::Disaster {
+                    remedy: Remedy::Recover { .. },
+                    ..
+                }
+            )
+        };
         EnsembleChecker {
             checks: Checks::new(rules(config, profile)),
             servers: setup.servers,
@@ -79,16 +89,23 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
     fn check_end(&mut self, world: &World<Process>) -> Result<(), String> {
         let leaderless = self.checks.roles().leaderless_longest(self.quiet_from, world.now());
         if leaderless > LEADER_BOUND {
-            return Err(format!("leadership: there was no leader for {} ms after the last fault", leaderless / MILLI));
+            return Err(format!(
+                "leadership: there was no leader for {} ms after the last fault",
+                leaderless / MILLI
+            ));
         }
         for node in 0..self.servers {
-            let server = world.node(node).and_then(Process::server).ok_or("a server is not running at the end")?;
+            let server = world
+                .node(node)
+                .and_then(Process::server)
+                .ok_or("a server is not running at the end")?;
             let contents = server.inspect(|tree| {
                 tree.check();
                 convert::contents(tree)
             });
             let contents = contents.ok_or("a server has no tree at the end")?;
-            self.checks.on_event(world.now(), node, CheckEvent::Contents(contents))?;
+            self.checks
+                .on_event(world.now(), node, CheckEvent::Contents(contents))?;
         }
         Ok(())
     }
@@ -97,7 +114,12 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
     /// `recover` has failed. The ensemble must then wait, as a member that has never joined looks like one whose disk was wiped.
     fn lacks_intact_quorum(&self, world: &mut World<Process>) -> bool {
         let members = convert::members(&world.setup_mut().config);
-        let is_damaged = |node: &NodeId| world.node(*node).and_then(Process::server).is_some_and(Server::is_damaged);
+        let is_damaged = |node: &NodeId| {
+            world
+                .node(*node)
+                .and_then(Process::server)
+                .is_some_and(Server::is_damaged)
+        };
         let (damaged, mut intact): (Vec<_>, Vec<_>) = (0..self.servers).partition(is_damaged);
         intact.retain(|node| world.with_files(*node, has_adopted_epoch));
         let has_begun_again = self.recovered_at.is_some_and(|at| self.adopted_at > at);
@@ -110,14 +132,18 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
     /// - There is no leader, and a removed server was added again too early or a reconfig was interrupted.
     /// - The clients have finished, and each server that does not serve may have missed a change of ports.
     fn needs_operator(&self, world: &mut World<Process>) -> bool {
-        let Some(operator) = &world.setup_mut().operator else { return false };
+        let Some(operator) = &world.setup_mut().operator else {
+            return false;
+        };
         let operator = operator.borrow();
         let has_leader = (0..self.servers).any(|node| self.checks.roles().current(node).leads());
         let last_stored = |node| self.checks.last_stored(node);
         if !has_leader && (operator.has_edited_too_early() || operator.has_joiner_ahead(last_stored)) {
             return true;
         }
-        let mut idle = (0..self.servers).filter(|node| self.checks.roles().current(*node).epoch().is_none()).peekable();
+        let mut idle = (0..self.servers)
+            .filter(|node| self.checks.roles().current(*node).epoch().is_none())
+            .peekable();
         self.finished == self.clients && idle.peek().is_some() && idle.all(|node| operator.may_have_missed_move(node))
     }
 
@@ -168,7 +194,12 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
             return self.added.missing();
         }
         let unfinished: Vec<_> = self.clients.difference(&self.finished).collect();
-        let describe = |member| (self.checks.roles().current(member), self.checks.history().applied_by(member));
+        let describe = |member| {
+            (
+                self.checks.roles().current(member),
+                self.checks.history().applied_by(member),
+            )
+        };
         let members: Vec<_> = (0..self.servers).map(describe).collect();
         format!("liveness: the clients {unfinished:?} did not finish in time; servers: {members:x?}")
     }
@@ -189,7 +220,12 @@ impl Checker<Process> for () {
     }
 }
 
-fn rules(WorldConfig { setup, plan, quality, .. }: &WorldConfig<Setup>, profile: Profile) -> Rules {
+fn rules(
+    WorldConfig {
+        setup, plan, quality, ..
+    }: &WorldConfig<Setup>,
+    profile: Profile,
+) -> Rules {
     let deployment = &setup.deployment;
     Rules {
         servers: setup.servers,

@@ -59,7 +59,15 @@ const FIRST_BURST_PERCENT: usize = 50;
 /// The percentage of connections that authenticate as another user too, if they begin with an auth packet.
 const SECOND_USER_PERCENT: usize = 35;
 /// The users as whom clients authenticate.
-const USERS: [User; 7] = [User::Alice, User::Alice, User::Alice, User::Bob, User::Bob, User::Impostor, User::Super];
+const USERS: [User; 7] = [
+    User::Alice,
+    User::Alice,
+    User::Alice,
+    User::Bob,
+    User::Bob,
+    User::Impostor,
+    User::Super,
+];
 /// The number of those before the super user.
 const ORDINARY_USERS: usize = USERS.len() - 1;
 
@@ -247,7 +255,9 @@ impl Client {
     }
 
     fn is_closing(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| link.outstanding().back() == Some(&Request::Close))
+        self.link
+            .as_ref()
+            .is_some_and(|link| link.outstanding().back() == Some(&Request::Close))
     }
 
     fn may_reconnect(&self) -> bool {
@@ -268,16 +278,26 @@ impl Client {
         // The checks can tell when a proxy's member learns of an identity only for the first one.
         let may_authenticate = !self.is_proxied || !self.is_authenticated;
         if may_authenticate && context.random().chance(self.setup.workload.late_auth_percent) {
-            let user =
-                if self.is_authenticated { context.random().pick(&USERS[..ORDINARY_USERS]) } else { self.habits.user };
+            let user = if self.is_authenticated {
+                context.random().pick(&USERS[..ORDINARY_USERS])
+            } else {
+                self.habits.user
+            };
             self.authenticate(user, context);
         }
         if outstanding >= self.habits.outstanding_max || !context.random().chance(70) {
             return false;
         }
-        let control_percent = if context.is_quiet() { 0 } else { self.setup.workload.control_percent };
+        let control_percent = if context.is_quiet() {
+            0
+        } else {
+            self.setup.workload.control_percent
+        };
         if context.random().chance(control_percent) {
-            self.send(self.setup.workload.choose_control(self.setup.servers, context.random()), context);
+            self.send(
+                self.setup.workload.choose_control(self.setup.servers, context.random()),
+                context,
+            );
         } else {
             self.send_burst(context);
         }
@@ -286,13 +306,19 @@ impl Client {
 
     fn send_burst(&mut self, context: &mut Context<'_, Process>) {
         // A reader spreads its requests, so that it still sends some late in a server's pause.
-        let burst_max = if self.habits.is_reader { 2 } else { self.habits.outstanding_max / 2 };
+        let burst_max = if self.habits.is_reader {
+            2
+        } else {
+            self.habits.outstanding_max / 2
+        };
         for _ in 0..1 + context.random().below(burst_max) {
             let request = self.choose_request(context);
             let is_last = request == Request::Close;
             // The session ends while changes to its ephemerals are in flight.
             if is_last && context.random().chance(60) {
-                let change = self.requests.choose_of(context.random().pick(&[Kind::Replace, Kind::Create]));
+                let change = self
+                    .requests
+                    .choose_of(context.random().pick(&[Kind::Replace, Kind::Create]));
                 self.send(change, context);
             }
             self.send(request, context);
@@ -308,7 +334,10 @@ impl Client {
         if self.habits.is_reader {
             self.requests.choose_of(random.pick(&[Kind::Sync, Kind::Read]))
         } else if random.chance(self.setup.workload.audit_percent) {
-            self.watches.choose_audit(random).filter(|_| random.chance(80)).unwrap_or(Request::WhoAmI)
+            self.watches
+                .choose_audit(random)
+                .filter(|_| random.chance(80))
+                .unwrap_or(Request::WhoAmI)
         } else if may_reconfigure && random.chance(self.setup.workload.reconfig_percent) {
             workload::choose_reconfig(self.setup.servers, random)
         } else {
@@ -385,17 +414,25 @@ impl Client {
             Xids::Restart => 1,
             Xids::Reuse => (link.next_xid - link.outstanding().len() as i32).max(1),
         };
-        self.sleeps_until = self.sleeps_until.max(context.steady() + context.random().bits() % (200 * MILLI));
+        self.sleeps_until = self
+            .sleeps_until
+            .max(context.steady() + context.random().bits() % (200 * MILLI));
     }
 
     fn forget_session(&mut self) {
-        self.handshake = Handshake { seen: self.handshake.seen, ..Handshake::default() };
+        self.handshake = Handshake {
+            seen: self.handshake.seen,
+            ..Handshake::default()
+        };
         self.watches = Watches::default();
         self.next_xid = 1;
     }
 
     fn send(&mut self, request: Request, context: &mut Context<'_, Process>) {
-        self.link.as_mut().expect("the client is connected").send(request, context);
+        self.link
+            .as_mut()
+            .expect("the client is connected")
+            .send(request, context);
     }
 
     fn authenticate(&mut self, user: User, context: &mut Context<'_, Process>) {
@@ -423,7 +460,10 @@ impl Client {
         if self.handshake.session == 0 {
             self.setup.workload.roster.add(granted.session);
         }
-        self.handshake = Handshake { seen: self.handshake.seen, ..granted };
+        self.handshake = Handshake {
+            seen: self.handshake.seen,
+            ..granted
+        };
         if let Some(link) = &mut self.link {
             link.next_xid = self.next_xid;
         }
@@ -473,5 +513,11 @@ impl Client {
 
 /// Returns the write with which a client finishes. No limit and no ACL can reject it.
 fn last_write() -> Request {
-    Request::one("/", Action::SetData { data: Data::of(b""), version: ANY_VERSION })
+    Request::one(
+        "/",
+        Action::SetData {
+            data: Data::of(b""),
+            version: ANY_VERSION,
+        },
+    )
 }

@@ -38,16 +38,31 @@ pub fn txn(txn: &Txn, is_opaque: bool) -> event::Txn {
             Change::Members(Rc::new(MemberList::parse(&text)))
         }
         _ if is_opaque => Change::Nothing,
-        TxnOp::CreateSession { timeout_ms } => Change::OpenSession { timeout_ms: *timeout_ms },
-        TxnOp::CloseSession { .. } => Change::CloseSession { is_requested: txn.cxid.to_i32() > 0 },
+        TxnOp::CreateSession { timeout_ms } => Change::OpenSession {
+            timeout_ms: *timeout_ms,
+        },
+        TxnOp::CloseSession { .. } => Change::CloseSession {
+            is_requested: txn.cxid.to_i32() > 0,
+        },
         TxnOp::DeleteContainer { path } => Change::Reap(Path::from(&**path)),
         TxnOp::Multi(ops) => change(ops),
         op => change(std::slice::from_ref(op)),
     };
-    let stamp = Stamp { zxid: txn.zxid.to_u64(), time: txn.time, session: txn.session.to_i64() as Session };
+    let stamp = Stamp {
+        zxid: txn.zxid.to_u64(),
+        time: txn.time,
+        session: txn.session.to_i64() as Session,
+    };
     let is_fence = txn.is_fence();
     let is_late_write = is_refused_as_moved(&txn.op) && !is_fence;
-    event::Txn { stamp, change, is_late_write, is_fence, payload: payload(txn), digest: txn.digest }
+    event::Txn {
+        stamp,
+        change,
+        is_late_write,
+        is_fence,
+        payload: payload(txn),
+        digest: txn.digest,
+    }
 }
 
 fn is_refused_as_moved(op: &TxnOp) -> bool {
@@ -64,14 +79,22 @@ pub fn members(config: &EnsembleConfig) -> Rc<MemberList> {
 
 /// Returns the state of a tree.
 pub fn position(tree: &Tree) -> Position {
-    Position { zxid: tree.last_zxid().to_u64(), digest: tree.digest() }
+    Position {
+        zxid: tree.last_zxid().to_u64(),
+        digest: tree.digest(),
+    }
 }
 
 /// Copies everything in a tree.
 pub fn contents(tree: &Tree) -> Rc<Contents> {
-    let mut contents = Contents { zxid: tree.last_zxid().to_u64(), ..Contents::default() };
+    let mut contents = Contents {
+        zxid: tree.last_zxid().to_u64(),
+        ..Contents::default()
+    };
     for (session, timeout_ms) in tree.sessions() {
-        contents.sessions.insert(session.to_i64() as Session, (timeout_ms, Vec::new()));
+        contents
+            .sessions
+            .insert(session.to_i64() as Session, (timeout_ms, Vec::new()));
     }
     for (owner, paths) in tree.ephemeral_owners() {
         let (_, ephemerals) = contents.sessions.entry(owner.to_i64() as Session).or_default();
@@ -89,14 +112,26 @@ pub fn contents(tree: &Tree) -> Rc<Contents> {
             Owner::Ttl(ms) => Mode::Ttl { ms },
         };
         let data = znode.data().map_or(Data(None), |data| Data::of(data.as_slice()));
-        contents.znodes.insert(path, StoredZnode { data, acl: acl(znode.acl()), mode, stat: stat(znode.stat()) });
+        contents.znodes.insert(
+            path,
+            StoredZnode {
+                data,
+                acl: acl(znode.acl()),
+                mode,
+                stat: stat(znode.stat()),
+            },
+        );
     }
     Rc::new(contents)
 }
 
 fn change(ops: &[TxnOp]) -> Change {
     let has_failed = ops.iter().any(|op| matches!(op, TxnOp::Error(_)));
-    if has_failed { Change::Nothing } else { Change::Edits(ops.iter().filter_map(edit).collect()) }
+    if has_failed {
+        Change::Nothing
+    } else {
+        Change::Edits(ops.iter().filter_map(edit).collect())
+    }
 }
 
 fn edit(op: &TxnOp) -> Option<Edit> {
@@ -110,10 +145,18 @@ fn edit(op: &TxnOp) -> Option<Edit> {
                 _ if create.ephemeral => Mode::Ephemeral,
                 _ => Mode::Persistent,
             };
-            Some(Edit::Create { path, data: data(create.data.as_deref()), acl: acl(&create.acl), mode })
+            Some(Edit::Create {
+                path,
+                data: data(create.data.as_deref()),
+                acl: acl(&create.acl),
+                mode,
+            })
         }
         TxnOp::Delete { .. } => Some(Edit::Delete { path }),
-        TxnOp::SetData(set) => Some(Edit::SetData { path, data: data(set.data.as_deref()) }),
+        TxnOp::SetData(set) => Some(Edit::SetData {
+            path,
+            data: data(set.data.as_deref()),
+        }),
         TxnOp::SetAcl { acl: list, .. } => Some(Edit::SetAcl { path, acl: acl(list) }),
         TxnOp::Check { .. } => None,
         other => panic!("effects: no client has requested {other:?}"),
@@ -121,7 +164,10 @@ fn edit(op: &TxnOp) -> Option<Edit> {
 }
 
 fn acl(list: &AclList) -> Acl {
-    Acl(list.iter().map(|entry| AclEntry::new(entry.perms, &entry.scheme, &entry.id)).collect())
+    Acl(list
+        .iter()
+        .map(|entry| AclEntry::new(entry.perms, &entry.scheme, &entry.id))
+        .collect())
 }
 
 fn stat(stat: tree::stat::Stat) -> Stat {

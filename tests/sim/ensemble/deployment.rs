@@ -84,7 +84,11 @@ impl Deployment {
         // Some runs let a leader sync only one learner at a time, so that observers must retry.
         let (snap_syncs, diff_syncs) = if random.chance(25) { (1, 1) } else { (10, 100) };
         // A value near the limit causes frequent handovers. A term must outlast a recipe's round, or none ever completes.
-        let first_counter = if random.chance(25) { ROLL_OVER_AT - 20 - random.below(300) as u32 } else { 0 };
+        let first_counter = if random.chance(25) {
+            ROLL_OVER_AT - 20 - random.below(300) as u32
+        } else {
+            0
+        };
         let drawn = [
             format!("leader.maxTimeToWaitForEpoch={}", random.pick(&[300, 2000])),
             format!("connectToLearnerMasterLimit={}", random.pick(&[3, 10])),
@@ -111,7 +115,10 @@ impl Deployment {
             // At most, a slice has two units of work, or one child of a listing.
             slice_halvings: random.pick(&[0, 0, 5, 7, 9]),
         };
-        let (layout, send_buffer_len) = (LAYOUTS[random.weighted(&LAYOUT_WEIGHTS)], WINDOW * random.pick(&[1, 4, 16]));
+        let (layout, send_buffer_len) = (
+            LAYOUTS[random.weighted(&LAYOUT_WEIGHTS)],
+            WINDOW * random.pick(&[1, 4, 16]),
+        );
         Deployment {
             is_standalone: false,
             layout,
@@ -180,7 +187,10 @@ impl Deployment {
     }
 
     fn value(&self, key: &str) -> Option<&str> {
-        self.settings.iter().rev().find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+        self.settings
+            .iter()
+            .rev()
+            .find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
     }
 
     /// Returns a setting if it is a positive number.
@@ -196,28 +206,58 @@ impl Deployment {
         let mut text = format!("dataDir={}\nclientPort={CLIENT_PORT}\n", data_dir.display());
         text += "jute.maxbuffer.extrasize=1048576\nringkeeper.connectionMemoryMb=64\n";
         text += &format!("standaloneEnabled={}\n", self.is_standalone);
-        text.extend(self.priorities.get(node).map(|priority| format!("ringkeeper.leaderPriority={priority}\n")));
+        text.extend(
+            self.priorities
+                .get(node)
+                .map(|priority| format!("ringkeeper.leaderPriority={priority}\n")),
+        );
         let list = members.to_text();
-        let lines = list.lines().filter(|line| !line.starts_with("version=") && !self.is_standalone);
-        let (properties, own): (Vec<_>, Vec<_>) =
-            self.settings.iter().map(String::as_str).partition(|line| line.starts_with("-D"));
+        let lines = list
+            .lines()
+            .filter(|line| !line.starts_with("version=") && !self.is_standalone);
+        let (properties, own): (Vec<_>, Vec<_>) = self
+            .settings
+            .iter()
+            .map(String::as_str)
+            .partition(|line| line.starts_with("-D"));
         lines.chain(own).for_each(|line| text.extend([line, "\n"]));
         let request_len_max = format!("-Djute.maxbuffer={}", self.request_len_max);
-        let defines: Vec<_> =
-            properties.into_iter().chain([&*request_len_max]).map(|it| Define::parse(&it[2..])).collect();
+        let defines: Vec<_> = properties
+            .into_iter()
+            .chain([&*request_len_max])
+            .map(|it| Define::parse(&it[2..]))
+            .collect();
         let loaded = config::load_texts("/conf/zoo.cfg".as_ref(), &text, &(node + 1).to_string(), &defines);
-        let LoadedConfig { mut config, effective, .. } =
-            loaded.unwrap_or_else(|error| panic!("n{node} cannot start with its configuration: {error}"));
+        let LoadedConfig {
+            mut config, effective, ..
+        } = loaded.unwrap_or_else(|error| panic!("n{node} cannot start with its configuration: {error}"));
         let mut added = AddedSettings::new(&effective);
         added.data_limit_bytes.get_or_insert(self.data_limit_bytes);
         // A real server takes the version from the name of its dynamic configuration file.
-        config.membership.iter_mut().for_each(|membership| membership.version = members.version());
+        config
+            .membership
+            .iter_mut()
+            .for_each(|membership| membership.version = members.version());
         config.local.storage.segment_size_kib = self.segment_kib;
         // A standalone server has no link role.
-        let links: &[&str] = if self.is_standalone { &["/link=1", "/link=2", "+link"] } else { &[] };
-        let layout = links.iter().fold(self.layout.to_owned(), |layout, link| layout.replace(link, ""));
+        let links: &[&str] = if self.is_standalone {
+            &["/link=1", "/link=2", "+link"]
+        } else {
+            &[]
+        };
+        let layout = links
+            .iter()
+            .fold(self.layout.to_owned(), |layout, link| layout.replace(link, ""));
         let layout = layout.parse().expect("the layout is valid");
-        let options = PlanOptions { has_peers: config.membership.is_some(), layout, ..PlanOptions::default() };
-        (config, added, tuning::plan(&tuning::Machine::uniform(8), &options).expect("the machine has enough CPUs"))
+        let options = PlanOptions {
+            has_peers: config.membership.is_some(),
+            layout,
+            ..PlanOptions::default()
+        };
+        (
+            config,
+            added,
+            tuning::plan(&tuning::Machine::uniform(8), &options).expect("the machine has enough CPUs"),
+        )
     }
 }

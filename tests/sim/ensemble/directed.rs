@@ -55,7 +55,10 @@ impl DirectedRun {
             DirectedRun::LostSegments => fail_truncations(random, params),
             DirectedRun::JoinerAhead => {
                 let faults = leader::favour_last_server(random, params.setup.servers, WARM_UP..WARM_UP + ROUND);
-                FaultPlan { faults, quiet_from: WARM_UP + ROUND }
+                FaultPlan {
+                    faults,
+                    quiet_from: WARM_UP + ROUND,
+                }
             }
         };
         plan.faults.sort_by_key(|planned| planned.begin);
@@ -64,7 +67,9 @@ impl DirectedRun {
 
     /// Lets clients stay connected and pipeline writes, and lets the leader propose them all.
     pub fn prepare(self, setup: &mut Setup) {
-        let Setup { deployment, workload, .. } = setup;
+        let Setup {
+            deployment, workload, ..
+        } = setup;
         deployment.set("globalOutstandingLimit=1000");
         deployment.set("testingonly.initialZxid=0");
         workload.pipeline_writes();
@@ -94,11 +99,15 @@ impl DirectedRun {
 }
 
 fn fail_truncations(random: &mut Random, params: &RunParams) -> FaultPlan {
-    let mut plan = FaultPlan { faults: Vec::new(), quiet_from: WARM_UP + LOSSES * ROUND };
+    let mut plan = FaultPlan {
+        faults: Vec::new(),
+        quiet_from: WARM_UP + LOSSES * ROUND,
+    };
     for round in 0..LOSSES {
         let within = WARM_UP + round * ROUND..plan.quiet_from;
         let in_truncation = LeaderFault::FailingTruncation(Calls::Removals);
-        plan.faults.extend(leader::disturb_truncation(params.setup.servers, within, in_truncation));
+        plan.faults
+            .extend(leader::disturb_truncation(params.setup.servers, within, in_truncation));
     }
     restart_all(random, &mut plan, params);
     plan

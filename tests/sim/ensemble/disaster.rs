@@ -44,7 +44,12 @@ impl DisasterTrial {
         // Without writes there would be nothing to recover.
         params.setup.workload.request_weights = Workload::default().request_weights;
         params.setup.backup = Backup::with_updates(1 + random.below(200));
-        RunParams { nodes: servers + clients, span: params.span / 2, quality: NetworkQuality::LOCAL, ..params }
+        RunParams {
+            nodes: servers + clients,
+            span: params.span / 2,
+            quality: NetworkQuality::LOCAL,
+            ..params
+        }
     }
 }
 
@@ -53,22 +58,50 @@ impl Trial for DisasterTrial {
         let mut random = Random::new(seed);
         let RunParams { setup, nodes, span, .. } = DisasterTrial::draw(&mut random);
         let servers = setup.servers;
-        let limits = PlanLimits { servers, nodes, span, faults_max: 6, wipes_max: 0 };
+        let limits = PlanLimits {
+            servers,
+            nodes,
+            span,
+            faults_max: 6,
+            wipes_max: 0,
+        };
         let mut plan = FaultPlan::default();
         plan.append(CALM, FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits));
         let (survivor, end) = (random.below(servers), plan.quiet_from);
-        let fault = Fault::Partition { one: 1 << survivor, other: ((1 << servers) - 1) & !(1 << survivor) };
-        plan.faults.push(PlannedFault { begin: end - 1 - random.bits() % LAG_MAX, end, fault });
-        let remedy = if random.chance(60) { Remedy::Recover { survivor } } else { Remedy::Restore };
+        let fault = Fault::Partition {
+            one: 1 << survivor,
+            other: ((1 << servers) - 1) & !(1 << survivor),
+        };
+        plan.faults.push(PlannedFault {
+            begin: end - 1 - random.bits() % LAG_MAX,
+            end,
+            fault,
+        });
+        let remedy = if random.chance(60) {
+            Remedy::Recover { survivor }
+        } else {
+            Remedy::Restore
+        };
         let disaster = || {
-            let fault = PlannedFault { begin: 0, end: OUTAGE, fault: Fault::Disaster { servers, remedy } };
-            FaultPlan { faults: vec![fault], quiet_from: OUTAGE }
+            let fault = PlannedFault {
+                begin: 0,
+                end: OUTAGE,
+                fault: Fault::Disaster { servers, remedy },
+            };
+            FaultPlan {
+                faults: vec![fault],
+                quiet_from: OUTAGE,
+            }
         };
         plan.append(MILLI, disaster());
         plan.append(CALM, FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits));
         if remedy == Remedy::Restore && random.chance(50) {
             let mut again = disaster();
-            let later = |node| PlannedFault { begin: 0, end: OUTAGE, fault: Fault::WallJump { node, by_ms: RETRY_MS } };
+            let later = |node| PlannedFault {
+                begin: 0,
+                end: OUTAGE,
+                fault: Fault::WallJump { node, by_ms: RETRY_MS },
+            };
             again.faults.extend((0..servers).map(later));
             plan.append(CALM, again);
         }

@@ -18,7 +18,11 @@ pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams
     let servers = draw.setup.servers;
     for node in servers - draw.joiners..servers {
         let end = 1 + random.bits() % draw.span;
-        let fault = Fault::Crash { node, how: Crash::Wiped, when: CrashPoint::Now };
+        let fault = Fault::Crash {
+            node,
+            how: Crash::Wiped,
+            when: CrashPoint::Now,
+        };
         plan.faults.push(PlannedFault { begin: 0, end, fault });
     }
 }
@@ -28,7 +32,11 @@ pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) 
     let begin = plan.quiet_from + random.bits() % (600 * MILLI);
     let end = begin + 10 * MILLI;
     for node in 0..draw.setup.servers {
-        let fault = Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now };
+        let fault = Fault::Crash {
+            node,
+            how: Crash::Power,
+            when: CrashPoint::Now,
+        };
         plan.faults.push(PlannedFault { begin, end, fault });
     }
     plan.quiet_from = end;
@@ -42,13 +50,21 @@ pub fn wipe(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
     if is_voter && (servers - draw.observers < 3 || draw.has_groups) {
         return;
     }
-    let node = if is_voter { random.below(servers - draw.observers) } else { servers - 1 };
+    let node = if is_voter {
+        random.below(servers - draw.observers)
+    } else {
+        servers - 1
+    };
     let begin = plan.quiet_from + 4 * SECOND;
     let end = begin + 1500 * MILLI;
     plan.faults.push(PlannedFault {
         begin,
         end,
-        fault: Fault::Crash { node, how: Crash::Wiped, when: CrashPoint::Now },
+        fault: Fault::Crash {
+            node,
+            how: Crash::Wiped,
+            when: CrashPoint::Now,
+        },
     });
     plan.quiet_from = end;
 }
@@ -75,7 +91,12 @@ impl DamageStyle {
             _ => 0,
         };
         let random = &mut Random::new(seed.rotate_left(32));
-        let styles = [DamageStyle::Mixed, DamageStyle::Scrubbed, DamageStyle::Late, DamageStyle::Harmless];
+        let styles = [
+            DamageStyle::Mixed,
+            DamageStyle::Scrubbed,
+            DamageStyle::Late,
+            DamageStyle::Harmless,
+        ];
         random.chance(percent).then(|| styles[random.weighted(&[6, 1, 4, 2])])
     }
 
@@ -116,9 +137,17 @@ impl DamageStyle {
         let kill = |begin, end| PlannedFault {
             begin,
             end,
-            fault: Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now },
+            fault: Fault::Crash {
+                node,
+                how: Crash::Process,
+                when: CrashPoint::Now,
+            },
         };
-        let count = if self == DamageStyle::Harmless { 1 } else { random.pick(&[1, 1, 1, 2, 3]) };
+        let count = if self == DamageStyle::Harmless {
+            1
+        } else {
+            random.pick(&[1, 1, 1, 2, 3])
+        };
         for _ in 0..count {
             // Late in the run, so that there are snapshots and old segments.
             let begin = match self {
@@ -131,15 +160,28 @@ impl DamageStyle {
                 DamageStyle::Scrubbed | DamageStyle::Late => (Damage::draw_scrubbable(random), false),
                 DamageStyle::Harmless => (Damage::draw_harmless(random), true),
             };
-            plan.faults.extend(is_down.then(|| kill(begin - MILLI, begin + 1 + random.bits() % (draw.span / 6))));
-            plan.faults.push(PlannedFault { begin, end: begin + 1, fault: Fault::Damage { node, damage } });
+            plan.faults
+                .extend(is_down.then(|| kill(begin - MILLI, begin + 1 + random.bits() % (draw.span / 6))));
+            plan.faults.push(PlannedFault {
+                begin,
+                end: begin + 1,
+                fault: Fault::Damage { node, damage },
+            });
             if self == DamageStyle::Mixed && random.chance(25) {
                 // It cannot heal for a while, and may restart meanwhile.
                 let restarts_at = begin + draw.span / 6 + SECOND / 2;
-                plan.faults.extend(random.chance(50).then(|| kill(restarts_at, restarts_at + MILLI)));
-                let fault = Fault::Partition { one: 1 << node, other: ((1 << draw.setup.servers) - 1) & !(1 << node) };
+                plan.faults
+                    .extend(random.chance(50).then(|| kill(restarts_at, restarts_at + MILLI)));
+                let fault = Fault::Partition {
+                    one: 1 << node,
+                    other: ((1 << draw.setup.servers) - 1) & !(1 << node),
+                };
                 plan.quiet_from = plan.quiet_from.max(begin + 5 * SECOND / 2);
-                plan.faults.push(PlannedFault { begin, end: plan.quiet_from, fault });
+                plan.faults.push(PlannedFault {
+                    begin,
+                    end: plan.quiet_from,
+                    fault,
+                });
             }
         }
         if self == DamageStyle::Scrubbed {
@@ -153,8 +195,14 @@ impl DamageStyle {
 /// Corrupts the trees of some members in memory. They can reload them, so any number may be affected at once.
 pub fn corrupt_trees(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
     for _ in 0..2 * draw.setup.servers {
-        let fault = Fault::CorruptTree { node: random.below(draw.setup.servers) };
-        plan.faults.push(PlannedFault { begin: random.bits() % draw.span, end: draw.span, fault });
+        let fault = Fault::CorruptTree {
+            node: random.below(draw.setup.servers),
+        };
+        plan.faults.push(PlannedFault {
+            begin: random.bits() % draw.span,
+            end: draw.span,
+            fault,
+        });
     }
 }
 
@@ -168,10 +216,19 @@ pub fn replace_observers(random: &mut Random, plan: &mut FaultPlan, draw: &RunPa
         while begin + SECOND < draw.span {
             let mut crash = |after, len, how, when| {
                 let (begin, fault) = (begin + after, Fault::Crash { node, how, when });
-                plan.faults.push(PlannedFault { begin, end: begin + len, fault });
+                plan.faults.push(PlannedFault {
+                    begin,
+                    end: begin + len,
+                    fault,
+                });
             };
             crash(0, 10 * MILLI, Crash::Wiped, CrashPoint::Now);
-            crash(20 * MILLI, 500 * MILLI, Crash::Power, CrashPoint::Aimed(random.below(40) as u64));
+            crash(
+                20 * MILLI,
+                500 * MILLI,
+                Crash::Power,
+                CrashPoint::Aimed(random.below(40) as u64),
+            );
             begin += 600 * MILLI + random.bits() % SECOND;
         }
     }

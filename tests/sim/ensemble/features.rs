@@ -24,7 +24,10 @@ pub fn draw_limits(random: &mut Random, setup: &mut Setup) {
         deployment.set(&format!("multiRead.maxOps={}", random.pick(&[2, 3, 20])));
     }
     if random.chance(percent) {
-        deployment.set(&format!("multiRead.maxResponseBytes={}", random.pick(&[100, 300, 6000])));
+        deployment.set(&format!(
+            "multiRead.maxResponseBytes={}",
+            random.pick(&[100, 300, 6000])
+        ));
     }
     if random.chance(percent + 10) {
         deployment.data_limit_bytes = random.pick(&[3_000, 6_000, 20_000]);
@@ -60,11 +63,17 @@ fn limit_percent(focus: Focus) -> usize {
 pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usize) {
     let keeps_leader = matches!(profile, Profile::Wipes | Profile::Rolling | Profile::Lasting);
     draw_limits(random, setup);
-    let Setup { deployment, workload, .. } = setup;
+    let Setup {
+        deployment, workload, ..
+    } = setup;
     if random.chance(33) && !keeps_leader {
         (workload.control_percent, workload.control_weights) = random.pick(&[(3, [2, 1, 1]), (20, ONLY_CLOSES)]);
     }
-    if random.chance(if matches!(workload.focus, Focus::Sessions | Focus::Limits) { 35 } else { 15 }) {
+    if random.chance(if matches!(workload.focus, Focus::Sessions | Focus::Limits) {
+        35
+    } else {
+        15
+    }) {
         deployment.set("localSessionsEnabled=true");
         deployment.set("localSessionsUpgradingEnabled=true");
     }
@@ -84,7 +93,11 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
         setup.sync_break_percent = random.pick(&[5, 20]);
     }
     // Some profiles aim their faults at the member that leads without priorities.
-    let priority_percent = if matches!(profile, Profile::Failovers | Profile::Isolation) { 30 } else { 50 };
+    let priority_percent = if matches!(profile, Profile::Failovers | Profile::Isolation) {
+        30
+    } else {
+        50
+    };
     if random.chance(priority_percent) && !deployment.is_standalone && profile != Profile::Lasting {
         deployment.priorities = (0..setup.servers).map(|_| random.pick(&[0, 1, 1, 2, 100])).collect();
         deployment.limits.priority_wait_ms = random.pick(&[1, 50, 300, 1000]);

@@ -37,15 +37,28 @@ struct LearnerStream {
 impl Forger {
     /// Starts the server process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Forger {
-        Forger { server: Server::boot(setup, context), learners: BTreeMap::new() }
+        Forger {
+            server: Server::boot(setup, context),
+            learners: BTreeMap::new(),
+        }
     }
 
     /// Passes an event to the server. If it may have started a round, forged answers follow.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         let mut may_be_sync = false;
         match &event {
-            Event::Accepted { conn, port: QUORUM_PORT, .. } => {
-                self.learners.insert(*conn, LearnerStream { packets: Packets::new(), echoed: None });
+            Event::Accepted {
+                conn,
+                port: QUORUM_PORT,
+                ..
+            } => {
+                self.learners.insert(
+                    *conn,
+                    LearnerStream {
+                        packets: Packets::new(),
+                        echoed: None,
+                    },
+                );
             }
             Event::Closed { conn, .. } => _ = self.learners.remove(conn),
             Event::Bytes { conn, bytes } => match self.learners.get_mut(conn) {
@@ -79,7 +92,13 @@ impl LearnerStream {
         let echoed = self.echoed.filter(|_| self.packets.received.is_empty())?;
         let mut bytes = Vec::new();
         for round in echoed + 1..=echoed + GUESSES {
-            encode(&PeerPacket::Pong { last: Zxid::from_u64(ROUND_MARK | round), touched: Vec::new() }, &mut bytes);
+            encode(
+                &PeerPacket::Pong {
+                    last: Zxid::from_u64(ROUND_MARK | round),
+                    touched: Vec::new(),
+                },
+                &mut bytes,
+            );
         }
         Some(bytes)
     }

@@ -25,7 +25,10 @@ pub struct KeeperTrial {
 impl KeeperTrial {
     /// Creates a trial, with an injected bug of the proxies if one is given.
     pub fn new(profile: Profile, bug: Option<ProxyBug>) -> KeeperTrial {
-        KeeperTrial { direct: EnsembleTrial { profile }, proxied: ProxyTrial::new(profile, bug) }
+        KeeperTrial {
+            direct: EnsembleTrial { profile },
+            proxied: ProxyTrial::new(profile, bug),
+        }
     }
 
     fn extend(&self, seed: u64, setup: &mut Setup) {
@@ -33,9 +36,14 @@ impl KeeperTrial {
             setup.deployment.set("ringkeeper.keeperExtensions=all");
         }
         // The proxies then stream long replies. They close the client's connection if the member fails during one.
-        if let Some(proxies) = setup.proxies.as_mut().filter(|_| seed.is_multiple_of(4) && !self.proxied.is_seamless())
+        if let Some(proxies) = setup
+            .proxies
+            .as_mut()
+            .filter(|_| seed.is_multiple_of(4) && !self.proxied.is_seamless())
         {
-            proxies.flags.extend(["--max-request-bytes=12KiB", "--max-reply-bytes=12KiB"].map(str::to_owned));
+            proxies
+                .flags
+                .extend(["--max-request-bytes=12KiB", "--max-reply-bytes=12KiB"].map(str::to_owned));
         }
         setup.workload.use_extensions();
     }
@@ -43,12 +51,18 @@ impl KeeperTrial {
 
 impl Trial for KeeperTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
-        if seed.is_multiple_of(2) { self.proxied.plan(seed) } else { self.direct.plan(seed) }
+        if seed.is_multiple_of(2) {
+            self.proxied.plan(seed)
+        } else {
+            self.direct.plan(seed)
+        }
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         if seed.is_multiple_of(2) {
-            return self.proxied.play_with(|setup| self.extend(seed, setup), seed, plan, detail);
+            return self
+                .proxied
+                .play_with(|setup| self.extend(seed, setup), seed, plan, detail);
         }
         let mut params = self.direct.draw(&mut Random::new(seed));
         self.extend(seed, &mut params.setup);

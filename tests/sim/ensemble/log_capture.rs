@@ -62,7 +62,10 @@ pub fn take_healed() -> bool {
 /// Runs `act` and returns the lines that it logged.
 pub fn capture(act: impl FnOnce()) -> Vec<String> {
     CAPTURING.with(|capturing| tracing::dispatcher::with_default(capturing, act));
-    String::from_utf8_lossy(&CAUGHT.take()).lines().map(|line| line.trim().to_owned()).collect()
+    String::from_utf8_lossy(&CAUGHT.take())
+        .lines()
+        .map(|line| line.trim().to_owned())
+        .collect()
 }
 
 struct CaptureWriter;

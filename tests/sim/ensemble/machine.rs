@@ -216,11 +216,15 @@ impl Environment for Machine {
 
     fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         let node = node_of(host).filter(|_| self.dns_faults.get() == 0);
-        Ok(vec![self.address_of(node.ok_or_else(|| io::Error::other("Temporary failure in name resolution"))?)])
+        Ok(vec![self.address_of(node.ok_or_else(|| {
+            io::Error::other("Temporary failure in name resolution")
+        })?)])
     }
 
     fn start_executor(&self, name: &str, main: MainFuture) {
-        self.submitted.borrow_mut().push(Submitted::Executor(name.to_owned(), main));
+        self.submitted
+            .borrow_mut()
+            .push(Submitted::Executor(name.to_owned(), main));
     }
 
     fn run_blocking(&self, pool: &'static str, call: Box<dyn FnOnce()>) {
@@ -244,7 +248,10 @@ impl Host for SimHost {
     fn rewrite_config(file: &Path, list: &str, _client: ClientPort) -> io::Result<PathBuf> {
         let list = EnsembleConfig::parse(list).expect("the server writes a valid list");
         current(|machine| {
-            machine.operator.iter().for_each(|operator| operator.borrow_mut().on_saved(machine.node, &list))
+            machine
+                .operator
+                .iter()
+                .for_each(|operator| operator.borrow_mut().on_saved(machine.node, &list))
         });
         Ok(file.to_owned())
     }
@@ -254,7 +261,10 @@ impl Host for SimHost {
     }
 
     fn resources(_local: &LocalSettings) -> Resources {
-        Resources { memory_bytes: 1 << 30, volume_bytes: None }
+        Resources {
+            memory_bytes: 1 << 30,
+            volume_bytes: None,
+        }
     }
 
     fn limits() -> FixedLimits {

@@ -211,7 +211,11 @@ impl Node for Process {
             Process::Forger(Box::new(Forger::boot(setup, context)))
         } else if context.id() < setup.servers {
             Process::Server(Box::new(Server::boot(setup, context)))
-        } else if let Some(proxies) = setup.proxies.as_ref().filter(|proxies| proxies.nodes.contains(&context.id())) {
+        } else if let Some(proxies) = setup
+            .proxies
+            .as_ref()
+            .filter(|proxies| proxies.nodes.contains(&context.id()))
+        {
             Process::Proxy(Box::new(Proxy::boot(setup, proxies, context)))
         } else if setup.is_scripted {
             Process::Remote(Box::default())
@@ -259,7 +263,10 @@ impl Node for Process {
     }
 
     fn is_observed(&self) -> bool {
-        matches!(self, Process::Client(_) | Process::User(_) | Process::Visitor(_) | Process::Crowd(_))
+        matches!(
+            self,
+            Process::Client(_) | Process::User(_) | Process::Visitor(_) | Process::Crowd(_)
+        )
     }
 }
 
@@ -271,7 +278,11 @@ pub fn line(node: NodeId, role: &str) -> String {
 /// Returns that line with `shift` added to the quorum port and the election port.
 pub fn shifted_line(node: NodeId, role: &str, shift: u16) -> String {
     let (quorum_port, election_port) = (QUORUM_PORT + shift, ELECTION_PORT + shift);
-    format!("server.{}={}:{quorum_port}:{election_port}:{role};{CLIENT_PORT}", node + 1, host(node))
+    format!(
+        "server.{}={}:{quorum_port}:{election_port}:{role};{CLIENT_PORT}",
+        node + 1,
+        host(node)
+    )
 }
 
 /// Returns the configuration in which the first `count` nodes vote.
@@ -298,6 +309,8 @@ pub fn address_of(node: NodeId, subnet: u8) -> IpAddr {
 /// Returns the node that has or had this IP address.
 pub fn node_at(address: IpAddr) -> Option<NodeId> {
     let IpAddr::V4(address) = address else { return None };
-    let [10, 0, _, node] = address.octets() else { return None };
+    let [10, 0, _, node] = address.octets() else {
+        return None;
+    };
     Some(node.into())
 }

@@ -138,7 +138,10 @@ impl ServerMonitor {
             backup: setup.backup.clone(),
             is_scripted: setup.is_scripted,
             divergence_percent: setup.divergence_percent,
-            state: RefCell::new(State { may_trees_differ: setup.may_trees_differ, ..State::default() }),
+            state: RefCell::new(State {
+                may_trees_differ: setup.may_trees_differ,
+                ..State::default()
+            }),
         }
     }
 
@@ -176,7 +179,11 @@ impl ServerMonitor {
         let Some((_, last)) = &mut state.led else { return };
         let prev = std::mem::replace(last, txn.zxid.to_u64());
         let txn = Rc::new(convert::txn(txn, self.is_scripted));
-        self.report(CheckEvent::Proposed { txn, prev, applied: state.applied });
+        self.report(CheckEvent::Proposed {
+            txn,
+            prev,
+            applied: state.applied,
+        });
     }
 
     fn report_log_commands(&self, state: &mut State, member: &Member) {
@@ -186,7 +193,12 @@ impl ServerMonitor {
                 LogCommand::AdoptEpoch { epoch, is_state_new } => {
                     let last = member.peer().history().last().to_u64();
                     let members = convert::members(member.peer().config());
-                    self.report(CheckEvent::AdoptsEpoch(Adoption { epoch, last, is_state_new, members }));
+                    self.report(CheckEvent::AdoptsEpoch(Adoption {
+                        epoch,
+                        last,
+                        is_state_new,
+                        members,
+                    }));
                 }
                 LogCommand::Truncate(last) => self.report(CheckEvent::Truncates(last)),
             }
@@ -196,11 +208,19 @@ impl ServerMonitor {
     fn report_entry(&self, zxid: ids::Zxid, entry: &Bytes, state: &mut State, member: &Member) {
         let is_own = state.led.is_some_and(|(epoch, _)| zxid.epoch().to_u32() == epoch);
         if is_own {
-            self.report_proposal(&codec::txn::decode(entry, Some(entry)).expect("the entry is valid"), state);
+            self.report_proposal(
+                &codec::txn::decode(entry, Some(entry)).expect("the entry is valid"),
+                state,
+            );
         }
-        let Some(list) = codec::members::read_config(entry) else { return };
+        let Some(list) = codec::members::read_config(entry) else {
+            return;
+        };
         let committed = member.peer().config();
-        self.report(CheckEvent::LogsMembers { zxid: zxid.to_u64(), committed: committed.version() });
+        self.report(CheckEvent::LogsMembers {
+            zxid: zxid.to_u64(),
+            committed: committed.version(),
+        });
         if let Some(operator) = self.operator.as_ref().filter(|_| is_own) {
             operator.borrow_mut().on_proposed(list, Arc::clone(committed));
         }
@@ -212,14 +232,19 @@ impl ServerMonitor {
         // The checks do not learn when a script damages files.
         let has_unknown_files = self.is_scripted && self.may_be_damaged;
         if peer.is_looking() && !was_looking && !peer.is_damaged() && !has_unknown_files {
-            self.report(CheckEvent::Votes { last: peer.history().last().to_u64() });
+            self.report(CheckEvent::Votes {
+                last: peer.history().last().to_u64(),
+            });
         }
     }
 
     /// Reports what a learner takes for committed while it catches up. It applies that, but no client sees it yet.
     fn report_catching_up(&self, state: &mut State, member: &Member) {
         let (peer, history) = (member.peer(), member.peer().history());
-        assert!(history.before() <= history.durable(), "durability: an entry is neither in memory nor on disk");
+        assert!(
+            history.before() <= history.durable(),
+            "durability: an entry is neither in memory nor on disk"
+        );
         let is_catching_up = !state.is_serving && peer.state_name().ends_with("synchronization");
         let before = std::mem::replace(&mut state.caught_up_to, is_catching_up.then_some(history.committed()));
         let has_advanced = is_catching_up && before.is_some_and(|before| before < history.committed());
@@ -242,14 +267,20 @@ impl ServerMonitor {
         }
         state.applied = state.position.zxid;
         if self.has_slow_work && is_copying(replica) {
-            self.machine.delay_step(self.machine.random_below(COPY_DELAY_MAX) as Micros);
+            self.machine
+                .delay_step(self.machine.random_below(COPY_DELAY_MAX) as Micros);
         }
         let Some(member) = replica.member() else { return };
         self.delay_rejoin(&mut state, member);
         state.check_leaves(member);
         let takes_part = state.is_serving || state.is_suspended || member.peer().is_looking();
-        assert!(!takes_part || !state.is_tree_discarded, "a member votes or keeps clients without a tree");
-        self.operator.iter().for_each(|operator| operator.borrow_mut().on_turn(self.machine.node, member));
+        assert!(
+            !takes_part || !state.is_tree_discarded,
+            "a member votes or keeps clients without a tree"
+        );
+        self.operator
+            .iter()
+            .for_each(|operator| operator.borrow_mut().on_turn(self.machine.node, member));
         match state.divergence {
             Divergence::Planned if state.is_serving => {
                 state.divergence = Divergence::Happened;
@@ -273,7 +304,8 @@ impl ServerMonitor {
         let epoch = member.peer().epochs().current.to_u32();
         let is_new = std::mem::replace(&mut state.stored_epoch, epoch) != epoch;
         if is_new && state.is_suspended && self.rejoins_slowly {
-            self.machine.delay_step(self.machine.random_below(REJOIN_DELAY_MAX) as Micros);
+            self.machine
+                .delay_step(self.machine.random_below(REJOIN_DELAY_MAX) as Micros);
         }
     }
 
@@ -291,12 +323,18 @@ fn is_copying(replica: &Replica) -> bool {
 
 impl State {
     fn check_log_is_open(&self) {
-        assert!(!self.has_log_ended, "shutdown: an entry was sent to the log after its end");
+        assert!(
+            !self.has_log_ended,
+            "shutdown: an entry was sent to the log after its end"
+        );
     }
 
     fn check_leaves(&mut self, member: &Member) {
         let turns = self.turns_to_leave.filter(|_| member.peer().leader().is_some());
-        assert!(turns != Some(0), "identical trees: a member stays in its term with a tree that it knows to be wrong");
+        assert!(
+            turns != Some(0),
+            "identical trees: a member stays in its term with a tree that it knows to be wrong"
+        );
         self.turns_to_leave = turns.map(|turns| turns - 1);
     }
 
@@ -306,8 +344,10 @@ impl State {
         if zxid == 0 && !self.digests.contains_key(&0) {
             return;
         }
-        let predicted =
-            *self.digests.get(&zxid).expect("identical history: a tree has a zxid that was never announced");
+        let predicted = *self
+            .digests
+            .get(&zxid)
+            .expect("identical history: a tree has a zxid that was never announced");
         assert!(
             predicted == digest || self.may_trees_differ,
             "identical history: {zxid:#x} produced tree digest {digest:x}, but the leader predicted {predicted:x}"
@@ -320,19 +360,30 @@ impl Monitor for ServerMonitor {
         let member = self.machine.node;
         self.on_tree_replaced(tree);
         if is_damaged {
-            assert!(self.may_be_damaged, "promises: n{member} found its data damaged, although nothing damaged it");
+            assert!(
+                self.may_be_damaged,
+                "promises: n{member} found its data damaged, although nothing damaged it"
+            );
             self.state.borrow_mut().divergence = Divergence::Happened;
             return self.report(CheckEvent::FoundDamage);
         }
         let zxid = tree.last_zxid().to_u64();
-        let epochs = files::Epochs { accepted: epochs.accepted.to_u32(), current: epochs.current.to_u32(), generation };
+        let epochs = files::Epochs {
+            accepted: epochs.accepted.to_u32(),
+            current: epochs.current.to_u32(),
+            generation,
+        };
         self.report(CheckEvent::Recovered(Stored { epochs, last: zxid }));
         if self.is_standalone {
             let state = &mut *self.state.borrow_mut();
             state.is_serving = true;
             state.led = Some((epochs.current, zxid));
             self.report(CheckEvent::ReusesZxids(zxid));
-            self.report(CheckEvent::Serving { position: state.position, epoch: epochs.current, leads: true });
+            self.report(CheckEvent::Serving {
+                position: state.position,
+                epoch: epochs.current,
+                leads: true,
+            });
         }
         if zxid > 0 && self.machine.random_below(100) < self.divergence_percent {
             self.state.borrow_mut().divergence = Divergence::Planned;
@@ -347,7 +398,10 @@ impl Monitor for ServerMonitor {
             }
             _ => return,
         };
-        self.state.borrow_mut().reply_to.insert(key_of(origin.frontend, origin.conn, request_id));
+        self.state
+            .borrow_mut()
+            .reply_to
+            .insert(key_of(origin.frontend, origin.conn, request_id));
     }
 
     fn on_reply(&self, frontend: u16, message: &ToFrontend) {
@@ -373,7 +427,11 @@ impl Monitor for ServerMonitor {
     }
 
     fn on_applied(&self, txn: &Txn, tree: &Tree) {
-        assert_eq!(tree.last_zxid(), txn.zxid, "identical history: a frontend's tree is at another transaction");
+        assert_eq!(
+            tree.last_zxid(),
+            txn.zxid,
+            "identical history: a frontend's tree is at another transaction"
+        );
         self.state.borrow().check_digest(tree);
     }
 
@@ -393,24 +451,38 @@ impl Monitor for ServerMonitor {
             ToLog::End => return state.has_log_ended = true,
             ToLog::Save { epochs, adopt } if epochs.current == epochs.accepted => {
                 state.epoch = epochs.current.to_u32();
-                state.commands.push(LogCommand::AdoptEpoch { epoch: state.epoch, is_state_new: *adopt });
+                state.commands.push(LogCommand::AdoptEpoch {
+                    epoch: state.epoch,
+                    is_state_new: *adopt,
+                });
             }
             ToLog::Truncate { last, .. } => state.commands.push(LogCommand::Truncate(last.to_u64())),
             ToLog::Save { .. } | ToLog::BeginState { .. } | ToLog::EndState { .. } | ToLog::Reload => {}
             _ => return,
         }
-        let update = if let ToLog::Truncate { .. } = command { Update::Truncation } else { Update::Other };
+        let update = if let ToLog::Truncate { .. } = command {
+            Update::Truncation
+        } else {
+            Update::Other
+        };
         self.machine.output(Output::CriticalUpdate(update));
     }
 
     fn on_announced(&self, txn: &Txn) {
         let state = &mut *self.state.borrow_mut();
         // The transaction of a rejected request has no digest, and changes nothing.
-        let position = Position { zxid: txn.zxid.to_u64(), digest: txn.digest.unwrap_or(state.position.digest) };
+        let position = Position {
+            zxid: txn.zxid.to_u64(),
+            digest: txn.digest.unwrap_or(state.position.digest),
+        };
         state.position = position;
         state.digests.insert(position.zxid, position.digest);
         let is_committed = state.is_serving || state.is_suspended;
-        self.report(CheckEvent::Applied { position, payload: convert::payload(txn), is_committed });
+        self.report(CheckEvent::Applied {
+            position,
+            payload: convert::payload(txn),
+            is_committed,
+        });
     }
 
     fn on_broadcast(&self, message: &ToFrontend) {
@@ -421,7 +493,10 @@ impl Monitor for ServerMonitor {
             ToFrontend::Discard => return state.is_tree_discarded = true,
             _ => return,
         };
-        assert!(mode == Mode::Idle || !state.is_tree_discarded, "a member serves as {mode:?} without a tree");
+        assert!(
+            mode == Mode::Idle || !state.is_tree_discarded,
+            "a member serves as {mode:?} without a tree"
+        );
         assert!(
             mode != Mode::ReadOnly || state.divergence != Divergence::Happened,
             "read-only: a damaged member serves"
@@ -431,7 +506,11 @@ impl Monitor for ServerMonitor {
         if leads {
             state.led = Some((epoch, position.zxid));
         }
-        self.report(if state.is_serving { CheckEvent::Serving { position, epoch, leads } } else { CheckEvent::Idle });
+        self.report(if state.is_serving {
+            CheckEvent::Serving { position, epoch, leads }
+        } else {
+            CheckEvent::Idle
+        });
     }
 
     fn on_tree_replaced(&self, tree: &Tree) {
@@ -450,7 +529,10 @@ impl Monitor for ServerMonitor {
 
 impl Inspector for ServerMonitor {
     fn on_turn(&self, roles: &Roles, work: u64) {
-        assert!(work <= TURN_UNITS_MAX, "long turn: {work} units of work, but at most {TURN_UNITS_MAX} are allowed");
+        assert!(
+            work <= TURN_UNITS_MAX,
+            "long turn: {work} units of work, but at most {TURN_UNITS_MAX} are allowed"
+        );
         if roles.has_replica() {
             self.on_replica_turn(&mut roles.replica());
         } else {

@@ -119,17 +119,27 @@ impl Operator {
         };
         self.files.insert(node, Arc::clone(&config));
         if self.trusts_configuration {
-            _ = block_on(disk.mem().remove(&DataPaths::within(&data_dir, &data_dir).base.join("committed-members")));
+            _ = block_on(
+                disk.mem()
+                    .remove(&DataPaths::within(&data_dir, &data_dir).base.join("committed-members")),
+            );
         }
-        Start { config, data_dir, is_replaced }
+        Start {
+            config,
+            data_dir,
+            is_replaced,
+        }
     }
 
     /// Follows the advice of a server whose data and configuration have no member's address in common, and writes the list of
     /// the data into its configuration. Returns whether that is what the `error` asks for.
     pub fn on_exit(&mut self, node: NodeId, error: &str) -> bool {
-        let listed =
-            error.split_once("at other addresses than the configuration (").and_then(|(_, rest)| rest.split_once(')'));
-        let Some((list, _)) = listed.filter(|_| self.has_moved) else { return false };
+        let listed = error
+            .split_once("at other addresses than the configuration (")
+            .and_then(|(_, rest)| rest.split_once(')'));
+        let Some((list, _)) = listed.filter(|_| self.has_moved) else {
+            return false;
+        };
         let list = Arc::new(EnsembleConfig::parse(&list.replace(' ', "\n")).expect("the error has a valid list"));
         self.first.insert(node, Arc::clone(&list));
         self.files.insert(node, list);
@@ -153,8 +163,13 @@ impl Operator {
             return Arc::new(self.current.with_version(0));
         }
         let joining = line(node, "participant");
-        let change = MembershipChange { joining: Some(&joining), ..MembershipChange::default() };
-        change.apply(&self.current, 0, 1).expect("every server has its own address")
+        let change = MembershipChange {
+            joining: Some(&joining),
+            ..MembershipChange::default()
+        };
+        change
+            .apply(&self.current, 0, 1)
+            .expect("every server has its own address")
     }
 
     /// Records that a leader has proposed a configuration while `base` was committed.
@@ -167,11 +182,19 @@ impl Operator {
     /// Checks the configurations with which a server votes. If the proposed one was never committed, the one before it
     /// is still in effect, and the server must require a quorum of that.
     fn check_electorate(&self, node: NodeId, electorate: &Electorate) {
-        let proposed = electorate.versions().1.filter(|version| self.received.get(&node) != Some(version));
-        let Some(base) = proposed.and_then(|version| self.bases.get(&version)) else { return };
+        let proposed = electorate
+            .versions()
+            .1
+            .filter(|version| self.received.get(&node) != Some(version));
+        let Some(base) = proposed.and_then(|version| self.bases.get(&version)) else {
+            return;
+        };
         let committed = electorate.committed();
         let is_edited = self.edited_at.get(&node) == Some(&base.version())
-            && self.files.get(&node).is_some_and(|file| file.is_same_membership(committed));
+            && self
+                .files
+                .get(&node)
+                .is_some_and(|file| file.is_same_membership(committed));
         assert!(
             is_edited || committed.version() >= base.version() || committed.is_same_membership(base),
             "member lists: n{node} votes with the versions {:x?}, but the list in effect may be {:x}",
@@ -188,7 +211,8 @@ impl Operator {
         let peer = member.peer();
         self.learners[node] = peer.handlers().map(|(_, handler)| handler.sid).collect();
         if peer.config().version() > self.current.version() {
-            self.proposed.retain(|proposed| proposed.version() > peer.config().version());
+            self.proposed
+                .retain(|proposed| proposed.version() > peer.config().version());
             self.current = Arc::clone(peer.config());
         }
         if peer.is_looking() {
@@ -200,13 +224,20 @@ impl Operator {
 
     /// Returns whether a server may have missed a change of ports, and so cannot find the others without an edit of its list.
     pub fn may_have_missed_move(&self, node: NodeId) -> bool {
-        self.has_moved && self.files.get(&node).is_some_and(|file| file.version() < self.current.version())
+        self.has_moved
+            && self
+                .files
+                .get(&node)
+                .is_some_and(|file| file.version() < self.current.version())
     }
 
     /// Returns whether a server still has the list with which it was added again, and a voter has missed a change before that.
     pub fn has_edited_too_early(&self) -> bool {
-        let voters =
-            || self.files.iter().filter(|(node, _)| self.current.voters().contains(&Sid::new(**node as u64 + 1)));
+        let voters = || {
+            self.files
+                .iter()
+                .filter(|(node, _)| self.current.voters().contains(&Sid::new(**node as u64 + 1)))
+        };
         self.edited_at.iter().any(|(node, version)| {
             self.files[node].version() == 0 && voters().any(|(_, file)| (1..*version).contains(&file.version()))
         })
@@ -214,9 +245,16 @@ impl Operator {
 
     /// Returns whether a voter that only an uncommitted reconfig adds has a longer log than all others.
     pub fn has_joiner_ahead(&self, last_stored: impl Fn(NodeId) -> u64) -> bool {
-        let longest_log =
-            |config: &EnsembleConfig| config.voters().iter().map(|sid| last_stored(sid.to_u64() as usize - 1)).max();
-        self.proposed.iter().any(|proposed| longest_log(proposed) > longest_log(&self.current))
+        let longest_log = |config: &EnsembleConfig| {
+            config
+                .voters()
+                .iter()
+                .map(|sid| last_stored(sid.to_u64() as usize - 1))
+                .max()
+        };
+        self.proposed
+            .iter()
+            .any(|proposed| longest_log(proposed) > longest_log(&self.current))
     }
 
     /// Records that a server has saved a configuration in its file.

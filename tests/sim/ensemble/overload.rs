@@ -40,7 +40,10 @@ impl Trial for OverloadTrial {
         let mut random = Random::new(seed);
         let mut params = EnsembleTrial { profile: Profile::Calm }.draw(&mut random);
         let burst = match seed % 2 {
-            0 => Burst::Expiry { sessions: 100 + random.below(50), ephemerals: 200 + random.below(100) },
+            0 => Burst::Expiry {
+                sessions: 100 + random.below(50),
+                ephemerals: 200 + random.below(100),
+            },
             _ => Burst::Rewatch {
                 sessions: 40 + random.below(20),
                 watches: random.pick(&[1000, 7000]),
@@ -59,10 +62,19 @@ impl Trial for OverloadTrial {
         // The watches of a client are restored in one request.
         deployment.request_len_max = 128 << 10;
         deployment.segment_kib = 1024;
-        let added = OverloadChecker { open: burst.sessions(), has_begun: false };
-        let params = RunParams { nodes: SERVERS + 1, ..params };
+        let added = OverloadChecker {
+            open: burst.sessions(),
+            has_begun: false,
+        };
+        let params = RunParams {
+            nodes: SERVERS + 1,
+            ..params
+        };
         let (mut world, mut checker) = params.start(Profile::Calm, (seed, plan, detail), added);
-        Outcome { result: checker.run(&mut world), trace: world.into_trace() }
+        Outcome {
+            result: checker.run(&mut world),
+            trace: world.into_trace(),
+        }
     }
 }
 
@@ -81,7 +93,9 @@ impl Checker<Process> for OverloadChecker {
                 self.open -= usize::from(matches!(txn.change, Change::CloseSession { .. }));
             }
             Report::Check(CheckEvent::Idle | CheckEvent::Serving { .. }) if self.has_begun => {
-                return Err(format!("overload: n{node} lost its leader or its followers, although nothing failed"));
+                return Err(format!(
+                    "overload: n{node} lost its leader or its followers, although nothing failed"
+                ));
             }
             _ => {}
         }

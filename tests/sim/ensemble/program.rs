@@ -55,7 +55,12 @@ impl Program {
         context: &mut Context<'_, Process>,
         main: impl Future<Output = String> + 'static,
     ) -> Self {
-        let machine = Machine::new(context.id(), setup, context.disk().clone(), Random::new(context.random().bits()));
+        let machine = Machine::new(
+            context.id(),
+            setup,
+            context.disk().clone(),
+            Random::new(context.random().bits()),
+        );
         let exit = Rc::new(RefCell::new(None));
         let why = Rc::clone(&exit);
         machine.start_executor("main", Box::pin(async move { drop(why.replace(Some(main.await))) }));
@@ -79,7 +84,10 @@ impl Program {
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         match fault {
             Fault::Stall { role, .. } => self.threads.set_stalled(role, begins),
-            Fault::NoDns { .. } => self.machine.dns_faults.update(|count| count + if begins { 1 } else { -1 }),
+            Fault::NoDns { .. } => self
+                .machine
+                .dns_faults
+                .update(|count| count + if begins { 1 } else { -1 }),
             Fault::StaleDns { target, .. } => *self.stale.entry(*target).or_default() += if begins { 1 } else { -1 },
             _ => {}
         }
@@ -101,18 +109,32 @@ impl Program {
                     None => context.abort(conn),
                 }
             }
-            Event::Opened { conn } => self.sockets.get(&conn).into_iter().for_each(|id| sockets.on_opened(*id)),
+            Event::Opened { conn } => self
+                .sockets
+                .get(&conn)
+                .into_iter()
+                .for_each(|id| sockets.on_opened(*id)),
             Event::Bytes { conn, bytes } => {
-                self.sockets.get(&conn).into_iter().for_each(|id| sockets.on_bytes(*id, &bytes));
+                self.sockets
+                    .get(&conn)
+                    .into_iter()
+                    .for_each(|id| sockets.on_bytes(*id, &bytes));
             }
             Event::Closed { conn, why } => {
-                self.sockets.get(&conn).into_iter().for_each(|id| sockets.on_closed(*id, why));
+                self.sockets
+                    .get(&conn)
+                    .into_iter()
+                    .for_each(|id| sockets.on_closed(*id, why));
             }
             Event::Datagram { .. } => unreachable!("datagrams are not used"),
             // The disk wakes its task itself.
             Event::Drained { .. } | Event::Disk => {}
         }
-        sockets.on_progress(|socket| self.streams.get(&socket).map_or(0, |stream| context.unsent_len(*stream)));
+        sockets.on_progress(|socket| {
+            self.streams
+                .get(&socket)
+                .map_or(0, |stream| context.unsent_len(*stream))
+        });
     }
 
     /// Runs the threads, and passes their outputs to the world.
@@ -123,7 +145,9 @@ impl Program {
         let mut next = None;
         let mut run = || next = self.machine.enter(|| self.threads.run(&self.machine, now));
         if context.wants_notes() {
-            log_capture::capture(run).into_iter().for_each(|line| context.note(|| line));
+            log_capture::capture(run)
+                .into_iter()
+                .for_each(|line| context.note(|| line));
         } else {
             run();
         }
@@ -169,8 +193,14 @@ impl Program {
                 context.send(stream, bytes);
             }
             SocketOp::ShutDown(socket) => context.shut_down(self.streams[&socket]),
-            SocketOp::Close(socket) => self.forget(socket, tap).into_iter().for_each(|stream| context.close(stream)),
-            SocketOp::Abort(socket) => self.forget(socket, tap).into_iter().for_each(|stream| context.abort(stream)),
+            SocketOp::Close(socket) => self
+                .forget(socket, tap)
+                .into_iter()
+                .for_each(|stream| context.close(stream)),
+            SocketOp::Abort(socket) => self
+                .forget(socket, tap)
+                .into_iter()
+                .for_each(|stream| context.abort(stream)),
         }
     }
 

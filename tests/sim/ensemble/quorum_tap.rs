@@ -38,11 +38,17 @@ pub(super) struct Packets {
 
 impl Packets {
     pub(super) fn new() -> Packets {
-        Packets { decoder: Decoder::new(LIMITS), received: Vec::new() }
+        Packets {
+            decoder: Decoder::new(LIMITS),
+            received: Vec::new(),
+        }
     }
 
     pub(super) fn next(&mut self) -> Option<RawPacket> {
-        let (packet, len) = self.decoder.decode(&self.received).expect("members send valid packets")?;
+        let (packet, len) = self
+            .decoder
+            .decode(&self.received)
+            .expect("members send valid packets")?;
         self.received.drain(..len);
         Some(packet)
     }

@@ -38,14 +38,20 @@ struct BackupState {
 impl Backup {
     /// Creates a backup that follows the members through `updates` states, and then stays as it is.
     pub fn with_updates(updates: usize) -> Backup {
-        Backup(Rc::new(RefCell::new(BackupState { tree: None, updates_left: updates })))
+        Backup(Rc::new(RefCell::new(BackupState {
+            tree: None,
+            updates_left: updates,
+        })))
     }
 
     /// Offers the tree of a member that serves clients.
     pub fn offer(&self, tree: &Tree) {
         let state = &mut *self.0.borrow_mut();
         if state.updates_left > 0 && tree.last_zxid() > state.tree.as_ref().map(Tree::last_zxid).unwrap_or_default() {
-            *state = BackupState { tree: Some(tree.clone()), updates_left: state.updates_left - 1 };
+            *state = BackupState {
+                tree: Some(tree.clone()),
+                updates_left: state.updates_left - 1,
+            };
         }
     }
 }
@@ -76,7 +82,12 @@ async fn recover_survivor(config: &Config) -> Result<ids::Zxid, RunError> {
 }
 
 async fn restore(config: &Config, backup: &Backup) -> Result<ids::Zxid, RunError> {
-    let mut tree = backup.0.borrow().tree.clone().expect("harness: the ensemble served before the disaster");
+    let mut tree = backup
+        .0
+        .borrow()
+        .tree
+        .clone()
+        .expect("harness: the ensemble served before the disaster");
     // The member may have been writing a snapshot of its own.
     tree.cancel_snapshot();
     let (disk, paths, last) = (SimHost::disk(), DataPaths::new(config), tree.last_zxid());

@@ -68,7 +68,11 @@ struct Watch {
 impl Server {
     /// Starts the server process. After a disaster, the operator's command runs first, as a process of its own.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Server {
-        let Start { config: members, data_dir, .. } = Server::prepare(setup, context);
+        let Start {
+            config: members,
+            data_dir,
+            ..
+        } = Server::prepare(setup, context);
         context.note(|| format!("has the settings {}", setup.deployment.settings.join(" ")));
         let (config, added, plan) = setup.deployment.load(context.id(), &members, &data_dir);
         if setup.deployment.volume_bytes.is_some() {
@@ -83,7 +87,9 @@ impl Server {
                 let (node, operator) = (context.id(), setup.operator.clone());
                 let may_be_damaged = contains(setup.damaged, node);
                 Program::new(setup, context, async move {
-                    let Err(error) = served.await else { return STOPPED.to_owned() };
+                    let Err(error) = served.await else {
+                        return STOPPED.to_owned();
+                    };
                     let is_handled = operator.is_some_and(|operator| operator.borrow_mut().on_exit(node, &error));
                     // Like ZooKeeper, a member gives up if it cannot resolve its own name for `electionPortBindRetry` seconds.
                     let lacks_address = error.contains("cannot resolve the host name");
@@ -106,7 +112,12 @@ impl Server {
             superfluous: None,
             has_unusual_files: false,
         };
-        let mut server = Server { program, stop, watch, sync_break_percent: setup.sync_break_percent };
+        let mut server = Server {
+            program,
+            stop,
+            watch,
+            sync_break_percent: setup.sync_break_percent,
+        };
         server.run(context);
         server
     }
@@ -114,14 +125,24 @@ impl Server {
     /// Determines the member list and the data directory that the server starts with.
     fn prepare(setup: &Setup, context: &mut Context<'_, Process>) -> Start {
         let Some(operator) = &setup.operator else {
-            return Start { config: Arc::clone(&setup.config), data_dir: PathBuf::from("/data0"), is_replaced: false };
+            return Start {
+                config: Arc::clone(&setup.config),
+                data_dir: PathBuf::from("/data0"),
+                is_replaced: false,
+            };
         };
         let (member, disk) = (context.id(), context.disk().clone());
         let start = operator.borrow_mut().start(member, &disk, context.random());
         if start.is_replaced {
             context.report(Report::Check(CheckEvent::Wiped));
         }
-        context.note(|| format!("starts in {} with {:?}", start.data_dir.display(), start.config.to_text()));
+        context.note(|| {
+            format!(
+                "starts in {} with {:?}",
+                start.data_dir.display(),
+                start.config.to_text()
+            )
+        });
         start
     }
 
@@ -155,7 +176,13 @@ impl Server {
         if let Some(conn) = joining.filter(|_| context.random().chance(self.sync_break_percent)) {
             context.note(|| format!("FAULT the connection c{} breaks", conn.0));
             context.abort(conn);
-            self.program.deliver(Event::Closed { conn, why: CloseCause::Reset }, context);
+            self.program.deliver(
+                Event::Closed {
+                    conn,
+                    why: CloseCause::Reset,
+                },
+                context,
+            );
             self.run(context);
         }
     }
@@ -183,10 +210,15 @@ impl Server {
 
 async fn serve(config: Config, added: AddedSettings, plan: Plan, stop: Stop) -> Result<(), String> {
     // A real server creates the directory when it locks it.
-    SimHost::disk().create_dir(&DataPaths::new(&config).base).await.map_err(|error| error.to_string())?;
+    SimHost::disk()
+        .create_dir(&DataPaths::new(&config).base)
+        .await
+        .map_err(|error| error.to_string())?;
     SimHost::disk().wait_for_orphans().await;
     let context = ExecutorContext::new(config, added, &plan, stop).map_err(|error| with_cause(&error))?;
-    run_executors::<SimHost>(&plan, context, &ThreadDump::default()).await.map_err(|error| with_cause(&error))
+    run_executors::<SimHost>(&plan, context, &ThreadDump::default())
+        .await
+        .map_err(|error| with_cause(&error))
 }
 
 impl Watch {
@@ -199,7 +231,11 @@ impl Watch {
             self.files.rewind();
         }
         let on_disk = self.files.read(context.disk().mem());
-        if self.last_read.replace((steps, on_disk)).is_none_or(|(_, before)| before != on_disk) {
+        if self
+            .last_read
+            .replace((steps, on_disk))
+            .is_none_or(|(_, before)| before != on_disk)
+        {
             context.report(Report::Check(CheckEvent::OnDisk(on_disk)));
         }
     }
@@ -207,25 +243,37 @@ impl Watch {
     fn inspect_files(&mut self, context: &mut Context<'_, Process>) {
         let now = context.world_time();
         let is_due = self.is_scrubbed && self.inspect_at.is_some_and(|at| now >= at);
-        let Some((_, on_disk)) = self.last_read.filter(|_| is_due) else { return };
-        let needs_repair = self.files.needs_repair(context.disk().mem(), on_disk.durable.epochs.generation);
+        let Some((_, on_disk)) = self.last_read.filter(|_| is_due) else {
+            return;
+        };
+        let needs_repair = self
+            .files
+            .needs_repair(context.disk().mem(), on_disk.durable.epochs.generation);
         self.inspect_at = needs_repair.then_some(now + INSPECTION_INTERVAL);
         context.report(Report::Check(CheckEvent::Needs(Chore::Repair, needs_repair)));
     }
 
     fn check_healed(&mut self, context: &mut Context<'_, Process>) {
         let has_healed = log_capture::take_healed() && self.is_scrubbed;
-        let Some((_, on_disk)) = self.last_read.filter(|_| has_healed) else { return };
-        let needs_repair = self.files.needs_repair(context.disk().mem(), on_disk.durable.epochs.generation);
+        let Some((_, on_disk)) = self.last_read.filter(|_| has_healed) else {
+            return;
+        };
+        let needs_repair = self
+            .files
+            .needs_repair(context.disk().mem(), on_disk.durable.epochs.generation);
         context.report(Report::Check(CheckEvent::Healed { needs_repair }));
         self.has_unusual_files = true;
     }
 
     fn count_files(&mut self, context: &mut Context<'_, Process>) {
         let now = context.world_time();
-        let Some((_, on_disk)) = self.last_read.filter(|_| now >= self.count_at) else { return };
+        let Some((_, on_disk)) = self.last_read.filter(|_| now >= self.count_at) else {
+            return;
+        };
         self.count_at = now + INSPECTION_INTERVAL;
-        let superfluous = self.files.first_superfluous(context.disk().mem(), on_disk.durable.epochs.generation);
+        let superfluous = self
+            .files
+            .first_superfluous(context.disk().mem(), on_disk.durable.epochs.generation);
         // With frequent snapshots, every count may find one that is about to be removed.
         let needs_purge = superfluous.is_some() && superfluous == self.superfluous;
         self.superfluous = superfluous;
@@ -250,7 +298,9 @@ impl Tap for Watch {
 
     fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
         if let Some(tap) = self.taps.get_mut(&stream) {
-            tap.on_learner_bytes(&bytes).into_iter().for_each(|promise| context.report(Report::Check(promise)));
+            tap.on_learner_bytes(&bytes)
+                .into_iter()
+                .for_each(|promise| context.report(Report::Check(promise)));
             let has_abstained = std::mem::take(&mut tap.has_abstained);
             assert!(
                 !has_abstained || !self.monitor.has_healed(),

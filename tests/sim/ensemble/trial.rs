@@ -79,12 +79,24 @@ impl RunParams {
         added: C,
     ) -> (World<Process>, EnsembleChecker<C>) {
         log_capture::install();
-        let RunParams { mut setup, nodes, quality, .. } = self;
+        let RunParams {
+            mut setup,
+            nodes,
+            quality,
+            ..
+        } = self;
         // After a majority was wiped, the members that have data may refuse to join it.
         if profile != Profile::Wipes {
             setup.may_fail = plan.failed_disks(Micros::MAX);
         }
-        let config = WorldConfig { seed, setup, nodes, quality, plan, detail };
+        let config = WorldConfig {
+            seed,
+            setup,
+            nodes,
+            quality,
+            plan,
+            detail,
+        };
         let checker = EnsembleChecker::new(&config, profile, added);
         (World::new(config), checker)
     }
@@ -99,9 +111,10 @@ impl EnsembleTrial {
         let members = voters + observers;
         let servers = members + joiners;
         let clients = 2 + random.below(3);
-        let may_have_groups =
-            !matches!(self.profile, Profile::Members | Profile::Wipes | Profile::Rolling | Profile::Lasting)
-                && voters >= 3;
+        let may_have_groups = !matches!(
+            self.profile,
+            Profile::Members | Profile::Wipes | Profile::Rolling | Profile::Lasting
+        ) && voters >= 3;
         let text = config_text(random, voters, members, may_have_groups);
         let config = Arc::new(EnsembleConfig::parse(&text).expect("the generated configuration is valid"));
         let operator = is_dynamic.then(|| Rc::new(RefCell::new(Operator::new(servers, Arc::clone(&config)))));
@@ -115,7 +128,11 @@ impl EnsembleTrial {
             deployment.set("testingonly.initialZxid=0");
         }
         let workload = Workload::draw(random, self.profile);
-        let setup = Setup { operator, workload, ..Setup::new(servers, config, deployment) };
+        let setup = Setup {
+            operator,
+            workload,
+            ..Setup::new(servers, config, deployment)
+        };
         let (least, spread) = match self.profile {
             Profile::Wipes => SPAN_OF_WIPES,
             Profile::Rolling => (servers as Micros * SPAN_PER_MEMBER, SECOND),
@@ -155,14 +172,27 @@ impl EnsembleTrial {
             Profile::Rolling => 10,
             _ => 25,
         };
-        (voters, if random.chance(observes) { 1 + random.below(2) } else { 0 })
+        (
+            voters,
+            if random.chance(observes) {
+                1 + random.below(2)
+            } else {
+                0
+            },
+        )
     }
 
     /// Draws the faults of a run with these parameters.
     pub fn draw_plan(&self, random: &mut Random, draw: &RunParams) -> FaultPlan {
         let servers = draw.setup.servers;
         let wipes_max = if self.profile == Profile::Wipes { servers } else { 0 };
-        let shape = PlanLimits { servers, nodes: draw.nodes, span: draw.span, faults_max: 12, wipes_max };
+        let shape = PlanLimits {
+            servers,
+            nodes: draw.nodes,
+            span: draw.span,
+            faults_max: 12,
+            wipes_max,
+        };
         let mut plan = FaultPlan::draw_for_ensemble(random, self.profile, &shape);
         if self.profile == Profile::Elections {
             replace_observers(random, &mut plan, draw);
@@ -175,8 +205,10 @@ impl EnsembleTrial {
         if is_rough && random.chance(10) {
             wipe(random, &mut plan, draw);
         }
-        let has_fixed_end =
-            matches!(self.profile, Profile::Calm | Profile::Wipes | Profile::Rolling | Profile::Lasting);
+        let has_fixed_end = matches!(
+            self.profile,
+            Profile::Calm | Profile::Wipes | Profile::Rolling | Profile::Lasting
+        );
         if !has_fixed_end && random.chance(CALM_END_PERCENT) {
             plan.quiet_from += CALM_END;
         }
@@ -194,8 +226,10 @@ fn config_text(random: &mut Random, voters: usize, members: usize, may_have_grou
     if may_have_groups && random.chance(12) {
         let groups = if voters >= 5 { 1 + 2 * random.below(2) } else { 1 };
         for group in 0..groups {
-            let members: Vec<String> =
-                (0..voters).filter(|node| node % groups == group).map(|node| (node + 1).to_string()).collect();
+            let members: Vec<String> = (0..voters)
+                .filter(|node| node % groups == group)
+                .map(|node| (node + 1).to_string())
+                .collect();
             text += &format!("group.{}={}\n", group + 1, members.join(":"));
         }
         for node in 0..voters {
@@ -251,7 +285,10 @@ impl EnsembleTrial {
             None => self.draw_features(&mut params, seed, &plan),
         }
         let (mut world, mut checker) = params.start(self.profile, (seed, plan, detail), ());
-        Outcome { result: checker.run(&mut world), trace: world.into_trace() }
+        Outcome {
+            result: checker.run(&mut world),
+            trace: world.into_trace(),
+        }
     }
 
     fn draw_features(&self, params: &mut RunParams, seed: u64, plan: &FaultPlan) {
@@ -284,6 +321,9 @@ fn needs_large_writes(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::FullDisk { .. }
-            | Fault::OnLeader { fault: CrashInTruncation(_) | FailingTruncation(_) | SlowLink(..), .. }
+            | Fault::OnLeader {
+                fault: CrashInTruncation(_) | FailingTruncation(_) | SlowLink(..),
+                ..
+            }
     )
 }

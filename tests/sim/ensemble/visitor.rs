@@ -106,12 +106,20 @@ impl Visitor {
     }
 
     fn on_bytes(&mut self, conn: StreamId, bytes: &[u8], context: &mut Context<'_, Process>) {
-        let Some(link) = self.visits.iter_mut().find(|link| link.conn == conn) else { return };
+        let Some(link) = self.visits.iter_mut().find(|link| link.conn == conn) else {
+            return;
+        };
         link.on_bytes(bytes);
         while let Some(received) = link.receive(context) {
-            let Received::Granted(handshake) = received else { continue };
+            let Received::Granted(handshake) = received else {
+                continue;
+            };
             let (server, asked) = self.dialed.remove(&conn).expect("a handshake is answered once");
-            self.sessions.push(KnownSession { conn, server, handshake });
+            self.sessions.push(KnownSession {
+                conn,
+                server,
+                handshake,
+            });
             if asked.session != 0 && context.random().chance(50) {
                 // The resume is the last contact.
             } else if !self.leaks.is_empty() && context.random().chance(40) {
@@ -148,7 +156,9 @@ impl Visitor {
         self.dialed.insert(conn, (node, handshake));
         self.visits.push_back(Link::new(conn, context.steady()));
         let mut pause = 1 + context.random().bits() % PAUSE_MAX;
-        if let Some(time) = context.time_to_next_fault().filter(|time| (RUSH_LEAD_MAX..pause).contains(time))
+        if let Some(time) = context
+            .time_to_next_fault()
+            .filter(|time| (RUSH_LEAD_MAX..pause).contains(time))
             && context.random().chance(RUSH_PERCENT)
         {
             pause = time - context.random().bits() % RUSH_LEAD_MAX;
@@ -159,7 +169,11 @@ impl Visitor {
     /// Leaves the connection of a recent session. Returns the handshake that resumes it with the other terms of `fresh`.
     fn return_to_session(&mut self, fresh: Handshake, context: &mut Context<'_, Process>) -> Handshake {
         let age = context.random().below(self.sessions.len().min(RECENT_SESSIONS));
-        let KnownSession { conn, server, handshake } = self.sessions.remove(self.sessions.len() - 1 - age);
+        let KnownSession {
+            conn,
+            server,
+            handshake,
+        } = self.sessions.remove(self.sessions.len() - 1 - age);
         if let Some(index) = self.visits.iter().position(|link| link.conn == conn) {
             self.visits.remove(index);
             context.abort(conn);
@@ -167,7 +181,11 @@ impl Visitor {
         if context.random().chance(70) {
             self.server = server;
         }
-        Handshake { session: handshake.session, password: handshake.password, ..fresh }
+        Handshake {
+            session: handshake.session,
+            password: handshake.password,
+            ..fresh
+        }
     }
 
     fn choose_handshake(&self, random: &mut Random) -> Handshake {
@@ -208,14 +226,24 @@ fn use_session(link: &mut Link, requests: &mut Requests, request_len_max: usize,
 /// Sets watches that need about `bytes` of memory.
 fn leak_watches(link: &mut Link, bytes: usize, context: &mut Context<'_, Process>) {
     for number in 0..bytes / LONG_PATH_LEN {
-        link.send(Request::one(&format!("/{number:x<LONG_PATH_LEN$}"), Action::Exists { watch: true }), context);
+        link.send(
+            Request::one(&format!("/{number:x<LONG_PATH_LEN$}"), Action::Exists { watch: true }),
+            context,
+        );
     }
 }
 
 /// Returns a write whose frame has `len` bytes after its length.
 fn write_of_len(len: usize) -> Request {
-    let write =
-        |data_len| Request::one("/p0", Action::SetData { data: Data::of(&vec![b'x'; data_len]), version: ANY_VERSION });
+    let write = |data_len| {
+        Request::one(
+            "/p0",
+            Action::SetData {
+                data: Data::of(&vec![b'x'; data_len]),
+                version: ANY_VERSION,
+            },
+        )
+    };
     let overhead = encode(0, &write(0)).len() - size_of::<i32>();
     write(len - overhead)
 }

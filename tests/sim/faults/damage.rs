@@ -124,14 +124,20 @@ impl Damage {
 /// Returns whether the member with this disk has ever joined an ensemble.
 pub fn has_adopted_epoch(disk: &MemDisk) -> bool {
     let read = |path: PathBuf| files::read_epochs(&disk.bytes(&path)?);
-    files(disk, "epochs").into_iter().filter_map(read).any(|epochs| epochs.current > 0)
+    files(disk, "epochs")
+        .into_iter()
+        .filter_map(read)
+        .any(|epochs| epochs.current > 0)
 }
 
 /// Selects a byte of a file. Much of a file is padding, so that is usually the next one which is not zero.
 fn within(disk: &MemDisk, path: PathBuf, choice: u32) -> (PathBuf, usize) {
     let bytes = disk.bytes(&path).expect("the file was just listed");
     let offset = choice as usize % bytes.len();
-    let next = bytes[offset..].iter().position(|byte| *byte != 0).filter(|_| !choice.is_multiple_of(5));
+    let next = bytes[offset..]
+        .iter()
+        .position(|byte| *byte != 0)
+        .filter(|_| !choice.is_multiple_of(5));
     (path, offset + next.unwrap_or(0))
 }
 
@@ -191,13 +197,18 @@ fn recent_byte(disk: &MemDisk, batch: u16, offset: u32) -> Option<(PathBuf, usiz
     })?;
     let candidates = &batches[..batches.len().saturating_sub(TAIL_BATCHES)];
     // Only recent batches are not covered by a snapshot.
-    let batch = candidates.iter().rev().nth(usize::from(batch) % candidates.len().clamp(1, RECENT_BATCHES))?;
+    let batch = candidates
+        .iter()
+        .rev()
+        .nth(usize::from(batch) % candidates.len().clamp(1, RECENT_BATCHES))?;
     Some((path, batch.start + offset as usize % batch.len()))
 }
 
 /// Selects a byte of the value in one slot of the epochs, if the other slot has the same value.
 fn redundant_slot(disk: &MemDisk, is_second: bool) -> Option<(PathBuf, usize)> {
-    let path = files(disk, "epochs").into_iter().find(|path| path.extension().is_none())?;
+    let path = files(disk, "epochs")
+        .into_iter()
+        .find(|path| path.extension().is_none())?;
     let bytes = disk.bytes(&path)?;
     let (first, second) = bytes.split_at_checked(BLOCK)?;
     let is_redundant = files::read_epochs(first)? == files::read_epochs(second)?;
@@ -207,5 +218,8 @@ fn redundant_slot(disk: &MemDisk, is_second: bool) -> Option<(PathBuf, usize)> {
 /// Returns the files that are named `<stem>.<number>`, in order, except for those that a member has set aside.
 fn files(disk: &MemDisk, stem: &str) -> Vec<PathBuf> {
     let is_in_use = |path: &Path| !path.iter().any(|part| part == "damaged" || part == "history-empty");
-    disk.paths().into_iter().filter(|path| path.file_stem().is_some_and(|it| it == stem) && is_in_use(path)).collect()
+    disk.paths()
+        .into_iter()
+        .filter(|path| path.file_stem().is_some_and(|it| it == stem) && is_in_use(path))
+        .collect()
 }

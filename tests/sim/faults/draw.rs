@@ -92,7 +92,9 @@ fn weights(profile: Profile) -> [u32; 16] {
 pub fn some_of<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u32; N] {
     if random.chance(50) {
         let kept = random.weighted(&weights);
-        (0..N).filter(|&kind| kind != kept && random.chance(50)).for_each(|kind| weights[kind] = 0);
+        (0..N)
+            .filter(|&kind| kind != kept && random.chance(50))
+            .for_each(|kind| weights[kind] = 0);
     }
     weights
 }
@@ -125,11 +127,17 @@ impl FaultPlan {
         };
         if let Some(mut faults) = in_rounds {
             faults.sort_by_key(|planned| planned.begin);
-            return Self { faults, quiet_from: shape.span };
+            return Self {
+                faults,
+                quiet_from: shape.span,
+            };
         }
         let weights = weights(profile);
         if weights.iter().sum::<u32>() == 0 {
-            return Self { faults: Vec::new(), quiet_from: shape.span };
+            return Self {
+                faults: Vec::new(),
+                quiet_from: shape.span,
+            };
         }
         let weights = some_of(weights, random);
         let count = 1 + random.below(shape.faults_max);
@@ -141,7 +149,11 @@ impl FaultPlan {
             let begin = random.bits() % shape.span;
             // Most faults are short, so that many combinations occur. A few may last for the whole fault phase.
             let waits_for_call = matches!(fault, Fault::FailingCall { .. });
-            let longest = if waits_for_call || random.chance(15) { shape.span } else { shape.span / 5 };
+            let longest = if waits_for_call || random.chance(15) {
+                shape.span
+            } else {
+                shape.span / 5
+            };
             let end = (begin + 1 + random.bits() % longest).min(shape.span);
             if let Fault::Crash { node, .. } = fault {
                 match random.below(10) {
@@ -150,7 +162,12 @@ impl FaultPlan {
                     _ => {}
                 }
             }
-            if let Fault::Crash { node, how: Crash::Process, .. } | Fault::FailingSync { node, .. } = fault
+            if let Fault::Crash {
+                node,
+                how: Crash::Process,
+                ..
+            }
+            | Fault::FailingSync { node, .. } = fault
                 && random.chance(30)
             {
                 faults.extend(later_power_failure(random, shape, node, end));
@@ -159,13 +176,20 @@ impl FaultPlan {
                 && random.chance(60)
             {
                 // A container gets its new address when it restarts.
-                let fault = Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now };
+                let fault = Fault::Crash {
+                    node,
+                    how: Crash::Process,
+                    when: CrashPoint::Now,
+                };
                 faults.push(PlannedFault { begin, end, fault });
             }
             faults.push(PlannedFault { begin, end, fault });
         }
         faults.sort_by_key(|planned| planned.begin);
-        Self { faults, quiet_from: shape.span }
+        Self {
+            faults,
+            quiet_from: shape.span,
+        }
     }
 }
 
@@ -191,7 +215,13 @@ fn aim_at_leader(random: &mut Random, profile: Profile, shape: &PlanLimits) -> V
         faults.extend(leader::rejoin_early(random, shape));
     }
     if profile == Profile::Members {
-        faults.extend(random.chance(50).then(|| leader::favour_learner(random, shape)).into_iter().flatten());
+        faults.extend(
+            random
+                .chance(50)
+                .then(|| leader::favour_learner(random, shape))
+                .into_iter()
+                .flatten(),
+        );
     }
     faults.extend(random.chance(25).then(|| leader::delay_learner(random, shape)));
     faults
@@ -200,12 +230,23 @@ fn aim_at_leader(random: &mut Random, profile: Profile, shape: &PlanLimits) -> V
 fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) -> Fault {
     let server = random.below(shape.servers);
     // Clients also crash and pause, but less often, because that only affects their own state.
-    let anyone = if random.chance(15) { random.below(shape.nodes) } else { server };
+    let anyone = if random.chance(15) {
+        random.below(shape.nodes)
+    } else {
+        server
+    };
     match kind {
         Kind::Crash if anyone < shape.servers => crash(random, anyone, wipes),
-        Kind::Crash => Fault::Crash { node: anyone, how: Crash::Process, when: CrashPoint::Now },
+        Kind::Crash => Fault::Crash {
+            node: anyone,
+            how: Crash::Process,
+            when: CrashPoint::Now,
+        },
         Kind::Pause => Fault::Pause { node: anyone },
-        Kind::Stall => Fault::Stall { node: server, role: random.pick(&THREADS) },
+        Kind::Stall => Fault::Stall {
+            node: server,
+            role: random.pick(&THREADS),
+        },
         Kind::Stop => Fault::Stop { node: server },
         Kind::NoDns if random.chance(50) => {
             let (node, target) = pair(random, shape.servers);
@@ -221,28 +262,52 @@ fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) 
             let (one, other) = sets(random, shape.nodes);
             Fault::Partition { one, other }
         }
-        Kind::Loss => Fault::Loss { percent: 5 + random.below(60) },
+        Kind::Loss => Fault::Loss {
+            percent: 5 + random.below(60),
+        },
         Kind::SlowLink => {
             let (from, to) = pair(random, shape.nodes);
-            Fault::SlowLink { from, to, extra_us: MILLI << random.below(9) }
+            Fault::SlowLink {
+                from,
+                to,
+                extra_us: MILLI << random.below(9),
+            }
         }
         Kind::Break => {
             let (one, other) = pair(random, shape.nodes);
             Fault::Break { one, other }
         }
-        Kind::SlowDisk => Fault::SlowDisk { node: server, times: 4 << random.below(9) },
-        Kind::FailingDisk if random.chance(50) => Fault::FailingCall { node: server, calls: random.pick(&Calls::ALL) },
-        Kind::FailingDisk if random.chance(60) => Fault::FailingSync { node: server, skip: random.below(10) },
-        Kind::FailingDisk => Fault::FailingWrite { node: server, skip: random.below(10) },
+        Kind::SlowDisk => Fault::SlowDisk {
+            node: server,
+            times: 4 << random.below(9),
+        },
+        Kind::FailingDisk if random.chance(50) => Fault::FailingCall {
+            node: server,
+            calls: random.pick(&Calls::ALL),
+        },
+        Kind::FailingDisk if random.chance(60) => Fault::FailingSync {
+            node: server,
+            skip: random.below(10),
+        },
+        Kind::FailingDisk => Fault::FailingWrite {
+            node: server,
+            skip: random.below(10),
+        },
         Kind::FullDisk => Fault::FullDisk { node: server },
         Kind::WallJump => {
             let size = 1_i64 << random.below(32);
-            Fault::WallJump { node: anyone, by_ms: if random.chance(50) { size } else { -size } }
+            Fault::WallJump {
+                node: anyone,
+                by_ms: if random.chance(50) { size } else { -size },
+            }
         }
         Kind::Drift => {
             // A poor oscillator is off by 200 ppm. A virtual machine's clock can temporarily be far worse.
             let most: i64 = if random.chance(30) { 100_000 } else { 500 };
-            Fault::Drift { node: anyone, ppm: random.below(2 * most as usize) as i64 - most }
+            Fault::Drift {
+                node: anyone,
+                ppm: random.below(2 * most as usize) as i64 - most,
+            }
         }
     }
 }
@@ -267,28 +332,55 @@ fn crash(random: &mut Random, node: NodeId, wipes: &mut usize) -> Fault {
 /// Plans a simultaneous power failure for a random subset of the servers.
 fn outage(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros) -> Vec<PlannedFault> {
     let hit: Vec<NodeId> = (0..shape.servers).filter(|_| random.chance(50)).collect();
-    let fault = |node| Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now };
-    hit.into_iter().map(|node| PlannedFault { begin, end, fault: fault(node) }).collect()
+    let fault = |node| Fault::Crash {
+        node,
+        how: Crash::Power,
+        when: CrashPoint::Now,
+    };
+    hit.into_iter()
+        .map(|node| PlannedFault {
+            begin,
+            end,
+            fault: fault(node),
+        })
+        .collect()
 }
 
 /// Plans that one server's packets to the others are slightly late, so that a client's next connection overtakes its last writes.
 fn move_far_away(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
     let from = random.below(shape.servers);
     let extra_us = (4 * MILLI) << random.below(4);
-    let planned = |to| PlannedFault { begin: 0, end: shape.span, fault: Fault::SlowLink { from, to, extra_us } };
+    let planned = |to| PlannedFault {
+        begin: 0,
+        end: shape.span,
+        fault: Fault::SlowLink { from, to, extra_us },
+    };
     (0..shape.servers).filter(|to| *to != from).map(planned).collect()
 }
 
 /// Plans that all disks are full for long, so that no other member can take over the writes.
 fn fill_disks(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
     let begin = shape.span / 8 + random.bits() % (shape.span / 4);
-    (0..shape.servers).map(|node| PlannedFault { begin, end: shape.span, fault: Fault::FullDisk { node } }).collect()
+    (0..shape.servers)
+        .map(|node| PlannedFault {
+            begin,
+            end: shape.span,
+            fault: Fault::FullDisk { node },
+        })
+        .collect()
 }
 
 /// Plans a power failure for a server that may have restarted with unsynced data in the page cache.
 fn later_power_failure(random: &mut Random, shape: &PlanLimits, node: NodeId, from: Micros) -> Option<PlannedFault> {
     let begin = from + random.bits() % (shape.span / 3);
-    let (end, fault) = (begin + 1 + shape.span / 50, Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now });
+    let (end, fault) = (
+        begin + 1 + shape.span / 50,
+        Fault::Crash {
+            node,
+            how: Crash::Power,
+            when: CrashPoint::Now,
+        },
+    );
     (node < shape.servers && end <= shape.span).then_some(PlannedFault { begin, end, fault })
 }
 
@@ -296,9 +388,20 @@ fn later_power_failure(random: &mut Random, shape: &PlanLimits, node: NodeId, fr
 fn crash_loop(random: &mut Random, shape: &PlanLimits, node: NodeId, from: Micros) -> Vec<PlannedFault> {
     let period = shape.span / 80 + random.bits() % (shape.span / 10);
     let begins = (0..2 + random.below(6) as u64).map(|round| from + period * round);
-    let fault = Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now };
-    let planned = |begin| PlannedFault { begin, end: begin + 1 + period / 8, fault: fault.clone() };
-    begins.map(planned).filter(|planned| planned.end <= shape.span).collect()
+    let fault = Fault::Crash {
+        node,
+        how: Crash::Process,
+        when: CrashPoint::Now,
+    };
+    let planned = |begin| PlannedFault {
+        begin,
+        end: begin + 1 + period / 8,
+        fault: fault.clone(),
+    };
+    begins
+        .map(planned)
+        .filter(|planned| planned.end <= shape.span)
+        .collect()
 }
 
 fn pair(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
@@ -312,7 +415,11 @@ fn pair(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
 /// Picks two disjoint sets of nodes: one node against the rest, or a random split. Some nodes may be in neither set.
 fn sets(random: &mut Random, nodes: usize) -> (NodeSet, NodeSet) {
     let all: NodeSet = (1 << nodes) - 1;
-    let mut one: NodeSet = if random.chance(40) { 1 << random.below(nodes) } else { random.bits() & all };
+    let mut one: NodeSet = if random.chance(40) {
+        1 << random.below(nodes)
+    } else {
+        random.bits() & all
+    };
     let mut other = all & !one;
     if random.chance(30) {
         other &= random.bits();
@@ -328,19 +435,31 @@ mod tests {
     use super::*;
     use crate::schedule::SECOND;
 
-    const SHAPE: PlanLimits = PlanLimits { servers: 5, nodes: 8, span: 10 * SECOND, faults_max: 12, wipes_max: 1 };
+    const SHAPE: PlanLimits = PlanLimits {
+        servers: 5,
+        nodes: 8,
+        span: 10 * SECOND,
+        faults_max: 12,
+        wipes_max: 1,
+    };
 
     #[test]
     fn every_fault_ends_by_quiet_from() {
         for profile in Profile::ALL {
             for seed in 0..200 {
                 let plan = FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &SHAPE);
-                assert_eq!(plan, FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &SHAPE));
+                assert_eq!(
+                    plan,
+                    FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &SHAPE)
+                );
                 assert_eq!(plan.faults.is_empty(), profile == Profile::Calm);
                 let wiped = |planned: &&PlannedFault| matches!(planned.fault, Fault::Crash { how: Crash::Wiped, .. });
                 assert!(plan.faults.iter().filter(wiped).count() <= 1);
                 for planned in &plan.faults {
-                    assert!(planned.begin < planned.end && planned.end <= plan.quiet_from, "{planned}");
+                    assert!(
+                        planned.begin < planned.end && planned.end <= plan.quiet_from,
+                        "{planned}"
+                    );
                 }
             }
         }

@@ -42,18 +42,37 @@ fn round(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros, fa
     let set = |members: &[NodeId]| members.iter().fold(0, |set: NodeSet, member| set | 1 << member);
     match random.below(4) {
         _ if absent.is_empty() => {}
-        0 | 1 => plan(begin, end, Fault::Partition { one: set(present), other: set(absent) }),
+        0 | 1 => plan(
+            begin,
+            end,
+            Fault::Partition {
+                one: set(present),
+                other: set(absent),
+            },
+        ),
         2 => absent.iter().for_each(|&node| plan(begin, end, Fault::Pause { node })),
         _ => {
-            let fault = |node| Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now };
+            let fault = |node| Fault::Crash {
+                node,
+                how: Crash::Power,
+                when: CrashPoint::Now,
+            };
             absent.iter().for_each(|&node| plan(begin, end, fault(node)));
         }
     }
     let len = end - begin;
     for &node in present {
         if random.chance(40) {
-            let how = if random.chance(70) { Crash::Power } else { Crash::Process };
-            let fault = Fault::Crash { node, how, when: CrashPoint::Aimed(random.below(OPERATIONS) as u64) };
+            let how = if random.chance(70) {
+                Crash::Power
+            } else {
+                Crash::Process
+            };
+            let fault = Fault::Crash {
+                node,
+                how,
+                when: CrashPoint::Aimed(random.below(OPERATIONS) as u64),
+            };
             let from = begin + random.bits() % (len / 2);
             plan(from, (from + len / 4 + random.bits() % len).min(shape.span), fault);
         }
@@ -61,7 +80,15 @@ fn round(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros, fa
     let (one, other) = (random.below(shape.servers), random.below(shape.servers));
     if one != other && random.chance(40) {
         // Make one member learn of commits slightly later than the others, without noticing.
-        plan(begin, end, Fault::SlowLink { from: one, to: other, extra_us: MILLI << random.below(8) });
+        plan(
+            begin,
+            end,
+            Fault::SlowLink {
+                from: one,
+                to: other,
+                extra_us: MILLI << random.below(8),
+            },
+        );
     }
     if one != other && random.chance(30) {
         plan(begin + len / 2, end, Fault::Break { one, other });

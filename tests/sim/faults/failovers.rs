@@ -44,15 +44,45 @@ fn round(
     let has_slow_link = random.chance(60) && late != failing;
     if has_slow_link {
         let extra_us = (50 + random.bits() % 200) * MILLI;
-        plan(begin, fails_at, Fault::SlowLink { from: late, to: failing, extra_us });
-        plan(begin, fails_at, Fault::SlowLink { from: failing, to: late, extra_us });
+        plan(
+            begin,
+            fails_at,
+            Fault::SlowLink {
+                from: late,
+                to: failing,
+                extra_us,
+            },
+        );
+        plan(
+            begin,
+            fails_at,
+            Fault::SlowLink {
+                from: failing,
+                to: late,
+                extra_us,
+            },
+        );
         for client in shape.servers..shape.nodes {
-            plan(fails_at - random.bits() % extra_us, end, Fault::OneWay { from: 1 << client, to: 1 << late });
+            plan(
+                fails_at - random.bits() % extra_us,
+                end,
+                Fault::OneWay {
+                    from: 1 << client,
+                    to: 1 << late,
+                },
+            );
         }
     }
     if !has_slow_link || random.chance(40) {
         for node in (0..shape.servers).filter(|node| *node != late) {
-            plan(begin, end, Fault::SlowDisk { node, times: 8 << random.below(5) });
+            plan(
+                begin,
+                end,
+                Fault::SlowDisk {
+                    node,
+                    times: 8 << random.below(5),
+                },
+            );
         }
     }
     // A follower rejoins the same leader.
@@ -60,7 +90,10 @@ fn round(
         plan(
             begin + random.bits() % (fails_at - begin),
             end,
-            Fault::Break { one: failing, other: random.below(shape.servers) },
+            Fault::Break {
+                one: failing,
+                other: random.below(shape.servers),
+            },
         );
     }
     for node in (0..shape.servers).filter(|node| *node != failing) {
@@ -69,31 +102,60 @@ fn round(
             plan(
                 fails_at - 1 - random.bits() % LOSS_MAX,
                 fails_at + MILLI,
-                Fault::OneWay { from: 1 << node, to: 1 << failing },
+                Fault::OneWay {
+                    from: 1 << node,
+                    to: 1 << failing,
+                },
             );
         }
         // Its frontends pass on requests before they learn of the failure.
         if random.chance(30) {
-            plan(fails_at - MILLI, fails_at + random.bits() % LOSS_MAX, Fault::Stall { node, role: "replica" });
+            plan(
+                fails_at - MILLI,
+                fails_at + random.bits() % LOSS_MAX,
+                Fault::Stall { node, role: "replica" },
+            );
         }
     }
     // The next leader hands over before one of its learners has begun the term.
     if shape.servers > 3 && random.chance(40) {
         for fault in [LeaderFault::Stop, LeaderFault::StallOther(late)] {
-            plan(fails_at + MILLI, end, Fault::OnLeader { servers: shape.servers, fault });
+            plan(
+                fails_at + MILLI,
+                end,
+                Fault::OnLeader {
+                    servers: shape.servers,
+                    fault,
+                },
+            );
         }
     }
     let fault = match random.below(6) {
         // The leader cannot commit its proposals in time for a handover.
         4 => {
             for node in (0..shape.servers).filter(|node| *node != failing) {
-                plan(fails_at - (fails_at - begin) / 4, end, Fault::SlowDisk { node, times: 4096 });
+                plan(
+                    fails_at - (fails_at - begin) / 4,
+                    end,
+                    Fault::SlowDisk { node, times: 4096 },
+                );
             }
             Fault::Stop { node: failing }
         }
-        0 if late != failing => Fault::Break { one: failing, other: late },
-        1 => Fault::Crash { node: failing, how: Crash::Power, when: CrashPoint::Now },
-        _ => Fault::Crash { node: failing, how: Crash::Process, when: CrashPoint::Now },
+        0 if late != failing => Fault::Break {
+            one: failing,
+            other: late,
+        },
+        1 => Fault::Crash {
+            node: failing,
+            how: Crash::Power,
+            when: CrashPoint::Now,
+        },
+        _ => Fault::Crash {
+            node: failing,
+            how: Crash::Process,
+            when: CrashPoint::Now,
+        },
     };
     plan(fails_at, end, fault);
 }

@@ -29,10 +29,21 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
         let end = (begin + CUT.0 + random.bits() % CUT.1).min(shape.span);
         // Sometimes a learner stays with it, and forwards syncs to it.
         let one = (1 << node) | NodeSet::from(shape.servers > 3 && random.chance(30));
-        faults.push(PlannedFault { begin, end, fault: Fault::Partition { one, other: servers & !one } });
+        faults.push(PlannedFault {
+            begin,
+            end,
+            fault: Fault::Partition {
+                one,
+                other: servers & !one,
+            },
+        });
         if random.chance(70) {
             let end = begin + PAUSE.0 + random.bits() % PAUSE.1;
-            faults.push(PlannedFault { begin, end, fault: Fault::Pause { node } });
+            faults.push(PlannedFault {
+                begin,
+                end,
+                fault: Fault::Pause { node },
+            });
         }
         begin = end + REST;
     }

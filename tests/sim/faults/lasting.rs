@@ -20,7 +20,11 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
         members.swap(place, random.below(place + 1));
     }
     let minority = (members.len() - 1) / 2;
-    let (victims, healthy) = members.split_at(if random.chance(70) { minority } else { random.below(minority + 1) });
+    let (victims, healthy) = members.split_at(if random.chance(70) {
+        minority
+    } else {
+        random.below(minority + 1)
+    });
     let mut faults = Vec::new();
     for &victim in victims {
         faults.extend(harm(random, victim, shape));
@@ -31,7 +35,11 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
         for &other in &healthy[place + 1..] {
             if random.chance(cut_percent) {
                 let fault = cut(random, 1 << one, 1 << other);
-                faults.push(PlannedFault { begin: draw_begin(random, shape), end: shape.span, fault });
+                faults.push(PlannedFault {
+                    begin: draw_begin(random, shape),
+                    end: shape.span,
+                    fault,
+                });
             }
         }
     }
@@ -46,23 +54,49 @@ fn draw_begin(random: &mut Random, shape: &PlanLimits) -> Micros {
 /// Makes a member useless in one of many ways.
 fn harm(random: &mut Random, node: NodeId, shape: &PlanLimits) -> Vec<PlannedFault> {
     let others = (0..shape.servers).filter(|other| *other != node);
-    let crash = |how| Fault::Crash { node, how, when: CrashPoint::Now };
+    let crash = |how| Fault::Crash {
+        node,
+        how,
+        when: CrashPoint::Now,
+    };
     let begin = draw_begin(random, shape);
     let faults = match random.below(10) {
         0 => vec![crash(random.pick(&[Crash::Process, Crash::Power]))],
         1 => vec![Fault::Pause { node }],
-        2 => vec![Fault::Stall { node, role: random.pick(&["replica", "link", "log"]) }],
-        3 => vec![Fault::SlowDisk { node, times: FROZEN_DISK }],
-        4 => others.map(|other| Fault::StaleDns { node: other, target: node }).collect(),
+        2 => vec![Fault::Stall {
+            node,
+            role: random.pick(&["replica", "link", "log"]),
+        }],
+        3 => vec![Fault::SlowDisk {
+            node,
+            times: FROZEN_DISK,
+        }],
+        4 => others
+            .map(|other| Fault::StaleDns {
+                node: other,
+                target: node,
+            })
+            .collect(),
         5 => {
             let begins = (begin..shape.span.saturating_sub(SECOND)).step_by(SECOND as usize);
-            let killed = |begin| PlannedFault { begin, end: begin + SECOND / 2, fault: crash(Crash::Process) };
+            let killed = |begin| PlannedFault {
+                begin,
+                end: begin + SECOND / 2,
+                fault: crash(Crash::Process),
+            };
             return begins.map(killed).collect();
         }
         6 => others.map(|other| cut(random, 1 << node, 1 << other)).collect(),
         _ => vec![cut(random, 1 << node, others.fold(0, |set, other| set | 1 << other))],
     };
-    faults.into_iter().map(|fault| PlannedFault { begin, end: shape.span, fault }).collect()
+    faults
+        .into_iter()
+        .map(|fault| PlannedFault {
+            begin,
+            end: shape.span,
+            fault,
+        })
+        .collect()
 }
 
 /// Cuts one direction between two sets of nodes, or both.

@@ -61,17 +61,31 @@ impl LeaderFault {
         match self {
             LeaderFault::Muted(spared) => {
                 let spared = spared.map_or(0, |node| 1 << node) | 1 << leader;
-                Fault::OneWay { from: 1 << leader, to: ((1 << servers) - 1) & !spared }
+                Fault::OneWay {
+                    from: 1 << leader,
+                    to: ((1 << servers) - 1) & !spared,
+                }
             }
-            LeaderFault::Isolated(spared) => {
-                Fault::Partition { one: 1 << leader, other: ((1 << servers) - 1) & !(1 << leader | 1 << spared) }
-            }
-            LeaderFault::Crash(how) => Fault::Crash { node: leader, how, when: CrashPoint::Now },
-            LeaderFault::CrashInTruncation(count) => {
-                Fault::Crash { node: leader, how: Crash::Power, when: CrashPoint::InTruncation(count) }
-            }
+            LeaderFault::Isolated(spared) => Fault::Partition {
+                one: 1 << leader,
+                other: ((1 << servers) - 1) & !(1 << leader | 1 << spared),
+            },
+            LeaderFault::Crash(how) => Fault::Crash {
+                node: leader,
+                how,
+                when: CrashPoint::Now,
+            },
+            LeaderFault::CrashInTruncation(count) => Fault::Crash {
+                node: leader,
+                how: Crash::Power,
+                when: CrashPoint::InTruncation(count),
+            },
             LeaderFault::FailingTruncation(calls) => Fault::FailingTruncation { node: leader, calls },
-            LeaderFault::SlowLink(to, extra_us) => Fault::SlowLink { from: leader, to, extra_us },
+            LeaderFault::SlowLink(to, extra_us) => Fault::SlowLink {
+                from: leader,
+                to,
+                extra_us,
+            },
             LeaderFault::Stop => Fault::Stop { node: leader },
             LeaderFault::StallOther(node) => Fault::Stall { node, role: "replica" },
             LeaderFault::Break(other) => Fault::Break { one: leader, other },
@@ -83,24 +97,45 @@ impl LeaderFault {
 
 /// Generates the faults with which a leader loses its last proposals.
 pub(super) fn lose_proposals(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let on_leader = |fault| Fault::OnLeader { servers: shape.servers, fault };
+    let on_leader = |fault| Fault::OnLeader {
+        servers: shape.servers,
+        fault,
+    };
     let mut faults = Vec::new();
-    let mut plan = |begin, end: Micros, fault| faults.push(PlannedFault { begin, end: end.min(shape.span), fault });
+    let mut plan = |begin, end: Micros, fault| {
+        faults.push(PlannedFault {
+            begin,
+            end: end.min(shape.span),
+            fault,
+        })
+    };
     let begin = shape.span / 8 + random.bits() % (shape.span * 3 / 4);
     let fails_at = begin + MUTED.0 + random.bits() % MUTED.1;
     let end = fails_at + 1 + random.bits() % DOWN_MAX;
     let spared = random.chance(25).then(|| random.below(shape.servers));
     plan(begin, end, on_leader(LeaderFault::Muted(spared)));
     if random.chance(70) {
-        plan(fails_at, end, on_leader(LeaderFault::Crash(random.pick(&[Crash::Process, Crash::Power]))));
+        plan(
+            fails_at,
+            end,
+            on_leader(LeaderFault::Crash(random.pick(&[Crash::Process, Crash::Power]))),
+        );
     }
     if random.chance(30) {
         let count = random.below(TRUNCATION_OPERATIONS) as u64;
-        plan(begin, end + TRUNCATION_TIME, on_leader(LeaderFault::CrashInTruncation(count)));
+        plan(
+            begin,
+            end + TRUNCATION_TIME,
+            on_leader(LeaderFault::CrashInTruncation(count)),
+        );
     } else if random.chance(30) {
         let other = random.pick(&[Calls::Opens, Calls::Allocations, Calls::DirectorySyncs]);
         let calls = random.pick(&[Calls::Removals, other]);
-        plan(begin, end + TRUNCATION_TIME, on_leader(LeaderFault::FailingTruncation(calls)));
+        plan(
+            begin,
+            end + TRUNCATION_TIME,
+            on_leader(LeaderFault::FailingTruncation(calls)),
+        );
     }
     faults.retain(|planned| planned.begin < planned.end);
     faults
@@ -111,7 +146,10 @@ pub(super) fn lose_segments(random: &mut Random, shape: &PlanLimits) -> Vec<Plan
     let begin = shape.span / 8 + random.bits() % (shape.span / 8);
     let count = random.below(TRUNCATION_OPERATIONS) as u64;
     let calls = random.pick(&[Calls::Removals, Calls::Removals, Calls::Opens]);
-    let in_truncation = random.pick(&[LeaderFault::FailingTruncation(calls), LeaderFault::CrashInTruncation(count)]);
+    let in_truncation = random.pick(&[
+        LeaderFault::FailingTruncation(calls),
+        LeaderFault::CrashInTruncation(count),
+    ]);
     disturb_truncation(shape.servers, begin..shape.span, in_truncation)
 }
 
@@ -122,9 +160,21 @@ pub fn disturb_truncation(servers: usize, within: Range<Micros>, in_truncation: 
     let fails_at = begin + MUTED.0 + MUTED.1;
     let end = fails_at + DOWN_MAX;
     vec![
-        PlannedFault { begin, end, fault: on_leader(LeaderFault::Muted(None)) },
-        PlannedFault { begin: fails_at, end, fault: on_leader(LeaderFault::Crash(Crash::Process)) },
-        PlannedFault { begin, end: within.end, fault: on_leader(in_truncation) },
+        PlannedFault {
+            begin,
+            end,
+            fault: on_leader(LeaderFault::Muted(None)),
+        },
+        PlannedFault {
+            begin: fails_at,
+            end,
+            fault: on_leader(LeaderFault::Crash(Crash::Process)),
+        },
+        PlannedFault {
+            begin,
+            end: within.end,
+            fault: on_leader(in_truncation),
+        },
     ]
 }
 
@@ -134,7 +184,11 @@ pub(super) fn favour_learner(random: &mut Random, shape: &PlanLimits) -> Vec<Pla
     let isolated_at = begin + shape.span / 8;
     let mut faults = favour_last_server(random, shape.servers, isolated_at..shape.span);
     for node in 0..shape.servers {
-        faults.push(PlannedFault { begin, end: isolated_at, fault: Fault::SlowDisk { node, times: 512 } });
+        faults.push(PlannedFault {
+            begin,
+            end: isolated_at,
+            fault: Fault::SlowDisk { node, times: 512 },
+        });
     }
     faults
 }
@@ -147,8 +201,16 @@ pub fn favour_last_server(random: &mut Random, servers: usize, within: Range<Mic
     let fails_at = within.start + MUTED.0 + random.bits() % MUTED.1;
     let end = (fails_at + 1 + random.bits() % DOWN_MAX).min(within.end);
     vec![
-        PlannedFault { begin: within.start, end, fault: on_leader(LeaderFault::Isolated(servers - 1)) },
-        PlannedFault { begin: fails_at, end, fault: on_leader(LeaderFault::Crash(Crash::Process)) },
+        PlannedFault {
+            begin: within.start,
+            end,
+            fault: on_leader(LeaderFault::Isolated(servers - 1)),
+        },
+        PlannedFault {
+            begin: fails_at,
+            end,
+            fault: on_leader(LeaderFault::Crash(Crash::Process)),
+        },
     ]
 }
 
@@ -156,17 +218,37 @@ pub fn favour_last_server(random: &mut Random, servers: usize, within: Range<Mic
 pub(super) fn delay_learner(random: &mut Random, shape: &PlanLimits) -> PlannedFault {
     let begin = shape.span / 8 + random.bits() % (shape.span / 4);
     let fault = LeaderFault::SlowLink(random.below(shape.servers), (50 + random.bits() % 150) * MILLI);
-    PlannedFault { begin, end: begin + shape.span / 2, fault: Fault::OnLeader { servers: shape.servers, fault } }
+    PlannedFault {
+        begin,
+        end: begin + shape.span / 2,
+        fault: Fault::OnLeader {
+            servers: shape.servers,
+            fault,
+        },
+    }
 }
 
 /// Generates the faults with which a follower falls behind, and catches up while the leader's disk is slow.
 pub(super) fn outrun_disk(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
     let begin = random.bits() % (shape.span / 2);
     let returns_at = begin + 1 + random.bits() % (shape.span / 4);
-    let slow = Fault::OnLeader { servers: shape.servers, fault: LeaderFault::SlowDisk(32 << random.below(5)) };
+    let slow = Fault::OnLeader {
+        servers: shape.servers,
+        fault: LeaderFault::SlowDisk(32 << random.below(5)),
+    };
     vec![
-        PlannedFault { begin, end: returns_at + shape.span / 5, fault: slow },
-        PlannedFault { begin, end: returns_at, fault: Fault::Pause { node: random.below(shape.servers) } },
+        PlannedFault {
+            begin,
+            end: returns_at + shape.span / 5,
+            fault: slow,
+        },
+        PlannedFault {
+            begin,
+            end: returns_at,
+            fault: Fault::Pause {
+                node: random.below(shape.servers),
+            },
+        },
     ]
 }
 
@@ -177,11 +259,25 @@ pub(super) fn rejoin_early(random: &mut Random, shape: &PlanLimits) -> Vec<Plann
     let spared = random.below(shape.servers);
     let mut faults = Vec::new();
     for node in (0..shape.servers).filter(|node| *node != spared) {
-        faults.push(PlannedFault { begin, end, fault: Fault::SlowDisk { node, times: 256 << random.below(3) } });
+        faults.push(PlannedFault {
+            begin,
+            end,
+            fault: Fault::SlowDisk {
+                node,
+                times: 256 << random.below(3),
+            },
+        });
     }
     for _ in 0..3 {
-        let fault = Fault::OnLeader { servers: shape.servers, fault: LeaderFault::Break(spared) };
-        faults.push(PlannedFault { begin: begin + random.bits() % (end - begin), end, fault });
+        let fault = Fault::OnLeader {
+            servers: shape.servers,
+            fault: LeaderFault::Break(spared),
+        };
+        faults.push(PlannedFault {
+            begin: begin + random.bits() % (end - begin),
+            end,
+            fault,
+        });
     }
     faults
 }
@@ -191,5 +287,12 @@ pub(super) fn stall(random: &mut Random, shape: &PlanLimits) -> PlannedFault {
     let begin = shape.span / 8 + random.bits() % (shape.span / 2);
     let end = (begin + STALL.0 + random.bits() % STALL.1).min(shape.span);
     let fault = LeaderFault::Stall(random.pick(&["replica", "link"]));
-    PlannedFault { begin, end, fault: Fault::OnLeader { servers: shape.servers, fault } }
+    PlannedFault {
+        begin,
+        end,
+        fault: Fault::OnLeader {
+            servers: shape.servers,
+            fault,
+        },
+    }
 }

@@ -11,8 +11,16 @@ use crate::schedule::Micros;
 pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
     let mut waiting = Vec::new();
     for node in 0..shape.servers {
-        let how = if random.chance(25) { Crash::Power } else { Crash::Process };
-        let when = if random.chance(50) { CrashPoint::Now } else { CrashPoint::MidTurn(random.below(4)) };
+        let how = if random.chance(25) {
+            Crash::Power
+        } else {
+            Crash::Process
+        };
+        let when = if random.chance(50) {
+            CrashPoint::Now
+        } else {
+            CrashPoint::MidTurn(random.below(4))
+        };
         waiting.extend([Fault::Crash { node, how, when }, Fault::Pause { node }]);
     }
     let rounds = waiting.len() as Micros;
@@ -20,7 +28,11 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
     let plan = |round| {
         let begin = (2 * round + 1) * half;
         let end = begin + half / 8 + random.bits() % (half - half / 8);
-        PlannedFault { begin, end, fault: waiting.swap_remove(random.below(waiting.len())) }
+        PlannedFault {
+            begin,
+            end,
+            fault: waiting.swap_remove(random.below(waiting.len())),
+        }
     };
     (0..rounds).map(plan).collect()
 }

@@ -26,12 +26,17 @@ impl FaultPlan {
         let is_felt = |planned: &PlannedFault| {
             planned.begin <= to && planned.felt_until() > from && planned.fault.disturbs(nodes)
         };
-        self.faults.iter().all(|planned| !is_felt(planned) || ignored(&planned.fault))
+        self.faults
+            .iter()
+            .all(|planned| !is_felt(planned) || ignored(&planned.fault))
     }
 
     /// Returns until when these nodes feel the faults that have begun by `now`.
     pub fn disturbed_until(&self, nodes: NodeSet, now: Micros) -> Micros {
-        let felt = self.faults.iter().filter(|planned| planned.begin <= now && planned.fault.disturbs(nodes));
+        let felt = self
+            .faults
+            .iter()
+            .filter(|planned| planned.begin <= now && planned.fault.disturbs(nodes));
         felt.map(PlannedFault::felt_until).max().unwrap_or(0)
     }
 
@@ -59,9 +64,11 @@ impl FaultPlan {
 impl PlannedFault {
     fn felt_until(&self) -> Micros {
         match self.fault {
-            Fault::SlowDisk { .. } | Fault::OnLeader { fault: LeaderFault::SlowDisk(_), .. } => {
-                self.end + disk::LATENCY_MAX
-            }
+            Fault::SlowDisk { .. }
+            | Fault::OnLeader {
+                fault: LeaderFault::SlowDisk(_),
+                ..
+            } => self.end + disk::LATENCY_MAX,
             _ if self.fault.is_instant() => self.begin + AFTERMATH,
             _ => self.end + AFTERMATH,
         }
@@ -86,8 +93,13 @@ impl Fault {
             | Self::FailingCall { node, .. }
             | Self::FailingTruncation { node, .. }
             | Self::FullDisk { node } => contains(nodes, node),
-            Self::StaleDns { node: one, target: other }
-            | Self::SlowLink { from: one, to: other, .. }
+            Self::StaleDns {
+                node: one,
+                target: other,
+            }
+            | Self::SlowLink {
+                from: one, to: other, ..
+            }
             | Self::Break { one, other } => contains(nodes, one) && contains(nodes, other),
             Self::OneWay { from: one, to: other } | Self::Partition { one, other } => {
                 one & nodes != 0 && other & nodes != 0

@@ -17,7 +17,9 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
         members.swap(place, random.below(place + 1));
     }
     let majority = members.len() / 2 + 1;
-    let wiped = (majority + random.below(members.len() / 2 + 1)).min(members.len() - 1).min(shape.wipes_max);
+    let wiped = (majority + random.below(members.len() / 2 + 1))
+        .min(members.len() - 1)
+        .min(shape.wipes_max);
     let outage = shape.span / 4 + random.bits() % (shape.span / 8);
     let planned = |(place, node): (usize, NodeId)| {
         let how = if place < wiped { Crash::Wiped } else { Crash::Power };
@@ -28,7 +30,15 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
             _ => random.bits() % (shape.span / 2),
         };
         let end = (begin + 10 * MILLI + away).min(shape.span);
-        PlannedFault { begin, end, fault: Fault::Crash { node, how, when: CrashPoint::Now } }
+        PlannedFault {
+            begin,
+            end,
+            fault: Fault::Crash {
+                node,
+                how,
+                when: CrashPoint::Now,
+            },
+        }
     };
     members.into_iter().enumerate().map(planned).collect()
 }

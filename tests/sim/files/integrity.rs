@@ -26,8 +26,15 @@ impl FileReader {
         let names = |generation| paths.iter().filter_map(move |path| self.name_in(path, generation));
         let is_state = |name: &&str| is_snapshot(name) || name.starts_with("segment.");
         let snapshots = names(generation).filter(|name| is_snapshot(name));
-        let oldest_snapshot = snapshots.clone().min().filter(|_| snapshots.count() > RETAINED_SNAPSHOTS);
-        (0..generation).flat_map(names).find(is_state).or(oldest_snapshot).map(str::to_owned)
+        let oldest_snapshot = snapshots
+            .clone()
+            .min()
+            .filter(|_| snapshots.count() > RETAINED_SNAPSHOTS);
+        (0..generation)
+            .flat_map(names)
+            .find(is_state)
+            .or(oldest_snapshot)
+            .map(str::to_owned)
     }
 
     /// Returns whether a snapshot of this generation is damaged, or a part of the log that the newest snapshot does not cover.
@@ -35,17 +42,26 @@ impl FileReader {
         let mut newest = 0;
         let mut segments = Vec::new();
         for path in disk.paths() {
-            let Some(name) = self.name_in(&path, generation) else { continue };
+            let Some(name) = self.name_in(&path, generation) else {
+                continue;
+            };
             let bytes = disk.bytes(&path).expect("it was just listed");
             if is_snapshot(name) {
-                let Some(zxid) = intact_snapshot(name, &bytes) else { return true };
+                let Some(zxid) = intact_snapshot(name, &bytes) else {
+                    return true;
+                };
                 newest = newest.max(zxid);
             } else if let Some(segment) = Segment::open(&bytes).filter(|_| name.starts_with("segment.")) {
                 let previous_zxid = segment.previous_zxid();
-                segments.push(SegmentState { previous_zxid, is_intact: is_intact(segment) });
+                segments.push(SegmentState {
+                    previous_zxid,
+                    is_intact: is_intact(segment),
+                });
             }
         }
-        let Some(first) = segments.iter().rposition(|segment| segment.previous_zxid <= newest) else { return false };
+        let Some(first) = segments.iter().rposition(|segment| segment.previous_zxid <= newest) else {
+            return false;
+        };
         segments[first..].iter().any(|segment| !segment.is_intact)
     }
 }
@@ -82,5 +98,7 @@ fn is_intact(segment: Segment<'_>) -> bool {
     let mut batches: Vec<_> = segment.batches().collect();
     batches.pop();
     segment.0.len() as u64 >= segment.planned_len()
-        && batches.into_iter().all(|batch| last_record(&segment.0[batch], 0).is_some())
+        && batches
+            .into_iter()
+            .all(|batch| last_record(&segment.0[batch], 0).is_some())
 }

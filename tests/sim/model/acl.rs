@@ -35,7 +35,8 @@ impl User {
     /// Returns the user with these credentials.
     pub fn with_credentials(credentials: &[u8]) -> Option<User> {
         let all = [User::Alice, User::Bob, User::Impostor, User::Super];
-        all.into_iter().find(|user| user.credentials().as_bytes() == credentials)
+        all.into_iter()
+            .find(|user| user.credentials().as_bytes() == credentials)
     }
 
     /// Returns what an auth packet contains.
@@ -102,7 +103,11 @@ pub struct AclEntry {
 impl AclEntry {
     /// Creates an entry.
     pub fn new(perms: i32, scheme: &str, id: &str) -> AclEntry {
-        AclEntry { perms, scheme: scheme.to_owned(), id: id.to_owned() }
+        AclEntry {
+            perms,
+            scheme: scheme.to_owned(),
+            id: id.to_owned(),
+        }
     }
 
     /// Creates an entry for all clients.
@@ -145,7 +150,11 @@ impl Acl {
                 _ => return Err(INVALID_ACL),
             }
         }
-        if stored.is_empty() { Err(INVALID_ACL) } else { Ok(Acl(stored.into())) }
+        if stored.is_empty() {
+            Err(INVALID_ACL)
+        } else {
+            Ok(Acl(stored.into()))
+        }
     }
 
     /// Returns the list as a client without [`ADMIN`] sees it.

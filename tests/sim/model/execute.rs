@@ -40,13 +40,24 @@ impl Caller<'_> {
             Request::One(op) => vec![self.read_one(op, state)],
             Request::MultiRead(ops) => {
                 let results: Vec<OpResult> = ops.iter().map(|op| self.read_one(op, state)).collect();
-                if self.exceeds_read_limits(&results) { vec![Err(BAD_ARGUMENTS)] } else { results }
+                if self.exceeds_read_limits(&results) {
+                    vec![Err(BAD_ARGUMENTS)]
+                } else {
+                    results
+                }
             }
             Request::WhoAmI => {
-                let mut names: Vec<Path> =
-                    self.rights.users.iter().map(|user| user_name(user.digest()).into()).collect();
+                let mut names: Vec<Path> = self
+                    .rights
+                    .users
+                    .iter()
+                    .map(|user| user_name(user.digest()).into())
+                    .collect();
                 names.sort_unstable();
-                vec![Ok(Output { names, ..Output::default() })]
+                vec![Ok(Output {
+                    names,
+                    ..Output::default()
+                })]
             }
             _ => vec![Ok(Output::default())],
         }
@@ -62,7 +73,14 @@ impl Caller<'_> {
             other => unreachable!("{other:?} changes no znode"),
         };
         let is_batched = ops.len() > 1;
-        let mut write = Write { caller: self, state: before.clone(), applied, stamp, is_batched, edits: Vec::new() };
+        let mut write = Write {
+            caller: self,
+            state: before.clone(),
+            applied,
+            stamp,
+            is_batched,
+            edits: Vec::new(),
+        };
         let mut results = Vec::new();
         for op in ops {
             let result = write.execute(op);
@@ -70,11 +88,19 @@ impl Caller<'_> {
                 results.fill(Err(OK));
                 results.push(Err(code));
                 results.resize(ops.len(), Err(RUNTIME_INCONSISTENCY));
-                return Prediction { results, edits: None, state: before.clone() };
+                return Prediction {
+                    results,
+                    edits: None,
+                    state: before.clone(),
+                };
             }
             results.push(result);
         }
-        Prediction { results, edits: Some(write.edits), state: write.state }
+        Prediction {
+            results,
+            edits: Some(write.edits),
+            state: write.state,
+        }
     }
 
     fn read_one(self, Op { path, action }: &Op, state: &State) -> OpResult {
@@ -89,8 +115,11 @@ impl Caller<'_> {
             }
             Action::GetChildren { form, .. } => {
                 let znode = readable()?;
-                let is_ephemeral =
-                    |name: &str| state.get(&join(path, name)).is_some_and(|it| it.mode == Mode::Ephemeral);
+                let is_ephemeral = |name: &str| {
+                    state
+                        .get(&join(path, name))
+                        .is_some_and(|it| it.mode == Mode::Ephemeral)
+                };
                 let is_listed = |name: &&Path| match form {
                     ListForm::Names | ListForm::WithStat | ListForm::All => true,
                     ListForm::Persistent => !is_ephemeral(name),
@@ -107,7 +136,11 @@ impl Caller<'_> {
             Action::GetAcl => {
                 let znode = self.permitted(state, path, acl::READ | acl::ADMIN)?;
                 let sees_digests = self.rights.allow(&znode.acl, acl::ADMIN);
-                output.acl = Some(if sees_digests { znode.acl.clone() } else { znode.acl.masked() });
+                output.acl = Some(if sees_digests {
+                    znode.acl.clone()
+                } else {
+                    znode.acl.masked()
+                });
                 output.stat = Some(znode.stat);
             }
             Action::CountDescendants => {
@@ -115,8 +148,14 @@ impl Caller<'_> {
                 output.count = Some(state.subtree(path).len() as i32 - 1);
             }
             Action::GetEphemerals => {
-                let all = state.session(self.session).into_iter().flat_map(|open| &open.ephemerals);
-                output.names = all.filter(|ephemeral| ephemeral.starts_with(&**path)).cloned().collect();
+                let all = state
+                    .session(self.session)
+                    .into_iter()
+                    .flat_map(|open| &open.ephemerals);
+                output.names = all
+                    .filter(|ephemeral| ephemeral.starts_with(&**path))
+                    .cloned()
+                    .collect();
             }
             Action::Sync => output.path = Some(path.clone()),
             Action::AddWatch { .. } => output.count = Some(OK),
@@ -139,7 +178,11 @@ impl Caller<'_> {
     /// Returns a znode on which the caller has one of the `wanted` permissions.
     fn permitted<'s>(self, state: &'s State, path: &str, wanted: i32) -> Result<&'s Znode, i32> {
         let znode = state.get(path).ok_or(NO_NODE)?;
-        if self.rights.allow(&znode.acl, wanted) { Ok(znode) } else { Err(NO_AUTH) }
+        if self.rights.allow(&znode.acl, wanted) {
+            Ok(znode)
+        } else {
+            Err(NO_AUTH)
+        }
     }
 }
 
@@ -171,13 +214,19 @@ impl Write<'_> {
                 let stat = self.permitted(valid(path)?, acl::WRITE)?.stat;
                 self.check_quota(path, 0, data.bytes().len() as i64 - i64::from(stat.data_length))?;
                 check_version(stat.version, *version)?;
-                return Ok(self.edit_with_stat(Edit::SetData { path: path.clone(), data: data.clone() }));
+                return Ok(self.edit_with_stat(Edit::SetData {
+                    path: path.clone(),
+                    data: data.clone(),
+                }));
             }
             Action::SetAcl { acl, version } => {
                 valid(path)?;
                 let acl = acl.to_stored(self.caller.rights)?;
                 check_version(self.permitted(path, acl::ADMIN)?.stat.aversion, *version)?;
-                return Ok(self.edit_with_stat(Edit::SetAcl { path: path.clone(), acl }));
+                return Ok(self.edit_with_stat(Edit::SetAcl {
+                    path: path.clone(),
+                    acl,
+                }));
             }
             other => unreachable!("{other:?} is a read"),
         }
@@ -187,25 +236,46 @@ impl Write<'_> {
     fn create(&mut self, path: &Path, create: &Create) -> OpResult {
         let acl = create.acl.to_stored(self.caller.rights)?;
         let parent = self.permitted(split(path).0, acl::CREATE)?;
-        let path =
-            if create.is_sequential { format!("{path}{:010}", parent.created_children).into() } else { path.clone() };
+        let path = if create.is_sequential {
+            format!("{path}{:010}", parent.created_children).into()
+        } else {
+            path.clone()
+        };
         if self.state.get(valid(&path)?).is_some() {
             return Err(NODE_EXISTS);
         }
         if parent.mode == Mode::Ephemeral {
             return Err(NO_CHILDREN_FOR_EPHEMERALS);
         }
-        let ephemerals = self.applied.session(self.caller.session).map_or(0, |open| open.ephemerals.size());
-        if create.mode == Mode::Ephemeral && self.caller.limits.ephemerals.is_some_and(|max| ephemerals as u64 >= max) {
+        let ephemerals = self
+            .applied
+            .session(self.caller.session)
+            .map_or(0, |open| open.ephemerals.size());
+        if create.mode == Mode::Ephemeral
+            && self
+                .caller
+                .limits
+                .ephemerals
+                .is_some_and(|max| ephemerals as u64 >= max)
+        {
             return Err(QUOTA_EXCEEDED);
         }
         self.check_quota(&path, 1, create.data.bytes().len() as i64)?;
         if create.mode == Mode::Ephemeral && self.state.session(self.caller.session).is_none() {
             return Err(support::wire::code::EPHEMERAL_ON_LOCAL_SESSION);
         }
-        let edit = Edit::Create { path: path.clone(), data: create.data.clone(), acl, mode: create.mode };
+        let edit = Edit::Create {
+            path: path.clone(),
+            data: create.data.clone(),
+            acl,
+            mode: create.mode,
+        };
         let stat = self.edit_with_stat(edit).stat.filter(|_| create.returns_stat);
-        Ok(Output { path: Some(path), stat, ..Output::default() })
+        Ok(Output {
+            path: Some(path),
+            stat,
+            ..Output::default()
+        })
     }
 
     fn create_if_not_exists(&mut self, path: &Path, create: &Create) -> OpResult {
@@ -214,7 +284,10 @@ impl Write<'_> {
             Err(NO_AUTH) if self.is_batched && self.state.get(path).is_some() => {}
             Err(code) => return Err(code),
         }
-        Ok(Output { path: Some(path.clone()), ..Output::default() })
+        Ok(Output {
+            path: Some(path.clone()),
+            ..Output::default()
+        })
     }
 
     fn delete(&mut self, path: &Path, version: i32) -> Result<(), i32> {
@@ -263,14 +336,19 @@ impl Write<'_> {
     }
 
     fn edit(&mut self, edit: Edit) {
-        self.state.apply(&edit, self.stamp, &mut Vec::new()).expect("the edit has passed all checks");
+        self.state
+            .apply(&edit, self.stamp, &mut Vec::new())
+            .expect("the edit has passed all checks");
         self.edits.push(edit);
     }
 
     fn edit_with_stat(&mut self, edit: Edit) -> Output {
         let path = edit.path().clone();
         self.edit(edit);
-        Output { stat: self.state.get(&path).map(|znode| znode.stat), ..Output::default() }
+        Output {
+            stat: self.state.get(&path).map(|znode| znode.stat),
+            ..Output::default()
+        }
     }
 }
 
@@ -299,16 +377,28 @@ pub fn have_same_effect(one: &[Edit], other: &[Edit]) -> bool {
 }
 
 fn check_version(current: i32, expected: i32) -> Result<(), i32> {
-    if expected == ANY_VERSION || expected == current { Ok(()) } else { Err(BAD_VERSION) }
+    if expected == ANY_VERSION || expected == current {
+        Ok(())
+    } else {
+        Err(BAD_VERSION)
+    }
 }
 
 /// A trailing slash is the only flaw that the paths of simulated clients have.
 fn valid(path: &str) -> Result<&str, i32> {
-    if path.len() > 1 && path.ends_with('/') { Err(BAD_ARGUMENTS) } else { Ok(path) }
+    if path.len() > 1 && path.ends_with('/') {
+        Err(BAD_ARGUMENTS)
+    } else {
+        Ok(path)
+    }
 }
 
 fn deletable(path: &str) -> Result<&str, i32> {
-    if ["/", "/zookeeper", limits::QUOTA_ROOT, CONFIG].contains(&path) { Err(BAD_ARGUMENTS) } else { Ok(path) }
+    if ["/", "/zookeeper", limits::QUOTA_ROOT, CONFIG].contains(&path) {
+        Err(BAD_ARGUMENTS)
+    } else {
+        Ok(path)
+    }
 }
 
 fn user_name(digest: &str) -> &str {

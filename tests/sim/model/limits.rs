@@ -46,7 +46,11 @@ impl Memory {
 
     /// Returns how far a write may grow the data, if it leads from `before` to this.
     pub fn allowed_bytes(self, before: Memory, limit_bytes: u64) -> u64 {
-        let reserve_bytes = if self.ordinary_bytes > before.ordinary_bytes { 0 } else { limit_bytes / 10 };
+        let reserve_bytes = if self.ordinary_bytes > before.ordinary_bytes {
+            0
+        } else {
+            limit_bytes / 10
+        };
         limit_bytes + reserve_bytes
     }
 }
@@ -58,7 +62,10 @@ pub(super) fn znode_bytes(path: &str, data: &Data) -> u64 {
 
 /// Returns what an ACL counts towards the data limit, however many znodes have it.
 pub fn acl_bytes(acl: &Acl) -> u64 {
-    let texts = acl.0.iter().map(|entry| allocated(entry.scheme.len()) + allocated(entry.id.len()));
+    let texts = acl
+        .0
+        .iter()
+        .map(|entry| allocated(entry.scheme.len()) + allocated(entry.id.len()));
     80 + allocated(40 * acl.0.len()) + texts.sum::<u64>()
 }
 
@@ -82,11 +89,18 @@ pub(super) fn usage_after_change(state: &State, path: &str) -> Option<(Path, Dat
 
 /// Returns whether a hard quota forbids adding `count` znodes and `bytes` of data at `path`.
 pub(super) fn exceeds_quota(state: &State, path: &str, count: i64, bytes: i64) -> bool {
-    let Some(covered) = covering_quota(state, path) else { return false };
-    let limits = &state.get(&quota_path(covered, QUOTA_LIMITS)).expect("the quota exists").data;
+    let Some(covered) = covering_quota(state, path) else {
+        return false;
+    };
+    let limits = &state
+        .get(&quota_path(covered, QUOTA_LIMITS))
+        .expect("the quota exists")
+        .data;
     let limits = String::from_utf8_lossy(limits.bytes());
     let exceeds = |key: &str, used: i64, added: i64| {
-        let limit = limits.split(';').find_map(|pair| pair.strip_prefix(key)?.parse::<i64>().ok());
+        let limit = limits
+            .split(';')
+            .find_map(|pair| pair.strip_prefix(key)?.parse::<i64>().ok());
         added != 0 && limit.is_some_and(|limit| limit >= 0 && used + added > limit)
     };
     let (used_count, used_bytes) = usage(state, covered);
@@ -107,6 +121,9 @@ fn covering_quota<'p>(state: &State, path: &'p str) -> Option<&'p str> {
 
 fn usage(state: &State, covered: &str) -> (i64, i64) {
     let paths = state.subtree(covered);
-    let lengths = paths.iter().filter_map(|path| state.get(path)).map(|znode| i64::from(znode.stat.data_length));
+    let lengths = paths
+        .iter()
+        .filter_map(|path| state.get(path))
+        .map(|znode| i64::from(znode.stat.data_length));
     (paths.len() as i64, lengths.sum())
 }

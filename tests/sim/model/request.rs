@@ -161,7 +161,13 @@ impl Request {
 
     /// Returns whether it is a sync.
     pub fn is_sync(&self) -> bool {
-        matches!(self, Request::One(Op { action: Action::Sync, .. }))
+        matches!(
+            self,
+            Request::One(Op {
+                action: Action::Sync,
+                ..
+            })
+        )
     }
 
     /// Returns whether it reads the feature flags.
@@ -187,7 +193,10 @@ impl Request {
 
 impl Op {
     pub fn new(path: &str, action: Action) -> Op {
-        Op { path: path.into(), action }
+        Op {
+            path: path.into(),
+            action,
+        }
     }
 }
 
@@ -210,8 +219,13 @@ impl Action {
 
 impl WatchKind {
     /// Every kind.
-    pub const ALL: [WatchKind; 5] =
-        [WatchKind::Data, WatchKind::Exist, WatchKind::Child, WatchKind::Persistent, WatchKind::Recursive];
+    pub const ALL: [WatchKind; 5] = [
+        WatchKind::Data,
+        WatchKind::Exist,
+        WatchKind::Child,
+        WatchKind::Persistent,
+        WatchKind::Recursive,
+    ];
 
     /// Returns whether its first event ends it.
     pub fn is_one_shot(self) -> bool {

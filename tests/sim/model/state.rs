@@ -50,10 +50,23 @@ pub struct OpenSession {
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs, reason = "the protocol defines them")]
 pub enum Edit {
-    Create { path: Path, data: Data, acl: Acl, mode: Mode },
-    Delete { path: Path },
-    SetData { path: Path, data: Data },
-    SetAcl { path: Path, acl: Acl },
+    Create {
+        path: Path,
+        data: Data,
+        acl: Acl,
+        mode: Mode,
+    },
+    Delete {
+        path: Path,
+    },
+    SetData {
+        path: Path,
+        data: Data,
+    },
+    SetAcl {
+        path: Path,
+        acl: Acl,
+    },
 }
 
 /// What all edits of a transaction have in common.
@@ -93,12 +106,23 @@ pub struct Trigger {
 impl Default for State {
     /// Returns the state before the first transaction.
     fn default() -> State {
-        let mut state =
-            State { znodes: RedBlackTreeMap::new(), sessions: RedBlackTreeMap::new(), memory: Memory::default() };
-        let built_in: [(&str, &[&str]); 4] =
-            [("/", &["zookeeper"]), ("/zookeeper", &["config", "quota"]), (limits::QUOTA_ROOT, &[]), (CONFIG, &[])];
+        let mut state = State {
+            znodes: RedBlackTreeMap::new(),
+            sessions: RedBlackTreeMap::new(),
+            memory: Memory::default(),
+        };
+        let built_in: [(&str, &[&str]); 4] = [
+            ("/", &["zookeeper"]),
+            ("/zookeeper", &["config", "quota"]),
+            (limits::QUOTA_ROOT, &[]),
+            (CONFIG, &[]),
+        ];
         for (path, children) in built_in {
-            let acl = if path == CONFIG { Acl([AclEntry::anyone(acl::READ)].into()) } else { Acl::open() };
+            let acl = if path == CONFIG {
+                Acl([AclEntry::anyone(acl::READ)].into())
+            } else {
+                Acl::open()
+            };
             let mut znode = Znode::new(path, Data::of(b""), acl, Mode::Persistent, Stamp::default());
             znode.children = children.iter().copied().map(Path::from).collect();
             // As in ZooKeeper, the built-in children were never created, so they count as deletions.
@@ -146,15 +170,22 @@ impl State {
 
     /// Opens a session.
     pub fn open_session(&mut self, session: Session, timeout_ms: i32) {
-        let ephemerals = self.session(session).map(|open| open.ephemerals.clone()).unwrap_or_default();
-        self.sessions.insert_mut(session, OpenSession { timeout_ms, ephemerals });
+        let ephemerals = self
+            .session(session)
+            .map(|open| open.ephemerals.clone())
+            .unwrap_or_default();
+        self.sessions
+            .insert_mut(session, OpenSession { timeout_ms, ephemerals });
     }
 
     /// Closes the session of `stamp` if it is open, and deletes its ephemerals.
     pub fn close_session(&mut self, stamp: Stamp, triggers: &mut Vec<Trigger>) {
-        let Some(open) = self.session(stamp.session).cloned() else { return };
+        let Some(open) = self.session(stamp.session).cloned() else {
+            return;
+        };
         for path in &open.ephemerals {
-            self.apply(&Edit::Delete { path: path.clone() }, stamp, triggers).expect("an ephemeral has no children");
+            self.apply(&Edit::Delete { path: path.clone() }, stamp, triggers)
+                .expect("an ephemeral has no children");
         }
         self.sessions.remove_mut(&stamp.session);
     }
@@ -178,14 +209,27 @@ impl State {
                 return Ok(());
             }
         };
-        triggers.push(Trigger { zxid: stamp.zxid, kind, path: path.clone(), acl });
+        triggers.push(Trigger {
+            zxid: stamp.zxid,
+            kind,
+            path: path.clone(),
+            acl,
+        });
         if kind != EventKind::DataChanged {
             let (parent, _) = split(path);
             let acl = self.znodes[parent].acl.clone();
-            triggers.push(Trigger { zxid: stamp.zxid, kind: EventKind::ChildrenChanged, path: parent.into(), acl });
+            triggers.push(Trigger {
+                zxid: stamp.zxid,
+                kind: EventKind::ChildrenChanged,
+                path: parent.into(),
+                acl,
+            });
         }
         if let Some((path, usage)) = limits::usage_after_change(self, path) {
-            let znode = self.znodes.get_mut(&path).expect("the usage is that of an existing znode");
+            let znode = self
+                .znodes
+                .get_mut(&path)
+                .expect("the usage is that of an existing znode");
             znode.stat.data_length = usage.bytes().len() as i32;
             znode.data = usage;
         }
@@ -205,7 +249,10 @@ impl State {
         parent.created_children += 1;
         parent.on_children_changed(stamp);
         if znode.mode == Mode::Ephemeral {
-            let owner = self.sessions.get_mut(&stamp.session).ok_or("the ephemeral's session is not open")?;
+            let owner = self
+                .sessions
+                .get_mut(&stamp.session)
+                .ok_or("the ephemeral's session is not open")?;
             owner.ephemerals.insert_mut(path.clone());
         }
         self.memory.resize(znode.mode, 0, znode.bytes);
@@ -253,12 +300,24 @@ impl Znode {
             pzxid: zxid,
             ctime: stamp.time,
             mtime: stamp.time,
-            ephemeral_owner: if mode == Mode::Ephemeral { stamp.session as i64 } else { 0 },
+            ephemeral_owner: if mode == Mode::Ephemeral {
+                stamp.session as i64
+            } else {
+                0
+            },
             data_length: data.bytes().len() as i32,
             ..Stat::default()
         };
         let bytes = limits::znode_bytes(path, &data);
-        Znode { data, acl, mode, stat, children: RedBlackTreeSet::new(), created_children: 0, bytes }
+        Znode {
+            data,
+            acl,
+            mode,
+            stat,
+            children: RedBlackTreeSet::new(),
+            created_children: 0,
+            bytes,
+        }
     }
 
     fn on_children_changed(&mut self, stamp: Stamp) {
@@ -282,7 +341,12 @@ impl Edit {
 impl EventKind {
     /// Converts from the number on the wire.
     pub fn from_wire(number: i32) -> Option<EventKind> {
-        let all = [EventKind::Created, EventKind::Deleted, EventKind::DataChanged, EventKind::ChildrenChanged];
+        let all = [
+            EventKind::Created,
+            EventKind::Deleted,
+            EventKind::DataChanged,
+            EventKind::ChildrenChanged,
+        ];
         all.into_iter().find(|kind| *kind as i32 == number)
     }
 

@@ -24,17 +24,32 @@ impl Service {
     fn new() -> Service {
         let mut state = State::default();
         state.open_session(SESSION, 1000);
-        Service { state, rights: Rights::default(), last: 0 }
+        Service {
+            state,
+            rights: Rights::default(),
+            last: 0,
+        }
     }
 
     fn send(&mut self, request: &Request) -> Vec<OpResult> {
-        let limits = Limits { enforces_quota: true, ..Limits::default() };
-        let caller = Caller { session: SESSION, rights: &self.rights, limits: &limits };
+        let limits = Limits {
+            enforces_quota: true,
+            ..Limits::default()
+        };
+        let caller = Caller {
+            session: SESSION,
+            rights: &self.rights,
+            limits: &limits,
+        };
         if !request.is_write() {
             return caller.read(request, &self.state);
         }
         self.last += 1;
-        let stamp = Stamp { zxid: self.last, time: 0, session: SESSION };
+        let stamp = Stamp {
+            zxid: self.last,
+            time: 0,
+            session: SESSION,
+        };
         let prediction = caller.write(request, &self.state, &self.state, stamp);
         self.state = prediction.state;
         prediction.results
@@ -47,7 +62,16 @@ impl Service {
 
 fn create_with(path: &str, data: &str, acl: Acl, is_sequential: bool) -> Op {
     let data = Data::of(data.as_bytes());
-    Op::new(path, Action::Create(Create { mode: Mode::Persistent, is_sequential, returns_stat: false, data, acl }))
+    Op::new(
+        path,
+        Action::Create(Create {
+            mode: Mode::Persistent,
+            is_sequential,
+            returns_stat: false,
+            data,
+            acl,
+        }),
+    )
 }
 
 fn create(path: &str, data: &str) -> Op {
@@ -73,7 +97,11 @@ fn a_delete_needs_the_version_and_no_children() {
 #[test]
 fn a_failed_multi_changes_nothing_and_names_its_operation() {
     let mut service = Service::new();
-    let results = service.send(&Request::Multi(vec![create("/a", ""), delete("/b", 0), create("/c", "")]));
+    let results = service.send(&Request::Multi(vec![
+        create("/a", ""),
+        delete("/b", 0),
+        create("/c", ""),
+    ]));
     assert_eq!(results, [Err(OK), Err(NO_NODE), Err(RUNTIME_INCONSISTENCY)]);
     assert!(service.state.get("/a").is_none());
 }
@@ -81,7 +109,11 @@ fn a_failed_multi_changes_nothing_and_names_its_operation() {
 #[test]
 fn a_sequence_number_counts_the_children_that_were_ever_created() {
     let mut service = Service::new();
-    service.send(&Request::Multi(vec![create("/a", ""), create("/a/b", ""), delete("/a/b", 0)]));
+    service.send(&Request::Multi(vec![
+        create("/a", ""),
+        create("/a/b", ""),
+        delete("/a/b", 0),
+    ]));
     let results = service.send(&Request::One(create_with("/a/s", "", Acl::open(), true)));
     assert_eq!(results[0].as_ref().unwrap().path.as_deref(), Some("/a/s0000000001"));
 }
@@ -89,7 +121,12 @@ fn a_sequence_number_counts_the_children_that_were_ever_created() {
 #[test]
 fn a_wrong_password_gives_no_rights() {
     let mut service = Service::new();
-    service.error(create_with("/a", "", Acl([AclEntry::user(acl::READ, User::Alice)].into()), false));
+    service.error(create_with(
+        "/a",
+        "",
+        Acl([AclEntry::user(acl::READ, User::Alice)].into()),
+        false,
+    ));
     let read = || Op::new("/a", Action::GetData { watch: false });
     service.rights.add(User::Impostor);
     assert_eq!(service.error(read()), Some(NO_AUTH));
@@ -118,7 +155,11 @@ fn a_quota_counts_its_root() {
 fn the_checks_decode_what_clients_encode() {
     let watches = vec![(WatchKind::Exist, "/a".into()), (WatchKind::Recursive, "/".into())];
     let multi = Request::Multi(vec![create("/a", "x"), delete("/a", 3)]);
-    for request in [multi, Request::SetWatches { after: 9, watches }, Request::Auth(User::Bob)] {
+    for request in [
+        multi,
+        Request::SetWatches { after: 9, watches },
+        Request::Auth(User::Bob),
+    ] {
         assert_eq!(decode_request(&encode(5, &request)[4..]), Some((5, request)));
     }
 }

@@ -37,8 +37,12 @@ const FILTERS: [ListForm; 3] = [ListForm::All, ListForm::Persistent, ListForm::E
 /// Returns the opcode of an operation.
 pub fn opcode_of(action: &Action) -> i32 {
     match action {
-        Action::Create(Create { mode: Mode::Container, .. }) => opcode::CREATE_CONTAINER,
-        Action::Create(Create { mode: Mode::Ttl { .. }, .. }) => opcode::CREATE_TTL,
+        Action::Create(Create {
+            mode: Mode::Container, ..
+        }) => opcode::CREATE_CONTAINER,
+        Action::Create(Create {
+            mode: Mode::Ttl { .. }, ..
+        }) => opcode::CREATE_TTL,
         Action::Create(Create { returns_stat: true, .. }) => opcode::CREATE2,
         Action::Create(_) => opcode::CREATE,
         Action::CreateIfNotExists(_) => CREATE_IF_NOT_EXISTS,
@@ -50,8 +54,13 @@ pub fn opcode_of(action: &Action) -> i32 {
         Action::CheckNotExists { .. } => CHECK_NOT_EXISTS,
         Action::Exists { .. } => opcode::EXISTS,
         Action::GetData { .. } => opcode::GET_DATA,
-        Action::GetChildren { form: ListForm::Names, .. } => opcode::GET_CHILDREN,
-        Action::GetChildren { form: ListForm::WithStat, .. } => opcode::GET_CHILDREN2,
+        Action::GetChildren {
+            form: ListForm::Names, ..
+        } => opcode::GET_CHILDREN,
+        Action::GetChildren {
+            form: ListForm::WithStat,
+            ..
+        } => opcode::GET_CHILDREN2,
         Action::GetChildren { .. } => FILTERED_LIST,
         Action::GetAcl => opcode::GET_ACL,
         Action::CountDescendants => opcode::GET_ALL_CHILDREN_NUMBER,

@@ -95,14 +95,22 @@ impl Process {
     }
 
     fn write(&mut self) {
-        let (Some(file), false) = (&self.file, self.is_writing) else { return };
-        let Some((version, record)) = self.unwritten.take() else { return };
+        let (Some(file), false) = (&self.file, self.is_writing) else {
+            return;
+        };
+        let Some((version, record)) = self.unwritten.take() else {
+            return;
+        };
         self.is_writing = true;
         let (file, number) = (Rc::clone(file), self.version_base + version);
         self.tasks.spawn(async move {
             let mut block = file.buffer(BLOCK);
             register::encode(number, &record, &mut block);
-            Done::Wrote(version, file.write_durable(block, BLOCK, register::offset(number), Wait::Async).await)
+            Done::Wrote(
+                version,
+                file.write_durable(block, BLOCK, register::offset(number), Wait::Async)
+                    .await,
+            )
         });
     }
 

@@ -27,12 +27,17 @@ impl QuorumRule {
             Self::Groups(groups) => {
                 let total = |group: &[(Member, u64)]| group.iter().map(|(_, weight)| weight).sum::<u64>();
                 let here = |group: &[(Member, u64)]| {
-                    group.iter().filter(|(member, _)| set.contains(member)).map(|(_, weight)| weight).sum::<u64>()
+                    group
+                        .iter()
+                        .filter(|(member, _)| set.contains(member))
+                        .map(|(_, weight)| weight)
+                        .sum::<u64>()
                 };
                 // A group with total weight zero can never have a majority, so it is ignored.
                 let groups = groups.iter().filter(|group| total(group) > 0);
-                let (won, all) = groups
-                    .fold((0, 0), |(won, all), group| (won + usize::from(2 * here(group) > total(group)), all + 1));
+                let (won, all) = groups.fold((0, 0), |(won, all), group| {
+                    (won + usize::from(2 * here(group) > total(group)), all + 1)
+                });
                 2 * won > all
             }
         }
@@ -45,8 +50,12 @@ mod tests {
 
     #[test]
     fn groups_are_won_by_weight_and_counted_by_number() {
-        let rule =
-            QuorumRule::Groups(vec![vec![(0, 1), (1, 1), (2, 1)], vec![(3, 3), (4, 1)], vec![(5, 1)], vec![(6, 0)]]);
+        let rule = QuorumRule::Groups(vec![
+            vec![(0, 1), (1, 1), (2, 1)],
+            vec![(3, 3), (4, 1)],
+            vec![(5, 1)],
+            vec![(6, 0)],
+        ]);
         let is_quorum = |members: &[Member]| rule.is_quorum(&members.iter().copied().collect());
         assert!(is_quorum(&[0, 1, 3]) && is_quorum(&[3, 5]));
         assert!(!is_quorum(&[0, 3, 4]) && !is_quorum(&[0, 1, 2, 4, 6]));
@@ -56,7 +65,11 @@ mod tests {
     fn two_quorums_share_a_member() {
         let rules = [
             QuorumRule::majority(7),
-            QuorumRule::Groups(vec![vec![(0, 2), (1, 1)], vec![(2, 1), (3, 1), (4, 1)], vec![(5, 1), (6, 0)]]),
+            QuorumRule::Groups(vec![
+                vec![(0, 2), (1, 1)],
+                vec![(2, 1), (3, 1), (4, 1)],
+                vec![(5, 1), (6, 0)],
+            ]),
         ];
         for rule in rules {
             let sets = (0_u32..128).map(|bits| (0..7).filter(|member| bits & (1 << member) != 0).collect());

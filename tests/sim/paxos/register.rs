@@ -54,7 +54,11 @@ pub fn encode(version: u64, record: &Record, block: &mut [u8]) {
 /// Returns the newest intact record on disk, with its version.
 pub fn load(disk: &SimDisk) -> (u64, Record) {
     let bytes = disk.map(Path::new(FILE)).unwrap_or_default();
-    bytes.chunks_exact(BLOCK).filter_map(decode).max_by_key(|(version, _)| *version).unwrap_or_default()
+    bytes
+        .chunks_exact(BLOCK)
+        .filter_map(decode)
+        .max_by_key(|(version, _)| *version)
+        .unwrap_or_default()
 }
 
 fn decode(block: &[u8]) -> Option<(u64, Record)> {
@@ -68,10 +72,33 @@ fn decode(block: &[u8]) -> Option<(u64, Record)> {
     if words[0] == 0 || words[WORDS - 1] != sum(&words) {
         return None;
     }
-    let [version, round, promised_round, promised_member, has_accepted, ballot_round, ballot_member, value, _] = words;
-    let ballot = Ballot { round: ballot_round, member: ballot_member };
-    let promised = Ballot { round: promised_round, member: promised_member };
-    Some((version, Record { round, promised, accepted: (has_accepted == 1).then_some((ballot, value)) }))
+    let [
+        version,
+        round,
+        promised_round,
+        promised_member,
+        has_accepted,
+        ballot_round,
+        ballot_member,
+        value,
+        _,
+    ] = words;
+    let ballot = Ballot {
+        round: ballot_round,
+        member: ballot_member,
+    };
+    let promised = Ballot {
+        round: promised_round,
+        member: promised_member,
+    };
+    Some((
+        version,
+        Record {
+            round,
+            promised,
+            accepted: (has_accepted == 1).then_some((ballot, value)),
+        },
+    ))
 }
 
 fn sum(words: &[u64; WORDS]) -> u64 {
@@ -87,7 +114,11 @@ mod tests {
     #[test]
     fn records_round_trip_and_torn_slots_are_rejected() {
         let ballot = Ballot { round: 3, member: 1 };
-        let record = Record { round: 4, promised: ballot, accepted: Some((ballot, 99)) };
+        let record = Record {
+            round: 4,
+            promised: ballot,
+            accepted: Some((ballot, 99)),
+        };
         let mut block = vec![0xA5; BLOCK];
         encode(7, &record, &mut block);
         assert_eq!(decode(&block), Some((7, record)));

@@ -9,7 +9,10 @@ use crate::trace::Detail;
 #[test]
 fn members_agree_under_every_profile() {
     for profile in Profile::ALL {
-        let trial = PaxosTrial { profile, bug: Bug::None };
+        let trial = PaxosTrial {
+            profile,
+            bug: Bug::None,
+        };
         assert_passes(&trial, 1..=60);
     }
 }
@@ -17,7 +20,10 @@ fn members_agree_under_every_profile() {
 #[test]
 fn a_run_is_the_same_every_time() {
     for profile in Profile::ALL {
-        let trial = PaxosTrial { profile, bug: Bug::None };
+        let trial = PaxosTrial {
+            profile,
+            bug: Bug::None,
+        };
         for seed in 1..20 {
             let play = |detail| trial.play(seed, trial.plan(seed), detail).trace;
             let (silent, told) = (play(Detail::Nothing), play(Detail::Messages));
@@ -52,7 +58,10 @@ fn every_bug_is_found() {
     assert_eq!(tried, Bug::ALL);
     let mut missed = Vec::new();
     for (bug, known_seed, seeds) in FOUND_WITHIN {
-        let trial = PaxosTrial { profile: Profile::Crashes, bug };
+        let trial = PaxosTrial {
+            profile: Profile::Crashes,
+            bug,
+        };
         match first_failure(&trial, [known_seed].into_iter().chain(1..=seeds)) {
             Some((seed, message)) => {
                 // Each bug must break agreement. A liveness failure would mean that it is not the intended bug.

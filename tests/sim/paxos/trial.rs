@@ -44,7 +44,13 @@ impl PaxosTrial {
         };
         let span = SPAN_MIN << random.below(SPAN_DOUBLINGS);
         let eager = if random.chance(30) { 1 } else { members };
-        Setup { members, rule, bug: self.bug, stubborn_for: span, eager }
+        Setup {
+            members,
+            rule,
+            bug: self.bug,
+            stubborn_for: span,
+            eager,
+        }
     }
 }
 
@@ -54,7 +60,13 @@ impl PaxosTrial {
     fn background_faults(&self, random: &mut Random, members: usize, span: Micros, eager: usize) -> Vec<PlannedFault> {
         let mut faults = Vec::new();
         if self.profile != Profile::Calm && random.chance(50) {
-            faults.push(PlannedFault { begin: 0, end: span, fault: Fault::Loss { percent: 20 + random.below(30) } });
+            faults.push(PlannedFault {
+                begin: 0,
+                end: span,
+                fault: Fault::Loss {
+                    percent: 20 + random.below(30),
+                },
+            });
         }
         if !matches!(self.profile, Profile::Crashes | Profile::Chaos) {
             return faults;
@@ -62,13 +74,24 @@ impl PaxosTrial {
         for node in 0..members {
             if random.chance(30) {
                 // Make the disk about as slow as the network.
-                let fault = Fault::SlowDisk { node, times: 8 << random.below(5) };
-                faults.push(PlannedFault { begin: 0, end: span, fault });
+                let fault = Fault::SlowDisk {
+                    node,
+                    times: 8 << random.below(5),
+                };
+                faults.push(PlannedFault {
+                    begin: 0,
+                    end: span,
+                    fault,
+                });
             }
         }
         if eager == 1 && random.chance(50) {
             // Crash the only proposer repeatedly.
-            let fault = Fault::Crash { node: members - 1, how: Crash::Process, when: CrashPoint::Now };
+            let fault = Fault::Crash {
+                node: members - 1,
+                how: Crash::Process,
+                when: CrashPoint::Now,
+            };
             let mut begin = 0;
             loop {
                 begin += 2 * MILLI + random.bits() % ((2 * MILLI) << random.below(6));
@@ -76,7 +99,11 @@ impl PaxosTrial {
                 if end > span {
                     break;
                 }
-                faults.push(PlannedFault { begin, end, fault: fault.clone() });
+                faults.push(PlannedFault {
+                    begin,
+                    end,
+                    fault: fault.clone(),
+                });
             }
         }
         faults
@@ -86,7 +113,11 @@ impl PaxosTrial {
 /// Returns a rule in which only the first three members vote. The others only propose, and without a local acceptor
 /// they are much less likely to hide a bug by luck.
 fn three_voters(members: usize) -> QuorumRule {
-    QuorumRule::Groups(vec![(0..members).map(|member| (member as Member, u64::from(member < 3))).collect()])
+    QuorumRule::Groups(vec![
+        (0..members)
+            .map(|member| (member as Member, u64::from(member < 3)))
+            .collect(),
+    ])
 }
 
 /// Draws up to three groups, with a weight of up to three for each member.
@@ -104,26 +135,52 @@ fn groups(random: &mut Random, members: usize) -> QuorumRule {
 impl Trial for PaxosTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
         let mut random = Random::new(seed);
-        let Setup { members, stubborn_for: span, eager, .. } = self.setup(&mut random);
-        let shape = PlanLimits { servers: members, nodes: members, span, faults_max: 16, wipes_max: 0 };
+        let Setup {
+            members,
+            stubborn_for: span,
+            eager,
+            ..
+        } = self.setup(&mut random);
+        let shape = PlanLimits {
+            servers: members,
+            nodes: members,
+            span,
+            faults_max: 16,
+            wipes_max: 0,
+        };
         let mut plan = FaultPlan::draw(&mut random, self.profile, &shape);
-        plan.faults.extend(self.background_faults(&mut random, members, span, eager));
+        plan.faults
+            .extend(self.background_faults(&mut random, members, span, eager));
         plan.faults.sort_by_key(|planned| planned.begin);
         plan
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         let setup = self.setup(&mut Random::new(seed));
-        let mut judge = Agreement { proposed: BTreeSet::new(), decided: None, learned: vec![false; setup.members] };
+        let mut judge = Agreement {
+            proposed: BTreeSet::new(),
+            decided: None,
+            learned: vec![false; setup.members],
+        };
         let quality = match self.profile {
             Profile::Calm => NetworkQuality::LOCAL,
             _ if seed.is_multiple_of(2) => NetworkQuality::ROUGH,
             _ => NetworkQuality::WILD,
         };
-        let frame = WorldConfig { seed, nodes: setup.members, setup, quality, plan, detail };
+        let frame = WorldConfig {
+            seed,
+            nodes: setup.members,
+            setup,
+            quality,
+            plan,
+            detail,
+        };
         let mut world = World::<Process>::new(frame);
         let verdict = world.run(&mut judge, BOUND);
-        Outcome { result: verdict, trace: world.into_trace() }
+        Outcome {
+            result: verdict,
+            trace: world.into_trace(),
+        }
     }
 }
 
@@ -142,7 +199,9 @@ impl Checker<Process> for Agreement {
             }
             Report::Decided(value) => {
                 if !self.proposed.contains(&value) {
-                    return Err(format!("validity: n{node} learned {value:#x}, which no member proposed"));
+                    return Err(format!(
+                        "validity: n{node} learned {value:#x}, which no member proposed"
+                    ));
                 }
                 let (first, by) = *self.decided.get_or_insert((value, node));
                 if first != value {
@@ -167,6 +226,9 @@ impl Checker<Process> for Agreement {
 
     fn missing(&self) -> String {
         let waiting: Vec<NodeId> = (0..self.learned.len()).filter(|&node| !self.learned[node]).collect();
-        format!("liveness: {waiting:?} did not learn a value within {} s of the last fault", BOUND / SECOND)
+        format!(
+            "liveness: {waiting:?} did not learn a value within {} s of the last fault",
+            BOUND / SECOND
+        )
     }
 }

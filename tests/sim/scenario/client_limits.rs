@@ -13,7 +13,10 @@ const EPHEMERAL: i32 = 1;
 const SESSION_LIMIT: i64 = 7;
 
 fn start(seed: Seed, lines: &[&str]) -> (SimEnsemble, NodeId) {
-    let settings = Settings { request_len_max: Some(64 << 10), ..Settings::with(lines) };
+    let settings = Settings {
+        request_len_max: Some(64 << 10),
+        ..Settings::with(lines)
+    };
     let ensemble = SimEnsemble::start(seed.with_log(), 3, settings);
     let leader = ensemble.wait_for_agreement();
     (ensemble, leader)
@@ -40,8 +43,11 @@ fn a_connection_that_leaks_watches_is_named_and_then_closed() {
         let (mut modest, mut leaking) = (ensemble.session(leader), ensemble.session(leader));
         assert_eq!(modest.exists("/later", true), Err(code::NO_NODE));
         let name = "w".repeat(500);
-        let is_answered =
-            |number: &usize| leaking.try_call(opcode::EXISTS, &read(&format!("/{name}{number}"), true)).is_ok();
+        let is_answered = |number: &usize| {
+            leaking
+                .try_call(opcode::EXISTS, &read(&format!("/{name}{number}"), true))
+                .is_ok()
+        };
         let watches = (0..4000).take_while(is_answered).count();
         assert!((1000..2100).contains(&watches), "{watches} watches were set");
         ensemble.assert_logged(leader, "the watches are near their memory limit");
@@ -50,7 +56,9 @@ fn a_connection_that_leaks_watches_is_named_and_then_closed() {
         assert_eq!(ensemble.metric(leader, "zk_watch_count"), 1);
         assert!(ensemble.metric(leader, "zk_watch_memory_bytes") < 1000);
 
-        let mut resumed = ensemble.handshake(leader, &leaking.resume_handshake()).expect("the session is alive");
+        let mut resumed = ensemble
+            .handshake(leader, &leaking.resume_handshake())
+            .expect("the session is alive");
         resumed.create("/later", b"", 0).expect("it is new");
         modest.sync();
         assert_eq!(modest.events.len(), 1);
@@ -63,12 +71,22 @@ fn an_address_that_leaks_sessions_gets_no_more_until_they_expire() {
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.maxSessions=400"]);
         let mut modest = ensemble.session(leader);
-        let handshake = Handshake { timeout_ms: 20_000, ..Handshake::default() };
-        let opened = (0..2 * LIMIT).take_while(|_| ensemble.handshake(leader, &handshake).is_ok()).count();
-        assert!((LIMIT - 1..=LIMIT * 11 / 10).contains(&opened), "{opened} sessions were opened");
+        let handshake = Handshake {
+            timeout_ms: 20_000,
+            ..Handshake::default()
+        };
+        let opened = (0..2 * LIMIT)
+            .take_while(|_| ensemble.handshake(leader, &handshake).is_ok())
+            .count();
+        assert!(
+            (LIMIT - 1..=LIMIT * 11 / 10).contains(&opened),
+            "{opened} sessions were opened"
+        );
         assert_eq!(ensemble.metric(leader, "zk_writes_refused"), SESSION_LIMIT);
         ensemble.assert_logged(leader, "stop the client that leaks sessions");
-        modest = ensemble.handshake(leader, &modest.resume_handshake()).expect("an old session can reconnect");
+        modest = ensemble
+            .handshake(leader, &modest.resume_handshake())
+            .expect("an old session can reconnect");
         modest.set("/", b"", -1).expect("it serves");
         ensemble.run_for(23 * SECOND);
         assert_eq!(ensemble.metric(leader, "zk_writes_refused"), 0);
@@ -84,7 +102,10 @@ fn a_session_has_a_limited_number_of_ephemerals() {
         let mut create = |number| leaking.create(&format!("/e{number}"), b"", EPHEMERAL).map(drop);
         assert_eq!((0..5).try_for_each(&mut create), Ok(()));
         assert_eq!(create(5), Err(code::QUOTA_EXCEEDED));
-        ensemble.session(leader).create("/other", b"", EPHEMERAL).expect("the limit is per session");
+        ensemble
+            .session(leader)
+            .create("/other", b"", EPHEMERAL)
+            .expect("the limit is per session");
         leaking.delete("/e0", -1).expect("it exists");
         leaking.create("/e5", b"", EPHEMERAL).expect("there is room again");
         ensemble.run_for(3 * SECOND);
@@ -121,7 +142,10 @@ fn a_connection_that_holds_the_memory_of_connections_is_closed() {
         ensemble.run_for(20 * MILLI);
         ensemble.lift(stall);
         ensemble.lift(other_stall);
-        assert_eq!((0..42).try_for_each(|_| greedy.receive_reply().map(drop)), Err(Received::Closed));
+        assert_eq!(
+            (0..42).try_for_each(|_| greedy.receive_reply().map(drop)),
+            Err(Received::Closed)
+        );
         assert_eq!(ensemble.metric(leader, "zk_connections_let_go"), 1);
         assert_eq!(modest.children("/wide", false).map(|names| names.len()), Ok(96));
         assert_eq!(ensemble.status(), before);
@@ -139,21 +163,36 @@ fn many_long_reads_stay_sliced_while_their_data_is_overwritten() {
         let mut writer = ensemble.session(leader);
         create_list(&mut writer, "/wide", 11, 16);
         let paths: Vec<String> = (0..VALUES).map(|number| format!("/v{number}")).collect();
-        paths.iter().for_each(|path| _ = writer.create(path, &vec![1; 60_000], 0).expect("it is new"));
+        paths
+            .iter()
+            .for_each(|path| _ = writer.create(path, &vec![1; 60_000], 0).expect("it is new"));
         let mut readers: Vec<Session> = (0..READERS).map(|_| ensemble.session(leader)).collect();
         let before = ensemble.status();
         for (number, reader) in readers.iter_mut().enumerate() {
             let lists = vec![(opcode::GET_CHILDREN, read("/wide", false)); 10];
-            let values = paths[number..].iter().take(2).map(|path| (opcode::GET_DATA, read(path, false)));
+            let values = paths[number..]
+                .iter()
+                .take(2)
+                .map(|path| (opcode::GET_DATA, read(path, false)));
             reader.send(opcode::MULTI_READ, &multi(lists.into_iter().chain(values)));
         }
         for path in &paths {
-            writer.send(opcode::SET_DATA, &Writer::new().string(path).buffer(Some(&vec![2; 60_000])).int(-1).done());
+            writer.send(
+                opcode::SET_DATA,
+                &Writer::new().string(path).buffer(Some(&vec![2; 60_000])).int(-1).done(),
+            );
         }
         assert!((0..VALUES).all(|_| writer.receive_reply().is_ok_and(|reply| reply.err == code::OK)));
-        let errors: Vec<i32> =
-            readers.iter_mut().map(|reader| reader.receive_reply().expect("it stays open").err).collect();
-        assert!(errors.iter().all(|err| [code::OK, code::MARSHALLING_ERROR].contains(err)), "{errors:?}");
+        let errors: Vec<i32> = readers
+            .iter_mut()
+            .map(|reader| reader.receive_reply().expect("it stays open").err)
+            .collect();
+        assert!(
+            errors
+                .iter()
+                .all(|err| [code::OK, code::MARSHALLING_ERROR].contains(err)),
+            "{errors:?}"
+        );
         assert!(errors.contains(&code::OK));
         assert_eq!(ensemble.status(), before);
     });

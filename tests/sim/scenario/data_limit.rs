@@ -13,11 +13,20 @@ const VALUE: &[u8] = &[7; 10_000];
 
 /// Sends `count` creates at once, and returns how many were rejected.
 fn leak(session: &mut Session, count: usize) -> i64 {
-    let create = Writer::new().string("/leak/n").buffer(Some(VALUE)).int(1).int(31).string("world").string("anyone");
+    let create = Writer::new()
+        .string("/leak/n")
+        .buffer(Some(VALUE))
+        .int(1)
+        .int(31)
+        .string("world")
+        .string("anyone");
     let create = create.int(SEQUENTIAL).done();
     (0..count).for_each(|_| _ = session.send(opcode::CREATE, &create));
     let errors = (0..count).map(|_| session.receive_reply().expect("it stays connected").err);
-    errors.filter(|err| *err != code::OK).inspect(|err| assert_eq!(*err, code::SYSTEM_ERROR)).count() as i64
+    errors
+        .filter(|err| *err != code::OK)
+        .inspect(|err| assert_eq!(*err, code::SYSTEM_ERROR))
+        .count() as i64
 }
 
 #[test]

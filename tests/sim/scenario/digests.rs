@@ -15,16 +15,31 @@ const WRONG: &[u8] = b"wrong value";
 
 /// Writes the log in `dir` again, with [`WRONG`] instead of [`RIGHT`].
 async fn falsify_log(disk: &MemDisk, dir: &Path) {
-    let Ok(LogPresence::Log(Some(log))) = storage::inspect::inspect(disk, dir).await else { panic!("no log") };
-    let options = LogOptions { record_len_max: 4 << 10, ..LogOptions::new(dir, log.salt) }.with_segment_len(64 << 10);
+    let Ok(LogPresence::Log(Some(log))) = storage::inspect::inspect(disk, dir).await else {
+        panic!("no log")
+    };
+    let options = LogOptions {
+        record_len_max: 4 << 10,
+        ..LogOptions::new(dir, log.salt)
+    }
+    .with_segment_len(64 << 10);
     let mut records = Vec::new();
     let collect = |seq, payload: &[u8]| {
         records.push((seq, payload.to_vec()));
         Ok(())
     };
-    drop(Log::open(disk.clone(), options.clone(), 0, collect, |_, _| ()).await.expect("the log is intact"));
-    disk.paths().iter().filter(|path| path.starts_with(dir)).for_each(|path| disk.remove_unrecorded(path));
-    let (log, _) = Log::open(disk.clone(), options, 0, |_, _| Ok(()), |_, _| ()).await.expect("the disk works");
+    drop(
+        Log::open(disk.clone(), options.clone(), 0, collect, |_, _| ())
+            .await
+            .expect("the log is intact"),
+    );
+    disk.paths()
+        .iter()
+        .filter(|path| path.starts_with(dir))
+        .for_each(|path| disk.remove_unrecorded(path));
+    let (log, _) = Log::open(disk.clone(), options, 0, |_, _| Ok(()), |_, _| ())
+        .await
+        .expect("the disk works");
     for (seq, mut payload) in records {
         if let Some(at) = payload.windows(RIGHT.len()).position(|window| window == RIGHT) {
             payload[at..][..WRONG.len()].copy_from_slice(WRONG);
@@ -42,12 +57,19 @@ fn stopped_with_wrong(seed: Seed, node: NodeId) -> SimEnsemble {
     ensemble.kill(&ensemble.all());
     ensemble.allow_different_trees();
     let (segment, _) = ensemble.find_in_log(node, "/node").expect("the member has logged it");
-    ensemble.disk(node, |disk| block_on(falsify_log(disk, segment.parent().expect("it is in a directory"))));
+    ensemble.disk(node, |disk| {
+        block_on(falsify_log(disk, segment.parent().expect("it is in a directory")))
+    });
     ensemble
 }
 
 fn value_at(ensemble: &SimEnsemble, node: NodeId) -> Vec<u8> {
-    ensemble.session(node).get("/node", false).expect("it exists").0.expect("it has data")
+    ensemble
+        .session(node)
+        .get("/node", false)
+        .expect("it exists")
+        .0
+        .expect("it has data")
 }
 
 /// Also kills another member, so that the healed one is needed for the quorum.
@@ -56,9 +78,16 @@ fn assert_only_one_heals(mut ensemble: SimEnsemble, healed: NodeId) {
     let is_set_aside = |path: &PathBuf| path.iter().any(|part| part == "damaged");
     for node in ensemble.all() {
         assert_eq!(value_at(&ensemble, node), RIGHT);
-        assert_eq!(ensemble.disk(node, MemDisk::paths).iter().any(is_set_aside), node == healed);
+        assert_eq!(
+            ensemble.disk(node, MemDisk::paths).iter().any(is_set_aside),
+            node == healed
+        );
     }
-    let other = ensemble.roles().into_iter().find(|node| *node != healed).expect("there are three");
+    let other = ensemble
+        .roles()
+        .into_iter()
+        .find(|node| *node != healed)
+        .expect("there are three");
     ensemble.kill(&[other]);
     ensemble.run_for(2 * SECOND);
     assert_eq!(value_at(&ensemble, healed), RIGHT);
@@ -79,11 +108,19 @@ fn a_leader_gives_up_its_tree_only_if_most_members_disagree_with_it() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = stopped_with_wrong(seed.with_log(), 2);
         ensemble.restart(&[0, 2]);
-        assert_eq!(ensemble.wait_for_agreement(), 2, "with equal histories, the higher id leads");
+        assert_eq!(
+            ensemble.wait_for_agreement(),
+            2,
+            "with equal histories, the higher id leads"
+        );
         ensemble.session(2).close();
         ensemble.run_for(3 * SECOND);
         ensemble.assert_logged(2, "no quorum agrees on one tree");
-        assert_eq!([0, 2].map(|node| value_at(&ensemble, node)), [RIGHT, WRONG], "both keep serving");
+        assert_eq!(
+            [0, 2].map(|node| value_at(&ensemble, node)),
+            [RIGHT, WRONG],
+            "both keep serving"
+        );
         ensemble.spawn(&[1]);
         assert_only_one_heals(ensemble, 2);
     });

@@ -36,7 +36,11 @@ fn start(seed: Seed, voters: usize, lines: &[&str]) -> SimEnsemble {
 }
 
 fn used_bytes(disk: &MemDisk) -> u64 {
-    disk.paths().iter().filter_map(|path| disk.bytes(path)).map(|bytes| bytes.len() as u64).sum()
+    disk.paths()
+        .iter()
+        .filter_map(|path| disk.bytes(path))
+        .map(|bytes| bytes.len() as u64)
+        .sum()
 }
 
 /// Overwrites `/v` until that is refused, at most [`WRITES`] times. Returns the number of acknowledged writes.
@@ -61,7 +65,10 @@ fn assert_version(ensemble: &SimEnsemble, version: usize) {
     for node in ensemble.all() {
         let mut session = ensemble.session(node);
         session.sync();
-        assert_eq!(session.exists("/v", false).map(|stat| stat.version as usize), Ok(version));
+        assert_eq!(
+            session.exists("/v", false).map(|stat| stat.version as usize),
+            Ok(version)
+        );
     }
 }
 
@@ -127,7 +134,9 @@ fn data_that_outgrows_its_volume_is_kept_and_a_larger_volume_resumes_writes() {
     for_seeds(SEEDS, |seed| {
         let server = start(seed, 1, &[]);
         let mut session = session_with_data(&server, 0, 1);
-        let created = (0..WRITES).take_while(|_| session.create_many("/n", &[1; VALUE_LEN], 1)).count();
+        let created = (0..WRITES)
+            .take_while(|_| session.create_many("/n", &[1; VALUE_LEN], 1))
+            .count();
         server.run_for(3 * SECOND);
         assert_eq!(server.metric(0, "zk_writes_refused"), DISK_FULL);
         server.disk(0, |disk| disk.set_capacity(Some(6 * VOLUME)));
@@ -162,7 +171,10 @@ fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
         let mut session = session_with_data(&ensemble, leader, ZNODES);
         let isolation = ensemble.isolate(leader);
         for _ in 0..10 {
-            session.send(opcode::SET_DATA, &Writer::new().string("/v").buffer(Some(&[7; VALUE_LEN])).int(-1).done());
+            session.send(
+                opcode::SET_DATA,
+                &Writer::new().string("/v").buffer(Some(&[7; VALUE_LEN])).int(-1).done(),
+            );
         }
         ensemble.run_for(SECOND / 2);
         ensemble.kill(&[leader]);
@@ -194,7 +206,9 @@ fn a_volume_recovers_when_another_programs_file_is_gone() {
             session.set("/v", &[7; VALUE_LEN], -1).expect("it serves");
             server.run_for(SECOND);
         }
-        server.disk(0, |disk| block_on(disk.write_text(other, &text))).expect("it fits");
+        server
+            .disk(0, |disk| block_on(disk.write_text(other, &text)))
+            .expect("it fits");
         assert!(overwrite(&mut session) < WRITES);
         server.disk(0, |disk| block_on(disk.remove(other))).expect("it exists");
         server.run_for(3 * SECOND);
@@ -206,13 +220,18 @@ fn a_volume_recovers_when_another_programs_file_is_gone() {
 #[test]
 fn a_follower_whose_disk_stays_full_survives_the_loss_of_its_leader() {
     for_seeds(2, |seed| {
-        let settings = Settings { request_len_max: Some(128 << 10), ..Settings::default() };
+        let settings = Settings {
+            request_len_max: Some(128 << 10),
+            ..Settings::default()
+        };
         let ensemble = SimEnsemble::start(seed, 3, settings);
         let [leader, follower, _] = ensemble.roles();
         let mut session = session_with_data(&ensemble, leader, 1);
         let full = ensemble.inject(Fault::FullDisk { node: follower });
         for _ in 0..400 {
-            session.set("/v", &vec![7; 100_000], -1).expect("the others are a quorum");
+            session
+                .set("/v", &vec![7; 100_000], -1)
+                .expect("the others are a quorum");
         }
         ensemble.run_for(2 * SYNC_LIMIT);
         ensemble.lift(full);
@@ -234,7 +253,11 @@ fn a_follower_catches_up_with_more_log_than_its_volume_holds() {
         ensemble.restart(&[follower]);
         assert_version(&ensemble, WRITES);
         assert_eq!(ensemble.metric(follower, "zk_writes_refused"), 0);
-        assert_eq!(ensemble.status()[follower].snapshots_adopted, 0, "the leader did not send its log");
+        assert_eq!(
+            ensemble.status()[follower].snapshots_adopted,
+            0,
+            "the leader did not send its log"
+        );
     });
 }
 
@@ -245,7 +268,11 @@ fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [leader, follower, _] = ensemble.roles();
         let mut old = session_with_data(&ensemble, leader, 1);
-        ensemble.inject(Fault::SlowLink { from: leader, to: follower, extra_us: 20 * MILLI });
+        ensemble.inject(Fault::SlowLink {
+            from: leader,
+            to: follower,
+            extra_us: 20 * MILLI,
+        });
         // Together, they exceed the link's buffers.
         for _ in 0..20 {
             old.set("/v", &[7; VALUE_LEN], -1).expect("it serves");
@@ -253,7 +280,10 @@ fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk
         ensemble.inject(Fault::FullDisk { node: leader });
         assert!(overwrite(&mut old) < WRITES);
         let committed = ensemble.tree(leader, |tree| tree.last_zxid());
-        let resume = Handshake { last_zxid_seen: 0, ..old.resume_handshake() };
+        let resume = Handshake {
+            last_zxid_seen: 0,
+            ..old.resume_handshake()
+        };
         ensemble.handshake(follower, &resume).expect("the follower answers");
         assert!(ensemble.tree(follower, |tree| tree.last_zxid()) >= committed);
     });

@@ -24,13 +24,19 @@ fn requests_survive_the_leader(settings: Settings<'_>) {
         let mut clients: Vec<(String, Session)> = learners.map(|at| (format!("/{at}"), ensemble.session(at))).collect();
         for (path, session) in &mut clients {
             session.create(path, b"old", 0).expect("the znode is new");
-            session.call(opcode::ADD_WATCH, &at(path).int(PERSISTENT_RECURSIVE).done()).expect("a watch");
+            session
+                .call(opcode::ADD_WATCH, &at(path).int(PERSISTENT_RECURSIVE).done())
+                .expect("a watch");
         }
         ensemble.pause(leader);
         for (path, session) in &mut clients {
             session.send(
                 opcode::CREATE,
-                &at(&format!("{path}/n")).buffer(None).open_acl().int(EPHEMERAL_SEQUENTIAL).done(),
+                &at(&format!("{path}/n"))
+                    .buffer(None)
+                    .open_acl()
+                    .int(EPHEMERAL_SEQUENTIAL)
+                    .done(),
             );
             session.send(opcode::SYNC, &at(path).done());
             session.send(opcode::GET_DATA, &at(path).byte(0).done());
@@ -41,10 +47,21 @@ fn requests_survive_the_leader(settings: Settings<'_>) {
         ensemble.kill(&[leader]);
         for (path, session) in &mut clients {
             let replies = [(); 5].map(|()| session.receive_reply().expect("the connection stays open"));
-            assert_eq!(replies.each_ref().map(|reply| reply.err), [0, 0, 0, 0, code::BAD_VERSION]);
+            assert_eq!(
+                replies.each_ref().map(|reply| reply.err),
+                [0, 0, 0, 0, code::BAD_VERSION]
+            );
             assert!(replies.is_sorted_by_key(|reply| reply.xid));
-            assert_eq!(Reader::new(&replies[2].body).buffer(), Some(Some(&b"old"[..])), "the get precedes the set");
-            assert_eq!(session.children(path, false), Ok(vec!["n0000000000".to_owned()]), "the create ran once");
+            assert_eq!(
+                Reader::new(&replies[2].body).buffer(),
+                Some(Some(&b"old"[..])),
+                "the get precedes the set"
+            );
+            assert_eq!(
+                session.children(path, false),
+                Ok(vec!["n0000000000".to_owned()]),
+                "the create ran once"
+            );
             let events: Vec<(i32, &str)> = session.events.iter().map(|event| (event.kind, &*event.path)).collect();
             assert_eq!(events, [(1, &*format!("{path}/n0000000000")), (3, &**path)]);
         }
@@ -58,17 +75,26 @@ fn requests_in_flight_are_answered_by_the_next_leader() {
 
 #[test]
 fn a_frontend_on_another_executor_keeps_its_clients() {
-    requests_survive_the_leader(Settings { layout: Some("replica+link+log=0/serve=1"), ..Settings::default() });
+    requests_survive_the_leader(Settings {
+        layout: Some("replica+link+log=0/serve=1"),
+        ..Settings::default()
+    });
 }
 
 #[test]
 fn an_observer_keeps_its_clients() {
-    requests_survive_the_leader(Settings { observers: 1, ..Settings::default() });
+    requests_survive_the_leader(Settings {
+        observers: 1,
+        ..Settings::default()
+    });
 }
 
 #[test]
 fn a_local_session_is_upgraded_by_the_next_leader() {
-    requests_survive_the_leader(Settings::with(&["localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"]));
+    requests_survive_the_leader(Settings::with(&[
+        "localSessionsEnabled=true",
+        "localSessionsUpgradingEnabled=true",
+    ]));
 }
 
 #[test]
@@ -76,15 +102,27 @@ fn without_a_quorum_a_member_answers_no_ping_and_then_closes() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [leader, survivor, other] = ensemble.roles();
-        let mut session = ensemble.session_with(survivor, &Handshake { timeout_ms: 12_000, ..Handshake::default() });
+        let mut session = ensemble.session_with(
+            survivor,
+            &Handshake {
+                timeout_ms: 12_000,
+                ..Handshake::default()
+            },
+        );
         ensemble.kill(&[other, leader]);
         let killed_at = ensemble.now();
         ensemble.run_for(10 * MILLI);
         session.send(opcode::PING, &[]);
         assert_eq!(session.receive_reply(), Err(Received::Closed));
-        assert!(ensemble.now() - killed_at < 8 * SECOND, "the client would have given up by itself");
+        assert!(
+            ensemble.now() - killed_at < 8 * SECOND,
+            "the client would have given up by itself"
+        );
         ensemble.restart(&[other]);
-        assert_eq!(ensemble.session_with(survivor, &session.resume_handshake()).id(), session.id());
+        assert_eq!(
+            ensemble.session_with(survivor, &session.resume_handshake()).id(),
+            session.id()
+        );
     });
 }
 
@@ -97,11 +135,20 @@ fn reads_no_old_data_at_a_replaced_leader(pauses: bool) {
         let mut session = ensemble.session(leader);
         session.create("/value", b"old", 0).expect("it is new");
         // With this clock, the leader is the last to notice. The guarantee must not depend on who times out first.
-        ensemble.inject(Fault::Drift { node: leader, ppm: -900_000 });
+        ensemble.inject(Fault::Drift {
+            node: leader,
+            ppm: -900_000,
+        });
         let (pause, cut) = (pauses.then(|| ensemble.pause(leader)), ensemble.isolate(leader));
         ensemble.wait_for("successor", |servers| servers[one].leads || servers[other].leads);
-        ensemble.session(one).set("/value", b"new", -1).expect("it has a quorum");
-        assert!(ensemble.status()[leader].leads, "the old leader has noticed, so the test proves nothing");
+        ensemble
+            .session(one)
+            .set("/value", b"new", -1)
+            .expect("it has a quorum");
+        assert!(
+            ensemble.status()[leader].leads,
+            "the old leader has noticed, so the test proves nothing"
+        );
         session.send(opcode::SYNC, &at("/").done());
         session.send(opcode::GET_DATA, &at("/value").byte(0).done());
         ensemble.run_for(10 * MILLI);

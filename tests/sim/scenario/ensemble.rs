@@ -29,7 +29,12 @@ use sim::schedule::{MILLI, Micros, SECOND};
 use sim::world::{World, WorldConfig};
 
 /// The limits that have no default are those of the sample configuration.
-const BASE_LINES: [&str; 4] = ["tickTime=2000", "initLimit=10", "syncLimit=5", "4lw.commands.whitelist=*"];
+const BASE_LINES: [&str; 4] = [
+    "tickTime=2000",
+    "initLimit=10",
+    "syncLimit=5",
+    "4lw.commands.whitelist=*",
+];
 /// The times that those lines set.
 pub const SYNC_LIMIT: Micros = 10 * SECOND;
 pub const INIT_LIMIT: Micros = 20 * SECOND;
@@ -57,7 +62,10 @@ pub struct Settings<'a> {
 impl<'a> Settings<'a> {
     /// Returns the default configuration with these lines.
     pub fn with(lines: &'a [&'a str]) -> Settings<'a> {
-        Settings { lines, ..Settings::default() }
+        Settings {
+            lines,
+            ..Settings::default()
+        }
     }
 }
 
@@ -85,9 +93,22 @@ impl SimEnsemble {
         log_capture::install();
         let setup = setup(&mut Random::new(seed.number), voters, settings);
         let (servers, quality, plan) = (setup.servers, NetworkQuality::LOCAL, FaultPlan::default());
-        let config = WorldConfig { seed: seed.number, setup, nodes: servers + 1, quality, plan, detail: seed.detail };
-        let run = Rc::new(RefCell::new(Run { observer: Observer::new(&config), world: World::new(config) }));
-        let mut ensemble = SimEnsemble { run, down: (0..servers).map(|_| None).collect() };
+        let config = WorldConfig {
+            seed: seed.number,
+            setup,
+            nodes: servers + 1,
+            quality,
+            plan,
+            detail: seed.detail,
+        };
+        let run = Rc::new(RefCell::new(Run {
+            observer: Observer::new(&config),
+            world: World::new(config),
+        }));
+        let mut ensemble = SimEnsemble {
+            run,
+            down: (0..servers).map(|_| None).collect(),
+        };
         ensemble.kill(&ensemble.all());
         // The script's own node boots meanwhile.
         ensemble.run_for(10 * MILLI);
@@ -117,7 +138,11 @@ impl SimEnsemble {
     pub fn kill(&mut self, nodes: &[NodeId]) {
         for &node in nodes {
             if self.down[node].is_none() {
-                self.down[node] = Some(self.inject(Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now }));
+                self.down[node] = Some(self.inject(Fault::Crash {
+                    node,
+                    how: Crash::Process,
+                    when: CrashPoint::Now,
+                }));
             }
         }
     }
@@ -126,7 +151,11 @@ impl SimEnsemble {
     pub fn wipe(&mut self, nodes: &[NodeId]) {
         self.kill(nodes);
         for &node in nodes {
-            self.lift(self.inject(Fault::Crash { node, how: Crash::Wiped, when: CrashPoint::Now }));
+            self.lift(self.inject(Fault::Crash {
+                node,
+                how: Crash::Wiped,
+                when: CrashPoint::Now,
+            }));
         }
     }
 
@@ -140,7 +169,10 @@ impl SimEnsemble {
     pub fn wait_for_exit(&mut self, node: NodeId) -> String {
         self.wait_for("exit", |servers| servers[node].exit.is_some());
         self.kill(&[node]);
-        self.run.borrow_mut().observer.servers[node].exit.take().expect("it has exited")
+        self.run.borrow_mut().observer.servers[node]
+            .exit
+            .take()
+            .expect("it has exited")
     }
 
     /// Adds a line to the configuration, for the servers that start from now on.
@@ -151,7 +183,13 @@ impl SimEnsemble {
     /// Lets servers restart with the list that they have saved. A removed one gets its line added to the list in effect.
     pub fn keep_saved_lists(&self) {
         let mut run = self.run.borrow_mut();
-        let mut operator = run.world.setup_mut().operator.as_ref().expect("there are joiners").borrow_mut();
+        let mut operator = run
+            .world
+            .setup_mut()
+            .operator
+            .as_ref()
+            .expect("there are joiners")
+            .borrow_mut();
         (operator.stale_percent, operator.replace_percent) = (0, 0);
     }
 
@@ -205,7 +243,10 @@ impl SimEnsemble {
 
     /// Cuts a server off from the other servers. The script can still reach it.
     pub fn isolate(&self, node: NodeId) -> ActiveFault {
-        self.inject(Fault::Partition { one: 1 << node, other: ((1 << self.down.len()) - 1) & !(1 << node) })
+        self.inject(Fault::Partition {
+            one: 1 << node,
+            other: ((1 << self.down.len()) - 1) & !(1 << node),
+        })
     }
 
     /// Calls `look` with a server's files.
@@ -231,7 +272,10 @@ impl SimEnsemble {
     pub fn find_in_log(&self, node: NodeId, text: &str) -> Option<(PathBuf, usize)> {
         self.files(node, "segment.").into_iter().find_map(|path| {
             let bytes = self.disk(node, |disk| disk.bytes(&path))?;
-            Some((path, bytes.windows(text.len()).position(|window| window == text.as_bytes())?))
+            Some((
+                path,
+                bytes.windows(text.len()).position(|window| window == text.as_bytes())?,
+            ))
         })
     }
 }
@@ -251,7 +295,10 @@ impl SimEnsemble {
     /// Runs until the servers' status fulfils a condition, and returns how long that took.
     pub fn wait_for(&self, what: &str, condition: impl Fn(&[Status]) -> bool) -> Micros {
         let began = self.now();
-        let is_reached = self.run.borrow_mut().until(LIMIT, |run| condition(&run.observer.servers));
+        let is_reached = self
+            .run
+            .borrow_mut()
+            .until(LIMIT, |run| condition(&run.observer.servers));
         assert!(is_reached, "no {what}: {:#?}", self.status());
         self.now() - began
     }
@@ -264,7 +311,10 @@ impl SimEnsemble {
     /// Waits until all running servers serve and exactly one leads, and returns that one.
     pub fn wait_for_agreement(&self) -> NodeId {
         self.wait_for("agreement", |servers| {
-            servers.iter().zip(&self.down).all(|(status, down)| status.is_serving || down.is_some())
+            servers
+                .iter()
+                .zip(&self.down)
+                .all(|(status, down)| status.is_serving || down.is_some())
                 && servers.iter().filter(|status| status.leads).count() == 1
         });
         self.status().iter().position(|status| status.leads).expect("one leads")
@@ -289,7 +339,11 @@ impl SimEnsemble {
     /// Calls `look` with the tree of a running server.
     pub fn tree<T>(&self, node: NodeId, look: impl FnOnce(&Tree) -> T) -> T {
         let run = self.run.borrow();
-        run.world.node(node).and_then(Process::server).and_then(|it| it.inspect(look)).expect("the server has a tree")
+        run.world
+            .node(node)
+            .and_then(Process::server)
+            .and_then(|it| it.inspect(look))
+            .expect("the server has a tree")
     }
 }
 
@@ -325,7 +379,10 @@ impl SimEnsemble {
     /// Sends a four-letter command, and returns the response.
     pub fn ask(&self, node: NodeId, command: &str) -> String {
         let (mut stream, mut answer) = (self.stream(node, CLIENT_PORT), String::new());
-        stream.write_all(command.as_bytes()).and_then(|()| stream.read_to_string(&mut answer)).expect("it answers");
+        stream
+            .write_all(command.as_bytes())
+            .and_then(|()| stream.read_to_string(&mut answer))
+            .expect("it answers");
         answer
     }
 
@@ -338,7 +395,11 @@ impl SimEnsemble {
     #[track_caller]
     pub fn assert_logged(&self, node: NodeId, text: &str) {
         let (run, name) = (self.run.borrow(), format!(" n{node} "));
-        let is_logged = run.world.trace().tail(usize::MAX).any(|line| line.contains(&name) && line.contains(text));
+        let is_logged = run
+            .world
+            .trace()
+            .tail(usize::MAX)
+            .any(|line| line.contains(&name) && line.contains(text));
         assert!(is_logged, "n{node} has not logged {text:?}");
     }
 }
@@ -346,7 +407,11 @@ impl SimEnsemble {
 impl Drop for SimEnsemble {
     fn drop(&mut self) {
         if !thread::panicking() {
-            assert_eq!(self.status().into_iter().find_map(|status| status.exit), None, "a server has exited");
+            assert_eq!(
+                self.status().into_iter().find_map(|status| status.exit),
+                None,
+                "a server has exited"
+            );
         }
     }
 }
@@ -356,14 +421,21 @@ fn setup(random: &mut Random, voters: usize, settings: Settings<'_>) -> Setup {
     let lines = (0..members).map(|node| line(node, if node < voters { "participant" } else { "observer" }) + "\n");
     let config = Arc::new(EnsembleConfig::parse(&(lines.collect::<String>() + "version=0")).expect("it is valid"));
     let mut deployment = Deployment::draw(random);
-    deployment.settings = BASE_LINES.iter().chain(settings.lines).map(|line| (*line).to_owned()).collect();
+    deployment.settings = BASE_LINES
+        .iter()
+        .chain(settings.lines)
+        .map(|line| (*line).to_owned())
+        .collect();
     deployment.is_standalone = members == 1 && !settings.lines.contains(&"standaloneEnabled=false");
     deployment.priorities = settings.priorities.to_vec();
     deployment.layout = settings.layout.unwrap_or(deployment.layout);
     (deployment.segment_kib, deployment.limits.result_buffer_bytes_max) = (64, usize::MAX);
     if let Some(len) = settings.request_len_max {
-        (deployment.request_len_max, deployment.segment_kib, deployment.limits.slice_halvings) =
-            (len, (len >> 7) as u32, 0);
+        (
+            deployment.request_len_max,
+            deployment.segment_kib,
+            deployment.limits.slice_halvings,
+        ) = (len, (len >> 7) as u32, 0);
     }
     let servers = members + settings.joiners;
     let operator = (settings.joiners > 0).then(|| {
@@ -371,5 +443,9 @@ fn setup(random: &mut Random, voters: usize, settings: Settings<'_>) -> Setup {
         operator.stale_percent = 100;
         Rc::new(RefCell::new(operator))
     });
-    Setup { operator, is_scripted: true, ..Setup::new(servers, config, deployment) }
+    Setup {
+        operator,
+        is_scripted: true,
+        ..Setup::new(servers, config, deployment)
+    }
 }

@@ -18,14 +18,23 @@ fn survives_a_lost_handover(missed: NodeId) {
         assert_eq!(ensemble.wait_for_agreement(), LEADER);
         let mut session = ensemble.session(OTHER);
         ensemble.run_for(SECOND);
-        ensemble.inject(Fault::SlowLink { from: LEADER, to: missed, extra_us: 20 * MILLI });
+        ensemble.inject(Fault::SlowLink {
+            from: LEADER,
+            to: missed,
+            extra_us: 20 * MILLI,
+        });
         ensemble.inject(Fault::Stop { node: LEADER });
         ensemble.wait_for("handover", |servers| !servers[LEADER].leads);
         let began = ensemble.now();
         ensemble.run_for(MILLI);
-        ensemble.inject(Fault::Break { one: LEADER, other: missed });
+        ensemble.inject(Fault::Break {
+            one: LEADER,
+            other: missed,
+        });
 
-        ensemble.wait_for("next leader", |servers| servers[..LEADER].iter().any(|server| server.leads));
+        ensemble.wait_for("next leader", |servers| {
+            servers[..LEADER].iter().any(|server| server.leads)
+        });
         session.create("/after", b"", 0).expect("the connection stays open");
         let took = ensemble.now() - began;
         // If the leader has already closed its end, no reset arrives. The member then waits for 500 ms of silence, and
@@ -55,10 +64,17 @@ fn a_successor_with_a_slow_disk_keeps_its_term() {
         ensemble.run_for(SECOND);
         let before = ensemble.status()[OTHER].promises;
         // A sync takes 180 to 900 ms, so four of them fit into the 4 s that a successor has for its disk.
-        ensemble.inject(Fault::SlowDisk { node: SUCCESSOR, times: 3_000 });
+        ensemble.inject(Fault::SlowDisk {
+            node: SUCCESSOR,
+            times: 3_000,
+        });
         ensemble.terminate(LEADER);
         ensemble.wait_for("promise", |servers| servers[OTHER].promises > before);
-        assert_eq!(ensemble.metric(OTHER, "zk_looking_count"), 1, "only the start needs an election");
+        assert_eq!(
+            ensemble.metric(OTHER, "zk_looking_count"),
+            1,
+            "only the start needs an election"
+        );
     });
 }
 
@@ -67,7 +83,14 @@ fn a_successor_with_a_slow_disk_keeps_its_term() {
 fn a_single_voter_that_has_stopped_resumes_no_session() {
     for_seeds(SEEDS, |seed| {
         for step in 0..12 {
-            let mut ensemble = SimEnsemble::start(seed, 1, Settings { observers: 1, ..Settings::default() });
+            let mut ensemble = SimEnsemble::start(
+                seed,
+                1,
+                Settings {
+                    observers: 1,
+                    ..Settings::default()
+                },
+            );
             let resume = ensemble.session(0).resume_handshake();
             let connection = ensemble.connection(0);
             ensemble.run_for(10 * MILLI);

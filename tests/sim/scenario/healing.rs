@@ -12,11 +12,15 @@ use sim::schedule::SECOND;
 /// Overwrites the block of a stopped member's log that has the creation of `/kept`.
 fn damage_log(ensemble: &SimEnsemble, node: NodeId) {
     let (segment, offset) = ensemble.find_in_log(node, "/kept").expect("the member has logged it");
-    ensemble.damage(node, |disk| disk.corrupt(&segment, |bytes| bytes[offset & !4095..][..4096].fill(0)));
+    ensemble.damage(node, |disk| {
+        disk.corrupt(&segment, |bytes| bytes[offset & !4095..][..4096].fill(0))
+    });
 }
 
 fn delete_log(ensemble: &SimEnsemble, node: NodeId) {
-    ensemble.damage(node, |disk: &MemDisk| assert!(!Damage::DeletedLog.apply(disk).is_empty()));
+    ensemble.damage(node, |disk: &MemDisk| {
+        assert!(!Damage::DeletedLog.apply(disk).is_empty())
+    });
 }
 
 /// Returns three stopped members, of which the last has missed the creation of `/kept`.
@@ -30,7 +34,10 @@ fn stopped_with_one_behind(seed: Seed, lines: &[&str]) -> SimEnsemble {
 }
 
 fn assert_all_have_kept(ensemble: &SimEnsemble) {
-    ensemble.all().into_iter().for_each(|node| assert!(ensemble.session(node).exists("/kept", false).is_ok()));
+    ensemble
+        .all()
+        .into_iter()
+        .for_each(|node| assert!(ensemble.session(node).exists("/kept", false).is_ok()));
 }
 
 /// The loss used to look like an empty log, with which the member voted.
@@ -43,7 +50,10 @@ fn forms_no_quorum_with_a_member_that_is_behind(damage: fn(&SimEnsemble, NodeId)
             ensemble.run_for(INIT_LIMIT);
             assert!(ensemble.status().iter().all(|status| !status.is_serving));
             assert_eq!(ensemble.status()[0].damaged_starts, start);
-            assert!(ensemble.ask(0, "srvr").contains("not currently serving"), "not even read-only");
+            assert!(
+                ensemble.ask(0, "srvr").contains("not currently serving"),
+                "not even read-only"
+            );
             ensemble.kill(&[0, 2]);
         }
         ensemble.spawn(&[0, 1, 2]);
@@ -52,7 +62,10 @@ fn forms_no_quorum_with_a_member_that_is_behind(damage: fn(&SimEnsemble, NodeId)
 
         ensemble.kill(&[0, 1]);
         ensemble.spawn(&[0]);
-        assert!(ensemble.session(0).exists("/kept", false).is_ok(), "it has the data, and votes again");
+        assert!(
+            ensemble.session(0).exists("/kept", false).is_ok(),
+            "it has the data, and votes again"
+        );
     });
 }
 

@@ -12,15 +12,24 @@ use sim::schedule::{MILLI, Micros, SECOND};
 const STALL: Micros = 2 * SECOND;
 
 fn separate_link() -> Settings<'static> {
-    Settings { layout: Some("replica+log+serve=0/link=1"), ..Settings::default() }
+    Settings {
+        layout: Some("replica+log+serve=0/link=1"),
+        ..Settings::default()
+    }
 }
 
 fn separate_frontend() -> Settings<'static> {
-    Settings { layout: Some("replica+link+log=0/serve=1"), ..Settings::default() }
+    Settings {
+        layout: Some("replica+link+log=0/serve=1"),
+        ..Settings::default()
+    }
 }
 
 fn short_handshake() -> Handshake {
-    Handshake { timeout_ms: 4000, ..Handshake::default() }
+    Handshake {
+        timeout_ms: 4000,
+        ..Handshake::default()
+    }
 }
 
 /// Stalls `role` on one member, and checks that no member changes its role and that all keep their clients.
@@ -31,7 +40,9 @@ fn survives_a_stall(ensemble: &SimEnsemble, node: NodeId, role: &'static str) {
     let stall = ensemble.stall(node, role);
     ensemble.run_for(STALL);
     ensemble.lift(stall);
-    sessions.iter_mut().for_each(|session| assert!(session.set("/", b"", -1).is_ok()));
+    sessions
+        .iter_mut()
+        .for_each(|session| assert!(session.set("/", b"", -1).is_ok()));
     ensemble.run_for(STALL);
     assert_eq!(ensemble.status(), before);
 }
@@ -65,7 +76,10 @@ fn a_stalled_leader_that_is_cut_off_closes_its_connections() {
         ensemble.stall(leader, "replica");
         ensemble.isolate(leader);
         ensemble.run_for(2500 * MILLI);
-        assert!(session.try_call(opcode::PING, &[]).is_err(), "the next leader may soon expire this session");
+        assert!(
+            session.try_call(opcode::PING, &[]).is_err(),
+            "the next leader may soon expire this session"
+        );
     });
 }
 
@@ -80,7 +94,11 @@ fn stalls_of_the_replica_add_up_only_in_close_succession() {
             ensemble.run_for(running_time);
             let stall = ensemble.stall(leader, "replica");
             ensemble.run_for(1500 * MILLI);
-            assert_eq!(session.try_call(opcode::PING, &[]).is_ok(), is_kept, "after running for {running_time} us");
+            assert_eq!(
+                session.try_call(opcode::PING, &[]).is_ok(),
+                is_kept,
+                "after running for {running_time} us"
+            );
             ensemble.lift(stall);
         }
     });
@@ -111,7 +129,10 @@ fn a_member_whose_replica_is_stalled_closes_its_connections() {
         let mut short = ensemble.session_with(follower, &short_handshake());
         ensemble.stall(follower, "replica");
         ensemble.run_for(2500 * MILLI);
-        assert!(short.try_call(opcode::PING, &[]).is_err(), "the leader may soon expire this session");
+        assert!(
+            short.try_call(opcode::PING, &[]).is_err(),
+            "the leader may soon expire this session"
+        );
         ensemble.run_for(SYNC_LIMIT - 3 * SECOND);
         assert!(long.exists("/", false).is_ok());
         ensemble.run_for(SECOND);
@@ -137,7 +158,14 @@ fn a_follower_whose_link_executor_is_stalled_stops_serving() {
 #[test]
 fn a_stalled_successor_keeps_its_followers_and_observers() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::start(seed, 3, Settings { observers: 1, ..Settings::default() });
+        let mut ensemble = SimEnsemble::start(
+            seed,
+            3,
+            Settings {
+                observers: 1,
+                ..Settings::default()
+            },
+        );
         let first = ensemble.wait_for_agreement();
         ensemble.terminate(first);
         ensemble.restart(&[first]);
@@ -175,7 +203,11 @@ fn a_leader_whose_link_executor_is_stalled_does_not_expire_active_sessions() {
 #[test]
 fn sessions_expire_with_a_short_suspicion_time() {
     for_seeds(SEEDS, |seed| {
-        let lines = ["standaloneEnabled=false", "ringkeeper.heartbeatMs=10", "ringkeeper.suspectAfterMs=30"];
+        let lines = [
+            "standaloneEnabled=false",
+            "ringkeeper.heartbeatMs=10",
+            "ringkeeper.suspectAfterMs=30",
+        ];
         let ensemble = SimEnsemble::start(seed, 1, Settings::with(&lines));
         drop(ensemble.session_with(0, &short_handshake()));
         ensemble.run_for(3900 * MILLI);
@@ -194,7 +226,10 @@ fn a_leader_that_stays_stalled_is_replaced_after_sync_limit() {
         ensemble.run_for(SECOND);
         let stall = ensemble.stall(leader, "replica");
         let took = ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
-        assert!((SYNC_LIMIT - SECOND..SYNC_LIMIT + 2 * SECOND).contains(&took), "it took {took} us");
+        assert!(
+            (SYNC_LIMIT - SECOND..SYNC_LIMIT + 2 * SECOND).contains(&took),
+            "it took {took} us"
+        );
         ensemble.assert_logged(leader, "no longer sending heartbeats");
         assert!(ensemble.session(one).set("/", b"", -1).is_ok());
         ensemble.lift(stall);
@@ -205,7 +240,10 @@ fn a_leader_that_stays_stalled_is_replaced_after_sync_limit() {
 #[test]
 fn a_leader_whose_disk_stalls_is_replaced_as_soon_as_it_resigns() {
     for_seeds(SEEDS, |seed| {
-        let settings = Settings { layout: Some("replica+link+serve=0/log=1"), ..Settings::default() };
+        let settings = Settings {
+            layout: Some("replica+link+serve=0/log=1"),
+            ..Settings::default()
+        };
         let ensemble = SimEnsemble::start(seed, 3, settings);
         let [leader, one, other] = ensemble.roles();
         ensemble.run_for(SECOND);

@@ -53,7 +53,10 @@ fn multi(err: i32, ops: impl IntoIterator<Item = Op>) -> Vec<u8> {
 }
 
 fn with_extensions(mut session: Session) -> Session {
-    assert_eq!(session.get(FLAGS_PATH, false).map(|(flags, _)| flags), Ok(Some(vec![0xf8, 0])));
+    assert_eq!(
+        session.get(FLAGS_PATH, false).map(|(flags, _)| flags),
+        Ok(Some(vec![0xf8, 0]))
+    );
     session
 }
 
@@ -61,22 +64,38 @@ fn request_handover(operator: &mut Session, to: NodeId) {
     let (successor, draining, unchecked) = (to as i64 + 1, Vec::new(), Vec::new());
     operator.send(
         CONTROL_OP,
-        &encode(&ControlRequest::TransferLeader { successor, draining, unchecked, is_dry_run: false }),
+        &encode(&ControlRequest::TransferLeader {
+            successor,
+            draining,
+            unchecked,
+            is_dry_run: false,
+        }),
     );
 }
 
 /// Returns requests with the error and the body of their replies. A lost, repeated or reordered write changes a reply.
 fn round(top: &str) -> [(Op, i32, Vec<u8>); 6] {
     let child = &format!("{top}/child");
-    let results = multi(0, [(CHECK_NOT_EXISTS, Vec::new()), (CREATE_IF_NOT_EXISTS, at(top).done())]);
+    let results = multi(
+        0,
+        [(CHECK_NOT_EXISTS, Vec::new()), (CREATE_IF_NOT_EXISTS, at(top).done())],
+    );
     let read = multi(-1, [(opcode::EXISTS, at(child).byte(0).done())]);
     [
-        ((opcode::MULTI, multi(-1, [check_missing(top), create(top)])), code::OK, results),
+        (
+            (opcode::MULTI, multi(-1, [check_missing(top), create(top)])),
+            code::OK,
+            results,
+        ),
         (create(top), code::OK, at(top).done()),
         (create(child), code::OK, at(child).done()),
         (check_missing(child), code::NODE_EXISTS, Vec::new()),
         (remove(top), code::OK, Vec::new()),
-        ((opcode::MULTI_READ, read), code::OK, multi(code::NO_NODE, [(opcode::EXISTS, Vec::new())])),
+        (
+            (opcode::MULTI_READ, read),
+            code::OK,
+            multi(code::NO_NODE, [(opcode::EXISTS, Vec::new())]),
+        ),
     ]
 }
 
@@ -98,7 +117,10 @@ fn requests_survive(replace: impl Fn(&mut SimEnsemble, &mut Session, [NodeId; 3]
             }
             for (round, session) in &mut clients {
                 for (_, err, body) in &*round {
-                    assert_eq!(session.receive_reply().map(|reply| (reply.err, reply.body)), Ok((*err, body.clone())));
+                    assert_eq!(
+                        session.receive_reply().map(|reply| (reply.err, reply.body)),
+                        Ok((*err, body.clone()))
+                    );
                 }
             }
         }
@@ -118,7 +140,14 @@ fn extensions_in_flight_are_answered_after_a_handover() {
 
 /// Starts slow servers with small slices.
 fn start_slow(seed: Seed, voters: usize) -> SimEnsemble {
-    let mut ensemble = SimEnsemble::prepare(seed, voters, Settings { request_len_max: Some(128 << 10), ..settings() });
+    let mut ensemble = SimEnsemble::prepare(
+        seed,
+        voters,
+        Settings {
+            request_len_max: Some(128 << 10),
+            ..settings()
+        },
+    );
     ensemble.set_pace(20, 6);
     ensemble.restart(&ensemble.all());
     ensemble
@@ -142,12 +171,19 @@ fn begin_removal(ensemble: &SimEnsemble, session: &mut Session) {
         session.send(op, &body);
     }
     ensemble.run_for(MIDWAY);
-    assert_eq!(ensemble.proposals(), proposals, "the preparation has ended, or another write has overtaken it");
+    assert_eq!(
+        ensemble.proposals(),
+        proposals,
+        "the preparation has ended, or another write has overtaken it"
+    );
 }
 
 /// Asserts that both writes succeed, and that no server keeps the subtree.
 fn assert_removed(ensemble: &SimEnsemble, session: &mut Session) {
-    assert_eq!([(); 2].map(|()| session.receive_reply().map(|reply| reply.err)), [Ok(code::OK), Ok(code::OK)]);
+    assert_eq!(
+        [(); 2].map(|()| session.receive_reply().map(|reply| reply.err)),
+        [Ok(code::OK), Ok(code::OK)]
+    );
     for node in ensemble.all() {
         assert!(is_removed(&mut ensemble.session(node)));
         ensemble.tree(node, |tree| tree.check());
@@ -157,8 +193,13 @@ fn assert_removed(ensemble: &SimEnsemble, session: &mut Session) {
 /// Returns whether `/t` is gone, and asserts that it is complete otherwise.
 fn is_removed(session: &mut Session) -> bool {
     session.sync();
-    let count = session.call(opcode::GET_ALL_CHILDREN_NUMBER, &at("/t").done()).map(|body| Reader::new(&body).int());
-    assert!([Err(code::NO_NODE), Ok(Some((FAN_OUT + FAN_OUT * FAN_OUT) as i32))].contains(&count), "{count:?}");
+    let count = session
+        .call(opcode::GET_ALL_CHILDREN_NUMBER, &at("/t").done())
+        .map(|body| Reader::new(&body).int());
+    assert!(
+        [Err(code::NO_NODE), Ok(Some((FAN_OUT + FAN_OUT * FAN_OUT) as i32))].contains(&count),
+        "{count:?}"
+    );
     count.is_err()
 }
 
@@ -168,17 +209,32 @@ fn every_recursive_watcher_gets_all_events_of_a_large_removal() {
     const PERSISTENT: i32 = 0;
     const RECURSIVE: i32 = 1;
     for_seeds(1, |seed| {
-        let ensemble = SimEnsemble::start(seed, 3, Settings { request_len_max: Some(128 << 10), ..settings() });
+        let ensemble = SimEnsemble::start(
+            seed,
+            3,
+            Settings {
+                request_len_max: Some(128 << 10),
+                ..settings()
+            },
+        );
         let leader = ensemble.wait_for_agreement();
         let mut session = populate(&ensemble, leader);
         let mut watchers: Vec<Session> = (0..50).map(|_| ensemble.session(leader)).collect();
         for watcher in &mut watchers {
-            watcher.call(opcode::ADD_WATCH, &at("/t").int(RECURSIVE).done()).expect("it serves");
+            watcher
+                .call(opcode::ADD_WATCH, &at("/t").int(RECURSIVE).done())
+                .expect("it serves");
         }
         let [mut of_parent, mut of_both] = [(); 2].map(|()| ensemble.session(leader));
-        of_parent.call(opcode::ADD_WATCH, &at("/t/0").int(PERSISTENT).done()).expect("it serves");
-        of_both.call(opcode::ADD_WATCH, &at("/t/0").int(PERSISTENT).done()).expect("it serves");
-        of_both.call(opcode::ADD_WATCH, &at("/t").int(RECURSIVE).done()).expect("it serves");
+        of_parent
+            .call(opcode::ADD_WATCH, &at("/t/0").int(PERSISTENT).done())
+            .expect("it serves");
+        of_both
+            .call(opcode::ADD_WATCH, &at("/t/0").int(PERSISTENT).done())
+            .expect("it serves");
+        of_both
+            .call(opcode::ADD_WATCH, &at("/t").int(RECURSIVE).done())
+            .expect("it serves");
         let (before, (op, body)) = (ensemble.status(), remove("/t"));
         session.call(op, &body).expect("it exists");
         watchers.iter_mut().for_each(Session::sync);
@@ -239,8 +295,15 @@ fn a_session_expires_during_a_large_removal_of_its_ephemerals() {
         let ensemble = start_slow(seed, 3);
         let [leader, follower, _] = ensemble.roles();
         let mut session = populate(&ensemble, follower);
-        let [mut probe, mut owner] = [4000, 6000]
-            .map(|timeout_ms| ensemble.session_with(leader, &Handshake { timeout_ms, ..Handshake::default() }));
+        let [mut probe, mut owner] = [4000, 6000].map(|timeout_ms| {
+            ensemble.session_with(
+                leader,
+                &Handshake {
+                    timeout_ms,
+                    ..Handshake::default()
+                },
+            )
+        });
         for path in ["/t/0/owned", "/t/owned", "/owned"] {
             owner.create(path, b"", EPHEMERAL).expect("it is new");
         }
@@ -249,7 +312,10 @@ fn a_session_expires_during_a_large_removal_of_its_ephemerals() {
         probe.call(opcode::PING, &[]).expect("it serves");
         assert_eq!(probe.receive_reply(), Err(Received::Closed));
         ensemble.run_for(TICK - MIDWAY);
-        assert!(ensemble.tree(leader, |tree| tree.get("/owned").is_some()), "the owner has expired too early");
+        assert!(
+            ensemble.tree(leader, |tree| tree.get("/owned").is_some()),
+            "the owner has expired too early"
+        );
         begin_removal(&ensemble, &mut session);
         assert_removed(&ensemble, &mut session);
         assert_eq!(session.exists("/owned", false), Err(code::NO_NODE));
@@ -300,12 +366,25 @@ fn a_removal_without_a_limit_continues_after_an_election() {
 #[test]
 fn a_queued_multi_read_is_sliced_although_its_znode_was_missing_when_it_arrived() {
     for_seeds(SEEDS, |seed| {
-        let server = SimEnsemble::start(seed, 1, Settings { request_len_max: Some(64 << 10), ..settings() });
+        let server = SimEnsemble::start(
+            seed,
+            1,
+            Settings {
+                request_len_max: Some(64 << 10),
+                ..settings()
+            },
+        );
         let mut session = with_extensions(server.session(0));
-        let lists = multi(-1, vec![(FILTERED_LIST, at("/a").byte(0).byte(ONLY_PERSISTENT).done()); 200]);
+        let lists = multi(
+            -1,
+            vec![(FILTERED_LIST, at("/a").byte(0).byte(ONLY_PERSISTENT).done()); 200],
+        );
         let xids = [create("/a"), (opcode::MULTI_READ, lists), create("/b")].map(|(op, body)| session.send(op, &body));
         for xid in xids {
-            assert_eq!(session.receive_reply().map(|reply| (reply.xid, reply.err)), Ok((xid, code::OK)));
+            assert_eq!(
+                session.receive_reply().map(|reply| (reply.xid, reply.err)),
+                Ok((xid, code::OK))
+            );
         }
     });
 }
@@ -318,18 +397,31 @@ fn a_streamed_multi_read_is_one_snapshot_and_keeps_its_place_in_the_session() {
         let ensemble = start_slow(seed, 3);
         let (mut reader, mut writer) = (with_extensions(ensemble.session(0)), ensemble.session(0));
         reader.create("/value", &[7; 1000], 0).expect("it is new");
-        let snapshot = reader.call(opcode::GET_DATA, &at("/value").byte(1).done()).expect("it exists");
+        let snapshot = reader
+            .call(opcode::GET_DATA, &at("/value").byte(1).done())
+            .expect("it exists");
         let zxid = reader.last_zxid;
-        reader.send(opcode::MULTI_READ, &multi(-1, vec![(opcode::GET_DATA, at("/value").byte(0).done()); READS]));
+        reader.send(
+            opcode::MULTI_READ,
+            &multi(-1, vec![(opcode::GET_DATA, at("/value").byte(0).done()); READS]),
+        );
         reader.send(opcode::SET_DATA, &at("/value").buffer(None).int(-1).done());
         ensemble.run_for(10 * MILLI);
         (0..30).for_each(|len| _ = writer.set("/value", &vec![8; len], -1).expect("it serves"));
         let reply = reader.receive_reply().expect("the connection stays open");
         assert_eq!((reply.zxid, reader.events.len()), (zxid, 0));
-        assert!(reply.body == multi(0, vec![(opcode::GET_DATA, snapshot); READS]), "the reply has other values");
+        assert!(
+            reply.body == multi(0, vec![(opcode::GET_DATA, snapshot); READS]),
+            "the reply has other values"
+        );
         let set = reader.receive_reply().expect("the connection stays open");
-        let version = Stat::read(&mut Reader::new(&set.body)).expect("the write succeeds").version;
-        assert!(version > 2, "no write was applied during the read, so the test proves nothing");
+        let version = Stat::read(&mut Reader::new(&set.body))
+            .expect("the write succeeds")
+            .version;
+        assert!(
+            version > 2,
+            "no write was applied during the read, so the test proves nothing"
+        );
         assert_eq!(reader.events.len(), 1);
     });
 }

@@ -12,7 +12,11 @@ static VALUE: [u8; 50_000] = [7; 50_000];
 
 /// Returns three voters and an observer with a large state. One `learner` is down, and has none of it. The leader is returned too.
 fn before_a_transfer(seed: Seed, learner: impl Fn(NodeId) -> NodeId) -> (SimEnsemble, NodeId, NodeId) {
-    let settings = Settings { observers: 1, request_len_max: Some(64 << 10), ..Settings::with(&["snapCount=10"]) };
+    let settings = Settings {
+        observers: 1,
+        request_len_max: Some(64 << 10),
+        ..Settings::with(&["snapCount=10"])
+    };
     let mut ensemble = SimEnsemble::start(seed, 3, settings);
     let leader = ensemble.wait_for_agreement();
     let (learner, mut session) = (learner(leader), ensemble.session(leader));
@@ -34,17 +38,27 @@ fn during_a_transfer(
     let (mut ensemble, leader, learner) = before_a_transfer(seed, learner);
     ensemble.set_segment_kib(segment_kib);
     ensemble.spawn(&[learner]);
-    while !ensemble.disk(learner, |disk| disk.paths().iter().any(|path| path.iter().any(|part| part == "history-1"))) {
+    while !ensemble.disk(learner, |disk| {
+        disk.paths()
+            .iter()
+            .any(|path| path.iter().any(|part| part == "history-1"))
+    }) {
         assert!(!ensemble.status()[learner].is_serving, "the learner needed no snapshot");
         ensemble.run_for(MILLI / 10);
     }
-    assert_eq!(ensemble.status()[learner].snapshots_adopted, 0, "the transfer is already over");
+    assert_eq!(
+        ensemble.status()[learner].snapshots_adopted,
+        0,
+        "the transfer is already over"
+    );
     (ensemble, leader, learner)
 }
 
 fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
     ensemble.wait_until_serving(&[node]);
-    assert!(ensemble.tree(node, |tree| (0..NODES).all(|number| tree.get(&format!("/n{number}")).is_some())));
+    assert!(ensemble.tree(node, |tree| {
+        (0..NODES).all(|number| tree.get(&format!("/n{number}")).is_some())
+    }));
 }
 
 fn is_writing_snapshot(ensemble: &SimEnsemble, node: NodeId) -> bool {
@@ -60,7 +74,11 @@ fn a_learner_that_does_not_read_does_not_block_the_leader() {
         let (ensemble, leader, observer) = during_a_transfer(seed, 512, |_| 3);
         let (before, pause) = (ensemble.status(), ensemble.pause(observer));
         let (mut session, began) = (ensemble.session(leader), ensemble.now());
-        (0..50).for_each(|_| _ = session.set("/n0", &VALUE[..10_000], -1).expect("the leader accepts writes"));
+        (0..50).for_each(|_| {
+            _ = session
+                .set("/n0", &VALUE[..10_000], -1)
+                .expect("the leader accepts writes")
+        });
         assert!(ensemble.now() - began < SECOND, "the writes have waited");
         assert_eq!(ensemble.status(), before);
         ensemble.lift(pause);
@@ -97,7 +115,10 @@ fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
     for_seeds(2, |seed| {
         let (mut ensemble, leader, observer) = before_a_transfer(seed, |_| 3);
         let mut session = ensemble.session(leader);
-        let slow_disk = ensemble.inject(Fault::SlowDisk { node: leader, times: 256 });
+        let slow_disk = ensemble.inject(Fault::SlowDisk {
+            node: leader,
+            times: 256,
+        });
         let has_begun = (0..2 * NODES).any(|_| {
             session.set("/n0", &VALUE, -1).expect("it serves");
             is_writing_snapshot(&ensemble, leader)
@@ -113,7 +134,10 @@ fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
         ensemble.run_for(2 * SECOND);
 
         let snapshots = ensemble.files(leader, "snapshot");
-        let newest = snapshots.iter().filter_map(|path| storage::snapshot::seq_of(path.file_name()?.to_str()?)).max();
+        let newest = snapshots
+            .iter()
+            .filter_map(|path| storage::snapshot::seq_of(path.file_name()?.to_str()?))
+            .max();
         assert!(newest >= Some(last_zxid), "{snapshots:?}");
     });
 }

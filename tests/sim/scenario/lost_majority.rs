@@ -50,7 +50,10 @@ fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
         create_initialize_file(&ensemble, 2);
         ensemble.spawn(&[2]);
         (0..3).for_each(|node| assert!(ensemble.session(node).exists("/kept", false).is_ok()));
-        assert!(!ensemble.disk(2, |disk| disk.exists(MARKER.as_ref())), "the file must be used only once");
+        assert!(
+            !ensemble.disk(2, |disk| disk.exists(MARKER.as_ref())),
+            "the file must be used only once"
+        );
     });
 }
 
@@ -118,7 +121,11 @@ fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost
         ensemble.run_for(SECOND);
         ensemble.spawn(&[1, 2]);
         for node in 0..3 {
-            assert_eq!(ensemble.session_with(node, &lost.resume_handshake()).granted.timeout_ms, 0, "it has expired");
+            assert_eq!(
+                ensemble.session_with(node, &lost.resume_handshake()).granted.timeout_ms,
+                0,
+                "it has expired"
+            );
         }
         let next = ensemble.session(0).set("/kept", b"new", -1).expect("it serves").mzxid;
         assert!(next > seen, "{next:#x} after {seen:#x}");

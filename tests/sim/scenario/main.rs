@@ -48,7 +48,10 @@ struct Seed {
 impl Seed {
     /// Makes the run keep the servers' log lines, for a scenario that checks what an operator is told.
     fn with_log(self) -> Seed {
-        Seed { detail: Detail::Notes, ..self }
+        Seed {
+            detail: Detail::Notes,
+            ..self
+        }
     }
 }
 
@@ -61,8 +64,13 @@ fn for_seeds(count: u64, scenario: impl Fn(Seed)) {
         let fails = |detail| catch_unwind(AssertUnwindSafe(|| scenario(Seed { number, detail }))).is_err();
         if fails(Detail::Nothing) {
             println!("seed {number} has failed, and runs again with a trace");
-            assert!(fails(Detail::Notes), "seed {number} passed when it ran again, so the run is not deterministic");
-            Trace::of_panicked_run().tail(TAIL_LINES).for_each(|line| println!("{line}"));
+            assert!(
+                fails(Detail::Notes),
+                "seed {number} passed when it ran again, so the run is not deterministic"
+            );
+            Trace::of_panicked_run()
+                .tail(TAIL_LINES)
+                .for_each(|line| println!("{line}"));
             panic!("seed {number} has failed");
         }
     }

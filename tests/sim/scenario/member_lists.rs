@@ -26,24 +26,46 @@ fn change(joining: Option<&str>, leaving: Option<&str>) -> Vec<u8> {
 }
 
 fn served_members(ensemble: &SimEnsemble, node: NodeId) -> usize {
-    let (data, _) = ensemble.session(node).get("/zookeeper/config", false).expect("it is world-readable");
-    String::from_utf8(data.expect("it has data")).expect("it is text").matches("server.").count()
+    let (data, _) = ensemble
+        .session(node)
+        .get("/zookeeper/config", false)
+        .expect("it is world-readable");
+    String::from_utf8(data.expect("it has data"))
+        .expect("it is text")
+        .matches("server.")
+        .count()
 }
 
 /// Starts three members, and adds two more. Each of those lists the first three and itself.
 fn grown(seed: Seed) -> SimEnsemble {
-    let mut ensemble = SimEnsemble::prepare(seed, 3, Settings { joiners: 2, ..Settings::with(&DYNAMIC) });
+    let mut ensemble = SimEnsemble::prepare(
+        seed,
+        3,
+        Settings {
+            joiners: 2,
+            ..Settings::with(&DYNAMIC)
+        },
+    );
     ensemble.restart(&[0, 1, 2]);
     ensemble.restart(&[3, 4]);
     let joining = [3, 4].map(|node| line(node, "participant")).join(",");
-    ensemble.session(0).call(opcode::RECONFIG, &change(Some(&joining), None)).expect("all members run");
+    ensemble
+        .session(0)
+        .call(opcode::RECONFIG, &change(Some(&joining), None))
+        .expect("all members run");
     ensemble.session(0).create("/grown", b"", 0).expect("it serves");
     ensemble.run_for(SECOND);
     ensemble
 }
 
 fn assert_no_leader(ensemble: &mut SimEnsemble, members: &[NodeId]) {
-    let changes = |ensemble: &SimEnsemble| ensemble.status().iter().map(|status| status.role_changes).sum::<usize>();
+    let changes = |ensemble: &SimEnsemble| {
+        ensemble
+            .status()
+            .iter()
+            .map(|status| status.role_changes)
+            .sum::<usize>()
+    };
     let before = changes(ensemble);
     ensemble.spawn(members);
     ensemble.run_for(INIT_LIMIT);
@@ -61,13 +83,20 @@ fn of_two_changes_that_arrive_together_the_second_is_refused() {
         let pauses = [one, other].map(|node| ensemble.pause(node));
         for node in 0..2 {
             let body = change(Some(&line(node, "participant")), None);
-            session
-                .connection()
-                .send(&frame(&Writer::new().int(node as i32 + 1).int(opcode::RECONFIG).raw(&body).done()));
+            session.connection().send(&frame(
+                &Writer::new()
+                    .int(node as i32 + 1)
+                    .int(opcode::RECONFIG)
+                    .raw(&body)
+                    .done(),
+            ));
         }
         ensemble.run_for(50 * MILLI);
         pauses.into_iter().for_each(|pause| ensemble.lift(pause));
-        assert_eq!([(); 2].map(|()| session.receive_reply().expect("it answers").err), [0, RECONFIG_IN_PROGRESS]);
+        assert_eq!(
+            [(); 2].map(|()| session.receive_reply().expect("it answers").err),
+            [0, RECONFIG_IN_PROGRESS]
+        );
     });
 }
 
@@ -84,7 +113,11 @@ fn a_minority_with_stale_files_elects_no_leader() {
         session.send(opcode::RECONFIG, &change(None, Some("4,5")));
         ensemble.run_for(100 * MILLI);
         let end_of_removal = format!("{}\nversion=", line(2, "participant").replace(';', ";0.0.0.0:"));
-        assert!(minority.iter().all(|node| ensemble.find_in_log(*node, &end_of_removal).is_some()));
+        assert!(
+            minority
+                .iter()
+                .all(|node| ensemble.find_in_log(*node, &end_of_removal).is_some())
+        );
         ensemble.kill(&ALL);
         pauses.into_iter().for_each(|pause| ensemble.lift(pause));
         assert_no_leader(&mut ensemble, &minority);
@@ -145,7 +178,14 @@ fn a_proposal_to_move_all_members_does_not_prevent_a_start() {
 fn a_member_with_an_edited_list_adopts_none_that_is_older_than_the_one_it_replaced() {
     for_seeds(SEEDS, |seed| {
         let lines = [DYNAMIC[0], DYNAMIC[1], "standaloneEnabled=false", "snapCount=2"];
-        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings { joiners: 1, ..Settings::with(&lines) });
+        let mut ensemble = SimEnsemble::prepare(
+            seed,
+            3,
+            Settings {
+                joiners: 1,
+                ..Settings::with(&lines)
+            },
+        );
         ensemble.keep_saved_lists();
         ensemble.restart(&[0, 1, 2]);
         ensemble.run_for(SECOND);
@@ -205,8 +245,15 @@ fn a_damaged_member_keeps_the_list_through_healing() {
 fn stopped_with_joiners_ahead(seed: Seed, joiners: &[NodeId]) -> SimEnsemble {
     let lines = [DYNAMIC[0], DYNAMIC[1], "standaloneEnabled=false"];
     let layout = Some("replica+serve=0/log=1/link=2");
-    let mut ensemble =
-        SimEnsemble::prepare(seed, 1, Settings { joiners: joiners.len(), layout, ..Settings::with(&lines) });
+    let mut ensemble = SimEnsemble::prepare(
+        seed,
+        1,
+        Settings {
+            joiners: joiners.len(),
+            layout,
+            ..Settings::with(&lines)
+        },
+    );
     ensemble.restart(&[0]);
     ensemble.restart(joiners);
     let (mut operator, mut writer) = (ensemble.session(0), ensemble.session(0));

@@ -18,16 +18,31 @@ fn an_isolated_member_serves_read_only_clients_until_it_has_a_leader() {
         let cut = ensemble.isolate(alone);
         ensemble.run_for(4 * SECOND);
         assert_eq!(ensemble.ask(alone, "isro"), "ro");
-        assert_eq!(ensemble.handshake(alone, &Handshake::default()).err(), Some(Received::Closed));
+        assert_eq!(
+            ensemble.handshake(alone, &Handshake::default()).err(),
+            Some(Received::Closed)
+        );
 
-        let read_only = Handshake { read_only: Some(true), ..Handshake::default() };
+        let read_only = Handshake {
+            read_only: Some(true),
+            ..Handshake::default()
+        };
         let first = ensemble.handshake(alone, &read_only).expect("it accepts such clients");
-        let resume = Handshake { read_only: Some(true), ..first.resume_handshake() };
+        let resume = Handshake {
+            read_only: Some(true),
+            ..first.resume_handshake()
+        };
         let mut session = ensemble.handshake(alone, &resume).expect("it knows the session");
         assert_eq!((session.id(), session.granted.read_only), (first.id(), Some(1)));
-        assert_eq!(session.get("/a", true).map(|(data, _)| data), Ok(Some(b"here".to_vec())));
+        assert_eq!(
+            session.get("/a", true).map(|(data, _)| data),
+            Ok(Some(b"here".to_vec()))
+        );
         assert_eq!(session.set("/a", b"", -1), Err(code::NOT_READ_ONLY));
-        ensemble.handshake(alone, &read_only).expect("it accepts such clients").close();
+        ensemble
+            .handshake(alone, &read_only)
+            .expect("it accepts such clients")
+            .close();
 
         ensemble.lift(cut);
         assert!(session.connection().closes());
@@ -45,9 +60,14 @@ fn a_local_session_stays_on_its_member_until_it_creates_an_ephemeral() {
             let mut session = ensemble.session(here);
             session.set("/", b"", -1).expect("a local session may write");
             assert_eq!(ensemble.session_with(elsewhere, &session.resume_handshake()).id(), 0);
-            session.create("/ephemeral", b"", EPHEMERAL).expect("the session becomes global");
+            session
+                .create("/ephemeral", b"", EPHEMERAL)
+                .expect("the session becomes global");
             let mut moved = ensemble.session_with(elsewhere, &session.resume_handshake());
-            assert_eq!(moved.exists("/ephemeral", false).map(|stat| stat.ephemeral_owner), Ok(session.id()));
+            assert_eq!(
+                moved.exists("/ephemeral", false).map(|stat| stat.ephemeral_owner),
+                Ok(session.id())
+            );
             moved.close();
         }
     });
@@ -58,8 +78,17 @@ fn a_local_session_expires_and_cannot_own_an_ephemeral_without_upgrades() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["localSessionsEnabled=true"]));
         let [_, follower, _] = ensemble.roles();
-        let mut session = ensemble.session_with(follower, &Handshake { timeout_ms: 4000, ..Handshake::default() });
-        assert_eq!(session.create("/ephemeral", b"", EPHEMERAL), Err(code::EPHEMERAL_ON_LOCAL_SESSION));
+        let mut session = ensemble.session_with(
+            follower,
+            &Handshake {
+                timeout_ms: 4000,
+                ..Handshake::default()
+            },
+        );
+        assert_eq!(
+            session.create("/ephemeral", b"", EPHEMERAL),
+            Err(code::EPHEMERAL_ON_LOCAL_SESSION)
+        );
         let last_heard = ensemble.now();
         assert!(session.connection().closes());
         assert!((3 * SECOND..7 * SECOND).contains(&(ensemble.now() - last_heard)));

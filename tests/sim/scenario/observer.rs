@@ -68,12 +68,16 @@ impl Checker<Process> for Observer {
             Report::Check(CheckEvent::FoundDamage) => status.damaged_starts += 1,
             _ => {}
         }
-        self.checker.as_mut().map_or(Ok(()), |checker| checker.on_report(at, node, report))
+        self.checker
+            .as_mut()
+            .map_or(Ok(()), |checker| checker.on_report(at, node, report))
     }
 
     fn on_crash(&mut self, at: Micros, node: NodeId, how: Crash) {
         self.servers[node].set_role(false, false);
-        self.checker.iter_mut().for_each(|checker| checker.on_crash(at, node, how));
+        self.checker
+            .iter_mut()
+            .for_each(|checker| checker.on_crash(at, node, how));
     }
 
     fn is_done(&self) -> bool {

@@ -12,9 +12,20 @@ const HANDOVERS: &str = "zk_priority_handover_count";
 
 /// Starts two near members, and one with priority 0 at a round trip of 40 ms. The first leader is a near one.
 fn with_tie_breaker(seed: Seed) -> SimEnsemble {
-    let mut ensemble = SimEnsemble::prepare(seed, 3, Settings { priorities: &[1, 1, 0], ..Settings::default() });
+    let mut ensemble = SimEnsemble::prepare(
+        seed,
+        3,
+        Settings {
+            priorities: &[1, 1, 0],
+            ..Settings::default()
+        },
+    );
     for (from, to) in [(0, FAR), (FAR, 0), (1, FAR), (FAR, 1)] {
-        ensemble.inject(Fault::SlowLink { from, to, extra_us: 20 * MILLI });
+        ensemble.inject(Fault::SlowLink {
+            from,
+            to,
+            extra_us: 20 * MILLI,
+        });
     }
     ensemble.restart(&[0, 1]);
     ensemble.restart(&[FAR]);
@@ -42,10 +53,17 @@ fn a_near_successor_that_misses_the_handover_still_leads() {
         let leader = ensemble.wait_for_agreement();
         let near = 1 - leader;
         ensemble.run_for(SECOND);
-        ensemble.inject(Fault::SlowLink { from: leader, to: near, extra_us: 20 * MILLI });
+        ensemble.inject(Fault::SlowLink {
+            from: leader,
+            to: near,
+            extra_us: 20 * MILLI,
+        });
         ensemble.inject(Fault::Stop { node: leader });
         ensemble.wait_for("handover", |servers| !servers[leader].leads);
-        ensemble.inject(Fault::Break { one: leader, other: near });
+        ensemble.inject(Fault::Break {
+            one: leader,
+            other: near,
+        });
         ensemble.wait_for_exit(leader);
         assert_eq!(ensemble.wait_for_agreement(), near);
     });
@@ -64,7 +82,10 @@ fn a_near_member_leads_within_15_s_of_a_kill_and_clients_stay_connected() {
         for (session, path) in sessions.iter_mut().zip(["/near", "/far"]) {
             session.create(path, b"", 0).expect("the connection stays open");
         }
-        assert_eq!([HANDOVERS, "zk_leader_priority"].map(|name| ensemble.metric(FAR, name)), [1, 0]);
+        assert_eq!(
+            [HANDOVERS, "zk_leader_priority"].map(|name| ensemble.metric(FAR, name)),
+            [1, 0]
+        );
         assert_eq!(ensemble.metric(near, "zk_member_3_leader_priority"), 0);
     });
 }
@@ -88,7 +109,11 @@ fn a_handover_to_one_member_does_not_delay_that_to_another() {
 #[test]
 fn a_preferred_member_that_is_killed_every_20_s_causes_few_handovers() {
     for_seeds(1, |seed| {
-        let settings = Settings { priorities: &[2, 1, 1], layout: Some("single"), ..Settings::default() };
+        let settings = Settings {
+            priorities: &[2, 1, 1],
+            layout: Some("single"),
+            ..Settings::default()
+        };
         let mut ensemble = SimEnsemble::start(seed, 3, settings);
         for _ in 0..30 {
             ensemble.run_for(20 * SECOND);
@@ -105,7 +130,14 @@ fn a_preferred_member_that_is_killed_every_20_s_causes_few_handovers() {
 /// Starts an ensemble whose preferred member 2 is a follower. It must remain one while `faults` last, and then lead.
 fn waits_for_the_end_of(faults: &[Fault]) {
     for_seeds(2, |seed| {
-        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings { priorities: &[1, 1, 2], ..Settings::default() });
+        let mut ensemble = SimEnsemble::prepare(
+            seed,
+            3,
+            Settings {
+                priorities: &[1, 1, 2],
+                ..Settings::default()
+            },
+        );
         ensemble.restart(&[0, 1]);
         assert_eq!(ensemble.wait_for_agreement(), 1);
         ensemble.restart(&[2]);
@@ -129,5 +161,8 @@ fn a_preferred_member_with_a_stale_address_gets_no_handover() {
 /// Regression: the other follower was out of service for as long as the preferred member led.
 #[test]
 fn a_preferred_member_that_another_follower_cannot_reach_gets_no_handover() {
-    waits_for_the_end_of(&[Fault::Partition { one: 1 << 0, other: 1 << 2 }]);
+    waits_for_the_end_of(&[Fault::Partition {
+        one: 1 << 0,
+        other: 1 << 2,
+    }]);
 }

@@ -9,13 +9,23 @@ use sim::schedule::SECOND;
 const EVERY_SECOND: [&str; 2] = ["extendedTypesEnabled=true", "-Dznode.container.checkIntervalMs=1000"];
 
 fn create_ttl(session: &mut Session, path: &str, ttl_ms: i64) {
-    let body = Writer::new().string(path).buffer(Some(b"")).open_acl().int(5).long(ttl_ms).done();
-    session.call(opcode::CREATE_TTL, &body).expect("TTL znodes are allowed here");
+    let body = Writer::new()
+        .string(path)
+        .buffer(Some(b""))
+        .open_acl()
+        .int(5)
+        .long(ttl_ms)
+        .done();
+    session
+        .call(opcode::CREATE_TTL, &body)
+        .expect("TTL znodes are allowed here");
 }
 
 fn create_container(session: &mut Session, path: &str) {
     let body = Writer::new().string(path).buffer(Some(b"")).open_acl().int(4).done();
-    session.call(opcode::CREATE_CONTAINER, &body).expect("containers are always allowed");
+    session
+        .call(opcode::CREATE_CONTAINER, &body)
+        .expect("containers are always allowed");
 }
 
 fn top_level(session: &mut Session) -> String {
@@ -28,7 +38,9 @@ fn the_next_leader_deletes_emptied_containers_and_expired_ttl_nodes() {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&EVERY_SECOND));
         let [leader, follower, _] = ensemble.roles();
         let mut session = ensemble.session(follower);
-        ["/full", "/never-used", "/used"].into_iter().for_each(|path| create_container(&mut session, path));
+        ["/full", "/never-used", "/used"]
+            .into_iter()
+            .for_each(|path| create_container(&mut session, path));
         [("/long", 1_000_000), ("/parent", 3000), ("/short", 3000)]
             .into_iter()
             .for_each(|(path, ttl)| create_ttl(&mut session, path, ttl));
@@ -47,7 +59,9 @@ fn set_data_renews_a_ttl() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 1, Settings::with(&EVERY_SECOND));
         let mut session = ensemble.session(0);
-        ["/kept", "/left"].into_iter().for_each(|path| create_ttl(&mut session, path, 5000));
+        ["/kept", "/left"]
+            .into_iter()
+            .for_each(|path| create_ttl(&mut session, path, 5000));
         ensemble.run_for(4 * SECOND);
         assert_eq!(top_level(&mut session), "kept left zookeeper");
         session.set("/kept", b"", -1).expect("it exists");
@@ -79,7 +93,14 @@ fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
         for_seeds(2, |seed| {
             let lines = [EVERY_SECOND[0], EVERY_SECOND[1], "-Dznode.container.maxPerMinute=60"];
             let layout = Some("replica+serve=0/log=1");
-            let server = SimEnsemble::start(seed, 1, Settings { layout, ..Settings::with(&lines) });
+            let server = SimEnsemble::start(
+                seed,
+                1,
+                Settings {
+                    layout,
+                    ..Settings::with(&lines)
+                },
+            );
             let mut session = server.session(0);
             for path in ["/first", "/renewed", "/replaced"] {
                 create_ttl(&mut session, path, 4500);
@@ -89,12 +110,21 @@ fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
                 server.run_for(SECOND / 10);
             }
             let stall = (!is_committed).then(|| server.stall(0, "log"));
-            session.send(opcode::SET_DATA, &Writer::new().string("/renewed").buffer(None).int(-1).done());
+            session.send(
+                opcode::SET_DATA,
+                &Writer::new().string("/renewed").buffer(None).int(-1).done(),
+            );
             session.send(opcode::DELETE, &Writer::new().string("/replaced").int(-1).done());
-            session.send(opcode::CREATE, &Writer::new().string("/replaced").buffer(None).open_acl().int(0).done());
+            session.send(
+                opcode::CREATE,
+                &Writer::new().string("/replaced").buffer(None).open_acl().int(0).done(),
+            );
             server.run_for(3 * SECOND);
             stall.into_iter().for_each(|stall| server.lift(stall));
-            assert_eq!([(); 3].map(|()| session.receive_reply().expect("it serves").err), [0; 3]);
+            assert_eq!(
+                [(); 3].map(|()| session.receive_reply().expect("it serves").err),
+                [0; 3]
+            );
             server.run_for(SECOND / 10);
             assert_eq!(top_level(&mut session), "renewed replaced zookeeper");
         });

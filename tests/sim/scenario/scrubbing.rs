@@ -24,7 +24,11 @@ const HEALING_TIME: Micros = 3 * SECOND;
 const DAMAGED_FILES: &str = "zk_scrub_damaged_files_count";
 
 fn fill(session: &mut Session) {
-    (0..NODES).for_each(|number| _ = session.create(&format!("/node{number:02}"), &VALUE, 0).expect("it serves"));
+    (0..NODES).for_each(|number| {
+        _ = session
+            .create(&format!("/node{number:02}"), &VALUE, 0)
+            .expect("it serves")
+    });
 }
 
 fn start_filled(seed: Seed, lines: &[&str]) -> (SimEnsemble, Session) {
@@ -46,8 +50,13 @@ fn damage_creation(ensemble: &SimEnsemble, node: NodeId, znode: &str) {
 fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
     let mut session = ensemble.session(node);
     for number in 0..NODES {
-        let (data, _) = session.get(&format!("/node{number:02}"), false).expect("the znode was acknowledged");
-        assert!(data.is_some_and(|data| data == VALUE), "the data of znode {number} has changed");
+        let (data, _) = session
+            .get(&format!("/node{number:02}"), false)
+            .expect("the znode was acknowledged");
+        assert!(
+            data.is_some_and(|data| data == VALUE),
+            "the data of znode {number} has changed"
+        );
     }
 }
 
@@ -65,7 +74,10 @@ fn a_standalone_server_restarts_with_all_data_after_a_segment_was_damaged() {
         |disk, path, _| disk.remove_unrecorded(path),
         |disk, path, _| disk.corrupt(path, Vec::clear),
     ];
-    for (znode, damage) in [IN_CLOSED, IN_OPEN].into_iter().flat_map(|znode| damages.map(|damage| (znode, damage))) {
+    for (znode, damage) in [IN_CLOSED, IN_OPEN]
+        .into_iter()
+        .flat_map(|znode| damages.map(|damage| (znode, damage)))
+    {
         for_seeds(SEEDS, |seed| {
             let (mut server, mut session) = start_filled(seed, &EAGER);
             let (segment, offset) = server.find_in_log(0, znode).expect("the znode is in the log");
@@ -90,13 +102,22 @@ fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one(
         let snapshots = server.files(0, "snapshot.");
         server.damage(0, |disk| overwrite(disk, &snapshots[0], 30_000));
         server.run_for(HEALING_TIME);
-        assert_eq!((server.metric(0, DAMAGED_FILES), server.files(0, "snapshot.")), (2, snapshots.clone()));
+        assert_eq!(
+            (server.metric(0, DAMAGED_FILES), server.files(0, "snapshot.")),
+            (2, snapshots.clone())
+        );
         server.assert_logged(0, "a chunk's checksum is wrong");
 
         server.session(0).close();
         server.damage(0, |disk| overwrite(disk, &snapshots[0], 0));
         server.run_for(HEALING_TIME);
-        assert_eq!((server.metric(0, DAMAGED_FILES), server.files(0, "damaged-snapshot").len()), (3, 1));
+        assert_eq!(
+            (
+                server.metric(0, DAMAGED_FILES),
+                server.files(0, "damaged-snapshot").len()
+            ),
+            (3, 1)
+        );
         assert!(!server.files(0, "snapshot.").contains(&snapshots[0]));
         assert_survives_kill(&mut server);
     });
@@ -106,8 +127,10 @@ fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one(
 #[test]
 fn a_purge_never_leaves_only_damaged_snapshots() {
     for_seeds(SEEDS, |seed| {
-        let (mut server, mut session) =
-            start_filled(seed.with_log(), &[EAGER[0], "ringkeeper.scrub.pauseMs=0", "snapCount=2"]);
+        let (mut server, mut session) = start_filled(
+            seed.with_log(),
+            &[EAGER[0], "ringkeeper.scrub.pauseMs=0", "snapCount=2"],
+        );
         while server.files(0, "snapshot.").len() < 4 {
             session.set("/node00", &VALUE, -1).expect("it serves");
             server.run_for(10 * MILLI);
@@ -115,8 +138,16 @@ fn a_purge_never_leaves_only_damaged_snapshots() {
         assert_eq!(server.metric(0, "zk_scrub_bytes_count"), 0, "the scrubber is disabled");
         server.kill(&[0]);
         let snapshots = server.files(0, "snapshot.");
-        server.damage(0, |disk| snapshots.iter().rev().take(3).for_each(|path| overwrite(disk, path, 5000)));
-        ["snapCount=100000", "autopurge.purgeInterval=1"].into_iter().for_each(|line| server.set(line));
+        server.damage(0, |disk| {
+            snapshots
+                .iter()
+                .rev()
+                .take(3)
+                .for_each(|path| overwrite(disk, path, 5000))
+        });
+        ["snapCount=100000", "autopurge.purgeInterval=1"]
+            .into_iter()
+            .for_each(|line| server.set(line));
         server.restart(&[0]);
         server.run_for(HEALING_TIME);
         server.assert_logged(0, "nothing is purged until the next snapshot");
@@ -141,7 +172,11 @@ fn a_member_heals_without_a_leader_and_then_leads_a_follower_past_the_damage() {
         assert_has_all_nodes(&ensemble, lagging);
         assert_eq!(ensemble.status()[lagging].snapshots_adopted, 1);
         ensemble.run_for(HEALING_TIME);
-        assert_eq!(ensemble.metric(lagging, DAMAGED_FILES), 0, "its generation was replaced, not damaged");
+        assert_eq!(
+            ensemble.metric(lagging, DAMAGED_FILES),
+            0,
+            "its generation was replaced, not damaged"
+        );
     });
 }
 
@@ -150,18 +185,39 @@ fn a_member_heals_without_a_leader_and_then_leads_a_follower_past_the_damage() {
 fn healing_waits_until_the_damaged_segment_is_committed() {
     for_seeds(SEEDS, |seed| {
         let layout = Some("replica+link+serve=0/log=1");
-        let mut ensemble = SimEnsemble::start(seed, 3, Settings { layout, ..Settings::with(&EAGER) });
+        let mut ensemble = SimEnsemble::start(
+            seed,
+            3,
+            Settings {
+                layout,
+                ..Settings::with(&EAGER)
+            },
+        );
         let [leader, first, second] = ensemble.roles();
         let mut session = ensemble.session(leader);
         fill(&mut session);
         let stalls = [first, second].map(|node| ensemble.stall(node, "log"));
-        session.send(opcode::CREATE, &Writer::new().string("/uncommitted").buffer(None).open_acl().int(0).done());
+        session.send(
+            opcode::CREATE,
+            &Writer::new()
+                .string("/uncommitted")
+                .buffer(None)
+                .open_acl()
+                .int(0)
+                .done(),
+        );
         // One sync in a hundred takes up to 15 ms, and the write may have to wait for an earlier one.
         ensemble.run_for(40 * MILLI);
         assert!(ensemble.find_in_log(leader, "/uncommitted").is_some());
         damage_creation(&ensemble, leader, IN_OPEN);
         ensemble.run_for(HEALING_TIME);
-        assert_eq!((ensemble.metric(leader, DAMAGED_FILES), ensemble.files(leader, "snapshot.").len()), (1, 0));
+        assert_eq!(
+            (
+                ensemble.metric(leader, DAMAGED_FILES),
+                ensemble.files(leader, "snapshot.").len()
+            ),
+            (1, 0)
+        );
         stalls.into_iter().for_each(|stall| ensemble.lift(stall));
         assert_eq!(session.receive_reply().expect("there is a quorum").err, 0);
         ensemble.run_for(HEALING_TIME);

@@ -21,8 +21,13 @@ fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_m
         // Like the proxy's health checks, these connections start the rings.
         let _checks = [0, 1, 2].map(|node| Proxied::open_on(ensemble.connection(node)));
         let mut session = Proxied::open_on(ensemble.connection(0));
-        let (watches, set) =
-            (Watches { persistent: &["/count"], ..Watches::default() }, Writer::new().string("/count"));
+        let (watches, set) = (
+            Watches {
+                persistent: &["/count"],
+                ..Watches::default()
+            },
+            Writer::new().string("/count"),
+        );
         let (mut after, mut recovered, set) = (session.watch(watches), 0, set.buffer(None).int(-1).done());
         // Every ordered pair of members, including each member with itself.
         for member in [0, 1, 1, 2, 2, 0, 2, 1, 0] {
@@ -39,7 +44,13 @@ fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_m
             assert_eq!(late, [], "a write of the old connection was applied after the resume");
             session = new;
         }
-        assert_eq!(ensemble.session(0).exists("/count", false).map(|stat| stat.version as usize), Ok(recovered));
+        assert_eq!(
+            ensemble
+                .session(0)
+                .exists("/count", false)
+                .map(|stat| stat.version as usize),
+            Ok(recovered)
+        );
     });
 }
 
@@ -54,7 +65,9 @@ fn a_proxy_cannot_take_a_session_back_from_its_client() {
             let (_, old) = abandoned.sync();
             let mut current = abandoned.moved_to(ensemble.connection(0));
             assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
-            let new = current.call(opcode::SET_DATA, &Writer::new().string("/").buffer(None).int(-1).done()).zxid;
+            let new = current
+                .call(opcode::SET_DATA, &Writer::new().string("/").buffer(None).int(-1).done())
+                .zxid;
             assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
             assert!(current.is_movable_to(ensemble.connection(0), new));
         });
@@ -113,8 +126,20 @@ fn a_renegotiated_timeout_outlasts_an_election() {
         let [leader, one, other] = ensemble.roles();
         // One of these members becomes the leader.
         let sessions = [one, other].map(|node| {
-            let first = ensemble.session_with(node, &Handshake { timeout_ms: 4000, ..Handshake::default() });
-            ensemble.session_with(node, &Handshake { timeout_ms: 30_000, ..first.resume_handshake() })
+            let first = ensemble.session_with(
+                node,
+                &Handshake {
+                    timeout_ms: 4000,
+                    ..Handshake::default()
+                },
+            );
+            ensemble.session_with(
+                node,
+                &Handshake {
+                    timeout_ms: 30_000,
+                    ..first.resume_handshake()
+                },
+            )
         });
         ensemble.kill(&[leader]);
         ensemble.run_for(10 * SECOND);
@@ -130,10 +155,19 @@ fn a_followers_report_does_not_restore_an_earlier_timeout() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [_, follower, _] = ensemble.roles();
-        let mut first = ensemble.session_with(follower, &Handshake { timeout_ms: 4000, ..Handshake::default() });
+        let mut first = ensemble.session_with(
+            follower,
+            &Handshake {
+                timeout_ms: 4000,
+                ..Handshake::default()
+            },
+        );
         ensemble.run_for(SECOND);
         first.exists("/", false).expect("the root exists");
-        let resume = Handshake { timeout_ms: 30_000, ..first.resume_handshake() };
+        let resume = Handshake {
+            timeout_ms: 30_000,
+            ..first.resume_handshake()
+        };
         let mut second = ensemble.handshake(follower, &resume).expect("the session is open");
         ensemble.run_for(10 * SECOND);
         assert!(second.exists("/", false).is_ok());
@@ -150,7 +184,10 @@ fn a_deposed_leader_does_not_report_a_session_of_its_successor_as_expired() {
         let paused = ensemble.pause(leader);
         ensemble.isolate(leader);
         ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
-        let resume = Handshake { last_zxid_seen: 0, ..ensemble.session(one).resume_handshake() };
+        let resume = Handshake {
+            last_zxid_seen: 0,
+            ..ensemble.session(one).resume_handshake()
+        };
         connection.send_frame(&resume.encode());
         ensemble.run_for(10 * MILLI);
         ensemble.lift(paused);
@@ -164,7 +201,11 @@ fn silent_connections_are_closed_on_every_port() {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let (leader, before) = (ensemble.wait_for_agreement(), ensemble.status());
         for port in [CLIENT_PORT, QUORUM_PORT, ELECTION_PORT] {
-            assert_eq!(ensemble.stream(leader, port).read(&mut [0]).ok(), Some(0), "port {port}");
+            assert_eq!(
+                ensemble.stream(leader, port).read(&mut [0]).ok(),
+                Some(0),
+                "port {port}"
+            );
         }
         assert_eq!(ensemble.status(), before);
     });
@@ -175,9 +216,17 @@ fn another_protocol_on_the_client_port_is_refused_at_once() {
     for_seeds(2, |seed| {
         let server = SimEnsemble::start(seed, 1, Settings::default());
         let mut session = server.session(0);
-        for greeting in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0x16, 3, 1, 0, 5, 1, 0, 0, 1, 0], &[0xff; 8], &[0; 4]] {
+        for greeting in [
+            &b"GET / HTTP/1.1\r\n\r\n"[..],
+            &[0x16, 3, 1, 0, 5, 1, 0, 0, 1, 0],
+            &[0xff; 8],
+            &[0; 4],
+        ] {
             let (mut stream, began) = (server.stream(0, CLIENT_PORT), server.now());
-            stream.write_all(greeting).and_then(|()| stream.read_to_end(&mut Vec::new())).expect("it closes");
+            stream
+                .write_all(greeting)
+                .and_then(|()| stream.read_to_end(&mut Vec::new()))
+                .expect("it closes");
             assert!(server.now() - began < 2 * SECOND, "{greeting:?}");
         }
         assert!(session.exists("/", false).is_ok());
@@ -203,13 +252,20 @@ fn a_follower_that_is_behind_completes_a_resume_after_the_previous_connections_w
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [leader, follower, _] = ensemble.roles();
         let mut old = ensemble.session(leader);
-        ensemble.inject(Fault::SlowLink { from: leader, to: follower, extra_us: 20 * MILLI });
+        ensemble.inject(Fault::SlowLink {
+            from: leader,
+            to: follower,
+            extra_us: 20 * MILLI,
+        });
         // Together, they exceed the link's buffers.
         let writes = 20;
         for _ in 0..writes {
             old.set("/", &[7; 10_000], -1).expect("it serves");
         }
-        let resume = Handshake { last_zxid_seen: 0, ..old.resume_handshake() };
+        let resume = Handshake {
+            last_zxid_seen: 0,
+            ..old.resume_handshake()
+        };
         let mut new = ensemble.handshake(follower, &resume).expect("the follower answers");
         assert_eq!(new.exists("/", false).expect("the root exists").version, writes);
     });

@@ -32,7 +32,10 @@ impl Run {
         // The first step only collects the reports of what the script has just done.
         let mut limit = 0;
         loop {
-            let has_stepped = self.world.step(&mut self.observer, limit).unwrap_or_else(|problem| panic!("{problem}"));
+            let has_stepped = self
+                .world
+                .step(&mut self.observer, limit)
+                .unwrap_or_else(|problem| panic!("{problem}"));
             if is_reached(self) || (!has_stepped && limit == end) {
                 return is_reached(self);
             }
@@ -41,15 +44,18 @@ impl Run {
     }
 
     fn endpoint(&self, conn: StreamId) -> Option<&Endpoint> {
-        let Some(Process::Remote(remote)) = self.world.node(self.observer.servers.len()) else { return None };
+        let Some(Process::Remote(remote)) = self.world.node(self.observer.servers.len()) else {
+            return None;
+        };
         remote.endpoint(conn)
     }
 
     fn act<T>(&mut self, act: impl FnOnce(&mut Remote, &mut Context<'_, Process>) -> T) -> T {
-        self.world.act(self.observer.servers.len(), |process, context| match process {
-            Process::Remote(remote) => act(remote, context),
-            _ => unreachable!("the last node is the script's"),
-        })
+        self.world
+            .act(self.observer.servers.len(), |process, context| match process {
+                Process::Remote(remote) => act(remote, context),
+                _ => unreachable!("the last node is the script's"),
+            })
     }
 }
 
@@ -64,16 +70,23 @@ impl SimStream {
     pub fn connect(run: &Rc<RefCell<Run>>, node: NodeId, port: u16) -> SimStream {
         let world = &mut *run.borrow_mut();
         let conn = world.act(|_, context| context.dial(node, port, SECOND));
-        world.until(LIMIT, |run| run.endpoint(conn).is_some_and(|end| end.has_opened || end.has_ended));
-        SimStream { run: Rc::clone(run), conn }
+        world.until(LIMIT, |run| {
+            run.endpoint(conn).is_some_and(|end| end.has_opened || end.has_ended)
+        });
+        SimStream {
+            run: Rc::clone(run),
+            conn,
+        }
     }
 }
 
 impl Read for SimStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let run = &mut *self.run.borrow_mut();
-        let is_readable =
-            |run: &Run| run.endpoint(self.conn).is_some_and(|end| end.has_ended || !end.received.is_empty());
+        let is_readable = |run: &Run| {
+            run.endpoint(self.conn)
+                .is_some_and(|end| end.has_ended || !end.received.is_empty())
+        };
         if !is_readable(run) && !run.until(LIMIT, is_readable) {
             return Err(io::ErrorKind::TimedOut.into());
         }
@@ -83,7 +96,9 @@ impl Read for SimStream {
 
 impl Write for SimStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.run.borrow_mut().act(|_, context| context.send(self.conn, bytes.to_vec()));
+        self.run
+            .borrow_mut()
+            .act(|_, context| context.send(self.conn, bytes.to_vec()));
         Ok(bytes.len())
     }
 

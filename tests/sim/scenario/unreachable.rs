@@ -37,12 +37,21 @@ fn a_leader_that_can_send_but_not_receive_is_replaced() {
             ensemble.run_for(SECOND);
             // The leader hears member 1 earlier than the others, so that only that member may have completed a step.
             for (from, delay_ms) in [(0, 10), (1, 40), (2, 40)] {
-                ensemble.inject(Fault::SlowLink { from, to: DEAF, extra_us: delay_ms * MILLI });
+                ensemble.inject(Fault::SlowLink {
+                    from,
+                    to: DEAF,
+                    extra_us: delay_ms * MILLI,
+                });
             }
             ensemble.kill(&[4]);
             ensemble.run_for((1 + 20 * step) * MILLI);
-            ensemble.inject(Fault::OneWay { from: 0b111, to: 1 << DEAF });
-            let took = ensemble.wait_for("other leader", |servers| servers[..DEAF].iter().any(|server| server.leads));
+            ensemble.inject(Fault::OneWay {
+                from: 0b111,
+                to: 1 << DEAF,
+            });
+            let took = ensemble.wait_for("other leader", |servers| {
+                servers[..DEAF].iter().any(|server| server.leads)
+            });
             assert!(took < INIT_LIMIT / 3, "step {step}: {took} µs");
         }
     });
@@ -63,7 +72,10 @@ fn the_only_member_that_a_quorum_reaches_leads_within_seconds() {
         ensemble.spawn(&[1, 2]);
         ensemble.run_for(8 * SECOND);
         let status = ensemble.status();
-        assert!(status[0].leads && status.iter().all(|server| server.is_serving), "{status:?}");
+        assert!(
+            status[0].leads && status.iter().all(|server| server.is_serving),
+            "{status:?}"
+        );
         for node in ensemble.all() {
             let elections = ensemble.metric(node, "zk_looking_count");
             assert!(elections <= 10, "n{node} began {elections} elections");
@@ -119,7 +131,10 @@ fn an_unreachable_winner_never_yields_to_a_shorter_history() {
         assert!(ensemble.status().iter().all(|server| !server.is_serving));
         ensemble.lift(stale);
         assert_eq!(ensemble.wait_for_agreement(), 1);
-        ensemble.session(0).exists("/acknowledged", false).expect("it was acknowledged");
+        ensemble
+            .session(0)
+            .exists("/acknowledged", false)
+            .expect("it was acknowledged");
         let elections = ensemble.metric(0, "zk_looking_count");
         assert!(elections <= 10, "{elections} elections");
     });
@@ -132,7 +147,10 @@ fn a_restarted_member_that_reaches_only_the_leader_joins_it() {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [_, one, other] = ensemble.roles();
         ensemble.session(one).create("/before", b"", 0).expect("it is new");
-        ensemble.inject(Fault::Partition { one: 1 << one, other: 1 << other });
+        ensemble.inject(Fault::Partition {
+            one: 1 << one,
+            other: 1 << other,
+        });
         ensemble.kill(&[one]);
         ensemble.spawn(&[one]);
         let took = ensemble.wait_until_serving(&[one]);
@@ -147,8 +165,14 @@ fn the_leader_warns_about_a_voter_that_could_not_take_over() {
         assert_eq!(ensemble.wait_for_agreement(), 2);
         let stale = ensemble.inject(Fault::StaleDns { node: 0, target: 1 });
         ensemble.run_for(16 * SECOND);
-        ensemble.assert_logged(2, "member 2 could not take over as leader: member 1 cannot connect to its quorum port");
-        assert_eq!([1, 2].map(|id| ensemble.metric(2, &format!("zk_member_{id}_reachable"))), [1, 0]);
+        ensemble.assert_logged(
+            2,
+            "member 2 could not take over as leader: member 1 cannot connect to its quorum port",
+        );
+        assert_eq!(
+            [1, 2].map(|id| ensemble.metric(2, &format!("zk_member_{id}_reachable"))),
+            [1, 0]
+        );
         ensemble.lift(stale);
         ensemble.run_for(7 * SECOND);
         ensemble.assert_logged(2, "the other voters reach the quorum port of member 2 again");
@@ -161,9 +185,14 @@ fn the_hub_of_a_star_leads() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 5, Settings::default());
         for node in 1..4 {
-            ensemble.inject(Fault::Partition { one: 1 << node, other: 0b1_1111 & !((2 << node) - 1) });
+            ensemble.inject(Fault::Partition {
+                one: 1 << node,
+                other: 0b1_1111 & !((2 << node) - 1),
+            });
         }
-        ensemble.wait_for("hub", |servers| servers[0].leads && servers.iter().all(|server| server.is_serving));
+        ensemble.wait_for("hub", |servers| {
+            servers[0].leads && servers.iter().all(|server| server.is_serving)
+        });
     });
 }
 
@@ -173,7 +202,10 @@ fn a_paused_voter_does_not_keep_a_member_a_candidate() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 4, Settings::default());
         ensemble.pause(1);
-        ensemble.inject(Fault::Partition { one: 1 << 0, other: 1 << 3 });
+        ensemble.inject(Fault::Partition {
+            one: 1 << 0,
+            other: 1 << 3,
+        });
         ensemble.wait_for("other leader", |servers| servers[2].leads);
     });
 }
@@ -187,7 +219,10 @@ fn a_paused_voter_that_joined_late_does_not_keep_a_member_a_candidate() {
         ensemble.restart(&[1]);
         assert_eq!(ensemble.wait_for_agreement(), 3);
         ensemble.pause(1);
-        ensemble.inject(Fault::Partition { one: 1 << 0, other: 1 << 3 });
+        ensemble.inject(Fault::Partition {
+            one: 1 << 0,
+            other: 1 << 3,
+        });
         ensemble.wait_for("other leader", |servers| servers[2].leads);
     });
 }
@@ -200,7 +235,10 @@ fn a_member_that_reaches_only_the_leader_follows_it() {
         let leader = ensemble.wait_for_agreement();
         let member = (leader + 1) % 5;
         ensemble.kill(&[member]);
-        ensemble.inject(Fault::Partition { one: 1 << member, other: 0b1_1111 & !(1 << member | 1 << leader) });
+        ensemble.inject(Fault::Partition {
+            one: 1 << member,
+            other: 0b1_1111 & !(1 << member | 1 << leader),
+        });
         ensemble.restart(&[member]);
     });
 }
@@ -212,8 +250,14 @@ fn a_member_in_a_minority_follows_a_leader_that_it_reaches() {
         let ensemble = SimEnsemble::start(seed, 7, Settings::default());
         assert_eq!(ensemble.wait_for_agreement(), 6);
         ensemble.session(0).create("/before", b"", 0).expect("it is new");
-        ensemble.inject(Fault::Partition { one: 0b000_0011, other: 0b011_1100 });
-        let cut = ensemble.inject(Fault::Partition { one: 0b000_0011, other: 0b100_0000 });
+        ensemble.inject(Fault::Partition {
+            one: 0b000_0011,
+            other: 0b011_1100,
+        });
+        let cut = ensemble.inject(Fault::Partition {
+            one: 0b000_0011,
+            other: 0b100_0000,
+        });
         ensemble.run_for(8 * SECOND);
         ensemble.lift(cut);
         ensemble.wait_until_serving(&[0, 1]);

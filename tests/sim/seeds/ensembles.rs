@@ -38,7 +38,12 @@ keeps_its_guarantees! {
 
 #[test]
 fn recover_and_restore_keep_the_guarantees() {
-    assert_passes(&DisasterTrial { profile: Profile::Chaos }, 1..=25);
+    assert_passes(
+        &DisasterTrial {
+            profile: Profile::Chaos,
+        },
+        1..=25,
+    );
 }
 
 #[test]
@@ -48,7 +53,10 @@ fn a_busy_leader_keeps_its_followers() {
 
 #[test]
 fn a_forged_confirmation_is_found_as_a_stale_sync() {
-    let trial = ServerBugTrial { profile: Profile::Isolation, bug: ServerBug::ForgedConfirmation };
+    let trial = ServerBugTrial {
+        profile: Profile::Isolation,
+        bug: ServerBug::ForgedConfirmation,
+    };
     let found = find_bug(&trial, 40, 1..=500);
     let (seed, message) = found.expect("a deposed leader answers a sync");
     assert!(message.starts_with("stale sync"), "seed {seed}: {message}");
@@ -56,14 +64,19 @@ fn a_forged_confirmation_is_found_as_a_stale_sync() {
 
 #[test]
 fn a_member_that_trusts_a_stale_list_is_found() {
-    let trial = ServerBugTrial { profile: Profile::Members, bug: ServerBug::TrustsStaleList };
+    let trial = ServerBugTrial {
+        profile: Profile::Members,
+        bug: ServerBug::TrustsStaleList,
+    };
     let (seed, message) = find_bug(&trial, 16, 1..=200).expect("a member votes without the list in effect");
     assert!(message.contains("member lists"), "seed {seed}: {message}");
 }
 
 #[test]
 fn a_seed_determines_the_run() {
-    let trial = EnsembleTrial { profile: Profile::Chaos };
+    let trial = EnsembleTrial {
+        profile: Profile::Chaos,
+    };
     for seed in 1..4 {
         let play = |detail| trial.play(seed, trial.plan(seed), detail).trace;
         let (one, other) = (play(Detail::Nothing), play(Detail::Messages));

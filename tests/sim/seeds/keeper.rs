@@ -21,7 +21,10 @@ fn is_found(bug: ProxyBug, profile: Profile, known_seed: u64, check: &str) {
 fn the_extensions_keep_the_guarantees_under_every_profile() {
     for (index, profile) in (0..).zip(Profile::ALL) {
         println!("{}", profile.name());
-        assert_passes(&KeeperTrial::new(profile, None), index * SEEDS + 1..=(index + 1) * SEEDS);
+        assert_passes(
+            &KeeperTrial::new(profile, None),
+            index * SEEDS + 1..=(index + 1) * SEEDS,
+        );
     }
 }
 

@@ -23,14 +23,23 @@ fn passes(profile: Profile, seeds: u64) -> Stats {
 fn is_found(bug: ProxyBug, profile: Profile, known_seed: u64, checks: &[&str]) {
     let trial = ProxyTrial::new(profile, Some(bug));
     let (seed, message) = find_bug(&trial, known_seed, 1..=SEEDS_TO_FIND_MAX).expect("some seed fails");
-    assert!(checks.iter().any(|check| message.starts_with(check)), "seed {seed}: {message}");
+    assert!(
+        checks.iter().any(|check| message.starts_with(check)),
+        "seed {seed}: {message}"
+    );
 }
 
 #[test]
 fn clients_notice_nothing_while_each_member_fails_in_turn() {
     let totals = passes(Profile::Rolling, 10);
-    assert!(MoveCause::ALL.iter().all(|cause| totals.moves.contains_key(cause)), "{totals:?}");
-    assert!(totals.recovered_writes > 0 && totals.resent_requests > 0 && totals.replayed_events > 0, "{totals:?}");
+    assert!(
+        MoveCause::ALL.iter().all(|cause| totals.moves.contains_key(cause)),
+        "{totals:?}"
+    );
+    assert!(
+        totals.recovered_writes > 0 && totals.resent_requests > 0 && totals.replayed_events > 0,
+        "{totals:?}"
+    );
 }
 
 #[test]
@@ -50,18 +59,31 @@ fn a_seed_determines_the_run() {
 
 #[test]
 fn a_repeated_write_is_found() {
-    is_found(ProxyBug::RepeatsWrites, Profile::Rolling, 17, &["session order", "exactly once"]);
+    is_found(
+        ProxyBug::RepeatsWrites,
+        Profile::Rolling,
+        17,
+        &["session order", "exactly once"],
+    );
 }
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    is_found(ProxyBug::SkipsSync, Profile::Disks, 40, &["session order", "exactly once", "going back"]);
+    is_found(
+        ProxyBug::SkipsSync,
+        Profile::Disks,
+        40,
+        &["session order", "exactly once", "going back"],
+    );
 }
 
 /// Without the sync, these seeds failed while a learner could complete the handshake before it had the session's writes.
 #[test]
 fn a_move_to_a_learner_waits_for_the_writes_of_its_session() {
-    assert_passes(&ProxyTrial::new(Profile::Failovers, Some(ProxyBug::SkipsSync)), [103, 106, 200]);
+    assert_passes(
+        &ProxyTrial::new(Profile::Failovers, Some(ProxyBug::SkipsSync)),
+        [103, 106, 200],
+    );
 }
 
 #[test]
@@ -81,7 +103,12 @@ fn a_repeated_event_is_found() {
 
 #[test]
 fn a_move_that_loses_an_identity_is_found() {
-    is_found(ProxyBug::ForgetsAuth, Profile::Rolling, 1, &["identities", "lost event"]);
+    is_found(
+        ProxyBug::ForgetsAuth,
+        Profile::Rolling,
+        1,
+        &["identities", "lost event"],
+    );
 }
 
 #[test]

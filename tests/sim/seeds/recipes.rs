@@ -17,7 +17,11 @@ const SEEDS_MAX: u64 = 400;
 fn recipes_keep_their_guarantees_under_faults() {
     for recipe in Recipe::ALL {
         for profile in [Profile::Chaos, Profile::Partitions, Profile::Clocks] {
-            let trial = RecipeTrial { recipe: Some(recipe), profile, mistake: None };
+            let trial = RecipeTrial {
+                recipe: Some(recipe),
+                profile,
+                mistake: None,
+            };
             println!("{trial:?}");
             assert_passes(&trial, 1..=SEEDS);
         }
@@ -44,10 +48,21 @@ fn injected_bugs_are_detected() {
         (Recipe::Candidate, blind, 3),
     ] {
         // A request is repeated only if its reply is lost, which frequent elections make likely.
-        let profile = if mistake == blind { Profile::Elections } else { Profile::Partitions };
-        let trial = RecipeTrial { recipe: Some(recipe), profile, mistake: Some(mistake) };
+        let profile = if mistake == blind {
+            Profile::Elections
+        } else {
+            Profile::Partitions
+        };
+        let trial = RecipeTrial {
+            recipe: Some(recipe),
+            profile,
+            mistake: Some(mistake),
+        };
         println!("{trial:?}");
         let found = find_bug(&trial, known_seed, 1..=SEEDS_MAX);
-        assert!(found.is_some(), "{recipe:?} with {mistake:?} was not detected in {SEEDS_MAX} seeds");
+        assert!(
+            found.is_some(),
+            "{recipe:?} with {mistake:?} was not detected in {SEEDS_MAX} seeds"
+        );
     }
 }

@@ -58,7 +58,10 @@ impl Flow {
         self.len += bytes.len();
         self.was_full |= self.len >= WINDOW;
         self.last_at = self.last_at.max(at) + bytes.len() as u64 / BANDWIDTH;
-        self.chunks.push_back(Chunk { at: self.last_at, bytes });
+        self.chunks.push_back(Chunk {
+            at: self.last_at,
+            bytes,
+        });
         self.schedule(0)
     }
 
@@ -68,7 +71,10 @@ impl Flow {
             return None;
         }
         self.last_at = self.last_at.max(at);
-        self.chunks.push_back(Chunk { at: self.last_at, bytes: Vec::new() });
+        self.chunks.push_back(Chunk {
+            at: self.last_at,
+            bytes: Vec::new(),
+        });
         self.schedule(0)
     }
 
@@ -120,7 +126,9 @@ impl Flow {
     /// Removes the next piece, which is randomly one chunk, part of one, or all chunks that are due. The flag is true
     /// at the end of the stream.
     pub(super) fn take(&mut self, now: Micros, is_unacked: bool, random: &mut Random) -> (Vec<u8>, bool) {
-        let Some(front) = self.chunks.front_mut() else { return (Vec::new(), false) };
+        let Some(front) = self.chunks.front_mut() else {
+            return (Vec::new(), false);
+        };
         if front.bytes.is_empty() {
             self.chunks.pop_front();
             return (Vec::new(), true);
@@ -132,7 +140,10 @@ impl Flow {
         } else {
             let mut bytes = self.chunks.pop_front().expect("the queue is not empty").bytes;
             while choice < 30
-                && let Some(next) = self.chunks.front().filter(|next| next.at <= now && !next.bytes.is_empty())
+                && let Some(next) = self
+                    .chunks
+                    .front()
+                    .filter(|next| next.at <= now && !next.bytes.is_empty())
             {
                 bytes.extend_from_slice(&next.bytes);
                 self.chunks.pop_front();

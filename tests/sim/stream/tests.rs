@@ -20,7 +20,12 @@ impl Pair {
             streams.host_mut(node).ports.insert(2888);
         }
         let network = Network::new(2, NetworkQuality::LOCAL, Random::new(seed + 1));
-        Self { network, streams, schedule: Schedule::new(Random::new(seed + 2)), notices: Vec::new() }
+        Self {
+            network,
+            streams,
+            schedule: Schedule::new(Random::new(seed + 2)),
+            notices: Vec::new(),
+        }
     }
 
     fn opened(seed: u64) -> (Self, StreamId) {
@@ -35,8 +40,12 @@ impl Pair {
     fn run(&mut self, until: Micros) {
         loop {
             let outcome = std::mem::take(self.streams.outcome());
-            outcome.later.into_iter().for_each(|(delay, event)| self.schedule.after(delay, event));
-            self.notices.extend(outcome.notices.into_iter().map(|(node, _, told)| (node, told)));
+            outcome
+                .later
+                .into_iter()
+                .for_each(|(delay, event)| self.schedule.after(delay, event));
+            self.notices
+                .extend(outcome.notices.into_iter().map(|(node, _, told)| (node, told)));
             let Some(event) = self.schedule.pop(until) else { return };
             self.streams.on_event(&mut self.network, self.schedule.now(), event);
         }
@@ -49,7 +58,9 @@ impl Pair {
 
     /// Takes the notices that `node` has received since the last call.
     fn take_notices(&mut self, node: NodeId) -> Vec<StreamNotice> {
-        let (ours, others) = std::mem::take(&mut self.notices).into_iter().partition(|(to, _)| *to == node);
+        let (ours, others) = std::mem::take(&mut self.notices)
+            .into_iter()
+            .partition(|(to, _)| *to == node);
         self.notices = others;
         let ours: Vec<(NodeId, StreamNotice)> = ours;
         ours.into_iter().map(|(_, told)| told).collect()
@@ -57,8 +68,13 @@ impl Pair {
 }
 
 fn bytes(told: &[StreamNotice]) -> Vec<u8> {
-    let pieces =
-        told.iter().filter_map(|told| if let StreamNotice::Bytes(bytes) = told { Some(&bytes[..]) } else { None });
+    let pieces = told.iter().filter_map(|told| {
+        if let StreamNotice::Bytes(bytes) = told {
+            Some(&bytes[..])
+        } else {
+            None
+        }
+    });
     pieces.collect::<Vec<_>>().concat()
 }
 
@@ -135,15 +151,24 @@ fn a_broken_connection_ends_in_mid_frame() {
         pair.streams.break_between(1, 0);
         pair.run(pair.schedule.now() + 400 * MILLI);
         let told = [pair.take_notices(0), pair.take_notices(1)];
-        let ended = told.each_ref().map(|told| told.last() == Some(&StreamNotice::Closed(CloseCause::Reset)));
+        let ended = told
+            .each_ref()
+            .map(|told| told.last() == Some(&StreamNotice::Closed(CloseCause::Reset)));
         short += usize::from((1..1000).contains(&bytes(&told[1]).len()));
         apart += usize::from(ended[0] != ended[1]);
         pair.run(60 * SECOND);
         for (node, ended) in ended.into_iter().enumerate() {
-            assert_eq!(pair.take_notices(node).is_empty(), ended, "each side is notified exactly once");
+            assert_eq!(
+                pair.take_notices(node).is_empty(),
+                ended,
+                "each side is notified exactly once"
+            );
         }
     }
-    assert!(short > 20 && apart > 5, "{short} ended in the middle of a frame, {apart} stayed half open");
+    assert!(
+        short > 20 && apart > 5,
+        "{short} ended in the middle of a frame, {apart} stayed half open"
+    );
 }
 
 #[test]
@@ -154,7 +179,10 @@ fn a_power_failure_is_silent_until_the_machine_is_back() {
     pair.send(0, conn, b"hello?");
     pair.run(2 * SECOND);
     assert_eq!(pair.take_notices(0), []);
-    *pair.streams.host_mut(1) = Host { process: Some(2), ..Host::default() };
+    *pair.streams.host_mut(1) = Host {
+        process: Some(2),
+        ..Host::default()
+    };
     pair.streams.resume();
     pair.run(4 * SECOND);
     assert_eq!(pair.take_notices(0), [StreamNotice::Closed(CloseCause::Reset)]);
@@ -168,7 +196,10 @@ fn a_process_that_ends_closes_its_connections() {
         pair.streams.process_ends(&mut pair.network, now, 1, false);
         pair.run(2 * SECOND);
         let told = pair.take_notices(0);
-        assert!(matches!(told[..], [StreamNotice::Closed(CloseCause::Eof | CloseCause::Reset)]), "{told:?}");
+        assert!(
+            matches!(told[..], [StreamNotice::Closed(CloseCause::Eof | CloseCause::Reset)]),
+            "{told:?}"
+        );
     }
 }
 

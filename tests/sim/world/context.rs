@@ -10,19 +10,45 @@ use crate::stream::{StreamId, Streams};
 
 /// One output of a node's turn.
 pub(super) enum Output<N: Node> {
-    Timer { delay: Micros, token: u64 },
-    Datagram { to: NodeId, message: N::Datagram },
-    Listen { port: u16 },
-    StopListening { port: u16 },
-    Dial { conn: StreamId, to: NodeId, port: u16, timeout: Micros },
-    Send { conn: StreamId, bytes: Vec<u8> },
-    ShutDown { conn: StreamId },
-    Close { conn: StreamId },
-    Abort { conn: StreamId },
+    Timer {
+        delay: Micros,
+        token: u64,
+    },
+    Datagram {
+        to: NodeId,
+        message: N::Datagram,
+    },
+    Listen {
+        port: u16,
+    },
+    StopListening {
+        port: u16,
+    },
+    Dial {
+        conn: StreamId,
+        to: NodeId,
+        port: u16,
+        timeout: Micros,
+    },
+    Send {
+        conn: StreamId,
+        bytes: Vec<u8>,
+    },
+    ShutDown {
+        conn: StreamId,
+    },
+    Close {
+        conn: StreamId,
+    },
+    Abort {
+        conn: StreamId,
+    },
     Report(N::Report),
     CriticalUpdate(Update),
     Note(String),
-    Exit { why: String },
+    Exit {
+        why: String,
+    },
 }
 
 /// A disk update that must be crash-safe.
@@ -115,7 +141,12 @@ impl<N: Node> Context<'_, N> {
     pub fn dial(&mut self, to: NodeId, port: u16, timeout: Micros) -> StreamId {
         let conn = StreamId(self.streams.next_conn().0 + self.dialed);
         self.dialed += 1;
-        self.outputs.push(Output::Dial { conn, to, port, timeout });
+        self.outputs.push(Output::Dial {
+            conn,
+            to,
+            port,
+            timeout,
+        });
         conn
     }
 

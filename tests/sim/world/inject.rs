@@ -45,7 +45,8 @@ impl<N: Node> World<N> {
             }
             let leader = leader.unwrap_or(servers - 1);
             self.plan.faults[index].fault = fault.aim(leader, servers);
-            self.reports.push_back((leader, CheckerInput::Aimed(index, fault.aim(leader, servers))));
+            self.reports
+                .push_back((leader, CheckerInput::Aimed(index, fault.aim(leader, servers))));
         }
         let planned = &self.plan.faults[index];
         let (now, fault) = (self.schedule.now(), planned.fault.clone());
@@ -65,7 +66,8 @@ impl<N: Node> World<N> {
             Fault::Stop { node } => self.tell_process(node, &fault, true),
             Fault::Damage { node, damage } => {
                 let files = self.machines[node].change_files(|disk| damage.apply_or_substitute(disk, &mut self.random));
-                self.trace.note(Detail::Notes, now, Some(node), || format!("damaged {files:?}"));
+                self.trace
+                    .note(Detail::Notes, now, Some(node), || format!("damaged {files:?}"));
                 self.tell_process(node, &fault, true);
             }
             Fault::Disaster { servers, remedy } => (0..servers).for_each(|node| self.strike(node, remedy)),
@@ -85,10 +87,16 @@ impl<N: Node> World<N> {
             }
             Fault::SlowDisk { node, times } => self.machines[node].disk.set_slowness(times),
             Fault::FailingSync { node, skip } => {
-                self.machines[node].disk.mem().fail(Call::Sync, skip, 1, io::ErrorKind::Other);
+                self.machines[node]
+                    .disk
+                    .mem()
+                    .fail(Call::Sync, skip, 1, io::ErrorKind::Other);
             }
             Fault::FailingWrite { node, skip } => {
-                self.machines[node].disk.mem().fail(Call::Write, skip, 1, io::ErrorKind::Other);
+                self.machines[node]
+                    .disk
+                    .mem()
+                    .fail(Call::Write, skip, 1, io::ErrorKind::Other);
             }
             Fault::FailingCall { node, calls } => self.machines[node].disk.set_failing(Some(calls)),
             Fault::FailingTruncation { node, .. } => self.machines[node].in_truncation = Some(index),
@@ -115,7 +123,12 @@ impl<N: Node> World<N> {
             | Fault::StaleDns { node, .. }
             | Fault::CorruptTree { node } => {
                 let faults = &mut self.machines[node].faults;
-                faults.remove(faults.iter().position(|active| *active == fault).expect("the fault has begun"));
+                faults.remove(
+                    faults
+                        .iter()
+                        .position(|active| *active == fault)
+                        .expect("the fault has begun"),
+                );
                 self.tell_process(node, &fault, false);
             }
             Fault::Disaster { servers, remedy } => {
@@ -162,7 +175,14 @@ impl<N: Node> World<N> {
 
     /// Applies a disaster to one server. It starts again at once if the operator runs a command on it.
     fn strike(&mut self, node: NodeId, remedy: Remedy) {
-        self.crash(node, if remedy == (Remedy::Recover { survivor: node }) { Crash::Power } else { Crash::Wiped });
+        self.crash(
+            node,
+            if remedy == (Remedy::Recover { survivor: node }) {
+                Crash::Power
+            } else {
+                Crash::Wiped
+            },
+        );
         if remedy.runs_on(node) {
             self.machines[node].remedy = Some(remedy);
             self.boot(node);
@@ -188,9 +208,14 @@ impl<N: Node> World<N> {
         if let Some((fault, count)) = slot.aimed.take() {
             slot.at_operation = Some((fault, slot.disk.operations() + count));
         }
-        let Some(index) = slot.in_truncation.take_if(|_| update == Update::Truncation) else { return };
+        let Some(index) = slot.in_truncation.take_if(|_| update == Update::Truncation) else {
+            return;
+        };
         match self.plan.faults[index].fault {
-            Fault::Crash { when: CrashPoint::InTruncation(count), .. } => {
+            Fault::Crash {
+                when: CrashPoint::InTruncation(count),
+                ..
+            } => {
                 slot.at_operation = Some((index, slot.disk.operations() + count));
             }
             Fault::FailingTruncation { calls, .. } => slot.disk.set_failing(Some(calls)),
@@ -226,7 +251,8 @@ impl<N: Node> World<N> {
     pub(super) fn crash(&mut self, node: NodeId, how: Crash) {
         let now = self.schedule.now();
         self.trace.mark(now, &(node, how));
-        self.trace.note(Detail::Notes, now, Some(node), || format!("crashed ({how:?})"));
+        self.trace
+            .note(Detail::Notes, now, Some(node), || format!("crashed ({how:?})"));
         let slot = &mut self.machines[node];
         let ran = slot.node.take().is_some();
         slot.held.clear();

@@ -13,7 +13,9 @@ impl<N: Node> World<N> {
     /// If the checker finds a violation.
     pub fn step(&mut self, checker: &mut impl Checker<N>, until: Micros) -> Result<bool, String> {
         self.conclude(checker)?;
-        let Some(event) = self.schedule.pop(until) else { return Ok(false) };
+        let Some(event) = self.schedule.pop(until) else {
+            return Ok(false);
+        };
         self.dispatch(event);
         self.conclude(checker).map(|()| true)
     }
@@ -21,7 +23,11 @@ impl<N: Node> World<N> {
     /// Begins a fault now. Returns the index with which [`World::end_fault`] ends it.
     pub fn begin_fault(&mut self, fault: Fault) -> usize {
         let index = self.plan.faults.len();
-        self.plan.faults.push(PlannedFault { begin: self.now(), end: Micros::MAX, fault });
+        self.plan.faults.push(PlannedFault {
+            begin: self.now(),
+            end: Micros::MAX,
+            fault,
+        });
         self.has_struck.push(false);
         self.fault_begins(index);
         index
@@ -35,7 +41,9 @@ impl<N: Node> World<N> {
     /// Gives the process on `node` a turn, in which `act` runs.
     pub fn act<T>(&mut self, node: NodeId, act: impl FnOnce(&mut N, &mut Context<'_, N>) -> T) -> T {
         let mut result = None;
-        self.in_context(node, |process, _, context| result = process.as_mut().map(|process| act(process, context)));
+        self.in_context(node, |process, _, context| {
+            result = process.as_mut().map(|process| act(process, context))
+        });
         result.expect("the process is running")
     }
 

@@ -66,7 +66,13 @@ impl Node for Counter {
         let count = bytes.iter().copied().min().unwrap_or(0);
         context.listen(PORT);
         context.timer(MILLI, 0);
-        Self { count, tasks: Tasks::default(), conn: None, is_open: false, received: 0 }
+        Self {
+            count,
+            tasks: Tasks::default(),
+            conn: None,
+            is_open: false,
+            received: 0,
+        }
     }
 
     fn on_event(&mut self, event: Event<u8>, context: &mut Context<'_, Self>) {
@@ -101,7 +107,11 @@ impl Checker<Counter> for Rising {
         let last = std::mem::replace(&mut self.last[node], count);
         // A write may have become durable just before a crash, without being reported.
         let follows = count == last + 1 || (self.crashes > 0 && count == last + 2);
-        if follows { Ok(()) } else { Err(format!("n{node} reported {count} after {last}")) }
+        if follows {
+            Ok(())
+        } else {
+            Err(format!("n{node} reported {count} after {last}"))
+        }
     }
 
     fn on_crash(&mut self, _: Micros, _: NodeId, _: Crash) {
@@ -118,18 +128,33 @@ impl Checker<Counter> for Rising {
 }
 
 fn frame(seed: u64, plan: FaultPlan, detail: Detail) -> WorldConfig<()> {
-    WorldConfig { seed, setup: (), nodes: 2, quality: NetworkQuality::ROUGH, plan, detail }
+    WorldConfig {
+        seed,
+        setup: (),
+        nodes: 2,
+        quality: NetworkQuality::ROUGH,
+        plan,
+        detail,
+    }
 }
 
 #[test]
 fn a_seed_replays_exactly_at_any_trace_detail() {
-    let shape = PlanLimits { servers: 2, nodes: 2, span: 2 * SECOND, faults_max: 12, wipes_max: 0 };
+    let shape = PlanLimits {
+        servers: 2,
+        nodes: 2,
+        span: 2 * SECOND,
+        faults_max: 12,
+        wipes_max: 0,
+    };
     let mut fingerprints = std::collections::BTreeSet::new();
     for seed in 0..40 {
         let mut runs = [Detail::Nothing, Detail::Messages].map(|detail| {
             let plan = FaultPlan::draw(&mut Random::new(seed), Profile::Chaos, &shape);
             let mut world = World::<Counter>::new(frame(seed, plan, detail));
-            world.run(&mut Rising::default(), 10 * SECOND).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            world
+                .run(&mut Rising::default(), 10 * SECOND)
+                .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             world.into_trace()
         });
         assert_eq!(runs[0].fingerprint(), runs[1].fingerprint(), "seed {seed}");
@@ -142,8 +167,15 @@ fn a_seed_replays_exactly_at_any_trace_detail() {
 }
 
 fn with_fault(fault: Fault, detail: Detail) -> (World<Counter>, Rising) {
-    let planned = PlannedFault { begin: 100 * MILLI, end: 400 * MILLI, fault };
-    let plan = FaultPlan { faults: vec![planned], quiet_from: 400 * MILLI };
+    let planned = PlannedFault {
+        begin: 100 * MILLI,
+        end: 400 * MILLI,
+        fault,
+    };
+    let plan = FaultPlan {
+        faults: vec![planned],
+        quiet_from: 400 * MILLI,
+    };
     let mut world = World::new(frame(9, plan, detail));
     let mut judge = Rising::default();
     world.run(&mut judge, 10 * SECOND).unwrap();

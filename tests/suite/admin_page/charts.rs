@@ -21,7 +21,11 @@ pub(super) fn status(page: SocketAddr) -> Value {
 fn load_until(browser: &mut Browser, server: SocketAddr, expression: &str) {
     let (mut session, began) = (Session::open(server), Instant::now());
     while browser.value(expression) != true {
-        assert!(began.elapsed() < LIMIT, "{expression}\n{}", browser.value("document.body.innerText"));
+        assert!(
+            began.elapsed() < LIMIT,
+            "{expression}\n{}",
+            browser.value("document.body.innerText")
+        );
         session.set("/", b"x", -1).expect("the root is writable");
         session.get("/", false).expect("the root is readable");
         thread::sleep(Duration::from_millis(20));
@@ -34,7 +38,9 @@ fn drawn(chart: &str) -> String {
 }
 
 fn member_cell(browser: &mut Browser, member: usize, column: usize) -> Value {
-    browser.value(&format!("document.querySelector('#members tbody').rows[{member}].cells[{column}].textContent"))
+    browser.value(&format!(
+        "document.querySelector('#members tbody').rows[{member}].cells[{column}].textContent"
+    ))
 }
 
 /// Regressions: only this server was charted, the leader had a lag, and "since" was the time when the page was opened.
@@ -52,7 +58,11 @@ fn every_member_is_charted_or_has_a_note() {
     wait_for_headline(&mut browser, &["All 3 members are serving."]);
 
     let counts = ["requests", "commits", "stages"].map(drawn).join(", ");
-    load_until(&mut browser, ensemble.address(here), &format!("[{counts}].join() === '3,2,6'"));
+    load_until(
+        &mut browser,
+        ensemble.address(here),
+        &format!("[{counts}].join() === '3,2,6'"),
+    );
     let colors = "[...document.querySelectorAll('#requests .line')].map((line) => getComputedStyle(line).stroke)";
     assert_eq!(browser.value(&format!("new Set({colors}).size")), 3);
     browser.wait_for(
@@ -60,7 +70,9 @@ fn every_member_is_charted_or_has_a_note() {
     );
     assert_eq!(member_cell(&mut browser, leader, 3), "–");
     ensemble.wait_for("a role that is older than the page", |_| {
-        status(page)["members"][other]["since_ms"].as_u64().filter(|since_ms| *since_ms <= opened_ms)
+        status(page)["members"][other]["since_ms"]
+            .as_u64()
+            .filter(|since_ms| *since_ms <= opened_ms)
     });
 
     // The stages of another member can be chosen.
@@ -93,7 +105,11 @@ fn the_first_election_is_not_drawn_as_an_outage() {
     ensemble.wait_for("a poll that finds the member serving", |_| {
         let status = status(page);
         let column = status["names"].as_array()?.iter().position(|name| name == "serves")?;
-        status["rows"].as_array()?.iter().any(|row| row[column] == 1.0).then_some(())
+        status["rows"]
+            .as_array()?
+            .iter()
+            .any(|row| row[column] == 1.0)
+            .then_some(())
     });
     ensemble.kill(1);
     browser.wait_for(&format!("{band} !== ''"));
@@ -116,13 +132,17 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
     let tip = "document.querySelector('#requests .tip')";
     let shown = format!("!{tip}.hidden && /^\\d\\d:\\d\\d:\\d\\d.*this server/.test({tip}.textContent)");
     let plot = "document.querySelector('#requests .plot')";
-    let mut at =
-        browser.value(&format!("(({{ x, y }}) => ({{ x: x + 200, y: y + 100 }}))({plot}.getBoundingClientRect())"));
+    let mut at = browser.value(&format!(
+        "(({{ x, y }}) => ({{ x: x + 200, y: y + 100 }}))({plot}.getBoundingClientRect())"
+    ));
     let touch = json!({ "type": "touchStart", "touchPoints": [at] });
     at["type"] = json!("mouseMoved");
     browser.call("Input.dispatchMouseEvent", at);
     browser.wait_for(&shown);
-    browser.call("Input.dispatchMouseEvent", json!({ "type": "mouseMoved", "x": 1, "y": 1 }));
+    browser.call(
+        "Input.dispatchMouseEvent",
+        json!({ "type": "mouseMoved", "x": 1, "y": 1 }),
+    );
     browser.wait_for(&format!("{tip}.hidden"));
     browser.value(&format!("{plot}.focus({{ preventScroll: true }})"));
     browser.press("ArrowLeft");
@@ -131,7 +151,10 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
     browser.wait_for(&format!("{tip}.hidden"));
     browser.call("Input.dispatchTouchEvent", touch);
     browser.wait_for(&shown);
-    browser.call("Input.dispatchTouchEvent", json!({ "type": "touchEnd", "touchPoints": [] }));
+    browser.call(
+        "Input.dispatchTouchEvent",
+        json!({ "type": "touchEnd", "touchPoints": [] }),
+    );
 
     // The lists are loaded when they become visible, so the window is high enough for all of them.
     let phone = json!({ "width": 390, "height": 8000, "deviceScaleFactor": 1, "mobile": false });

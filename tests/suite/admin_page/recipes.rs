@@ -20,10 +20,17 @@ fn visit(browser: &mut Browser, name: &str) {
 /// Creates the znodes of one contender in one transaction.
 fn contend(session: &mut Session, prefix: &str, endings: &[&str], owner: &str) {
     let body = endings.iter().fold(Writer::new(), |body, ending| {
-        let create = body.int(opcode::CREATE).byte(0).int(-1).string(&format!("{prefix}{ending}")).string(owner);
+        let create = body
+            .int(opcode::CREATE)
+            .byte(0)
+            .int(-1)
+            .string(&format!("{prefix}{ending}"))
+            .string(owner);
         create.open_acl().int(EPHEMERAL_SEQUENTIAL)
     });
-    session.call(opcode::MULTI, &body.int(-1).byte(1).int(-1).done()).expect("the lock exists");
+    session
+        .call(opcode::MULTI, &body.int(-1).byte(1).int(-1).done())
+        .expect("the lock exists");
 }
 
 /// Regression: the page gave up on a user's request after the 3 s of a poll, before the server's own limit.
@@ -45,11 +52,20 @@ fn json_is_indented_without_changing_its_values() {
     let deep = "[".repeat(30_000) + &"]".repeat(30_000);
     let indented = "{\n  \"id\": 9007199254740993,\n  \"1\": [\n    1.0,\n    {}\n  ],\n  \"id\": \"a\\\",[\"\n}";
     let valid = r#"{"id":9007199254740993,"1":[1.0, {}],"id":"a\",["}"#;
-    for (name, stored, shown) in [("valid", valid, indented), ("invalid", "{a,b}", "{a,b}"), ("deep", &deep, &deep)] {
-        session.create(&format!("/{name}"), stored.as_bytes(), 0).expect("the path is free");
+    for (name, stored, shown) in [
+        ("valid", valid, indented),
+        ("invalid", "{a,b}", "{a,b}"),
+        ("deep", &deep, &deep),
+    ] {
+        session
+            .create(&format!("/{name}"), stored.as_bytes(), 0)
+            .expect("the path is free");
         visit(&mut browser, name);
         assert_eq!(browser.value("document.querySelector('#data').textContent"), shown);
-        assert_eq!(browser.value("document.querySelector('#change textarea').value"), stored);
+        assert_eq!(
+            browser.value("document.querySelector('#change textarea').value"),
+            stored
+        );
     }
 }
 
@@ -99,19 +115,37 @@ fn a_service_is_displayed_as_the_instances_that_the_user_may_read() {
     session.create("/web", b"", 0).expect("the path is free");
     let long = format!(r#"{{"host":"long","port":1,"note":"{}secret"}}"#, "x".repeat(4096));
     for (id, data) in [
-        ("a", r#"{"address":"::1","port":null,"sslPort":443,"serviceType":"DYNAMIC"}"#),
-        ("b", r#"{"serviceEndpoint":{"host":"two","port":80},"status":"STOPPING"}"#),
+        (
+            "a",
+            r#"{"address":"::1","port":null,"sslPort":443,"serviceType":"DYNAMIC"}"#,
+        ),
+        (
+            "b",
+            r#"{"serviceEndpoint":{"host":"two","port":80},"status":"STOPPING"}"#,
+        ),
         ("c", r#"{"host":"<b>","port":81}"#),
         ("d", &long),
     ] {
-        session.create(&format!("/web/{id}"), data.as_bytes(), EPHEMERAL).expect("the path is free");
+        session
+            .create(&format!("/web/{id}"), data.as_bytes(), EPHEMERAL)
+            .expect("the path is free");
     }
     let create = Writer::new().string("/web/e").string(r#"{"host":"secret","port":1}"#);
-    let create = create.int(1).int(31).string("ip").string("127.0.0.1").int(EPHEMERAL).done();
+    let create = create
+        .int(1)
+        .int(31)
+        .string("ip")
+        .string("127.0.0.1")
+        .int(EPHEMERAL)
+        .done();
     session.call(opcode::CREATE, &create).expect("the path is free");
     let mut browser = open(&server, page, "#tree=/web");
     wait_for_text(&mut browser, "#recipe", "Service: 3 instances. 2 other children");
-    wait_for_text(&mut browser, "#recipe", r"enabled\ta\t\[::1]:443.*\ndisabled\tb\ttwo:80.*\nenabled\tc\t<b>:81");
+    wait_for_text(
+        &mut browser,
+        "#recipe",
+        r"enabled\ta\t\[::1]:443.*\ndisabled\tb\ttwo:80.*\nenabled\tc\t<b>:81",
+    );
     let head =
         format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\nContent-Type: application/json\r\nringkeeper-page: 1");
     let (status, answer) = request(page, &head, r#"{"path":"/web"}"#);

@@ -15,7 +15,9 @@ use crate::commands::ringkeeper;
 
 /// Waits until the text of an element matches a regular expression.
 pub(super) fn wait_for_text(browser: &mut Browser, selector: &str, pattern: &str) {
-    browser.wait_for(&format!("/{pattern}/.test(document.querySelector({selector:?}).innerText)"));
+    browser.wait_for(&format!(
+        "/{pattern}/.test(document.querySelector({selector:?}).innerText)"
+    ));
 }
 
 /// Regressions: a follower that kept its role dated a transfer at the previous election, drew it as an outage and logged
@@ -35,28 +37,59 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
 
     let before_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     let (server, id) = (ensemble.address(here).to_string(), (next + 1).to_string());
-    ringkeeper(&["transfer-leader", "--to", &id, "--server", &server, "--auth", "digest:super:secret"], None)
-        .expect_success("a transfer");
+    ringkeeper(
+        &[
+            "transfer-leader",
+            "--to",
+            &id,
+            "--server",
+            &server,
+            "--auth",
+            "digest:super:secret",
+        ],
+        None,
+    )
+    .expect_success("a transfer");
     wait_for_text(&mut browser, "#remarks", "^Leadership was transferred");
-    let at_ms = status(page)["server"]["terms"].as_array().unwrap().last().unwrap()["at_ms"].as_u64().unwrap();
+    let at_ms = status(page)["server"]["terms"].as_array().unwrap().last().unwrap()["at_ms"]
+        .as_u64()
+        .unwrap();
     assert!(at_ms >= before_ms);
     let time = browser.value(&format!("new Date({at_ms}).toLocaleTimeString('en-GB')"));
-    wait_for_text(&mut browser, "#remarks", &format!("to server {id} at {}", time.as_str().unwrap()));
-    browser.wait_for(&format!("document.querySelector('#requests svg').textContent.includes('transfer to {id}')"));
-    assert_eq!(browser.value("document.querySelector('#requests .outage').getAttribute('d')"), "");
+    wait_for_text(
+        &mut browser,
+        "#remarks",
+        &format!("to server {id} at {}", time.as_str().unwrap()),
+    );
+    browser.wait_for(&format!(
+        "document.querySelector('#requests svg').textContent.includes('transfer to {id}')"
+    ));
+    assert_eq!(
+        browser.value("document.querySelector('#requests .outage').getAttribute('d')"),
+        ""
+    );
     for index in 0..3 {
         let all: Vec<Value> = serde_json::from_str(&get(ensemble.admin_address(index), "/page/warnings").1).unwrap();
         // A busy host causes other warnings.
         let is_about_it = |text: &str| text.contains("leaving the leader") || text.contains("a member is down");
-        let mut recent = all.iter().filter(|warning| warning["at_ms"].as_u64() >= Some(before_ms));
-        assert_eq!(recent.find(|warning| warning["text"].as_str().is_some_and(is_about_it)), None);
+        let mut recent = all
+            .iter()
+            .filter(|warning| warning["at_ms"].as_u64() >= Some(before_ms));
+        assert_eq!(
+            recent.find(|warning| warning["text"].as_str().is_some_and(is_about_it)),
+            None
+        );
     }
 
     for (drained, text) in [(here, "is draining."), (leader, "are draining.")] {
         let admin = ensemble.admin_address(drained).to_string();
         ringkeeper(&["drain", "--force", &admin], None).expect_success("a drain");
         wait_for_headline(&mut browser, &[&format!("erver {} ", drained + 1), text]);
-        wait_for_text(&mut browser, "#members", &format!(r"{}\tfollower, draining", drained + 1));
+        wait_for_text(
+            &mut browser,
+            "#members",
+            &format!(r"{}\tfollower, draining", drained + 1),
+        );
     }
     assert_eq!(browser.take_errors(), [""; 0]);
 }
@@ -68,7 +101,10 @@ fn a_damaged_member_is_reported_until_it_has_healed() {
     ensemble.wait_for_agreement();
     ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
     (0..3).for_each(|index| ensemble.terminate(index));
-    let log = ensemble.member(0).data_dir_from_here().join("version-2/ringkeeper/log/segment.0000000000000001");
+    let log = ensemble
+        .member(0)
+        .data_dir_from_here()
+        .join("version-2/ringkeeper/log/segment.0000000000000001");
     let mut bytes = fs::read(&log).expect("the member has a log");
     bytes[4096..8192].fill(0);
     fs::write(&log, bytes).expect("the file is ours");
@@ -85,9 +121,13 @@ fn a_damaged_member_is_reported_until_it_has_healed() {
 
 #[test]
 fn memory_disk_and_scrubbing_are_displayed() {
-    let settings = Settings::new().line("ringkeeper.scrub.rateKb", 32_768).line("ringkeeper.scrub.pauseMs", 20);
+    let settings = Settings::new()
+        .line("ringkeeper.scrub.rateKb", 32_768)
+        .line("ringkeeper.scrub.pauseMs", 20);
     let (server, page) = start_one(settings.line("ringkeeper.dataMemoryMb", 1));
-    Session::open(server.address()).create("/large", &vec![0; 900_000], 0).expect("it fits");
+    Session::open(server.address())
+        .create("/large", &vec![0; 900_000], 0)
+        .expect("it fits");
     let mut browser = open(&server, page, "");
     wait_for_text(
         &mut browser,
@@ -102,8 +142,11 @@ fn memory_disk_and_scrubbing_are_displayed() {
 /// Calls the page's function with states that are slow or brief in a real ensemble. Each had a false headline.
 #[test]
 fn the_headline_claims_only_what_is_known() {
-    let script =
-        [include_str!("../../../src/admin/page/words.js"), include_str!("../../../src/admin/page/verdict.js")].concat();
+    let script = [
+        include_str!("../../../src/admin/page/words.js"),
+        include_str!("../../../src/admin/page/verdict.js"),
+    ]
+    .concat();
     let (server, page) = start_one(Settings::new());
     let mut browser = open(&server, page, "");
     let mut check = |server: Value, first: Value, end: &str| {
@@ -116,14 +159,42 @@ fn the_headline_claims_only_what_is_known() {
         ));
         assert!(text.as_str().unwrap().ends_with(end), "{server} and {first}: {text}");
     };
-    check(json!({}), json!({ "mode": "read-only" }), "Server 1 is not connected to the leader.");
-    check(json!({}), json!({ "mode": "", "state": "down" }), "Server 1 is not connected to the leader.");
-    check(json!({}), json!({ "mode": "follower", "metrics": { "log_has_room": 0 } }), "Server 1 is out of disk space.");
-    check(json!({}), json!({ "mode": "follower", "write_refusal": "a; b" }), "Server 1 refuses writes: a; b.");
+    check(
+        json!({}),
+        json!({ "mode": "read-only" }),
+        "Server 1 is not connected to the leader.",
+    );
+    check(
+        json!({}),
+        json!({ "mode": "", "state": "down" }),
+        "Server 1 is not connected to the leader.",
+    );
+    check(
+        json!({}),
+        json!({ "mode": "follower", "metrics": { "log_has_room": 0 } }),
+        "Server 1 is out of disk space.",
+    );
+    check(
+        json!({}),
+        json!({ "mode": "follower", "write_refusal": "a; b" }),
+        "Server 1 refuses writes: a; b.",
+    );
     check(json!({}), json!({ "mode": "leader" }), "Server 2 is the leader.");
-    check(json!({ "leader_serves": false }), json!({ "mode": "follower" }), "All 2 members are up.");
-    check(json!({ "mode": "follower", "leader": null }), json!({ "mode": "follower" }), "is being transferred.");
-    check(json!({ "mode": "leaderelection" }), json!({ "cannot_be_asked": true }), "no leader. It serves no clients.");
+    check(
+        json!({ "leader_serves": false }),
+        json!({ "mode": "follower" }),
+        "All 2 members are up.",
+    );
+    check(
+        json!({ "mode": "follower", "leader": null }),
+        json!({ "mode": "follower" }),
+        "is being transferred.",
+    );
+    check(
+        json!({ "mode": "leaderelection" }),
+        json!({ "cannot_be_asked": true }),
+        "no leader. It serves no clients.",
+    );
     check(
         json!({ "mode": "read-only" }),
         json!({ "mode": "leader" }),

@@ -57,7 +57,12 @@ fn operate(ensemble: &Ensemble, server: SocketAddr, line: &str) -> Finished {
 /// Moves leadership to the member with this index, through the member `via`.
 fn transfer(ensemble: &Ensemble, via: usize, to: usize) -> Finished {
     ensemble.wait_for_agreement();
-    operate(ensemble, ensemble.address(via), &format!("transfer-leader --to {}", to + 1)).expect_success("a transfer")
+    operate(
+        ensemble,
+        ensemble.address(via),
+        &format!("transfer-leader --to {}", to + 1),
+    )
+    .expect_success("a transfer")
 }
 
 fn close_line(session: &Session) -> String {
@@ -70,14 +75,22 @@ fn json(finished: &Finished) -> Value {
 
 #[track_caller]
 fn assert_fails(finished: &Finished, reason: &str) {
-    assert!(finished.status.code() == Some(1) && finished.stderr.contains(reason), "{reason}: {finished:?}");
+    assert!(
+        finished.status.code() == Some(1) && finished.stderr.contains(reason),
+        "{reason}: {finished:?}"
+    );
 }
 
 /// Checks that the member has closed the session's connection, and reports the session as expired.
 #[track_caller]
 fn assert_expired(ensemble: &Ensemble, index: usize, mut session: Session) {
     assert!(session.connection().closes());
-    assert_eq!(ensemble.wait_for("a handshake", |_| session.reattach(ensemble.address(index)).ok()).id(), 0);
+    assert_eq!(
+        ensemble
+            .wait_for("a handshake", |_| session.reattach(ensemble.address(index)).ok())
+            .id(),
+        0
+    );
 }
 
 #[test]
@@ -90,7 +103,9 @@ fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
         ensemble.wait_for_agreement();
         for owner in 0..3 {
             let mut session = ensemble.session(owner);
-            session.create("/ephemeral", b"", 1).expect("the previous one was deleted");
+            session
+                .create("/ephemeral", b"", 1)
+                .expect("the previous one was deleted");
             assert_fails(&operate(&ensemble, java, &close_line(&session)), unsupported);
             operate(&ensemble, ours, &close_line(&session)).expect_success("close-session");
             assert_expired(&ensemble, owner, session);
@@ -98,7 +113,10 @@ fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
         assert_fails(&operate(&ensemble, java, "transfer-leader"), unsupported);
         transfer(&ensemble, 0, leader);
         if leader == 2 {
-            assert_fails(&operate(&ensemble, ours, "transfer-leader --to 1"), "the leader, member 3, runs ZooKeeper");
+            assert_fails(
+                &operate(&ensemble, ours, "transfer-leader --to 1"),
+                "the leader, member 3, runs ZooKeeper",
+            );
             assert_fails(
                 &operate(&ensemble, ours, "cli top"),
                 "cannot relay this request; pass member 2 with --server",
@@ -111,7 +129,13 @@ fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
         assert_fails(&top, &format!("cannot ask member 3 ({java}): {unsupported}"));
         assert_eq!(json(&top)["servers"].as_array().unwrap().len(), 3, "{top:?}");
     }
-    assert_fails(&operate(&ensemble, ours, "transfer-leader --to 3"), "member 3 runs ZooKeeper");
+    assert_fails(
+        &operate(&ensemble, ours, "transfer-leader --to 3"),
+        "member 3 runs ZooKeeper",
+    );
     let moved = operate(&ensemble, ours, "transfer-leader").expect_success("a transfer");
-    assert!(moved.stdout.contains("to member 2") && moved.stderr.contains("member 3 runs ZooKeeper"), "{moved:?}");
+    assert!(
+        moved.stdout.contains("to member 2") && moved.stderr.contains("member 3 runs ZooKeeper"),
+        "{moved:?}"
+    );
 }

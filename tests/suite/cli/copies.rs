@@ -24,7 +24,10 @@ fn children_are_copied_below_a_read_only_parent() {
     // The second round finds everything in place.
     for _ in 0..2 {
         stdout_of(&server, &["cp", "-r", "/a", "/copied"]);
-        stdout_of(&server, &["cp", "-r", "/a", "/authenticated", "--auth", "digest:bob:pw"]);
+        stdout_of(
+            &server,
+            &["cp", "-r", "/a", "/authenticated", "--auth", "digest:bob:pw"],
+        );
         import(&server, &exported, "/imported").expect_success("import");
     }
     for copy in ["/copied", "/authenticated", "/imported"] {
@@ -35,9 +38,15 @@ fn children_are_copied_below_a_read_only_parent() {
 #[test]
 fn an_x509_id_keeps_its_commas_in_an_argument_and_in_a_file() {
     let server = Server::start(&Kind::Ringkeeper(binary()), Settings::new());
-    stdout_of(&server, &["create", "/a", "x", "x509:CN=alice,O=Example:cdrwa,world:anyone:r"]);
+    stdout_of(
+        &server,
+        &["create", "/a", "x", "x509:CN=alice,O=Example:cdrwa,world:anyone:r"],
+    );
     let exported = stdout_of(&server, &["export", "/a"]);
-    assert!(exported.contains(r#"["x509:CN=alice,O=Example:cdrwa","world:anyone:r"]"#), "{exported}");
+    assert!(
+        exported.contains(r#"["x509:CN=alice,O=Example:cdrwa","world:anyone:r"]"#),
+        "{exported}"
+    );
     import(&server, &exported, "/b").expect_success("import");
     assert_eq!(stdout_of(&server, &["export", "/b"]), exported);
 }
@@ -55,7 +64,9 @@ fn queues_and_topics_work_after_a_copy_an_import_and_a_move() {
     output("queue pop /a/queue");
     output("topic publish /a/topic t0 t1 t2");
     for offset in 0..2 {
-        session.delete(&format!("/a/topic/messages/msg-{offset:010}"), -1).expect("it was published");
+        session
+            .delete(&format!("/a/topic/messages/msg-{offset:010}"), -1)
+            .expect("it was published");
     }
     output("cli cp -r /a /copied");
     import(&server, &output("cli export /a"), "/imported").expect_success("import");
@@ -65,7 +76,11 @@ fn queues_and_topics_work_after_a_copy_an_import_and_a_move() {
         let pop = || output(&format!("queue pop {copy}/queue"));
         assert_eq!(pop() + &pop(), "q1\nq2\n", "{copy}");
         output(&format!("topic publish {copy}/topic t3"));
-        assert_eq!(output(&format!("topic subscribe {copy}/topic --from first --count 2")), "t2\nt3\n", "{copy}");
+        assert_eq!(
+            output(&format!("topic subscribe {copy}/topic --from first --count 2")),
+            "t2\nt3\n",
+            "{copy}"
+        );
     }
 }
 
@@ -77,7 +92,10 @@ fn only_counters_in_use_are_restored_and_only_up_to_a_limit() {
         |next| format!("{{\"path\":\"\",\"acl\":[\"world:anyone:cr\"],\"next_sequence\":{next}}}\n{{\"path\":\"/x\"}}");
     import(&server, &lines(1_500), "/a").expect_success("import");
     assert_eq!(session.create("/a/", b"", SEQUENTIAL).as_deref(), Ok("/a/0000001500"));
-    refused(&import(&server, &lines(10_000_002), "/b"), "the limit is 10000000 steps");
+    refused(
+        &import(&server, &lines(10_000_002), "/b"),
+        "the limit is 10000000 steps",
+    );
     run_with_input(&server, &["import", "-f", "-", "/b"], lines(10_000_002).as_bytes()).expect_success("import -f");
     // A Unix time is not a sequence number.
     stdout_of(&server, &["create", "-p", "/times/1700000000"]);
@@ -86,10 +104,16 @@ fn only_counters_in_use_are_restored_and_only_up_to_a_limit() {
     stdout_of(&server, &["create", "-p", "/t/messages/msg-0000000000"]);
     stdout_of(&server, &["rm", "/t/messages/msg-0000000000"]);
     stdout_of(&server, &["mv", "/t", "/u"]);
-    assert_eq!(session.create("/u/messages/", b"", SEQUENTIAL).as_deref(), Ok("/u/messages/0000000001"));
+    assert_eq!(
+        session.create("/u/messages/", b"", SEQUENTIAL).as_deref(),
+        Ok("/u/messages/0000000001")
+    );
     stdout_of(&server, &["rm", "/u/messages/0000000001"]);
     stdout_of(&server, &["cp", "/u/messages", "/v/messages"]);
-    assert_eq!(session.create("/v/messages/", b"", SEQUENTIAL).as_deref(), Ok("/v/messages/0000000002"));
+    assert_eq!(
+        session.create("/v/messages/", b"", SEQUENTIAL).as_deref(),
+        Ok("/v/messages/0000000002")
+    );
 }
 
 #[test]
@@ -99,10 +123,19 @@ fn a_counter_is_restored_in_a_copy_that_fills_its_quota() {
         stdout_of(&server, &["create", path]);
         stdout_of(&server, &["setquota", "-N", limit, path]);
     }
-    import(&server, "{\"path\":\"\",\"next_sequence\":9}\n{\"path\":\"/x\"}\n{\"path\":\"/y\"}", "/a")
-        .expect_success("import");
+    import(
+        &server,
+        "{\"path\":\"\",\"next_sequence\":9}\n{\"path\":\"/x\"}\n{\"path\":\"/y\"}",
+        "/a",
+    )
+    .expect_success("import");
     stdout_of(&server, &["rm", "/a/x"]);
-    assert_eq!(Session::open(server.address()).create("/a/", b"", SEQUENTIAL).as_deref(), Ok("/a/0000000009"));
+    assert_eq!(
+        Session::open(server.address())
+            .create("/a/", b"", SEQUENTIAL)
+            .as_deref(),
+        Ok("/a/0000000009")
+    );
     // An empty topic has no child whose room could be used.
     let topic = r#"{"path":"/messages","acl":["world:anyone:ra"],"next_sequence":9}"#;
     refused(&import(&server, topic, "/b"), "Quota has exceeded");
@@ -114,7 +147,10 @@ fn a_counter_is_restored_in_a_copy_that_fills_its_quota() {
 fn an_export_resumes_within_a_character_and_other_encodings_are_refused() {
     let server = start(Settings::new());
     stdout_of(&server, &["create", "-p", "/a/b", "é"]);
-    let (whole, file) = (run_cli(&server, &["export", "/a"]).stdout, server.directory().join("a.jsonl"));
+    let (whole, file) = (
+        run_cli(&server, &["export", "/a"]).stdout,
+        server.directory().join("a.jsonl"),
+    );
     std::fs::write(&file, &whole.as_bytes()[..=whole.find('é').expect("it is the value")]).expect("it is ours");
     stdout_of(&server, &["export", "-c", "/a", &file.display().to_string()]);
     assert_eq!(std::fs::read_to_string(&file).expect("it was written"), whole);
@@ -127,6 +163,9 @@ fn an_export_resumes_within_a_character_and_other_encodings_are_refused() {
         assert_eq!(std::fs::read_to_string(&file).expect("it was written"), notes);
     }
     let import = |bytes: &[u8]| run_with_input(&server, &["import", "-", "/b"], bytes);
-    refused(&import(b"{\"path\":\"\"}\n{\"path\":\"/\xe9\"}\n"), "line 2: byte 11 (0xe9) is not valid UTF-8");
+    refused(
+        &import(b"{\"path\":\"\"}\n{\"path\":\"/\xe9\"}\n"),
+        "line 2: byte 11 (0xe9) is not valid UTF-8",
+    );
     refused(&import(b"\xff\xfe{\0}\0"), "line 1: the text is UTF-16");
 }

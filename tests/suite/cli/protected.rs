@@ -20,7 +20,9 @@ const INVALID: &str = r#"{"path":"/zz","acl":["unknown:x:r"]}"#;
 
 /// Returns the export of a parent and its child.
 fn secrets(acl: &str) -> String {
-    ["", "/k"].map(|path| format!("{{\"acl\":[\"{acl}\"],\"data\":\"secret\",\"path\":\"{path}\"}}\n")).concat()
+    ["", "/k"]
+        .map(|path| format!("{{\"acl\":[\"{acl}\"],\"data\":\"secret\",\"path\":\"{path}\"}}\n"))
+        .concat()
 }
 
 fn import(server: &Server, arguments: &[&str], lines: &str) -> Finished {
@@ -38,8 +40,14 @@ fn a_failed_overwrite_keeps_the_old_value_under_the_old_acl() {
     let alice = "digest:alice:pw";
     stdout_of(&server, &["create", "/t", "old", "auth::cdrwa", "--auth", alice]);
     stdout_of(&server, &["setquota", "-B", "4", "/t", "--auth", alice]);
-    refused(&import(&server, &["/t", "-f", "--auth", alice], &secrets(BOB_ONLY)), "Quota");
-    refused(&run_cli(&server, &["get", "/t", "--auth", BOB]), "Insufficient permission");
+    refused(
+        &import(&server, &["/t", "-f", "--auth", alice], &secrets(BOB_ONLY)),
+        "Quota",
+    );
+    refused(
+        &run_cli(&server, &["get", "/t", "--auth", BOB]),
+        "Insufficient permission",
+    );
     assert_eq!(stdout_of(&server, &["get", "/t", "--auth", alice]), "old");
 }
 
@@ -48,15 +56,27 @@ fn a_failed_overwrite_keeps_the_old_value_under_the_old_acl() {
 fn a_failed_copy_has_its_final_acls_and_can_be_completed() {
     let server = start(Settings::new());
     let lines = secrets(BOB_ONLY);
-    refused(&import(&server, &["/t"], &format!("{lines}{INVALID}")), "have their final ACLs");
+    refused(
+        &import(&server, &["/t"], &format!("{lines}{INVALID}")),
+        "have their final ACLs",
+    );
     refused(&run_cli(&server, &["get", "/t"]), "Insufficient permission");
     assert!(has_final_acl(&server, "/t"));
     import(&server, &["/t", "--auth", BOB], &format!("{lines}{{\"path\":\"/zz\"}}")).expect_success("import");
     // The source fails after the first batch was written.
-    let children: String = (0..120).map(|number| format!("{{\"path\":\"/n{number}\"}}\n")).collect();
-    import(&server, &["/s"], &format!("{lines}{children}{{\"path\":\"/z\",\"acl\":[\"digest:eve:h=:r\"]}}"))
-        .expect_success("import");
-    refused(&run_cli(&server, &["cp", "-r", "/s", "/u", "--auth", BOB]), "have their final ACLs");
+    let children: String = (0..120)
+        .map(|number| format!("{{\"path\":\"/n{number}\"}}\n"))
+        .collect();
+    import(
+        &server,
+        &["/s"],
+        &format!("{lines}{children}{{\"path\":\"/z\",\"acl\":[\"digest:eve:h=:r\"]}}"),
+    )
+    .expect_success("import");
+    refused(
+        &run_cli(&server, &["cp", "-r", "/s", "/u", "--auth", BOB]),
+        "have their final ACLs",
+    );
     assert!(has_final_acl(&server, "/u"));
     // Nothing is staged if the top node is rejected, and its data is not written under the old ACL.
     stdout_of(&server, &["create", "/open", "old"]);
@@ -65,17 +85,29 @@ fn a_failed_copy_has_its_final_acls_and_can_be_completed() {
     assert!(!finished.stderr.contains("protected parents"), "{finished:?}");
     assert_eq!(stdout_of(&server, &["get", "/open"]), "old");
     import(&server, &["/open", "-f"], &lines).expect_success("import -f");
-    assert_eq!(stdout_of(&server, &["export", "/open", "--auth", BOB]), lines.trim_end());
+    assert_eq!(
+        stdout_of(&server, &["export", "/open", "--auth", BOB]),
+        lines.trim_end()
+    );
 }
 
 /// Starts an import that takes minutes to advance a counter, and waits until its top node exists.
 fn start_slow_import(server: &Server, target: &str) -> Child {
     let mut child = spawn(cli(server).args(["import", "-", target]));
     let lines = secrets(BOB_ONLY).replacen('{', "{\"next_sequence\":9000000,", 1);
-    child.stdin.take().expect("a pipe").write_all(lines.as_bytes()).expect("it reads");
+    child
+        .stdin
+        .take()
+        .expect("a pipe")
+        .write_all(lines.as_bytes())
+        .expect("it reads");
     let mut session = Session::open(server.address());
     until("the top node exists", || {
-        session.children("/", false).expect("it is open").iter().any(|name| *name == target[1..])
+        session
+            .children("/", false)
+            .expect("it is open")
+            .iter()
+            .any(|name| *name == target[1..])
     });
     refused(&run_cli(server, &["get", target]), "Insufficient permission");
     child
@@ -88,7 +120,10 @@ fn an_interrupted_copy_grants_nothing_and_its_entries_do_not_spread() {
     let printed = terminate(child);
     // On a stalled machine, the command reaches its time limits first.
     if signalled.elapsed() < Duration::from_millis(1_500) {
-        assert!(printed.contains("have their final ACLs") && has_final_acl(&server, "/terminated"), "{printed}");
+        assert!(
+            printed.contains("have their final ACLs") && has_final_acl(&server, "/terminated"),
+            "{printed}"
+        );
     }
     let mut child = start_slow_import(&server, "/killed");
     child.kill().and_then(|()| child.wait()).expect("it is ours");
@@ -121,13 +156,22 @@ fn the_password_of_a_copy_is_in_no_identity_and_no_final_acl() {
 fn children_are_copied_below_an_existing_read_only_parent() {
     let server = start(Settings::new());
     let other = start(Settings::new().property("zookeeper.DigestAuthenticationProvider.digestAlg", "SHA-256"));
-    for (source, acl, options) in [("/same", "world:anyone:ra", "-r"), ("/open", "world:anyone:cdrwa", "-rf")] {
+    for (source, acl, options) in [
+        ("/same", "world:anyone:ra", "-r"),
+        ("/open", "world:anyone:cdrwa", "-rf"),
+    ] {
         stdout_of(&server, &["create", "-p", &format!("{source}/child")]);
         stdout_of(&server, &["set", source, "x"]);
         stdout_of(&server, &["setAcl", source, acl]);
         stdout_of(&other, &["create", source, "x", "world:anyone:ra"]);
-        stdout_of(&server, &["cp", options, source, &format!("{}{source}", other.connect_string())]);
-        assert_eq!(stdout_of(&other, &["export", source]), stdout_of(&server, &["export", source]));
+        stdout_of(
+            &server,
+            &["cp", options, source, &format!("{}{source}", other.connect_string())],
+        );
+        assert_eq!(
+            stdout_of(&other, &["export", source]),
+            stdout_of(&server, &["export", source])
+        );
     }
 }
 

@@ -29,7 +29,10 @@ fn a_script_is_read_as_utf8_or_refused_with_its_line() {
     }
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[one, zookeeper]");
     let text = "\u{feff}create /a 5\u{a0}km\u{3000}\r\n# old line ends\rget /a\rget /a";
-    assert_eq!(script(text.as_bytes()).expect_success("the script").stdout, "5\u{a0}km\u{3000}\n".repeat(2));
+    assert_eq!(
+        script(text.as_bytes()).expect_success("the script").stdout,
+        "5\u{a0}km\u{3000}\n".repeat(2)
+    );
     refused(&script(b"set /a -f -\n"), "standard input is the script itself");
 }
 
@@ -38,9 +41,18 @@ fn comments_are_skipped_and_values_may_start_with_a_hash() {
     let server = start(Settings::new());
     let text = "#!/bin/false\n  # it's a note\ncreate /a #fff\nget /a\nset /a #\nget /a\nset /a '# x'\nget /a\n";
     let finished = run_with_input(&server, &[], text.as_bytes()).expect_success("the script");
-    assert_eq!((&*finished.stdout, &*finished.stderr), ("#fff\n#\n# x\n", "Created /a\n"));
-    refused(&run_with_input(&server, &[], b"get /none\n# the exit code stays\n"), "/none");
-    refused(&run_with_input(&server, &[], b"create /h # world:anyone:r\nset /h x\n"), "Insufficient permission");
+    assert_eq!(
+        (&*finished.stdout, &*finished.stderr),
+        ("#fff\n#\n# x\n", "Created /a\n")
+    );
+    refused(
+        &run_with_input(&server, &[], b"get /none\n# the exit code stays\n"),
+        "/none",
+    );
+    refused(
+        &run_with_input(&server, &[], b"create /h # world:anyone:r\nset /h x\n"),
+        "Insufficient permission",
+    );
 }
 
 #[test]
@@ -48,7 +60,10 @@ fn stop_on_error_ends_a_script_at_its_first_failure() {
     let server = start(Settings::new());
     let text = b"create /one\r\n\r\n# a note\r\nunknown\r\ncreate /two\r\n";
     let finished = run_with_input(&server, &["--stop-on-error"], text);
-    assert!(finished.status.code() == Some(127) && finished.stderr.contains("stopped at line 4"), "{finished:?}");
+    assert!(
+        finished.status.code() == Some(127) && finished.stderr.contains("stopped at line 4"),
+        "{finished:?}"
+    );
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[one, zookeeper]");
     run_with_input(&server, &[], text).expect_success("by default, only the last command counts");
 }
@@ -56,17 +71,36 @@ fn stop_on_error_ends_a_script_at_its_first_failure() {
 #[test]
 fn endless_input_and_extreme_arguments_end_with_an_answer() {
     let server = start(Settings::new());
-    let endless =
-        |words: &[&str]| run_with_stdin(cli(&server).args(words), File::open("/dev/zero").expect("it exists"), LIMIT);
-    for words in [&[][..], &["import", "-", "/a"], &["create", "/a", "-f", "-"], &["reconfig", "-file", "/dev/zero"]] {
+    let endless = |words: &[&str]| {
+        run_with_stdin(
+            cli(&server).args(words),
+            File::open("/dev/zero").expect("it exists"),
+            LIMIT,
+        )
+    };
+    for words in [
+        &[][..],
+        &["import", "-", "/a"],
+        &["create", "/a", "-f", "-"],
+        &["reconfig", "-file", "/dev/zero"],
+    ] {
         refused(&endless(words), "longer than the limit of 96 MiB");
     }
     let name = format!("/{}", "a".repeat(200));
     stdout_of(&server, &["create", &name]);
-    assert_eq!(stdout_of(&server, &["find", "-name", &format!("{}b", "*a".repeat(40))]), "");
+    assert_eq!(
+        stdout_of(&server, &["find", "-name", &format!("{}b", "*a".repeat(40))]),
+        ""
+    );
     assert_eq!(stdout_of(&server, &["find", "-name", &"*a".repeat(40)]), name);
-    refused(&run_cli(&server, &["find", "-name", &"*".repeat(1_001)]), "longer than 1000 characters");
-    refused(&run_cli(&server, &["top", "-d", &i64::MAX.to_string()]), "-d: expected a duration");
+    refused(
+        &run_cli(&server, &["find", "-name", &"*".repeat(1_001)]),
+        "longer than 1000 characters",
+    );
+    refused(
+        &run_cli(&server, &["top", "-d", &i64::MAX.to_string()]),
+        "-d: expected a duration",
+    );
     // The history of a long script is bounded.
     let long = format!("printwatches{}off\n", " ".repeat(9 << 20)).repeat(2);
     let finished = run_with_input(&server, &[], format!("{long}version\nredo 2\nredo 0\n").as_bytes());
@@ -93,13 +127,24 @@ fn an_oversized_value_is_refused_with_its_path_and_the_setting() {
 }
 
 pub(super) fn spawn(command: &mut Command) -> Child {
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it was built")
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it was built")
 }
 
 /// Sends SIGTERM, checks the exit code, and returns what the command has written to stderr.
 pub(super) fn terminate(mut child: Child) -> String {
-    run(Command::new("sh").args(["-c", &format!("kill -TERM {}", child.id())]), LIMIT).expect_success("kill");
-    until("the command has ended", || child.try_wait().expect("it is ours").is_some());
+    run(
+        Command::new("sh").args(["-c", &format!("kill -TERM {}", child.id())]),
+        LIMIT,
+    )
+    .expect_success("kill");
+    until("the command has ended", || {
+        child.try_wait().expect("it is ours").is_some()
+    });
     let finished = child.wait_with_output().expect("it is ours");
     assert_eq!(finished.status.code(), Some(130), "{finished:?}");
     String::from_utf8_lossy(&finished.stderr).into_owned()
@@ -113,7 +158,9 @@ fn sigterm_ends_a_script_and_a_blocked_command() {
     for (marker, rest) in [("/idle", ""), ("/busy", "watch /\ncreate /after\n")] {
         let mut child = spawn(&mut cli(&server));
         let mut input = child.stdin.take().expect("a pipe");
-        input.write_all(format!("create {marker}\n{rest}").as_bytes()).expect("it reads");
+        input
+            .write_all(format!("create {marker}\n{rest}").as_bytes())
+            .expect("it reads");
         until("the script runs", || session.exists(marker, false).is_ok());
         terminate(child);
     }

@@ -27,7 +27,11 @@ fn provide(container: &Container, name: &str, mode: u32, text: &str) {
 
 /// Returns the entry point under this user id, with group 0.
 fn as_user(container: &Container, uid: &str, variables: &[(&str, &str)], words: &[&str]) -> Command {
-    let mut command = container.exec(Path::new("setpriv"), variables, &["--reuid", uid, "--regid=0", "--clear-groups"]);
+    let mut command = container.exec(
+        Path::new("setpriv"),
+        variables,
+        &["--reuid", uid, "--regid=0", "--clear-groups"],
+    );
     command.arg(container.path("docker-entrypoint.sh")).args(words);
     command
 }
@@ -35,8 +39,10 @@ fn as_user(container: &Container, uid: &str, variables: &[(&str, &str)], words: 
 /// Creates the directories with the Containerfile's command, and mounts all but the two volumes with `access`.
 fn mount_image(container: &Container, access: &str) -> Namespace {
     let commands = instructions("RUN").join("&&");
-    let create =
-        commands.split("&&").find(|command| command.contains("install -d")).expect("the image has directories");
+    let create = commands
+        .split("&&")
+        .find(|command| command.contains("install -d"))
+        .expect("the image has directories");
     let create = create.replace("zookeeper", "1000").replace(" /", " ");
     let script = format!(
         r#"mount --bind "$1" "$1" && cd "$1" && {create} && mount --bind data data && mount --bind datalog datalog &&
@@ -50,11 +56,16 @@ fn the_server_starts_with_a_read_only_root_and_under_any_user_id() {
     for (uid, access) in [("0", "ro"), ("1000680000", "rw"), ("1000680000", "ro")] {
         let (container, address) = (Container::new(), free_address());
         install(&binary(), &container.path("bin/ringkeeper"));
-        let (image, servers) = (mount_image(&container, access), format!("server.1=localhost:2888:3888;{address}"));
+        let (image, servers) = (
+            mount_image(&container, access),
+            format!("server.1=localhost:2888:3888;{address}"),
+        );
         let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
         let command = |words: &[&str]| image.inside(&as_user(&container, uid, &variables, words));
         let _running = Running(command(&SERVER).stdin(Stdio::null()).spawn().unwrap());
-        until("it serves", || Session::handshake(address, &Handshake::default()).is_ok());
+        until("it serves", || {
+            Session::handshake(address, &Handshake::default()).is_ok()
+        });
         run(&mut command(&["healthcheck"]), LIMIT).expect_success("the health check");
         assert_eq!(container.path("conf/zoo.cfg").exists(), access == "rw");
     }
@@ -63,7 +74,10 @@ fn the_server_starts_with_a_read_only_root_and_under_any_user_id() {
 #[test]
 fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
     let container = Container::new();
-    install_script(&container.path("bin/ringkeeper"), r#"for last; do :; done; cat "$last""#);
+    install_script(
+        &container.path("bin/ringkeeper"),
+        r#"for last; do :; done; cat "$last""#,
+    );
     let image = mount_image(&container, "ro");
     let configuration = |tick: &str, words: &[&str]| {
         let mut command = image.inside(&container.command(&[("ZOO_TICK_TIME", tick)], words));
@@ -78,7 +92,10 @@ fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
     assert_eq!(inode(), before, "a start on a full volume must need no write");
     provide(&container, "misnamed.cfg", 0o644, "dataDir=/data");
     let refused = run(&mut image.inside(&container.command(&[], &SERVER)), LIMIT);
-    assert!(refused.status.code() == Some(2) && refused.stderr.contains("misnamed.cfg"), "{refused:?}");
+    assert!(
+        refused.status.code() == Some(2) && refused.stderr.contains("misnamed.cfg"),
+        "{refused:?}"
+    );
     provide(&container, "zoo.cfg", 0o644, "mounted");
     assert_eq!(configuration("400", &SERVER), "mounted");
 }
@@ -91,8 +108,16 @@ fn mounted_files_keep_their_owner_and_the_server_can_read_them() {
     fs::set_permissions(container.path("conf/tls"), Permissions::from_mode(0o744)).unwrap();
     provide(&container, "shared", 0o640, "");
     chown(container.path("conf/shared"), None, Some(7)).unwrap();
-    install_script(&container.path("bin/ringkeeper"), r#"cd "$ZOO_CONF_DIR" && cat zoo.cfg tls/key"#);
-    assert_eq!(run(&mut container.command(&[], &SERVER), LIMIT).expect_success("the stub").stdout, "public secret");
+    install_script(
+        &container.path("bin/ringkeeper"),
+        r#"cd "$ZOO_CONF_DIR" && cat zoo.cfg tls/key"#,
+    );
+    assert_eq!(
+        run(&mut container.command(&[], &SERVER), LIMIT)
+            .expect_success("the stub")
+            .stdout,
+        "public secret"
+    );
     let [conf, zoo_cfg, key] =
         ["conf", "conf/zoo.cfg", "conf/tls/key"].map(|name| container.path(name).metadata().unwrap());
     assert_eq!([conf.uid(), zoo_cfg.uid(), zoo_cfg.gid(), key.uid()], [0; 4]);
@@ -116,7 +141,10 @@ fn links_in_the_data_do_not_change_the_owner_of_their_targets() {
     let is_roots = |name: &str| container.path(name).metadata().unwrap().uid() == 0;
     container.run_with_stub(&[], &SERVER);
     assert_eq!(["outside", "outside/file"].map(is_roots), [true; 2]);
-    assert_eq!(["data", "data/version-2/log", "disk", "disk/log"].map(is_roots), [false; 4]);
+    assert_eq!(
+        ["data", "data/version-2/log", "disk", "disk/log"].map(is_roots),
+        [false; 4]
+    );
 
     // The service user can also replace a log directory that is inside the data directory.
     let link = container.path("data/directory");
@@ -142,12 +170,20 @@ fn bash_runs_each_environment_file_once_as_the_service_user() {
     let container = Container::new();
     let first = "[[ -z $UNSET ]] && SERVER_JVMFLAGS=-Duser=$(id -un)\nJVMFLAGS+=' -Db'\nZOOCFG=other.cfg\nfalse";
     provide(&container, "zookeeper-env.sh", 0o644, first);
-    provide(&container, "java.env", 0o644, "JVMFLAGS+=' -Dc'\nexport KRB5_CONFIG=krb ZOO_MY_ID=9 PATH=/jdk\nset -- x");
+    provide(
+        &container,
+        "java.env",
+        0o644,
+        "JVMFLAGS+=' -Dc'\nexport KRB5_CONFIG=krb ZOO_MY_ID=9 PATH=/jdk\nset -- x",
+    );
     provide(&container, "other.cfg", 0o644, "admin.serverAddress=127.0.0.1");
     install_script(&container.path("bin/ringkeeper"), r#"echo "$KRB5_CONFIG $*""#);
     let started = run(&mut container.command(&[("JVMFLAGS", "-Da")], &SERVER), LIMIT).expect_success("the stub");
     let other = container.path("conf/other.cfg");
-    assert_eq!(started.stdout, format!("krb server -Duser={USER} -Da -Db -Dc {}\n", other.display()));
+    assert_eq!(
+        started.stdout,
+        format!("krb server -Duser={USER} -Da -Db -Dc {}\n", other.display())
+    );
     assert_eq!(container.text("data/myid"), "1\n");
 }
 
@@ -157,7 +193,12 @@ fn authentication_that_java_env_requires_is_enforced() {
     let (container, address) = (Container::new(), free_address());
     install(&binary(), &container.path("bin/ringkeeper"));
     let data = container.path("data");
-    provide(&container, "zoo.cfg", 0o644, &format!("dataDir={}\nadmin.enableServer=false\n", data.display()));
+    provide(
+        &container,
+        "zoo.cfg",
+        0o644,
+        &format!("dataDir={}\nadmin.enableServer=false\n", data.display()),
+    );
     let flags = format!(
         "SERVER_JVMFLAGS='-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest \
          -DclientPortAddress={} -DclientPort={}'\nid -un",
@@ -166,11 +207,17 @@ fn authentication_that_java_env_requires_is_enforced() {
     );
     provide(&container, "java.env", 0o644, &flags);
     let _running = Running(container.command(&[], &SERVER).stdin(Stdio::null()).spawn().unwrap());
-    until("it serves", || Session::handshake(address, &Handshake::default()).is_ok());
+    until("it serves", || {
+        Session::handshake(address, &Handshake::default()).is_ok()
+    });
     let health = run(&mut container.command(&[], &["healthcheck"]), LIMIT).expect_success("the health check");
     assert_eq!(health.stderr, format!("{USER}\n"));
     let words = ["zkCli.sh", "-server", &address.to_string(), "ls", "/"];
-    run(&mut container.command(&[("RINGKEEPER_AUTH", "digest:a:b")], &words), LIMIT).expect_success("ls");
+    run(
+        &mut container.command(&[("RINGKEEPER_AUTH", "digest:a:b")], &words),
+        LIMIT,
+    )
+    .expect_success("ls");
     assert_eq!(run(&mut container.command(&[], &words), LIMIT).stdout, "");
 }
 
@@ -179,7 +226,10 @@ fn settings_that_cannot_be_read_keep_the_server_from_starting() {
     let container = Container::new();
     let assert_refused = |cause: &str| {
         let refused = run(&mut as_user(&container, "1000680000", &[], &SERVER), LIMIT);
-        assert!(refused.status.code() == Some(2) && refused.stderr.contains(cause), "{refused:?}");
+        assert!(
+            refused.status.code() == Some(2) && refused.stderr.contains(cause),
+            "{refused:?}"
+        );
     };
     install_script(&container.path("bin/ringkeeper"), "true");
     for (mode, text, cause) in [
@@ -187,7 +237,11 @@ fn settings_that_cannot_be_read_keep_the_server_from_starting() {
         (0o644, "JVMFLAGS='-Da", "not a valid bash script"),
         (0o644, "JVMFLAGS=-Da\r\n", "Unix line endings"),
         (0o644, "JVMFLAGS=-Xmx1g\u{a0}-Da", "no-break space"),
-        (0o644, "SERVER_JVMFLAGS=$SERVER_JVMFLAGS' -Da=b,c' -Db", "put the value in quotes"),
+        (
+            0o644,
+            "SERVER_JVMFLAGS=$SERVER_JVMFLAGS' -Da=b,c' -Db",
+            "put the value in quotes",
+        ),
         (0o644, "exit 0", "must run to its end"),
         (0o644, "\u{feff}JVMFLAGS=-Da", "byte order mark"),
     ] {

@@ -28,17 +28,30 @@ const V1_HIDDEN: &str = "printf '2:memory:/a/b/c\n1:cpu:/a/b/c\n' >groups && mkd
 fn the_cpu_quota_and_memory_limit_of_a_parent_cgroup_apply() {
     let container = Container::new();
     let (zoo_cfg, data) = (container.path("zoo.cfg"), container.path("data"));
-    fs::write(&zoo_cfg, format!("dataDir={}\nclientPort={}\n", data.display(), free_address().port())).unwrap();
+    fs::write(
+        &zoo_cfg,
+        format!("dataDir={}\nclientPort={}\n", data.display(), free_address().port()),
+    )
+    .unwrap();
     for groups in [V2, V1, V1_HIDDEN] {
         let script = format!("mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && {groups}");
         let namespace = Namespace::hold(namespace::Kind::Mount, &script, &[]);
         let output = |subcommand: &str| {
             let mut command = Command::new("sh");
-            command.args(["-c", r#"mount --bind /sys/fs/cgroup/groups /proc/$$/cgroup && exec "$0" "$@""#]);
-            run(&mut namespace.inside(command.arg(binary()).arg(subcommand).arg(&zoo_cfg)), LIMIT)
+            command.args([
+                "-c",
+                r#"mount --bind /sys/fs/cgroup/groups /proc/$$/cgroup && exec "$0" "$@""#,
+            ]);
+            run(
+                &mut namespace.inside(command.arg(binary()).arg(subcommand).arg(&zoo_cfg)),
+                LIMIT,
+            )
         };
         let (settings, plan) = (output("check-config"), output("tune"));
-        assert!(settings.stdout.contains("\nringkeeper.connectionMemoryMb=100 "), "{settings:?}");
+        assert!(
+            settings.stdout.contains("\nringkeeper.connectionMemoryMb=100 "),
+            "{settings:?}"
+        );
         assert!(settings.stdout.contains("auto is 409600 here"), "{settings:?}");
         assert!(plan.stdout.contains("1 CPU allowed"), "{plan:?}");
     }
@@ -81,9 +94,16 @@ fn only_data_that_was_under_the_automatic_limit_is_refused_above_it() {
     assert!(grow(&server), "the data was never under the limit");
 
     limit_memory(&server, 256);
-    until("the limit has grown", || metric(server.address(), "zk_data_memory_limit_bytes") > 32 << 20);
+    until("the limit has grown", || {
+        metric(server.address(), "zk_data_memory_limit_bytes") > 32 << 20
+    });
     assert!(grow(&server));
-    until("that is recorded", || server.data_dir_from_here().join("version-2/ringkeeper/within-data-limit").exists());
+    until("that is recorded", || {
+        server
+            .data_dir_from_here()
+            .join("version-2/ringkeeper/within-data-limit")
+            .exists()
+    });
     server.kill();
     limit_memory(&server, 128);
     server.restart();

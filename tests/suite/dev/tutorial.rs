@@ -26,8 +26,13 @@ impl Worker {
         // A test that a script runs in the background inherits an ignored SIGINT, unlike a program on a terminal.
         let program = format!("import signal; signal.signal(signal.SIGINT, signal.default_int_handler)\n{PROGRAM}");
         python.args(["-c", &program]).env("RINGKEEPER_CONNECT", servers);
-        python.stdin(Stdio::null()).stdout(File::create(&output).expect("the folder is ours"));
-        Worker { process: python.spawn().expect("it starts"), output }
+        python
+            .stdin(Stdio::null())
+            .stdout(File::create(&output).expect("the folder is ours"));
+        Worker {
+            process: python.spawn().expect("it starts"),
+            output,
+        }
     }
 
     fn output(&self) -> String {
@@ -43,7 +48,11 @@ impl Worker {
 
     /// Returns the lines that report the state of the session.
     fn states(&self) -> Vec<String> {
-        self.output().lines().filter(|line| line.starts_with("session is")).map(str::to_owned).collect()
+        self.output()
+            .lines()
+            .filter(|line| line.starts_with("session is"))
+            .map(str::to_owned)
+            .collect()
     }
 }
 
@@ -81,14 +90,21 @@ fn the_tutorial_works() {
     // Step 3 runs the program.
     let mut worker = Worker::start(&servers, transcript.directory().join("output"));
     worker.wait_for_a_write();
-    transcript.check_next("python3 worker.py", &worker.output().split_inclusive('\n').take(4).collect::<String>());
+    transcript.check_next(
+        "python3 worker.py",
+        &worker.output().split_inclusive('\n').take(4).collect::<String>(),
+    );
     transcript.repeat_next();
     transcript.run_next();
     until("the watch fires", || worker.output().contains("greeting is goodbye"));
 
     // Step 4 kills the leader, which the program does not notice.
     transcript.run_next();
-    assert!(ringkeeper(&["status", "--server", &rows[2].clients], None).stdout.contains("leader"));
+    assert!(
+        ringkeeper(&["status", "--server", &rows[2].clients], None)
+            .stdout
+            .contains("leader")
+    );
     transcript.run_next();
     dev.wait_for("member 3 has exited");
     worker.wait_for_a_write();
@@ -106,10 +122,16 @@ fn the_tutorial_works() {
     transcript.run_next();
     dev.wait_for("member 1 has exited");
     worker.wait_for_a_write();
-    assert!(PAGE.contains(&format!("```text\n{}\n```", worker.states()[1..].join("\n"))), "{}", worker.output());
+    assert!(
+        PAGE.contains(&format!("```text\n{}\n```", worker.states()[1..].join("\n"))),
+        "{}",
+        worker.output()
+    );
     transcript.run_next();
     signal("INT", &worker.process.id().to_string());
-    until("the program exits", || worker.process.try_wait().expect("it is ours").is_some());
+    until("the program exits", || {
+        worker.process.try_wait().expect("it is ours").is_some()
+    });
     assert!(worker.process.wait().expect("it is ours").success());
     transcript.repeat_next();
     dev.signal("INT");

@@ -23,7 +23,10 @@ struct Clients {
 
 impl Clients {
     fn open(ensemble: &Ensemble, members: impl Iterator<Item = usize>) -> Clients {
-        Clients { sessions: members.map(|member| (ensemble.session(member), member)).collect(), random: Random::new(1) }
+        Clients {
+            sessions: members.map(|member| (ensemble.session(member), member)).collect(),
+            random: Random::new(1),
+        }
     }
 
     /// Pings every session, and resumes those that were disconnected. None may have expired.
@@ -32,7 +35,9 @@ impl Clients {
             while !is_open(session.connection()) {
                 until("a member resumes the session", || {
                     *member = self.random.below(3);
-                    let Ok(resumed) = session.reattach(ensemble.address(*member)) else { return false };
+                    let Ok(resumed) = session.reattach(ensemble.address(*member)) else {
+                        return false;
+                    };
                     assert_eq!(resumed.id(), session.id(), "the session has expired");
                     *session = resumed;
                     true
@@ -62,7 +67,9 @@ impl Clients {
 }
 
 fn admin_addresses(ensemble: &Ensemble) -> String {
-    [0, 1, 2].map(|index| ensemble.admin_address(index).to_string()).join(",")
+    [0, 1, 2]
+        .map(|index| ensemble.admin_address(index).to_string())
+        .join(",")
 }
 
 fn rebalance(servers: &str, options: &[&str]) -> Finished {
@@ -79,13 +86,19 @@ fn sessions_that_a_restart_left_uneven_end_within_ten_percent() {
     clients.reconnect(&ensemble);
     ensemble.restart(restarted);
 
-    until("a dry run prints its plan", || rebalance(&servers, &["--dry-run"]).stdout.contains("more than the mean"));
+    until("a dry run prints its plan", || {
+        rebalance(&servers, &["--dry-run"])
+            .stdout
+            .contains("more than the mean")
+    });
     clients.reconnect(&ensemble);
     assert_eq!(clients.shares()[0], 0);
     assert_fails(&rebalance(&servers, &["--rate", "3", "--timeout", "0"]), "error");
     assert!((0..3).all(|index| gauge(ensemble.address(index), "connections_shed") <= 3));
 
-    clients.reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"])).expect_success("rebalance");
+    clients
+        .reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]))
+        .expect_success("rebalance");
     let [fewest, _, most] = clients.shares();
     // The members' queries to each other add up to two connections to their counts.
     assert!(most - fewest <= fewest / 10 + 2, "{:?}", clients.shares());
@@ -98,7 +111,10 @@ fn an_observer_that_no_client_lists_is_left_out() {
     let servers = format!("{},{}", admin_addresses(&ensemble), ensemble.admin_address(3));
     let mut clients = Clients::open(&ensemble, (0..3).cycle().take(300));
     let finished = clients.reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]));
-    assert!(finished.status.success() && finished.stderr.contains("member 4 is left out"), "{finished:?}");
+    assert!(
+        finished.status.success() && finished.stderr.contains("member 4 is left out"),
+        "{finished:?}"
+    );
     let shed = [0, 1, 2].map(|index| gauge(ensemble.address(index), "connections_shed"));
     // The trials take 48. Evening out the voters adds some, as does each query that counts as the observer's client.
     assert!(shed[0] + shed[1] + shed[2] <= 200, "{shed:?}");
@@ -119,7 +135,9 @@ fn the_setting_rebalances_without_an_admin_port() {
 
 #[test]
 fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
-    let local = Settings::new().line("localSessionsEnabled", true).line("localSessionsUpgradingEnabled", true);
+    let local = Settings::new()
+        .line("localSessionsEnabled", true)
+        .line("localSessionsUpgradingEnabled", true);
     let ensemble = three(local);
     let (servers, address) = (admin_addresses(&ensemble), ensemble.address(0));
     // An ephemeral makes a session global.
@@ -143,7 +161,10 @@ fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
         let command = scope.spawn(|| rebalance(&servers, &[]));
         assert!(movable.connection().closes());
         let first = movable.reattach(address);
-        assert!(first.is_err() || began.elapsed() >= Duration::from_secs(3), "a prompt first return is refused");
+        assert!(
+            first.is_err() || began.elapsed() >= Duration::from_secs(3),
+            "a prompt first return is refused"
+        );
         movable = first.or_else(|_| movable.reattach(address)).unwrap();
         assert_fails(&command.join().unwrap(), "its clients are spared");
     });
@@ -173,6 +194,9 @@ fn a_zookeeper_member_takes_clients_and_is_not_asked_to_shed() {
     let servers = admin_addresses(&ensemble);
     let mut clients = Clients::open(&ensemble, (1..3).cycle().take(60));
     let finished = clients.reconnect_during(&ensemble, || rebalance(&servers, &[]));
-    assert!(finished.stderr.contains("That server closes no connections"), "{finished:?}");
+    assert!(
+        finished.stderr.contains("That server closes no connections"),
+        "{finished:?}"
+    );
     assert!(clients.shares()[0] >= 10, "{:?}: {finished:?}", clients.shares());
 }

@@ -28,9 +28,15 @@ fn secured(authority: &Authority) -> Settings {
     );
     let login_file = authority.path("members.conf");
     fs::write(&login_file, logins).expect("the test's directory is writable");
-    let switches =
-        ["sslQuorum", "quorum.auth.enableSasl", "quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl"];
-    let lines = tls::member_lines(authority).into_iter().chain(switches.map(|key| (key.into(), "true".into())));
+    let switches = [
+        "sslQuorum",
+        "quorum.auth.enableSasl",
+        "quorum.auth.learnerRequireSasl",
+        "quorum.auth.serverRequireSasl",
+    ];
+    let lines = tls::member_lines(authority)
+        .into_iter()
+        .chain(switches.map(|key| (key.into(), "true".into())));
     let settings = Settings::new().property("java.security.auth.login.config", login_file.display());
     lines.fold(settings, |settings, (key, value)| settings.line(&key, value))
 }
@@ -39,7 +45,13 @@ fn secured(authority: &Authority) -> Settings {
 #[test]
 fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
     let (authority, port) = (Authority::new(), free_address().port());
-    let kinds = [under_test(), under_test(), Kind::ZooKeeper395, under_test(), Kind::ZooKeeper395];
+    let kinds = [
+        under_test(),
+        under_test(),
+        Kind::ZooKeeper395,
+        under_test(),
+        Kind::ZooKeeper395,
+    ];
     let mut ensemble = Ensemble::prepare(&kinds, secured(&authority).observers(2).observer_master_port(port));
     for voter in [1, 2] {
         ensemble.change_settings(voter, |settings| settings.line("observerMasterPort", 0));
@@ -57,5 +69,8 @@ fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
     }
     ensemble.member(0).wait_for_log("relaying an observer to the leader");
     ensemble.check_equal();
-    assert!(TcpStream::connect((ensemble.quorum_address(3).ip(), port)).is_err(), "an observer opens no such port");
+    assert!(
+        TcpStream::connect((ensemble.quorum_address(3).ip(), port)).is_err(),
+        "an observer opens no such port"
+    );
 }

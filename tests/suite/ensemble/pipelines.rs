@@ -63,7 +63,9 @@ fn configure(settings: server::Settings, host: Host, is_member: bool) -> server:
 
 /// Starts three members, of which only a killed leader is replaced.
 fn start_ensemble(host: Host) -> (Ensemble, Load) {
-    let settings = Settings::new().line("syncLimit", 120).line("ringkeeper.suspectAfterMs", 20_000);
+    let settings = Settings::new()
+        .line("syncLimit", 120)
+        .line("ringkeeper.suspectAfterMs", 20_000);
     let kinds = [under_test(), under_test(), under_test()];
     let ensemble = Ensemble::start(&kinds, settings.each(|each| configure(each, host, true)));
     let load = Load::new(&ensemble.addresses(), number("RINGKEEPER_SEED", 1));
@@ -110,7 +112,10 @@ fn an_ensemble_survives_its_leader_after_a_member_has_healed(host: Host) {
     let damaged = usize::from(ensemble.wait_for_agreement() == 0);
     load.run_around(SESSIONS_AROUND_FAULT, || {
         ensemble.terminate(damaged);
-        let segment = ensemble.member(damaged).data_dir().join("version-2/ringkeeper/log/segment.0000000000000001");
+        let segment = ensemble
+            .member(damaged)
+            .data_dir()
+            .join("version-2/ringkeeper/log/segment.0000000000000001");
         let file = File::options().write(true).open(segment).expect("the member has a log");
         file.write_all_at(&[0; 4096], 4096).expect("the file is ours");
         ensemble.restart(damaged);

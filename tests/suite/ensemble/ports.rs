@@ -44,7 +44,11 @@ fn a_peer_that_does_not_identify_itself_is_disconnected() {
         .map(|(port, words)| (port, words, unknown_peer(&ensemble, port, words)))
         .collect();
     for (port, words, connection) in &mut strangers {
-        assert!(connection.closes(), "{port} keeps a connection open that sent {words:02x?}\n{}", ensemble.logs());
+        assert!(
+            connection.closes(),
+            "{port} keeps a connection open that sent {words:02x?}\n{}",
+            ensemble.logs()
+        );
     }
 }
 
@@ -53,10 +57,18 @@ fn many_silent_connections_do_not_lock_members_out() {
     let ensemble = alone();
     for port in [ensemble.election_address(0), ensemble.quorum_address(0)] {
         let mut crowd: Vec<Connection> = (0..CROWD).map(|_| unknown_peer(&ensemble, port, b"")).collect();
-        assert_eq!(crowd[0].receive(), Received::Closed, "the oldest connection must be closed to make room");
+        assert_eq!(
+            crowd[0].receive(),
+            Received::Closed,
+            "the oldest connection must be closed to make room"
+        );
         let last = crowd.last_mut().expect("there are connections");
         last.set_limit(SHORT_WAIT);
-        assert_eq!(last.receive(), Received::Silent, "the newest connection must still be open");
+        assert_eq!(
+            last.receive(),
+            Received::Silent,
+            "the newest connection must still be open"
+        );
     }
 }
 
@@ -66,7 +78,10 @@ fn a_lone_member_logs_the_unreachable_members() {
     let ensemble = alone();
     for index in [1, 2] {
         let address = ensemble.election_address(index);
-        let line = format!("cannot connect to the election port of member {}, {address}: refused", index + 1);
+        let line = format!(
+            "cannot connect to the election port of member {}, {address}: refused",
+            index + 1
+        );
         ensemble.wait_for(&line, |ensemble| ensemble.member(0).log().contains(&line).then_some(()));
     }
 }

@@ -40,7 +40,10 @@ pub struct Image {
 impl Image {
     pub fn of(dir: PathBuf) -> Image {
         let read = |path: PathBuf| (path.clone(), fs::read(path).expect("the member has stopped"));
-        Image { files: files_below(&dir).into_iter().map(read).collect(), dir }
+        Image {
+            files: files_below(&dir).into_iter().map(read).collect(),
+            dir,
+        }
     }
 
     /// Returns every block of every file.
@@ -62,7 +65,10 @@ impl Image {
 
     /// Writes the files back. Existing ones are overwritten in place, so that the directory is not taken for a copy.
     pub fn restore(&self) {
-        for path in files_below(&self.dir).into_iter().filter(|path| !self.files.contains_key(path)) {
+        for path in files_below(&self.dir)
+            .into_iter()
+            .filter(|path| !self.files.contains_key(path))
+        {
             fs::remove_file(path).expect("the file is ours");
         }
         for (path, bytes) in &self.files {
@@ -77,9 +83,13 @@ impl Image {
         if matches!(fault, Fault::ZerosToEnd) && block.offset == 0 && ["epochs", "identity"].contains(&block.kind) {
             return false;
         }
-        let Some((path, original)) = self.newest_first(block.kind).nth(block.age) else { return false };
+        let Some((path, original)) = self.newest_first(block.kind).nth(block.age) else {
+            return false;
+        };
         let mut bytes = original.clone();
-        let Some(target) = bytes.chunks_mut(BLOCK).nth(block.offset / BLOCK) else { return false };
+        let Some(target) = bytes.chunks_mut(BLOCK).nth(block.offset / BLOCK) else {
+            return false;
+        };
         let mut random = Random::new((block.offset + block.age) as u64);
         match fault {
             Fault::Zeros => target.fill(0),
@@ -87,7 +97,11 @@ impl Image {
             Fault::Garbage => target.fill_with(|| random.bits() as u8),
             Fault::BitFlip => {
                 let written: Vec<usize> = (0..target.len()).filter(|at| target[*at] != 0).collect();
-                let at = if written.is_empty() { random.below(target.len()) } else { random.pick(&written) };
+                let at = if written.is_empty() {
+                    random.below(target.len())
+                } else {
+                    random.pick(&written)
+                };
                 target[at] ^= 1 << random.below(8);
             }
         }
@@ -101,10 +115,16 @@ impl Image {
 }
 
 fn kind_of(path: &Path) -> &str {
-    path.file_stem().and_then(|stem| stem.to_str()).expect("the server chooses the names")
+    path.file_stem()
+        .and_then(|stem| stem.to_str())
+        .expect("the server chooses the names")
 }
 
 fn files_below(dir: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir).expect("the member has run").map(|entry| entry.expect("it is listed").path());
-    paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
+    let paths = fs::read_dir(dir)
+        .expect("the member has run")
+        .map(|entry| entry.expect("it is listed").path());
+    paths
+        .flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] })
+        .collect()
 }

@@ -21,7 +21,9 @@ const WRITES: usize = 220;
 type Counts = BTreeMap<(String, &'static str), usize>;
 
 fn print(counts: &Counts) {
-    counts.iter().for_each(|((kind, outcome), count)| println!("{count:6} {kind}: {outcome}"));
+    counts
+        .iter()
+        .for_each(|((kind, outcome), count)| println!("{count:6} {kind}: {outcome}"));
 }
 
 fn value(write: usize) -> Vec<u8> {
@@ -44,7 +46,11 @@ fn assert_has_all_writes(ensemble: &Ensemble, index: usize, case: &str) {
     let mut session = ensemble.session(index);
     for write in WRITES - NODES..WRITES {
         let found = session.get(&format!("/{}", write % NODES), false).map(|(data, _)| data);
-        assert!(found == Ok(Some(value(write))), "{case}: write {write} is lost\n{}", ensemble.logs());
+        assert!(
+            found == Ok(Some(value(write))),
+            "{case}: write {write} is lost\n{}",
+            ensemble.logs()
+        );
     }
     session.close();
 }
@@ -71,9 +77,21 @@ fn filled() -> Ensemble {
 
 fn cases(image: &Image) -> Vec<(Block<'_>, Fault)> {
     let step = number("RINGKEEPER_DAMAGE_STEP", 97) as usize;
-    let blocks = image.blocks().into_iter().enumerate().filter(|(at, block)| block.is_at_edge || at % step == 0);
-    let faults = |at: usize| FAULTS.into_iter().cycle().skip(at).take(if step == 1 { FAULTS.len() } else { 1 });
-    blocks.flat_map(|(at, block)| faults(at).map(move |fault| (block, fault))).collect()
+    let blocks = image
+        .blocks()
+        .into_iter()
+        .enumerate()
+        .filter(|(at, block)| block.is_at_edge || at % step == 0);
+    let faults = |at: usize| {
+        FAULTS
+            .into_iter()
+            .cycle()
+            .skip(at)
+            .take(if step == 1 { FAULTS.len() } else { 1 })
+    };
+    blocks
+        .flat_map(|(at, block)| faults(at).map(move |fault| (block, fault)))
+        .collect()
 }
 
 /// Starts a member, and returns the zxid and epoch with which it votes, or `None` if it has found damage.
@@ -100,10 +118,17 @@ fn damage_one_member(ensemble: &mut Ensemble, counts: &mut Counts) {
         }
         let case = format!("{fault:?} in {block:?}");
         let history = start(ensemble, 0);
-        assert!(history.as_ref().is_none_or(|history| *history == intact), "{case}: {history:?} instead of {intact}");
+        assert!(
+            history.as_ref().is_none_or(|history| *history == intact),
+            "{case}: {history:?} instead of {intact}"
+        );
         ensemble.wait_until_serving(0);
         assert_has_all_writes(ensemble, 0, &case);
-        let outcome = if history.is_some() { "started with all its data" } else { "fetched the state" };
+        let outcome = if history.is_some() {
+            "started with all its data"
+        } else {
+            "fetched the state"
+        };
         *counts.entry((block.kind.to_owned(), outcome)).or_default() += 1;
     }
     ensemble.kill(0);
@@ -129,7 +154,10 @@ fn damage_to_any_block_of_one_member_heals_without_loss() {
 
     print(&counts);
     for kind in ["segment", "snapshot"] {
-        assert!(counts.contains_key(&(kind.to_owned(), "fetched the state")), "{counts:?}");
+        assert!(
+            counts.contains_key(&(kind.to_owned(), "fetched the state")),
+            "{counts:?}"
+        );
     }
 }
 
@@ -144,7 +172,10 @@ fn damage_to_a_majority_never_loses_data_silently() {
             continue;
         }
         let case = format!("{fault:?} in {block:?}");
-        let voters = [2, 0, 1].into_iter().filter(|index| start(&mut ensemble, *index).is_some()).count();
+        let voters = [2, 0, 1]
+            .into_iter()
+            .filter(|index| start(&mut ensemble, *index).is_some())
+            .count();
         let outcome = if voters < 2 {
             (0..3).for_each(|index| assert_not_serving(&ensemble, index));
             "reported the damage and did not serve"
@@ -157,5 +188,8 @@ fn damage_to_a_majority_never_loses_data_silently() {
         (0..3).for_each(|index| ensemble.kill(index));
     }
     print(&counts);
-    assert!(counts.contains_key(&("segment".to_owned(), "reported the damage and did not serve")), "{counts:?}");
+    assert!(
+        counts.contains_key(&("segment".to_owned(), "reported the damage and did not serve")),
+        "{counts:?}"
+    );
 }

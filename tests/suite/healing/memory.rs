@@ -22,19 +22,29 @@ fn create_node(session: &mut Session) {
 /// Flips a bit in every copy of [`RIGHT`] on the server's heap.
 fn flip_bit(server: &Server) {
     let process = format!("/proc/{}", server.process_id().expect("it runs"));
-    let memory = File::options().read(true).write(true).open(format!("{process}/mem")).expect("the process is ours");
+    let memory = File::options()
+        .read(true)
+        .write(true)
+        .open(format!("{process}/mem"))
+        .expect("the process is ours");
     let pattern = regex::bytes::Regex::new(str::from_utf8(RIGHT).expect("it is text")).expect("it is a literal");
     let mut piece = vec![0; 4 << 20];
     for line in fs::read_to_string(format!("{process}/maps")).expect("it runs").lines() {
-        let [range, "rw-p", _, _, "0", ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { continue };
+        let [range, "rw-p", _, _, "0", ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            continue;
+        };
         let (start, end) = range.split_once('-').expect("it is a range");
         let [start, end] = [start, end].map(|hex| u64::from_str_radix(hex, 16).expect("it is an address"));
         for at in (start..end).step_by(piece.len() - RIGHT.len()) {
             let len = piece.len().min((end - at) as usize);
             // The mapping may have been removed meanwhile.
-            let Ok(len) = memory.read_at(&mut piece[..len], at) else { break };
+            let Ok(len) = memory.read_at(&mut piece[..len], at) else {
+                break;
+            };
             for found in pattern.find_iter(&piece[..len]) {
-                memory.write_all_at(&[RIGHT[0] ^ 1], at + found.start() as u64).expect("the mapping is writable");
+                memory
+                    .write_all_at(&[RIGHT[0] ^ 1], at + found.start() as u64)
+                    .expect("the mapping is writable");
             }
         }
     }
@@ -42,7 +52,11 @@ fn flip_bit(server: &Server) {
 }
 
 fn value(server: &Server) -> Vec<u8> {
-    Session::open(server.address()).get("/node", false).expect("it exists").0.expect("it has data")
+    Session::open(server.address())
+        .get("/node", false)
+        .expect("it exists")
+        .0
+        .expect("it has data")
 }
 
 /// Regression: the leader's digest came from cached checksums. The follower was blamed for the value that it had

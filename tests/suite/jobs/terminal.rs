@@ -27,15 +27,31 @@ impl Terminal {
         needs::programs(&["script"]);
         let (server, place) = (start(Settings::new()), JobDir::new());
         let mut script = Command::new("env");
-        script.args(["--default-signal", "script", "-qec", program, "/dev/null"]).current_dir(&place.0);
-        script.env("SHELL", "/bin/sh").env("RK", env!("CARGO_BIN_EXE_ringkeeper"));
+        script
+            .args(["--default-signal", "script", "-qec", program, "/dev/null"])
+            .current_dir(&place.0);
+        script
+            .env("SHELL", "/bin/sh")
+            .env("RK", env!("CARGO_BIN_EXE_ringkeeper"));
         script.env("RINGKEEPER_CONNECT", server.connect_string());
-        script.stdin(Stdio::piped()).stdout(File::create(place.file("screen")).expect("it is ours"));
-        Terminal { script: Holder(script.spawn().expect("util-linux is installed")), place, server }
+        script
+            .stdin(Stdio::piped())
+            .stdout(File::create(place.file("screen")).expect("it is ours"));
+        Terminal {
+            script: Holder(script.spawn().expect("util-linux is installed")),
+            place,
+            server,
+        }
     }
 
     fn press(&mut self, keys: &str) {
-        self.script.0.stdin.as_mut().expect("it is a pipe").write_all(keys.as_bytes()).expect("script reads");
+        self.script
+            .0
+            .stdin
+            .as_mut()
+            .expect("it is a pipe")
+            .write_all(keys.as_bytes())
+            .expect("script reads");
     }
 
     fn screen(&self) -> String {
@@ -63,7 +79,9 @@ fn ctrl_z_stops_the_job_and_fg_continues_it_with_piped_input() {
     let mut terminal = Terminal::shell();
     // The script does not fork, because a shell that waits in vfork(2) is not reported as stopped.
     let script = "echo $$ > job.pid; read line </dev/tty; echo got-$line";
-    terminal.press(&format!("echo piped | $RK lock /l --session-timeout 60000 -- sh -c '{script}'\n"));
+    terminal.press(&format!(
+        "echo piped | $RK lock /l --session-timeout 60000 -- sh -c '{script}'\n"
+    ));
     let pid = terminal.place.pid("job");
     terminal.press("\x1a");
     terminal.expect("Stopped");
@@ -80,7 +98,9 @@ fn a_job_that_stays_suspended_is_killed_before_the_next_holder_starts() {
         .press("$RK lock /l --session-timeout 4000 -- sh -c 'setsid sh work session & echo $$ > job.pid; read x'\n");
     let pids = ["session", "job"].map(|name| terminal.place.pid(name));
     terminal.press("\x1a");
-    let _next = terminal.place.spawn(&terminal.server.connect_string(), "lock /l", "sh work next");
+    let _next = terminal
+        .place
+        .spawn(&terminal.server.connect_string(), "lock /l", "sh work next");
     terminal.place.pid("next");
     assert_ended(&pids, "suspended");
     terminal.press("fg; echo code=$?\n");
@@ -122,7 +142,9 @@ fn a_holder_that_leads_the_session_ignores_ctrl_z_and_forwards_a_hangup() {
     terminal.expect("got-more");
     let pids = [child, terminal.place.pid("command")];
     terminal.script.0.kill().expect("it runs");
-    let _next = terminal.place.spawn(&terminal.server.connect_string(), "lock /l", "sh work next");
+    let _next = terminal
+        .place
+        .spawn(&terminal.server.connect_string(), "lock /l", "sh work next");
     terminal.place.pid("next");
     assert_ended(&pids, "hangup");
 }

@@ -28,7 +28,10 @@ fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
     let mut session = open(ensemble.address(1));
     check_multis(&mut session);
     let through_java = batch([numbered(REMOVE_RECURSIVE, "/a", 1)]);
-    assert_eq!(ensemble.session(JAVA).call(opcode::MULTI, &through_java), Err(code::MARSHALLING_ERROR));
+    assert_eq!(
+        ensemble.session(JAVA).call(opcode::MULTI, &through_java),
+        Err(code::MARSHALLING_ERROR)
+    );
     ensemble.check_digests();
     ensemble.check_equal();
 
@@ -39,7 +42,9 @@ fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
     ensemble.kill(0);
     assert_eq!(ensemble.wait_for_leader(), JAVA);
     assert!(session.connection().closes());
-    let mut session = ensemble.wait_for("a session", |it| Session::handshake(it.address(1), &Default::default()).ok());
+    let mut session = ensemble.wait_for("a session", |it| {
+        Session::handshake(it.address(1), &Default::default()).ok()
+    });
     assert_eq!(data(&mut session, FLAGS), Ok(READS.into()));
     assert_eq!(session.exists("/lost", false), Err(code::NO_NODE));
 }
@@ -53,7 +58,9 @@ fn the_proxy_moves_a_session_only_to_a_member_with_its_extensions() {
     }
     ensemble.wait_until_all_serve();
     let proxy = Proxy::start(binary(), &ensemble.addresses(), &[]);
-    proxy.wait_for("all members are in step", |proxy| proxy.sum("member_status", "in_step") == 3);
+    proxy.wait_for("all members are in step", |proxy| {
+        proxy.sum("member_status", "in_step") == 3
+    });
     let mut sessions: Vec<Session> = (0..12).map(|_| Session::open(proxy.address())).collect();
     sessions.retain_mut(|session| data(session, FLAGS) == Ok(ALL.into()));
     let id = format!("sid={:#x},", sessions[0].id());

@@ -15,8 +15,11 @@ fn path(path: &str) -> Vec<u8> {
 /// Runs a multi with every kind of result, and one that fails.
 pub fn check_multis(session: &mut Session) {
     add_children(session, "/m", 3000);
-    let failing =
-        [numbered(REMOVE_RECURSIVE, "/m", 3001), numbered(CHECK_NOT_EXISTS, "/", -1), numbered(opcode::CHECK, "/", -1)];
+    let failing = [
+        numbered(REMOVE_RECURSIVE, "/m", 3001),
+        numbered(CHECK_NOT_EXISTS, "/", -1),
+        numbered(opcode::CHECK, "/", -1),
+    ];
     assert_eq!(
         session.call(opcode::MULTI, &batch(failing)),
         Ok(errors(&[0, code::NODE_EXISTS, code::RUNTIME_INCONSISTENCY]))
@@ -32,7 +35,10 @@ pub fn check_multis(session: &mut Session) {
         (numbered(opcode::DELETE, "/m", 0), Vec::new()),
     ];
     let expected = batch(ops.clone().map(|((op, _), result)| (op, result)));
-    assert_eq!(session.call(opcode::MULTI, &batch(ops.map(|(request, _)| request))), Ok(expected));
+    assert_eq!(
+        session.call(opcode::MULTI, &batch(ops.map(|(request, _)| request))),
+        Ok(expected)
+    );
 }
 
 #[test]
@@ -62,12 +68,27 @@ fn single_writes_have_keepers_results_and_are_audited() {
     }
     server.wait_for_log("operation=delete\tznode=/a\tresult=success");
     let log = server.log();
-    let successes = log.lines().filter(|line| line.contains("znode=") && line.contains("result=success"));
-    let changes = successes
-        .filter_map(|line| Some(line.split_once("operation=")?.1.split('\t').take(2).collect::<Vec<_>>().join(" ")));
+    let successes = log
+        .lines()
+        .filter(|line| line.contains("znode=") && line.contains("result=success"));
+    let changes = successes.filter_map(|line| {
+        Some(
+            line.split_once("operation=")?
+                .1
+                .split('\t')
+                .take(2)
+                .collect::<Vec<_>>()
+                .join(" "),
+        )
+    });
     assert_eq!(
         changes.collect::<Vec<_>>(),
-        ["create znode=/a", "create znode=/a/b", "delete znode=/a/b", "delete znode=/a"]
+        [
+            "create znode=/a",
+            "create znode=/a/b",
+            "delete znode=/a/b",
+            "delete znode=/a"
+        ]
     );
     assert!(log.contains("operation=delete\tznode=/a\tresult=failure"));
 }
@@ -77,13 +98,28 @@ fn an_existing_ancestor_in_a_multi_needs_no_permission() {
     let server = start(Settings::new());
     let mut session = open(server.address());
     add_children(&mut session, "/a", 1);
-    ["/", "/a"].into_iter().for_each(|path| set_permissions(&mut session, path, 0));
-    let mut create_all =
-        |paths: [&str; 3]| session.call(opcode::MULTI, &batch(paths.map(|it| create(CREATE_IF_NOT_EXISTS, it, 0))));
+    ["/", "/a"]
+        .into_iter()
+        .for_each(|path| set_permissions(&mut session, path, 0));
+    let mut create_all = |paths: [&str; 3]| {
+        session.call(
+            opcode::MULTI,
+            &batch(paths.map(|it| create(CREATE_IF_NOT_EXISTS, it, 0))),
+        )
+    };
     let allowed = ["/a", "/a/0", "/a/0/b"];
-    assert_eq!(create_all(allowed), Ok(batch(allowed.map(|it| (CREATE_IF_NOT_EXISTS, path(it))))));
-    assert_eq!(create_all(["/a", "/a/1", "/a/1/b"]), Ok(errors(&[0, code::NO_AUTH, code::RUNTIME_INCONSISTENCY])));
-    assert_eq!(call(&mut session, create(CREATE_IF_NOT_EXISTS, "/a", 0)), Err(code::NO_AUTH));
+    assert_eq!(
+        create_all(allowed),
+        Ok(batch(allowed.map(|it| (CREATE_IF_NOT_EXISTS, path(it)))))
+    );
+    assert_eq!(
+        create_all(["/a", "/a/1", "/a/1/b"]),
+        Ok(errors(&[0, code::NO_AUTH, code::RUNTIME_INCONSISTENCY]))
+    );
+    assert_eq!(
+        call(&mut session, create(CREATE_IF_NOT_EXISTS, "/a", 0)),
+        Err(code::NO_AUTH)
+    );
 }
 
 /// Regression: ClickHouse 25.8 got NOTEMPTY, reported the table as dropped, and its successor skipped all files.
@@ -93,24 +129,50 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
     let mut session = open(server.address());
     add_children(&mut session, "/q", 0);
     (0..20).for_each(|number| add_children(&mut session, &format!("/q/{number}"), 100));
-    let drop_if = |path, version| batch([numbered(opcode::CHECK, path, version), numbered(REMOVE_RECURSIVE, "/q", -1)]);
-    for (request, code) in [(drop_if("/q/19/0", 1), code::BAD_VERSION), (drop_if("/none", 0), code::NO_NODE)] {
-        assert_eq!(session.call(opcode::MULTI, &request), Ok(errors(&[code, code::RUNTIME_INCONSISTENCY])));
+    let drop_if = |path, version| {
+        batch([
+            numbered(opcode::CHECK, path, version),
+            numbered(REMOVE_RECURSIVE, "/q", -1),
+        ])
+    };
+    for (request, code) in [
+        (drop_if("/q/19/0", 1), code::BAD_VERSION),
+        (drop_if("/none", 0), code::NO_NODE),
+    ] {
+        assert_eq!(
+            session.call(opcode::MULTI, &request),
+            Ok(errors(&[code, code::RUNTIME_INCONSISTENCY]))
+        );
     }
-    assert_eq!(call(&mut session, numbered(REMOVE_RECURSIVE, "/q", 10_000)), Err(code::NOT_EMPTY));
-    assert_eq!(call(&mut session, numbered(REMOVE_RECURSIVE, "/", -1)), Err(code::BAD_ARGUMENTS));
+    assert_eq!(
+        call(&mut session, numbered(REMOVE_RECURSIVE, "/q", 10_000)),
+        Err(code::NOT_EMPTY)
+    );
+    assert_eq!(
+        call(&mut session, numbered(REMOVE_RECURSIVE, "/", -1)),
+        Err(code::BAD_ARGUMENTS)
+    );
     // The first batch must wait for this write, which forbids it.
     server.send_signal("STOP");
     session.send(opcode::SET_ACL, &permissions("/", ADMIN));
     session.send(opcode::MULTI, &drop_if("/q", 0));
     server.send_signal("CONT");
-    assert_eq!([(); 2].map(|()| session.receive_reply().unwrap().body)[1], errors(&[0, code::NO_AUTH]));
+    assert_eq!(
+        [(); 2].map(|()| session.receive_reply().unwrap().body)[1],
+        errors(&[0, code::NO_AUTH])
+    );
     set_permissions(&mut session, "/", ALL_PERMISSIONS);
-    assert_eq!(session.call(opcode::GET_ALL_CHILDREN_NUMBER, &path("/q")), Ok(2020_i32.to_be_bytes().into()));
+    assert_eq!(
+        session.call(opcode::GET_ALL_CHILDREN_NUMBER, &path("/q")),
+        Ok(2020_i32.to_be_bytes().into())
+    );
 
     session.send(opcode::MULTI, &drop_if("/q/19/0", 0));
     session.send(opcode::CREATE, &create(opcode::CREATE, "/q", 0).1);
-    let replies = [batch([opcode::CHECK, REMOVE_RECURSIVE].map(|op| (op, Vec::new()))), path("/q")];
+    let replies = [
+        batch([opcode::CHECK, REMOVE_RECURSIVE].map(|op| (op, Vec::new()))),
+        path("/q"),
+    ];
     assert_eq!([(); 2].map(|()| session.receive_reply().unwrap().body), replies);
 }
 
@@ -119,7 +181,10 @@ fn a_long_recursive_delete_keeps_its_place_fires_watches_and_survives_a_crash() 
     let mut server = start(Settings::new());
     let mut session = open(server.address());
     add_children(&mut session, "/t", 9998);
-    session.exists("/t", true).and_then(|_| session.exists("/t/5", true)).unwrap();
+    session
+        .exists("/t", true)
+        .and_then(|_| session.exists("/t/5", true))
+        .unwrap();
     let requests = [
         (create(opcode::CREATE, "/t/0/before", 0), 0),
         (read(opcode::EXISTS, "/t/1"), 0),
@@ -128,9 +193,15 @@ fn a_long_recursive_delete_keeps_its_place_fires_watches_and_survives_a_crash() 
         (create(opcode::CREATE, "/t", 0), 0),
     ];
     for expected in requests.map(|((op, record), err)| (session.send(op, &record), err)) {
-        assert_eq!(session.receive_reply().map(|reply| (reply.xid, reply.err)), Ok(expected));
+        assert_eq!(
+            session.receive_reply().map(|reply| (reply.xid, reply.err)),
+            Ok(expected)
+        );
     }
-    assert_eq!(session.events.iter().map(|event| &*event.path).collect::<Vec<_>>(), ["/t/5", "/t"]);
+    assert_eq!(
+        session.events.iter().map(|event| &*event.path).collect::<Vec<_>>(),
+        ["/t/5", "/t"]
+    );
     server.kill();
     server.restart();
     assert_eq!(open(server.address()).children("/t", false), Ok(Vec::new()));
@@ -147,6 +218,8 @@ fn pruning_ends_with_its_connection() {
     session.send(REMOVE_RECURSIVE, &numbered(REMOVE_RECURSIVE, "/q", -1).1);
     drop(session);
     server.send_signal("CONT");
-    until("the connection is gone", || !four_letter::ask(server.address(), "cons").unwrap().contains("sid="));
+    until("the connection is gone", || {
+        !four_letter::ask(server.address(), "cons").unwrap().contains("sid=")
+    });
     assert!(open(server.address()).exists("/q", false).is_ok());
 }

@@ -48,7 +48,11 @@ impl Programs {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let classes = peers::compile_java("CuratorKept.java");
         let c_program = peers::compile_c("c_kept.c", directory.path());
-        Self { directory, classes, c_program }
+        Self {
+            directory,
+            classes,
+            c_program,
+        }
     }
 }
 
@@ -64,27 +68,45 @@ impl Libraries {
     /// Connects the programs to a member or a proxy, and waits until all are under load.
     pub fn start(programs: &Programs, ensemble: &Ensemble, address: SocketAddr) -> Self {
         let mut session = ensemble.session(0);
-        let root = session.create("/kept-", b"", SEQUENTIAL).expect("a sequential znode can be created");
+        let root = session
+            .create("/kept-", b"", SEQUENTIAL)
+            .expect("a sequential znode can be created");
         session.close();
         let (mut curator, mut kazoo) = (peers::java(128, Some(&programs.classes)), peers::python());
         curator.arg("CuratorKept");
         kazoo.arg(peers::sources().join("kazoo_kept.py"));
         let start = |(name, mut command): (&'static str, Command)| {
             command.arg(address.to_string()).arg(format!("{root}/{name}"));
-            let mut client = Client::spawn(name, &mut command, programs.directory.path().join(format!("{name}.log")));
+            let mut client = Client::spawn(
+                name,
+                &mut command,
+                programs.directory.path().join(format!("{name}.log")),
+            );
             client.send(&root);
             client.expect_line(ensemble, "ok");
             client
         };
-        let clients = [("curator", curator), ("kazoo", kazoo), ("c", Command::new(&programs.c_program))].map(start);
-        Self { root, clients: clients.into() }
+        let clients = [
+            ("curator", curator),
+            ("kazoo", kazoo),
+            ("c", Command::new(&programs.c_program)),
+        ]
+        .map(start);
+        Self {
+            root,
+            clients: clients.into(),
+        }
     }
 
     /// Creates and changes a new znode through the member `through`, and returns its path.
     pub fn write_marker(&self, ensemble: &Ensemble, through: usize) -> String {
         let mut session = ensemble.session(through);
-        let path = session.create(&format!("{}/marker-", self.root), b"", SEQUENTIAL).expect("the root exists");
-        session.set(&path, b"changed", 0).expect("no other client changes the marker");
+        let path = session
+            .create(&format!("{}/marker-", self.root), b"", SEQUENTIAL)
+            .expect("the root exists");
+        session
+            .set(&path, b"changed", 0)
+            .expect("no other client changes the marker");
         session.close();
         path
     }
@@ -103,7 +125,12 @@ impl Libraries {
             drop(client.child.stdin.take());
             println!("{}: {}", client.name, client.expect_line(ensemble, "checked"));
             let status = client.child.wait().expect("the child is ours to wait for");
-            assert!(status.success(), "{} ended with {status}\n{}", client.name, client.errors());
+            assert!(
+                status.success(),
+                "{} ended with {status}\n{}",
+                client.name,
+                client.errors()
+            );
         }
     }
 }
@@ -120,12 +147,27 @@ struct Client {
 impl Client {
     fn spawn(name: &'static str, program: &mut Command, log: PathBuf) -> Self {
         let errors = File::create(&log).expect("the test's directory is writable");
-        command::without_host_env(program).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
-        let mut child = program.spawn().unwrap_or_else(|error| panic!("cannot start {program:?}: {error}"));
+        command::without_host_env(program)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(errors);
+        let mut child = program
+            .spawn()
+            .unwrap_or_else(|error| panic!("cannot start {program:?}: {error}"));
         let output = BufReader::new(child.stdout.take().expect("stdout is piped"));
         let (sender, lines) = channel();
-        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Self { name, child, lines, log }
+        thread::spawn(move || {
+            output
+                .lines()
+                .map_while(Result::ok)
+                .try_for_each(|line| sender.send(line))
+        });
+        Self {
+            name,
+            child,
+            lines,
+            log,
+        }
     }
 
     fn send(&mut self, line: &str) {
@@ -137,7 +179,12 @@ impl Client {
         match self.lines.recv_timeout(LIMIT) {
             Ok(line) if line.starts_with(prefix) => line,
             other => {
-                panic!("{} did not print {prefix:?}: {other:?}\n{}\n{}", self.name, self.errors(), ensemble.logs())
+                panic!(
+                    "{} did not print {prefix:?}: {other:?}\n{}\n{}",
+                    self.name,
+                    self.errors(),
+                    ensemble.logs()
+                )
             }
         }
     }

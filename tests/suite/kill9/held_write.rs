@@ -31,7 +31,11 @@ impl HoldingDisk {
         python.arg(peers::sources().join("held_write.py")).arg("ext4");
         python.arg(server.directory().join("disk.image")).arg(server.data_dir());
         let mut command = server.disk().expect("it has its own").inside(&python);
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it is installed");
+        let mut process = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it is installed");
         let answers = BufReader::new(process.stdout.take().expect("it is piped"));
         let mut disk = HoldingDisk { process, answers };
         disk.expect("mounted");
@@ -60,7 +64,9 @@ impl Drop for HoldingDisk {
 /// Returns whether one of the server's file threads is in a call, which would keep the process from exiting.
 fn has_busy_file_thread(server: &Server) -> bool {
     let threads = fs::read_dir(format!("/proc/{}/task", server.process_id().expect("it runs"))).expect("it runs");
-    let mut states = threads.flatten().filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    let mut states = threads
+        .flatten()
+        .filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
     states.any(|state| state.contains("(files)") && !state.contains("(files) S"))
 }
 
@@ -74,7 +80,11 @@ fn hold_a_write(server: &Server, disk: &mut HoldingDisk) {
         attempt += 1;
         let marker = format!("<marker-{attempt}>");
         disk.command(&format!("hold {marker}"), "armed");
-        let request = Writer::new().string("/before").buffer(Some(marker.as_bytes())).int(-1).done();
+        let request = Writer::new()
+            .string("/before")
+            .buffer(Some(marker.as_bytes()))
+            .int(-1)
+            .done();
         session.send(opcode::SET_DATA, &request);
         disk.expect("held");
         if !has_busy_file_thread(server) {
@@ -101,7 +111,10 @@ fn a_write_without_a_lock_cannot_overwrite_acknowledged_data() {
         let old = log.with_extension("old");
         fs::rename(log, &old).expect("it has a log");
         fs::create_dir(log).expect("the name is free");
-        for entry in fs::read_dir(&old).expect("it is readable").map(|entry| entry.expect("listed")) {
+        for entry in fs::read_dir(&old)
+            .expect("it is readable")
+            .map(|entry| entry.expect("listed"))
+        {
             fs::rename(entry.path(), log.join(entry.file_name())).expect("it is on the same disk");
         }
     });
@@ -112,8 +125,12 @@ fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
     needs::namespaces();
     needs::fuse();
     let settings = Settings::new().driver(Driver::Uring).disk_mib(1);
-    let settings = settings.property("ringkeeper.layout", "single").property("ringkeeper.log.segmentSizeKb", 2048);
-    let settings = settings.property("ringkeeper.log.strategy", "direct-dsync").property("jute.maxbuffer", 4096);
+    let settings = settings
+        .property("ringkeeper.layout", "single")
+        .property("ringkeeper.log.segmentSizeKb", 2048);
+    let settings = settings
+        .property("ringkeeper.log.strategy", "direct-dsync")
+        .property("jute.maxbuffer", 4096);
     let mut server = Server::prepare(&Kind::Ringkeeper(binary()), settings);
     let mut disk = HoldingDisk::mount(&server);
     server.restart();
@@ -125,13 +142,17 @@ fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
     let is_waiting = |server: &Server| server.log().contains(WAITING);
     // A connection proves nothing: the killed server's ring keeps its listener open for some milliseconds.
     let is_serving = |server: &Server| server.log().matches(SERVING).count() == 2;
-    until("the server waits or serves", || is_waiting(&server) || is_serving(&server));
+    until("the server waits or serves", || {
+        is_waiting(&server) || is_serving(&server)
+    });
     let has_waited = is_waiting(&server);
     if has_waited {
         disk.command("release", "released");
     }
     server.wait_until_serving().expect("it starts");
-    Session::open(server.address()).create("/acknowledged", b"", 0).expect("it serves");
+    Session::open(server.address())
+        .create("/acknowledged", b"", 0)
+        .expect("it serves");
     server.kill();
     if !has_waited {
         disk.command("release", "released");

@@ -23,7 +23,9 @@ fn connect(server: &Server) -> Client {
 /// Returns the session that owns each child of the barrier, which is 0 for `ready`.
 fn owners(observer: &mut Session) -> Vec<i64> {
     let names = observer.children(PATH, false).unwrap_or_default();
-    let stats = names.iter().filter_map(|name| observer.exists(&format!("{PATH}/{name}"), false).ok());
+    let stats = names
+        .iter()
+        .filter_map(|name| observer.exists(&format!("{PATH}/{name}"), false).ok());
     stats.map(|stat| stat.ephemeral_owner).collect()
 }
 
@@ -45,7 +47,9 @@ fn a_waiting_participant_replaces_the_znode_of_its_previous_session() {
         let mut observer = Session::open(server.address());
         until("the current session has a znode", || {
             assert!(block_on(poll_once(&mut entering)).is_none(), "it has passed alone");
-            client.session().is_some_and(|session| owners(&mut observer).contains(&session))
+            client
+                .session()
+                .is_some_and(|session| owners(&mut observer).contains(&session))
         });
         assert_eq!(owners(&mut observer).len(), 1);
     };
@@ -65,7 +69,9 @@ fn a_cancelled_participant_withdraws() {
     let barrier = DoubleBarrier::new(&connect(&server), PATH, 2, "test");
     let mut observer = Session::open(server.address());
     let mut entering = Box::pin(barrier.enter(None));
-    until("it has arrived", || block_on(poll_once(&mut entering)).is_none() && owners(&mut observer).len() == 1);
+    until("it has arrived", || {
+        block_on(poll_once(&mut entering)).is_none() && owners(&mut observer).len() == 1
+    });
     drop(entering);
     until("it has withdrawn", || owners(&mut observer).is_empty());
 }

@@ -26,11 +26,19 @@ fn next_changes(cache: &Cache) -> Vec<String> {
         ZnodeChange::Updated(path, _) => format!("~{path}"),
         ZnodeChange::Deleted(path, _) => format!("-{path}"),
     };
-    finishes(cache.changed()).expect("the cache runs").into_iter().map(describe).collect()
+    finishes(cache.changed())
+        .expect("the cache runs")
+        .into_iter()
+        .map(describe)
+        .collect()
 }
 
 fn set_readable(client: &Client, path: &str, is_readable: bool) {
-    let allowed = if is_readable { perms::ALL } else { perms::ALL & !perms::READ };
+    let allowed = if is_readable {
+        perms::ALL
+    } else {
+        perms::ALL & !perms::READ
+    };
     block_on(client.set_acl(path, &[Acl::new(allowed, "world", "anyone")], None)).expect("the znode exists");
 }
 
@@ -85,7 +93,9 @@ impl Relay {
     }
 
     fn on_reply(&self, reply: &mut Vec<u8>) {
-        let has_name = reply.windows(LISTED_NAME.len()).any(|bytes| bytes == LISTED_NAME.as_bytes());
+        let has_name = reply
+            .windows(LISTED_NAME.len())
+            .any(|bytes| bytes == LISTED_NAME.as_bytes());
         if has_name && self.has_oversized_lists.load(Ordering::SeqCst) {
             reply.extend_from_slice(&vec![0; 64 << 20]);
         }
@@ -116,11 +126,24 @@ fn a_transaction_is_reported_as_a_whole_and_within_the_depth() {
     let [all, one] = [Depth::All, Depth::One].map(|depth| finishes(Cache::start(&client, "/c", depth)).unwrap());
     assert!(block_on(poll_once(all.changed())).is_none() && one.get("set/old").is_none());
     let before = all.snapshot();
-    let transaction = client.transaction().delete("/c/gone", None).set_data("/c/set", b"1", None);
-    block_on(transaction.create("/c/set/new", b"", mode).create("/cousin", b"", mode).commit()).unwrap();
+    let transaction = client
+        .transaction()
+        .delete("/c/gone", None)
+        .set_data("/c/set", b"1", None);
+    block_on(
+        transaction
+            .create("/c/set/new", b"", mode)
+            .create("/cousin", b"", mode)
+            .commit(),
+    )
+    .unwrap();
     assert_eq!(next_changes(&all), ["-gone", "~set", "+set/new"]);
     assert_eq!(next_changes(&one), ["-gone", "~set"]);
-    assert_eq!(all.snapshot().view().diff(before.view()).len(), 3, "a snapshot does not change");
+    assert_eq!(
+        all.snapshot().view().diff(before.view()).len(),
+        3,
+        "a snapshot does not change"
+    );
     for count in 0..20 {
         block_on(client.set_data("/c/set", &[count], None)).unwrap();
         block_on(one.sync()).unwrap();
@@ -139,7 +162,9 @@ fn a_dropped_cache_removes_its_watch() {
     let client = connect(&server);
     drop(finishes(Cache::start(&client, "/", Depth::All)).unwrap());
     let events = client.events();
-    until("changes cause no events", || block_on(client.set_data("/", b"", None)).is_ok() && events.take().is_none());
+    until("changes cause no events", || {
+        block_on(client.set_data("/", b"", None)).is_ok() && events.take().is_none()
+    });
 }
 
 #[test]
@@ -149,13 +174,18 @@ fn an_unreadable_znode_is_named_and_does_not_stop_the_cache() {
     block_on(client.ensure("/c/secret", CreateMode::Persistent)).unwrap();
     block_on(client.set_acl("/c/secret", &[Acl::new(perms::WRITE, "world", "anyone")], None)).unwrap();
     let denied = ClientError::refused(Code::NoAuth.to_i32(), "/c/secret");
-    assert_eq!(finishes(Cache::start(&client, "/c/secret", Depth::All)).unwrap_err(), denied);
+    assert_eq!(
+        finishes(Cache::start(&client, "/c/secret", Depth::All)).unwrap_err(),
+        denied
+    );
     let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
     assert_eq!(recipe::config::from_snapshot(&cache.snapshot()), Err(denied));
     create(&client, "/c/open", CreateMode::Persistent).unwrap();
     assert_eq!(next_changes(&cache), ["+open"]);
     block_on(client.remove("/c/secret")).unwrap();
-    until("the cache notices that it is gone", || cache.snapshot().check_access().is_ok());
+    until("the cache notices that it is gone", || {
+        cache.snapshot().check_access().is_ok()
+    });
 }
 
 /// Regression: servers send no event for a znode that the client may not read, so the cache kept it.
@@ -190,7 +220,14 @@ fn a_znode_that_is_created_unreadable_is_noticed() {
     block_on(client.ensure("/c/leaf", mode)).unwrap();
     writer.set_default_acl(vec![Acl::new(perms::ADMIN, "world", "anyone")]);
     let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
-    block_on(writer.transaction().set_data("/c/leaf", b"1", None).create("/c/leaf/new", b"", mode).commit()).unwrap();
+    block_on(
+        writer
+            .transaction()
+            .set_data("/c/leaf", b"1", None)
+            .create("/c/leaf/new", b"", mode)
+            .commit(),
+    )
+    .unwrap();
     assert_eq!(next_changes(&cache), ["~leaf"]);
     assert_eq!(cache.snapshot().check_access(), denied("/c/leaf/new"));
 
@@ -215,7 +252,10 @@ fn a_cache_is_empty_while_its_root_is_unreadable_and_then_recovers() {
     server.restart();
     assert_eq!(finishes(cache.changed()).map(drop), denied("/c"));
     block_on(client.set_data("/c/a", b"new", None)).unwrap();
-    assert!(block_on(poll_once(cache.changed())).is_none(), "no znode is reported as deleted");
+    assert!(
+        block_on(poll_once(cache.changed())).is_none(),
+        "no znode is reported as deleted"
+    );
     assert_eq!(finishes(cache.sync()), denied("/c"));
     assert_eq!((cache.get("a"), cache.snapshot().check_access()), (None, denied("/c")));
     set_readable(&client, "/c", true);
@@ -248,12 +288,19 @@ fn an_oversized_child_list_does_not_close_the_connection() {
     let server = start(Settings::new());
     let relay = Arc::new(Relay::default());
     let pause = Duration::from_millis(100);
-    let client = relay.connect(&server).with_retry_policy(RetryPolicy::default().backoff(pause, pause));
+    let client = relay
+        .connect(&server)
+        .with_retry_policy(RetryPolicy::default().backoff(pause, pause));
     block_on(client.ensure(&format!("/c/{LISTED_NAME}"), CreateMode::Persistent)).unwrap();
     let cache = finishes(Cache::start(&client, "/c", Depth::One)).unwrap();
     relay.has_oversized_lists.store(true, Ordering::SeqCst);
     let error = finishes(Cache::start(&client, "/c", Depth::One)).unwrap_err();
-    assert!(error.to_string().starts_with("/c: the reply exceeds the client's limit of 64 MiB"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .starts_with("/c: the reply exceeds the client's limit of 64 MiB"),
+        "{error}"
+    );
 
     // An unreadable znode causes a full read.
     client.set_default_acl(vec![Acl::new(perms::WRITE, "world", "anyone")]);

@@ -40,14 +40,21 @@ fn every_operation_rejects_an_invalid_path() {
                 with_parents(&client, path, CreateMode::Persistent).err(),
             ];
             let expected = ClientError::refused(Code::BadArguments.to_i32(), path);
-            assert!(errors.iter().all(|error| error.as_ref() == Some(&expected)), "{path:?}: {errors:?}");
+            assert!(
+                errors.iter().all(|error| error.as_ref() == Some(&expected)),
+                "{path:?}: {errors:?}"
+            );
             assert!(expected.to_string().contains(if path.is_empty() {
                 "path is empty"
             } else {
                 "start with a slash"
             }));
         }
-        assert!(block_on(client.ensure("/t//u", CreateMode::Persistent)).unwrap_err().is(Code::BadArguments));
+        assert!(
+            block_on(client.ensure("/t//u", CreateMode::Persistent))
+                .unwrap_err()
+                .is(Code::BadArguments)
+        );
     }
     assert_eq!(block_on(root.children("/", false)).unwrap().unwrap(), ["zookeeper"]);
 }
@@ -57,20 +64,39 @@ fn missing_parents_are_created_on_request() {
     let server = start(Settings::new());
     let root = connect(&server);
     let at = |chroot| root.chroot(chroot).unwrap();
-    assert_eq!(with_parents(&at("/a/app"), "/x/y", CreateMode::Ephemeral).unwrap(), "/x/y");
+    assert_eq!(
+        with_parents(&at("/a/app"), "/x/y", CreateMode::Ephemeral).unwrap(),
+        "/x/y"
+    );
     assert_eq!(with_parents(&at("/b/app"), "/", CreateMode::Persistent).unwrap(), "/");
-    assert_eq!(with_parents(&at("/c/app"), "/", CreateMode::PersistentSequential).unwrap(), "/0000000000");
-    assert!(with_parents(&root, "/a/app/x/y", CreateMode::Persistent).unwrap_err().is(Code::NodeExists));
+    assert_eq!(
+        with_parents(&at("/c/app"), "/", CreateMode::PersistentSequential).unwrap(),
+        "/0000000000"
+    );
+    assert!(
+        with_parents(&root, "/a/app/x/y", CreateMode::Persistent)
+            .unwrap_err()
+            .is(Code::NodeExists)
+    );
 
     let options = |parents| CreateOptions::from(CreateMode::Persistent).parents(parents);
     assert!(
-        block_on(root.create_znode("/d/e", b"", options(CreateMode::Ephemeral))).unwrap_err().is(Code::BadArguments)
+        block_on(root.create_znode("/d/e", b"", options(CreateMode::Ephemeral)))
+            .unwrap_err()
+            .is(Code::BadArguments)
     );
-    let many =
-        (0..8).fold(root.transaction(), |all, n| all.create(&format!("/{n}/x"), b"", options(CreateMode::Container)));
+    let many = (0..8).fold(root.transaction(), |all, n| {
+        all.create(&format!("/{n}/x"), b"", options(CreateMode::Container))
+    });
     assert_eq!(block_on(many.commit()).unwrap().len(), 8);
-    let hopeless = root.transaction().delete("/b/app", None).create("/b/app/x", b"", options(CreateMode::Persistent));
-    assert_eq!(finishes(hopeless.commit()), Err(ClientError::refused(code::NO_NODE, "/b/app/x")));
+    let hopeless = root
+        .transaction()
+        .delete("/b/app", None)
+        .create("/b/app/x", b"", options(CreateMode::Persistent));
+    assert_eq!(
+        finishes(hopeless.commit()),
+        Err(ClientError::refused(code::NO_NODE, "/b/app/x"))
+    );
 }
 
 /// The first wide level has more names than are listed at once, and the second has more bytes than fit into a request.
@@ -90,14 +116,21 @@ fn a_recursive_delete_removes_exactly_its_subtree() {
     }
     with_parents(&root, "/apple/kept", CreateMode::Persistent).unwrap();
     for client in [root.clone(), root.chroot("/zookeeper").unwrap()] {
-        assert!(block_on(client.delete_recursive("/")).unwrap_err().is(Code::BadArguments));
+        assert!(
+            block_on(client.delete_recursive("/"))
+                .unwrap_err()
+                .is(Code::BadArguments)
+        );
     }
     let changes = root.change_count();
     assert_eq!(block_on(root.chroot("/app").unwrap().delete_recursive("/")), Ok(503));
     assert_eq!(root.change_count(), changes, "the connection stayed open");
     assert_eq!(block_on(root.delete_recursive("/app")), Ok(0));
     block_on(root.set_acl("/apple", &[Acl::new(perms::READ, "world", "anyone")], None)).unwrap();
-    assert_eq!(block_on(root.delete_recursive("/apple")), Err(ClientError::refused(code::NO_AUTH, "/apple/kept")));
+    assert_eq!(
+        block_on(root.delete_recursive("/apple")),
+        Err(ClientError::refused(code::NO_AUTH, "/apple/kept"))
+    );
 }
 
 #[test]
@@ -114,7 +147,11 @@ fn a_recursive_delete_handles_concurrent_changes_but_not_forever() {
     };
     assert_eq!(block_on(client.delete_in_batches("/t", 1, replace_once)), Ok(3));
     add();
-    assert!(block_on(client.delete_in_batches("/t", 1, |_| drop(add()))).unwrap_err().is(Code::NotEmpty));
+    assert!(
+        block_on(client.delete_in_batches("/t", 1, |_| drop(add())))
+            .unwrap_err()
+            .is(Code::NotEmpty)
+    );
 }
 
 /// Regression: after the connect timeout, `next` failed at once on every call.
@@ -130,7 +167,10 @@ fn a_watcher_outlasts_the_connect_timeout_unless_its_policy_gives_up() {
     let mut states = client.states();
     server.kill();
     assert!(matches!(finishes(limited.next()), Err(ClientError::Unreachable { .. })));
-    assert!(matches!(finishes(with_default_policy.get("/w", false)), Err(ClientError::Unreachable { .. })));
+    assert!(matches!(
+        finishes(with_default_policy.get("/w", false)),
+        Err(ClientError::Unreachable { .. })
+    ));
     {
         let mut next = pin!(unlimited.next());
         assert_eq!(block_on(poll_once(&mut next)), None);
@@ -144,19 +184,31 @@ fn a_watcher_outlasts_the_connect_timeout_unless_its_policy_gives_up() {
     drop((client, with_default_policy, limited, unlimited));
     let seen: Vec<State> = std::iter::from_fn(|| finishes(states.recv())).collect();
     assert_eq!(seen[..2], [State::Connected { is_read_only: false }, State::Suspended]);
-    assert_eq!(seen.last(), Some(&State::Closed), "the stream does not keep the session open");
+    assert_eq!(
+        seen.last(),
+        Some(&State::Closed),
+        "the stream does not keep the session open"
+    );
 }
 
 #[test]
 fn commands_log_the_clients_events_only_on_request() {
     let server = start(Settings::new());
     let log = |level: &str| {
-        let line = format!("cli --server {} --auth digest:a:secret --log-level {level} ls /", server.address());
-        ringkeeper(&line.split(' ').collect::<Vec<_>>(), None).expect_success("ls").stderr
+        let line = format!(
+            "cli --server {} --auth digest:a:secret --log-level {level} ls /",
+            server.address()
+        );
+        ringkeeper(&line.split(' ').collect::<Vec<_>>(), None)
+            .expect_success("ls")
+            .stderr
     };
     assert_eq!(log("info"), "");
     let events = log("ringkeeper::client=debug");
-    assert!(events.contains("connected session=0x") && !events.contains("secret"), "{events}");
+    assert!(
+        events.contains("connected session=0x") && !events.contains("secret"),
+        "{events}"
+    );
 }
 
 /// These commands build paths from their argument, which must stay valid for the root.

@@ -39,8 +39,13 @@ fn the_futures_of_all_recipes_can_be_sent_to_other_threads(
         recipe::config::read(&client, "/config", true).await?;
         recipe::services::list(&client, "/services", true).await?;
         let cache = recipe::Cache::start(&client, "/config", recipe::view::Depth::All).await?;
-        recipe::Election::join(&client, "/leader", "name")?.while_leader(|_| cache.changed()).await??;
-        recipe::Registration::start(&client, "/member", b"").await?.deregister().await;
+        recipe::Election::join(&client, "/leader", "name")?
+            .while_leader(|_| cache.changed())
+            .await??;
+        recipe::Registration::start(&client, "/member", b"")
+            .await?
+            .deregister()
+            .await;
         recipe::group::keep_registered(&client, "/group/member", b"", |_| {}).await
     });
 }
@@ -56,7 +61,11 @@ fn a_guard_excludes_others_until_it_is_dropped_and_tokens_grow() {
     drop(first);
     let second = block_on(lock(&other).lock()).unwrap();
     assert!(second.token() > token);
-    assert!(block_on(one.transaction().check(&znode, None).commit()).unwrap_err().is(Code::NoNode));
+    assert!(
+        block_on(one.transaction().check(&znode, None).commit())
+            .unwrap_err()
+            .is(Code::NoNode)
+    );
     block_on(second.release()).unwrap();
     assert_eq!(block_on(other.children("/lock", false)), Ok(Some(Vec::new())));
 }
@@ -69,7 +78,10 @@ fn a_lock_is_lost_with_its_znode_or_its_client() {
     Session::open(server.address()).delete(guard.znode(), -1).unwrap();
     finishes(guard.lost());
     assert!(!guard.is_held());
-    assert_eq!(block_on(guard.release()), Err(ClientError::LockLost { path: "/lock".into() }));
+    assert_eq!(
+        block_on(guard.release()),
+        Err(ClientError::LockLost { path: "/lock".into() })
+    );
 
     let guard = block_on(lock(&client).lock()).unwrap();
     // The server may pass the lock on before its reply arrives, so a frozen server must not keep the guard valid.
@@ -85,7 +97,9 @@ fn a_lock_is_lost_with_its_znode_or_its_client() {
 #[test]
 fn a_lock_is_renewed_without_its_holders_help_until_the_server_is_gone() {
     let mut server = start(Settings::new());
-    let client = block_on(Client::connect(config(&server.connect_string()).session_timeout(Duration::from_secs(8))));
+    let client = block_on(Client::connect(
+        config(&server.connect_string()).session_timeout(Duration::from_secs(8)),
+    ));
     let guard = block_on(lock(&client.unwrap()).lock()).unwrap();
     // Only a renewal is a transaction here, and this thread polls no future.
     let acquired = zxid(&server);
@@ -112,7 +126,9 @@ fn cancel_at_each_step<F: Future>(client: &Client, acquire: impl Fn() -> F, znod
                 }
             }
         }
-        until(&format!("the znodes are gone after {steps} steps"), || znode_count() == before);
+        until(&format!("the znodes are gone after {steps} steps"), || {
+            znode_count() == before
+        });
     }
 }
 
@@ -121,15 +137,25 @@ fn a_cancelled_acquire_removes_its_znodes() {
     let server = start(Settings::new());
     let (holder, client) = (connect(&server), connect(&server));
     let count = |paths: &[&str]| -> usize {
-        paths.iter().map(|path| block_on(client.children(path, false)).unwrap().unwrap().len()).sum()
+        paths
+            .iter()
+            .map(|path| block_on(client.children(path, false)).unwrap().unwrap().len())
+            .sum()
     };
     let semaphore = |client| Semaphore::new(client, "/semaphore", 1, Layout::Curator, "test");
     let (waiting_lock, waiting_semaphore) = (lock(&client), semaphore(&client));
     let check = || {
         cancel_at_each_step(&client, || waiting_lock.lock(), || count(&["/lock"]));
-        cancel_at_each_step(&client, || waiting_semaphore.lock(), || count(&["/semaphore/locks", "/semaphore/leases"]));
+        cancel_at_each_step(
+            &client,
+            || waiting_semaphore.lock(),
+            || count(&["/semaphore/locks", "/semaphore/leases"]),
+        );
     };
-    let guards = [block_on(lock(&holder).lock()).unwrap(), block_on(semaphore(&holder).lock()).unwrap()];
+    let guards = [
+        block_on(lock(&holder).lock()).unwrap(),
+        block_on(semaphore(&holder).lock()).unwrap(),
+    ];
     check();
     guards.into_iter().for_each(|guard| block_on(guard.release()).unwrap());
     check();

@@ -55,7 +55,11 @@ fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
     let server = start(Settings::new());
     let (client, other) = (connect(&server), connect(&server));
     let register = |client| finishes(Registration::start(client, "/s/one", b"")).unwrap();
-    let owner = || block_on(other.exists("/s/one", false)).unwrap().map(|stat| stat.ephemeral_owner);
+    let owner = || {
+        block_on(other.exists("/s/one", false))
+            .unwrap()
+            .map(|stat| stat.ephemeral_owner)
+    };
     let registration = register(&client);
     block_on(other.remove("/s/one")).unwrap();
     until("it is registered again", || owner() == client.session());
@@ -103,9 +107,18 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
     server.restart();
     let rival = Election::join(&connect(&server), "/e", "new").unwrap();
     finishes(term.lost());
-    assert!(finishes(message).unwrap_err().to_string().contains("has gone back from offset 1 to 0"));
-    until("the cache has the new tree", || cache.get("old").is_none() && cache.get("member").is_some());
-    until("both candidates know the leader", || rival.leader().is_some() && election.leader() == rival.leader());
+    assert!(
+        finishes(message)
+            .unwrap_err()
+            .to_string()
+            .contains("has gone back from offset 1 to 0")
+    );
+    until("the cache has the new tree", || {
+        cache.get("old").is_none() && cache.get("member").is_some()
+    });
+    until("both candidates know the leader", || {
+        rival.leader().is_some() && election.leader() == rival.leader()
+    });
 }
 
 /// Regression: they all ended with `Unreachable`.
@@ -113,17 +126,27 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
 fn waits_without_a_deadline_outlast_the_connect_timeout() {
     let mut server = start(Settings::new());
     let config = || config(&server.connect_string()).connect_timeout(Duration::from_millis(500));
-    let (client, other) = (&value("a connection", || block_on(Client::connect(config())).ok()), connect(&server));
+    let (client, other) = (
+        &value("a connection", || block_on(Client::connect(config())).ok()),
+        connect(&server),
+    );
     let topic = |client: &Client| Topic::new(client, "/topic", Retention::default());
     block_on(Queue::new(&other, "/queue", "").push(&[b""], 0)).unwrap();
     block_on(topic(&other).publish(b"")).unwrap();
     server.kill();
-    until("the connect timeout", || matches!(block_on(client.connected()), Err(ClientError::Unreachable { .. })));
+    until("the connect timeout", || {
+        matches!(block_on(client.connected()), Err(ClientError::Unreachable { .. }))
+    });
     let lock = Lock::new(client, "/lock", Mode::Exclusive, "");
     assert!(finishes(lock.try_lock_for(Duration::ZERO)).is_err());
     let mut waits: [Wait<'_>; 8] = [
         Box::pin(async { lock.lock().await.map(drop) }),
-        Box::pin(async { Semaphore::new(client, "/semaphore", 1, Layout::Kazoo, "").lock().await.map(drop) }),
+        Box::pin(async {
+            Semaphore::new(client, "/semaphore", 1, Layout::Kazoo, "")
+                .lock()
+                .await
+                .map(drop)
+        }),
         Box::pin(async { barrier::wait(client, "/barrier", None).await.map(drop) }),
         Box::pin(async { DoubleBarrier::new(client, "/double", 1, "").enter(None).await.map(drop) }),
         Box::pin(async { Queue::new(client, "/queue", "").take(None).await.map(drop) }),
@@ -133,7 +156,10 @@ fn waits_without_a_deadline_outlast_the_connect_timeout() {
     ];
     let mut registered = Box::pin(group::keep_registered(client, "/member", b"", |_| {}));
     assert_eq!(block_on(poll_once(&mut registered)), None);
-    assert_eq!(waits.each_mut().map(|wait| block_on(poll_once(wait))), [const { None }; 8]);
+    assert_eq!(
+        waits.each_mut().map(|wait| block_on(poll_once(wait))),
+        [const { None }; 8]
+    );
     server.restart();
     assert_eq!(waits.map(finishes), [const { Ok(()) }; 8]);
     let mut session = Session::open(server.address());

@@ -56,17 +56,26 @@ fn use_recipe(recipe: &str, client: &Client, path: &str) -> Result<(), ClientErr
             let barrier = DoubleBarrier::new(client, path, 1, "me");
             finishes(barrier.leave(&finishes(barrier.enter(None))?.expect("there is no deadline")))?;
         }
-        "counter" => assert_eq!(finishes(Counter::new(client, path, None).change(|count| Some(count + 1)))?, 1),
+        "counter" => assert_eq!(
+            finishes(Counter::new(client, path, None).change(|count| Some(count + 1)))?,
+            1
+        ),
         "queue" => {
             let mut queue = Queue::new(client, path, "me");
             finishes(queue.push(&[b"item"], 0))?;
-            assert!(finishes(finishes(queue.take(None))?.expect("there is no deadline").done())?);
+            assert!(finishes(
+                finishes(queue.take(None))?.expect("there is no deadline").done()
+            )?);
         }
         "topic" => {
             let mut topic = Topic::new(client, path, Retention::default());
             finishes(topic.publish(b"message"))?;
             assert!(finishes(topic.read(0, None))?.is_some());
-            finishes(finishes(topic.subscribe("me", None))?.expect("there is no deadline").confirm(1))?;
+            finishes(
+                finishes(topic.subscribe("me", None))?
+                    .expect("there is no deadline")
+                    .confirm(1),
+            )?;
         }
         "config" => {
             finishes(config::write(client, path, &[("db.url".into(), "x".into())], &[]))?;
@@ -83,14 +92,21 @@ fn use_recipe(recipe: &str, client: &Client, path: &str) -> Result<(), ClientErr
             assert!(finishes(Cache::start(client, path, Depth::All))?.get("a/b").is_some());
         }
         "group" => {
-            let member = Member { name: "me".into(), data: Vec::new() };
+            let member = Member {
+                name: "me".into(),
+                data: Vec::new(),
+            };
             let (znode, data) = group::member_znode(client, path, &member, group::Layout::Curator);
             let _registration = finishes(Registration::start(client, &znode, &data))?;
             assert_eq!(group::members(&block_on(group::read(client, path, false))?), [member]);
         }
         "services" => {
             let _registration = finishes(services::register(client, path, &Instance::new("web", "one")))?;
-            assert!(block_on(services::list(client, path, false))?.instances.contains_key("one"));
+            assert!(
+                block_on(services::list(client, path, false))?
+                    .instances
+                    .contains_key("one")
+            );
             finishes(services::next_turn(client, path))?;
         }
         _ => unreachable!("{recipe}"),
@@ -106,12 +122,20 @@ fn every_recipe_works_at_the_root_of_a_chroot() {
     for recipe in RECIPES {
         block_on(client.ensure(&format!("/existing/{recipe}"), CreateMode::Persistent)).unwrap();
         for chroot in [format!("/existing/{recipe}"), format!("/{recipe}/missing")] {
-            assert_eq!(use_recipe(recipe, &client.chroot(&chroot).unwrap(), "/"), Ok(()), "{chroot}");
+            assert_eq!(
+                use_recipe(recipe, &client.chroot(&chroot).unwrap(), "/"),
+                Ok(()),
+                "{chroot}"
+            );
         }
     }
     // The empty path was the only way to use these at the root.
     for recipe in ["semaphore", "queue", "topic", "config", "group"] {
-        assert_eq!(use_recipe(recipe, &client.chroot(&format!("/empty/{recipe}")).unwrap(), ""), Ok(()), "{recipe}");
+        assert_eq!(
+            use_recipe(recipe, &client.chroot(&format!("/empty/{recipe}")).unwrap(), ""),
+            Ok(()),
+            "{recipe}"
+        );
     }
 }
 
@@ -125,16 +149,34 @@ fn every_recipe_refuses_an_invalid_path() {
         for recipe in RECIPES {
             assert!(is_refused(use_recipe(recipe, &client, path)), "{recipe} at {path:?}");
         }
-        assert!(is_refused(finishes(View::read(&client, path, Depth::One, false)).map(drop)));
-        assert!(is_refused(finishes(Queue::new(&client, path, "me").take(None)).map(drop)));
-        assert!(is_refused(finishes(Topic::new(&client, path, Retention::default()).read(0, None)).map(drop)));
+        assert!(is_refused(
+            finishes(View::read(&client, path, Depth::One, false)).map(drop)
+        ));
+        assert!(is_refused(
+            finishes(Queue::new(&client, path, "me").take(None)).map(drop)
+        ));
+        assert!(is_refused(
+            finishes(Topic::new(&client, path, Retention::default()).read(0, None)).map(drop)
+        ));
         assert!(is_refused(finishes(barrier::wait(&client, path, None)).map(drop)));
     }
-    for recipe in ["lock", "election", "stripes", "barrier", "double barrier", "counter", "cache", "services"] {
+    for recipe in [
+        "lock",
+        "election",
+        "stripes",
+        "barrier",
+        "double barrier",
+        "counter",
+        "cache",
+        "services",
+    ] {
         assert!(is_refused(use_recipe(recipe, &client, "")), "{recipe}");
     }
     for id in ["", "a/b"] {
-        assert!(finishes(services::register(&client, "/", &Instance::new("web", id))).is_err(), "{id:?}");
+        assert!(
+            finishes(services::register(&client, "/", &Instance::new("web", id))).is_err(),
+            "{id:?}"
+        );
     }
     assert!(finishes(stripes::stripe(&client, "/", 0, "key")).is_err());
     assert!(finishes(Semaphore::new(&client, "/", 1, Layout::Kazoo, "me").lock()).is_err());

@@ -30,7 +30,12 @@ impl Link {
     fn relay(self, server: SocketAddr) -> String {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
-        thread::spawn(move || listener.incoming().map_while(Result::ok).for_each(|near| drop(self.join(near, server))));
+        thread::spawn(move || {
+            listener
+                .incoming()
+                .map_while(Result::ok)
+                .for_each(|near| drop(self.join(near, server)))
+        });
         address
     }
 
@@ -48,7 +53,9 @@ impl Link {
 
     fn set_up(&self, is_up: bool) {
         let open = std::mem::replace(&mut *self.0.lock().expect("no thread panics"), is_up.then(Vec::new));
-        open.into_iter().flatten().for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
+        open.into_iter()
+            .flatten()
+            .for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
     }
 }
 
@@ -60,13 +67,23 @@ struct Service {
 
 fn start_service(index: usize, ensemble: &Ensemble, database: Database) -> Service {
     let link = Link(Arc::new(Mutex::new(Some(Vec::new()))));
-    let servers: Vec<_> = ensemble.addresses().into_iter().map(|server| link.clone().relay(server)).collect();
-    let config = Config::new(&servers.join(",")).expect("it is well formed").session_timeout(Duration::from_secs(4));
+    let servers: Vec<_> = ensemble
+        .addresses()
+        .into_iter()
+        .map(|server| link.clone().relay(server))
+        .collect();
+    let config = Config::new(&servers.join(","))
+        .expect("it is well formed")
+        .session_timeout(Duration::from_secs(4));
     let client = block_on(Client::connect(config)).expect("the ensemble runs");
     let own = client.clone();
     let thread = thread::spawn(move || {
-        let publish =
-            async |price: &[u8], token| database.lock().expect("no thread panics").push((price.to_vec(), token, index));
+        let publish = async |price: &[u8], token| {
+            database
+                .lock()
+                .expect("no thread panics")
+                .push((price.to_vec(), token, index))
+        };
         let Err(error) = block_on(serve(&own, &index.to_string(), publish));
         error
     });
@@ -75,16 +92,37 @@ fn start_service(index: usize, ensemble: &Ensemble, database: Database) -> Servi
 
 #[test]
 fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outage() {
-    let (_header, code) = include_str!("../../../docs/examples/service.rs").split_once("\n\n").unwrap();
-    assert!(include_str!("../../../docs/applications/rust-services.md").contains(code), "the page lacks the example");
+    let (_header, code) = include_str!("../../../docs/examples/service.rs")
+        .split_once("\n\n")
+        .unwrap();
+    assert!(
+        include_str!("../../../docs/applications/rust-services.md").contains(code),
+        "the page lacks the example"
+    );
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
     let servers: Vec<_> = ensemble.addresses().iter().map(ToString::to_string).collect();
-    let (operator, database) = (block_on(Client::connect(config(&servers.join(",")))).unwrap(), Database::default());
+    let (operator, database) = (
+        block_on(Client::connect(config(&servers.join(",")))).unwrap(),
+        Database::default(),
+    );
     let services = [0, 1].map(|index| start_service(index, &ensemble, database.clone()));
     // Returns the instance that publishes the new price.
     let set_price = |price: &str| {
-        finishes(recipe::config::write(&operator, "/config/shop", &[("price".into(), price.into())], &[])).unwrap();
-        value(price, || database.lock().unwrap().last().filter(|last| last.0 == price.as_bytes()).map(|last| last.2))
+        finishes(recipe::config::write(
+            &operator,
+            "/config/shop",
+            &[("price".into(), price.into())],
+            &[],
+        ))
+        .unwrap();
+        value(price, || {
+            database
+                .lock()
+                .unwrap()
+                .last()
+                .filter(|last| last.0 == price.as_bytes())
+                .map(|last| last.2)
+        })
     };
     let registration = |index: usize| block_on(operator.exists(&format!("/services/shop/{index}"), false)).unwrap();
     let takes_part = |index: usize| {
@@ -121,7 +159,12 @@ fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outag
 
     block_on(services[leader].client.close());
     assert_ne!(set_price("after the handover"), leader);
-    until("closing the client ends the service", || services[leader].thread.is_finished());
+    until("closing the client ends the service", || {
+        services[leader].thread.is_finished()
+    });
     let published = database.lock().unwrap();
-    assert!(published.is_sorted_by(|earlier, later| earlier.1 < later.1), "{published:?}");
+    assert!(
+        published.is_sorted_by(|earlier, later| earlier.1 < later.1),
+        "{published:?}"
+    );
 }

@@ -11,13 +11,25 @@ const ALL_PERMISSIONS: i32 = 31;
 
 /// Gives the session the digest identity of `user`.
 pub(super) fn log_in(session: &mut Session, user: &str) {
-    let packet = Writer::new().int(0).string("digest").string(&format!("{user}:secret")).done();
+    let packet = Writer::new()
+        .int(0)
+        .string("digest")
+        .string(&format!("{user}:secret"))
+        .done();
     session.call(opcode::AUTH, &packet).expect("any digest is accepted");
 }
 
 /// Encodes a create whose ACL has one entry.
 pub(super) fn create(path: &str, scheme: &str, id: &[u8]) -> Vec<u8> {
-    Writer::new().string(path).buffer(None).int(1).int(ALL_PERMISSIONS).string(scheme).buffer(Some(id)).int(0).done()
+    Writer::new()
+        .string(path)
+        .buffer(None)
+        .int(1)
+        .int(ALL_PERMISSIONS)
+        .string(scheme)
+        .buffer(Some(id))
+        .int(0)
+        .done()
 }
 
 /// Encodes a multi or a multiRead whose operations all have one opcode.
@@ -44,7 +56,9 @@ fn create_many(session: &mut Session, prefix: &str, count: usize) -> Result<(), 
 #[test]
 fn a_multi_may_expand_to_what_every_member_accepts() {
     // No member fails in this test, however long a multi takes on a busy host.
-    let settings = ensemble::Settings::new().line("syncLimit", 120).line("ringkeeper.suspectAfterMs", 20_000);
+    let settings = ensemble::Settings::new()
+        .line("syncLimit", 120)
+        .line("ringkeeper.suspectAfterMs", 20_000);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
     ensemble.spawn(0);
     ensemble.spawn(1);
@@ -77,6 +91,9 @@ fn a_write_that_does_not_fit_in_the_log_is_rejected() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
     let id = [&vec![0xff; 800_000][..], b":hash"].concat();
-    assert_eq!(session.call(opcode::CREATE, &create("/a", "digest", &id)), Err(code::BAD_ARGUMENTS));
+    assert_eq!(
+        session.call(opcode::CREATE, &create("/a", "digest", &id)),
+        Err(code::BAD_ARGUMENTS)
+    );
     assert_eq!(session.create("/a", b"", 0), Ok("/a".to_owned()));
 }

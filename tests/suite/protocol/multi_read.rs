@@ -12,17 +12,26 @@ use crate::start;
 /// Sends a multiRead that reads `path` `count` times.
 fn read(session: &mut Session, op: i32, path: &str, count: usize) -> Result<(), i32> {
     let body = Writer::new().string(path).byte(0).done();
-    session.call(opcode::MULTI_READ, &multi(op, repeat_n(body, count))).map(drop)
+    session
+        .call(opcode::MULTI_READ, &multi(op, repeat_n(body, count)))
+        .map(drop)
 }
 
 /// The larger limit is reached in a later slice of the reply.
 #[test]
 fn the_number_of_reads_can_be_limited() {
     for limit in [3, 1000] {
-        let server = start(Settings::new().line("multiRead.maxOps", limit).line("multiRead.maxResponseBytes", -1));
+        let server = start(
+            Settings::new()
+                .line("multiRead.maxOps", limit)
+                .line("multiRead.maxResponseBytes", -1),
+        );
         let mut session = Session::open(server.address());
         for path in ["/", "/missing"] {
-            assert_eq!(read(&mut session, opcode::GET_DATA, path, limit + 1), Err(code::BAD_ARGUMENTS));
+            assert_eq!(
+                read(&mut session, opcode::GET_DATA, path, limit + 1),
+                Err(code::BAD_ARGUMENTS)
+            );
             assert_eq!(read(&mut session, opcode::GET_DATA, path, limit), Ok(()));
         }
     }
@@ -35,11 +44,20 @@ fn the_data_and_the_names_in_a_reply_can_be_limited() {
     session.create("/small", &[0; 8], 0).expect("it is new");
     session.create("/large", &[0; 8_000], 0).expect("it is new");
     let children = (1000..3000).map(|name| create(&format!("/small/{name}"), "world", b"anyone"));
-    session.call(opcode::MULTI, &multi(opcode::CREATE, children)).expect("they are new");
-    let at_limit =
-        [(opcode::GET_DATA, "/large", 2), (opcode::GET_DATA, "/small", 2000), (opcode::GET_CHILDREN, "/small", 2)];
+    session
+        .call(opcode::MULTI, &multi(opcode::CREATE, children))
+        .expect("they are new");
+    let at_limit = [
+        (opcode::GET_DATA, "/large", 2),
+        (opcode::GET_DATA, "/small", 2000),
+        (opcode::GET_CHILDREN, "/small", 2),
+    ];
     for (op, path, count) in at_limit {
-        assert_eq!(read(&mut session, op, path, count + 1), Err(code::BAD_ARGUMENTS), "{op} {path}");
+        assert_eq!(
+            read(&mut session, op, path, count + 1),
+            Err(code::BAD_ARGUMENTS),
+            "{op} {path}"
+        );
         assert_eq!(read(&mut session, op, path, count), Ok(()), "{op} {path}");
     }
 }

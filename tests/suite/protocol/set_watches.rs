@@ -17,7 +17,9 @@ fn create_private(server: &Server, paths: &[&str]) -> Session {
     let mut owner = Session::open(server.address());
     log_in(&mut owner, "owner");
     for path in paths {
-        owner.call(opcode::CREATE, &create(path, "auth", b"")).expect("it is new");
+        owner
+            .call(opcode::CREATE, &create(path, "auth", b""))
+            .expect("it is new");
     }
     owner
 }
@@ -26,15 +28,22 @@ fn create_private(server: &Server, paths: &[&str]) -> Session {
 fn set_watches(session: &mut Session, lists: [&[&str]; 3]) {
     let mut request = Writer::new().long(0);
     for paths in lists {
-        request = paths.iter().fold(request.int(length(paths.len())), |request, path| request.string(path));
+        request = paths
+            .iter()
+            .fold(request.int(length(paths.len())), |request, path| request.string(path));
     }
-    session.call(opcode::SET_WATCHES, &request.done()).expect("the paths are valid");
+    session
+        .call(opcode::SET_WATCHES, &request.done())
+        .expect("the paths are valid");
 }
 
 fn assert_events(session: &mut Session, expected: &[(i32, &str)]) {
     session.sync();
     let events = std::mem::take(&mut session.events);
-    assert_eq!(Vec::from_iter(events.iter().map(|event| (event.kind, &*event.path))), expected);
+    assert_eq!(
+        Vec::from_iter(events.iter().map(|event| (event.kind, &*event.path))),
+        expected
+    );
 }
 
 #[test]
@@ -49,7 +58,10 @@ fn missed_events_wait_for_an_identity_that_may_read_the_znode() {
     assert_events(&mut session, &[]);
 
     log_in(&mut session, "owner");
-    assert_events(&mut session, &[(DATA_CHANGED, "/a"), (CREATED, "/b"), (CHILDREN_CHANGED, "/c")]);
+    assert_events(
+        &mut session,
+        &[(DATA_CHANGED, "/a"), (CREATED, "/b"), (CHILDREN_CHANGED, "/c")],
+    );
     log_in(&mut session, "another");
     assert_events(&mut session, &[]);
     set_watches(&mut session, [&[], &["/b"], &[]]);
@@ -66,6 +78,17 @@ fn a_znode_that_is_deleted_before_the_client_authenticates_is_reported_as_delete
     assert_events(&mut session, &[]);
     log_in(&mut session, "owner");
     let event = session.connection().receive();
-    let expected = Writer::new().int(-1).long(-1).int(0).int(DELETED).int(3).string("/a").done();
-    assert_eq!(event, Received::Frame(expected), "the event must not wait for another request");
+    let expected = Writer::new()
+        .int(-1)
+        .long(-1)
+        .int(0)
+        .int(DELETED)
+        .int(3)
+        .string("/a")
+        .done();
+    assert_eq!(
+        event,
+        Received::Frame(expected),
+        "the event must not wait for another request"
+    );
 }

@@ -27,7 +27,9 @@ pub fn connect_from(source: Ipv4Addr, address: SocketAddr) -> TcpStream {
     let stream = TcpStream::from(socket.expect("a socket can be made"));
     rustix::net::bind(&stream, &SocketAddr::from((source, 0))).expect("it is a local address");
     rustix::net::connect(&stream, &address).expect("it listens");
-    stream.set_read_timeout(Some(FRAME_LIMIT)).expect("the timeout is not zero");
+    stream
+        .set_read_timeout(Some(FRAME_LIMIT))
+        .expect("the timeout is not zero");
     stream
 }
 
@@ -51,7 +53,10 @@ impl<S: Read + Write> Client<S> {
 
     fn exchange(&mut self, message: &[u8]) -> Option<Vec<u8>> {
         let mut len = [0; 4];
-        self.0.write_all(&frame(message)).and_then(|()| self.0.read_exact(&mut len)).ok()?;
+        self.0
+            .write_all(&frame(message))
+            .and_then(|()| self.0.read_exact(&mut len))
+            .ok()?;
         let mut reply = vec![0; u32::from_be_bytes(len) as usize];
         self.0.read_exact(&mut reply).ok().map(|()| reply)
     }
@@ -72,8 +77,17 @@ impl<S: Read + Write> Client<S> {
     /// Returns whether the client may read a znode that only `identity` may read.
     fn has_rights_of(&mut self, identity: &str) -> bool {
         let (scheme, id) = identity.split_once(':').expect("scheme:id");
-        let create = Writer::new().string("/n").buffer(None).int(1).int(31).string(scheme).string(id).int(2);
-        let path = Reader::new(&self.call(opcode::CREATE, create).body).string().expect("it was created");
+        let create = Writer::new()
+            .string("/n")
+            .buffer(None)
+            .int(1)
+            .int(31)
+            .string(scheme)
+            .string(id)
+            .int(2);
+        let path = Reader::new(&self.call(opcode::CREATE, create).body)
+            .string()
+            .expect("it was created");
         self.call(opcode::GET_DATA, Writer::new().string(&path).byte(0)).err == code::OK
     }
 }
@@ -87,7 +101,13 @@ fn proxy_in(authority: &Authority, member: impl ToString, arguments: &str) -> Pr
     let mut command = Command::new(BINARY);
     command.current_dir(authority.path(""));
     let member = member.to_string();
-    Proxy::spawn(command, &["--server", &member].into_iter().chain(arguments.split(' ')).collect::<Vec<_>>())
+    Proxy::spawn(
+        command,
+        &["--server", &member]
+            .into_iter()
+            .chain(arguments.split(' '))
+            .collect::<Vec<_>>(),
+    )
 }
 
 #[test]
@@ -107,7 +127,10 @@ fn a_client_has_the_rights_of_its_own_address_or_none() {
             [mode != "never", false],
             "{mode}"
         );
-        assert_eq!(support::four_letter::ask(proxy.address(), "ruok").expect("an answer"), "imok");
+        assert_eq!(
+            support::four_letter::ask(proxy.address(), "ruok").expect("an answer"),
+            "imok"
+        );
     }
 }
 
@@ -120,16 +143,33 @@ fn a_client_has_the_rights_of_its_own_certificate_and_never_the_proxys() {
     let both_ways =
         format!("--tls ca.pem --tls-key bob.pem --secure-listen {front} --secure-key server.pem --secure-trust ca.pem");
 
-    let proxy = proxy_in(&authority, secure, &format!("{both_ways} --optional-client-certificate"));
+    let proxy = proxy_in(
+        &authority,
+        secure,
+        &format!("{both_ways} --optional-client-certificate"),
+    );
     proxy.wait_until_ready();
     let mut alice = Client::open(connect_tls(front, &authority, Some("alice.pem"))).expect("a session");
     assert_eq!(alice.identities(), format!("{IP} {ALICE}"));
-    assert_eq!([ALICE, "x509:CN=bob,O=Example"].map(|identity| alice.has_rights_of(identity)), [true, false]);
+    assert_eq!(
+        [ALICE, "x509:CN=bob,O=Example"].map(|identity| alice.has_rights_of(identity)),
+        [true, false]
+    );
     assert_eq!(identities(connect_tls(front, &authority, None)).as_deref(), Some(IP));
-    assert_eq!(identities(connect_from(OTHER_ADDRESS, proxy.address())).as_deref(), Some(IP));
+    assert_eq!(
+        identities(connect_from(OTHER_ADDRESS, proxy.address())).as_deref(),
+        Some(IP)
+    );
 
-    let proxy = proxy_in(&authority, secure, "--tls ca.pem --tls-key bob.pem --proxy-protocol never");
-    assert_eq!(identities(connect_from(OTHER_ADDRESS, proxy.address())).as_deref(), Some(""));
+    let proxy = proxy_in(
+        &authority,
+        secure,
+        "--tls ca.pem --tls-key bob.pem --proxy-protocol never",
+    );
+    assert_eq!(
+        identities(connect_from(OTHER_ADDRESS, proxy.address())).as_deref(),
+        Some("")
+    );
 }
 
 #[test]
@@ -139,7 +179,11 @@ fn zookeeper_is_used_with_the_proxys_certificate_only_if_that_is_allowed() {
     let _server = Server::start(&Kind::ZooKeeper395, settings);
     let sharing = proxy_in(&authority, secure, "--tls ca.pem --tls-key alice.pem --share-identity");
     sharing.wait_until_ready();
-    assert!(identities(connect_from(OTHER_ADDRESS, sharing.address())).expect("a session").contains(ALICE));
+    assert!(
+        identities(connect_from(OTHER_ADDRESS, sharing.address()))
+            .expect("a session")
+            .contains(ALICE)
+    );
 
     let strict = proxy_in(&authority, secure, "--tls ca.pem --tls-key alice.pem");
     assert_eq!(identities(connect_from(OTHER_ADDRESS, strict.address())), None);
@@ -162,9 +206,13 @@ fn clients_need_a_trusted_certificate_and_a_reload_replaces_the_proxys() {
     assert!(Client::open(connect_tls(front, &authority, None)).is_none());
     assert!(Client::open(connect_tls(front, &authority, Some("stranger.pem"))).is_none());
     assert!(Client::open(connect_from(OTHER_ADDRESS, front)).is_none());
-    ["it sent no certificate", "no authority in --secure-trust", "it sent plaintext"]
-        .into_iter()
-        .for_each(|why| proxy.wait_for_log(why));
+    [
+        "it sent no certificate",
+        "no authority in --secure-trust",
+        "it sent plaintext",
+    ]
+    .into_iter()
+    .for_each(|why| proxy.wait_for_log(why));
     let mut early = Client::open(connect_tls(front, &authority, Some("alice.pem"))).expect("a session");
 
     fs::copy(other.path("server.p12"), authority.path("server.p12")).expect("the file exists");
@@ -185,8 +233,16 @@ fn a_member_is_used_only_if_its_certificate_is_trusted_and_names_it() {
     let by_name = format!("localhost:{}", secure.port());
     proxy_in(&authority, &by_name, "--tls ca.pem --tls-key bob.pem").wait_until_ready();
     for (member, arguments, reason) in [
-        (secure.to_string(), "--tls ca.pem --tls-key bob.pem", "its certificate names another host"),
-        (by_name.clone(), "--tls alice.crt --tls-key bob.pem", "has signed its certificate"),
+        (
+            secure.to_string(),
+            "--tls ca.pem --tls-key bob.pem",
+            "its certificate names another host",
+        ),
+        (
+            by_name.clone(),
+            "--tls alice.crt --tls-key bob.pem",
+            "has signed its certificate",
+        ),
         (by_name, "--tls ca.pem", "give one with --tls-key"),
     ] {
         let proxy = proxy_in(&authority, member, arguments);

@@ -32,7 +32,10 @@ fn slow_reader(proxy: &Proxy, count: usize) -> Session {
 
 fn memory_kib(proxy: &Proxy, field: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", proxy.process_id())).expect("the process exists");
-    let line = status.lines().find_map(|line| line.strip_prefix(field)).expect("Linux reports it");
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix(field))
+        .expect("Linux reports it");
     line.trim().trim_end_matches(" kB").parse().expect("a number")
 }
 
@@ -41,9 +44,16 @@ fn longest_send_queue(proxy: &Proxy) -> usize {
     let local_port = format!(":{:04X}", proxy.address().port());
     let queue = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        usize::from_str_radix(fields.get(4)?.split_once(':')?.0, 16).ok().filter(|_| fields[1].ends_with(&local_port))
+        usize::from_str_radix(fields.get(4)?.split_once(':')?.0, 16)
+            .ok()
+            .filter(|_| fields[1].ends_with(&local_port))
     };
-    fs::read_to_string("/proc/net/tcp").expect("Linux has it").lines().filter_map(queue).max().unwrap_or(0)
+    fs::read_to_string("/proc/net/tcp")
+        .expect("Linux has it")
+        .lines()
+        .filter_map(queue)
+        .max()
+        .unwrap_or(0)
 }
 
 #[test]
@@ -68,7 +78,15 @@ fn the_open_file_limit_bounds_the_connections() {
     let server = start(Settings::new());
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -n 132; exec \"$0\" \"$@\"", BINARY]);
-    let proxy = Proxy::spawn(limited, &["--server", &server.connect_string(), "--threads=1", "--max-connections=1000"]);
+    let proxy = Proxy::spawn(
+        limited,
+        &[
+            "--server",
+            &server.connect_string(),
+            "--threads=1",
+            "--max-connections=1000",
+        ],
+    );
     proxy.wait_for_log("the open-file limit allows only 10 connections");
     let _sessions: Vec<_> = (0..10).map(|_| Session::open(proxy.address())).collect();
     assert!(is_refused(&proxy));
@@ -79,37 +97,71 @@ fn the_proxy_survives_running_out_of_descriptors() {
     let (_server, proxy) = behind_proxy(&[]);
     let mut session = Session::open(proxy.address());
     let pid = Pid::from_raw(proxy.process_id().cast_signed());
-    let before = prlimit(pid, Resource::Nofile, Rlimit { current: Some(3), ..getrlimit(Resource::Nofile) });
+    let before = prlimit(
+        pid,
+        Resource::Nofile,
+        Rlimit {
+            current: Some(3),
+            ..getrlimit(Resource::Nofile)
+        },
+    );
     let waiting = Connection::open(proxy.address());
     support::wait::until("accept fails", || proxy.log().contains("cannot accept connections"));
     session.sync();
     prlimit(pid, Resource::Nofile, before.expect("the process is ours")).expect("the hard limit is unchanged");
-    Session::handshake_on(waiting, &Handshake::default()).expect("a session").sync();
+    Session::handshake_on(waiting, &Handshake::default())
+        .expect("a session")
+        .sync();
 }
 
 #[test]
 fn invalid_input_closes_only_its_own_connection() {
     let (_server, proxy) = behind_proxy(&["--max-request-bytes=2000", "--max-reply-bytes=1500"]);
     let mut bystander = Session::open(proxy.address());
-    for first in [&[0xff; 4][..], &1025_i32.to_be_bytes(), b"GET / HTTP/1.1\r\n\r\n", &frame(b""), &frame(b"short")] {
+    for first in [
+        &[0xff; 4][..],
+        &1025_i32.to_be_bytes(),
+        b"GET / HTTP/1.1\r\n\r\n",
+        &frame(b""),
+        &frame(b"short"),
+    ] {
         let mut connection = Connection::open(proxy.address());
         connection.send(first);
         assert!(connection.closes(), "{first:?}");
     }
     let mut session = Session::open(proxy.address());
-    let set = |len: usize| Writer::new().string("/a").buffer(Some(&vec![0; len - 22])).int(-1).done();
+    let set = |len: usize| {
+        Writer::new()
+            .string("/a")
+            .buffer(Some(&vec![0; len - 22]))
+            .int(-1)
+            .done()
+    };
     session.create("/a", b"", 0).expect("a new znode");
-    session.call(opcode::SET_DATA, &set(2000)).expect("a request of the maximum length");
-    assert_eq!(session.try_call(opcode::SET_DATA, &set(2001)).err(), Some(Received::Closed));
+    session
+        .call(opcode::SET_DATA, &set(2000))
+        .expect("a request of the maximum length");
     assert_eq!(
-        Session::open(proxy.address()).try_call(opcode::GET_DATA, &get_request("/a")).err(),
+        session.try_call(opcode::SET_DATA, &set(2001)).err(),
+        Some(Received::Closed)
+    );
+    assert_eq!(
+        Session::open(proxy.address())
+            .try_call(opcode::GET_DATA, &get_request("/a"))
+            .err(),
         Some(Received::Closed)
     );
     let mut session = Session::open(proxy.address());
     session.connection().send_frame(b"abc");
-    assert!(session.connection().closes(), "the member rejects a request without a header");
+    assert!(
+        session.connection().closes(),
+        "the member rejects a request without a header"
+    );
     bystander.sync();
-    assert_eq!(["request_length", "reply_length"].map(|why| proxy.sum("rejections_total", why)), [4, 1]);
+    assert_eq!(
+        ["request_length", "reply_length"].map(|why| proxy.sum("rejections_total", why)),
+        [4, 1]
+    );
 }
 
 #[test]
@@ -140,7 +192,9 @@ fn a_client_that_never_reads_is_dropped() {
     let (_server, proxy) = behind_proxy(&["--send-timeout-ms=200"]);
     let _session = slow_reader(&proxy, 40);
     proxy.wait_for("the drop", |proxy| proxy.sum("rejections_total", "slow_reader") == 1);
-    proxy.wait_for("freed memory", |proxy| proxy.metric("connections") + proxy.metric("buffer_bytes") == 0);
+    proxy.wait_for("freed memory", |proxy| {
+        proxy.metric("connections") + proxy.metric("buffer_bytes") == 0
+    });
 }
 
 #[test]
@@ -149,7 +203,11 @@ fn a_client_is_not_read_while_its_member_hangs() {
     let mut session = Session::open(proxy.address());
     session.create("/a", b"", 0).expect("a new znode");
     server.send_signal("STOP");
-    let set = Writer::new().string("/a").buffer(Some(&vec![0; MEGABYTE])).int(-1).done();
+    let set = Writer::new()
+        .string("/a")
+        .buffer(Some(&vec![0; MEGABYTE]))
+        .int(-1)
+        .done();
     std::thread::scope(|scope| {
         scope.spawn(|| (0..30).for_each(|_| _ = session.send(opcode::SET_DATA, &set)));
         proxy.wait_for("a silent member", |proxy| proxy.sum("member_status", "silent") == 1);
@@ -166,9 +224,13 @@ fn at_the_memory_limit_the_largest_holders_are_dropped() {
     let mut bystander = Session::open(proxy.address());
     let incomplete = &frame(&vec![0; MEGABYTE])[..MEGABYTE];
     let mut hoarders: Vec<_> = (0..8).map(|_| Session::open(proxy.address())).collect();
-    hoarders.iter_mut().for_each(|session| session.connection().send(incomplete));
+    hoarders
+        .iter_mut()
+        .for_each(|session| session.connection().send(incomplete));
     proxy.wait_for("the drops", |proxy| proxy.sum("rejections_total", "memory") >= 4);
-    bystander.create("/a", &vec![0; 200_000], 0).expect("a smaller request has room");
+    bystander
+        .create("/a", &vec![0; 200_000], 0)
+        .expect("a smaller request has room");
     assert!(proxy.metric("buffer_bytes") <= 4_000_000);
 }
 
@@ -177,7 +239,12 @@ fn at_the_memory_limit_the_largest_holders_are_dropped() {
 fn slow_readers_of_long_replies_keep_the_process_within_the_limit() {
     let (_server, proxy) = behind_proxy(&["--max-buffer-bytes=32MiB", "--threads=2", "--send-timeout-ms=1s"]);
     let mut bystander = slow_reader(&proxy, 0);
-    let get = Writer::new().int(opcode::GET_DATA).byte(0).int(-1).raw(&get_request("/large")).done();
+    let get = Writer::new()
+        .int(opcode::GET_DATA)
+        .byte(0)
+        .int(-1)
+        .raw(&get_request("/large"))
+        .done();
     let four_megabytes = Writer::new().raw(&get.repeat(4)).int(-1).byte(1).int(-1).done();
     let mut readers: Vec<_> = (0..40).map(|_| Session::open(proxy.address())).collect();
     let before_kib = memory_kib(&proxy, "VmHWM:");
@@ -186,11 +253,17 @@ fn slow_readers_of_long_replies_keep_the_process_within_the_limit() {
     }
     proxy.wait_for("the drops", |proxy| {
         bystander.sync();
-        assert!(longest_send_queue(proxy) < MEGABYTE, "a container's limit includes socket buffers");
+        assert!(
+            longest_send_queue(proxy) < MEGABYTE,
+            "a container's limit includes socket buffers"
+        );
         proxy.metric("connections") == 1
     });
     let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
-    assert!(grown_mib <= 32 + 4 && proxy.sum("rejections_total", "memory") > 0, "{grown_mib} MiB");
+    assert!(
+        grown_mib <= 32 + 4 && proxy.sum("rejections_total", "memory") > 0,
+        "{grown_mib} MiB"
+    );
 }
 
 #[test]
@@ -211,8 +284,10 @@ fn the_default_memory_limit_is_a_quarter_of_the_containers() {
     let script = "mount -t tmpfs limits /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && \
                   echo 268435456 | tee memory.max >memory/memory.limit_in_bytes";
     let (container, server) = (Namespace::hold(Kind::Mount, script, &[]), start(Settings::new()));
-    let proxy =
-        Proxy::spawn(container.inside(&Command::new(BINARY)), &["--threads=2", "--server", &server.connect_string()]);
+    let proxy = Proxy::spawn(
+        container.inside(&Command::new(BINARY)),
+        &["--threads=2", "--server", &server.connect_string()],
+    );
     assert_eq!(proxy.metric("max_buffer_bytes"), 64 << 20);
 }
 
@@ -230,7 +305,14 @@ fn a_session_moves_in_the_middle_of_a_long_reply() {
 fn an_idle_client_takes_at_most_4_kib() {
     const CLIENTS: u64 = 1_000;
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("the soft limit can be raised");
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: limit.maximum,
+            ..limit
+        },
+    )
+    .expect("the soft limit can be raised");
     let server = start(Settings::new().line("forceSync", "no"));
     let proxy = Proxy::start(BINARY, &[server.address()], &["--threads=1", "--runtime", "auto"]);
     let open = |count: u64| -> Vec<Session> {
@@ -248,9 +330,15 @@ fn an_idle_client_takes_at_most_4_kib() {
 #[test]
 fn the_metrics_port_recovers_from_too_many_connections() {
     let (_server, proxy) = behind_proxy(&[]);
-    let descriptors = || fs::read_dir(format!("/proc/{}/fd", proxy.process_id())).expect("it runs").count();
+    let descriptors = || {
+        fs::read_dir(format!("/proc/{}/fd", proxy.process_id()))
+            .expect("it runs")
+            .count()
+    };
     let before = descriptors();
-    let idle: Vec<_> = (0..100).map(|_| TcpStream::connect(proxy.metrics_address()).expect("it listens")).collect();
+    let idle: Vec<_> = (0..100)
+        .map(|_| TcpStream::connect(proxy.metrics_address()).expect("it listens"))
+        .collect();
     support::wait::until("the port is full", || descriptors() >= before + 60);
     Session::open(proxy.address()).sync();
     assert!(descriptors() <= before + 70);

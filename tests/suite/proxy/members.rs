@@ -39,10 +39,22 @@ fn imitate_member(mut stream: TcpStream, has_header: bool, configs: &[String], s
     if has_header {
         let mut header = [0; 16];
         stream.read_exact(&mut header)?;
-        assert_eq!(header[12..], [0x20, 0, 0, 0], "a health connection's header names no client");
+        assert_eq!(
+            header[12..],
+            [0x20, 0, 0, 0],
+            "a health connection's header names no client"
+        );
     }
     receive(&mut stream)?;
-    stream.write_all(&frame(&Writer::new().int(0).int(10_000).long(1).buffer(Some(&[0; 16])).byte(0).done()))?;
+    stream.write_all(&frame(
+        &Writer::new()
+            .int(0)
+            .int(10_000)
+            .long(1)
+            .buffer(Some(&[0; 16]))
+            .byte(0)
+            .done(),
+    ))?;
     let mut configs = configs.iter();
     loop {
         let request = receive(&mut stream)?;
@@ -53,10 +65,22 @@ fn imitate_member(mut stream: TcpStream, has_header: bool, configs: &[String], s
             stream.write_all(&frame(&reply.string("/").done()))?;
             continue;
         }
-        stream.write_all(&frame(&reply.string(configs.next().expect("one read for each")).raw(&[0; 68]).done()))?;
+        stream.write_all(&frame(
+            &reply
+                .string(configs.next().expect("one read for each"))
+                .raw(&[0; 68])
+                .done(),
+        ))?;
         if configs.len() > 0 {
             stream.write_all(&frame(
-                &Writer::new().int(-1).long(0).int(0).int(3).int(3).string("/zookeeper/config").done(),
+                &Writer::new()
+                    .int(-1)
+                    .long(0)
+                    .int(0)
+                    .int(3)
+                    .int(3)
+                    .string("/zookeeper/config")
+                    .done(),
             ))?;
         }
     }
@@ -68,15 +92,24 @@ fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
     let (member, unused) = (free_address(), free_address().port().to_string());
     let listener = TcpListener::bind(member).expect("the port is free");
     let fill = |text: &str| {
-        let hosts = text.replace('A', "127.0.0.1").replace('B', "127.0.0.2").replace('C', "127.0.0.3");
+        let hosts = text
+            .replace('A', "127.0.0.1")
+            .replace('B', "127.0.0.2")
+            .replace('C', "127.0.0.3");
         hosts.replace('P', &member.port().to_string()).replace('Q', &unused)
     };
     let texts = configs.iter().map(|(version, members)| {
-        let lines = members.split(' ').zip(1..).map(|(member, id)| format!("server.{id}={}\n", fill(member)));
+        let lines = members
+            .split(' ')
+            .zip(1..)
+            .map(|(member, id)| format!("server.{id}={}\n", fill(member)));
         format!("{}version={version:x}", lines.collect::<String>())
     });
-    let (texts, syncs, has_header): (Vec<_>, _, _) =
-        (texts.collect(), Arc::new(AtomicUsize::new(0)), arguments.contains("always"));
+    let (texts, syncs, has_header): (Vec<_>, _, _) = (
+        texts.collect(),
+        Arc::new(AtomicUsize::new(0)),
+        arguments.contains("always"),
+    );
     let counter = Arc::clone(&syncs);
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -88,17 +121,27 @@ fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
     let proxy = Proxy::spawn(Command::new(BINARY), &words.split(' ').collect::<Vec<_>>());
     let mut expected: Vec<_> = expected.split(' ').map(fill).collect();
     expected.sort();
-    proxy.wait_for(&words, |proxy| syncs.load(Ordering::Relaxed) >= 3 && listed(proxy) == expected.join(" "));
+    proxy.wait_for(&words, |proxy| {
+        syncs.load(Ordering::Relaxed) >= 3 && listed(proxy) == expected.join(" ")
+    });
 }
 
 #[test]
 fn a_configured_member_keeps_its_name_and_the_others_follow_the_ensemble() {
-    assert_list("localhost:P=5,C:P", &[(1, "A:1:2;0.0.0.0:P B:1:2;0.0.0.0:Q C:1:2;B:P")], "localhost:P B:Q B:P");
+    assert_list(
+        "localhost:P=5,C:P",
+        &[(1, "A:1:2;0.0.0.0:P B:1:2;0.0.0.0:Q C:1:2;B:P")],
+        "localhost:P B:Q B:P",
+    );
 }
 
 #[test]
 fn the_newest_configuration_wins() {
-    assert_list("A:P", &[(1, "A:1:2;P"), (3, "A:1:2;P B:1:2;P"), (2, "A:1:2;P C:1:2;P")], "A:P B:P");
+    assert_list(
+        "A:P",
+        &[(1, "A:1:2;P"), (3, "A:1:2;P B:1:2;P"), (2, "A:1:2;P C:1:2;P")],
+        "A:P B:P",
+    );
 }
 
 #[test]
@@ -129,7 +172,9 @@ fn the_configured_servers_return_while_no_listed_member_answers() {
 
 #[test]
 fn sessions_leave_a_member_that_reconfig_removes() {
-    let settings = ensemble::Settings::new().line("reconfigEnabled", true).line("skipACL", "yes");
+    let settings = ensemble::Settings::new()
+        .line("reconfigEnabled", true)
+        .line("skipACL", "yes");
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let lines: Vec<String> = (0..3).map(|index| ensemble.line(index)).collect();
     for index in 0..3 {
@@ -142,12 +187,22 @@ fn sessions_leave_a_member_that_reconfig_removes() {
     let removed = (leader + 1) % 3;
     let proxy = Proxy::start(BINARY, &[ensemble.address(removed)], &["--threads=1"]);
     proxy.wait_for("all members", |proxy| proxy.sum("member_status", "in_step") == 3);
-    let handshake = support::client::Handshake { timeout_ms: 20_000, ..Default::default() };
-    let mut sessions: Vec<_> =
-        (0..3).map(|_| Session::handshake(proxy.address(), &handshake).expect("a session")).collect();
+    let handshake = support::client::Handshake {
+        timeout_ms: 20_000,
+        ..Default::default()
+    };
+    let mut sessions: Vec<_> = (0..3)
+        .map(|_| Session::handshake(proxy.address(), &handshake).expect("a session"))
+        .collect();
     assert!(proxy.sum("member_sessions", ensemble.address(removed)) > 0);
 
-    let words = ["reconfig", "--server", &ensemble.address(leader).to_string(), "--remove", &(removed + 1).to_string()];
+    let words = [
+        "reconfig",
+        "--server",
+        &ensemble.address(leader).to_string(),
+        "--remove",
+        &(removed + 1).to_string(),
+    ];
     ringkeeper(&words, None).expect_success("reconfig");
     proxy.wait_for("the shorter list", |proxy| {
         sessions.iter_mut().for_each(Session::sync);

@@ -18,7 +18,10 @@ fn the_members_connection_limit_is_named_before_a_failure_reaches_it() {
     let follower = (ensemble.wait_for_leader() + 1) % 3;
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &["--threads=2"]);
     proxy.wait_for_log("clients=0 safe_clients=20");
-    let handshake = Handshake { timeout_ms: 120_000, ..Handshake::default() };
+    let handshake = Handshake {
+        timeout_ms: 120_000,
+        ..Handshake::default()
+    };
     let mut sessions = Vec::new();
     for (count, warning) in [(16, "near that limit"), (21, "sessions will expire if a member stops")] {
         assert!(!proxy.log().contains(warning));
@@ -50,10 +53,16 @@ fn a_client_that_watches_the_member_list_gets_the_true_one_and_is_named() {
 #[test]
 fn a_proxy_does_not_use_another_proxy_and_both_log_why() {
     let (_server, inner) = behind_proxy(&[]);
-    let outer = Proxy::spawn(Command::new(BINARY), &["--threads=1", "--server", &inner.address().to_string()]);
+    let outer = Proxy::spawn(
+        Command::new(BINARY),
+        &["--threads=1", "--server", &inner.address().to_string()],
+    );
     outer.wait_for("the first check", |outer| outer.sum("member_status", "refusing") == 1);
     assert_eq!(ask(outer.address(), "ruok").unwrap(), "");
-    assert_eq!(Session::handshake(outer.address(), &Handshake::default()).err(), Some(Received::Closed));
+    assert_eq!(
+        Session::handshake(outer.address(), &Handshake::default()).err(),
+        Some(Received::Closed)
+    );
     assert_eq!(outer.get("/ready").0, 503);
     outer.wait_for_log("not using an address that leads to a proxy");
     inner.wait_for_log("refusing a client that is a proxy itself");

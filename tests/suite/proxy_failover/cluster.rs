@@ -21,7 +21,10 @@ impl Cluster {
     /// Starts the members and the proxy, and waits until the proxy uses all members.
     pub fn start(kinds: &[Kind], settings: Settings) -> Self {
         let ensemble = Ensemble::start(kinds, settings.line("syncLimit", 120));
-        let cluster = Self { proxy: Proxy::start(binary(), &ensemble.addresses(), &[]), ensemble };
+        let cluster = Self {
+            proxy: Proxy::start(binary(), &ensemble.addresses(), &[]),
+            ensemble,
+        };
         cluster.wait_until_all_are_in_step();
         cluster
     }
@@ -30,7 +33,9 @@ impl Cluster {
     pub fn wait_until_all_are_in_step(&self) {
         self.ensemble.wait_for_agreement();
         let size = self.ensemble.size() as u64;
-        self.proxy.wait_for("all members are in step", |proxy| proxy.sum("member_status", "in_step") == size);
+        self.proxy.wait_for("all members are in step", |proxy| {
+            proxy.sum("member_status", "in_step") == size
+        });
     }
 
     /// Returns the index of a follower and of the leader.
@@ -47,7 +52,11 @@ impl Cluster {
     /// Checks that the proxy has not closed any client's connection.
     #[track_caller]
     pub fn assert_no_closes(&self) {
-        let mut closes = [self.proxy.samples("closes_total"), self.proxy.samples("rejections_total")].concat();
+        let mut closes = [
+            self.proxy.samples("closes_total"),
+            self.proxy.samples("rejections_total"),
+        ]
+        .concat();
         closes.retain(|(_, count)| *count > 0);
         assert!(
             closes.is_empty(),

@@ -16,9 +16,14 @@ const REFUSAL: &str = "not using a server that belongs to another ensemble";
 
 /// Starts an ensemble that has a znode with this path.
 fn start_with(path: &str, size: usize) -> Ensemble {
-    let settings = Settings::new().line("syncLimit", 120).property("ringkeeper.suspectAfterMs", 60_000);
+    let settings = Settings::new()
+        .line("syncLimit", 120)
+        .property("ringkeeper.suspectAfterMs", 60_000);
     let ensemble = Ensemble::start(&vec![under_test(); size], settings);
-    ensemble.session(ensemble.wait_for_agreement()).create(path, b"", 0).expect("it serves");
+    ensemble
+        .session(ensemble.wait_for_agreement())
+        .create(path, b"", 0)
+        .expect("it serves");
     ensemble
 }
 
@@ -27,7 +32,10 @@ fn assert_sessions_find(proxy: &Proxy, path: &str) {
     let mut sessions: Vec<_> = (0..12).map(|_| Session::open(proxy.address())).collect();
     for session in &mut sessions {
         session.sync();
-        assert!(session.exists(path, false).is_ok(), "a session has reached the wrong ensemble");
+        assert!(
+            session.exists(path, false).is_ok(),
+            "a session has reached the wrong ensemble"
+        );
     }
 }
 
@@ -61,7 +69,11 @@ fn a_reload_changes_the_ensemble_only_if_it_replaces_all_servers() {
     let file = old.member(0).directory().join("proxy.toml");
     let write = |servers: &[SocketAddr]| {
         let names: Vec<_> = servers.iter().map(SocketAddr::to_string).collect();
-        fs::write(&file, format!("threads = 2\nfixed-members = true\nserver = '{}'", names.join(","))).unwrap();
+        fs::write(
+            &file,
+            format!("threads = 2\nfixed-members = true\nserver = '{}'", names.join(",")),
+        )
+        .unwrap();
     };
     write(&old.addresses());
     let proxy = Proxy::spawn(Command::new(binary()), &["--config", &file.to_string_lossy()]);
@@ -74,6 +86,8 @@ fn a_reload_changes_the_ensemble_only_if_it_replaces_all_servers() {
 
     write(&[new.address(2)]);
     proxy.send_signal("HUP");
-    proxy.wait_for("the new list alone", |proxy| proxy.samples("member_sessions").len() == 1);
+    proxy.wait_for("the new list alone", |proxy| {
+        proxy.samples("member_sessions").len() == 1
+    });
     assert_sessions_find(&proxy, "/new");
 }

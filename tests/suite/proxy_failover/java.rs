@@ -46,8 +46,21 @@ fn start_with_java_leader() -> Cluster {
 /// Suspends [`FROZEN`], which has this session, and sends it a sequential create.
 fn create_on_frozen_member(ensemble: &mut Ensemble, session: &mut Session) {
     ensemble.stop(FROZEN);
-    let acl = Writer::new().int(1).int(ALL_PERMISSIONS).string("world").string("anyone").done();
-    session.send(opcode::CREATE, &Writer::new().string("/job-").string("").raw(&acl).int(SEQUENTIAL).done());
+    let acl = Writer::new()
+        .int(1)
+        .int(ALL_PERMISSIONS)
+        .string("world")
+        .string("anyone")
+        .done();
+    session.send(
+        opcode::CREATE,
+        &Writer::new()
+            .string("/job-")
+            .string("")
+            .raw(&acl)
+            .int(SEQUENTIAL)
+            .done(),
+    );
 }
 
 /// Kills the ZooKeeper leader and resumes [`FROZEN`]. Returns the number of sequential znodes after the election.
@@ -58,11 +71,19 @@ fn count_after_election(ensemble: &mut Ensemble) -> usize {
     // This write follows all that the member has kept.
     let mut session = ensemble.session(FROZEN);
     session.set("/", b"", -1).expect("it serves");
-    session.children("/", false).expect("it serves").iter().filter(|name| name.starts_with("job-")).count()
+    session
+        .children("/", false)
+        .expect("it serves")
+        .iter()
+        .filter(|name| name.starts_with("job-"))
+        .count()
 }
 
 fn send_large_set(session: &mut Session, path: &str) -> i32 {
-    session.send(opcode::SET_DATA, &Writer::new().string(path).buffer(Some(&[0; LARGE_LEN])).int(-1).done())
+    session.send(
+        opcode::SET_DATA,
+        &Writer::new().string(path).buffer(Some(&[0; LARGE_LEN])).int(-1).done(),
+    )
 }
 
 /// Waits until a large value has arrived on a connection to this address, whose process is suspended.
@@ -111,9 +132,16 @@ fn one_shot_watches_and_digest_identities_move_between_java_members() {
         writer.create("/parent/child", b"", 0).unwrap();
     });
     until("the session has moved", || cluster.moves() > 0);
-    let missed =
-        [("/changed", DATA_CHANGED), ("/created", CREATED), ("/deleted", DELETED), ("/parent", CHILDREN_CHANGED)];
-    assert_eq!(take_events(&mut session), missed.map(|(path, kind)| (path.to_owned(), kind)));
+    let missed = [
+        ("/changed", DATA_CHANGED),
+        ("/created", CREATED),
+        ("/deleted", DELETED),
+        ("/parent", CHILDREN_CHANGED),
+    ];
+    assert_eq!(
+        take_events(&mut session),
+        missed.map(|(path, kind)| (path.to_owned(), kind))
+    );
 
     for path in ["/changed", "/created", "/unchanged"] {
         session.set(path, b"", -1).unwrap();
@@ -129,21 +157,33 @@ fn a_write_in_flight_or_a_persistent_watch_closes_the_connection_if_all_members_
     let (follower, _) = cluster.follower_and_leader();
     let [mut writing, mut watching] = [(); 2].map(|()| cluster.session_on(follower));
     writing.create("/node", b"", 0).unwrap();
-    watching.call(opcode::ADD_WATCH, &Writer::new().string("/").int(PERSISTENT_RECURSIVE).done()).unwrap();
+    watching
+        .call(
+            opcode::ADD_WATCH,
+            &Writer::new().string("/").int(PERSISTENT_RECURSIVE).done(),
+        )
+        .unwrap();
 
     // With all members frozen, the session cannot move before its write is in flight.
     (0..3).for_each(|member| cluster.ensemble.stop(member));
     send_large_set(&mut writing, "/node");
     wait_for_unread_value(cluster.ensemble.address(follower));
     cluster.ensemble.kill(follower);
-    (0..3).filter(|member| *member != follower).for_each(|member| cluster.ensemble.cont(member));
+    (0..3)
+        .filter(|member| *member != follower)
+        .for_each(|member| cluster.ensemble.cont(member));
 
     for session in [&mut writing, &mut watching] {
         assert_eq!(session.connection().receive(), Received::Closed);
     }
-    until("both closes are counted", || cluster.proxy.sum("closes_total", "no_history") == 2);
+    until("both closes are counted", || {
+        cluster.proxy.sum("closes_total", "no_history") == 2
+    });
     let mut resumed = writing.reattach(cluster.address()).unwrap();
-    assert_eq!((resumed.id(), resumed.exists("/node", false).unwrap().version), (writing.id(), 0));
+    assert_eq!(
+        (resumed.id(), resumed.exists("/node", false).unwrap().version),
+        (writing.id(), 0)
+    );
 }
 
 #[test]
@@ -164,8 +204,9 @@ fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
     wait_for_unread_value(cluster.ensemble.address(java));
     let applied = cluster.while_the_proxy_is_frozen(|ensemble| {
         ensemble.cont(leader);
-        let stat =
-            ensemble.wait_for("write", |_| observer.exists("/node", false).ok().filter(|stat| stat.version == 1));
+        let stat = ensemble.wait_for("write", |_| {
+            observer.exists("/node", false).ok().filter(|stat| stat.version == 1)
+        });
         ensemble.kill(java);
         stat
     });
@@ -178,7 +219,9 @@ fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
     assert_eq!((first, second.version), (applied, 2));
     assert_eq!(take_events(&mut session), [("/node".to_owned(), DATA_CHANGED)]);
     assert_eq!(session.exists("/node", false), Ok(second));
-    until("the recovered write is counted", || cluster.proxy.metric("recovered_writes_total") == 1);
+    until("the recovered write is counted", || {
+        cluster.proxy.metric("recovered_writes_total") == 1
+    });
 }
 
 /// Regression: the follower kept the old connection through the election, and forwarded its write to the next leader.

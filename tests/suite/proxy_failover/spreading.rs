@@ -29,7 +29,10 @@ struct Progress {
 
 /// Opens sessions and keeps them alive until the test is over. Panics if one loses its connection or expires.
 fn run_group(address: SocketAddr, progress: &Progress) {
-    let handshake = Handshake { timeout_ms: TIMEOUT_MS, ..Handshake::default() };
+    let handshake = Handshake {
+        timeout_ms: TIMEOUT_MS,
+        ..Handshake::default()
+    };
     let open = |_| {
         let mut session = Session::handshake(address, &handshake).expect("the proxy grants a session");
         send_ping(&mut session);
@@ -38,11 +41,17 @@ fn run_group(address: SocketAddr, progress: &Progress) {
     };
     let mut sessions: Vec<Session> = (0..GROUP_SESSIONS).map(open).collect();
     let expect_pong = |session: &mut Session| {
-        assert_eq!(session.receive_reply().map(|reply| (reply.xid, reply.err)), Ok((PING_XID, 0)));
+        assert_eq!(
+            session.receive_reply().map(|reply| (reply.xid, reply.err)),
+            Ok((PING_XID, 0))
+        );
     };
     // A reply is read just before the next ping, so that a session that is moving does not delay the others.
     let mut due = Instant::now();
-    for at in (0..GROUP_SESSIONS).cycle().take_while(|_| !progress.is_over.load(Relaxed)) {
+    for at in (0..GROUP_SESSIONS)
+        .cycle()
+        .take_while(|_| !progress.is_over.load(Relaxed))
+    {
         due += PING_PAUSE;
         thread::sleep(due.saturating_duration_since(Instant::now()));
         expect_pong(&mut sessions[at]);
@@ -55,19 +64,31 @@ fn run_group(address: SocketAddr, progress: &Progress) {
 }
 
 fn is_even(shares: [usize; 3]) -> bool {
-    let (least, most) = (shares[0].min(shares[1]).min(shares[2]), shares[0].max(shares[1]).max(shares[2]));
+    let (least, most) = (
+        shares[0].min(shares[1]).min(shares[2]),
+        shares[0].max(shares[1]).max(shares[2]),
+    );
     shares.iter().sum::<usize>() >= SESSIONS && most * 10 <= least * 11
 }
 
 #[test]
 fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: limit.maximum,
+            ..limit
+        },
+    )
+    .unwrap();
     let mut cluster = start(Settings::new());
     let (address, progress) = (cluster.address(), Arc::new(Progress::default()));
     let spawn = |progress: Arc<Progress>| thread::spawn(move || run_group(address, &progress));
     let groups: Vec<_> = (0..GROUPS).map(|_| spawn(Arc::clone(&progress))).collect();
-    cluster.ensemble.wait_for("sessions", |_| (progress.opened.load(Relaxed) == SESSIONS).then_some(()));
+    cluster.ensemble.wait_for("sessions", |_| {
+        (progress.opened.load(Relaxed) == SESSIONS).then_some(())
+    });
 
     for member in 0..3 {
         cluster.ensemble.terminate(member);
@@ -82,9 +103,16 @@ fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
         assert!(restarted.elapsed() < LIMIT, "the shares remain uneven: {:?}", shares());
         thread::sleep(Duration::from_secs(1));
     }
-    println!("shares {:.0?} later: {:?}, after {} moves", restarted.elapsed(), shares(), cluster.moves());
+    println!(
+        "shares {:.0?} later: {:?}, after {} moves",
+        restarted.elapsed(),
+        shares(),
+        cluster.moves()
+    );
 
     progress.is_over.store(true, Relaxed);
-    groups.into_iter().for_each(|group| group.join().expect("every session is still connected"));
+    groups
+        .into_iter()
+        .for_each(|group| group.join().expect("every session is still connected"));
     cluster.assert_no_closes();
 }

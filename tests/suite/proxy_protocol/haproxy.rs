@@ -25,8 +25,14 @@ fn configuration(listen: SocketAddr, ensemble: &Ensemble) -> String {
     };
     replace("bind :2181", &format!("bind {listen}"));
     for index in 0..ensemble.size() {
-        let (port, admin) = (ensemble.member(index).proxy_protocol_address(), ensemble.admin_address(index));
-        replace(&format!("10.0.0.1{}:2183 check port 8080", index + 1), &format!("{port} check port {}", admin.port()));
+        let (port, admin) = (
+            ensemble.member(index).proxy_protocol_address(),
+            ensemble.admin_address(index),
+        );
+        replace(
+            &format!("10.0.0.1{}:2183 check port 8080", index + 1),
+            &format!("{port} check port {}", admin.port()),
+        );
     }
     text
 }
@@ -41,7 +47,9 @@ fn the_documented_configuration_passes_on_client_addresses_and_avoids_a_dead_mem
     let haproxy = Haproxy::start(&configuration(listen, &ensemble));
     let open = |host: usize| Client::open(connect(&format!("127.0.1.{host}"), listen, &[]), None);
 
-    let mut clients: Vec<_> = (1..=3 * PER_ADDRESS + 1).map(|host| open(host).expect("it has its own limit")).collect();
+    let mut clients: Vec<_> = (1..=3 * PER_ADDRESS + 1)
+        .map(|host| open(host).expect("it has its own limit"))
+        .collect();
     let same_address: Vec<_> = (0..=3 * PER_ADDRESS).map(|_| open(100)).collect();
     assert!(same_address[0].is_some() && same_address.iter().any(Option::is_none));
 
@@ -49,10 +57,14 @@ fn the_documented_configuration_passes_on_client_addresses_and_avoids_a_dead_mem
     assert_eq!(clients[0].create("/first/own", "world", "anyone"), code::OK);
     assert_eq!(clients[1].create("/first/other", "world", "anyone"), code::NO_AUTH);
     let line = "user=127.0.1.2\tip=127.0.1.2\toperation=create\tznode=/first/other";
-    until("the client is audited", || (0..3).any(|index| ensemble.member(index).log().contains(line)));
+    until("the client is audited", || {
+        (0..3).any(|index| ensemble.member(index).log().contains(line))
+    });
 
     ensemble.kill(follower);
-    until("the member is taken out", || haproxy.log().contains(&format!("/zk{} is DOWN", follower + 1)));
+    until("the member is taken out", || {
+        haproxy.log().contains(&format!("/zk{} is DOWN", follower + 1))
+    });
     for host in 200..206 {
         let mut client = ensemble.wait_for("session", |_| open(host));
         assert_eq!(client.call(opcode::SYNC, Writer::new().string("/")).err, code::OK);

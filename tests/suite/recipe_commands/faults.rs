@@ -18,19 +18,30 @@ use crate::jobs::LIMIT;
 /// Starts a relay to the server. `edit` gets each request with its opcode, and returns whether to forward it.
 fn relay(scripts: &Scripts, edit: impl Fn(i32, &mut [u8]) -> bool + Send + Sync + 'static) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-    let (address, target, edit) =
-        (listener.local_addr().expect("it is bound"), scripts.server.address(), Arc::new(edit));
+    let (address, target, edit) = (
+        listener.local_addr().expect("it is bound"),
+        scripts.server.address(),
+        Arc::new(edit),
+    );
     thread::spawn(move || -> io::Result<()> {
         loop {
             let (mut client, mut server, edit) = (listener.accept()?.0, TcpStream::connect(target)?, Arc::clone(&edit));
             let (mut replies, mut to_client) = (server.try_clone()?, client.try_clone()?);
-            thread::spawn(move || (io::copy(&mut replies, &mut to_client), to_client.shutdown(Shutdown::Both)));
+            thread::spawn(move || {
+                (
+                    io::copy(&mut replies, &mut to_client),
+                    to_client.shutdown(Shutdown::Both),
+                )
+            });
             thread::spawn(move || -> io::Result<()> {
                 // The first frame is the handshake, which has no opcode.
                 server.write_all(&frame(&read_frame(&mut client)?))?;
                 loop {
                     let mut request = read_frame(&mut client)?;
-                    if !edit(Reader::new(&request[4..]).int().expect("the opcode follows the xid"), &mut request) {
+                    if !edit(
+                        Reader::new(&request[4..]).int().expect("the opcode follows the xid"),
+                        &mut request,
+                    ) {
                         return Ok(());
                     }
                     server.write_all(&frame(&request))?;
@@ -51,7 +62,10 @@ fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 /// Starts a relay whose connections freeze at a request with the opcode `chosen`, which the receiver then reports.
 fn freeze_at(scripts: &Scripts, chosen: i32) -> (SocketAddr, Receiver<()>) {
     let (sender, frozen) = channel();
-    (relay(scripts, move |opcode, _| opcode != chosen || sender.send(()).is_err()), frozen)
+    (
+        relay(scripts, move |opcode, _| opcode != chosen || sender.send(()).is_err()),
+        frozen,
+    )
 }
 
 /// Regression: a wait ended at its timeout without asking the server, so it missed what had not arrived yet.
@@ -67,7 +81,10 @@ fn a_reader_catches_up_with_the_leader_before_it_times_out() {
             }
             true
         });
-        assert_eq!(scripts.stdout(&format!("$RK {words} --timeout 3 --server {address}")), "late\n");
+        assert_eq!(
+            scripts.stdout(&format!("$RK {words} --timeout 3 --server {address}")),
+            "late\n"
+        );
     }
 }
 
@@ -92,8 +109,14 @@ fn a_subscriber_reports_a_server_that_is_frozen_or_gone() {
 fn a_signal_ends_a_command_whose_output_is_not_read() {
     let scripts = Scripts::new();
     scripts.stdout("head -c 900000 /dev/zero | $RK topic publish /t");
-    let mut command =
-        scripts.command(&[env!("CARGO_BIN_EXE_ringkeeper"), "topic", "subscribe", "/t", "--from", "first"]);
+    let mut command = scripts.command(&[
+        env!("CARGO_BIN_EXE_ringkeeper"),
+        "topic",
+        "subscribe",
+        "/t",
+        "--from",
+        "first",
+    ]);
     let mut subscriber = command.stdout(Stdio::piped()).spawn().unwrap();
     subscriber.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     kill_process(Pid::from_child(&subscriber), Signal::TERM).unwrap();
@@ -105,12 +128,18 @@ fn a_signal_ends_a_command_whose_output_is_not_read() {
 fn a_signal_ends_the_wait_for_a_frozen_request() {
     let scripts = Scripts::new();
     let (address, frozen) = freeze_at(&scripts, MULTI);
-    let mut command = scripts.spawn("push", &format!("queue push /q --lines --session-timeout 40s --server {address}"));
+    let mut command = scripts.spawn(
+        "push",
+        &format!("queue push /q --lines --session-timeout 40s --server {address}"),
+    );
     command.write("a\n");
     frozen.recv_timeout(LIMIT).unwrap();
     command.terminate();
     assert_eq!(command.code(), Some(143));
-    scripts.wait_for_text("push.err", "the outcome of the last request is unknown; lines sent before that: 0");
+    scripts.wait_for_text(
+        "push.err",
+        "the outcome of the last request is unknown; lines sent before that: 0",
+    );
 }
 
 /// Regression: listing the missing parent of the entries set no watch, so the consumer was not woken.

@@ -11,7 +11,12 @@ use super::Scripts;
 #[test]
 fn input_may_take_longer_than_the_wait_for_a_server() {
     let scripts = Scripts::new();
-    let commands = ["queue push /q", "queue push /q --lines", "topic publish /t", "topic publish /t --lines"];
+    let commands = [
+        "queue push /q",
+        "queue push /q --lines",
+        "topic publish /t",
+        "topic publish /t --lines",
+    ];
     let commands = commands.map(|words| scripts.spawn("slow", words));
     thread::sleep(Duration::from_secs(6));
     for mut command in commands {
@@ -20,20 +25,36 @@ fn input_may_take_longer_than_the_wait_for_a_server() {
         assert_eq!(command.code(), Some(0), "{}", scripts.read("slow.err"));
     }
     assert_eq!(scripts.stdout("$RK queue pop /q; $RK queue pop /q"), "x\nx\n");
-    assert_eq!(scripts.stdout("$RK topic subscribe /t --from first --count 2"), "x\nx\n");
+    assert_eq!(
+        scripts.stdout("$RK topic subscribe /t --from first --count 2"),
+        "x\nx\n"
+    );
 }
 
 #[test]
 fn lines_are_sent_as_they_arrive_and_counted_after_a_signal() {
     let scripts = Scripts::new();
-    let topic = ("topic publish /t --lines", "$RK topic subscribe /t --as r --from first --count 2 | tail -n 1");
-    for (words, second) in [("queue push /q --lines", "$RK queue pop /q > /dev/null; $RK queue pop /q"), topic] {
+    let topic = (
+        "topic publish /t --lines",
+        "$RK topic subscribe /t --as r --from first --count 2 | tail -n 1",
+    );
+    for (words, second) in [
+        (
+            "queue push /q --lines",
+            "$RK queue pop /q > /dev/null; $RK queue pop /q",
+        ),
+        topic,
+    ] {
         let mut command = scripts.spawn("lines", words);
         command.write("one\ntwo\nunfinished");
         assert_eq!(scripts.stdout(second), "two\n");
         command.terminate();
         assert_eq!(command.code(), Some(143));
-        assert!(scripts.read("lines.err").contains("lines sent before that: 2"), "{}", scripts.read("lines.err"));
+        assert!(
+            scripts.read("lines.err").contains("lines sent before that: 2"),
+            "{}",
+            scripts.read("lines.err")
+        );
     }
 }
 
@@ -46,9 +67,16 @@ fn lines_are_counted_when_the_ensemble_goes_away() {
     scripts.server.kill();
     command.write("two\n");
     assert_eq!(command.code(), Some(1));
-    assert!(scripts.read("lines.err").contains("lines sent before that: 1"), "{}", scripts.read("lines.err"));
+    assert!(
+        scripts.read("lines.err").contains("lines sent before that: 1"),
+        "{}",
+        scripts.read("lines.err")
+    );
     let error = scripts.run("echo a | $RK queue push /q --lines").stderr;
-    assert!(error.contains("no server responds") && !error.contains("last request"), "{error}");
+    assert!(
+        error.contains("no server responds") && !error.contains("last request"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -56,12 +84,20 @@ fn endless_input_ends_at_a_limit_a_closed_pipe_or_a_signal() {
     let scripts = Scripts::new();
     scripts.create(&["/s"]);
     scripts.stdout(r#"$RK cli create /s/i '{"address":"host"}'"#);
-    for words in ["queue push /q", "topic publish /t", "group join /g --data-file -", "discover pick /s --each"] {
+    for words in [
+        "queue push /q",
+        "topic publish /t",
+        "group join /g --data-file -",
+        "discover pick /s --each",
+    ] {
         scripts.expect(&format!("$RK {words} < /dev/zero"), 1, "limit of 64 MiB");
     }
     let endless_line = "(echo one; cat /dev/zero) | $RK queue push /q --lines";
     scripts.expect(endless_line, 1, "limit of 64 MiB; lines sent before that: 1");
-    assert_eq!(scripts.stdout("yes | $RK discover pick /s --each | head -n 1"), "host\n");
+    assert_eq!(
+        scripts.stdout("yes | $RK discover pick /s --each | head -n 1"),
+        "host\n"
+    );
     scripts.stdout("mkfifo endless; sh -c 'exec yes > endless' > /dev/null 2>&1 &");
     let mut command = scripts.spawn("endless", "topic publish /t --lines --file endless");
     scripts.wait_for_text("endless.out", "0\n");
@@ -81,7 +117,11 @@ fn values_are_read_from_files_as_editors_save_them() {
     let _member = scripts.spawn("member", "group join /g --as m --data-file text");
     let _instance = scripts.spawn("instance", "discover register /s --payload-file json");
     until("the member", || scripts.stdout("$RK group list /g") == "m\tc\n");
-    until("the instance", || scripts.stdout("$RK discover list /s --json").contains(r#""payload":[1]"#));
+    until("the instance", || {
+        scripts
+            .stdout("$RK discover list /s --json")
+            .contains(r#""payload":[1]"#)
+    });
     scripts.expect("$RK discover register /s --payload-file text", 1, "line 1");
 }
 
@@ -107,6 +147,13 @@ fn a_file_that_exceeds_one_request_is_pushed_only_if_every_line_fits() {
     scripts.stdout(r"printf '%600000s\n' header a b > large; printf 'a\n%2000000s\n' b > long");
     scripts.expect("$RK queue push /q --lines < long", 1, "too large");
     assert_eq!(scripts.stdout("$RK queue list /q"), "");
-    scripts.expect("(head -n 1 > /dev/null; $RK queue push /q --lines) < large", 0, "sent in parts");
-    assert_eq!(scripts.stdout("$RK queue list /q | wc -l; $RK queue pop /q | tr -d ' '"), "2\na\n");
+    scripts.expect(
+        "(head -n 1 > /dev/null; $RK queue push /q --lines) < large",
+        0,
+        "sent in parts",
+    );
+    assert_eq!(
+        scripts.stdout("$RK queue list /q | wc -l; $RK queue pop /q | tr -d ' '"),
+        "2\na\n"
+    );
 }

@@ -25,7 +25,11 @@ impl Meter {
     fn start(target: SocketAddr) -> Meter {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
         let address = listener.local_addr().expect("it is bound");
-        let meter = Meter { address, received: Arc::default(), connections: Arc::default() };
+        let meter = Meter {
+            address,
+            received: Arc::default(),
+            connections: Arc::default(),
+        };
         let (received, connections) = (Arc::clone(&meter.received), Arc::clone(&meter.connections));
         thread::spawn(move || -> io::Result<()> {
             loop {
@@ -58,8 +62,13 @@ fn forward(mut from: TcpStream, mut to: TcpStream, count: Arc<AtomicUsize>) {
 
 /// Starts a worker whose session and lease outlast any pause of a loaded host.
 fn start_worker(scripts: &Scripts, meter: &Meter) -> Background {
-    scripts
-        .spawn("worker", &format!("queue take /q --each --session-timeout 120000 --server {} -- {STEP}", meter.address))
+    scripts.spawn(
+        "worker",
+        &format!(
+            "queue take /q --each --session-timeout 120000 --server {} -- {STEP}",
+            meter.address
+        ),
+    )
 }
 
 fn patient_server() -> Scripts {
@@ -79,14 +88,21 @@ fn a_worker_lists_a_long_queue_once_and_still_takes_urgent_items_first() {
     assert!(first_item_len > ITEMS * "entry-100-0000000000".len());
     // Another consumer takes item 2.
     assert_eq!(scripts.stdout("$RK queue pop /q"), "2\n");
-    for (push, next) in [("late", "3"), ("urgent --priority 7", "urgent"), ("idle --priority 999", "4"), ("later", "5")]
-    {
+    for (push, next) in [
+        ("late", "3"),
+        ("urgent --priority 7", "urgent"),
+        ("idle --priority 999", "4"),
+        ("later", "5"),
+    ] {
         scripts.stdout(&format!("$RK queue push /q {push}; touch {current}.done"));
         scripts.wait_for_text("worker.out", &format!("<{current}>\n<{next}>"));
         current = next.to_owned();
     }
     let later_items_len = meter.received() - first_item_len;
-    assert!(later_items_len < first_item_len / 2, "{later_items_len} bytes after {first_item_len}");
+    assert!(
+        later_items_len < first_item_len / 2,
+        "{later_items_len} bytes after {first_item_len}"
+    );
 }
 
 #[test]
@@ -98,7 +114,9 @@ fn a_worker_finds_the_items_that_were_pushed_while_it_was_disconnected() {
     scripts.wait_for_text("worker.out", "<a>");
     // The meter forwards no new connection while the list is locked.
     let connections = meter.connections.lock().unwrap();
-    connections.iter().for_each(|connection| drop(connection.shutdown(Shutdown::Both)));
+    connections
+        .iter()
+        .for_each(|connection| drop(connection.shutdown(Shutdown::Both)));
     scripts.stdout("$RK queue push /q b --priority 1");
     drop(connections);
     scripts.stdout("touch a.done b.done");
@@ -112,7 +130,10 @@ fn a_queue_that_was_copied_znode_by_znode_accepts_items() {
     let entries = ["/q/entries/entry-100-0000000002", "/q/entries/entry-100-0000000600"];
     scripts.create(&["/q", "/q/entries", entries[0], entries[1]]);
     let listed = scripts.stdout("$RK queue push /q new; $RK queue list /q");
-    assert_eq!(listed, "100 0000000002 waits\n100 0000000600 waits\n100 0000000601 waits\n");
+    assert_eq!(
+        listed,
+        "100 0000000002 waits\n100 0000000600 waits\n100 0000000601 waits\n"
+    );
     scripts.create(&["/q/entries/entry-100-0000000604", "/q/entries/entry-100-2000000000"]);
     scripts.expect("$RK queue push /q new", 1, "probably because it is a copy");
 }

@@ -25,7 +25,9 @@ fn a_hanging_check_is_killed_with_all_its_processes() {
     let pids = scripts.read("pids");
     until("the end of the earlier checks", || !pids.lines().any(exists));
     drop(register);
-    until("the end of the last check", || !scripts.read("pids").lines().any(exists));
+    until("the end of the last check", || {
+        !scripts.read("pids").lines().any(exists)
+    });
 }
 
 #[test]
@@ -58,7 +60,10 @@ fn round_robin_continues_across_commands_and_follows_the_weights() {
         $RK cli create /s/b '{"address":"b","weight":3}'; $RK cli create /s/c '{"address":"c"}'"#,
     );
     let pick = "$RK discover pick /s --by round-robin";
-    assert_eq!(scripts.stdout(&format!("for _ in $(seq 6); do {pick} & done | sort")), "a\na\nb\nb\nb\nc\n");
+    assert_eq!(
+        scripts.stdout(&format!("for _ in $(seq 6); do {pick} & done | sort")),
+        "a\na\nb\nb\nb\nc\n"
+    );
     scripts.stdout("$RK cli setAcl /s world:anyone:r");
     assert_eq!(scripts.expect(pick, 0, "starts at a random instance").len(), 2);
 }

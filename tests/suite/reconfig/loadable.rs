@@ -30,7 +30,9 @@ fn with_two_addresses(line: &str) -> String {
 fn saved_list(ensemble: &Ensemble, index: usize, text: &str) -> PathBuf {
     ensemble.wait_for("the saved list", |ensemble| {
         let zoo_cfg = fs::read_to_string(ensemble.member(index).config_path()).ok()?;
-        let list = zoo_cfg.lines().find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
+        let list = zoo_cfg
+            .lines()
+            .find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
         fs::read_to_string(list).ok()?.contains(text).then(|| list.into())
     })
 }
@@ -50,9 +52,18 @@ fn the_leader_refuses_a_line_with_two_addresses() {
 fn the_leader_accepts_members_that_share_a_client_address() {
     let ensemble = Ensemble::start(&[(); 3].map(|()| under_test()), dynamic());
     let client = free_address();
-    let observer = |sid| format!("server.{sid}={}:{}:observer;{client}", free_address(), free_address().port());
+    let observer = |sid| {
+        format!(
+            "server.{sid}={}:{}:observer;{client}",
+            free_address(),
+            free_address().port()
+        )
+    };
     let joining = [observer(4), observer(5)].join(",");
-    ensemble.session(0).call(opcode::RECONFIG, &change(Some(&joining), None, None)).expect("it is valid");
+    ensemble
+        .session(0)
+        .call(opcode::RECONFIG, &change(Some(&joining), None, None))
+        .expect("it is valid");
     assert_eq!(served_list(&ensemble, 0).len(), 5);
 }
 
@@ -61,9 +72,14 @@ fn the_leader_accepts_members_that_share_a_client_address() {
 fn a_member_restarts_after_its_client_port_has_left_the_list() {
     let mut ensemble = Ensemble::start(&[(); 3].map(|()| under_test()), dynamic());
     let with_ports = [0, 1, 2].map(|index| ensemble.line(index));
-    let without = with_ports.clone().map(|line| line.split(';').take(1).collect::<String>());
+    let without = with_ports
+        .clone()
+        .map(|line| line.split(';').take(1).collect::<String>());
     for (lines, saved) in [(with_ports, ";"), (without, "participant\n")] {
-        ensemble.session(0).call(opcode::RECONFIG, &change(None, None, Some(&lines.join(",")))).expect("it is valid");
+        ensemble
+            .session(0)
+            .call(opcode::RECONFIG, &change(None, None, Some(&lines.join(","))))
+            .expect("it is valid");
         saved_list(&ensemble, 0, saved);
     }
     ensemble.kill(0);
@@ -82,7 +98,10 @@ fn a_saved_line_with_two_addresses_can_be_corrected_in_its_file() {
     ensemble.spawn(0);
     assert_ne!(ensemble.wait_for_exit(0), Some(0));
     let log = ensemble.member(0).log();
-    assert!(log.contains(&format!("{}:1: server.1", list.display())) && log.contains("remove the others"), "{log}");
+    assert!(
+        log.contains(&format!("{}:1: server.1", list.display())) && log.contains("remove the others"),
+        "{log}"
+    );
     fs::write(&list, correct).expect("it is ours");
     ensemble.restart(0);
 }
@@ -99,10 +118,20 @@ fn a_member_restarts_after_a_zookeeper_leader_has_committed_two_addresses() {
     }
     let leader = ensemble.wait_for_leader();
     ensemble.restart(0);
-    let line = with_two_addresses(&format!("server.4={}:{};{}", free_address(), free_address().port(), free_address()));
+    let line = with_two_addresses(&format!(
+        "server.4={}:{};{}",
+        free_address(),
+        free_address().port(),
+        free_address()
+    ));
     let body = change(Some(&line.replace(';', ":observer;")), None, None);
-    ensemble.session(leader).call(opcode::RECONFIG, &body).expect("ZooKeeper accepts it");
-    ensemble.member(0).wait_for_log("cannot save the new member list: server 4 has several addresses");
+    ensemble
+        .session(leader)
+        .call(opcode::RECONFIG, &body)
+        .expect("ZooKeeper accepts it");
+    ensemble
+        .member(0)
+        .wait_for_log("cannot save the new member list: server 4 has several addresses");
     ensemble.kill(0);
     ensemble.restart(0);
     assert!(served_list(&ensemble, 0).iter().any(|line| line.contains('|')));
@@ -112,8 +141,21 @@ fn a_member_restarts_after_a_zookeeper_leader_has_committed_two_addresses() {
 /// loading a configuration resolves them.
 fn random_line(random: &mut Random, sid: u64) -> String {
     let address = |random: &mut Random| {
-        let odd =
-            ["[::1]", "[a]", "0.0.0.0", "version=1", "#", "!a", "a=b", "é", "\u{feff}", "${a}", "a\\b", "a b", ""];
+        let odd = [
+            "[::1]",
+            "[a]",
+            "0.0.0.0",
+            "version=1",
+            "#",
+            "!a",
+            "a=b",
+            "é",
+            "\u{feff}",
+            "${a}",
+            "a\\b",
+            "a b",
+            "",
+        ];
         let host = match random.below(40) {
             0 => "h".repeat(random.pick(&[255, 256, 3000])),
             1..8 => random.pick(&odd).to_owned(),
@@ -121,11 +163,23 @@ fn random_line(random: &mut Random, sid: u64) -> String {
         };
         format!("{host}:{}:{}", 1 + random.below(40), 41 + random.below(40))
     };
-    let second = if random.chance(4) { format!("|{}", address(random)) } else { String::new() };
+    let second = if random.chance(4) {
+        format!("|{}", address(random))
+    } else {
+        String::new()
+    };
     let role = random.pick(&["", "", "", ":participant", ":observer", ":OBSERVER"]);
     let client = random.pick(&["", ";", ";218", ";218", ";0.0.0.0:218", ";127.0.0.1:218", ";[::1]:218"]);
-    let port = if client.len() > 1 { random.pick(&[0, sid]).to_string() } else { String::new() };
-    format!("server.{}{sid}={}{second}{role}{client}{port}", random.pick(&["", "", "0"]), address(random))
+    let port = if client.len() > 1 {
+        random.pick(&[0, sid]).to_string()
+    } else {
+        String::new()
+    };
+    format!(
+        "server.{}{sid}={}{second}{role}{client}{port}",
+        random.pick(&["", "", "0"]),
+        address(random)
+    )
 }
 
 /// Returns the lines for some servers, and in a whole list sometimes groups and weights.
@@ -140,7 +194,10 @@ fn random_lines(random: &mut Random, is_whole: bool) -> String {
             groups[random.below(2)].push(sid.to_string());
         }
         if has_groups && random.chance(40) {
-            lines.push(format!("weight.{sid}={}", random.pick(&[0, 0, 1, 2, 1_u64 << 40, (1 << 40) + 1])));
+            lines.push(format!(
+                "weight.{sid}={}",
+                random.pick(&[0, 0, 1, 2, 1_u64 << 40, (1 << 40) + 1])
+            ));
         }
     }
     let groups = groups.iter().zip(1..).filter(|(sids, _)| !sids.is_empty());
@@ -153,10 +210,17 @@ fn save_and_load(dir: &Path, sid: Sid, list: &EnsembleConfig) {
     let (file, text) = (dir.join("zoo.cfg"), list.to_text());
     fs::write(dir.join("myid"), sid.to_u64().to_string()).expect("it is ours");
     let is_listed = list.member(sid).is_some_and(|member| member.client.is_some());
-    let client = if is_listed { ClientPort::Listed } else { ClientPort::Unlisted(None, 2181) };
+    let client = if is_listed {
+        ClientPort::Listed
+    } else {
+        ClientPort::Unlisted(None, 2181)
+    };
     ::config::rewrite(&file, &text, client).expect("it is ours");
     let loaded = ::config::load(Some(&file), &[]).unwrap_or_else(|error| panic!("{error}\n{text}"));
-    let membership = loaded.config.membership.unwrap_or_else(|| panic!("it is standalone with {text}"));
+    let membership = loaded
+        .config
+        .membership
+        .unwrap_or_else(|| panic!("it is standalone with {text}"));
     assert_eq!(EnsembleConfig::parse(&membership.text()).as_ref(), Ok(list));
 }
 
@@ -165,7 +229,10 @@ fn every_accepted_change_loads_again() {
     let mut accepted = 0;
     for seed in 0..40 {
         // Each save syncs four times, which takes no time in memory.
-        let (mut random, dir) = (Random::new(seed), tempfile::tempdir_in("/dev/shm").expect("there is room"));
+        let (mut random, dir) = (
+            Random::new(seed),
+            tempfile::tempdir_in("/dev/shm").expect("there is room"),
+        );
         let is_standalone_enabled = random.chance(50);
         let settings =
             format!("initLimit=5\nsyncLimit=2\nreconfigEnabled=true\nstandaloneEnabled={is_standalone_enabled}");
@@ -180,7 +247,9 @@ fn every_accepted_change_loads_again() {
                 leaving: Some(&leaving),
                 members: is_whole.then_some(&lines),
             };
-            let Ok(next) = change.apply(&list, version, 1 + usize::from(is_standalone_enabled)) else { continue };
+            let Ok(next) = change.apply(&list, version, 1 + usize::from(is_standalone_enabled)) else {
+                continue;
+            };
             list = EnsembleConfig::clone(&next);
             let members: Vec<Sid> = list.members().keys().copied().collect();
             save_and_load(dir.path(), random.pick(&members), &list);
@@ -200,14 +269,19 @@ fn every_list_that_starts_is_accepted_as_a_change() {
                 format!("dataDir=/nowhere\ninitLimit=5\nsyncLimit=2\nstandaloneEnabled=false\n{own_port}\n{lines}");
             ::config::load_texts(Path::new("/zoo.cfg"), &text, "1", &[]).ok()
         };
-        let Some(loaded) = load("").or_else(|| load("clientPort=1")) else { continue };
+        let Some(loaded) = load("").or_else(|| load("clientPort=1")) else {
+            continue;
+        };
         let list = loaded.config.membership.expect("it is an ensemble").text();
         // These load, but the ensemble never has a quorum, or a member has a name that DNS does not allow.
         let has_quorum = EnsembleConfig::parse(&list).is_ok_and(|list| list.verifier().is_quorum(|_| true));
         if !has_quorum || list.contains(&"h".repeat(256)) {
             continue;
         }
-        let change = MembershipChange { members: Some(&list), ..MembershipChange::default() };
+        let change = MembershipChange {
+            members: Some(&list),
+            ..MembershipChange::default()
+        };
         assert_eq!(change.apply(&current, 1, 1).map(drop), Ok(()), "{list}");
         started += 1;
     }

@@ -39,18 +39,25 @@ fn stored_list(ensemble: &Ensemble, index: usize) -> PathBuf {
 
 /// Returns how often `text` occurs in a file.
 fn count_in(path: PathBuf, text: &str) -> usize {
-    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).matches(text).count()
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default())
+        .matches(text)
+        .count()
 }
 
 /// Returns the path of a member's only log segment.
 fn segment(ensemble: &Ensemble, index: usize) -> PathBuf {
     let paths = ["history-1", "log"].map(|dir| base(ensemble, index).join(dir).join("segment.0000000000000001"));
-    paths.into_iter().find(|path| path.exists()).expect("the member has a log")
+    paths
+        .into_iter()
+        .find(|path| path.exists())
+        .expect("the member has a log")
 }
 
 /// Starts three members, and adds two more. Each of those lists the first three and itself.
 fn grown(stale: Stale) -> Ensemble {
-    let settings = dynamic().property("jute.maxbuffer", 8192).property("ringkeeper.log.segmentSizeKb", 1152);
+    let settings = dynamic()
+        .property("jute.maxbuffer", 8192)
+        .property("ringkeeper.log.segmentSizeKb", 1152);
     let mut ensemble = Ensemble::prepare(&[(); 5].map(|()| under_test()), settings);
     for index in 0..5 {
         for other in [3, 4].into_iter().filter(|other| *other != index) {
@@ -65,11 +72,16 @@ fn grown(stale: Stale) -> Ensemble {
     (0..3).for_each(|index| ensemble.wait_until_serving(index));
     (3..5).for_each(|index| ensemble.restart(index));
     let joining = format!("{},{}", ensemble.line(3), ensemble.line(4));
-    ensemble.session(0).call(opcode::RECONFIG, &change(Some(&joining), None, None)).expect("all members run");
+    ensemble
+        .session(0)
+        .call(opcode::RECONFIG, &change(Some(&joining), None, None))
+        .expect("all members run");
     // A member logs a transaction only after it has stored the lists that took effect earlier.
     ensemble.session(0).create("/grown", b"", 0).expect("it serves");
     for index in 0..5 {
-        ensemble.wait_for("the write", |ensemble| (count_in(segment(ensemble, index), "/grown") > 0).then_some(()));
+        ensemble.wait_for("the write", |ensemble| {
+            (count_in(segment(ensemble, index), "/grown") > 0).then_some(())
+        });
     }
     ensemble
 }
@@ -106,7 +118,9 @@ fn log_a_removal_on_a_minority(ensemble: &mut Ensemble) -> ([usize; 2], [usize; 
     session.send(opcode::RECONFIG, &change(None, Some("4,5"), None));
     let end = format!("{}:participant\nversion=", ensemble.election_address(2).port());
     for index in minority {
-        ensemble.wait_for("the removal", |ensemble| (count_in(segment(ensemble, index), &end) > 0).then_some(()));
+        ensemble.wait_for("the removal", |ensemble| {
+            (count_in(segment(ensemble, index), &end) > 0).then_some(())
+        });
     }
     kill_all(ensemble);
     (minority, majority)
@@ -118,10 +132,16 @@ fn assert_no_leader(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
     for index in members {
         let before = elections(ensemble, *index);
         spawn(ensemble, stale, &[*index]);
-        ensemble.wait_for("an election", |ensemble| (elections(ensemble, *index) > before).then_some(()));
+        ensemble.wait_for("an election", |ensemble| {
+            (elections(ensemble, *index) > before).then_some(())
+        });
     }
     thread::sleep(WATCH);
-    assert!(members.iter().all(|index| ensemble.mode(*index).is_none()), "a minority serves\n{}", ensemble.logs());
+    assert!(
+        members.iter().all(|index| ensemble.mode(*index).is_none()),
+        "a minority serves\n{}",
+        ensemble.logs()
+    );
 }
 
 #[test]
@@ -165,7 +185,9 @@ fn the_log_supplies_the_list_if_the_stored_one_is_missing_or_stale() {
     assert_no_leader(&mut ensemble, Stale::Generated, &[one, other]);
     for index in [one, other] {
         ensemble.wait_for("the list", |ensemble| {
-            fs::read(stored_list(ensemble, index)).ok().filter(|list| *list == lists[index])
+            fs::read(stored_list(ensemble, index))
+                .ok()
+                .filter(|list| *list == lists[index])
         });
     }
 }
@@ -183,10 +205,16 @@ fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
     }
     spawn(&mut ensemble, Stale::Generated, &[2, 3, 4]);
     assert_eq!(ensemble.wait_for_exit(4), Some(EXIT_DATA_DIRECTORY));
-    assert!(ensemble.member(4).log().contains("committed-members is damaged"), "{}", ensemble.logs());
+    assert!(
+        ensemble.member(4).log().contains("committed-members is damaged"),
+        "{}",
+        ensemble.logs()
+    );
     for index in [2, 3] {
         ensemble.wait_for("the repair", |ensemble| {
-            fs::read(stored_list(ensemble, index)).ok().filter(|list| *list == intact)
+            fs::read(stored_list(ensemble, index))
+                .ok()
+                .filter(|list| *list == intact)
         });
     }
     // The error gives this advice.
@@ -203,9 +231,13 @@ fn recover_uses_the_stored_list_and_an_edit_replaces_it() {
     let recovered = ringkeeper(&["recover", "--yes"], Some(&file)).expect_success("recover");
     assert!(recovered.stdout.contains("member 5"), "{recovered:?}");
 
-    let others = (0..3).filter(|index| *index != survivor).map(|index| format!("server.{}", index + 1));
+    let others = (0..3)
+        .filter(|index| *index != survivor)
+        .map(|index| format!("server.{}", index + 1));
     ensemble.change_settings(survivor, |own| {
-        others.fold(own, |own, key| own.without(&key)).line("standaloneEnabled", false)
+        others
+            .fold(own, |own, key| own.without(&key))
+            .line("standaloneEnabled", false)
     });
     for _ in 0..2 {
         restart(&mut ensemble, Stale::ReadOnly, &[survivor]);
@@ -225,5 +257,7 @@ fn detach_and_a_start_without_reconfiguration_remove_the_stored_list() {
     assert!(!stored_list(&ensemble, 0).exists());
     ensemble.change_settings(1, |own| own.line("reconfigEnabled", false));
     ensemble.spawn(1);
-    ensemble.wait_for("the removal", |ensemble| (!stored_list(ensemble, 1).exists()).then_some(()));
+    ensemble.wait_for("the removal", |ensemble| {
+        (!stored_list(ensemble, 1).exists()).then_some(())
+    });
 }

@@ -38,7 +38,10 @@ fn pairs<const COUNT: usize>(address: SocketAddr) -> [Pair; COUNT] {
         session.create(&own_path(&session), b"", EPHEMERAL).expect("it serves");
         session
     };
-    let mut pairs = [(); COUNT].map(|()| Pair { holder: open(), bystander: open() });
+    let mut pairs = [(); COUNT].map(|()| Pair {
+        holder: open(),
+        bystander: open(),
+    });
     pairs.iter_mut().for_each(|pair| pair.bystander.sync());
     pairs
 }
@@ -55,17 +58,30 @@ fn resume(address: SocketAddr, handshake: &Handshake) -> Session {
 impl Pair {
     fn lock(&mut self, address: SocketAddr) {
         self.holder = resume(address, &self.holder.resume_handshake());
-        self.holder.create(&format!("/lock-{:x}", self.holder.id()), b"", EPHEMERAL).expect("it serves");
+        self.holder
+            .create(&format!("/lock-{:x}", self.holder.id()), b"", EPHEMERAL)
+            .expect("it serves");
     }
 
     fn assert_only_the_holder_expires(&self, address: SocketAddr) {
         let (lost, kept) = (self.holder.resume_handshake(), self.bystander.resume_handshake());
-        let wrong_password =
-            Handshake { last_zxid_seen: lost.last_zxid_seen, password: Some(vec![1; 16]), ..kept.clone() };
+        let wrong_password = Handshake {
+            last_zxid_seen: lost.last_zxid_seen,
+            password: Some(vec![1; 16]),
+            ..kept.clone()
+        };
         assert_eq!(resume(address, &wrong_password).id(), 0);
-        assert_eq!(resume(address, &lost).id(), 0, "a client that has seen a lost write has resumed its session");
+        assert_eq!(
+            resume(address, &lost).id(),
+            0,
+            "a client that has seen a lost write has resumed its session"
+        );
         let mut bystander = resume(address, &kept);
-        assert_eq!(bystander.id(), self.bystander.id(), "a client that has seen nothing lost must keep its session");
+        assert_eq!(
+            bystander.id(),
+            self.bystander.id(),
+            "a client that has seen nothing lost must keep its session"
+        );
         until("the holder's session is closed", || {
             bystander.exists(&own_path(&self.holder), false) == Err(code::NO_NODE)
         });
@@ -78,7 +94,9 @@ fn wait_for_snapshot(server: &Server) {
     let mut session = resume(server.address(), &Handshake::default());
     let count = || server.log().matches("snapshot written").count();
     let before = count();
-    until("two snapshots are written", || session.set("/", b"", -1).is_ok() && count() >= before + 2);
+    until("two snapshots are written", || {
+        session.set("/", b"", -1).is_ok() && count() >= before + 2
+    });
 }
 
 /// Lets the holders take their locks through `address`, and then wipes members 1 and 2.
@@ -99,16 +117,22 @@ fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost
     (0..3).for_each(|index| spawn_until_looking(&mut ensemble, index));
     ensemble.wait_for_agreement();
     // The first client arrives before the first write of the new ensemble.
-    (0..3).rev().for_each(|index| pairs[index].assert_only_the_holder_expires(ensemble.address(index)));
+    (0..3)
+        .rev()
+        .for_each(|index| pairs[index].assert_only_the_holder_expires(ensemble.address(index)));
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
     pairs[3].assert_only_the_holder_expires(proxy.address());
     drop(proxy);
 
     // Two members restart from their own snapshots, and the survivor gets one of theirs.
-    [1, 2].into_iter().for_each(|index| wait_for_snapshot(ensemble.member(index)));
+    [1, 2]
+        .into_iter()
+        .for_each(|index| wait_for_snapshot(ensemble.member(index)));
     (0..3).for_each(|index| ensemble.kill(index));
     ensemble.wipe(0);
-    [1, 2, 0].into_iter().for_each(|index| spawn_until_looking(&mut ensemble, index));
+    [1, 2, 0]
+        .into_iter()
+        .for_each(|index| spawn_until_looking(&mut ensemble, index));
     ensemble.wait_for_agreement();
     (0..3).for_each(|index| pairs[4 + index].assert_only_the_holder_expires(ensemble.address(index)));
 }
@@ -124,8 +148,13 @@ fn after_initialize_the_proxy_does_not_move_a_session_that_has_seen_a_lost_write
     fs::create_dir_all(ensemble.member(1).data_dir()).expect("the directory is ours");
     fs::write(ensemble.member(1).data_dir().join("initialize"), "").expect("the directory is ours");
     ensemble.restart(1);
-    let moved = pairs[0].holder.try_call(opcode::SYNC, &Writer::new().string("/").done());
-    assert!(moved.is_err(), "the proxy has moved a session that has seen a lost write");
+    let moved = pairs[0]
+        .holder
+        .try_call(opcode::SYNC, &Writer::new().string("/").done());
+    assert!(
+        moved.is_err(),
+        "the proxy has moved a session that has seen a lost write"
+    );
     pairs[0].assert_only_the_holder_expires(proxy.address());
 }
 
@@ -164,14 +193,24 @@ fn take_lock(address: SocketAddr, session: &Handshake) -> (Session, i64) {
 fn assert_lock_passes_on(address: SocketAddr, session: &Handshake, roll_back: impl FnOnce()) {
     let (holder, token) = take_lock(address, session);
     // The order holds for one election per second. An epoch is the time in seconds, plus or minus whole days.
-    let now_s = || SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later").as_secs().cast_signed();
+    let now_s = || {
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .expect("it is later")
+            .as_secs()
+            .cast_signed()
+    };
     until("the clock has caught up with the elections", || {
         !(1..10).contains(&((token >> 32) - now_s()).rem_euclid(86_400))
     });
     roll_back();
     let (mut next, next_token) = take_lock(address, &Handshake::default());
     assert!(next_token > token, "the token {next_token:#x} follows {token:#x}");
-    assert_eq!(resume(address, &holder.resume_handshake()).id(), 0, "the lock has two holders");
+    assert_eq!(
+        resume(address, &holder.resume_handshake()).id(),
+        0,
+        "the lock has two holders"
+    );
     next.delete("/lock", -1).expect("it holds the lock");
 }
 
@@ -181,7 +220,10 @@ fn a_second_restore_of_an_ensemble_ends_the_locks_of_the_first() {
     let mut ensemble = start(3, settings().admin_port());
     let address = ensemble.address(0);
     for _ in 0..2 {
-        let (session, backups) = (resume(address, &Handshake::default()).resume_handshake(), TempDir::new().unwrap());
+        let (session, backups) = (
+            resume(address, &Handshake::default()).resume_handshake(),
+            TempDir::new().unwrap(),
+        );
         backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
         let mut restore_all = || {
             (0..3).for_each(|index| ensemble.kill(index));
@@ -206,7 +248,10 @@ fn a_second_restore_of_a_server_ends_the_locks_of_the_first() {
     let mut server = crate::start(server::Settings::new().admin_port(admin));
     let address = server.address();
     for _ in 0..2 {
-        let (session, backups) = (resume(address, &Handshake::default()).resume_handshake(), TempDir::new().unwrap());
+        let (session, backups) = (
+            resume(address, &Handshake::default()).resume_handshake(),
+            TempDir::new().unwrap(),
+        );
         backup(admin, backups.path()).expect_success("backup");
         let mut restore_server = || {
             server.kill();
@@ -235,7 +280,9 @@ fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup(
     drop(resume(address, &Handshake::default()));
     backup(admin, backups.path()).expect_success("backup");
     let mut entries = fs::read_dir(backups.path()).unwrap().map(|entry| entry.unwrap().path());
-    let timeline = entries.find(|path| path.join("version-2").is_dir()).expect("a backup has a timeline");
+    let timeline = entries
+        .find(|path| path.join("version-2").is_dir())
+        .expect("a backup has a timeline");
     // This state lacks the end of that timeline, so its backup begins a new one.
     restore_from(older.path());
     backup(admin, backups.path()).expect_success("backup");
@@ -266,13 +313,21 @@ fn a_restore_to_the_wrong_zxid_can_be_corrected() {
     (0..3).for_each(|index| ensemble.spawn(index));
     ensemble.wait_for_agreement();
     let following = Following::start(admin, backups);
-    until("a new timeline begins with the restored state", || has("/a") && !has("/b"));
-    resume(address, &Handshake::default()).create("/after", b"", 0).expect("it serves");
+    until("a new timeline begins with the restored state", || {
+        has("/a") && !has("/b")
+    });
+    resume(address, &Handshake::default())
+        .create("/after", b"", 0)
+        .expect("it serves");
     until("it continues in the new epoch", || has("/after"));
     drop(following);
 
     let restored = restore_elsewhere(backups, &right, "").expect_success("restore");
-    assert!(restored.stdout.contains(&format!("zxid {right}")), "{}", restored.stdout);
+    assert!(
+        restored.stdout.contains(&format!("zxid {right}")),
+        "{}",
+        restored.stdout
+    );
 }
 
 /// Both survivors skipped to the same epoch.
@@ -304,14 +359,23 @@ fn a_proxy_follows_its_addresses_to_the_restored_ensemble() {
     (0..2).for_each(|index| restore(ensemble.member(index), &backups));
     (0..2).for_each(|index| ensemble.spawn(index));
     proxy.wait_until_ready();
-    assert!(resume(proxy.address(), &Handshake::default()).exists("/kept", false).is_ok());
+    assert!(
+        resume(proxy.address(), &Handshake::default())
+            .exists("/kept", false)
+            .is_ok()
+    );
 }
 
 /// Overwrites the record of the first lock in a stopped server's log, and repairs the log.
 fn damage_and_repair(server: &Server) {
-    let segment = server.data_dir().join("version-2/ringkeeper/log/segment.0000000000000001");
+    let segment = server
+        .data_dir()
+        .join("version-2/ringkeeper/log/segment.0000000000000001");
     let mut bytes = fs::read(&segment).expect("the server has a log");
-    let at = bytes.windows(6).position(|window| window == b"/lock-").expect("the lock is logged");
+    let at = bytes
+        .windows(6)
+        .position(|window| window == b"/lock-")
+        .expect("the lock is logged");
     bytes[at] ^= 1;
     fs::write(&segment, bytes).expect("the file is ours");
     ringkeeper(&["repair", "--accept-loss"], Some(&server.config_path())).expect_success("repair");
@@ -338,7 +402,9 @@ fn check_standalone(lose: impl FnOnce(&mut Server, SocketAddr, &mut dyn FnMut())
     let mut server = crate::start(server::Settings::new().admin_port(admin));
     let address = server.address();
     let mut pairs = pairs::<2>(address);
-    lose(&mut server, admin, &mut || pairs.iter_mut().for_each(|pair| pair.lock(address)));
+    lose(&mut server, admin, &mut || {
+        pairs.iter_mut().for_each(|pair| pair.lock(address))
+    });
     pairs[0].assert_only_the_holder_expires(address);
     server.kill();
     server.change_settings(|settings| settings.line("snapCount", 20));
@@ -393,5 +459,9 @@ fn zookeeper_loads_a_snapshot_that_records_lost_writes() {
     let (_, _, snapshot) = get_as(our_admin, "/commands/snapshot", Some("ip"));
     assert!(snapshot.windows(8).any(|window| window == b"zxid-gap"));
     assert_eq!(post(java_admin, "/commands/restore", &snapshot).0, 200);
-    assert!(Session::open(java.address()).exists(&own_path(&pair.bystander), false).is_ok());
+    assert!(
+        Session::open(java.address())
+            .exists(&own_path(&pair.bystander), false)
+            .is_ok()
+    );
 }

@@ -30,17 +30,29 @@ fn the_commands_page_is_current() {
     page += &table(["Command", "Description"], visible_subcommands(&root).map(index_row));
     add_help(&mut page, "ringkeeper", root, &[]);
     page += CLI_INTRODUCTION;
-    let rows =
-        COMMANDS.iter().map(|spec| [code(format!("{} {}", spec.name, spec.usage).trim_end()), spec.about.to_owned()]);
+    let rows = COMMANDS.iter().map(|spec| {
+        [
+            code(format!("{} {}", spec.name, spec.usage).trim_end()),
+            spec.about.to_owned(),
+        ]
+    });
     page += &table(["Command", "Description"], rows);
     check_page("commands.md", &page);
 }
 
 /// Makes the help of `command` and its subcommands independent of the terminal and of environment variables.
 fn reproducible(command: Command) -> Command {
-    let hide_value =
-        |argument: Arg| if argument.get_env().is_some() { argument.hide_env_values(true) } else { argument };
-    command.term_width(WIDTH).mut_args(hide_value).mut_subcommands(reproducible)
+    let hide_value = |argument: Arg| {
+        if argument.get_env().is_some() {
+            argument.hide_env_values(true)
+        } else {
+            argument
+        }
+    };
+    command
+        .term_width(WIDTH)
+        .mut_args(hide_value)
+        .mut_subcommands(reproducible)
 }
 
 fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
@@ -49,20 +61,35 @@ fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
 
 fn index_row(command: &Command) -> [String; 2] {
     let name = command.get_name();
-    [format!("[`{name}`](#ringkeeper-{name})"), command.get_about().map(ToString::to_string).unwrap_or_default()]
+    [
+        format!("[`{name}`](#ringkeeper-{name})"),
+        command.get_about().map(ToString::to_string).unwrap_or_default(),
+    ]
 }
 
 /// Appends a section for `command`, whose full name is `path`, and one for each of its subcommands. It omits the
 /// `inherited` options.
 fn add_help(page: &mut String, path: &str, command: Command, inherited: &[Id]) {
-    let shared = command.get_arguments().filter(|argument| argument.is_global_set() && !argument.is_hide_set());
+    let shared = command
+        .get_arguments()
+        .filter(|argument| argument.is_global_set() && !argument.is_hide_set());
     let shared: Vec<Id> = shared.map(|argument| argument.get_id().clone()).collect();
-    let mut command =
-        command.mut_args(|argument| if inherited.contains(argument.get_id()) { argument.hide(true) } else { argument });
+    let mut command = command.mut_args(|argument| {
+        if inherited.contains(argument.get_id()) {
+            argument.hide(true)
+        } else {
+            argument
+        }
+    });
     let level = if path.split(' ').count() > 2 { "###" } else { "##" };
     let help = command.render_long_help().to_string();
     *page += &format!("\n{level} `{path}`\n\n```text\n{}\n```\n", help.trim_end());
     for subcommand in visible_subcommands(&command) {
-        add_help(page, &format!("{path} {}", subcommand.get_name()), subcommand.clone(), &shared);
+        add_help(
+            page,
+            &format!("{path} {}", subcommand.get_name()),
+            subcommand.clone(),
+            &shared,
+        );
     }
 }

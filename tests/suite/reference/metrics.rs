@@ -58,7 +58,10 @@ fn the_metrics_page_is_current() {
     let mut page = INTRODUCTION.to_owned();
     for section in documented().chunk_by(|one, next| one.section == next.section) {
         page += &format!("\n## {}\n", section[0].section);
-        page += &table(["Metric", "Type", "Labels", "Description"], section.iter().map(Metric::row));
+        page += &table(
+            ["Metric", "Type", "Labels", "Description"],
+            section.iter().map(Metric::row),
+        );
     }
     check_page("metrics.md", &page);
 }
@@ -67,27 +70,49 @@ fn the_metrics_page_is_current() {
 /// TLS, so the certificate gauges are not compared.
 #[test]
 fn the_page_lists_the_metrics_of_a_running_ensemble() {
-    let ensemble =
-        Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new().observers(1).admin_port());
+    let ensemble = Ensemble::start(
+        &[under_test(), under_test(), under_test()],
+        Settings::new().observers(1).admin_port(),
+    );
     let mut session = ensemble.session(ensemble.wait_for_leader());
-    session.create("/zookeeper/quota/shop", b"", 0).expect("a fresh ensemble");
-    session.create("/zookeeper/quota/shop/zookeeper_limits", b"count=5,bytes=-1", 0).expect("a fresh ensemble");
+    session
+        .create("/zookeeper/quota/shop", b"", 0)
+        .expect("a fresh ensemble");
+    session
+        .create("/zookeeper/quota/shop/zookeeper_limits", b"count=5,bytes=-1", 0)
+        .expect("a fresh ensemble");
     let (mut in_mntr, mut exported) = (BTreeSet::new(), BTreeSet::new());
     for index in 0..ensemble.size() {
         let mntr = ensemble.wait_for("mntr", |ensemble| {
-            ask(ensemble.address(index), "mntr").ok().filter(|text| text.starts_with("zk_"))
+            ask(ensemble.address(index), "mntr")
+                .ok()
+                .filter(|text| text.starts_with("zk_"))
         });
-        in_mntr.extend(mntr.lines().filter_map(|line| Some(line.split_once('\t')?.0.to_owned())));
+        in_mntr.extend(
+            mntr.lines()
+                .filter_map(|line| Some(line.split_once('\t')?.0.to_owned())),
+        );
         let scraped = support::http::get(ensemble.admin_address(index), "/metrics").1;
-        exported.extend(scraped.lines().filter_map(|line| Some(line.strip_prefix("# TYPE ")?.to_owned())));
+        exported.extend(
+            scraped
+                .lines()
+                .filter_map(|line| Some(line.strip_prefix("# TYPE ")?.to_owned())),
+        );
     }
     assert!(exported.contains("znode_count gauge"), "/metrics returned {exported:?}");
 
     let all = documented();
     let patterns: Vec<String> = all.iter().flat_map(Metric::patterns).collect();
     let known = Regex::new(&format!("^(?:{})$", patterns.join("|"))).expect("names are plain words");
-    let unlisted: Vec<&String> = in_mntr.iter().chain(&exported).filter(|name| !known.is_match(name)).collect();
-    assert!(unlisted.is_empty(), "describe these in src/metrics/catalog.rs: {unlisted:?}");
+    let unlisted: Vec<&String> = in_mntr
+        .iter()
+        .chain(&exported)
+        .filter(|name| !known.is_match(name))
+        .collect();
+    assert!(
+        unlisted.is_empty(),
+        "describe these in src/metrics/catalog.rs: {unlisted:?}"
+    );
 
     for gauge in [catalog::SERVER, catalog::MEMBER, catalog::LEADER, catalog::QUOTA].concat() {
         let pattern =
@@ -118,12 +143,22 @@ fn documented() -> Vec<Metric> {
     metrics.record_learner_lag(Sid::new(2), 0, 0);
     metrics.over_quota("/shop");
     metrics.namespaces.read("/shop", 0);
-    metrics.namespaces.written(&tree::txn::TxnOp::Delete { path: "/shop".into() });
+    metrics
+        .namespaces
+        .written(&tree::txn::TxnOp::Delete { path: "/shop".into() });
     let mut recorded: Vec<Metric> = families(&metrics).iter().map(Metric::from_family).collect();
     recorded.sort_by_key(|metric| metric.section);
     all.extend(recorded);
-    all.extend(process().into_iter().map(|(name, kind, _)| Metric::exported_only(name, kind, &[])));
-    all.push(Metric::exported_only(CERTIFICATE_EXPIRY, "gauge", &["port", "store", "subject", "serial"]));
+    all.extend(
+        process()
+            .into_iter()
+            .map(|(name, kind, _)| Metric::exported_only(name, kind, &[])),
+    );
+    all.push(Metric::exported_only(
+        CERTIFICATE_EXPIRY,
+        "gauge",
+        &["port", "store", "subject", "serial"],
+    ));
     all
 }
 
@@ -192,9 +227,15 @@ impl Metric {
     /// Returns regular expressions for the metric's names in `mntr`, and for its name and type in `/metrics`.
     fn patterns(&self) -> Vec<String> {
         let key = if self.labels.contains(&"key") { "[a-z0-9]+_" } else { "" };
-        let in_mntr = self.prefixes.iter().map(|prefix| format!("zk_{prefix}{key}{}", self.name));
+        let in_mntr = self
+            .prefixes
+            .iter()
+            .map(|prefix| format!("zk_{prefix}{key}{}", self.name));
         let kind = self.kind.trim_end_matches(" with percentiles");
         let exported = self.exported.iter().map(|name| format!("{name} {kind}"));
-        in_mntr.chain(exported).map(|pattern| pattern.replace("<id>", "[0-9]+")).collect()
+        in_mntr
+            .chain(exported)
+            .map(|pattern| pattern.replace("<id>", "[0-9]+"))
+            .collect()
     }
 }

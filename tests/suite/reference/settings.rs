@@ -33,7 +33,14 @@ fn the_settings_page_is_current() {
         page += &table(headings, effective.into_iter().map(effective_row));
         if !ignored.is_empty() {
             page += "\nThese settings have no effect:\n";
-            let headings = ["Setting", "Meaning in ZooKeeper", "Set in", "Default", "Values", "Why it has no effect"];
+            let headings = [
+                "Setting",
+                "Meaning in ZooKeeper",
+                "Set in",
+                "Default",
+                "Values",
+                "Why it has no effect",
+            ];
             page += &table(headings, ignored.into_iter().map(ignored_row));
         }
     }
@@ -56,7 +63,14 @@ fn row(setting: &KnownSetting, last_column: String) -> [String; 6] {
         Some("") => "empty".to_owned(),
         Some(value) => code(value),
     };
-    [code(setting.name), description, places(setting.scope).to_owned(), default, setting.allowed.clone(), last_column]
+    [
+        code(setting.name),
+        description,
+        places(setting.scope).to_owned(),
+        default,
+        setting.allowed.clone(),
+        last_column,
+    ]
 }
 
 fn places(scope: Scope) -> &'static str {

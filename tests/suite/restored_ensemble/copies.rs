@@ -21,17 +21,32 @@ const BASE: &str = "version-2/ringkeeper";
 
 /// Returns the zxid of the newest Ringkeeper or ZooKeeper snapshot in a data directory, or 0.
 pub fn newest_snapshot(data_dir: &Path) -> u64 {
-    let dirs = ["version-2", "version-2/ringkeeper/snapshots", "version-2/ringkeeper/history-1"];
-    let entries = dirs.iter().flat_map(|dir| fs::read_dir(data_dir.join(dir))).flatten().flatten();
+    let dirs = [
+        "version-2",
+        "version-2/ringkeeper/snapshots",
+        "version-2/ringkeeper/history-1",
+    ];
+    let entries = dirs
+        .iter()
+        .flat_map(|dir| fs::read_dir(data_dir.join(dir)))
+        .flatten()
+        .flatten();
     let zxid = |name: &str| u64::from_str_radix(name.strip_prefix("snapshot.")?, 16).ok();
-    entries.filter_map(|entry| zxid(entry.file_name().to_str()?)).max().unwrap_or(0)
+    entries
+        .filter_map(|entry| zxid(entry.file_name().to_str()?))
+        .max()
+        .unwrap_or(0)
 }
 
 /// Copies the contents of a directory. Files that vanish meanwhile are left out.
 fn copy_files(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("it is ours");
     let copied = run(Command::new("cp").arg("-a").arg(from.join(".")).arg(to), LIMIT);
-    assert!(copied.stderr.lines().all(|line| line.contains("No such file")), "{}", copied.stderr);
+    assert!(
+        copied.stderr.lines().all(|line| line.contains("No such file")),
+        "{}",
+        copied.stderr
+    );
 }
 
 /// A standalone server with small log segments.
@@ -42,10 +57,16 @@ struct Standalone {
 
 impl Standalone {
     fn prepare(has_log_dir: bool) -> Standalone {
-        let settings = Settings::new().property("jute.maxbuffer", 65_536).line("ringkeeper.log.segmentSizeKb", 2048);
+        let settings = Settings::new()
+            .property("jute.maxbuffer", 65_536)
+            .line("ringkeeper.log.segmentSizeKb", 2048);
         let settings = settings.line("snapCount", 100).line("autopurge.purgeInterval", 0);
         let mut server = Server::prepare(&under_test(), settings);
-        let log_dir = if has_log_dir { server.directory().join("the log") } else { server.data_dir() };
+        let log_dir = if has_log_dir {
+            server.directory().join("the log")
+        } else {
+            server.data_dir()
+        };
         if has_log_dir {
             server.change_settings(|settings| settings.line("dataLogDir", log_dir.display()));
         }
@@ -67,7 +88,9 @@ impl Standalone {
     }
 
     fn put(&self, path: &str) {
-        Session::open(self.server.address()).create(path, b"", 0).expect("it serves");
+        Session::open(self.server.address())
+            .create(path, b"", 0)
+            .expect("it serves");
     }
 
     fn has(&self, path: &str) -> bool {
@@ -77,7 +100,11 @@ impl Standalone {
     /// Writes until a snapshot holds everything written before.
     fn snapshot(&self) {
         let mut session = Session::open(self.server.address());
-        let zxid = session.set("/before", b"", -1).expect("it serves").mzxid.cast_unsigned();
+        let zxid = session
+            .set("/before", b"", -1)
+            .expect("it serves")
+            .mzxid
+            .cast_unsigned();
         until("a snapshot is written", || {
             session.set("/before", &[1; 1000], -1).expect("it serves");
             newest_snapshot(&self.server.data_dir()) > zxid
@@ -134,13 +161,18 @@ fn a_copy_without_its_log_neither_uses_nor_moves_the_log_of_the_original() {
     original.server.kill();
     let mut copy = Standalone::prepare(true);
     copy_files(&original.server.data_dir(), &copy.server.data_dir());
-    copy.server.change_settings(|settings| settings.line("dataLogDir", original.log_dir.display()));
+    copy.server
+        .change_settings(|settings| settings.line("dataLogDir", original.log_dir.display()));
     let message = copy.refusal();
-    assert!(message.contains("belongs to the server with dataDir=") && !message.contains("mv "), "{message}");
+    assert!(
+        message.contains("belongs to the server with dataDir=") && !message.contains("mv "),
+        "{message}"
+    );
     let detached = ringkeeper(&["detach", "-Djute.maxbuffer=65536"], Some(&copy.server.config_path()));
     assert_eq!(detached.status.code(), Some(3), "{}", detached.stderr);
 
-    copy.server.change_settings(|settings| settings.line("dataLogDir", copy.log_dir.display()));
+    copy.server
+        .change_settings(|settings| settings.line("dataLogDir", copy.log_dir.display()));
     paste(&copy.refusal(), "mkdir -p");
     copy.server.restart();
     original.server.restart();
@@ -202,7 +234,10 @@ fn a_copy_of_a_member_becomes_a_new_ensemble_with_detach() {
     let tripwire = Tripwire::replace(&mut original);
     let mut copy = configured(settings().line("reconfigEnabled", true));
     for index in 0..3 {
-        copy_files(&original.member(0).data_dir().join("version-2"), &copy.member(index).data_dir().join("version-2"));
+        copy_files(
+            &original.member(0).data_dir().join("version-2"),
+            &copy.member(index).data_dir().join("version-2"),
+        );
     }
     copy.spawn(0);
     copy.wait_for("the advice", |copy| {
@@ -228,7 +263,11 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     let early_identity = fs::read(&identity).expect("it is ours");
     copy_files(&log, &early_log);
     let mut session = ensemble.session(0);
-    let zxid = session.set("/before", b"", -1).expect("it serves").mzxid.cast_unsigned();
+    let zxid = session
+        .set("/before", b"", -1)
+        .expect("it serves")
+        .mzxid
+        .cast_unsigned();
     until("a snapshot is written", || {
         session.set("/before", &[1; 1000], -1).expect("it serves");
         newest_snapshot(&data) > zxid
@@ -246,7 +285,10 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     [0, 2].into_iter().for_each(|index| ensemble.spawn(index));
     expect_exit(&mut ensemble, 0, "may lack writes that the member has acknowledged", 1);
     let message = ensemble.member(0).log_tail(1);
-    assert!(message.contains("without data: mv -T") && message.contains("ringkeeper detach"), "{message}");
+    assert!(
+        message.contains("without data: mv -T") && message.contains("ringkeeper detach"),
+        "{message}"
+    );
 
     // A start as a standalone server does not truncate the log either. `detach` accepts the copy, and keeps its log
     // unchanged.
@@ -269,7 +311,10 @@ fn a_moved_member_starts_while_another_server_runs_at_its_old_path() {
     let mut ensemble = Ensemble::start(&ours(), settings());
     ensemble.session(0).create("/before", b"", 0).expect("it serves");
     ensemble.kill(0);
-    let (old, new) = (ensemble.member(0).data_dir(), ensemble.member(0).directory().join("moved"));
+    let (old, new) = (
+        ensemble.member(0).data_dir(),
+        ensemble.member(0).directory().join("moved"),
+    );
     fs::rename(&old, &new).expect("it is ours");
     let _other = crate::start(Settings::new().line("dataDir", old.display()));
     ensemble.change_settings(0, |settings| settings.line("dataDir", new.display()));
@@ -280,11 +325,17 @@ fn a_moved_member_starts_while_another_server_runs_at_its_old_path() {
 #[test]
 fn a_copy_of_a_running_member_is_refused_even_if_that_has_a_new_log() {
     let mut ensemble = Ensemble::start(&ours(), settings());
-    let (data, copy) = (ensemble.member(0).data_dir(), ensemble.member(0).directory().join("copy"));
+    let (data, copy) = (
+        ensemble.member(0).data_dir(),
+        ensemble.member(0).directory().join("copy"),
+    );
     ensemble.session(0).create("/before", b"", 0).expect("it serves");
     copy_files(&data, &copy);
     let config = fs::read_to_string(ensemble.member(0).config_path()).expect("it is ours");
-    let config = config.replace(&format!("dataDir={}", data.display()), &format!("dataDir={}", copy.display()));
+    let config = config.replace(
+        &format!("dataDir={}", data.display()),
+        &format!("dataDir={}", copy.display()),
+    );
     fs::write(copy.join("zoo.cfg"), config).expect("it is ours");
     for _ in 0..2 {
         let checked = ringkeeper(&["check-config", "-Djute.maxbuffer=65536"], Some(&copy.join("zoo.cfg")));
@@ -302,7 +353,9 @@ fn the_data_moves_out_of_a_shared_directory_while_the_log_stays() {
     original.server.kill();
     let mut moved = Standalone::prepare(true);
     copy_files(&original.server.data_dir(), &moved.server.data_dir());
-    moved.server.change_settings(|settings| settings.line("dataLogDir", original.log_dir.display()));
+    moved
+        .server
+        .change_settings(|settings| settings.line("dataLogDir", original.log_dir.display()));
     paste(&moved.refusal(), "mv -T");
     moved.server.restart();
     assert!(moved.has("/before"));
@@ -318,9 +371,17 @@ fn a_second_detach_keeps_the_copied_files() {
     copy.server.kill();
     for _ in 0..2 {
         let detached = ringkeeper(&["detach", "-Djute.maxbuffer=65536"], Some(&copy.server.config_path()));
-        assert!(detached.status.success() && !detached.stderr.contains("restored"), "{detached:?}");
+        assert!(
+            detached.status.success() && !detached.stderr.contains("restored"),
+            "{detached:?}"
+        );
     }
-    assert!(copy.server.data_dir().join("version-2/ringkeeper.replaced.aside-1/log").exists());
+    assert!(
+        copy.server
+            .data_dir()
+            .join("version-2/ringkeeper.replaced.aside-1/log")
+            .exists()
+    );
 }
 
 /// `check-config` used to report a missing log, and `export` failed, although the server would have started.

@@ -40,7 +40,10 @@ fn a_late_member_does_not_complete_a_quorum_and_the_log_has_the_next_step() {
     ensemble.wait_for("the reason in both logs", |ensemble| {
         assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());
         let explains = |line: &str| line.contains("Start the other members") && line.contains("late=3");
-        [0, 2].iter().all(|&index| ensemble.member(index).log().lines().any(explains)).then_some(())
+        [0, 2]
+            .iter()
+            .all(|&index| ensemble.member(index).log().lines().any(explains))
+            .then_some(())
     });
     ensemble.kill(2);
     remove_data(ensemble.member(2));
@@ -70,7 +73,12 @@ fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
     ensemble.spawn(1);
     expect_stop(&mut ensemble, 1, "undo the restore");
     let log = ensemble.member(1).log();
-    let steps = ["is a ZooKeeper server", "move version-2/ringkeeper", "restore each", "discards all later writes"];
+    let steps = [
+        "is a ZooKeeper server",
+        "move version-2/ringkeeper",
+        "restore each",
+        "discards all later writes",
+    ];
     let places = steps.map(|step| log.find(step));
     assert!(places[0].is_some() && places.is_sorted(), "{log}");
     remove_data(ensemble.member(1));

@@ -34,16 +34,28 @@ fn a_file_keeps_its_owner_and_mode_and_a_new_one_gets_those_given() {
     chown(place.folder.join("old"), Some(uid), Some(gid)).unwrap();
     fs::set_permissions(place.folder.join("old"), Permissions::from_mode(0o664)).unwrap();
     symlink("old", place.folder.join("link")).unwrap();
-    let warnings = run(&mut place.command("config render /c t --to link --mode 600 --owner 4321"), LIMIT);
+    let warnings = run(
+        &mut place.command("config render /c t --to link --mode 600 --owner 4321"),
+        LIMIT,
+    );
     let warnings = warnings.expect_success("render").stderr;
-    assert!(warnings.contains("--mode is ignored") && warnings.contains("--owner is ignored"), "{warnings}");
-    assert_eq!((place.read("old").as_str(), attributes(&place, "old")), ("one\n", (uid, gid, 0o664)));
+    assert!(
+        warnings.contains("--mode is ignored") && warnings.contains("--owner is ignored"),
+        "{warnings}"
+    );
+    assert_eq!(
+        (place.read("old").as_str(), attributes(&place, "old")),
+        ("one\n", (uid, gid, 0o664))
+    );
 
     place.output("config render /c t --to private");
     assert_eq!(attributes(&place, "private"), (own_uid, own_gid, 0o600));
     place.output(&format!("config render /c t --to new --mode 0640 --owner {uid}:{gid}"));
     assert_eq!(attributes(&place, "new"), (uid, gid, 0o640));
-    place.refuses("config render /c t --to x --owner root:no-such-group", "no group no-such-group");
+    place.refuses(
+        "config render /c t --to x --owner root:no-such-group",
+        "no group no-such-group",
+    );
     place.refuses("config render /c t --to x --mode 800", "octal mode");
 }
 
@@ -56,7 +68,10 @@ fn a_missing_root_does_not_change_the_file() {
         place.refuses(&format!("config render {roots} t --to out"), "/no/root does not exist");
     }
     let chroot = format!("{}/absent", place.server.connect_string());
-    place.refuses(&format!("config render /c t --to out --server {chroot}"), "does not exist");
+    place.refuses(
+        &format!("config render /c t --to out --server {chroot}"),
+        "does not exist",
+    );
     let running = Running::start(&mut place.command("config render /no/root t --to out --watch -- cat out"));
     running.until("/no/root does not exist");
     assert_eq!(place.read("out"), "good");
@@ -77,7 +92,9 @@ fn the_check_can_run_the_file_and_sees_its_extension() {
     let place = with_template();
     place.write("t", "#!/bin/sh\necho $0\n");
     let name = "n".repeat(250) + ".sh";
-    let printed = place.output(&format!("config render /c t --to {name} --mode 700 --check $RINGKEEPER_FILE"));
+    let printed = place.output(&format!(
+        "config render /c t --to {name} --mode 700 --check $RINGKEEPER_FILE"
+    ));
     assert!(printed.ends_with("n.sh\n"), "{printed}");
 }
 
@@ -105,17 +122,40 @@ fn a_file_of_another_user_is_replaced_without_widening_access() {
     // Only root can give a file away.
     needs::root();
     let place = with_template();
-    for (gid, mode, expected) in [(1, 0o644, (0, 0, 0o644)), (1, 0o440, (0, 0, 0o400)), (0, 0o440, (0, 0, 0o440))] {
+    for (gid, mode, expected) in [
+        (1, 0o644, (0, 0, 0o644)),
+        (1, 0o440, (0, 0, 0o400)),
+        (0, 0o440, (0, 0, 0o440)),
+    ] {
         place.write("out", "");
         chown(place.folder.join("out"), Some(1234), Some(gid)).unwrap();
         fs::set_permissions(place.folder.join("out"), Permissions::from_mode(mode)).unwrap();
         // Without these capabilities, root has the rights of any other user.
         let mut command = Command::new("setpriv");
-        command.args(["--bounding-set=-chown,-dac_override,-fowner", "--inh-caps=-all", "--clear-groups", PROGRAM]);
-        command.args(["config", "render", "/c", "t", "--to", "out", "--server", &place.server.connect_string()]);
-        let warning = run(command.current_dir(&place.folder), LIMIT).expect_success("render").stderr;
+        command.args([
+            "--bounding-set=-chown,-dac_override,-fowner",
+            "--inh-caps=-all",
+            "--clear-groups",
+            PROGRAM,
+        ]);
+        command.args([
+            "config",
+            "render",
+            "/c",
+            "t",
+            "--to",
+            "out",
+            "--server",
+            &place.server.connect_string(),
+        ]);
+        let warning = run(command.current_dir(&place.folder), LIMIT)
+            .expect_success("render")
+            .stderr;
         assert!(warning.contains("could not keep its owner"), "{warning}");
-        assert_eq!((place.read("out").as_str(), attributes(&place, "out")), ("one\n", expected));
+        assert_eq!(
+            (place.read("out").as_str(), attributes(&place, "out")),
+            ("one\n", expected)
+        );
     }
 }
 
@@ -125,7 +165,10 @@ fn only_a_regular_file_is_replaced() {
     run(Command::new("mkfifo").arg(place.folder.join("fifo")), LIMIT).expect_success("mkfifo");
     symlink("absent", place.folder.join("link")).unwrap();
     place.refuses("config render /c t --to fifo", "fifo: not a regular file");
-    place.refuses("config render /c t --to link", "link: a symbolic link to absent, which does not exist");
+    place.refuses(
+        "config render /c t --to link",
+        "link: a symbolic link to absent, which does not exist",
+    );
     assert!(fs::metadata(place.folder.join("fifo")).unwrap().file_type().is_fifo());
     assert!(place.folder.join("link").is_symlink());
 }
@@ -140,7 +183,10 @@ fn a_bind_mounted_file_is_overwritten() {
     let namespace = Namespace::hold(Kind::Mount, script, &[place.folder.as_os_str()]);
     for folder in ["rw", "ro"] {
         let mut command = place.command("config render /c");
-        command.arg(place.folder.join("t")).arg("--to").arg(place.folder.join(folder).join("f"));
+        command
+            .arg(place.folder.join("t"))
+            .arg("--to")
+            .arg(place.folder.join(folder).join("f"));
         run(&mut namespace.inside(&command), LIMIT).expect_success(folder);
         assert_eq!(place.read(&format!("for-{folder}")), "one\n");
     }
@@ -151,14 +197,21 @@ fn a_file_is_replaced_only_if_the_check_accepts_it() {
     let place = with_template();
     let render = || {
         let mut command = place.command("config render /c t --to out --check");
-        run(command.args(["grep -q one \"$RINGKEEPER_FILE\"", "--", "echo", "reloaded"]), LIMIT)
+        run(
+            command.args(["grep -q one \"$RINGKEEPER_FILE\"", "--", "echo", "reloaded"]),
+            LIMIT,
+        )
     };
     assert_eq!(render().expect_success("render").stdout, "reloaded\n");
     place.output("config set /c a=two");
     let rejected = render();
     assert_refused(&rejected, "the check exited with code 1, so out was not changed");
     assert_eq!((rejected.stdout.as_str(), place.read("out").as_str()), ("", "one\n"));
-    assert_eq!(fs::read_dir(&place.folder).unwrap().count(), 2, "no temporary file may remain");
+    assert_eq!(
+        fs::read_dir(&place.folder).unwrap().count(),
+        2,
+        "no temporary file may remain"
+    );
 }
 
 #[test]
@@ -180,7 +233,10 @@ fn a_failed_command_is_repeated_with_a_bounded_backoff() {
     // It succeeds the third time that it sees the second value.
     let running = Running::start(command.arg("cat out >> seen; test $(grep -c two seen) = 3 && echo reloaded"));
     let lines = running.until("giving up after 12 attempts");
-    let delays: Vec<_> = lines.iter().filter_map(|line| Some(line.split_once("again in ")?.1)).collect();
+    let delays: Vec<_> = lines
+        .iter()
+        .filter_map(|line| Some(line.split_once("again in ")?.1))
+        .collect();
     assert_eq!(delays.join(" "), "1ms 2ms 4ms 8ms 16ms 32ms 64ms 64ms 64ms 64ms 64ms");
     place.output("config set /c a=two");
     running.until("reloaded");
@@ -191,15 +247,31 @@ fn a_failed_command_is_repeated_with_a_bounded_backoff() {
 #[test]
 fn a_check_or_command_that_hangs_is_killed_with_its_processes() {
     let place = with_template();
-    place.write("hang", "for how in env setsid; do $how sleep 600 & echo $! >> pids; done; wait");
+    place.write(
+        "hang",
+        "for how in env setsid; do $how sleep 600 & echo $! >> pids; done; wait",
+    );
     place.write("pids", "");
     place.write("out", "good");
-    let checked = run(place.command("config render /c t --to out --check-timeout 300ms --check").arg("sh hang"), LIMIT);
-    assert_refused(&checked, "killed after the --check-timeout of 300ms, so out was not changed");
+    let checked = run(
+        place
+            .command("config render /c t --to out --check-timeout 300ms --check")
+            .arg("sh hang"),
+        LIMIT,
+    );
+    assert_refused(
+        &checked,
+        "killed after the --check-timeout of 300ms, so out was not changed",
+    );
     assert_eq!((checked.status.code(), &*place.read("out")), (Some(124), "good"));
-    place.refuses("config render /c t --to out --reload-timeout 300ms -- sh hang", "the next run repeats it");
+    place.refuses(
+        "config render /c t --to out --reload-timeout 300ms -- sh hang",
+        "the next run repeats it",
+    );
     let is_running = |pid: &str| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|words| !words.is_empty());
-    support::wait::until("all processes have ended", || !place.read("pids").lines().any(is_running));
+    support::wait::until("all processes have ended", || {
+        !place.read("pids").lines().any(is_running)
+    });
 
     let words = "config render /c t --to out --watch --retry-delay 10ms --reload-timeout 50ms -- sleep 600";
     Running::start(&mut place.command(words)).until("of 50ms; will run it again in 20ms");

@@ -13,7 +13,9 @@ use super::{Place, Running, relay};
 fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
     let place = Place::new();
     let mut session = place.session();
-    let instances: String = (0..1_000).map(|key| format!(r#" k{key}={{"address":"old{key}"}}"#)).collect();
+    let instances: String = (0..1_000)
+        .map(|key| format!(r#" k{key}={{"address":"old{key}"}}"#))
+        .collect();
     place.output(&format!("config set /many{instances}"));
     place.output("config set /few a=1");
     place.write("keys", "{{ k999 }} {{ z|default('- z') }}\n");
@@ -44,7 +46,10 @@ fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
         running.until("- z");
         let (reads, checks): (Vec<_>, Vec<_>) = requests.try_iter().partition(|opcode| *opcode == GET_DATA);
         assert_eq!(reads.len(), 3, "{words}");
-        assert!(checks.len() < 50 && !checks.contains(&GET_CHILDREN), "{words}: {checks:?}");
+        assert!(
+            checks.len() < 50 && !checks.contains(&GET_CHILDREN),
+            "{words}: {checks:?}"
+        );
     }
 }
 
@@ -54,7 +59,10 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
     let place = Place::new();
     place.write("template", "a={{ a }} b={{ db.b|default('none') }}\n");
     for (root, is_new) in [("/added", true), ("/changed", false)] {
-        place.output(&format!("config set {root} a=1 db.other=1{}", if is_new { "" } else { " db.b=1" }));
+        place.output(&format!(
+            "config set {root} a=1 db.other=1{}",
+            if is_new { "" } else { " db.b=1" }
+        ));
         let words = format!("config render {root} template --to file --watch -- cat file");
         let running = Running::start(&mut place.command(&words));
         running.until("a=1");
@@ -64,7 +72,10 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
         }
         let writer = block_on(Client::connect(Config::new(&place.server.connect_string()).unwrap())).unwrap();
         writer.set_default_acl(vec![Acl::new(perms::WRITE, "world", "anyone")]);
-        let (path, change) = (format!("{root}/db/b"), writer.transaction().set_data(&format!("{root}/a"), b"2", None));
+        let (path, change) = (
+            format!("{root}/db/b"),
+            writer.transaction().set_data(&format!("{root}/a"), b"2", None),
+        );
         let change = if is_new {
             change.create(&path, b"2", CreateMode::Persistent)
         } else {
@@ -86,7 +97,10 @@ fn a_template_follows_a_service_again_when_it_has_become_readable() {
     running.until("old");
     place.output("cli setAcl /service world:anyone:cdwa");
     // This event makes the cache count its znodes.
-    place.session().create("/service/two", br#"{"address":"new"}"#, 0).unwrap();
+    place
+        .session()
+        .create("/service/two", br#"{"address":"new"}"#, 0)
+        .unwrap();
     running.until("permission denied");
     place.output("cli setAcl /service world:anyone:cdrwa");
     running.until("new");
@@ -103,7 +117,12 @@ fn settings_are_followed_without_persistent_watches() {
     });
     let running = Running::start(&mut place.command(&format!("config watch /c --defaults /all --server {address}")));
     running.until("+ ready");
-    for (change, line) in [("a=1", "+ a=1"), ("a.b=2", "+ a.b=2"), ("a.b=3", "~ a.b=3"), ("--unset a.b", "- a.b")] {
+    for (change, line) in [
+        ("a=1", "+ a=1"),
+        ("a.b=2", "+ a.b=2"),
+        ("a.b=3", "~ a.b=3"),
+        ("--unset a.b", "- a.b"),
+    ] {
         place.output(&format!("config set /c {change}"));
         running.until(line);
     }

@@ -24,7 +24,10 @@ fn render(place: &Place, template: impl AsRef<[u8]>) -> Finished {
 fn assert_rendered(place: &Place, cases: &[(&str, &str)]) {
     let template: String = cases.iter().flat_map(|(template, _)| [template, "\n"]).collect();
     let text = render(place, template).expect_success("render").stdout;
-    assert_eq!(cases.iter().map(|case| case.0).zip(text.lines()).collect::<Vec<_>>(), cases);
+    assert_eq!(
+        cases.iter().map(|case| case.0).zip(text.lines()).collect::<Vec<_>>(),
+        cases
+    );
 }
 
 #[test]
@@ -51,8 +54,15 @@ fn a_missing_setting_is_named_wherever_it_is_used() {
             );
         }
     }
-    for filters in ["map(attribute='no')|join", "map(attribute='no')|map('upper')|join", "join(',', attribute='no')"] {
-        assert_refused(&render(&place, format!("{{{{ [db]|{filters} }}}}")), "an item is not set");
+    for filters in [
+        "map(attribute='no')|join",
+        "map(attribute='no')|map('upper')|join",
+        "join(',', attribute='no')",
+    ] {
+        assert_refused(
+            &render(&place, format!("{{{{ [db]|{filters} }}}}")),
+            "an item is not set",
+        );
     }
     assert_refused(&render(&place, "{{ max-age }}"), r#"write settings["max-age"]"#);
 }
@@ -60,9 +70,18 @@ fn a_missing_setting_is_named_wherever_it_is_used() {
 #[test]
 fn a_template_can_provide_for_missing_settings() {
     let cases = [
-        ("{{ db.none|default('a') }}{{ mail.smtp.host|d('b') }}{{ no|default(none.x)|default('c') }}", "abc"),
-        ("{% if mail.host is defined %}{{ mail.host }}{% elif mail is not defined %}a{% endif %}", "a"),
-        ("{% if mail.host and port or not tls %}a{% else %}b{% endif %}{{ mail.host or 'c' }}", "bc"),
+        (
+            "{{ db.none|default('a') }}{{ mail.smtp.host|d('b') }}{{ no|default(none.x)|default('c') }}",
+            "abc",
+        ),
+        (
+            "{% if mail.host is defined %}{{ mail.host }}{% elif mail is not defined %}a{% endif %}",
+            "a",
+        ),
+        (
+            "{% if mail.host and port or not tls %}a{% else %}b{% endif %}{{ mail.host or 'c' }}",
+            "bc",
+        ),
         ("{{ 'a' if mail.host }}{{ mail.host if mail.host else db.url }}", "x"),
         ("{% set host = mail.host %}{{ host|default('a') }}", "a"),
         ("{% for k, v in mail|default({})|items %}{% else %}a{% endfor %}", "a"),
@@ -78,12 +97,22 @@ fn a_template_can_provide_for_missing_settings() {
 fn a_missing_setting_is_not_a_builtin_of_the_same_name() {
     let place = with_settings();
     let cases = [
-        ("{% if debug or range or dict or discover %}a{% endif %}{{ namespace|default('prod') }}", "prod"),
-        ("{{ 1 is in range(2) }} {{ dict(a=1).a }} {{ settings|items|first|first }}", "True 1 db.pool.max"),
+        (
+            "{% if debug or range or dict or discover %}a{% endif %}{{ namespace|default('prod') }}",
+            "prod",
+        ),
+        (
+            "{{ 1 is in range(2) }} {{ dict(a=1).a }} {{ settings|items|first|first }}",
+            "True 1 db.pool.max",
+        ),
         ("{% macro dict() %}own{% endmacro %}{{ dict() }}", "own"),
     ];
     assert_rendered(&place, &cases);
-    for template in ["{{ settings }}", "{{ settings|default('none') }}", "{{ 'a' ~ settings }}"] {
+    for template in [
+        "{{ settings }}",
+        "{{ settings|default('none') }}",
+        "{{ 'a' ~ settings }}",
+    ] {
         assert_refused(&render(&place, template), "t:1: settings holds all settings");
     }
 }
@@ -92,41 +121,80 @@ fn a_missing_setting_is_not_a_builtin_of_the_same_name() {
 fn a_setting_that_exists_is_not_taken_for_a_missing_one() {
     let place = with_settings();
     place.output("config set /c servers.0=a servers.1.host=b log.to.host=h");
-    assert_rendered(&place, &[("{{ servers.0 }}{{ servers[1].host }}{{ log.other|default('c') }}", "abc")]);
-    for template in ["{{ log.file }}", "{{ log.file|default('a') }}", "{{ log['file'] is defined }}"] {
+    assert_rendered(
+        &place,
+        &[(
+            "{{ servers.0 }}{{ servers[1].host }}{{ log.other|default('c') }}",
+            "abc",
+        )],
+    );
+    for template in [
+        "{{ log.file }}",
+        "{{ log.file|default('a') }}",
+        "{{ log['file'] is defined }}",
+    ] {
         assert_refused(&render(&place, template), r#"write settings["log.file"]"#);
     }
-    assert_refused(&render(&place, "{{ log.to.host|default('a') }}"), r#"write settings["log.to.host"]"#);
+    assert_refused(
+        &render(&place, "{{ log.to.host|default('a') }}"),
+        r#"write settings["log.to.host"]"#,
+    );
 }
 
 #[test]
 fn text_is_not_compared_with_a_number() {
     let place = with_settings();
-    for test in
-        ["port > 1024", "9 == port", "1 > port > 0", "port in [9]", "port not in (8, 9)", "[port]|select('gt', 1)|list"]
-    {
+    for test in [
+        "port > 1024",
+        "9 == port",
+        "1 > port > 0",
+        "port in [9]",
+        "port not in (8, 9)",
+        "[port]|select('gt', 1)|list",
+    ] {
         assert_refused(
             &render(&place, format!("{{% if {test} %}}{{% endif %}}")),
             "t:1: cannot compare text with a number",
         );
     }
     for filter in ["min", "max", "sort"] {
-        assert_refused(&render(&place, format!("{{{{ [port, 1024]|{filter} }}}}")), "cannot compare text");
+        assert_refused(
+            &render(&place, format!("{{{{ [port, 1024]|{filter} }}}}")),
+            "cannot compare text",
+        );
     }
     assert_rendered(&place, &[("{{ [port|int, 1024]|sort(reverse=true)|max }}", "1024")]);
-    assert_refused(&render(&place, "{{ tls == false }}"), "cannot compare text with a boolean");
+    assert_refused(
+        &render(&place, "{{ tls == false }}"),
+        "cannot compare text with a boolean",
+    );
     for test in ["true", "false", "odd", "even", "divisibleby 3"] {
-        assert_refused(&render(&place, format!("{{{{ port is {test} }}}}")), "cannot compare text");
+        assert_refused(
+            &render(&place, format!("{{{{ port is {test} }}}}")),
+            "cannot compare text",
+        );
     }
-    assert_rendered(&place, &[("{{ port|int is odd and port|int is divisibleby 3 and false is false }}", "True")]);
+    assert_rendered(
+        &place,
+        &[(
+            "{{ port|int is odd and port|int is divisibleby 3 and false is false }}",
+            "True",
+        )],
+    );
 }
 
 /// The checks are inserted into the template's source, which must not change its meaning.
 #[test]
 fn expressions_keep_their_meaning() {
     let cases = [
-        ("{% for k, v in db.pool|items if k != 'a' %}{{ loop.index }}{{ k }}={{ v|int + 1 }}{% endfor %}", "1max=8"),
-        ("{{ [port|int>8, 1 < port|int <= 8, not port == '9', -(port|int) < 0]|map('int')|join }}", "1001"),
+        (
+            "{% for k, v in db.pool|items if k != 'a' %}{{ loop.index }}{{ k }}={{ v|int + 1 }}{% endfor %}",
+            "1max=8",
+        ),
+        (
+            "{{ [port|int>8, 1 < port|int <= 8, not port == '9', -(port|int) < 0]|map('int')|join }}",
+            "1001",
+        ),
         (
             "{{ [(1 + 2) * 3 == (port|int), ((port)) != ('9'), (port, 1,) == ('9', 1), () == ()]|map('int')|join }}",
             "1011",
@@ -139,7 +207,10 @@ fn expressions_keep_their_meaning() {
             "{{ [port is eq port, port is not in [tls], port is not none == true, {'a': 1}.a >= 2]|map('int')|join }}",
             "1110",
         ),
-        ("{{ ('é' 'a' if port < 'a' else 'b')[1:] ~ (db)['url'] ~ (db.pool|list|first)[0] }}", "axm"),
+        (
+            "{{ ('é' 'a' if port < 'a' else 'b')[1:] ~ (db)['url'] ~ (db.pool|list|first)[0] }}",
+            "axm",
+        ),
         (
             "{% filter upper|replace('X', port) %}{{- db.url -}}{% endfilter %}{% raw %}{{ a<b }}{% endraw %}",
             "9{{ a<b }}",
@@ -148,9 +219,18 @@ fn expressions_keep_their_meaning() {
             "{% macro m(a, b=port) %}{{ a }}{{ b }}{{ caller() }}{% endmacro %}{% call m(1) %}{{ tls }}{% endcall %}",
             "19false",
         ),
-        ("{% set n = namespace(a=1) %}{% set n.a = n.a + 1 %}{% set b, c = 3, port %}{{ n.a }}{{ b }}{{ c }}", "239"),
-        ("{% for a in [[1], 2] recursive %}{{ loop(a) if a is sequence else a }}{% endfor %}", "12"),
-        ("{{ -2 * (port|int) * 2 ** 2 }} {{ 1 + 2 * 3 }} {{ not port or port not in db or 1 }}", "-72 7 True"),
+        (
+            "{% set n = namespace(a=1) %}{% set n.a = n.a + 1 %}{% set b, c = 3, port %}{{ n.a }}{{ b }}{{ c }}",
+            "239",
+        ),
+        (
+            "{% for a in [[1], 2] recursive %}{{ loop(a) if a is sequence else a }}{% endfor %}",
+            "12",
+        ),
+        (
+            "{{ -2 * (port|int) * 2 ** 2 }} {{ 1 + 2 * 3 }} {{ not port or port not in db or 1 }}",
+            "-72 7 True",
+        ),
         ("{{ [db, db]|join(',', attribute='url') }}", "x,x"),
     ];
     assert_rendered(&with_settings(), &cases);
@@ -170,15 +250,27 @@ fn a_template_that_exceeds_a_limit_is_refused() {
     let place = with_settings();
     let steps = "limit of 2000000 steps";
     for (template, cause) in [
-        ("{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}", steps),
+        (
+            "{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}",
+            steps,
+        ),
         ("{{ 'a' * 99999999 * 99 }}", steps),
         ("{{ [['a' * 9999] * 9999] * 9999 }}", steps),
         ("{% set n = namespace() %}{% set n.a = n %}{{ n }}", "contains itself"),
         ("{{ range(100001) }}", "range has too many elements"),
         ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "recursion limit"),
-        ("{% for a in range(1001) %}{{ discover('/s' ~ a) }}{% endfor %}", "limit of 1000 services"),
-        (&format!("{{{{ 1{} }}}}", "+port".repeat(100_000)), "limit of 2000 tokens"),
-        (&format!("{{% if a %}}{}{{% endif %}}", "{% elif a %}".repeat(2_001)), "elif branches"),
+        (
+            "{% for a in range(1001) %}{{ discover('/s' ~ a) }}{% endfor %}",
+            "limit of 1000 services",
+        ),
+        (
+            &format!("{{{{ 1{} }}}}", "+port".repeat(100_000)),
+            "limit of 2000 tokens",
+        ),
+        (
+            &format!("{{% if a %}}{}{{% endif %}}", "{% elif a %}".repeat(2_001)),
+            "elif branches",
+        ),
     ] {
         assert_refused(&render(&place, template), cause);
     }
@@ -203,11 +295,16 @@ fn discovered_services_are_followed() {
     let place = Place::new();
     let mut session = place.session();
     place.output("config set /c backend=/web");
-    place.write("t", "[{% for i in discover(backend) %}{{ i.id }} {{ i.address }} {{ i.port + 1 }};{% endfor %}]\n");
+    place.write(
+        "t",
+        "[{% for i in discover(backend) %}{{ i.id }} {{ i.address }} {{ i.port + 1 }};{% endfor %}]\n",
+    );
     let running = Running::start(&mut place.command("config render /c t --to out --watch -- cat out"));
     running.until("[]");
     session.create("/web", b"", 0).unwrap();
-    session.create("/web/off", br#"{"address":"g","port":1,"enabled":false}"#, 0).unwrap();
+    session
+        .create("/web/off", br#"{"address":"g","port":1,"enabled":false}"#, 0)
+        .unwrap();
     session.create("/web/a", br#"{"address":"h","port":80}"#, 0).unwrap();
     running.until("[a h:80 81;]");
     session.set("/web/a", br#"{"address":"h","port":90}"#, -1).unwrap();

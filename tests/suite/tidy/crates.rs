@@ -35,7 +35,11 @@ const PRODUCT: [(&str, &str, &[&str]); 33] = [
     ("recipe", "src/recipe", &["client"]),
     ("cli", "src/cli", &["recipe", "tls", "output"]),
     ("load", "src/load", &["client", "net", "output"]),
-    ("backup", "src/backup", &["client", "codec", "http_client", "storage", "tuning"]),
+    (
+        "backup",
+        "src/backup",
+        &["client", "codec", "http_client", "storage", "tuning"],
+    ),
     ("http_server", "src/http_server", &["proto"]),
     ("metrics", "src/metrics", &["tree"]),
     ("status", "src/status", &["config", "metrics", "output", "runtime"]),
@@ -56,13 +60,22 @@ pub(super) fn product_folders() -> impl Iterator<Item = &'static str> {
 }
 
 fn read(path: &str) -> Table {
-    fs::read_to_string(root().join(path)).expect("the file exists").parse().expect("it is TOML")
+    fs::read_to_string(root().join(path))
+        .expect("the file exists")
+        .parse()
+        .expect("it is TOML")
 }
 
 /// Returns the names of a crate's dependencies, without those that only its tests use.
 fn dependencies(folder: &str) -> Vec<String> {
-    let manifest = read(&if folder == "src" { "Cargo.toml".into() } else { format!("{folder}/Cargo.toml") });
-    let tables = ["dependencies", "build-dependencies"].into_iter().filter_map(|title| manifest.get(title)?.as_table());
+    let manifest = read(&if folder == "src" {
+        "Cargo.toml".into()
+    } else {
+        format!("{folder}/Cargo.toml")
+    });
+    let tables = ["dependencies", "build-dependencies"]
+        .into_iter()
+        .filter_map(|title| manifest.get(title)?.as_table());
     tables.flat_map(Table::keys).cloned().collect()
 }
 
@@ -81,10 +94,17 @@ fn reachable(start: &str, next: impl Fn(&str) -> Vec<String>) -> BTreeSet<String
 fn packages_needed_by(package: &str) -> BTreeSet<String> {
     let mut edges: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for entry in read("Cargo.lock")["package"].as_array().expect("a list") {
-        let listed = entry.get("dependencies").and_then(Value::as_array).into_iter().flatten();
+        let listed = entry
+            .get("dependencies")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
         // A package that is present in several versions is listed as "name version".
         let names = listed.map(|name| name.as_str().expect("a name").split(' ').take(1).collect::<String>());
-        edges.entry(entry["name"].as_str().expect("a name").to_owned()).or_default().extend(names);
+        edges
+            .entry(entry["name"].as_str().expect("a name").to_owned())
+            .or_default()
+            .extend(names);
     }
     reachable(package, |name| edges[name].clone())
 }
@@ -93,11 +113,16 @@ fn packages_needed_by(package: &str) -> BTreeSet<String> {
 fn dependencies_follow_the_arrows() {
     let row = |name: &str| PRODUCT.iter().find(|(other, ..)| *other == name);
     let workspace = read("Cargo.toml");
-    let is_ours =
-        |name: &str| workspace["workspace"]["dependencies"].get(name).is_none_or(|it| it.get("path").is_some());
+    let is_ours = |name: &str| {
+        workspace["workspace"]["dependencies"]
+            .get(name)
+            .is_none_or(|it| it.get("path").is_some())
+    };
     let mut problems = Vec::new();
     for (name, folder, _) in PRODUCT {
-        let allowed = reachable(name, |name| row(name).unwrap().2.iter().map(|name| (*name).to_owned()).collect());
+        let allowed = reachable(name, |name| {
+            row(name).unwrap().2.iter().map(|name| (*name).to_owned()).collect()
+        });
         for used in dependencies(folder) {
             let is_allowed = match (is_ours(&used), PURE.contains(&folder)) {
                 (true, true) => ["ids", "probe"].contains(&used.as_str()),
@@ -109,7 +134,12 @@ fn dependencies_follow_the_arrows() {
             }
         }
     }
-    for member in workspace["workspace"]["members"].as_array().unwrap().iter().filter_map(Value::as_str) {
+    for member in workspace["workspace"]["members"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(Value::as_str)
+    {
         if !member.starts_with("tests") && member != "benches" && !product_folders().any(|folder| folder == member) {
             problems.push(format!("{member} is missing from this test's table"));
         }
@@ -119,7 +149,14 @@ fn dependencies_follow_the_arrows() {
 
 #[test]
 fn crates_stay_clear_of_heavy_dependencies() {
-    let of_the_client = ["glommio-ng", "tokio", "hyper", "regex", "x509-parser", "ringkeeper-server"];
+    let of_the_client = [
+        "glommio-ng",
+        "tokio",
+        "hyper",
+        "regex",
+        "x509-parser",
+        "ringkeeper-server",
+    ];
     let of_the_server = [
         "clap",
         "minijinja",
@@ -143,10 +180,16 @@ fn crates_stay_clear_of_heavy_dependencies() {
     let everything = packages_needed_by("ringkeeper");
     let mut problems = Vec::new();
     for (package, forbidden) in rules {
-        assert!(forbidden.iter().all(|name| everything.contains(*name)), "{forbidden:?} has an unknown name");
+        assert!(
+            forbidden.iter().all(|name| everything.contains(*name)),
+            "{forbidden:?} has an unknown name"
+        );
         let needed = packages_needed_by(package);
         problems.extend(
-            forbidden.iter().filter(|name| needed.contains(**name)).map(|name| format!("{package} needs {name}")),
+            forbidden
+                .iter()
+                .filter(|name| needed.contains(**name))
+                .map(|name| format!("{package} needs {name}")),
         );
     }
     none(problems);
@@ -159,13 +202,24 @@ fn only_the_runtime_depends_on_a_driver() {
     let packages = lock["package"].as_array().expect("a list");
     for library in ["glommio-ng", "io-uring", "async-task"] {
         let uses = |package: &&Value| {
-            let mut listed = package.get("dependencies").and_then(Value::as_array).into_iter().flatten();
+            let mut listed = package
+                .get("dependencies")
+                .and_then(Value::as_array)
+                .into_iter()
+                .flatten();
             listed.any(|name| name.as_str().and_then(|name| name.split(' ').next()) == Some(library))
         };
         // Only the workspace's own packages have no source.
         let ours = packages.iter().filter(|package| package.get("source").is_none());
-        let users: Vec<&str> = ours.filter(uses).filter_map(|package| package["name"].as_str()).collect();
-        assert_eq!(users, ["ringkeeper-runtime"], "only src/runtime may depend on {library}");
+        let users: Vec<&str> = ours
+            .filter(uses)
+            .filter_map(|package| package["name"].as_str())
+            .collect();
+        assert_eq!(
+            users,
+            ["ringkeeper-runtime"],
+            "only src/runtime may depend on {library}"
+        );
     }
 }
 
@@ -197,7 +251,10 @@ fn every_dependency_of_the_workspace_has_a_reason() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the root has a manifest");
     let mut problems = Vec::new();
     let mut has_comment = false;
-    let section = manifest.lines().skip_while(|line| *line != "[workspace.dependencies]").skip(1);
+    let section = manifest
+        .lines()
+        .skip_while(|line| *line != "[workspace.dependencies]")
+        .skip(1);
     for line in section.take_while(|line| !line.starts_with('[')) {
         match line.trim() {
             "" => has_comment = false,

@@ -15,7 +15,10 @@ type Module = Vec<String>;
 
 fn module_of(path: &str, folder: &str) -> Module {
     let path = path[folder.len() + 1..].trim_end_matches(".rs");
-    path.split('/').filter(|part| !["mod", "lib"].contains(part)).map(str::to_owned).collect()
+    path.split('/')
+        .filter(|part| !["mod", "lib"].contains(part))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Expands an import tree into `found`, such as `a::{b, c::D}` into `a::b` and `a::c::D`. Returns the text after it.
@@ -29,7 +32,9 @@ fn expand<'t>(mut text: &'t str, front: &Module, found: &mut Vec<Module>) -> &'t
             }
             return rest.trim_start().trim_start_matches('}');
         }
-        let end = text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len());
+        let end = text
+            .find(|c: char| !c.is_alphanumeric() && c != '_')
+            .unwrap_or(text.len());
         path.push(text[..end].to_owned());
         match text[end..].strip_prefix("::") {
             Some(rest) => text = rest,
@@ -49,7 +54,11 @@ fn paths(module: &Module, text: &str, modules: &BTreeMap<Module, String>) -> Vec
     let mut found = Vec::new();
     for start in ["crate::", "super::", "self::"] {
         for (at, _) in text.match_indices(start).filter(|(at, _)| !text[..*at].ends_with("::")) {
-            let mut front = if start == "crate::" { Module::new() } else { module.clone() };
+            let mut front = if start == "crate::" {
+                Module::new()
+            } else {
+                module.clone()
+            };
             let mut rest = &text[at..];
             rest = rest.trim_start_matches("crate::").trim_start_matches("self::");
             while let Some(above) = rest.strip_prefix("super::") {
@@ -74,22 +83,35 @@ fn paths(module: &Module, text: &str, modules: &BTreeMap<Module, String>) -> Vec
 /// Returns the files that each file's code refers to.
 fn file_dependencies(folder: &str, sources: &BTreeMap<String, String>) -> BTreeMap<String, BTreeSet<String>> {
     let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/");
-    let inner: Vec<String> =
-        product_folders().filter(|other| other.len() > folder.len()).map(|other| format!("{other}/")).collect();
+    let inner: Vec<String> = product_folders()
+        .filter(|other| other.len() > folder.len())
+        .map(|other| format!("{other}/"))
+        .collect();
     let is_inside =
         |path: &str| path.starts_with(&format!("{folder}/")) && !inner.iter().any(|other| path.starts_with(other));
     let files = sources.iter().filter(|(path, _)| is_inside(path) && !is_test(path));
-    let modules: BTreeMap<Module, String> =
-        files.clone().map(|(path, _)| (module_of(path, folder), path.clone())).collect();
+    let modules: BTreeMap<Module, String> = files
+        .clone()
+        .map(|(path, _)| (module_of(path, folder), path.clone()))
+        .collect();
     let mut arrows = BTreeMap::new();
     for (path, text) in files {
         let module = module_of(path, folder);
         let owner = |found: &Module| {
-            (1..=found.len()).rev().find(|len| modules.contains_key(&found[..*len])).map(|len| found[..len].to_vec())
+            (1..=found.len())
+                .rev()
+                .find(|len| modules.contains_key(&found[..*len]))
+                .map(|len| found[..len].to_vec())
         };
         let found = paths(&module, text, &modules);
-        let others = found.iter().filter_map(owner).filter(|other| !module.starts_with(other));
-        arrows.insert(path.clone(), others.map(|other| modules[&other].clone()).collect::<BTreeSet<_>>());
+        let others = found
+            .iter()
+            .filter_map(owner)
+            .filter(|other| !module.starts_with(other));
+        arrows.insert(
+            path.clone(),
+            others.map(|other| modules[&other].clone()).collect::<BTreeSet<_>>(),
+        );
     }
     arrows
 }
@@ -97,8 +119,13 @@ fn file_dependencies(folder: &str, sources: &BTreeMap<String, String>) -> BTreeM
 #[test]
 fn no_files_form_a_dependency_cycle() {
     let sources = rust();
-    let arrows: BTreeMap<_, _> = product_folders().flat_map(|folder| file_dependencies(folder, &sources)).collect();
-    assert!(arrows.values().map(BTreeSet::len).sum::<usize>() > 500, "imports are parsed incorrectly");
+    let arrows: BTreeMap<_, _> = product_folders()
+        .flat_map(|folder| file_dependencies(folder, &sources))
+        .collect();
+    assert!(
+        arrows.values().map(BTreeSet::len).sum::<usize>() > 500,
+        "imports are parsed incorrectly"
+    );
     none(in_cycles(arrows));
 }
 
@@ -115,12 +142,25 @@ const SERVER_LAYERS: [&[&str]; 7] = [
 
 #[test]
 fn the_servers_modules_depend_on_each_other_in_one_direction() {
-    let module = |path: &str| module_of(path, "src/server").into_iter().next().unwrap_or_else(|| "lib".to_owned());
-    let layer = |name: &str| SERVER_LAYERS.iter().position(|row| row.contains(&name)).expect("the module has a layer");
+    let module = |path: &str| {
+        module_of(path, "src/server")
+            .into_iter()
+            .next()
+            .unwrap_or_else(|| "lib".to_owned())
+    };
+    let layer = |name: &str| {
+        SERVER_LAYERS
+            .iter()
+            .position(|row| row.contains(&name))
+            .expect("the module has a layer")
+    };
     let mut problems = Vec::new();
     for (path, others) in file_dependencies("src/server", &rust()) {
         let own = module(&path);
-        let upward = others.iter().map(|other| module(other)).filter(|it| *it != own && layer(it) >= layer(&own));
+        let upward = others
+            .iter()
+            .map(|other| module(other))
+            .filter(|it| *it != own && layer(it) >= layer(&own));
         problems.extend(upward.map(|other| format!("{path}: {own} must not use {other}")));
     }
     none(problems);
@@ -130,11 +170,16 @@ fn in_cycles(mut arrows: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     loop {
         let left: BTreeSet<String> = arrows.keys().cloned().collect();
         let aims: BTreeSet<String> = arrows.values().flatten().cloned().collect();
-        arrows.values_mut().for_each(|others| others.retain(|other| left.contains(other)));
+        arrows
+            .values_mut()
+            .for_each(|others| others.retain(|other| left.contains(other)));
         arrows.retain(|path, others| !others.is_empty() && aims.contains(path));
         if arrows.len() == left.len() {
             break;
         }
     }
-    arrows.iter().map(|(path, others)| format!("{path} -> {others:?}: part of a dependency cycle")).collect()
+    arrows
+        .iter()
+        .map(|(path, others)| format!("{path} -> {others:?}: part of a dependency cycle"))
+        .collect()
 }

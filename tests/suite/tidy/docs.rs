@@ -20,15 +20,26 @@ fn prose(page: &str) -> impl Iterator<Item = &str> {
 fn anchors(page: &str) -> BTreeSet<String> {
     let headings = prose(page).filter_map(|line| line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' '));
     let is_dropped = |letter: char| !letter.is_alphanumeric() && !"_- ".contains(letter);
-    headings.map(|heading| heading.to_lowercase().replace(is_dropped, "").replace(' ', "-")).collect()
+    headings
+        .map(|heading| heading.to_lowercase().replace(is_dropped, "").replace(' ', "-"))
+        .collect()
 }
 
 /// Returns the target of each link within the repository: its path from the root, and its anchor or an empty string.
 fn links<'a>(path: &str, page: &'a str) -> Vec<(String, &'a str)> {
-    let targets = prose(page).flat_map(|line| line.split("](").skip(1)).filter_map(|rest| rest.split(')').next());
+    let targets = prose(page)
+        .flat_map(|line| line.split("](").skip(1))
+        .filter_map(|rest| rest.split(')').next());
     let resolved = targets.filter(|target| !target.contains("://")).map(|target| {
         let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-        (if file.is_empty() { path.to_owned() } else { resolve(path, file) }, anchor)
+        (
+            if file.is_empty() {
+                path.to_owned()
+            } else {
+                resolve(path, file)
+            },
+            anchor,
+        )
     });
     resolved.collect()
 }
@@ -64,8 +75,13 @@ fn every_link_leads_to_a_file_and_a_heading() {
 fn the_index_lists_every_page_of_the_manual() {
     const INDEX: &str = "docs/README.md";
     let pages = files(&[".md"]);
-    let listed: BTreeSet<String> = links(INDEX, &pages[INDEX]).into_iter().map(|(target, _)| target).collect();
-    let unlisted = pages.keys().filter(|path| path.starts_with("docs/") && *path != INDEX && !listed.contains(*path));
+    let listed: BTreeSet<String> = links(INDEX, &pages[INDEX])
+        .into_iter()
+        .map(|(target, _)| target)
+        .collect();
+    let unlisted = pages
+        .keys()
+        .filter(|path| path.starts_with("docs/") && *path != INDEX && !listed.contains(*path));
     none(unlisted.map(|path| format!("{path}: add it to {INDEX}")).collect());
 }
 
@@ -74,7 +90,9 @@ fn pages_named_in_the_code_exist() {
     let name = Regex::new(r"docs/[a-z/-]+\.md").expect("the pattern is valid");
     let mut problems = Vec::new();
     for (path, text) in files(&[".rs", ".sh", ".toml", ".yaml", ".cfg", ".js", ".html", ".service"]) {
-        let missing = name.find_iter(&text).filter(|page| !root().join(page.as_str()).exists());
+        let missing = name
+            .find_iter(&text)
+            .filter(|page| !root().join(page.as_str()).exists());
         problems.extend(missing.map(|page| format!("{path}: {} does not exist", page.as_str())));
     }
     none(problems);
@@ -86,7 +104,9 @@ fn no_page_cites_a_commit() {
     let mut problems = Vec::new();
     for (path, page) in files(&[".md"]) {
         // A default value can have as many digits, but it has no letter.
-        let cited = hash.find_iter(&page).filter(|found| found.as_str().contains(char::is_alphabetic));
+        let cited = hash
+            .find_iter(&page)
+            .filter(|found| found.as_str().contains(char::is_alphabetic));
         problems.extend(cited.map(|found| format!("{path}: name a version instead of {}", found.as_str())));
     }
     none(problems);

@@ -7,7 +7,15 @@ const FUNCTION_LINES_MAX: usize = 70;
 
 /// Returns whether a line starts a function.
 fn starts_function(line: &str) -> bool {
-    let words = ["pub ", "pub(crate) ", "pub(super) ", "const ", "async ", "unsafe ", "extern \"C\" "];
+    let words = [
+        "pub ",
+        "pub(crate) ",
+        "pub(super) ",
+        "const ",
+        "async ",
+        "unsafe ",
+        "extern \"C\" ",
+    ];
     let mut rest = line.trim_start();
     while let Some(behind) = words.iter().find_map(|word| rest.strip_prefix(word)) {
         rest = behind;
@@ -24,8 +32,10 @@ fn functions_stay_short() {
         for (start, line) in lines.iter().enumerate().filter(|(_, line)| starts_function(line)) {
             let indent = &line[..line.len() - line.trim_start().len()];
             // rustfmt indents the closing brace like the signature, unless the function is on one line.
-            let is_end =
-                |line: &&str| line.strip_prefix(indent).is_some_and(|rest| rest == "}" || rest.ends_with(");"));
+            let is_end = |line: &&str| {
+                line.strip_prefix(indent)
+                    .is_some_and(|rest| rest == "}" || rest.ends_with(");"))
+            };
             let len = if line.ends_with(['}', ';']) {
                 1
             } else {
@@ -33,7 +43,10 @@ fn functions_stay_short() {
             };
             count += 1;
             if len > FUNCTION_LINES_MAX {
-                problems.push(format!("{path}:{}: {len} lines, {FUNCTION_LINES_MAX} allowed", start + 1));
+                problems.push(format!(
+                    "{path}:{}: {len} lines, {FUNCTION_LINES_MAX} allowed",
+                    start + 1
+                ));
             }
         }
     }

@@ -12,7 +12,9 @@ const FILES_MAX: usize = 3;
 const SERVER_LINES_MAX: usize = 25_000;
 
 fn server_sources() -> impl Iterator<Item = (String, String)> {
-    let sources = rust().into_iter().filter(|(path, _)| path.starts_with("src/server/") && !path.contains("tests"));
+    let sources = rust()
+        .into_iter()
+        .filter(|(path, _)| path.starts_with("src/server/") && !path.contains("tests"));
     sources.map(|(path, text)| (path, without_tests(&text).collect::<Vec<_>>().join("\n")))
 }
 
@@ -34,12 +36,19 @@ fn types_have_few_fields_and_few_files() {
     }
     assert!(field_count > 300 && files.len() > 50, "types are parsed incorrectly");
     files.retain(|_, paths| paths.len() > FILES_MAX);
-    problems.extend(files.iter().map(|(name, paths)| format!("{name} has methods in {paths:?}")));
+    problems.extend(
+        files
+            .iter()
+            .map(|(name, paths)| format!("{name} has methods in {paths:?}")),
+    );
     none(problems);
 }
 
 #[test]
 fn the_server_crate_stays_small() {
     let lines: usize = server_sources().map(|(_, text)| text.lines().count()).sum();
-    assert!(lines <= SERVER_LINES_MAX, "{lines} lines: move what is not on the data path to another crate");
+    assert!(
+        lines <= SERVER_LINES_MAX,
+        "{lines} lines: move what is not on the data path to another crate"
+    );
 }

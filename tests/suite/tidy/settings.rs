@@ -23,15 +23,25 @@ const NO_CONFIGURATION: [&str; 3] = ["Property", "ParseError", "LoadError"];
 /// Returns the code of all files that `is_meant` accepts, without comments and tests.
 fn source(is_meant: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
     let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/");
-    let meant = rust().into_iter().filter(|(path, _)| path.starts_with("src/") && !is_test(path) && is_meant(path));
-    meant.map(|(path, text)| (path, without_tests(&text).map(code).collect::<Vec<_>>().join("\n"))).collect()
+    let meant = rust()
+        .into_iter()
+        .filter(|(path, _)| path.starts_with("src/") && !is_test(path) && is_meant(path));
+    meant
+        .map(|(path, text)| (path, without_tests(&text).map(code).collect::<Vec<_>>().join("\n")))
+        .collect()
 }
 
 /// Returns the names of the supported keys in a table. The TLS table has a different form, and yields no keys.
 fn working_keys(text: &str) -> Vec<String> {
     let mut rows: Vec<String> = Vec::new();
-    let table = text.lines().skip_while(|line| !line.ends_with(" KEYS: &[Key] = &[")).skip(1);
-    for line in table.take_while(|line| *line != "];").filter(|line| !line.trim().is_empty()) {
+    let table = text
+        .lines()
+        .skip_while(|line| !line.ends_with(" KEYS: &[Key] = &["))
+        .skip(1);
+    for line in table
+        .take_while(|line| *line != "];")
+        .filter(|line| !line.trim().is_empty())
+    {
         match rows.last_mut() {
             Some(row) if line.starts_with("     ") || line.starts_with("    )") => row.push_str(line.trim_start()),
             _ => rows.push(line.trim_start().to_owned()),
@@ -45,7 +55,8 @@ fn working_keys(text: &str) -> Vec<String> {
 /// Returns whether `text` reads the value of the key `name`.
 fn is_key_read(name: &str, text: &str) -> bool {
     let quoted = format!("\"{}\"", name.trim_end_matches('*'));
-    text.match_indices(&quoted).any(|(at, _)| !REMARKS.iter().any(|remark| text[..at].ends_with(remark)))
+    text.match_indices(&quoted)
+        .any(|(at, _)| !REMARKS.iter().any(|remark| text[..at].ends_with(remark)))
 }
 
 #[test]
@@ -58,7 +69,9 @@ fn every_supported_key_is_read() {
             count += 1;
             let is_read = builders.values().any(|text| is_key_read(&name, text));
             if !is_read && !WITHOUT_CHOICE.contains(&name.as_str()) {
-                problems.push(format!("{path}: nothing reads {name}: mark it never() or not_yet(), or implement it"));
+                problems.push(format!(
+                    "{path}: nothing reads {name}: mark it never() or not_yet(), or implement it"
+                ));
             }
         }
     }
@@ -87,7 +100,8 @@ fn fields(text: &str) -> Vec<(String, String)> {
 fn is_field_read(field: &str, text: &str) -> bool {
     let is_end = |rest: &str| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_');
     let access = format!(".{field}");
-    text.match_indices(&access).any(|(at, _)| is_end(&text[at + access.len()..]))
+    text.match_indices(&access)
+        .any(|(at, _)| is_end(&text[at + access.len()..]))
 }
 
 #[test]
@@ -99,7 +113,9 @@ fn every_field_of_the_configuration_is_read_by_the_server() {
     let mut count = 0;
     let mut problems = Vec::new();
     for (path, text) in source(|path| is_config(path) && !path.starts_with(KEYS)) {
-        for (owner, field) in fields(&text).into_iter().filter(|(owner, _)| !NO_CONFIGURATION.contains(&owner.as_str()))
+        for (owner, field) in fields(&text)
+            .into_iter()
+            .filter(|(owner, _)| !NO_CONFIGURATION.contains(&owner.as_str()))
         {
             count += 1;
             if !server.values().any(|text| is_field_read(&field, text)) {

@@ -31,7 +31,10 @@ struct Clock(PathBuf);
 impl Clock {
     /// Also issues `brief`, which is valid for one day.
     fn new(authority: &Authority) -> Clock {
-        needs::installed(format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH));
+        needs::installed(format!(
+            "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
+            std::env::consts::ARCH
+        ));
         authority.issue("brief", "/CN=localhost", LOOPBACK);
         authority
             .openssl("x509 -req -in brief.csr -CA ca.pem -CAkey ca.key -days 1 -extfile extensions -out brief.crt");
@@ -47,7 +50,9 @@ impl Clock {
 
     fn set(&self, offset: &str) {
         let next = self.0.with_extension("next");
-        fs::write(&next, offset).and_then(|()| fs::rename(&next, &self.0)).expect("it is the test's directory");
+        fs::write(&next, offset)
+            .and_then(|()| fs::rename(&next, &self.0))
+            .expect("it is the test's directory");
     }
 
     fn environment(&self) -> [(&str, &str); 5] {
@@ -78,7 +83,11 @@ fn clients(authority: &Authority, key: &str) -> [Arc<ClientConfig>; 3] {
         ([false, true], Tls12Resumption::Disabled),
     ];
     ways.map(|(versions, way)| {
-        let rules = TlsRules { versions, ciphers: Vec::new(), client_auth: ClientAuth::None };
+        let rules = TlsRules {
+            versions,
+            ciphers: Vec::new(),
+            client_auth: ClientAuth::None,
+        };
         let mut config = settings::client(&contents, &rules, false).expect("the key is valid");
         config.resumption = Resumption::default().tls12_resumption(way);
         Arc::new(config)
@@ -88,7 +97,9 @@ fn clients(authority: &Authority, key: &str) -> [Arc<ClientConfig>; 3] {
 /// Performs a handshake, and waits until the server has accepted or refused it.
 fn handshake(client: &Arc<ClientConfig>, port: SocketAddr) -> Result<HandshakeKind, Error> {
     let mut socket = TcpStream::connect(port).expect("it listens");
-    socket.set_read_timeout(Some(FRAME_LIMIT)).expect("the timeout is not zero");
+    socket
+        .set_read_timeout(Some(FRAME_LIMIT))
+        .expect("the timeout is not zero");
     let mut session = ClientConnection::new(Arc::clone(client), port.ip().into())?;
     // In TLS 1.3 the server verifies the client last, and then sends a ticket.
     while session.is_handshaking()
@@ -96,7 +107,11 @@ fn handshake(client: &Arc<ClientConfig>, port: SocketAddr) -> Result<HandshakeKi
     {
         match session.complete_io(&mut socket) {
             Ok(transferred) => assert_ne!(transferred, (0, 0), "{port} closed the connection without an alert"),
-            Err(error) => return Err(error.downcast().unwrap_or_else(|error: io::Error| panic!("{port}: {error}"))),
+            Err(error) => {
+                return Err(error
+                    .downcast()
+                    .unwrap_or_else(|error: io::Error| panic!("{port}: {error}")));
+            }
         }
     }
     Ok(session.handshake_kind().expect("the handshake is complete"))
@@ -108,7 +123,10 @@ fn check_ports(authority: &Authority, clock: &Clock, ports: &[(&str, SocketAddr)
     for (name, port) in ports {
         for (key, later) in [
             ("alice.pem", Ok(HandshakeKind::Resumed)),
-            ("brief.pem", Err(Error::AlertReceived(AlertDescription::CertificateExpired))),
+            (
+                "brief.pem",
+                Err(Error::AlertReceived(AlertDescription::CertificateExpired)),
+            ),
         ] {
             for (way, client) in clients(authority, key).into_iter().enumerate() {
                 let case = format!("{name} port, {key}, way {way}");
@@ -130,14 +148,28 @@ fn check_ports(authority: &Authority, clock: &Clock, ports: &[(&str, SocketAddr)
 fn no_port_of_a_member_resumes_with_an_expired_certificate() {
     let (authority, secure) = (authority(), free_address());
     let clock = Clock::new(&authority);
-    let lines = member_lines(&authority).into_iter().chain(authority.settings("ssl.", "server"));
-    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| settings.line(&key, value));
-    let settings = settings.line("sslQuorum", true).line("ssl.quorum.hostnameVerification", false);
-    let settings = settings.admin_port().line("admin.portUnification", true).line("admin.needClientAuth", true);
+    let lines = member_lines(&authority)
+        .into_iter()
+        .chain(authority.settings("ssl.", "server"));
+    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| {
+        settings.line(&key, value)
+    });
+    let settings = settings
+        .line("sslQuorum", true)
+        .line("ssl.quorum.hostnameVerification", false);
+    let settings = settings
+        .admin_port()
+        .line("admin.portUnification", true)
+        .line("admin.needClientAuth", true);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     ensemble.change_settings(1, |settings| {
-        let settings = settings.line("secureClientPort", secure.port()).line("secureClientPortAddress", secure.ip());
-        clock.environment().into_iter().fold(settings, |settings, (key, value)| settings.environment(key, value))
+        let settings = settings
+            .line("secureClientPort", secure.port())
+            .line("secureClientPortAddress", secure.ip());
+        clock
+            .environment()
+            .into_iter()
+            .fold(settings, |settings, (key, value)| settings.environment(key, value))
     });
     (0..2).for_each(|index| ensemble.spawn(index));
     assert_eq!(ensemble.wait_for_leader(), 1, "only a leader needs its quorum port");
@@ -171,8 +203,13 @@ fn an_outgoing_connection_does_not_resume_with_an_expired_server() {
     proxy.wait_until_ready();
     let gets_session = || {
         let mut client = TcpStream::connect(proxy.address()).expect("it listens");
-        client.set_read_timeout(Some(FRAME_LIMIT)).expect("the timeout is not zero");
-        client.write_all(&frame(&Handshake::default().encode())).and_then(|()| client.read_exact(&mut [0; 4])).is_ok()
+        client
+            .set_read_timeout(Some(FRAME_LIMIT))
+            .expect("the timeout is not zero");
+        client
+            .write_all(&frame(&Handshake::default().encode()))
+            .and_then(|()| client.read_exact(&mut [0; 4]))
+            .is_ok()
     };
     assert!(gets_session(), "{}", proxy.log());
     clock.pass_expiry();

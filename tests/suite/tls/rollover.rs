@@ -10,8 +10,12 @@ use crate::start;
 fn a_server_sends_the_certificate_of_a_key_rollover() {
     let authority = authority();
     let new_key = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
-    authority.openssl(format!("{new_key} -subj /CN=Test -CA ca.pem -CAkey ca.key -keyout new.key -out new.crt"));
-    authority.openssl(format!("{new_key} -subj /CN=localhost -CA new.crt -CAkey new.key -keyout own.key -out own.crt"));
+    authority.openssl(format!(
+        "{new_key} -subj /CN=Test -CA ca.pem -CAkey ca.key -keyout new.key -out new.crt"
+    ));
+    authority.openssl(format!(
+        "{new_key} -subj /CN=localhost -CA new.crt -CAkey new.key -keyout own.key -out own.crt"
+    ));
     let parts =
         ["own.key", "own.crt", "ca.pem", "new.crt"].map(|name| fs::read(authority.path(name)).expect("it was made"));
     fs::write(authority.path("own.pem"), parts.concat()).expect("it is the test's directory");

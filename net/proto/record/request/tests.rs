@@ -10,7 +10,12 @@ fn text(text: &str) -> Cow<'_, str> {
 }
 
 fn create(path: &str) -> CreateRequest<'_> {
-    CreateRequest { path: Some(text(path)), data: Some(b"value"), acl: Some(vec![Acl::open()]), flags: 0 }
+    CreateRequest {
+        path: Some(text(path)),
+        data: Some(b"value"),
+        acl: Some(vec![Acl::open()]),
+        flags: 0,
+    }
 }
 
 /// Returns one request of each type, plus variants in which null has a meaning.
@@ -21,8 +26,16 @@ fn samples() -> Vec<Request<'static>> {
     vec![
         Request::CloseSession,
         Request::Create(create("/a")),
-        Request::Create2(CreateRequest { data: None, acl: None, ..create("/a") }),
-        Request::CreateContainer(CreateRequest { data: Some(b""), acl: Some(vec![]), ..create("/a") }),
+        Request::Create2(CreateRequest {
+            data: None,
+            acl: None,
+            ..create("/a")
+        }),
+        Request::CreateContainer(CreateRequest {
+            data: Some(b""),
+            acl: Some(vec![]),
+            ..create("/a")
+        }),
         Request::CreateTtl(CreateTtlRequest {
             path: Some(path.clone()),
             data: None,
@@ -30,15 +43,42 @@ fn samples() -> Vec<Request<'static>> {
             flags: 5,
             ttl_ms: 1 << 39,
         }),
-        Request::Delete(DeleteRequest { path: Some(path.clone()), version: -1 }),
-        Request::Exists(ExistsRequest { path: path.clone(), watch }),
-        Request::GetData(GetDataRequest { path: path.clone(), watch }),
-        Request::SetData(SetDataRequest { path: Some(path.clone()), data: Some(b"x"), version: 7 }),
-        Request::SetData(SetDataRequest { path: None, data: None, version: i32::MIN }),
+        Request::Delete(DeleteRequest {
+            path: Some(path.clone()),
+            version: -1,
+        }),
+        Request::Exists(ExistsRequest {
+            path: path.clone(),
+            watch,
+        }),
+        Request::GetData(GetDataRequest {
+            path: path.clone(),
+            watch,
+        }),
+        Request::SetData(SetDataRequest {
+            path: Some(path.clone()),
+            data: Some(b"x"),
+            version: 7,
+        }),
+        Request::SetData(SetDataRequest {
+            path: None,
+            data: None,
+            version: i32::MIN,
+        }),
         Request::GetAcl(GetAclRequest { path: path.clone() }),
-        Request::SetAcl(SetAclRequest { path: Some(path.clone()), acl: Some(vec![Acl::open()]), version: 0 }),
-        Request::GetChildren(GetChildrenRequest { path: path.clone(), watch: false }),
-        Request::GetChildren2(GetChildrenRequest { path: path.clone(), watch }),
+        Request::SetAcl(SetAclRequest {
+            path: Some(path.clone()),
+            acl: Some(vec![Acl::open()]),
+            version: 0,
+        }),
+        Request::GetChildren(GetChildrenRequest {
+            path: path.clone(),
+            watch: false,
+        }),
+        Request::GetChildren2(GetChildrenRequest {
+            path: path.clone(),
+            watch,
+        }),
         Request::GetAllChildrenNumber(GetAllChildrenNumberRequest { path: path.clone() }),
         Request::GetEphemerals(GetEphemeralsRequest { prefix_path: None }),
         Request::Sync(SyncRequest { path: None }),
@@ -51,8 +91,14 @@ fn samples() -> Vec<Request<'static>> {
             new_members: None,
             cur_config_id: -1,
         }),
-        Request::CheckWatches(CheckWatchesRequest { path: None, watcher_type: 3 }),
-        Request::RemoveWatches(RemoveWatchesRequest { path: Some(path.clone()), watcher_type: 5 }),
+        Request::CheckWatches(CheckWatchesRequest {
+            path: None,
+            watcher_type: 3,
+        }),
+        Request::RemoveWatches(RemoveWatchesRequest {
+            path: Some(path.clone()),
+            watcher_type: 5,
+        }),
         Request::SetWatches(SetWatches {
             relative_zxid: 5,
             data_watches: watches(),
@@ -67,8 +113,15 @@ fn samples() -> Vec<Request<'static>> {
             persistent_watches: watches(),
             persistent_recursive_watches: none(),
         }),
-        Request::AddWatch(AddWatchRequest { path: Some(path), mode: 1 }),
-        Request::Auth(AuthPacket { auth_type: 0, scheme: Some(text("digest")), auth: Some(b"a:b") }),
+        Request::AddWatch(AddWatchRequest {
+            path: Some(path),
+            mode: 1,
+        }),
+        Request::Auth(AuthPacket {
+            auth_type: 0,
+            scheme: Some(text("digest")),
+            auth: Some(b"a:b"),
+        }),
         Request::Sasl(SaslRequest { token: Some(b"token") }),
         Request::WhoAmI,
     ]
@@ -83,7 +136,10 @@ fn body(request: &Request<'_>) -> Vec<u8> {
 #[test]
 fn every_request_round_trips() {
     for request in samples() {
-        assert_eq!(Request::decode(request.op(), &body(&request)), Some(Ok(request.clone())));
+        assert_eq!(
+            Request::decode(request.op(), &body(&request)),
+            Some(Ok(request.clone()))
+        );
     }
 }
 
@@ -94,9 +150,16 @@ fn captured_requests_encode_to_their_own_bytes() {
         (
             OpCode::Create,
             b"\0\0\0\x08/viafake\0\0\0\x02zz\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone\0\0\0\0",
-            Request::Create(CreateRequest { data: Some(b"zz"), ..create("/viafake") }),
+            Request::Create(CreateRequest {
+                data: Some(b"zz"),
+                ..create("/viafake")
+            }),
         ),
-        (OpCode::Sync, b"\0\0\0\x01/", Request::Sync(SyncRequest { path: Some(text("/")) })),
+        (
+            OpCode::Sync,
+            b"\0\0\0\x01/",
+            Request::Sync(SyncRequest { path: Some(text("/")) }),
+        ),
         (OpCode::CloseSession, b"", Request::CloseSession),
     ];
     for (op, bytes, request) in captured {
@@ -108,8 +171,18 @@ fn captured_requests_encode_to_their_own_bytes() {
 #[test]
 fn samples_cover_every_client_request() {
     for op in OpCode::ALL {
-        assert_eq!(op.is_client_request(), samples().iter().any(|sample| sample.op() == op), "{}", op.name());
-        assert_eq!(op.is_client_request(), Request::decode(op, &[]).is_some(), "{}", op.name());
+        assert_eq!(
+            op.is_client_request(),
+            samples().iter().any(|sample| sample.op() == op),
+            "{}",
+            op.name()
+        );
+        assert_eq!(
+            op.is_client_request(),
+            Request::decode(op, &[]).is_some(),
+            "{}",
+            op.name()
+        );
     }
 }
 
@@ -128,8 +201,13 @@ fn every_truncation_is_an_error() {
 
 #[test]
 fn reads_borrow_from_the_frame() {
-    let frame = body(&Request::GetData(GetDataRequest { path: text("/a"), watch: false }));
-    let Some(Ok(Request::GetData(request))) = Request::decode(OpCode::GetData, &frame) else { panic!("no getData") };
+    let frame = body(&Request::GetData(GetDataRequest {
+        path: text("/a"),
+        watch: false,
+    }));
+    let Some(Ok(Request::GetData(request))) = Request::decode(OpCode::GetData, &frame) else {
+        panic!("no getData")
+    };
     assert!(matches!(request.path, Cow::Borrowed("/a")));
 }
 

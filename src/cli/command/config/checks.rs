@@ -28,7 +28,16 @@ pub const FUNCTION_SUFFIX: &str = "__";
 /// The variable that holds all settings by their full keys.
 pub const ALL_SETTINGS: &str = "settings";
 /// The tests that ask what a value is, and so accept one that is missing.
-const TYPE_TESTS: [&str; 8] = ["defined", "undefined", "none", "string", "number", "mapping", "sequence", "iterable"];
+const TYPE_TESTS: [&str; 8] = [
+    "defined",
+    "undefined",
+    "none",
+    "string",
+    "number",
+    "mapping",
+    "sequence",
+    "iterable",
+];
 
 /// A template with its checks.
 pub struct Checked {
@@ -65,7 +74,11 @@ pub fn insert(source: &str, template: &Stmt<'_>) -> Checked {
         write!(checked, "{}{text}", &source[copied..range.start]).expect("writing to a String cannot fail");
         copied = range.end;
     }
-    Checked { source: checked + &source[copied..], names: walk.names, keys: walk.keys }
+    Checked {
+        source: checked + &source[copied..],
+        names: walk.names,
+        keys: walk.keys,
+    }
 }
 
 struct Walk<'a> {
@@ -95,7 +108,9 @@ impl Walk<'_> {
                 self.body(branch.true_body.iter().chain(&branch.false_body));
             }
             Stmt::WithBlock(with) => {
-                with.assignments.iter().for_each(|(target, value)| self.assignment(target, value));
+                with.assignments
+                    .iter()
+                    .for_each(|(target, value)| self.assignment(target, value));
                 self.body(&with.body);
             }
             Stmt::Set(set) => self.assignment(&set.target, &set.expr),
@@ -141,8 +156,11 @@ impl Walk<'_> {
 
     fn expression(&mut self, expression: &Expr<'_>, presence: Presence) {
         self.operands(expression, presence);
-        self.keys.extend(key(expression).map(|key| (key, expression.span().end_line as usize)));
-        let (Required, Some(range)) = (presence, self.extent(expression)) else { return };
+        self.keys
+            .extend(key(expression).map(|key| (key, expression.span().end_line as usize)));
+        let (Required, Some(range)) = (presence, self.extent(expression)) else {
+            return;
+        };
         let check = format!("|{REQUIRED}({})", self.names.len());
         match expression {
             // Without parentheses, the filter would apply to the whole test in `a is eq b`.
@@ -154,7 +172,8 @@ impl Walk<'_> {
             Expr::Filter(_) => self.edits.push((range.end..range.end, check)),
             _ => return,
         }
-        self.names.push(self.aliases.get(&self.source[range.clone()]).cloned().unwrap_or(range));
+        self.names
+            .push(self.aliases.get(&self.source[range.clone()]).cloned().unwrap_or(range));
     }
 
     fn operands(&mut self, expression: &Expr<'_>, presence: Presence) {
@@ -195,7 +214,11 @@ impl Walk<'_> {
                 self.expressions([&branch.true_expr].into_iter().chain(&branch.false_expr), presence);
             }
             Expr::Filter(filter) => {
-                let presence = if ["default", "d"].contains(&filter.name) { Optional } else { Required };
+                let presence = if ["default", "d"].contains(&filter.name) {
+                    Optional
+                } else {
+                    Required
+                };
                 let lists_all = matches!(&filter.expr, Some(Expr::Var(all)) if all.id == ALL_SETTINGS);
                 if !(lists_all && filter.name == "items") {
                     self.expressions(&filter.expr, presence);
@@ -203,12 +226,20 @@ impl Walk<'_> {
                 self.arguments(&filter.args, presence);
             }
             Expr::Test(test) => {
-                self.expression(&test.expr, if TYPE_TESTS.contains(&test.name) { Optional } else { Required });
+                self.expression(
+                    &test.expr,
+                    if TYPE_TESTS.contains(&test.name) {
+                        Optional
+                    } else {
+                        Required
+                    },
+                );
                 self.arguments(&test.args, Required);
             }
             Expr::Call(call) => {
                 if matches!(&call.expr, Expr::Var(function) if self.functions.contains(&function.id)) {
-                    self.edits.push((end(&call.expr)..end(&call.expr), FUNCTION_SUFFIX.to_owned()));
+                    self.edits
+                        .push((end(&call.expr)..end(&call.expr), FUNCTION_SUFFIX.to_owned()));
                 }
                 self.expression(&call.expr, Optional);
                 self.arguments(&call.args, Required);
@@ -220,7 +251,9 @@ impl Walk<'_> {
     }
 
     fn expressions<'e>(&mut self, expressions: impl IntoIterator<Item = &'e Expr<'e>>, presence: Presence) {
-        expressions.into_iter().for_each(|expression| self.expression(expression, presence));
+        expressions
+            .into_iter()
+            .for_each(|expression| self.expression(expression, presence));
     }
 
     fn arguments(&mut self, arguments: &[CallArg<'_>], presence: Presence) {
@@ -247,7 +280,8 @@ impl Walk<'_> {
             };
             let written = &rest[..len];
             let (test, spaces): (String, String) = written.chars().partition(|c| !c.is_whitespace());
-            self.edits.push((at..at + written.len(), format!(", {test:?},{spaces}")));
+            self.edits
+                .push((at..at + written.len(), format!(", {test:?},{spaces}")));
         }
         self.enclose(&range, format!(")|{COMPARE}"));
     }
@@ -278,7 +312,8 @@ impl Walk<'_> {
             // `not a` and `-a` start before their operand. `a is not b` and `a not in b` start with it.
             Expr::UnaryOp(unary) => {
                 let is_prefix = ["not", "-"].iter().any(|prefix| self.source[own..].starts_with(prefix));
-                self.start(&unary.expr).map(|operand| if is_prefix { own.min(operand) } else { operand })
+                self.start(&unary.expr)
+                    .map(|operand| if is_prefix { own.min(operand) } else { operand })
             }
             Expr::Var(_) | Expr::Const(_) | Expr::List(_) | Expr::Tuple(_) | Expr::Map(_) => Some(own),
         }
@@ -291,7 +326,9 @@ fn key(expression: &Expr<'_>) -> Option<String> {
         Expr::Var(variable) => Some(variable.id.to_owned()),
         Expr::GetAttr(get) => Some(format!("{}.{}", key(&get.expr)?, get.name)),
         Expr::GetItem(get) => {
-            let Expr::Const(name) = &get.subscript_expr else { return None };
+            let Expr::Const(name) = &get.subscript_expr else {
+                return None;
+            };
             Some(format!("{}.{}", key(&get.expr)?, name.value))
         }
         _ => None,

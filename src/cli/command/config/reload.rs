@@ -34,7 +34,14 @@ impl<'a> Reload<'a> {
         let name = file.file_name().unwrap_or_default().display();
         let marker = file.with_file_name(format!(".{name}.reload-pending"));
         let due = (!command.is_empty() && marker.exists()).then(Millis::default);
-        Reload { command, marker, first_delay, timeout, failures: 0, due }
+        Reload {
+            command,
+            marker,
+            first_delay,
+            timeout,
+            failures: 0,
+            due,
+        }
     }
 
     /// Returns when the command has to run next.
@@ -61,8 +68,15 @@ impl<'a> Reload<'a> {
     /// Runs the command once if it is due. A failure is an error with the command's exit code.
     pub async fn run_once(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
         self.attempt(job).await.map_err(|CommandError { code, text }| {
-            let next = if self.marker.exists() { "the next run repeats it" } else { "run it again yourself" };
-            CommandError { code, text: format!("{text}; {next}") }
+            let next = if self.marker.exists() {
+                "the next run repeats it"
+            } else {
+                "run it again yourself"
+            };
+            CommandError {
+                code,
+                text: format!("{text}; {next}"),
+            }
         })
     }
 
@@ -88,7 +102,9 @@ impl<'a> Reload<'a> {
             return Ok(());
         }
         let (name, limit) = (format!("{:?}", self.command[0]), ("--reload-timeout", self.timeout));
-        let code = job.command_within(self.command, CommandInput::default(), &name, limit).await?;
+        let code = job
+            .command_within(self.command, CommandInput::default(), &name, limit)
+            .await?;
         if code != 0 {
             return Err(CommandError::new(code, format!("{name} exited with code {code}")));
         }

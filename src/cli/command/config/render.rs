@@ -82,8 +82,12 @@ type Rendered = Result<String, String>;
 
 pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError> {
     let client = job.client;
-    let mut sources =
-        job.wait(async { Sources::open(client, render.place.roots()).await.map(Some) }, String::new).await?;
+    let mut sources = job
+        .wait(
+            async { Sources::open(client, render.place.roots()).await.map(Some) },
+            String::new,
+        )
+        .await?;
     let evaluate = async |sources: &mut Sources| render.evaluate(sources).await.map(Some);
     let Some(to) = &render.to else {
         let text = job.wait(evaluate(&mut sources), String::new).await??;
@@ -150,7 +154,10 @@ impl Render {
         };
         // A host needs no overrides, but a file without the defaults would be wrong.
         let defaults = &self.place.defaults;
-        if let Some(root) = missing.iter().find(|root| defaults.is_empty() || defaults.contains(root)) {
+        if let Some(root) = missing
+            .iter()
+            .find(|root| defaults.is_empty() || defaults.contains(root))
+        {
             return Ok(Err(missing_root(root)));
         }
         let (lookup_sender, mut lookups) = mpsc::unbounded();
@@ -161,7 +168,9 @@ impl Render {
             future::block_on(answered).unwrap_or_else(|canceled| Err(canceled.to_string()))
         };
         let (path, (finish, finished)) = (self.template.clone(), oneshot::channel());
-        let thread = thread::Builder::new().name("template".to_owned()).stack_size(template::STACK_LEN);
+        let thread = thread::Builder::new()
+            .name("template".to_owned())
+            .stack_size(template::STACK_LEN);
         if let Err(error) = thread.spawn(move || finish.send(template::render(&path, &settings, &used, discover))) {
             return Ok(Err(format!("cannot start a thread for the template: {error}")));
         }
@@ -171,13 +180,17 @@ impl Render {
             let instances = match services.get(&path) {
                 Some(known) => known.clone(),
                 None if services.len() < SERVICES_MAX => Render::discover(sources, &path).await,
-                None => Err(format!("exceeds the limit of {SERVICES_MAX} services; split the template")),
+                None => Err(format!(
+                    "exceeds the limit of {SERVICES_MAX} services; split the template"
+                )),
             };
             let _ = answer.send(instances.clone());
             services.insert(path, instances);
         }
         sources.retain_services(|path| services.contains_key(path));
-        Ok(finished.await.unwrap_or_else(|_| Err(format!("{}: the template engine failed", self.template.display()))))
+        Ok(finished
+            .await
+            .unwrap_or_else(|_| Err(format!("{}: the template engine failed", self.template.display()))))
     }
 
     async fn discover(sources: &mut Sources, path: &str) -> Result<Value, String> {
@@ -207,12 +220,23 @@ impl Render {
             let variables = vec![(STAGED_FILE, staged.path().display().to_string())];
             let shell = ["sh", "-c", check].map(str::to_owned);
             let unchanged = format!("so {} was not changed", to.display());
-            let input = CommandInput { input: Some(Vec::new()), variables };
-            let ended = job.command_within(&shell, input, "the check", ("--check-timeout", self.check_timeout)).await;
-            let code = ended.map_err(|error| CommandError { text: format!("{}, {unchanged}", error.text), ..error })?;
+            let input = CommandInput {
+                input: Some(Vec::new()),
+                variables,
+            };
+            let ended = job
+                .command_within(&shell, input, "the check", ("--check-timeout", self.check_timeout))
+                .await;
+            let code = ended.map_err(|error| CommandError {
+                text: format!("{}, {unchanged}", error.text),
+                ..error
+            })?;
             if job.is_signalled() {
                 let text = format!("a signal interrupted the check, {unchanged}");
-                return Err(CommandError { code: Some(code).filter(|code| *code != 0), text });
+                return Err(CommandError {
+                    code: Some(code).filter(|code| *code != 0),
+                    text,
+                });
             }
             if code != 0 {
                 return Err(format!("the check exited with code {code}, {unchanged}").into());

@@ -30,7 +30,11 @@ impl Sources {
         for path in paths {
             roots.push((path.clone(), Cache::start(client, path, Depth::All).await?));
         }
-        Ok(Sources { client: client.clone(), roots, services: BTreeMap::new() })
+        Ok(Sources {
+            client: client.clone(),
+            roots,
+            services: BTreeMap::new(),
+        })
     }
 
     /// Returns the merged settings, and the roots that do not exist.
@@ -77,7 +81,8 @@ impl Sources {
     /// Returns the instances of a service, and follows it from now on.
     pub async fn service(&mut self, path: &str) -> Result<ServiceListing, ClientError> {
         if !self.services.contains_key(path) {
-            self.services.insert(path.to_owned(), Cache::start(&self.client, path, Depth::One).await?);
+            self.services
+                .insert(path.to_owned(), Cache::start(&self.client, path, Depth::One).await?);
         }
         ServiceListing::from_snapshot(&self.services[path].snapshot())
     }
@@ -97,7 +102,11 @@ impl Sources {
         // Poll every cache, so that changes to several of them cause only one round.
         let results = future::poll_fn(move |context| {
             let results: Vec<_> = waits.iter_mut().map(|wait| wait.poll(context)).collect();
-            if results.iter().any(Poll::is_ready) { Poll::Ready(results) } else { Poll::Pending }
+            if results.iter().any(Poll::is_ready) {
+                Poll::Ready(results)
+            } else {
+                Poll::Pending
+            }
         });
         let mut results = results.await.into_iter();
         for result in results.by_ref().take(self.roots.len()) {
@@ -118,12 +127,22 @@ impl Sources {
 async fn is_outdated(client: &Client, root: &str, cache: &Cache, keys: &BTreeSet<String>) -> Result<bool, ClientError> {
     let snapshot = cache.snapshot();
     snapshot.check_access()?;
-    let znodes: Vec<_> = snapshot.view().0.iter().filter(|(path, _)| keys.contains(&path.replace('/', "."))).collect();
-    let exists = |path: &str| ExistsRequest { path: client::path::join(root, path).into(), watch: false };
+    let znodes: Vec<_> = snapshot
+        .view()
+        .0
+        .iter()
+        .filter(|(path, _)| keys.contains(&path.replace('/', ".")))
+        .collect();
+    let exists = |path: &str| ExistsRequest {
+        path: client::path::join(root, path).into(),
+        watch: false,
+    };
     let requests: Vec<_> = znodes.iter().map(|(path, _)| Request::Exists(exists(path))).collect();
     let mut suspects = Vec::new();
     for ((path, znode), reply) in znodes.into_iter().zip(client.request_all(&requests).await) {
-        let response = reply.ok().and_then(|reply| decoded::<ExistsResponse>(&reply.record, path).ok());
+        let response = reply
+            .ok()
+            .and_then(|reply| decoded::<ExistsResponse>(&reply.record, path).ok());
         if response.is_none_or(|response| response.stat.mzxid != znode.stat.mzxid) {
             suspects.push((path, znode));
         }
@@ -134,5 +153,7 @@ async fn is_outdated(client: &Client, root: &str, cache: &Cache, keys: &BTreeSet
     cache.sync().await?;
     let synced = cache.snapshot();
     synced.check_access()?;
-    Ok(suspects.into_iter().any(|(path, znode)| synced.view().0.get(path) == Some(znode)))
+    Ok(suspects
+        .into_iter()
+        .any(|(path, znode)| synced.view().0.get(path) == Some(znode)))
 }

@@ -69,17 +69,30 @@ impl Target {
     /// Follows symbolic links, and rejects anything but a regular file or a free name.
     pub fn find(path: &Path) -> io::Result<Target> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let suffix = format!(".{}", &name[name.ceil_char_boundary(name.len().saturating_sub(SUFFIX_LEN_MAX))..]);
+        let suffix = format!(
+            ".{}",
+            &name[name.ceil_char_boundary(name.len().saturating_sub(SUFFIX_LEN_MAX))..]
+        );
         match fs::metadata(path) {
-            Ok(old) if old.is_file() => Ok(Target { path: fs::canonicalize(path)?, old: Some(old), suffix }),
-            Ok(_) => Err(io::Error::other("not a regular file; name a file, or omit --to to print the result")),
+            Ok(old) if old.is_file() => Ok(Target {
+                path: fs::canonicalize(path)?,
+                old: Some(old),
+                suffix,
+            }),
+            Ok(_) => Err(io::Error::other(
+                "not a regular file; name a file, or omit --to to print the result",
+            )),
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             Err(_) => match fs::read_link(path) {
                 Ok(missing) => Err(io::Error::other(format!(
                     "a symbolic link to {}, which does not exist; create that file, or remove the link",
                     missing.display()
                 ))),
-                Err(_) => Ok(Target { path: path::absolute(path)?, old: None, suffix }),
+                Err(_) => Ok(Target {
+                    path: path::absolute(path)?,
+                    old: None,
+                    suffix,
+                }),
             },
         }
     }
@@ -101,7 +114,13 @@ impl Target {
         };
         let (mut file, path) = file.into_parts();
         file.write_all(text.as_bytes())?;
-        let mut staged = Staged { target: self, text, file: path, can_rename: true, changes_owner: false };
+        let mut staged = Staged {
+            target: self,
+            text,
+            file: path,
+            can_rename: true,
+            changes_owner: false,
+        };
         let mode = match &self.old {
             None => new.give_owner(&file).map(|()| new.mode.unwrap_or(NEW_MODE))?,
             Some(old) if is_beside && fchown(&file, Some(old.uid()), Some(old.gid())).is_ok() => {
@@ -128,7 +147,11 @@ impl Target {
             return self.copy_attributes(file).map(|()| old.mode() & 0o777);
         }
         // The group changes, so only the permissions that every user had are safe. An ACL may deny them to some.
-        let common = if self.attribute(ACL)?.is_some() { 0 } else { old.mode() & (old.mode() >> 3) & 0o7 };
+        let common = if self.attribute(ACL)?.is_some() {
+            0
+        } else {
+            old.mode() & (old.mode() >> 3) & 0o7
+        };
         set_acl(file, None)?;
         Ok((old.mode() & 0o700) | (common << 3) | common)
     }
@@ -139,7 +162,10 @@ impl Target {
         let len = listxattr(&self.path, &mut names[..]).unwrap_or_default();
         // The other security attributes, such as capabilities and signatures, belong to the old content.
         let is_kept = |name: &&str| *name != ACL && (!name.starts_with("security.") || *name == "security.selinux");
-        for name in String::from_utf8_lossy(&names[..len]).split_terminator('\0').filter(is_kept) {
+        for name in String::from_utf8_lossy(&names[..len])
+            .split_terminator('\0')
+            .filter(is_kept)
+        {
             if let Ok(Some(value)) = self.attribute(name) {
                 let _ = fsetxattr(file, name, &value, XattrFlags::empty());
             }
@@ -184,15 +210,26 @@ impl NewFile {
     pub fn warn_if_ignored(&self, path: &Path, old: &Metadata) {
         let differs = |wanted: Option<u32>, actual| wanted.is_some_and(|wanted| wanted != actual);
         if differs(self.mode, old.mode() & MODE_MAX) {
-            errln!("warning: --mode is ignored because {} exists; change it with chmod", path.display());
+            errln!(
+                "warning: --mode is ignored because {} exists; change it with chmod",
+                path.display()
+            );
         }
-        if self.owner.is_some_and(|owner| differs(owner.uid, old.uid()) || differs(owner.gid, old.gid())) {
-            errln!("warning: --owner is ignored because {} exists; change it with chown", path.display());
+        if self
+            .owner
+            .is_some_and(|owner| differs(owner.uid, old.uid()) || differs(owner.gid, old.gid()))
+        {
+            errln!(
+                "warning: --owner is ignored because {} exists; change it with chown",
+                path.display()
+            );
         }
     }
 
     fn give_owner(&self, file: &File) -> io::Result<()> {
-        let Some(Owner { uid, gid }) = self.owner else { return Ok(()) };
+        let Some(Owner { uid, gid }) = self.owner else {
+            return Ok(());
+        };
         fchown(file, uid, gid)
             .map_err(|error| io::Error::other(format!("cannot set the owner: {error}; run as root, or omit --owner")))
     }
@@ -223,18 +260,26 @@ fn overwrite(path: &Path, text: &str) -> io::Result<()> {
 }
 
 fn is_forbidden(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
+    matches!(
+        error.kind(),
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem
+    )
 }
 
 fn mode(text: &str) -> Result<u32, &'static str> {
-    u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= MODE_MAX).ok_or("expected an octal mode, as in 640")
+    u32::from_str_radix(text, 8)
+        .ok()
+        .filter(|mode| *mode <= MODE_MAX)
+        .ok_or("expected an octal mode, as in 640")
 }
 
 fn owner(text: &str) -> Result<Owner, String> {
     let (user, group) = text.split_once(':').unwrap_or((text, ""));
     let uid = id(user, "user", |name| Some(User::from_name(name).ok()??.uid.as_raw()))?;
     let gid = id(group, "group", |name| Some(Group::from_name(name).ok()??.gid.as_raw()))?;
-    uid.or(gid).map(|_| Owner { uid, gid }).ok_or_else(|| "expected a user or a group, as in app:www-data".to_owned())
+    uid.or(gid)
+        .map(|_| Owner { uid, gid })
+        .ok_or_else(|| "expected a user or a group, as in app:www-data".to_owned())
 }
 
 fn id(name: &str, kind: &str, look_up: impl FnOnce(&str) -> Option<u32>) -> Result<Option<u32>, String> {
@@ -242,5 +287,6 @@ fn id(name: &str, kind: &str, look_up: impl FnOnce(&str) -> Option<u32>) -> Resu
         return Ok(None);
     }
     let id = name.parse().ok().or_else(|| look_up(name));
-    id.map(Some).ok_or_else(|| format!("this host has no {kind} {name}; check the name, or give a number"))
+    id.map(Some)
+        .ok_or_else(|| format!("this host has no {kind} {name}; check the name, or give a number"))
 }

@@ -55,7 +55,10 @@ pub fn render(
     let source = user_file::read_text(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let mut environment = environment();
     environment.add_function("discover", move |path: &str| discover(path).map_err(invalid));
-    let globals: Vec<_> = environment.globals().map(|(name, value)| (name.to_owned(), value)).collect();
+    let globals: Vec<_> = environment
+        .globals()
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect();
     for (name, function) in globals {
         environment.remove_global(&name);
         if FUNCTIONS.contains(&name.as_str()) {
@@ -76,16 +79,23 @@ fn environment() -> Environment<'static> {
     environment.set_syntax(syntax.expect("the default delimiters are valid"));
     environment.add_filter(COMPARE, compare);
     environment.add_filter("join", join);
-    for (name, filter) in [("min", filters::min as OrderingFilter), ("max", filters::max), ("sort", filters::sort)] {
+    for (name, filter) in [
+        ("min", filters::min as OrderingFilter),
+        ("max", filters::max),
+        ("sort", filters::sort),
+    ] {
         environment.add_filter(name, move |state: &State, items: Value, named: Kwargs| {
             let all: Vec<Value> = items.try_iter().into_iter().flatten().collect();
-            all.windows(2).try_for_each(|pair| check_comparable(&pair[0], &pair[1]))?;
+            all.windows(2)
+                .try_for_each(|pair| check_comparable(&pair[0], &pair[1]))?;
             filter(state, items, named)
         });
     }
     for (names, holds) in COMPARISONS {
         for name in names {
-            environment.add_test(*name, move |a: &Value, b: &Value| check_comparable(a, b).map(|()| holds(a, b)));
+            environment.add_test(*name, move |a: &Value, b: &Value| {
+                check_comparable(a, b).map(|()| holds(a, b))
+            });
         }
     }
     let is_number = |value: &Value| check_comparable(value, &Value::from(0));
@@ -94,12 +104,16 @@ fn environment() -> Environment<'static> {
     environment.add_test("false", move |a: &Value| is_boolean(a).map(|()| tests::is_false(a)));
     environment.add_test("odd", move |a: Value| is_number(&a).map(|()| tests::is_odd(a)));
     environment.add_test("even", move |a: Value| is_number(&a).map(|()| tests::is_even(a)));
-    environment.add_test("divisibleby", move |a: &Value, b: &Value| match is_number(a).and(is_number(b)) {
-        Ok(()) if !b.is_true() => Err(invalid("cannot divide by zero".to_owned())),
-        checked => checked.map(|()| tests::is_divisibleby(a, b)),
+    environment.add_test("divisibleby", move |a: &Value, b: &Value| {
+        match is_number(a).and(is_number(b)) {
+            Ok(()) if !b.is_true() => Err(invalid("cannot divide by zero".to_owned())),
+            checked => checked.map(|()| tests::is_divisibleby(a, b)),
+        }
     });
     environment.add_test("in", is_in);
-    environment.add_test("notin", |state: &State, a: &Value, b: &Value| is_in(state, a, b).map(|is_in| !is_in));
+    environment.add_test("notin", |state: &State, a: &Value, b: &Value| {
+        is_in(state, a, b).map(|is_in| !is_in)
+    });
     environment
 }
 
@@ -111,39 +125,62 @@ fn evaluate(
 ) -> Result<String, Error> {
     check_depth(&source, environment.syntax())?;
     let checked = checks::insert(&source, &parse(&source, "", environment.syntax().clone())?);
-    checked.keys.iter().try_for_each(|(key, line)| check_reachable(settings, key, *line))?;
+    checked
+        .keys
+        .iter()
+        .try_for_each(|(key, line)| check_reachable(settings, key, *line))?;
     let all = variables::flat(settings, used);
     environment.add_global(ALL_SETTINGS, all.clone());
-    environment.add_filter(REQUIRED, move |state: &State, value: Value, index: usize| match checked.names.get(index) {
-        Some(name) if value.is_undefined() => Err(missing(&source, name.clone())),
-        _ if tests::is_sameas(&value, &all) => {
-            Err(invalid("settings holds all settings; write settings[\"KEY\"], or loop over settings|items".to_owned()))
-        }
-        _ => charge(state, &value, 0).map(|()| value),
-    });
+    environment.add_filter(
+        REQUIRED,
+        move |state: &State, value: Value, index: usize| match checked.names.get(index) {
+            Some(name) if value.is_undefined() => Err(missing(&source, name.clone())),
+            _ if tests::is_sameas(&value, &all) => Err(invalid(
+                "settings holds all settings; write settings[\"KEY\"], or loop over settings|items".to_owned(),
+            )),
+            _ => charge(state, &value, 0).map(|()| value),
+        },
+    );
     environment.render_str(&checked.source, variables::nested(settings, used))
 }
 
 /// Rejects a key that exists, but is hidden by the value of its parent.
 fn check_reachable(settings: &RawSettings, key: &str, line: usize) -> Result<(), Error> {
-    let Some((parent, _)) = key.rsplit_once('.').filter(|(parent, _)| settings.contains_key(*parent)) else {
+    let Some((parent, _)) = key
+        .rsplit_once('.')
+        .filter(|(parent, _)| settings.contains_key(*parent))
+    else {
         return Ok(());
     };
     let below = format!("{key}.");
-    let first_below = settings.range(below.clone()..).next().filter(|(next, _)| next.starts_with(&below));
-    let Some((hidden, _)) = settings.get_key_value(key).or(first_below) else { return Ok(()) };
-    Err(invalid(format!("line {line} uses {key}, but {parent} has a value too; write settings[{hidden:?}]")))
+    let first_below = settings
+        .range(below.clone()..)
+        .next()
+        .filter(|(next, _)| next.starts_with(&below));
+    let Some((hidden, _)) = settings.get_key_value(key).or(first_below) else {
+        return Ok(());
+    };
+    Err(invalid(format!(
+        "line {line} uses {key}, but {parent} has a value too; write settings[{hidden:?}]"
+    )))
 }
 
 /// Rejects the constructs that the parser would recurse over without a limit. It leaves syntax errors to the parser.
 fn check_depth(source: &str, syntax: &SyntaxConfig) -> Result<(), Error> {
     let (mut tokens, mut branches) = (0, 0);
     for (token, span) in tokenize(source, false, syntax.clone()).map_while(Result::ok) {
-        tokens = if matches!(token, Token::VariableStart | Token::BlockStart) { 0 } else { tokens + 1 };
+        tokens = if matches!(token, Token::VariableStart | Token::BlockStart) {
+            0
+        } else {
+            tokens + 1
+        };
         branches += usize::from(matches!(token, Token::Ident("elif")));
         if tokens.max(branches) > TOKENS_MAX {
             let limit = format!("the limit of {TOKENS_MAX} tokens in a tag, or of as many elif branches");
-            return Err(invalid(format!("line {} exceeds {limit}; simplify the template", span.start_line)));
+            return Err(invalid(format!(
+                "line {} exceeds {limit}; simplify the template",
+                span.start_line
+            )));
         }
     }
     Ok(())
@@ -161,15 +198,26 @@ fn charge(state: &State, value: &Value, depth: usize) -> Result<(), Error> {
         return state.consume_fuel((value.as_str().map_or(0, str::len) / BYTES_PER_STEP) as u64);
     };
     if depth == VALUE_DEPTH_MAX {
-        return Err(invalid(format!("a value contains itself, or exceeds the limit of {VALUE_DEPTH_MAX} levels")));
+        return Err(invalid(format!(
+            "a value contains itself, or exceeds the limit of {VALUE_DEPTH_MAX} levels"
+        )));
     }
-    let len = value.len().or_else(|| Some(value.try_iter().ok()?.count())).unwrap_or_default();
+    let len = value
+        .len()
+        .or_else(|| Some(value.try_iter().ok()?.count()))
+        .unwrap_or_default();
     state.consume_fuel(len.div_ceil(ITEMS_PER_STEP) as u64)?;
     for item in items {
         if depth == 0 && item.is_undefined() {
-            return Err(invalid("an item is not set; check the attribute's name, or give map a default=".to_owned()));
+            return Err(invalid(
+                "an item is not set; check the attribute's name, or give map a default=".to_owned(),
+            ));
         }
-        let item = if value.kind() == ValueKind::Map { value.get_item(&item)? } else { item };
+        let item = if value.kind() == ValueKind::Map {
+            value.get_item(&item)?
+        } else {
+            item
+        };
         charge(state, &item, depth + 1)?;
     }
     Ok(())
@@ -177,17 +225,29 @@ fn charge(state: &State, value: &Value, depth: usize) -> Result<(), Error> {
 
 fn missing(source: &str, name: Range<usize>) -> Error {
     let rest = &source[name.start..];
-    let key = rest.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c)).next().unwrap_or(rest);
+    let key = rest
+        .split(|c: char| !c.is_alphanumeric() && !"._-".contains(c))
+        .next()
+        .unwrap_or(rest);
     invalid(if key.len() > name.len() && !key.ends_with('-') {
-        format!("{} is not set; a hyphen subtracts, so write settings[{key:?}] to use that key", &source[name])
+        format!(
+            "{} is not set; a hyphen subtracts, so write settings[{key:?}] to use that key",
+            &source[name]
+        )
     } else {
-        format!("{} is not set; set it, or give it a default with |default(\"...\")", &source[name])
+        format!(
+            "{} is not set; set it, or give it a default with |default(\"...\")",
+            &source[name]
+        )
     })
 }
 
 fn compare(state: &mut State, chain: Vec<Value>) -> Result<bool, Error> {
     for step in chain.windows(3).step_by(2) {
-        if !state.perform_test(step[1].as_str().unwrap_or_default(), &[step[0].clone(), step[2].clone()])? {
+        if !state.perform_test(
+            step[1].as_str().unwrap_or_default(),
+            &[step[0].clone(), step[2].clone()],
+        )? {
             return Ok(false);
         }
     }
@@ -216,7 +276,9 @@ fn check_comparable(a: &Value, b: &Value) -> Result<(), Error> {
         }
         _ => return Ok(()),
     };
-    Err(invalid(format!("cannot compare text with {other}; every setting is text, so {advice}")))
+    Err(invalid(format!(
+        "cannot compare text with {other}; every setting is text, so {advice}"
+    )))
 }
 
 /// Replaces the engine's `join`, which prints nothing for the items that lack its `attribute`.
@@ -253,7 +315,9 @@ fn describe(error: &Error) -> String {
 pub fn fuzz_template(bytes: &[u8]) {
     let Ok(source) = user_file::text(bytes) else { return };
     let syntax = environment().syntax().clone();
-    let Ok(template) = check_depth(source, &syntax).and_then(|()| parse(source, "", syntax.clone())) else { return };
+    let Ok(template) = check_depth(source, &syntax).and_then(|()| parse(source, "", syntax.clone())) else {
+        return;
+    };
     let checked = checks::insert(source, &template).source;
     assert_eq!(checked.matches('\n').count(), source.matches('\n').count());
     if let Err(error) = parse(&checked, "", syntax) {

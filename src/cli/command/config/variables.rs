@@ -54,19 +54,37 @@ impl Object for Group {
 
 /// Returns the settings by their full keys.
 pub fn flat(settings: &RawSettings, used: &UsedKeys) -> Value {
-    let values = settings.iter().map(|(key, data)| (key.clone(), value(key, data))).collect();
-    Value::from_object(Group { prefix: String::new(), values, used: used.clone() })
+    let values = settings
+        .iter()
+        .map(|(key, data)| (key.clone(), value(key, data)))
+        .collect();
+    Value::from_object(Group {
+        prefix: String::new(),
+        values,
+        used: used.clone(),
+    })
 }
 
 /// Returns a setting's text, or a value that fails when it is used.
 fn value(key: &str, data: &[u8]) -> Value {
-    text(key, data).map_or_else(|problem| Error::new(ErrorKind::InvalidOperation, problem).into(), Value::from)
+    text(key, data).map_or_else(
+        |problem| Error::new(ErrorKind::InvalidOperation, problem).into(),
+        Value::from,
+    )
 }
 
 /// Converts dotted keys to nested maps, so that `db.url` is `url` in `db`. If a key has both a value and subkeys, the
 /// value is used.
 pub fn nested(settings: &RawSettings, used: &UsedKeys) -> Value {
-    nest(settings.iter().map(|(key, data)| (key.as_str(), value(key, data))).collect(), String::new(), 0, used)
+    nest(
+        settings
+            .iter()
+            .map(|(key, data)| (key.as_str(), value(key, data)))
+            .collect(),
+        String::new(),
+        0,
+        used,
+    )
 }
 
 fn nest(settings: Vec<(&str, Value)>, prefix: String, depth: usize, used: &UsedKeys) -> Value {
@@ -79,14 +97,25 @@ fn nest(settings: Vec<(&str, Value)>, prefix: String, depth: usize, used: &UsedK
         }
     }
     for (name, group) in groups {
-        values.entry(name.to_owned()).or_insert_with(|| nest(group, format!("{prefix}{name}."), depth + 1, used));
+        values
+            .entry(name.to_owned())
+            .or_insert_with(|| nest(group, format!("{prefix}{name}."), depth + 1, used));
     }
-    Value::from_object(Group { prefix, values, used: used.clone() })
+    Value::from_object(Group {
+        prefix,
+        values,
+        used: used.clone(),
+    })
 }
 
 /// Returns the enabled instances that have an address, ordered by id.
 pub fn instances(listing: &ServiceListing) -> Value {
-    listing.instances.values().filter(|instance| instance.enabled).filter_map(fields).collect()
+    listing
+        .instances
+        .values()
+        .filter(|instance| instance.enabled)
+        .filter_map(fields)
+        .collect()
 }
 
 fn fields(instance: &Instance) -> Option<Value> {

@@ -26,7 +26,13 @@ pub(super) struct Member {
 impl Member {
     pub fn start(id: u8, ports: Ports, directory: PathBuf, defines: &[String]) -> Result<Member, String> {
         let defines = defines.iter().map(|define| format!("-D{define}")).collect();
-        let mut member = Member { id, ports, directory, defines, process: None };
+        let mut member = Member {
+            id,
+            ports,
+            directory,
+            defines,
+            process: None,
+        };
         member.spawn().map(|()| member)
     }
 
@@ -38,10 +44,20 @@ impl Member {
     }
 
     fn command(&self) -> io::Result<Command> {
-        let log = File::options().create(true).append(true).open(self.directory.join(LOG_FILE))?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.directory.join(LOG_FILE))?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg("server").args(&self.defines).arg(self.directory.join(CONFIG_FILE));
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).env_remove("NOTIFY_SOCKET");
+        command
+            .arg("server")
+            .args(&self.defines)
+            .arg(self.directory.join(CONFIG_FILE));
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .env_remove("NOTIFY_SOCKET");
         // The log is the only source for the reason of a failed start.
         command.env("RINGKEEPER_LOG", "info");
         // In a process group of its own, the member does not receive the terminal's Ctrl-C.
@@ -85,7 +101,10 @@ impl Member {
     pub fn log_tail(&self) -> String {
         let log = fs::read_to_string(self.directory.join(LOG_FILE)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        format!("The end of its log:\n{}", lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n"))
+        format!(
+            "The end of its log:\n{}",
+            lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n")
+        )
     }
 }
 

@@ -44,7 +44,10 @@ pub(super) struct Ports {
 
 impl Ports {
     pub fn client_address(self) -> Address {
-        Address { host: "127.0.0.1".into(), port: self.client }
+        Address {
+            host: "127.0.0.1".into(),
+            port: self.client,
+        }
     }
 }
 
@@ -64,7 +67,11 @@ impl Setup {
         let create = || -> io::Result<Setup> {
             let directory = TempDir::with_prefix_in("ringkeeper-dev-", env::temp_dir().canonicalize()?)?;
             fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o700))?;
-            let setup = Setup { directory, ports, credentials: format!("super:{password}") };
+            let setup = Setup {
+                directory,
+                ports,
+                credentials: format!("super:{password}"),
+            };
             setup.write_files(settings).map(|()| setup)
         };
         create().map_err(|error| {
@@ -77,7 +84,10 @@ impl Setup {
 
     /// Returns the server id, ports and directory of each member.
     pub fn members(&self) -> impl Iterator<Item = (u8, Ports, PathBuf)> {
-        self.ports.iter().zip(1..).map(|(ports, id)| (id, *ports, self.directory().join(format!("member-{id}"))))
+        self.ports
+            .iter()
+            .zip(1..)
+            .map(|(ports, id)| (id, *ports, self.directory().join(format!("member-{id}"))))
     }
 
     pub fn directory(&self) -> &Path {
@@ -85,7 +95,11 @@ impl Setup {
     }
 
     pub fn connect_string(&self) -> String {
-        self.ports.iter().map(|ports| ports.client_address().to_string()).collect::<Vec<_>>().join(",")
+        self.ports
+            .iter()
+            .map(|ports| ports.client_address().to_string())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Lets every client write `/zookeeper/config`, which `reconfig` and similar commands require. Unlike `skipACL`,
@@ -102,11 +116,22 @@ impl Setup {
     }
 
     pub fn remove(self) -> Result<(), String> {
-        self.directory.close().map_err(|error| format!("cannot remove the temporary directory: {error}"))
+        self.directory
+            .close()
+            .map_err(|error| format!("cannot remove the temporary directory: {error}"))
     }
 
     fn write_files(&self, settings: &str) -> io::Result<()> {
-        let line = |(id, Ports { client, quorum, election, .. }, _): (u8, Ports, PathBuf)| {
+        let line = |(
+            id,
+            Ports {
+                client,
+                quorum,
+                election,
+                ..
+            },
+            _,
+        ): (u8, Ports, PathBuf)| {
             format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n")
         };
         let list: String = self.members().map(line).collect();
@@ -120,7 +145,10 @@ impl Setup {
                 escaped(&data_dir.to_string_lossy())
             );
             let super_user = format!("DigestAuthenticationProvider.superDigest=super:{digest}\n");
-            fs::write(directory.join(CONFIG_FILE), [&own, settings, &super_user, &list].concat())?;
+            fs::write(
+                directory.join(CONFIG_FILE),
+                [&own, settings, &super_user, &list].concat(),
+            )?;
         }
         Ok(())
     }
@@ -140,7 +168,11 @@ pub(super) fn apply_defines(defines: &[String]) -> (String, Vec<String>) {
     }
     let line = |(key, value): (&str, &str)| {
         // `dev` finds out with `conf` whether a member serves.
-        let required = if key == "4lw.commands.whitelist" && value != "*" { ",conf" } else { "" };
+        let required = if key == "4lw.commands.whitelist" && value != "*" {
+            ",conf"
+        } else {
+            ""
+        };
         format!("{key}={}{required}\n", escaped(value))
     };
     (settings.into_iter().map(line).collect(), remaining)
@@ -171,7 +203,12 @@ fn choose_ports(count: u8, first_port: Option<u16>) -> io::Result<Vec<Ports>> {
     };
     let ports = (0..count).map(|index| {
         let [client, admin, quorum, election] = first_ports.map(|first| reserve(first, index));
-        Ok(Ports { client: client?, admin: admin?, quorum: quorum?, election: election? })
+        Ok(Ports {
+            client: client?,
+            admin: admin?,
+            quorum: quorum?,
+            election: election?,
+        })
     });
     ports.collect()
 }

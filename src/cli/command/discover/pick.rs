@@ -56,7 +56,9 @@ pub fn run(client: &ClientArguments, wish: &Pick) -> ExitCode {
         let mut choice = InstancePicker::new(session, wish);
         choice.follow(list(session, path, false).await?);
         choice.join_rotation(session, path).await;
-        let picked = choice.pick(session, wish.key.as_bytes()).ok_or_else(|| no_instance(wish))?;
+        let picked = choice
+            .pick(session, wish.key.as_bytes())
+            .ok_or_else(|| no_instance(wish))?;
         outln!("{picked}");
         Ok(Exit::Success.into())
     })
@@ -76,12 +78,22 @@ struct InstancePicker<'w> {
 impl InstancePicker<'_> {
     fn new<'w>(session: &Client, wish: &'w Pick) -> InstancePicker<'w> {
         let random = SmallRng::seed_from_u64(session.random());
-        InstancePicker { options: wish, balancer: Balancer::new(wish.by), random, known: ServiceListing::default() }
+        InstancePicker {
+            options: wish,
+            balancer: Balancer::new(wish.by),
+            random,
+            known: ServiceListing::default(),
+        }
     }
 
     fn follow(&mut self, known: ServiceListing) {
         let backends = known.backends();
-        self.balancer.replace(&backends.iter().map(|(name, weight)| (name.as_str(), *weight)).collect::<Vec<_>>());
+        self.balancer.replace(
+            &backends
+                .iter()
+                .map(|(name, weight)| (name.as_str(), *weight))
+                .collect::<Vec<_>>(),
+        );
         self.known = known;
     }
 
@@ -90,7 +102,10 @@ impl InstancePicker<'_> {
         // Like the balancer, count an address once, with its lowest weight.
         let mut weights = BTreeMap::new();
         for (address, weight) in self.known.backends() {
-            weights.entry(address).and_modify(|known| *known = weight.min(*known)).or_insert(weight);
+            weights
+                .entry(address)
+                .and_modify(|known| *known = weight.min(*known))
+                .or_insert(weight);
         }
         let period: u64 = weights.into_values().map(u64::from).sum();
         if self.options.by != Policy::RoundRobin || period == 0 {
@@ -111,7 +126,11 @@ impl InstancePicker<'_> {
             return Some(picked);
         }
         let is_it = |address: Option<String>| address.as_ref() == Some(&picked);
-        self.known.instances.values().find(|instance| is_it(instance.address()))?.uri()
+        self.known
+            .instances
+            .values()
+            .find(|instance| is_it(instance.address()))?
+            .uri()
     }
 }
 

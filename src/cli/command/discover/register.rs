@@ -83,7 +83,9 @@ pub fn run(client: &ClientArguments, wish: &Register) -> ExitCode {
 }
 
 fn payload(wish: &Register) -> Result<Value, CommandError> {
-    let Some(file) = &wish.payload_file else { return Ok(wish.payload.clone().unwrap_or_default()) };
+    let Some(file) = &wish.payload_file else {
+        return Ok(wish.payload.clone().unwrap_or_default());
+    };
     let text = read_value(file)?;
     serde_json::from_slice(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text))
         .map_err(|error| format!("the payload in {} is not JSON in UTF-8: {error}", file.display()).into())
@@ -96,10 +98,19 @@ async fn register(
     payload: Value,
 ) -> Result<u8, CommandError> {
     let (name, session) = (wish.path.rsplit_once('/').map_or("", |(_, name)| name), job.client);
-    let id = wish.id.clone().unwrap_or_else(|| uuid([session.random(), session.random()]));
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let id = wish
+        .id
+        .clone()
+        .unwrap_or_else(|| uuid([session.random(), session.random()]));
+    let now = SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
     let instance = Instance {
-        address: Some(wish.address.clone().unwrap_or_else(|| own_address(&client.server.servers))),
+        address: Some(
+            wish.address
+                .clone()
+                .unwrap_or_else(|| own_address(&client.server.servers)),
+        ),
         port: wish.port,
         ssl_port: wish.ssl_port,
         payload,
@@ -129,10 +140,15 @@ async fn maintain_registration(
     instance: &Instance,
     wish: &Register,
 ) -> Result<(), CommandError> {
-    let data = wish.weight.map_or_else(|| instance.to_json(), |weight| instance.to_weighted_json(weight));
+    let data = wish
+        .weight
+        .map_or_else(|| instance.to_json(), |weight| instance.to_weighted_json(weight));
     let address = instance.address().unwrap_or_default();
     let kept = async || {
-        let kept = keep_registered(session, path, &data, |_| tracing::info!("registered {address} at {path}")).await;
+        let kept = keep_registered(session, path, &data, |_| {
+            tracing::info!("registered {address} at {path}")
+        })
+        .await;
         kept.map(|never| match never {}).map_err(CommandError::from)
     };
     let Some(check) = &wish.check else { return kept().await };
@@ -155,10 +171,17 @@ async fn maintain_registration(
 fn own_address(servers: &[Address]) -> String {
     let reach = |server: &Address| {
         let to = (&*server.host, server.port).to_socket_addrs().ok()?.next()?;
-        let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let any: IpAddr = if to.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
         let socket = UdpSocket::bind((any, 0)).ok()?;
         socket.connect(to).ok()?;
         Some(socket.local_addr().ok()?.ip().to_string())
     };
-    servers.iter().find_map(reach).unwrap_or_else(|| Ipv4Addr::LOCALHOST.to_string())
+    servers
+        .iter()
+        .find_map(reach)
+        .unwrap_or_else(|| Ipv4Addr::LOCALHOST.to_string())
 }

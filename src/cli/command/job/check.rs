@@ -35,7 +35,10 @@ pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i3
     let (mut command, socket) = supervisor_command(&words, now().plus(duration::to_millis(limit)))?;
     socket.set_read_timeout(Some(limit + KILL_TIME_MAX))?;
     // The supervisor's own messages are about locks, so they are discarded.
-    without_credentials(&mut command).stdin(Stdio::null()).stdout(io::stderr()).stderr(Stdio::null());
+    without_credentials(&mut command)
+        .stdin(Stdio::null())
+        .stdout(io::stderr())
+        .stderr(Stdio::null());
     let mut supervisor = command.spawn()?;
     drop(command);
     let result = match JobReport::receive(&socket) {
@@ -52,13 +55,20 @@ pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i3
 
 fn run_in_group(script: &str, limit: Duration) -> io::Result<Option<i32>> {
     let (begun, mut command) = (Instant::now(), Command::new("sh"));
-    without_credentials(&mut command).args(["-c", script]).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0);
+    without_credentials(&mut command)
+        .args(["-c", script])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .process_group(0);
     sys::kill_on_parent_exit(&mut command);
     let mut child = command.spawn()?;
     while begun.elapsed() < limit {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(
-                status.code().or(status.signal().map(|signal| SIGNALLED + signal)).unwrap_or(FAILED.into()),
+                status
+                    .code()
+                    .or(status.signal().map(|signal| SIGNALLED + signal))
+                    .unwrap_or(FAILED.into()),
             ));
         }
         thread::sleep(KILL_PAUSE);

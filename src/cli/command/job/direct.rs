@@ -37,7 +37,12 @@ impl DirectChild {
 
     /// Kills the child, its process group if it has one, and the descendants that /proc lists.
     pub fn kill(&self) {
-        let send = |signal: Signal| self.forward(ReceivedSignal { number: signal.as_raw(), is_typed: false });
+        let send = |signal: Signal| {
+            self.forward(ReceivedSignal {
+                number: signal.as_raw(),
+                is_typed: false,
+            })
+        };
         // A stopped shell does not start its next command when the current one is killed.
         send(Signal::STOP);
         if processes::check_proc().is_ok() {
@@ -49,7 +54,9 @@ impl DirectChild {
     }
 
     pub fn forward(&self, received: ReceivedSignal) {
-        let Some(signal) = Signal::from_named_raw(received.number) else { return };
+        let Some(signal) = Signal::from_named_raw(received.number) else {
+            return;
+        };
         // Errors are ignored, because the process may have exited.
         if self.has_group {
             let _ = kill_process_group(self.pid, signal);
@@ -60,6 +67,9 @@ impl DirectChild {
 }
 
 fn wait(mut child: Child) -> JobReport {
-    let code = child.wait().ok().and_then(|status| status.code().or_else(|| Some(SIGNALLED + status.signal()?)));
+    let code = child
+        .wait()
+        .ok()
+        .and_then(|status| status.code().or_else(|| Some(SIGNALLED + status.signal()?)));
     JobReport::Ended(code.unwrap_or(FAILED.into()))
 }

@@ -23,7 +23,10 @@ pub struct Process {
 impl Process {
     /// Reads a process's entry. Returns `None` if the process has exited.
     pub fn read(pid: Pid) -> Option<Process> {
-        Process::parse(pid, &String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))
+        Process::parse(
+            pid,
+            &String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?),
+        )
     }
 
     fn parse(pid: Pid, stat: &str) -> Option<Process> {
@@ -33,7 +36,13 @@ impl Process {
         let (parent, group, terminal) = (numbers.next()??, numbers.next()??, numbers.nth(1)??);
         // A process that is being removed has the group -1.
         let (parent, group) = (Pid::from_raw(parent.max(0)), Pid::from_raw(group.max(0)));
-        Some(Process { pid, name: name.to_owned(), parent, group, has_terminal: terminal != 0 })
+        Some(Process {
+            pid,
+            name: name.to_owned(),
+            parent,
+            group,
+            has_terminal: terminal != 0,
+        })
     }
 
     /// Sends SIGKILL. Returns false if that is not permitted.
@@ -55,7 +64,9 @@ pub fn check_proc() -> io::Result<()> {
     if is_ours {
         Ok(())
     } else {
-        Err(io::Error::other("/proc is not mounted for this PID namespace; mount it, as with unshare --mount-proc"))
+        Err(io::Error::other(
+            "/proc is not mounted for this PID namespace; mount it, as with unshare --mount-proc",
+        ))
     }
 }
 
@@ -103,6 +114,9 @@ mod tests {
     #[test]
     fn a_name_with_parentheses_does_not_confuse_the_parser() {
         let process = Process::parse(getpid(), "9 (a) S 1 (b) S 7 8 6 34816 8 0").unwrap();
-        assert_eq!((process.parent, process.group, process.has_terminal), (Pid::from_raw(7), Pid::from_raw(8), true));
+        assert_eq!(
+            (process.parent, process.group, process.has_terminal),
+            (Pid::from_raw(7), Pid::from_raw(8), true)
+        );
     }
 }

@@ -53,7 +53,10 @@ pub fn supervisor_command(command: &[String], deadline: Millis) -> io::Result<(C
     // This path still works after an upgrade has replaced the binary.
     let mut supervisor = Command::new("/proc/self/exe");
     supervisor.arg0("job-supervisor").args(loader_arguments()?);
-    supervisor.arg(supervisor::ARGUMENT).arg(theirs.as_raw_fd().to_string()).args(command);
+    supervisor
+        .arg(supervisor::ARGUMENT)
+        .arg(theirs.as_raw_fd().to_string())
+        .args(command);
     sys::pass_descriptor(&mut supervisor, theirs.into());
     Ok((supervisor, socket))
 }
@@ -69,12 +72,16 @@ pub fn spawn(
     // job runs.
     let (started, child) = std::sync::mpsc::channel();
     let (sender, report) = oneshot::channel();
-    thread::Builder::new().name("job".to_owned()).spawn(move || child.recv().map(|child| sender.send(wait(child))))?;
+    thread::Builder::new()
+        .name("job".to_owned())
+        .spawn(move || child.recv().map(|child| sender.send(wait(child))))?;
     if let Some(input) = told.input {
         let (reader, mut writer) = io::pipe()?;
         command.stdin(reader);
         // The command does not have to read all of it.
-        thread::Builder::new().name("input".to_owned()).spawn(move || drop(writer.write_all(&input)))?;
+        thread::Builder::new()
+            .name("input".to_owned())
+            .spawn(move || drop(writer.write_all(&input)))?;
     }
     let child = command.spawn()?;
     let pid = Pid::from_child(&child);
@@ -86,9 +93,18 @@ pub fn spawn(
 /// /proc/self/exe is the loader, which needs them again.
 fn loader_arguments() -> io::Result<Vec<OsString>> {
     let line = fs::read("/proc/self/cmdline")?;
-    let words: Vec<&[u8]> = line.strip_suffix(b"\0").unwrap_or(&line).split(|byte| *byte == 0).collect();
+    let words: Vec<&[u8]> = line
+        .strip_suffix(b"\0")
+        .unwrap_or(&line)
+        .split(|byte| *byte == 0)
+        .collect();
     let consumed = words.len().saturating_sub(env::args_os().len());
-    Ok(words.iter().skip(1).take(consumed).map(|word| OsString::from_vec(word.to_vec())).collect())
+    Ok(words
+        .iter()
+        .skip(1)
+        .take(consumed)
+        .map(|word| OsString::from_vec(word.to_vec()))
+        .collect())
 }
 
 /// Makes this process a subreaper. Returns its existing descendants, such as a shell's `>(tee log)`, which are not part
@@ -96,7 +112,11 @@ fn loader_arguments() -> io::Result<Vec<OsString>> {
 fn prepare_adoption() -> io::Result<Vec<Pid>> {
     processes::adopt_orphans()?;
     let has_children = processes::reap(|_, _| {});
-    Ok(if has_children { descendants(&[]).iter().map(|process| process.pid).collect() } else { Vec::new() })
+    Ok(if has_children {
+        descendants(&[]).iter().map(|process| process.pid).collect()
+    } else {
+        Vec::new()
+    })
 }
 
 fn wait(mut supervisor: Child, socket: &UnixStream, unrelated: &[Pid]) -> JobReport {

@@ -29,8 +29,14 @@ pub fn listen(others: &[i32], mut deliver: impl FnMut(ReceivedSignal) -> bool + 
     let forward = move || {
         signals.forever().all(|info| {
             let is_typed = info.si_code == SI_KERNEL && [SIGINT, SIGQUIT].contains(&info.si_signo);
-            deliver(ReceivedSignal { number: info.si_signo, is_typed })
+            deliver(ReceivedSignal {
+                number: info.si_signo,
+                is_typed,
+            })
         })
     };
-    thread::Builder::new().name("signals".to_owned()).spawn(forward).map(drop)
+    thread::Builder::new()
+        .name("signals".to_owned())
+        .spawn(forward)
+        .map(drop)
 }

@@ -80,7 +80,9 @@ impl Supervisor {
         rustix::thread::set_name(c"job-supervisor")?;
         processes::adopt_orphans()?;
         let orders = listen(socket.try_clone()?)?;
-        let shared = Process::read(getpid()).filter(|own| own.has_terminal).and_then(|own| own.group);
+        let shared = Process::read(getpid())
+            .filter(|own| own.has_terminal)
+            .and_then(|own| own.group);
         let mut command = Command::new(program);
         command.args(arguments);
         if shared.is_none() {
@@ -118,12 +120,15 @@ impl Supervisor {
                 _ => self.report_wait(),
             }
         }
-        self.interruption.map_or(JobReport::Ended(self.code()), JobReport::Interrupted)
+        self.interruption
+            .map_or(JobReport::Ended(self.code()), JobReport::Interrupted)
     }
 
     fn is_running(&mut self) -> bool {
         processes::reap(|pid, status| {
-            let code = status.exit_status().or_else(|| status.terminating_signal().map(|signal| SIGNALLED + signal));
+            let code = status
+                .exit_status()
+                .or_else(|| status.terminating_signal().map(|signal| SIGNALLED + signal));
             if pid == self.command && self.exit.is_none() {
                 self.exit = code.map(|code| (code, now()));
             }
@@ -140,7 +145,9 @@ impl Supervisor {
         if self.is_running() && self.code() == 0 {
             self.interruption = Some(received.number);
         }
-        let Some(signal) = Signal::from_named_raw(received.number) else { return };
+        let Some(signal) = Signal::from_named_raw(received.number) else {
+            return;
+        };
         let job = descendants(&[]);
         // A signal to the job's own group also reaches a process that was forked after the scan.
         let is_group_signalled = self.group == Some(self.command)
@@ -162,7 +169,11 @@ impl Supervisor {
                 self.has_reported_survivor = true;
                 errln!("error: not permitted to kill process {process} of the job; end it as its user or as root");
             }
-            thread::sleep(if survivors.is_empty() { KILL_PAUSE } else { KILL_PAUSE * 25 });
+            thread::sleep(if survivors.is_empty() {
+                KILL_PAUSE
+            } else {
+                KILL_PAUSE * 25
+            });
             self.orders.try_iter().for_each(drop);
             if !self.is_running() {
                 return;
@@ -191,8 +202,14 @@ fn listen(socket: UnixStream) -> io::Result<Receiver<SupervisorOrder>> {
     let for_signals = sender.clone();
     // Always forward: a signal that arrives before the command exists has not reached it, even if it came from the
     // terminal.
-    let forward =
-        move |signal| for_signals.send(SupervisorOrder::Forward(ReceivedSignal { is_typed: false, ..signal })).is_ok();
+    let forward = move |signal| {
+        for_signals
+            .send(SupervisorOrder::Forward(ReceivedSignal {
+                is_typed: false,
+                ..signal
+            }))
+            .is_ok()
+    };
     signals::listen(&WAKE_ONLY, forward)?;
     let read = move || {
         while let Some(order) = SupervisorOrder::receive(&socket) {

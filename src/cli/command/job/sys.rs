@@ -16,7 +16,11 @@ pub fn kill_on_parent_exit(command: &mut Command) {
     let arrange = move || -> io::Result<()> {
         set_parent_process_death_signal(Some(Signal::KILL))?;
         // No signal is sent if the parent has exited already.
-        if getppid().is_none_or(|now| now == parent) { Ok(()) } else { Err(Errno::SRCH.into()) }
+        if getppid().is_none_or(|now| now == parent) {
+            Ok(())
+        } else {
+            Err(Errno::SRCH.into())
+        }
     };
     // SAFETY:
     // - between fork and exec only async-signal-safe code is allowed: these are system calls, and an error is a number;

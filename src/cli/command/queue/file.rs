@@ -36,7 +36,9 @@ pub(super) fn push(
     path: &str,
     priority: u16,
 ) -> Result<Outcome, CommandError> {
-    let Some(mut file) = input.regular_file_of_lines() else { return Ok(Outcome::MustStream) };
+    let Some(mut file) = input.regular_file_of_lines() else {
+        return Ok(Outcome::MustStream);
+    };
     let failed = |error| read_error(input.path(), &error);
     let start = file.stream_position().map_err(failed)?;
     let lines = Lines::read(&file, path).map_err(failed)?;
@@ -63,14 +65,27 @@ struct Lines {
 
 impl Lines {
     fn read(file: &File, path: &str) -> io::Result<Lines> {
-        let request_len =
-            |batch: &Batch| batch.iter().map(|line| line.len() + path.len() + ITEM_OVERHEAD).sum::<usize>();
-        let (mut lines, mut len) = (Lines { count: 0, all: Some(Vec::new()), largest: Vec::new() }, 0);
+        let request_len = |batch: &Batch| {
+            batch
+                .iter()
+                .map(|line| line.len() + path.len() + ITEM_OVERHEAD)
+                .sum::<usize>()
+        };
+        let (mut lines, mut len) = (
+            Lines {
+                count: 0,
+                all: Some(Vec::new()),
+                largest: Vec::new(),
+            },
+            0,
+        );
         for batch in Batches::new(file, BATCH_LEN_MAX) {
             let batch = batch?;
             lines.count += batch.len();
             if lines.count > ITEMS_MAX as usize {
-                return Err(io::Error::other(format!("a queue holds at most {ITEMS_MAX} lines; split the file")));
+                return Err(io::Error::other(format!(
+                    "a queue holds at most {ITEMS_MAX} lines; split the file"
+                )));
             }
             if request_len(&batch) > request_len(&lines.largest) {
                 lines.largest.clone_from(&batch);
@@ -93,10 +108,14 @@ impl Lines {
                 Err(error) => return Err(error.into()),
             }
         }
-        let waiting = client.exists(&format!("{path}/entries"), false).await?.unwrap_or_default().num_children;
+        let waiting = client
+            .exists(&format!("{path}/entries"), false)
+            .await?
+            .unwrap_or_default()
+            .num_children;
         if self.count > ITEMS_MAX.saturating_sub(waiting).max(0) as usize {
             return Err(
-                format!("{path}: the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}").into()
+                format!("{path}: the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}").into(),
             );
         }
         check_size(client, path, &self.largest).await?;

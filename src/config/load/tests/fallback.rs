@@ -14,8 +14,14 @@ fn warning(lines: &str) -> String {
 #[test]
 fn invalid_values_fall_back_as_in_zookeeper() {
     let cases = [
-        ("skipACL=true", "skipACL: found \"true\"; using no, so ACLs are checked; allowed: yes, no"),
-        ("forceSync=false", "forceSync: found \"false\"; using yes, so every write is synced; allowed: yes, no"),
+        (
+            "skipACL=true",
+            "skipACL: found \"true\"; using no, so ACLs are checked; allowed: yes, no",
+        ),
+        (
+            "forceSync=false",
+            "forceSync: found \"false\"; using yes, so every write is synced; allowed: yes, no",
+        ),
         (
             "leaderServes=true",
             "leaderServes: found \"true\"; using yes, so the leader serves clients; allowed: yes, no",
@@ -30,8 +36,14 @@ fn invalid_values_fall_back_as_in_zookeeper() {
             "autopurge.purgeInterval: found \"-1\"; using 0; allowed: a whole number from 0 to 2147483647 \
                  (hours; 0 disables purging)",
         ),
-        ("enforceQuota=yes", "enforceQuota: found \"yes\"; using false; allowed: true or false"),
-        ("digest.enabled=", "digest.enabled: found \"\"; using false; allowed: true or false"),
+        (
+            "enforceQuota=yes",
+            "enforceQuota: found \"yes\"; using false; allowed: true or false",
+        ),
+        (
+            "digest.enabled=",
+            "digest.enabled: found \"\"; using false; allowed: true or false",
+        ),
         (
             "preAllocSize=64M",
             "preAllocSize: found \"64M\"; allowed: a whole number (KiB); it has no effect here: the size of \
@@ -44,27 +56,47 @@ fn invalid_values_fall_back_as_in_zookeeper() {
     let Config { ensemble, local, .. } = config("skipACL=true\nenforceQuota=1\ndigest.enabled=on\nsnapCount=10k", &[]);
     assert!(!ensemble.skip_acl && !ensemble.enforce_quota && !ensemble.digest_enabled);
     assert_eq!(local.storage.snap_count, 100_000);
-    assert_eq!(config("autopurge.purgeInterval=-1", &[]).local.storage.retention.purge, Purge::Never);
-    assert_eq!(config("", &["jute.maxbuffer=4M"]).ensemble.jute_max_buffer_bytes, 0xf_ffff);
+    assert_eq!(
+        config("autopurge.purgeInterval=-1", &[]).local.storage.retention.purge,
+        Purge::Never
+    );
+    assert_eq!(
+        config("", &["jute.maxbuffer=4M"]).ensemble.jute_max_buffer_bytes,
+        0xf_ffff
+    );
 }
 
 #[test]
 fn out_of_range_numbers_fall_back_as_in_zookeeper() {
     let throttle = |line: &str| config(line, &[]).local.connection_throttle;
-    assert_eq!(throttle("connection_throttle_global_session_weight=0").global_session_weight, 3);
+    assert_eq!(
+        throttle("connection_throttle_global_session_weight=0").global_session_weight,
+        3
+    );
     assert_eq!(throttle("connection_throttle_fill_time=-7").fill_time_ms, 1);
     assert_eq!(throttle("connection_throttle_drop_increase=7.5").drop_increase, 1.0);
     assert_eq!(throttle("connection_throttle_drop_increase=0.5f").drop_increase, 0.5);
-    assert_eq!(config("largeRequestMaxBytes=0", &[]).local.large_requests.max_bytes, 104_857_600);
+    assert_eq!(
+        config("largeRequestMaxBytes=0", &[]).local.large_requests.max_bytes,
+        104_857_600
+    );
     assert_eq!(config("minSessionTimeout=-5", &[]).ensemble.session_timeout_min_ms, 0);
-    let slow_disk =
-        |value: &str| config(&format!("fsync.warningthresholdms={value}"), &[]).local.storage.sync_warning_ms;
+    let slow_disk = |value: &str| {
+        config(&format!("fsync.warningthresholdms={value}"), &[])
+            .local
+            .storage
+            .sync_warning_ms
+    };
     assert_eq!(
         (slow_disk("99999999999"), slow_disk("-1")),
         (i32::MAX.unsigned_abs(), 0),
         "Java reads this key as a long"
     );
-    assert_eq!(config("maxCnxns=99999999999", &[]).local.max_cnxns, 0, "Java reads this key as an int");
+    assert_eq!(
+        config("maxCnxns=99999999999", &[]).local.max_cnxns,
+        0,
+        "Java reads this key as an int"
+    );
     let reaping = |value: &str| {
         let define = format!("znode.container.maxNeverUsedIntervalMs={value}");
         config("", &[&define]).ensemble.containers.never_used_interval_ms
@@ -92,7 +124,10 @@ fn values_that_zookeeper_rejects_are_errors() {
     ] {
         let (key, _) = line.split_once('=').unwrap();
         let found = problems(line);
-        assert!(found[0].starts_with(&format!("zoo.cfg:3: {key}: found ")), "{line} gave {found:?}");
+        assert!(
+            found[0].starts_with(&format!("zoo.cfg:3: {key}: found ")),
+            "{line} gave {found:?}"
+        );
     }
     for define in ["jute.maxbuffer=0", "jute.maxbuffer=-1"] {
         assert!(with("").load(&[define]).is_err(), "{define}");
@@ -166,17 +201,33 @@ fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
     let is_ineffective = |key: &&Key| matches!(key.state, KeySupport::NotYet(_) | KeySupport::Never(_));
     let mut checked = 0;
     // A TLS port without a key store is an error.
-    for key in keys::all().filter(is_ineffective).filter(|key| key.name != "secureClientPort") {
+    for key in keys::all()
+        .filter(is_ineffective)
+        .filter(|key| key.name != "secureClientPort")
+    {
         let name = key.name.replace('*', "x");
         let warnings = |value: &str| {
             let setting = format!("{name}={value}");
             let (lines, define, place) = match key.scope {
-                Scope::Jvm => (SWITCHED_ON.to_owned(), setting.as_str(), format!("-D{name}: has no effect")),
-                _ => (format!("{SWITCHED_ON}{setting}"), "unrelated=1", format!(": {name}: has no effect")),
+                Scope::Jvm => (
+                    SWITCHED_ON.to_owned(),
+                    setting.as_str(),
+                    format!("-D{name}: has no effect"),
+                ),
+                _ => (
+                    format!("{SWITCHED_ON}{setting}"),
+                    "unrelated=1",
+                    format!(": {name}: has no effect"),
+                ),
             };
             // SASL cannot be required while it is disabled, so one of the values may be an error.
-            let warnings = with(&lines).load(&[define]).map_or_else(|_| Vec::new(), |loaded| loaded.warnings);
-            warnings.iter().filter(|warning| warning.to_string().contains(&place)).count()
+            let warnings = with(&lines)
+                .load(&[define])
+                .map_or_else(|_| Vec::new(), |loaded| loaded.warnings);
+            warnings
+                .iter()
+                .filter(|warning| warning.to_string().contains(&place))
+                .count()
         };
         let mut counts = two_values(key).map(warnings);
         counts.sort_unstable();
@@ -216,8 +267,14 @@ fn settings_that_request_the_existing_behaviour_cause_no_warning() {
 fn trailing_comments_and_quotes_cause_a_warning() {
     let of = |line: &str| Folder::with(&format!("{line}\nclientPort=2181")).warnings(&[])[0].clone();
     let comment = "the text after # is part of the value; put comments on their own line";
-    assert_eq!(of("dataDir=/data  # ours"), format!("zoo.cfg:1: dataDir: found \"/data  # ours\": {comment}"));
-    assert_eq!(of("dataDir='/data'"), "zoo.cfg:1: dataDir: found \"'/data'\": the quotes are part of the value");
+    assert_eq!(
+        of("dataDir=/data  # ours"),
+        format!("zoo.cfg:1: dataDir: found \"/data  # ours\": {comment}")
+    );
+    assert_eq!(
+        of("dataDir='/data'"),
+        "zoo.cfg:1: dataDir: found \"'/data'\": the quotes are part of the value"
+    );
     assert_eq!(with("4lw.commands.whitelist=*").warnings(&[]), [""; 0]);
 }
 
@@ -226,17 +283,31 @@ fn common_encodings_and_line_endings_are_accepted() {
     let text =
         "# f\u{fc}r alle\r\ntickTime : 1500 \t\r\ndataDir = /d\u{e4}ta\r\n\tclientPort\t21\\\r\n   81\r\nfoo=bar";
     let expected = Folder::with(text).load(&[]).unwrap().config;
-    assert_eq!((expected.ensemble.tick_time_ms, expected.local.client_port), (1500, 2181));
+    assert_eq!(
+        (expected.ensemble.tick_time_ms, expected.local.client_port),
+        (1500, 2181)
+    );
     assert_eq!(expected.local.data_dir, Path::new("/d\u{e4}ta"));
     let folder = Folder::with("");
-    let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    let utf16 = format!("\u{feff}{text}")
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect::<Vec<u8>>();
     let latin1 = text.chars().map(|c| u8::try_from(c).unwrap()).collect();
-    for bytes in [format!("\u{feff}{text}").into_bytes(), text.replace("\r\n", "\r").into_bytes(), latin1, utf16] {
+    for bytes in [
+        format!("\u{feff}{text}").into_bytes(),
+        text.replace("\r\n", "\r").into_bytes(),
+        latin1,
+        utf16,
+    ] {
         fs::write(folder.file(), &bytes).unwrap();
         let loaded = folder.load(&[]).unwrap();
         assert_eq!(
             Config {
-                local: crate::LocalSettings { file: expected.local.file.clone(), ..loaded.config.local },
+                local: crate::LocalSettings {
+                    file: expected.local.file.clone(),
+                    ..loaded.config.local
+                },
                 ..loaded.config
             },
             expected
@@ -244,6 +315,10 @@ fn common_encodings_and_line_endings_are_accepted() {
         let said: Vec<String> = loaded.warnings.iter().map(|warning| folder.strip(warning)).collect();
         let is_utf16 = bytes.starts_with(b"\xff\xfe");
         assert_eq!(said.len(), usize::from(is_utf16), "{said:?}");
-        assert!(said.iter().all(|said| said.starts_with("zoo.cfg:1: encoding: is UTF-16")), "{said:?}");
+        assert!(
+            said.iter()
+                .all(|said| said.starts_with("zoo.cfg:1: encoding: is UTF-16")),
+            "{said:?}"
+        );
     }
 }

@@ -12,7 +12,11 @@ const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=zoo1:2888:3888\nserver.
 /// Creates a directory with a zoo.cfg and this `myid`. It is also the dataDir.
 fn member(lines: &str, my_id: &str) -> Folder {
     let folder = Folder::with("");
-    fs::write(folder.file(), format!("dataDir={}\nclientPort=2181\n{lines}\n", folder.path().display())).unwrap();
+    fs::write(
+        folder.file(),
+        format!("dataDir={}\nclientPort=2181\n{lines}\n", folder.path().display()),
+    )
+    .unwrap();
     fs::write(folder.path().join("myid"), my_id).unwrap();
     folder
 }
@@ -23,29 +27,53 @@ fn membership(folder: &Folder) -> Membership {
 
 /// Returns the problems of [`THREE`] with these lines added.
 fn refused(lines: &str, my_id: &str) -> Vec<String> {
-    member(&format!("{THREE}{lines}"), my_id).load(&[]).map(|_| ()).unwrap_err()
+    member(&format!("{THREE}{lines}"), my_id)
+        .load(&[])
+        .map(|_| ())
+        .unwrap_err()
 }
 
 fn is_refused(lines: &str, expected: &str) {
     let found = refused(lines, "1");
-    assert!(found.len() == 1 && found[0].starts_with(expected), "{lines:?} gave {found:?}");
+    assert!(
+        found.len() == 1 && found[0].starts_with(expected),
+        "{lines:?} gave {found:?}"
+    );
 }
 
 #[test]
 fn one_voter_is_standalone() {
     let listed = config("server.1=zoo1:2888:3888", &[]);
     assert_eq!((listed.local.client_port, listed.membership), (2181, None));
-    let several = config("server.1=zoo1:2888:3888|zoo1b:2888:3888\nlocalSessionsEnabled=true", &[]);
-    assert_eq!(several.membership, None, "a standalone server ignores features that ensembles do not support");
+    let several = config(
+        "server.1=zoo1:2888:3888|zoo1b:2888:3888\nlocalSessionsEnabled=true",
+        &[],
+    );
+    assert_eq!(
+        several.membership, None,
+        "a standalone server ignores features that ensembles do not support"
+    );
     let cases = [
-        ("server.1=a:1:2\nserver.2=b:1:2:observer", "zoo.cfg:4: server.2: found observers with only one participant"),
+        (
+            "server.1=a:1:2\nserver.2=b:1:2:observer",
+            "zoo.cfg:4: server.2: found observers with only one participant",
+        ),
         ("server.1=a:1:2:observer", "zoo.cfg:3: server.1: found only observers"),
-        ("standaloneEnabled=false", "zoo.cfg:3: standaloneEnabled: found false, but no server.N line"),
-        ("server.1=a", "zoo.cfg:3: server.1: found \"a\"; allowed: host:quorum port:election port"),
+        (
+            "standaloneEnabled=false",
+            "zoo.cfg:3: standaloneEnabled: found false, but no server.N line",
+        ),
+        (
+            "server.1=a",
+            "zoo.cfg:3: server.1: found \"a\"; allowed: host:quorum port:election port",
+        ),
     ];
     for (lines, expected) in cases {
         let found = problems(lines);
-        assert!(found.len() == 1 && found[0].starts_with(expected), "{lines:?} gave {found:?}");
+        assert!(
+            found.len() == 1 && found[0].starts_with(expected),
+            "{lines:?} gave {found:?}"
+        );
     }
 }
 
@@ -55,7 +83,10 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
     let sids: Vec<u64> = ensemble.members.iter().map(|member| member.sid.to_u64()).collect();
     assert_eq!(sids, [1, 2, 3, 10]);
     assert_eq!(ensemble.voters().count(), 3);
-    assert_eq!((ensemble.my_id, &*ensemble.me().host, ensemble.version), (Sid::new(2), "zoo2", 0));
+    assert_eq!(
+        (ensemble.my_id, &*ensemble.me().host, ensemble.version),
+        (Sid::new(2), "zoo2", 0)
+    );
     let observer = Member {
         sid: Sid::new(3),
         is_observer: true,
@@ -66,11 +97,33 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
     };
     assert_eq!(ensemble.member(Sid::new(3)), Some(&observer));
     assert_eq!(ensemble.quorum, Quorum::Majority);
-    assert_eq!((ensemble.tick_time_ms, ensemble.init_limit_ms, ensemble.sync_limit_ms), (3000, 30_000, 15_000));
-    assert_eq!((ensemble.connect_limit_ms, ensemble.epoch_limit_ms, ensemble.connect_retry_ms), (30_000, 30_000, 100));
-    assert_eq!((ensemble.election.connect_timeout_ms, ensemble.election.hello_timeout_ms), (5000, 15_000));
-    assert_eq!((ensemble.election.notification_min_ms, ensemble.election.notification_max_ms), (200, 60_000));
-    assert_eq!((ensemble.listen.bind_retries, ensemble.listen.on_all_addresses), (Some(3), false));
+    assert_eq!(
+        (ensemble.tick_time_ms, ensemble.init_limit_ms, ensemble.sync_limit_ms),
+        (3000, 30_000, 15_000)
+    );
+    assert_eq!(
+        (
+            ensemble.connect_limit_ms,
+            ensemble.epoch_limit_ms,
+            ensemble.connect_retry_ms
+        ),
+        (30_000, 30_000, 100)
+    );
+    assert_eq!(
+        (ensemble.election.connect_timeout_ms, ensemble.election.hello_timeout_ms),
+        (5000, 15_000)
+    );
+    assert_eq!(
+        (
+            ensemble.election.notification_min_ms,
+            ensemble.election.notification_max_ms
+        ),
+        (200, 60_000)
+    );
+    assert_eq!(
+        (ensemble.listen.bind_retries, ensemble.listen.on_all_addresses),
+        (Some(3), false)
+    );
     assert!(ensemble.leader_serves && !ensemble.listen.keep_alive);
     assert_eq!(ensemble.packet_data_max_bytes, 2 * 0xf_ffff);
     assert_eq!((ensemble.heartbeat_ms, ensemble.suspect_after_ms), (30, 500));
@@ -83,12 +136,20 @@ fn ensemble_timeouts_and_limits_are_configurable() {
                  ringkeeper.heartbeatMs=10\nringkeeper.suspectAfterMs=30";
     let ensemble = membership(&member(&format!("{THREE}{lines}"), "1"));
     assert_eq!((ensemble.connect_limit_ms, ensemble.epoch_limit_ms), (3000, 77));
-    assert_eq!((ensemble.election.connect_timeout_ms, ensemble.election.hello_timeout_ms), (9, 8));
-    assert_eq!((ensemble.listen.bind_retries, ensemble.listen.on_all_addresses), (None, true));
+    assert_eq!(
+        (ensemble.election.connect_timeout_ms, ensemble.election.hello_timeout_ms),
+        (9, 8)
+    );
+    assert_eq!(
+        (ensemble.listen.bind_retries, ensemble.listen.on_all_addresses),
+        (None, true)
+    );
     assert!(!ensemble.leader_serves);
     assert_eq!((ensemble.heartbeat_ms, ensemble.suspect_after_ms), (10, 30));
     let folder = member(THREE, "1");
-    let loaded = folder.load(&["jute.maxbuffer=4000", "zookeeper.jute.maxbuffer.extrasize=2000"]).unwrap();
+    let loaded = folder
+        .load(&["jute.maxbuffer=4000", "zookeeper.jute.maxbuffer.extrasize=2000"])
+        .unwrap();
     assert_eq!(loaded.config.membership.unwrap().packet_data_max_bytes, 6000);
 }
 
@@ -96,7 +157,9 @@ fn ensemble_timeouts_and_limits_are_configurable() {
 #[test]
 fn the_text_of_the_list_is_zookeepers() {
     let line = |id: u32, role: &str| format!("server.{id}=127.0.0.1:3202{id}:3203{id}:{role}\n");
-    let captured: String = (1..=6).map(|id| line(id, if id == 5 { "observer" } else { "participant" })).collect();
+    let captured: String = (1..=6)
+        .map(|id| line(id, if id == 5 { "observer" } else { "participant" }))
+        .collect();
     let ensemble = membership(&member(&format!("initLimit=10\nsyncLimit=5\n{captured}"), "4"));
     let hex = include_str!("../../../../net/proto/testdata/q06_NEWLEADER.hex");
     let data: Vec<u8> = hex
@@ -107,8 +170,14 @@ fn the_text_of_the_list_is_zookeepers() {
         .collect();
     assert_eq!(ensemble.text().as_bytes(), &data[16..data.len() - 4]);
     let clients = membership(&member(THREE, "1")).text();
-    assert!(clients.contains("server.2=zoo2:2888:3888:participant;0.0.0.0:2181\n"), "{clients}");
-    assert!(clients.contains("server.3=[::3]:2888:3888:observer;10.0.0.3:2183\n"), "{clients}");
+    assert!(
+        clients.contains("server.2=zoo2:2888:3888:participant;0.0.0.0:2181\n"),
+        "{clients}"
+    );
+    assert!(
+        clients.contains("server.3=[::3]:2888:3888:observer;10.0.0.3:2183\n"),
+        "{clients}"
+    );
 }
 
 #[test]
@@ -128,7 +197,10 @@ fn an_ensemble_needs_limits_and_a_server_id() {
         "syncLimit: is required for an ensemble; allowed: 1 or more ticks, as in syncLimit=10",
     ];
     assert_eq!(found, expected);
-    assert_eq!(refused("", "four"), ["myid: found \"four\" in myid; allowed: a number up to 2^63-1"]);
+    assert_eq!(
+        refused("", "four"),
+        ["myid: found \"four\" in myid; allowed: a number up to 2^63-1"]
+    );
     assert_eq!(refused("", "9223372036854775808").len(), 1);
     let unlisted = "myid: found 4 in myid, which has no line in the server list; allowed: 1, 2, 3, 10";
     assert_eq!(refused("", "4"), [unlisted]);
@@ -142,9 +214,15 @@ fn an_ensemble_needs_limits_and_a_server_id() {
 #[test]
 fn unsupported_ensemble_settings_are_rejected_by_name() {
     for key in ["sslQuorum", "portUnification"] {
-        is_refused(&format!("{key}=true"), &format!("zoo.cfg:9: {key}: needs ssl.quorum.keyStore.location"));
+        is_refused(
+            &format!("{key}=true"),
+            &format!("zoo.cfg:9: {key}: needs ssl.quorum.keyStore.location"),
+        );
     }
-    is_refused("oraclePath=/o", "zoo.cfg:9: oraclePath: is set, but oracle quorums are not supported");
+    is_refused(
+        "oraclePath=/o",
+        "zoo.cfg:9: oraclePath: is set, but oracle quorums are not supported",
+    );
     is_refused("server.4=a:1:2|b:1:2", "zoo.cfg:9: server.4: has several addresses");
 }
 
@@ -155,7 +233,9 @@ fn member_authentication_comes_from_the_login_file() {
     let with = |text: &str, lines: &str| {
         fs::write(&file, text).unwrap();
         let define = format!("java.security.auth.login.config={}", file.display());
-        member(&format!("{THREE}{lines}"), "1").load(&[&define]).map(|loaded| loaded.config.membership.unwrap().login)
+        member(&format!("{THREE}{lines}"), "1")
+            .load(&[&define])
+            .map(|loaded| loaded.config.membership.unwrap().login)
     };
     let (server, learner) = (
         "QuorumServer { a.B required user_me=\"x\"; };",
@@ -164,25 +244,52 @@ fn member_authentication_comes_from_the_login_file() {
     let lines = "quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\nfips-mode=false\n";
     let login = with(&format!("{server}{learner}"), lines).unwrap().unwrap();
     let password = Secret::new("x");
-    assert_eq!(login.own, Some(MemberLoginMethod::Password("me".into(), password.clone())));
-    assert_eq!((login.others, login.is_required), (MemberVerifier::Users([("me".into(), password)].into()), false));
+    assert_eq!(
+        login.own,
+        Some(MemberLoginMethod::Password("me".into(), password.clone()))
+    );
+    assert_eq!(
+        (login.others, login.is_required),
+        (MemberVerifier::Users([("me".into(), password)].into()), false)
+    );
     let define = format!("java.security.auth.login.config={}", file.display());
     let warnings = member(&format!("{THREE}{lines}"), "1").warnings(&[&define]);
     assert!(
-        warnings.iter().any(|warning| warning.contains("unauthenticated members are still accepted")),
+        warnings
+            .iter()
+            .any(|warning| warning.contains("unauthenticated members are still accepted")),
         "{warnings:?}"
     );
-    let only_enabled = with(&format!("{server}{learner}"), "quorum.auth.enableSasl=true").unwrap().unwrap();
-    assert_eq!(only_enabled.own, None, "the member does not send its own credentials yet");
+    let only_enabled = with(&format!("{server}{learner}"), "quorum.auth.enableSasl=true")
+        .unwrap()
+        .unwrap();
+    assert_eq!(
+        only_enabled.own, None,
+        "the member does not send its own credentials yet"
+    );
     for (text, lines, problem) in [
         (server, lines, "has no section QuorumLearner"),
-        ("QuorumLearner { a.Krb5LoginModule required keyTab=\"/no\"; };", "quorum.auth.enableSasl=true", "/no: "),
-        (&format!("{server}{learner}"), "quorum.auth.enableSasl=true\nfips-mode=true", "forbids DIGEST-MD5"),
+        (
+            "QuorumLearner { a.Krb5LoginModule required keyTab=\"/no\"; };",
+            "quorum.auth.enableSasl=true",
+            "/no: ",
+        ),
+        (
+            &format!("{server}{learner}"),
+            "quorum.auth.enableSasl=true\nfips-mode=true",
+            "forbids DIGEST-MD5",
+        ),
     ] {
         let problems = with(text, lines).unwrap_err();
-        assert!(problems.iter().any(|found| found.contains(problem)), "{problem}: {problems:?}");
+        assert!(
+            problems.iter().any(|found| found.contains(problem)),
+            "{problem}: {problems:?}"
+        );
     }
-    is_refused("quorum.auth.enableSasl=true", "zoo.cfg:9: quorum.auth.enableSasl: needs a login file");
+    is_refused(
+        "quorum.auth.enableSasl=true",
+        "zoo.cfg:9: quorum.auth.enableSasl: needs a login file",
+    );
 }
 
 #[test]
@@ -193,8 +300,15 @@ fn a_krb5_conf_that_the_system_library_ignores_causes_a_warning() {
     let login = format!("java.security.auth.login.config={}", file.display());
     let folder = member(&format!("{THREE}quorum.auth.enableSasl=true"), "1");
     let warned = |realm: &str| {
-        let error = load(Some(&folder.path().join("zoo.cfg")), &[&*login, realm].map(Define::parse)).unwrap_err();
-        error.warnings.iter().any(|warning| warning.to_string().contains("needs KRB5_CONFIG=/opt/krb5.conf"))
+        let error = load(
+            Some(&folder.path().join("zoo.cfg")),
+            &[&*login, realm].map(Define::parse),
+        )
+        .unwrap_err();
+        error
+            .warnings
+            .iter()
+            .any(|warning| warning.to_string().contains("needs KRB5_CONFIG=/opt/krb5.conf"))
     };
     assert!(warned("java.security.krb5.conf=/opt/krb5.conf"));
     assert!(!warned("java.security.krb5.conf=/etc/krb5.conf"));
@@ -203,7 +317,11 @@ fn a_krb5_conf_that_the_system_library_ignores_causes_a_warning() {
 /// A standalone ZooKeeper server ignores these settings and starts.
 #[test]
 fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
-    for line in ["cnxTimeout=5s", "testingonly.initialZxid=x", "leader.maxConcurrentSnapSyncs=0"] {
+    for line in [
+        "cnxTimeout=5s",
+        "testingonly.initialZxid=x",
+        "leader.maxConcurrentSnapSyncs=0",
+    ] {
         let (key, _) = line.split_once('=').unwrap();
         is_refused(line, &format!("zoo.cfg:9: {key}: found "));
         assert!(with(line).warnings(&[])[0].starts_with(&format!("zoo.cfg:3: {key}: found ")));
@@ -218,17 +336,26 @@ fn local_sessions_follow_their_two_settings() {
     let of = |lines: &str| membership(&member(&format!("{THREE}{lines}"), "1")).local_sessions;
     assert_eq!(of(""), LocalSessions::Never);
     assert_eq!(of("localSessionsEnabled=true"), LocalSessions::Always);
-    assert_eq!(of("localSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true"), LocalSessions::UntilEphemeral);
+    assert_eq!(
+        of("localSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true"),
+        LocalSessions::UntilEphemeral
+    );
     let alone = member(&format!("{THREE}localSessionsUpgradingEnabled=true"), "1");
     assert_eq!(membership(&alone).local_sessions, LocalSessions::Never);
     let warnings = alone.warnings(&[]);
-    assert!(warnings[0].ends_with("has no effect without localSessionsEnabled=true"), "{warnings:?}");
+    assert!(
+        warnings[0].ends_with("has no effect without localSessionsEnabled=true"),
+        "{warnings:?}"
+    );
 }
 
 #[test]
 fn lines_that_contradict_each_other_are_refused() {
     is_refused("server.01=zoo9:2888:3888", "zoo.cfg:5: server.1: is listed twice");
-    is_refused("server.4=zoo1:3888:3889", "zoo.cfg:9: server.4: zoo1:3888 is already used by another server");
+    is_refused(
+        "server.4=zoo1:3888:3889",
+        "zoo.cfg:9: server.4: zoo1:3888 is already used by another server",
+    );
     is_refused(
         "fastleader.minNotificationInterval=70000",
         "zoo.cfg:9: fastleader.minNotificationInterval: found 70000",
@@ -261,19 +388,30 @@ fn groups_and_weights_make_a_hierarchy() {
     let sids = |ids: [u64; 2]| ids.map(Sid::new).to_vec();
     let quorum = Quorum::Groups {
         groups: vec![(1, sids([1, 2])), (2, sids([3, 4]))],
-        weights: [(1, 1), (2, 1), (3, 1), (4, 0)].map(|(id, weight)| (Sid::new(id), weight)).to_vec(),
+        weights: [(1, 1), (2, 1), (3, 1), (4, 0)]
+            .map(|(id, weight)| (Sid::new(id), weight))
+            .to_vec(),
     };
     assert_eq!(membership(&folder).quorum, quorum);
     let text = membership(&folder).text();
     assert!(text.ends_with("group.1=1:2\ngroup.2=3:4\nweight.1=1\nweight.2=1\nweight.3=1\nweight.4=0\nversion=0"));
     for (lines, expected) in [
-        ("group.1=1:2\ngroup.2=2:3:4", "zoo.cfg:10: group.2: server 2 is in another group too"),
+        (
+            "group.1=1:2\ngroup.2=2:3:4",
+            "zoo.cfg:10: group.2: server 2 is in another group too",
+        ),
         ("group.1=1:2:3", "zoo.cfg:8: server.4: is not in a group"),
-        ("group.1=1:2:3:x", "zoo.cfg:9: group.1: found \"1:2:3:x\"; allowed: server ids"),
+        (
+            "group.1=1:2:3:x",
+            "zoo.cfg:9: group.1: found \"1:2:3:x\"; allowed: server ids",
+        ),
         ("group.1=1:2:3:4\nweight.1=-1", "zoo.cfg:10: weight.1: found \"-1\""),
     ] {
         let found = of(lines).load(&[]).map(|_| ()).unwrap_err();
-        assert!(found.iter().any(|problem| problem.starts_with(expected)), "{lines:?} gave {found:?}");
+        assert!(
+            found.iter().any(|problem| problem.starts_with(expected)),
+            "{lines:?} gave {found:?}"
+        );
     }
 }
 
@@ -299,7 +437,10 @@ fn a_dynamic_file_is_shown_line_by_line_and_names_the_version() {
         "cnxTimeout=5000  (default)",
         "ringkeeper.heartbeatMs=30  (default)",
     ] {
-        assert!(shown.iter().any(|line| line == expected), "{expected} is not among {shown:#?}");
+        assert!(
+            shown.iter().any(|line| line == expected),
+            "{expected} is not among {shown:#?}"
+        );
     }
     let alone = with("initLimit=10").load(&[]).unwrap();
     assert!(

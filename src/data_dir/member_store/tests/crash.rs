@@ -15,7 +15,11 @@ fn start(disk: &MemDisk, is_one_disk: bool) -> RecoveredState {
     assert_eq!(tree.last_zxid(), *found.last().expect("there is a state"));
     // The recovered store must also accept new entries.
     append_synced(&store, [zxid(9, 1)]);
-    RecoveredState { sessions: found, epochs: store.epochs(), generation: store.paths().generation }
+    RecoveredState {
+        sessions: found,
+        epochs: store.epochs(),
+        generation: store.paths().generation,
+    }
 }
 
 /// Returns a copy of `disk` on which all existing files are durable and all further operations are recorded.
@@ -24,7 +28,10 @@ pub(super) fn recorded(disk: &MemDisk) -> MemDisk {
     block_on(async {
         for path in disk.paths() {
             recorded.create_dir(path.parent().unwrap()).await.unwrap();
-            let file = recorded.open(&path, storage::disk::OpenMode::Fresh, storage::Strategy::Buffered).await.unwrap();
+            let file = recorded
+                .open(&path, storage::disk::OpenMode::Fresh, storage::Strategy::Buffered)
+                .await
+                .unwrap();
             let bytes = disk.bytes(&path).unwrap();
             storage::disk::write_padded(&file, &bytes, 0).await.unwrap();
         }
@@ -68,8 +75,9 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
                     assert!(image.noted >= 1, "{at}");
                     let last = if found.sessions.len() == 4 { 2 } else { 1 };
                     assert!(last == 2 || image.noted < 3, "{at}");
-                    let expected =
-                        [zxid(1, 2), zxid(1, 7)].into_iter().chain((1..=last).map(|counter| zxid(2, counter)));
+                    let expected = [zxid(1, 2), zxid(1, 7)]
+                        .into_iter()
+                        .chain((1..=last).map(|counter| zxid(2, counter)));
                     assert!(found.sessions.iter().copied().eq(expected), "{:?} {at}", found.sessions);
                     assert_eq!(found.epochs, epochs(2, 2), "{at}");
                 }
@@ -123,13 +131,19 @@ fn a_crash_during_startup_is_recoverable() {
     let staged = recorded(&disk);
     block_on(store.save(epochs(2, 2), true)).unwrap();
     let adopted = recorded(&disk);
-    for (disk, expected, epochs) in
-        [(staged, first(1..=3).collect(), epochs(1, 1)), (adopted, vec![zxid(2, 7)], epochs(2, 2))]
-    {
+    for (disk, expected, epochs) in [
+        (staged, first(1..=3).collect(), epochs(1, 1)),
+        (adopted, vec![zxid(2, 7)], epochs(2, 2)),
+    ] {
         drop(open(&disk));
         disk.images(|image| {
             let found = start(&image.disk, false);
-            assert_eq!((found.sessions, found.epochs), (expected.clone(), epochs), "{}", image.choice);
+            assert_eq!(
+                (found.sessions, found.epochs),
+                (expected.clone(), epochs),
+                "{}",
+                image.choice
+            );
         });
     }
 }

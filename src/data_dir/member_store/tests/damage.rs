@@ -54,17 +54,28 @@ fn an_unreadable_block_is_harmless_or_reported_as_damage() {
         }
     }
     println!("unreadable blocks: {harmless} harmless, {reported} reported");
-    assert!(harmless > 10 && reported > 10, "{harmless} harmless, {reported} reported");
+    assert!(
+        harmless > 10 && reported > 10,
+        "{harmless} harmless, {reported} reported"
+    );
 }
 
 #[test]
 fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
     let disk = filled_disk();
-    let segment = disk.paths().into_iter().find(|path| path.ends_with(storage::segment::name(2))).unwrap();
+    let segment = disk
+        .paths()
+        .into_iter()
+        .find(|path| path.ends_with(storage::segment::name(2)))
+        .unwrap();
     disk.corrupt(&segment, |bytes| bytes[BLOCK + 100] ^= 1);
     let (damaged, disk) = (disk.bytes(&segment), crash::recorded(&disk));
-    let (store, tree, _) =
-        block_on(MemberStore::open_damaged(disk.clone(), paths(false), recipe(SEGMENT_LEN))).unwrap();
+    let (store, tree, _) = block_on(MemberStore::open_damaged(
+        disk.clone(),
+        paths(false),
+        recipe(SEGMENT_LEN),
+    ))
+    .unwrap();
     assert_eq!((store.epochs(), tree.last_zxid()), (epochs(2, 1), Zxid::ZERO));
     // The first leader fails during the transfer.
     assert!(stage(&store, &mut tree_of([zxid(1, 9)])));
@@ -73,8 +84,16 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
     block_on(store.save(epochs(2, 2), true)).unwrap();
     disk.note(1);
     block_on(store.remove_stale());
-    assert_eq!(disk.bytes(&Path::new("/log/damaged").join(segment.file_name().unwrap())), damaged);
-    assert!(!disk.paths().iter().any(|path| path.starts_with("/log/log") || path.starts_with("/log/history-empty")));
+    assert_eq!(
+        disk.bytes(&Path::new("/log/damaged").join(segment.file_name().unwrap())),
+        damaged
+    );
+    assert!(
+        !disk
+            .paths()
+            .iter()
+            .any(|path| path.starts_with("/log/log") || path.starts_with("/log/history-empty"))
+    );
     disk.images(|image| match state_on(&image.disk) {
         Some(state) => assert_eq!(state, (epochs(2, 2), zxid(2, 1)), "{} operations", image.ops),
         None => assert_eq!(image.noted, 0, "{} operations", image.ops),

@@ -20,18 +20,29 @@ impl Pool {
     /// `sends_header` is set if the proxy uses the members' PROXY protocol ports.
     pub(crate) fn capacity(&self, threads: usize, sends_header: bool) -> Option<Capacity> {
         let room = |member: &Member| {
-            let limit = member.limit.filter(|_| !sends_header || member.proxy_protocol_port.is_none())?;
-            let limit = usize::try_from(limit.connections_per_address).ok().filter(|limit| *limit > 0)?;
+            let limit = member
+                .limit
+                .filter(|_| !sends_header || member.proxy_protocol_port.is_none())?;
+            let limit = usize::try_from(limit.connections_per_address)
+                .ok()
+                .filter(|limit| *limit > 0)?;
             // Each thread has a health connection.
             Some(limit.saturating_sub(threads))
         };
-        let members = || self.members.iter().filter(|it| it.weight > 0 && it.ensemble.is_some() && !it.is_foreign);
+        let members = || {
+            self.members
+                .iter()
+                .filter(|it| it.weight > 0 && it.ensemble.is_some() && !it.is_foreign)
+        };
         let serving = || members().filter(|member| member.check.status != Status::Refusing && !member.has_failed);
         let mut rooms: Vec<_> = members().map(room).collect();
         rooms.sort_by_key(|room| room.unwrap_or(usize::MAX));
         rooms.truncate(rooms.len().checked_sub(1)?.max(1));
         let after_failure = rooms.into_iter().sum::<Option<usize>>()?;
-        Some(Capacity { now: serving().next().and_then(|_| serving().map(room).sum()), after_failure })
+        Some(Capacity {
+            now: serving().next().and_then(|_| serving().map(room).sum()),
+            after_failure,
+        })
     }
 }
 
@@ -45,17 +56,26 @@ mod tests {
 
     fn pool(limits: &[i32], proxy_protocol_port: Option<u16>) -> Pool {
         let member = |&connections_per_address| Member {
-            limit: Some(ProxyLimit { connections_per_address }),
+            limit: Some(ProxyLimit {
+                connections_per_address,
+            }),
             ensemble: Some(ProxyEnsemble::UNKNOWN),
             proxy_protocol_port,
             ..Member::new("a:1", 1, Millis::new(0))
         };
-        Pool { members: limits.iter().map(member).collect(), ..Pool::new(Settings::default(), 1) }
+        Pool {
+            members: limits.iter().map(member).collect(),
+            ..Pool::new(Settings::default(), 1)
+        }
     }
 
     #[test]
     fn the_member_that_accepts_the_most_may_fail() {
-        let of = |limits: &[i32]| pool(limits, None).capacity(2, true).map(|it| (it.now, it.after_failure));
+        let of = |limits: &[i32]| {
+            pool(limits, None)
+                .capacity(2, true)
+                .map(|it| (it.now, it.after_failure))
+        };
         assert_eq!(of(&[60, 100, 60]), Some((Some(214), 116)));
         assert_eq!(of(&[0, 60, 1]), Some((None, 58)));
         assert_eq!(of(&[60]), Some((Some(58), 58)));

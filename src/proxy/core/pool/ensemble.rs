@@ -36,7 +36,9 @@ impl EnsembleChoice {
     /// Chooses `new`, unless another pool has changed the choice from `old`. Returns whether it did.
     pub(super) fn replace(&self, old: Option<EnsembleId>, new: EnsembleId) -> bool {
         let old = old.map_or(0, EnsembleId::to_u64);
-        self.0.compare_exchange(old, new.to_u64(), Ordering::Relaxed, Ordering::Relaxed).is_ok()
+        self.0
+            .compare_exchange(old, new.to_u64(), Ordering::Relaxed, Ordering::Relaxed)
+            .is_ok()
     }
 }
 
@@ -63,12 +65,16 @@ impl Pool {
 
     /// Marks the members for which `is_fallback` holds. They are used only if they name the chosen ensemble.
     pub(crate) fn mark_fallbacks(&mut self, is_fallback: impl Fn(&str) -> bool) {
-        self.members.iter_mut().for_each(|member| member.is_fallback = is_fallback(&member.name));
+        self.members
+            .iter_mut()
+            .for_each(|member| member.is_fallback = is_fallback(&member.name));
     }
 
     /// Returns whether a new session must wait for the initial check. It is then woken at its end.
     pub(in crate::core) fn defers(&mut self, key: SessionKey) -> bool {
-        let Some(initial_check) = &mut self.initial_check else { return false };
+        let Some(initial_check) = &mut self.initial_check else {
+            return false;
+        };
         initial_check.waiting.insert(key);
         true
     }
@@ -123,10 +129,15 @@ impl Pool {
 
     /// Returns whether the members that have not answered yet could change the choice.
     fn is_checking_all(&mut self, now: Millis) -> bool {
-        let Some(initial_check) = &mut self.initial_check else { return false };
+        let Some(initial_check) = &mut self.initial_check else {
+            return false;
+        };
         let ends_at = *initial_check.ends_at.get_or_insert(now.plus(INITIAL_CHECK_MAX_MS));
         let is_pending = |member: &Member| member.ensemble.is_none() && member.check.status == Status::Unknown;
-        let has_majority = self.count_answers().values().any(|count| 2 * count > self.listed().count());
+        let has_majority = self
+            .count_answers()
+            .values()
+            .any(|count| 2 * count > self.listed().count());
         now < ends_at && !has_majority && self.listed().any(is_pending)
     }
 
@@ -134,7 +145,11 @@ impl Pool {
     /// have named different ids.
     fn choose(&self) -> bool {
         let counts = self.count_answers();
-        let is_ahead = |id, count| counts.iter().all(|(other, other_count)| other == id || other_count < count);
+        let is_ahead = |id, count| {
+            counts
+                .iter()
+                .all(|(other, other_count)| other == id || other_count < count)
+        };
         if let Some((&Some(id), members)) = counts.iter().find(|(id, count)| is_ahead(*id, *count))
             && self.choice.replace(None, id)
         {
@@ -173,7 +188,9 @@ impl Pool {
 impl Member {
     /// Returns the ensemble id that the member has named.
     pub(super) fn id(&self) -> Option<EnsembleId> {
-        let named = self.ensemble.filter(|named| ![ProxyEnsemble::UNKNOWN, ProxyEnsemble::STANDALONE].contains(named));
+        let named = self
+            .ensemble
+            .filter(|named| ![ProxyEnsemble::UNKNOWN, ProxyEnsemble::STANDALONE].contains(named));
         named.map(|named| EnsembleId::new(named.id.cast_unsigned()))
     }
 
@@ -184,7 +201,10 @@ impl Member {
     }
 
     fn log_foreign(&self, chosen: Option<EnsembleId>) {
-        let (member, theirs) = (&*self.name, self.id().map_or_else(|| "none".to_owned(), |id| id.to_string()));
+        let (member, theirs) = (
+            &*self.name,
+            self.id().map_or_else(|| "none".to_owned(), |id| id.to_string()),
+        );
         match chosen {
             Some(ours) => tracing::error!(
                 member,

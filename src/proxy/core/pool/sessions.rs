@@ -20,7 +20,9 @@ impl Pool {
 
     /// Returns whether a usable member fulfils a condition.
     pub(in crate::core) fn has_member(&self, condition: impl Fn(&Member) -> bool) -> bool {
-        self.members.iter().any(|member| member.is_usable(&self.settings) && condition(member))
+        self.members
+            .iter()
+            .any(|member| member.is_usable(&self.settings) && condition(member))
     }
 
     pub(in crate::core) fn has_failed(&self, name: &str) -> bool {
@@ -30,7 +32,9 @@ impl Pool {
     /// Returns whether a session that has waited this long for a reply is probably connected to a process that has ended.
     pub(in crate::core) fn is_stranded(&self, name: &str, key: SessionKey, waited_ms: i64) -> bool {
         waited_ms >= prompt_ms(&self.settings)
-            && self.index_of(name).is_some_and(|at| self.members[at].suspects.contains(&key))
+            && self
+                .index_of(name)
+                .is_some_and(|at| self.members[at].suspects.contains(&key))
     }
 
     /// Chooses a member by the policy, and counts the session on it. If no allowed member is in step, it chooses
@@ -41,10 +45,17 @@ impl Pool {
         now: Millis,
         is_allowed: impl Fn(&Member) -> bool,
     ) -> Option<Target> {
-        let candidates = || self.members.iter().filter(|member| member.is_usable(&self.settings) && is_allowed(member));
+        let candidates = || {
+            self.members
+                .iter()
+                .filter(|member| member.is_usable(&self.settings) && is_allowed(member))
+        };
         let is_healthy = |name: &str| candidates().any(|member| member.is_in_step() && *member.name == *name);
         let name: Rc<str> =
-            match self.balancer.pick_among(client.to_string().as_bytes(), now, &mut self.random, is_healthy) {
+            match self
+                .balancer
+                .pick_among(client.to_string().as_bytes(), now, &mut self.random, is_healthy)
+            {
                 Some(name) => name.into(),
                 None => {
                     let rank = |member: &&Member| (member.check.status == Status::Silent, member.sessions.len());
@@ -81,14 +92,19 @@ impl Pool {
                 member.is_steady(&self.settings, now) && now >= member.avoided_until && is_allowed(member)
             })
         };
-        let to = self.balancer.move_target(from, client.to_string().as_bytes(), now, is_candidate)?.into();
+        let to = self
+            .balancer
+            .move_target(from, client.to_string().as_bytes(), now, is_candidate)?
+            .into();
         self.move_credit = credit;
         Some(to)
     }
 
     /// Records that a member has answered a session, whose connection has therefore outlived any earlier trouble.
     pub(in crate::core) fn clear_suspicion(&mut self, name: &str, key: SessionKey) {
-        let Some(at) = self.index_of(name).filter(|at| self.members[*at].is_in_step()) else { return };
+        let Some(at) = self.index_of(name).filter(|at| self.members[*at].is_in_step()) else {
+            return;
+        };
         self.members[at].suspects.remove(&key);
     }
 
@@ -96,7 +112,10 @@ impl Pool {
     /// began a whole interval after the health check cannot be what delays it.
     pub(in crate::core) fn on_move_answered(&mut self, name: &str, connected_at: Millis, now: Millis) {
         let Some(at) = self.index_of(name) else { return };
-        if !self.members[at].check.is_waiting_for(self.settings.check_interval_ms, connected_at) {
+        if !self.members[at]
+            .check
+            .is_waiting_for(self.settings.check_interval_ms, connected_at)
+        {
             self.members[at].answered_move_at = Some(now);
         }
     }
@@ -108,7 +127,8 @@ impl Pool {
     }
 
     pub(in crate::core) fn is_ringkeeper(&self, name: &str) -> bool {
-        self.index_of(name).is_some_and(|at| self.members[at].has_extension == Some(true))
+        self.index_of(name)
+            .is_some_and(|at| self.members[at].has_extension == Some(true))
     }
 
     /// Returns a zxid that a member has applied.
@@ -129,7 +149,9 @@ impl Pool {
 
     /// Decides why a member closed a session's connection. If that is still open, the session is woken later.
     pub(in crate::core) fn verdict(&mut self, name: &str, check: u64, key: SessionKey) -> Option<Verdict> {
-        let Some(at) = self.index_of(name) else { return Some(Verdict::Failure) };
+        let Some(at) = self.index_of(name) else {
+            return Some(Verdict::Failure);
+        };
         let member = &mut self.members[at];
         if member.suspects.contains(&key) {
             Some(Verdict::Failure)
@@ -154,15 +176,22 @@ impl Pool {
         let Some(at) = self.index_of(name) else { return };
         let member = &mut self.members[at];
         member.replays = welcome.is_some_and(|welcome| welcome.replays_after != i64::MAX);
-        member.proxy_protocol_port =
-            welcome.and_then(|welcome| u16::try_from(welcome.proxy_protocol_port).ok()).filter(|port| *port != 0);
+        member.proxy_protocol_port = welcome
+            .and_then(|welcome| u16::try_from(welcome.proxy_protocol_port).ok())
+            .filter(|port| *port != 0);
         if member.has_extension.replace(welcome.is_some()) == Some(false) || welcome.is_some() {
             return;
         }
         if self.settings.requires_extension {
-            tracing::warn!(member = name, "not using a member that would give clients the proxy's certificate");
+            tracing::warn!(
+                member = name,
+                "not using a member that would give clients the proxy's certificate"
+            );
         } else {
-            tracing::warn!(member = name, "this member applies ip ACLs and maxClientCnxns to the proxy's address");
+            tracing::warn!(
+                member = name,
+                "this member applies ip ACLs and maxClientCnxns to the proxy's address"
+            );
         }
     }
 }

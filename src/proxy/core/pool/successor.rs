@@ -55,7 +55,10 @@ impl Pool {
             if before.is_some() {
                 self.actions.push_back(Action::ForgetConfig);
                 // The last answer of a member that is down is no reason to report it as foreign.
-                let silent = self.members.iter_mut().filter(|member| member.check.answering_server().is_none());
+                let silent = self
+                    .members
+                    .iter_mut()
+                    .filter(|member| member.check.answering_server().is_none());
                 for member in silent.filter(|member| member.id() == before) {
                     member.ensemble = None;
                 }
@@ -74,7 +77,9 @@ impl Pool {
     }
 
     fn successor_of(&self, ours: EnsembleId) -> Option<EnsembleId> {
-        self.listed().filter_map(Member::id).find(|id| *id != ours && self.has_taken_over(*id))
+        self.listed()
+            .filter_map(Member::id)
+            .find(|id| *id != ours && self.has_taken_over(*id))
     }
 
     /// Returns whether the servers of this ensemble answer at enough addresses.
@@ -82,7 +87,9 @@ impl Pool {
         let given = &self.succession.given;
         let (mut servers, mut agreeing) = (BTreeSet::new(), 0);
         for member in self.listed().filter(|member| member.id() == Some(id)) {
-            let Some(server) = member.check.answering_server() else { continue };
+            let Some(server) = member.check.answering_server() else {
+                continue;
+            };
             servers.insert(server);
             agreeing += usize::from(given.iter().any(|address| **address == *member.name));
         }

@@ -21,7 +21,11 @@ impl Session {
     }
 
     fn hold_deadline(&self, now: Millis) -> Millis {
-        let since = if self.is_client_waiting() { self.waiting_since } else { now };
+        let since = if self.is_client_waiting() {
+            self.waiting_since
+        } else {
+            now
+        };
         self.deadline.unwrap_or(since.plus(self.hold_ms()))
     }
 
@@ -37,7 +41,11 @@ impl Session {
     }
 
     pub(super) fn await_verdict(&mut self, check: u64, cx: &mut Context<'_>) {
-        match self.member.as_ref().and_then(|name| cx.pool.verdict(name, check, self.key)) {
+        match self
+            .member
+            .as_ref()
+            .and_then(|name| cx.pool.verdict(name, check, self.key))
+        {
             None => {}
             Some(Verdict::Deliberate) if !std::mem::take(&mut self.has_stray_handshake) => {
                 Probe::ProxyClosesAfterMember.reach();
@@ -64,8 +72,15 @@ impl Session {
     /// A member's machine can restart before the member counts as silent. It never closes its earlier connections.
     pub(super) fn leave_if_stranded(&mut self, cx: &mut Context<'_>) {
         self.deadline = None;
-        let waited_ms = if self.requests.is_empty() { 0 } else { cx.now.to_i64() - self.waiting_since.to_i64() };
-        let is_stranded = self.member.as_ref().is_some_and(|name| cx.pool.is_stranded(name, self.key, waited_ms));
+        let waited_ms = if self.requests.is_empty() {
+            0
+        } else {
+            cx.now.to_i64() - self.waiting_since.to_i64()
+        };
+        let is_stranded = self
+            .member
+            .as_ref()
+            .is_some_and(|name| cx.pool.is_stranded(name, self.key, waited_ms));
         if is_stranded && waited_ms < self.hold_ms() && self.obstacle(cx).is_none() {
             self.deadline = Some(self.hold_deadline(cx.now));
             self.start_move(MoveCause::MemberClosed, None, cx);
@@ -74,7 +89,9 @@ impl Session {
 
     /// Returns why the session cannot move now.
     pub(super) fn obstacle(&self, cx: &Context<'_>) -> Option<CloseReason> {
-        let Some(portable) = &self.portable else { return Some(CloseReason::NotMovable) };
+        let Some(portable) = &self.portable else {
+            return Some(CloseReason::NotMovable);
+        };
         if self.is_streaming
             || self.requests.iter().any(|request| is_set_watches(request.op))
             || !self.requests.can_repeat()
@@ -87,7 +104,9 @@ impl Session {
             Some(CloseReason::ClientSilent)
         } else if portable.last_events.is_incomplete
             || self.requests.awaits_probe()
-            || !cx.pool.has_member(suitable(portable, &self.requests, self.extensions()))
+            || !cx
+                .pool
+                .has_member(suitable(portable, &self.requests, self.extensions()))
         {
             Some(CloseReason::NoHistory)
         } else {
@@ -102,17 +121,24 @@ impl Session {
             return;
         };
         cx.pool.clear_suspicion(name, self.key);
-        if let Some(to) = cx.pool.plan_move(name, self.client, cx.now, loses_nothing(portable, self.extensions())) {
+        if let Some(to) = cx
+            .pool
+            .plan_move(name, self.client, cx.now, loses_nothing(portable, self.extensions()))
+        {
             self.phase = Phase::Leaving(to);
         }
     }
 
     /// Starts the move if it is still harmless after the last replies.
     pub(super) fn start_planned_move(&mut self, cx: &mut Context<'_>) {
-        let Phase::Leaving(to) = std::mem::replace(&mut self.phase, Phase::Forwarding) else { return };
+        let Phase::Leaving(to) = std::mem::replace(&mut self.phase, Phase::Forwarding) else {
+            return;
+        };
         let Some(portable) = &self.portable else { return };
         self.deadline = None;
-        if cx.pool.has_member(|member| member.name == to && loses_nothing(portable, self.extensions())(member))
+        if cx
+            .pool
+            .has_member(|member| member.name == to && loses_nothing(portable, self.extensions())(member))
             && self.obstacle(cx).is_none()
         {
             self.deadline = Some(self.hold_deadline(cx.now));

@@ -81,7 +81,11 @@ enum Progress {
 
 impl Move {
     pub fn retry_at(&self) -> Option<Millis> {
-        if let Step::Pausing { until } = self.step { Some(until) } else { None }
+        if let Step::Pausing { until } = self.step {
+            Some(until)
+        } else {
+            None
+        }
     }
 }
 
@@ -109,18 +113,26 @@ impl Session {
 
     pub(super) fn attach_to_next_member(&mut self, cx: &mut Context<'_>) {
         self.disconnect(cx);
-        let Phase::Moving(mut attempt) = std::mem::replace(&mut self.phase, Phase::Forwarding) else { return };
-        let Some(portable) = &self.portable else { return self.close(CloseReason::NotMovable, cx) };
+        let Phase::Moving(mut attempt) = std::mem::replace(&mut self.phase, Phase::Forwarding) else {
+            return;
+        };
+        let Some(portable) = &self.portable else {
+            return self.close(CloseReason::NotMovable, cx);
+        };
         if let Some(reason) = self.obstacle(cx) {
             return self.close(reason, cx);
         }
-        let (is_suitable, preferred) =
-            (suitable(portable, &self.requests, self.extensions()), attempt.preferred.take());
+        let (is_suitable, preferred) = (
+            suitable(portable, &self.requests, self.extensions()),
+            attempt.preferred.take(),
+        );
         let is_able = |member: &Member| is_suitable(member) && !attempt.unable.contains(&member.name);
         if !attempt.unable.is_empty() && !cx.pool.has_member(|member| member.is_in_step() && is_able(member)) {
             return self.close(CloseReason::NoHistory, cx);
         }
-        let handshake = portable.credentials.handshake(ProxyHello { is_health_check: false }, portable.seen_zxid);
+        let handshake = portable
+            .credentials
+            .handshake(ProxyHello { is_health_check: false }, portable.seen_zxid);
         let handshake = self.discovery.for_handshake().append_to(handshake);
         let is_allowed = |member: &Member| {
             // A member that has stalled could act on an abandoned handshake later, and take the session from the next.
@@ -136,27 +148,35 @@ impl Session {
         } else {
             let longest_ms = (cx.now.to_i64() - attempt.began.to_i64()).clamp(RETRY_PAUSE_MIN_MS, RETRY_PAUSE_MAX_MS);
             let pause_ms = longest_ms - i64::from(cx.pool.random()) % (longest_ms / 2);
-            attempt.step = Step::Pausing { until: cx.now.plus(pause_ms) };
+            attempt.step = Step::Pausing {
+                until: cx.now.plus(pause_ms),
+            };
             attempt.tried.clear();
         }
         self.phase = Phase::Moving(attempt);
     }
 
     pub(super) fn continue_move(&mut self, frame: &[u8], cx: &mut Context<'_>) {
-        let Phase::Moving(mut attempt) = std::mem::replace(&mut self.phase, Phase::Forwarding) else { return };
+        let Phase::Moving(mut attempt) = std::mem::replace(&mut self.phase, Phase::Forwarding) else {
+            return;
+        };
         // The proxy itself may have been paused since the deadline.
         let is_late = self.deadline.is_some_and(|deadline| cx.now >= deadline);
-        let mut progress =
-            if is_late { Progress::GiveUp(CloseReason::TimedOut) } else { self.step(&mut attempt.step, frame, cx) };
+        let mut progress = if is_late {
+            Progress::GiveUp(CloseReason::TimedOut)
+        } else {
+            self.step(&mut attempt.step, frame, cx)
+        };
         let (cause, has_client_address) = (attempt.cause, attempt.has_client_address);
         // A local session, for example, can only return to its own member.
         if let (Progress::GiveUp(CloseReason::Rejected), MoveCause::Rebalance) = (&progress, cause) {
             (progress, self.reconsider_at) = (Progress::Unable, Millis::new(i64::MAX));
         }
         match progress {
-            Progress::Waiting | Progress::Done => {
-                self.member.iter().for_each(|name| cx.pool.on_move_answered(name, attempt.connected_at, cx.now))
-            }
+            Progress::Waiting | Progress::Done => self
+                .member
+                .iter()
+                .for_each(|name| cx.pool.on_move_answered(name, attempt.connected_at, cx.now)),
             Progress::Unable => attempt.unable.extend(self.member.clone()),
             Progress::NextMember | Progress::GiveUp(_) => {}
         }
@@ -166,9 +186,13 @@ impl Session {
             Progress::NextMember | Progress::Unable => self.attach_to_next_member(cx),
             Progress::GiveUp(reason) => self.close(reason, cx),
             Progress::Done => {
-                self.portable.iter_mut().for_each(|portable| portable.has_client_address = has_client_address);
+                self.portable
+                    .iter_mut()
+                    .for_each(|portable| portable.has_client_address = has_client_address);
                 self.requests.renumber_writes();
-                self.requests.iter().for_each(|request| cx.links.send_to_member(&[&request.frame]));
+                self.requests
+                    .iter()
+                    .for_each(|request| cx.links.send_to_member(&[&request.frame]));
                 cx.pool.stats.resent_requests += self.requests.iter().len() as u64;
                 (self.phase, self.deadline) = (Phase::Forwarding, None);
                 self.count_move(cause, cx);
@@ -177,9 +201,15 @@ impl Session {
     }
 
     fn step(&mut self, step: &mut Step, frame: &[u8], cx: &mut Context<'_>) -> Progress {
-        let Some(portable) = self.portable.as_deref_mut() else { return Progress::GiveUp(CloseReason::NotMovable) };
+        let Some(portable) = self.portable.as_deref_mut() else {
+            return Progress::GiveUp(CloseReason::NotMovable);
+        };
         if let Step::Attaching = step {
-            if self.member.as_ref().is_some_and(|name| !cx.pool.accepts_answer(name, frame, cx.now)) {
+            if self
+                .member
+                .as_ref()
+                .is_some_and(|name| !cx.pool.accepts_answer(name, frame, cx.now))
+            {
                 return Progress::NextMember;
             }
             if ProxyExtensions::of_member(frame) < self.discovery.extensions() {
@@ -187,7 +217,9 @@ impl Session {
             }
             return on_attached(portable, &self.requests, step, frame, cx);
         }
-        let Ok(header) = decode::<ReplyHeader>(frame) else { return Progress::NextMember };
+        let Ok(header) = decode::<ReplyHeader>(frame) else {
+            return Progress::NextMember;
+        };
         let record = &frame[REPLY_HEADER_LEN..];
         match (header.xid, &mut *step) {
             (_, Step::Syncing { .. }) if header.err != 0 => Progress::GiveUp(CloseReason::Rejected),
@@ -246,8 +278,12 @@ fn on_attached(
     frame: &[u8],
     cx: &mut Context<'_>,
 ) -> Progress {
-    let Ok(response) = decode::<ConnectResponse<'_>>(frame) else { return Progress::NextMember };
-    let Some(granted) = Credentials::granted(&response) else { return Progress::GiveUp(CloseReason::Rejected) };
+    let Ok(response) = decode::<ConnectResponse<'_>>(frame) else {
+        return Progress::NextMember;
+    };
+    let Some(granted) = Credentials::granted(&response) else {
+        return Progress::GiveUp(CloseReason::Rejected);
+    };
     if (granted.session_id, granted.timeout_ms) != (portable.credentials.session_id, portable.credentials.timeout_ms) {
         return Progress::GiveUp(CloseReason::Rejected);
     }
@@ -257,9 +293,14 @@ fn on_attached(
     if (needs_history && replays_after == i64::MAX) || (welcome.is_none() && cx.pool.settings.requires_extension) {
         return Progress::Unable;
     }
-    portable.auth_frames.iter().for_each(|frame| cx.links.send_to_member(&[frame]));
+    portable
+        .auth_frames
+        .iter()
+        .for_each(|frame| cx.links.send_to_member(&[frame]));
     cx.links.send_to_member(&[&frames::sync()]);
-    *step = Step::Syncing { replays: needs_history || replays_after <= portable.events_zxid() };
+    *step = Step::Syncing {
+        replays: needs_history || replays_after <= portable.events_zxid(),
+    };
     Progress::Waiting
 }
 
@@ -272,17 +313,36 @@ fn restore(portable: &Portable, requests: &Requests, replays: bool, step: &mut S
             let is_last = at + 1 == replies_left;
             let write_xids = requests.write_xids().filter(|_| is_last).collect();
             let results_after = requests.writes_after_zxid().unwrap_or(portable.replied_zxid);
-            let request = ResumeRequest { watches, results_after, write_xids, is_last };
+            let request = ResumeRequest {
+                watches,
+                results_after,
+                write_xids,
+                is_last,
+            };
             frames::request(xid::SET_WATCHES, RESUME_OP, &request)
         } else {
-            let SetWatches2 { relative_zxid, data_watches, exist_watches, child_watches, .. } = watches;
-            let request = SetWatches { relative_zxid, data_watches, exist_watches, child_watches };
+            let SetWatches2 {
+                relative_zxid,
+                data_watches,
+                exist_watches,
+                child_watches,
+                ..
+            } = watches;
+            let request = SetWatches {
+                relative_zxid,
+                data_watches,
+                exist_watches,
+                child_watches,
+            };
             frames::request(xid::SET_WATCHES, OpCode::SetWatches.to_wire(), &request)
         };
         cx.links.send_to_member(&[&frame]);
     }
     *step = match replays {
-        true => Step::Replaying { replies_left, delivered: portable.last_events.clone() },
+        true => Step::Replaying {
+            replies_left,
+            delivered: portable.last_events.clone(),
+        },
         false => Step::Rewatching { replies_left },
     };
     Progress::Waiting

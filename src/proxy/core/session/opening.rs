@@ -54,7 +54,9 @@ impl Session {
 
     pub(super) fn open_on_next_member(&mut self, cx: &mut Context<'_>) {
         self.disconnect(cx);
-        let Phase::Opening(mut opening) = std::mem::replace(&mut self.phase, Phase::Accepted) else { return };
+        let Phase::Opening(mut opening) = std::mem::replace(&mut self.phase, Phase::Accepted) else {
+            return;
+        };
         let Some(target) = self.connect(&opening.handshake, cx, |member| !opening.tried.contains(&member.name)) else {
             return self.close(CloseReason::NoMember, cx);
         };
@@ -64,14 +66,20 @@ impl Session {
     }
 
     pub(super) fn on_opened(&mut self, frame: &[u8], cx: &mut Context<'_>) {
-        let (Phase::Opening(opening), Some(name)) = (&mut self.phase, &self.member) else { return };
-        let Ok(response) = decode::<ConnectResponse<'_>>(frame) else { return self.open_on_next_member(cx) };
+        let (Phase::Opening(opening), Some(name)) = (&mut self.phase, &self.member) else {
+            return;
+        };
+        let Ok(response) = decode::<ConnectResponse<'_>>(frame) else {
+            return self.open_on_next_member(cx);
+        };
         let granted = Credentials::granted(&response);
         if !cx.pool.accepts_answer(name, frame, cx.now) || (granted.is_none() && !cx.pool.trusts_refusal(name)) {
             return self.open_on_next_member(cx);
         }
-        let for_client =
-            encode(&ConnectResponse { read_only: response.read_only.filter(|_| opening.knows_read_only), ..response });
+        let for_client = encode(&ConnectResponse {
+            read_only: response.read_only.filter(|_| opening.knows_read_only),
+            ..response
+        });
         let Some(credentials) = granted else {
             cx.links.send_to_client(&[&for_client]);
             return self.close(CloseReason::ClosedByMember, cx);

@@ -22,7 +22,11 @@ use crate::core::{Action, Links, Settings};
 
 const MEMBERS: [&str; 2] = ["a:1", "b:1"];
 const TIMEOUT_MS: i32 = 8_000;
-const RINGKEEPER: Option<ProxyWelcome> = Some(ProxyWelcome { zxid: 10, replays_after: 0, proxy_protocol_port: 0 });
+const RINGKEEPER: Option<ProxyWelcome> = Some(ProxyWelcome {
+    zxid: 10,
+    replays_after: 0,
+    proxy_protocol_port: 0,
+});
 const ZOOKEEPER: Option<ProxyWelcome> = None;
 const DELETED: i32 = 2;
 const CHANGED: i32 = 3;
@@ -70,7 +74,11 @@ struct Rig {
 }
 
 fn granted(welcome: Option<ProxyWelcome>) -> Vec<u8> {
-    let response = ConnectResponse { timeout_ms: TIMEOUT_MS, session_id: 7, ..ConnectResponse::refused(Some(false)) };
+    let response = ConnectResponse {
+        timeout_ms: TIMEOUT_MS,
+        session_id: 7,
+        ..ConnectResponse::refused(Some(false))
+    };
     welcome.map_or_else(|| encode(&response), |welcome| welcome.append_to(response))
 }
 
@@ -83,20 +91,45 @@ fn event(zxid: i64, kind: i32, path: &str) -> Vec<u8> {
 }
 
 fn read(xid: i32, op: OpCode, path: &str) -> Vec<u8> {
-    frames::request(xid, op.to_wire(), &GetDataRequest { path: path.into(), watch: true })
+    frames::request(
+        xid,
+        op.to_wire(),
+        &GetDataRequest {
+            path: path.into(),
+            watch: true,
+        },
+    )
 }
 
 fn write(xid: i32, path: &str) -> Vec<u8> {
-    frames::request(xid, OpCode::Delete.to_wire(), &DeleteRequest { path: Some(path.into()), version: -1 })
+    frames::request(
+        xid,
+        OpCode::Delete.to_wire(),
+        &DeleteRequest {
+            path: Some(path.into()),
+            version: -1,
+        },
+    )
 }
 
 fn auth(secret: &[u8]) -> Vec<u8> {
-    let packet = AuthPacket { auth_type: 0, scheme: Some("digest".into()), auth: Some(secret) };
+    let packet = AuthPacket {
+        auth_type: 0,
+        scheme: Some("digest".into()),
+        auth: Some(secret),
+    };
     frames::request(xid::AUTH, OpCode::Auth.to_wire(), &packet)
 }
 
 fn watch_recursively() -> Vec<u8> {
-    frames::request(1, OpCode::AddWatch.to_wire(), &AddWatchRequest { path: Some("/".into()), mode: 1 })
+    frames::request(
+        1,
+        OpCode::AddWatch.to_wire(),
+        &AddWatchRequest {
+            path: Some("/".into()),
+            mode: 1,
+        },
+    )
 }
 
 fn header(frame: &[u8]) -> RequestHeader {
@@ -113,8 +146,15 @@ impl Rig {
         let (mut pool, now) = (Pool::new(settings, 1), Millis::new(0));
         pool.set_members(&MEMBERS.map(|name| (name, 1)), now);
         let session = Session::new(SessionKey(0), [127, 0, 0, 1].into(), &mut pool, now);
-        let mut rig =
-            Rig { pool, session, wires: Wires::default(), now, welcome, faults: BTreeMap::new(), checked_zxid: 0 };
+        let mut rig = Rig {
+            pool,
+            session,
+            wires: Wires::default(),
+            now,
+            welcome,
+            faults: BTreeMap::new(),
+            checked_zxid: 0,
+        };
         rig.pass(300);
         rig.open();
         rig
@@ -135,8 +175,14 @@ impl Rig {
 
     /// Handles an event of the session, and then answers the health checks.
     fn run<T>(&mut self, event: impl FnOnce(&mut Session, &mut Context<'_>) -> T) -> T {
-        let result =
-            event(&mut self.session, &mut Context { pool: &mut self.pool, links: &mut self.wires, now: self.now });
+        let result = event(
+            &mut self.session,
+            &mut Context {
+                pool: &mut self.pool,
+                links: &mut self.wires,
+                now: self.now,
+            },
+        );
         while let Some(action) = self.pool.next_action() {
             match action {
                 Action::Wake(_) => self.run(Session::on_wake),
@@ -144,7 +190,9 @@ impl Rig {
                     (Some(Fault::Frozen), _) => {}
                     (Some(Fault::Dead), _) => self.pool.on_check_closed(&name, self.now),
                     (None, 0) => self.pool.on_check_frame(&name, &granted(self.welcome), self.now),
-                    (None, SYNC_XID) => self.pool.on_check_frame(&name, &reply(SYNC_XID, self.checked_zxid), self.now),
+                    (None, SYNC_XID) => self
+                        .pool
+                        .on_check_frame(&name, &reply(SYNC_XID, self.checked_zxid), self.now),
                     (None, _) => {}
                 },
                 _ => {}
@@ -215,7 +263,10 @@ fn an_applied_write_gets_its_reply_and_the_rest_are_sent_again() {
 
     let sent = rig.attach();
     let resume: ResumeRequest<'_> = decode(&sent[0][REQUEST_HEADER_LEN..]).unwrap();
-    assert_eq!((header(&sent[0]).op, resume.results_after, &resume.write_xids[..]), (RESUME_OP, 10, &xids[..]));
+    assert_eq!(
+        (header(&sent[0]).op, resume.results_after, &resume.write_xids[..]),
+        (RESUME_OP, 10, &xids[..])
+    );
     rig.receive(&reply(xids[0], 11));
     rig.receive(&reply(xid::SET_WATCHES, 100));
     assert_eq!(rig.wires.to_client, [reply(1, 11)]);
@@ -230,24 +281,43 @@ fn a_write_waits_for_earlier_reads_or_else_its_move_closes_the_connection() {
     rig.send(&read(1, OpCode::GetData, "/a"));
     assert_eq!(rig.offer(&write(2, "/a")), Offer::Later);
 
-    let mut rig = Rig::with(RINGKEEPER, Settings { pipelines_writes: true, ..Settings::default() });
+    let mut rig = Rig::with(
+        RINGKEEPER,
+        Settings {
+            pipelines_writes: true,
+            ..Settings::default()
+        },
+    );
     rig.send(&read(1, OpCode::GetData, "/a"));
     let xid = rig.send(&write(2, "/a"));
     rig.kill_member();
     rig.attach();
     rig.receive(&reply(xid, 11));
-    assert_eq!((rig.session.close_reason(), rig.wires.to_client.len()), (Some(CloseReason::OutOfOrder), 0));
+    assert_eq!(
+        (rig.session.close_reason(), rig.wires.to_client.len()),
+        (Some(CloseReason::OutOfOrder), 0)
+    );
 }
 
 #[test]
 fn a_partly_delivered_transaction_is_completed_without_repeats() {
     let mut rig = Rig::new(RINGKEEPER);
     rig.call(&watch_recursively(), 20);
-    let events = [event(30, CHANGED, "/a"), event(30, CHANGED, "/a"), event(30, CHANGED, "/b")];
+    let events = [
+        event(30, CHANGED, "/a"),
+        event(30, CHANGED, "/a"),
+        event(30, CHANGED, "/b"),
+    ];
     rig.receive(&events[0]);
     rig.kill_member();
     let sent = rig.attach();
-    assert_eq!(decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..]).unwrap().watches.relative_zxid, 29);
+    assert_eq!(
+        decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..])
+            .unwrap()
+            .watches
+            .relative_zxid,
+        29
+    );
     events.iter().for_each(|event| rig.receive(event));
     assert_eq!(rig.wires.to_client, events);
 }
@@ -259,15 +329,31 @@ fn zookeeper_gets_the_one_shot_watches_and_a_deletion_is_reported_once() {
     rig.call(&read(2, OpCode::GetChildren, "/found"), 20);
     rig.call(&read(3, OpCode::GetData, "/fired"), 20);
     rig.send(&read(4, OpCode::Exists, "/missing"));
-    rig.receive(&encode(&ReplyHeader { xid: 4, zxid: 21, err: Code::NoNode.to_i32() }));
+    rig.receive(&encode(&ReplyHeader {
+        xid: 4,
+        zxid: 21,
+        err: Code::NoNode.to_i32(),
+    }));
     rig.receive(&event(22, CHANGED, "/fired"));
     rig.wires.to_client.clear();
     rig.kill_member();
 
     let list = |path: &'static str| Some(vec![Some(path.into())]);
     let (data_watches, exist_watches, child_watches) = (list("/found"), list("/missing"), list("/found"));
-    let expected = SetWatches { relative_zxid: 21, data_watches, exist_watches, child_watches };
-    assert_eq!(rig.attach(), [frames::request(xid::SET_WATCHES, OpCode::SetWatches.to_wire(), &expected)]);
+    let expected = SetWatches {
+        relative_zxid: 21,
+        data_watches,
+        exist_watches,
+        child_watches,
+    };
+    assert_eq!(
+        rig.attach(),
+        [frames::request(
+            xid::SET_WATCHES,
+            OpCode::SetWatches.to_wire(),
+            &expected
+        )]
+    );
     (0..2).for_each(|_| rig.receive(&event(-1, DELETED, "/found")));
     assert_eq!(rig.wires.to_client, [event(-1, DELETED, "/found")]);
 }
@@ -289,8 +375,15 @@ fn a_gap_older_than_the_history_closes_the_connection() {
     rig.send(&write(1, "/a"));
     rig.kill_member();
     rig.attach();
-    rig.receive(&encode(&ReplyHeader { xid: xid::SET_WATCHES, zxid: 100, err: Code::SystemError.to_i32() }));
-    assert_eq!((rig.session.close_reason(), rig.wires.to_client.len()), (Some(CloseReason::NoHistory), 0));
+    rig.receive(&encode(&ReplyHeader {
+        xid: xid::SET_WATCHES,
+        zxid: 100,
+        err: Code::SystemError.to_i32(),
+    }));
+    assert_eq!(
+        (rig.session.close_reason(), rig.wires.to_client.len()),
+        (Some(CloseReason::NoHistory), 0)
+    );
 }
 
 #[test]
@@ -395,7 +488,11 @@ fn a_sasl_session_stays_on_a_frozen_member_until_it_must_close() {
 fn a_planned_move_waits_for_the_outstanding_replies() {
     let mut rig = Rig::new(RINGKEEPER);
     let first = rig.member().unwrap();
-    let others: Vec<_> = MEMBERS.into_iter().filter(|name| **name != *first).map(|name| (name, 1)).collect();
+    let others: Vec<_> = MEMBERS
+        .into_iter()
+        .filter(|name| **name != *first)
+        .map(|name| (name, 1))
+        .collect();
     rig.pool.set_members(&others, rig.now);
     rig.pass(2_000);
     let xids = [rig.send(&write(1, "/a")), rig.send(&write(2, "/b"))];
@@ -406,7 +503,10 @@ fn a_planned_move_waits_for_the_outstanding_replies() {
     rig.pass(100);
     assert_eq!(rig.offer(&write(3, "/c")), Offer::Taken);
     assert_eq!(
-        rig.pool.members().map(|member| (member.name, member.sessions)).collect::<Vec<_>>(),
+        rig.pool
+            .members()
+            .map(|member| (member.name, member.sessions))
+            .collect::<Vec<_>>(),
         [(others[0].0.into(), 1)]
     );
 }
@@ -414,7 +514,9 @@ fn a_planned_move_waits_for_the_outstanding_replies() {
 #[test]
 fn auth_packets_are_repeated_once_each_before_the_sync() {
     let mut rig = Rig::new(RINGKEEPER);
-    [b"a", b"b", b"a"].into_iter().for_each(|secret| rig.call(&auth(secret), 0));
+    [b"a", b"b", b"a"]
+        .into_iter()
+        .for_each(|secret| rig.call(&auth(secret), 0));
     rig.kill_member();
     rig.receive(&granted(RINGKEEPER));
     assert_eq!(rig.wires.to_member[1..], [auth(b"b"), auth(b"a"), frames::sync()]);
@@ -427,16 +529,22 @@ fn many_watches_are_restored_in_batches() {
     rig.kill_member();
     let sent = rig.attach();
     assert!(sent.iter().all(|frame| frame.len() < BATCH_BYTES_MAX + 100));
-    let requests: Vec<ResumeRequest<'_>> =
-        sent.iter().map(|frame| decode(&frame[REQUEST_HEADER_LEN..]).unwrap()).collect();
-    let summary =
-        requests.iter().map(|request| (request.watches.data_watches.iter().flatten().count(), request.is_last));
+    let requests: Vec<ResumeRequest<'_>> = sent
+        .iter()
+        .map(|frame| decode(&frame[REQUEST_HEADER_LEN..]).unwrap())
+        .collect();
+    let summary = requests
+        .iter()
+        .map(|request| (request.watches.data_watches.iter().flatten().count(), request.is_last));
     assert_eq!(summary.collect::<Vec<_>>(), [(130, false), (130, false), (40, true)]);
 }
 
 #[test]
 fn a_session_beyond_a_memory_limit_is_served_but_does_not_move() {
-    let settings = Settings { watch_bytes_max: 100, ..Settings::default() };
+    let settings = Settings {
+        watch_bytes_max: 100,
+        ..Settings::default()
+    };
     for request in [auth(&[0; AUTH_BYTES_MAX]), read(1, OpCode::GetData, &"/a".repeat(50))] {
         let mut rig = Rig::with(RINGKEEPER, settings.clone());
         rig.call(&request, 20);
@@ -450,13 +558,20 @@ fn a_session_beyond_a_memory_limit_is_served_but_does_not_move() {
 fn unanswered_requests_are_bounded_in_number_and_size() {
     for (path_len, expected) in [(1, REQUESTS_MAX), (BYTES_MAX / 2, 2)] {
         let (mut rig, request) = (Rig::new(RINGKEEPER), write(1, &"/".repeat(path_len)));
-        assert_eq!((0..2 * REQUESTS_MAX).take_while(|_| rig.offer(&request) == Offer::Taken).count(), expected);
+        assert_eq!(
+            (0..2 * REQUESTS_MAX)
+                .take_while(|_| rig.offer(&request) == Offer::Taken)
+                .count(),
+            expected
+        );
     }
 }
 
 fn results_after(rig: &mut Rig) -> i64 {
     rig.kill_member();
-    decode::<ResumeRequest<'_>>(&rig.attach()[0][REQUEST_HEADER_LEN..]).expect("a resume").results_after
+    decode::<ResumeRequest<'_>>(&rig.attach()[0][REQUEST_HEADER_LEN..])
+        .expect("a resume")
+        .results_after
 }
 
 /// Regression: the search began after the last reply, whose zxid can be that of the next write, which was then applied twice.
@@ -486,8 +601,15 @@ fn a_session_whose_planned_move_is_rejected_returns_and_stays() {
     let (mut wires, mut others) = (Wires::default(), Vec::new());
     for key in 1..4 {
         let mut other = Session::new(SessionKey(key), [127, 0, 0, 1].into(), &mut rig.pool, rig.now);
-        other
-            .connect(&[], &mut Context { pool: &mut rig.pool, links: &mut wires, now: rig.now }, |it| it.name == first);
+        other.connect(
+            &[],
+            &mut Context {
+                pool: &mut rig.pool,
+                links: &mut wires,
+                now: rig.now,
+            },
+            |it| it.name == first,
+        );
         others.push(other);
     }
     for round in 0..2 {
@@ -499,7 +621,10 @@ fn a_session_whose_planned_move_is_rejected_returns_and_stays() {
             rig.attach();
             rig.receive(&reply(xid::SET_WATCHES, 100));
         }
-        assert_eq!((rig.member(), rig.session.close_reason()), (Some(Rc::clone(&first)), None));
+        assert_eq!(
+            (rig.member(), rig.session.close_reason()),
+            (Some(Rc::clone(&first)), None)
+        );
     }
 }
 
@@ -508,7 +633,10 @@ fn the_handshake_of_a_proxy_is_not_forwarded() {
     let mut rig = Rig::new(RINGKEEPER);
     rig.session = Session::new(SessionKey(1), [127, 0, 0, 1].into(), &mut rig.pool, rig.now);
     let hello = proto::record::ProxyHello { is_health_check: true };
-    assert_eq!(rig.offer(&frames::Credentials::for_new_session(TIMEOUT_MS).handshake(hello, 0)), Offer::Taken);
+    assert_eq!(
+        rig.offer(&frames::Credentials::for_new_session(TIMEOUT_MS).handshake(hello, 0)),
+        Offer::Taken
+    );
     assert_eq!(rig.session.close_reason(), Some(CloseReason::InvalidFrame));
 }
 
@@ -556,10 +684,18 @@ fn a_move_asks_for_every_copy_of_a_write_and_their_number_is_bounded() {
             continue;
         }
         let sent = rig.attach();
-        assert!(decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..]).unwrap().write_xids.contains(&first_xid));
+        assert!(
+            decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..])
+                .unwrap()
+                .write_xids
+                .contains(&first_xid)
+        );
         rig.receive(&reply(first_xid, 101));
         rig.receive(&reply(xid::SET_WATCHES, 101));
-        assert_eq!((&rig.wires.to_client[..], rig.wires.to_member.len()), (&[reply(1, 101)][..], 0));
+        assert_eq!(
+            (&rig.wires.to_client[..], rig.wires.to_member.len()),
+            (&[reply(1, 101)][..], 0)
+        );
     }
 }
 
@@ -578,7 +714,13 @@ fn a_replay_begins_after_the_last_auth_packet_or_the_connection_closes() {
         assert_eq!(rig.wires.to_client, [reply(xid::AUTH, 0)]);
         if is_probe_answered {
             let sent = rig.attach();
-            assert_eq!(decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..]).unwrap().watches.relative_zxid, 30);
+            assert_eq!(
+                decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..])
+                    .unwrap()
+                    .watches
+                    .relative_zxid,
+                30
+            );
         } else {
             assert_eq!(rig.session.close_reason(), Some(CloseReason::NoHistory));
         }

@@ -36,7 +36,9 @@ async fn serve(roles: Rc<Roles>, lane: Rc<Lane>) {
             continue;
         }
         let now = Now::read();
-        let Ok(report) = roles.serve(now, |frontend| frontend.request_report(command, now)).await else { continue };
+        let Ok(report) = roles.serve(now, |frontend| frontend.request_report(command, now)).await else {
+            continue;
+        };
         if !report.is_complete {
             // A core does not respond. Waiting for it once per request would take longer than the next ones need to arrive.
             for other in lane.take_all(command) {
@@ -62,7 +64,10 @@ async fn answer(
         collector.set_incomplete();
     }
     let format = roles.frontend().formatter(requester, command, Now::read());
-    let (answer, now) = (off_executor(pool, move || format(collector.finish())).await, Now::read());
+    let (answer, now) = (
+        off_executor(pool, move || format(collector.finish())).await,
+        Now::read(),
+    );
     roles.serve(now, |frontend| frontend.send_answer(answer, now));
 }
 
@@ -95,7 +100,9 @@ async fn collect(
 
 /// Returns `None` if the requester or the table is gone, or if the table's owner does not respond.
 async fn read_page(roles: &Roles, requester: &Requester, frontend: u16, scan: Scan) -> Option<Page> {
-    let page = roles.serve(Now::read(), |own| (!own.is_gone(requester)).then(|| own.request_page(frontend, scan)))?;
+    let page = roles.serve(Now::read(), |own| {
+        (!own.is_gone(requester)).then(|| own.request_page(frontend, scan))
+    })?;
     runtime::timeout(STATUS_QUERY_TIMEOUT, page).await?.ok()
 }
 
@@ -103,6 +110,11 @@ async fn read_page(roles: &Roles, requester: &Requester, frontend: u16, scan: Sc
 async fn off_executor<T: Send + 'static>(pool: &ThreadPool, call: impl FnOnce() -> T + Send + 'static) -> T {
     // A pool drops a call that it rejects, so the call is handed over separately.
     let slot = Arc::new(Mutex::new(Some(call)));
-    let run = move || slot.lock().ok().and_then(|mut slot| slot.take()).expect("the call has not run and panicked")();
+    let run = move || {
+        slot.lock()
+            .ok()
+            .and_then(|mut slot| slot.take())
+            .expect("the call has not run and panicked")()
+    };
     pool.run(run.clone()).await.unwrap_or_else(|_| run())
 }

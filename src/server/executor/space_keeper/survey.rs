@@ -59,8 +59,14 @@ impl Survey {
 
     /// Returns how much the log can grow after its next segment, and still leave room for a snapshot.
     pub fn log_bytes_max(&self) -> u64 {
-        let snapshot_bytes = if self.snapshot_volume_bytes.is_none() { self.snapshot_bytes } else { 0 };
-        self.log_volume.bytes.saturating_sub(snapshot_bytes + self.log_floor_bytes + self.next_segment_bytes)
+        let snapshot_bytes = if self.snapshot_volume_bytes.is_none() {
+            self.snapshot_bytes
+        } else {
+            0
+        };
+        self.log_volume
+            .bytes
+            .saturating_sub(snapshot_bytes + self.log_floor_bytes + self.next_segment_bytes)
     }
 
     /// Returns the free space for snapshots.
@@ -71,8 +77,11 @@ impl Survey {
     /// Whether the next segment would take the space in which a snapshot can later free the volume. If the data is too large for
     /// that, the log may have it, so that clients can still delete.
     pub fn would_displace_snapshot(&self) -> bool {
-        let is_possible =
-            self.snapshot_bytes <= self.log_volume.bytes.max(self.log_volume.total_bytes / 100 * DATA_PERCENT_MAX);
+        let is_possible = self.snapshot_bytes
+            <= self
+                .log_volume
+                .bytes
+                .max(self.log_volume.total_bytes / 100 * DATA_PERCENT_MAX);
         self.snapshot_volume_bytes.is_none() && is_possible && !self.has_room()
     }
 
@@ -92,7 +101,12 @@ impl Survey {
 
     /// Returns the free space that the log must leave on its volume.
     fn log_reserve(&self) -> u64 {
-        self.log_floor_bytes + if self.snapshot_volume_bytes.is_none() { self.reserve() } else { 0 }
+        self.log_floor_bytes
+            + if self.snapshot_volume_bytes.is_none() {
+                self.reserve()
+            } else {
+                0
+            }
     }
 }
 
@@ -102,7 +116,11 @@ mod tests {
 
     fn survey(free: u64, snapshot_volume_bytes: Option<u64>) -> Survey {
         Survey {
-            log_volume: FreeSpace { bytes: free, total_bytes: 16_000, is_copied: false },
+            log_volume: FreeSpace {
+                bytes: free,
+                total_bytes: 16_000,
+                is_copied: false,
+            },
             snapshot_volume_bytes,
             snapshot_bytes: 500,
             segment_bytes: 10,
@@ -117,8 +135,17 @@ mod tests {
         assert_eq!(states.map(|it| it.is_tight()), [false, true, true, true]);
         assert_eq!(states.map(|it| it.must_trim()), [false, false, true, true]);
         assert_eq!(states.map(|it| it.has_room()), [true, true, true, false]);
-        assert_eq!([499, 529, 530].map(|free| survey(free, None).would_displace_snapshot()), [true, true, false]);
-        assert!(!Survey { snapshot_bytes: 7000, ..survey(499, None) }.would_displace_snapshot());
+        assert_eq!(
+            [499, 529, 530].map(|free| survey(free, None).would_displace_snapshot()),
+            [true, true, false]
+        );
+        assert!(
+            !Survey {
+                snapshot_bytes: 7000,
+                ..survey(499, None)
+            }
+            .would_displace_snapshot()
+        );
     }
 
     #[test]

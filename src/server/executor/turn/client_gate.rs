@@ -172,12 +172,21 @@ mod tests {
     #[test]
     fn timers_fire_between_rounds_and_no_client_is_left_behind() {
         for driver in [Driver::Epoll, Driver::Uring, Driver::Glommio] {
-            let history = Executor::new(Some(driver)).expect("the driver is available").run(history());
+            let history = Executor::new(Some(driver))
+                .expect("the driver is available")
+                .run(history());
             // A timer and the start of a round that are woken by one poll may run in either order.
             let longest = history.split(Option::is_none).map(<[_]>::len).max();
-            assert!(longest <= Some(2 * TURNS_PER_ROUND as usize), "{driver}: {longest:?} turns without a poll");
+            assert!(
+                longest <= Some(2 * TURNS_PER_ROUND as usize),
+                "{driver}: {longest:?} turns without a poll"
+            );
             let turns: Vec<usize> = history.into_iter().flatten().collect();
-            assert_eq!(turns, [Vec::from_iter(0..CLIENTS), Vec::from_iter(0..CLIENTS)].concat(), "{driver}");
+            assert_eq!(
+                turns,
+                [Vec::from_iter(0..CLIENTS), Vec::from_iter(0..CLIENTS)].concat(),
+                "{driver}"
+            );
         }
     }
 
@@ -186,11 +195,16 @@ mod tests {
         Executor::new(None).unwrap().run(async {
             let gate = Rc::new(ClientGate::default());
             let _rounds = runtime::spawn(Rc::clone(&gate).start_rounds());
-            for (other, length) in
-                [(ROUND_MIN, ROUND_MIN * CLIENT_SHARE), (ROUND_MAX, ROUND_MAX), (Duration::ZERO, ROUND_MIN)]
-            {
+            for (other, length) in [
+                (ROUND_MIN, ROUND_MIN * CLIENT_SHARE),
+                (ROUND_MAX, ROUND_MAX),
+                (Duration::ZERO, ROUND_MIN),
+            ] {
                 gate.on_turn(other);
-                assert!(Rc::clone(&gate).run(async || gate.on_turn(ROUND_MAX)).await, "the gate closes");
+                assert!(
+                    Rc::clone(&gate).run(async || gate.on_turn(ROUND_MAX)).await,
+                    "the gate closes"
+                );
                 assert_eq!(Rc::clone(&gate).run(async || gate.length()).await, length);
             }
         });

@@ -82,7 +82,12 @@ impl TurnTimes {
     pub fn end_turn(&self, cause: Cause, began: Instant, work: Slice) -> Turn {
         let took = runtime::since(began);
         self.total.update(|total| total + took);
-        Turn { cause, began, took, work: work.units() }
+        Turn {
+            cause,
+            began,
+            took,
+            work: work.units(),
+        }
     }
 
     /// Returns the duration of all turns so far.
@@ -132,7 +137,12 @@ mod tests {
         let (times, start) = (TurnTimes::default(), Instant::now());
         let logged = [(0, 99), (1, 100), (2, 199), (3, 200), (62, 100), (63, 100)].map(|(second, ms)| {
             let (began, took) = (start + Duration::from_secs(second), Duration::from_millis(ms));
-            times.should_log(Turn { cause: Cause::Client, began, took, work: 0 })
+            times.should_log(Turn {
+                cause: Cause::Client,
+                began,
+                took,
+                work: 0,
+            })
         });
         assert_eq!(logged, [false, true, false, true, false, true]);
     }

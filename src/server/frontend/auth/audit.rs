@@ -62,9 +62,16 @@ impl Auditor {
     /// Remembers a write that is forwarded to the replica.
     pub(crate) fn remember(&mut self, write: &Write, ip: IpAddr) {
         let (identities, ip, body) = (Arc::clone(&write.identities), java_address(ip), write.body.clone());
-        let pending =
-            PendingWrite { session: write.session, identities, ip, op: write.op, extension: write.extension, body };
-        self.pending.insert((write.reply_to.origin.conn, write.reply_to.request_id), pending);
+        let pending = PendingWrite {
+            session: write.session,
+            identities,
+            ip,
+            op: write.op,
+            extension: write.extension,
+            body,
+        };
+        self.pending
+            .insert((write.reply_to.origin.conn, write.reply_to.request_id), pending);
     }
 
     /// Logs the outcome of a write by one of this frontend's clients.
@@ -75,8 +82,17 @@ impl Auditor {
         txn: Option<(&Txn, &OpResult<'_>)>,
         settings: &FrontendSettings,
     ) {
-        let FrontendSettings { audit: Some(settings), schemes, .. } = settings else { return };
-        let Some(write) = self.pending.remove(&request) else { return };
+        let FrontendSettings {
+            audit: Some(settings),
+            schemes,
+            ..
+        } = settings
+        else {
+            return;
+        };
+        let Some(write) = self.pending.remove(&request) else {
+            return;
+        };
         let users = user_names(&write.identities, settings, schemes);
         let batch = &mut self.batch;
         write.emit_events(txn, &mut |(operation, znode, znode_type, acl), outcome| {
@@ -96,7 +112,9 @@ impl Auditor {
 
     /// Logs the deletion of a closing session's ephemeral nodes.
     pub(crate) fn on_session_end(&mut self, session: SessionId, context: &Context) {
-        let Some(settings) = &context.settings.audit else { return };
+        let Some(settings) = &context.settings.audit else {
+            return;
+        };
         let tree = context.tree.borrow();
         for path in tree.ephemerals_of(session, "") {
             let event = AuditEvent {
@@ -134,16 +152,29 @@ type AuditFields = (&'static str, Option<String>, Option<&'static str>, Option<S
 fn audit_fields(request: &Request<'_>) -> Option<AuditFields> {
     let text = |path: Option<&str>| path.map(str::to_owned);
     Some(match request {
-        Request::Create(create) | Request::CreateIfNotExists(create) => {
-            ("create", text(create.path), Some(node_type(create.kind, create.flags)), None)
-        }
+        Request::Create(create) | Request::CreateIfNotExists(create) => (
+            "create",
+            text(create.path),
+            Some(node_type(create.kind, create.flags)),
+            None,
+        ),
         Request::Delete { path, .. } | Request::RemoveRecursive { path, .. } => ("delete", text(*path), None, None),
         Request::SetData { path, .. } => ("setData", text(*path), None, None),
         Request::SetAcl { path, acl, .. } => {
             let entry = |entry: &tree::acl::AclEntry<'_>| {
-                format!("{}:{}:{}", entry.scheme.unwrap_or("null"), entry.id.unwrap_or("null"), letters(entry.perms))
+                format!(
+                    "{}:{}:{}",
+                    entry.scheme.unwrap_or("null"),
+                    entry.id.unwrap_or("null"),
+                    letters(entry.perms)
+                )
             };
-            ("setAcl", text(*path), None, Some(acl.iter().flatten().map(entry).collect()))
+            (
+                "setAcl",
+                text(*path),
+                None,
+                Some(acl.iter().flatten().map(entry).collect()),
+            )
         }
         Request::Multi(_) => ("multiOperation", None, None, None),
         Request::Reconfig { .. } => ("reconfig", None, None, None),
@@ -153,8 +184,13 @@ fn audit_fields(request: &Request<'_>) -> Option<AuditFields> {
 
 /// Returns a client's user names, separated by commas.
 pub(crate) fn user_names(identities: &[Identity], settings: &Audit, schemes: &tree::scheme::Schemes) -> String {
-    let names = identities.iter().filter(|identity| settings.lists_digests || &*identity.scheme != "digest");
-    let names: Vec<&str> = names.map(|identity| schemes.user_name(identity)).filter(|name| !name.is_empty()).collect();
+    let names = identities
+        .iter()
+        .filter(|identity| settings.lists_digests || &*identity.scheme != "digest");
+    let names: Vec<&str> = names
+        .map(|identity| schemes.user_name(identity))
+        .filter(|name| !name.is_empty())
+        .collect();
     names.join(",")
 }
 
@@ -177,7 +213,9 @@ impl PendingWrite {
 
 /// Calls `emit` for each audit event of a request. `done` is `None` if it has failed.
 fn emit_request(request: &Request<'_>, done: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
-    let Some((operation, path, node_type, acl)) = audit_fields(request) else { return };
+    let Some((operation, path, node_type, acl)) = audit_fields(request) else {
+        return;
+    };
     match (done, request) {
         (None, _) => emit((operation, path, node_type, acl), AuditOutcome::Failure),
         (Some(TxnOp::Check { .. }), _) => {}
@@ -189,13 +227,17 @@ fn emit_request(request: &Request<'_>, done: Option<&TxnOp>, emit: &mut dyn FnMu
                     TxnOp::Delete { path } => {
                         emit(("delete", Some(path.to_string()), None, None), AuditOutcome::Success)
                     }
-                    _ => others.next().into_iter().for_each(|part| emit_request(part, Some(op), emit)),
+                    _ => others
+                        .next()
+                        .into_iter()
+                        .for_each(|part| emit_request(part, Some(op), emit)),
                 }
             }
         }
-        (Some(op), _) => {
-            emit((operation, op.path().map(str::to_owned).or(path), node_type, acl), AuditOutcome::Success)
-        }
+        (Some(op), _) => emit(
+            (operation, op.path().map(str::to_owned).or(path), node_type, acl),
+            AuditOutcome::Success,
+        ),
     }
 }
 

@@ -49,7 +49,11 @@ pub struct KerberosVerifier {
 impl Default for KerberosVerifier {
     fn default() -> KerberosVerifier {
         let (answers, results) = unbounded();
-        KerberosVerifier { pool: ThreadPool::serial("tickets"), answers, results: Some(results) }
+        KerberosVerifier {
+            pool: ThreadPool::serial("tickets"),
+            answers,
+            results: Some(results),
+        }
     }
 }
 
@@ -66,14 +70,29 @@ impl KerberosVerifier {
 }
 
 fn verify(task: VerifyRequest) -> VerifyResult {
-    let VerifyRequest { conn, request, mut exchange, token, keytab, names } = task;
+    let VerifyRequest {
+        conn,
+        request,
+        mut exchange,
+        token,
+        keytab,
+        names,
+    } = task;
     let (step, goes_on) = match exchange.step(&keytab, &token) {
         Ok(GssStep::Said(token)) => (SaslStep::Said(Some(token)), true),
         Ok(GssStep::Known(principal)) => match names.identity(&principal) {
             Some(user) => (SaslStep::Known { user, token: None }, false),
-            None => (SaslStep::Failed(format!("{principal} is not a valid Kerberos principal name")), false),
+            None => (
+                SaslStep::Failed(format!("{principal} is not a valid Kerberos principal name")),
+                false,
+            ),
         },
         Err(error) => (SaslStep::Failed(error.to_string()), false),
     };
-    VerifyResult { conn, request, exchange: goes_on.then_some(exchange), step }
+    VerifyResult {
+        conn,
+        request,
+        exchange: goes_on.then_some(exchange),
+        step,
+    }
 }

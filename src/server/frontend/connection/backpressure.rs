@@ -99,7 +99,10 @@ pub(crate) struct Pause {
 
 impl Pause {
     pub fn waits_for_server(&self) -> bool {
-        matches!(self.place, Some((PauseCause::Limit | PauseCause::Log | PauseCause::Memory, _)))
+        matches!(
+            self.place,
+            Some((PauseCause::Limit | PauseCause::Log | PauseCause::Memory, _))
+        )
     }
 }
 
@@ -130,7 +133,14 @@ impl ReadPass {
 impl Backpressure {
     pub(crate) fn new(context: &Context) -> Backpressure {
         let outstanding_max = context.settings.global_outstanding_limit.div_ceil(context.count);
-        Backpressure { queues: Default::default(), last: 0, outstanding_max, reserved: 0, woken: 0, overtaken: 0 }
+        Backpressure {
+            queues: Default::default(),
+            last: 0,
+            outstanding_max,
+            reserved: 0,
+            woken: 0,
+            overtaken: 0,
+        }
     }
 
     /// Returns the number of paused connections.
@@ -140,7 +150,11 @@ impl Backpressure {
 
     /// Removes a resuming connection from its wait queue.
     pub(crate) fn leave(&mut self, conn: &mut Conn) -> ReadPass {
-        let place = conn.pause.place.take().inspect(|(cause, place)| _ = self.queues[*cause as usize].remove(place));
+        let place = conn
+            .pause
+            .place
+            .take()
+            .inspect(|(cause, place)| _ = self.queues[*cause as usize].remove(place));
         let is_called = std::mem::take(&mut conn.pause.is_called);
         let admission = match std::mem::take(&mut conn.pause.admission) {
             Admission::Reserved => {
@@ -151,7 +165,12 @@ impl Backpressure {
             Admission::Admitted if conn.pipeline.backlog().requests < conn.pause.burst => Admission::Spared,
             admission => admission,
         };
-        ReadPass { place: place.map(|(_, place)| place), admission, is_called, ..ReadPass::default() }
+        ReadPass {
+            place: place.map(|(_, place)| place),
+            admission,
+            is_called,
+            ..ReadPass::default()
+        }
     }
 
     /// Stores what the connection's next pass needs to know.
@@ -179,11 +198,14 @@ impl Backpressure {
     ) -> Option<PauseCause> {
         let next_op = || {
             let frame = inbox.upcoming(context.settings.frame_len_max_bytes).next()?;
-            conn.extensions().interpret(i32::from_be_bytes(*frame.get(4..)?.first_chunk()?)).0
+            conn.extensions()
+                .interpret(i32::from_be_bytes(*frame.get(4..)?.first_chunk()?))
+                .0
         };
         // With the extensions, a long reply may be streamed, and must then be the last unanswered one.
-        let may_start =
-            conn.pipeline.may_start(|| conn.extensions() != Extensions::Off || next_op().is_some_and(OpCode::is_write));
+        let may_start = conn
+            .pipeline
+            .may_start(|| conn.extensions() != Extensions::Off || next_op().is_some_and(OpCode::is_write));
         if !may_start || conn.link.pending_bytes() > OUTBOX_HIGH_BYTES {
             Some(PauseCause::OwnBacklog)
         } else if context.is_suspended && conn.phase == Phase::Serving {
@@ -209,7 +231,10 @@ impl Backpressure {
         self.last += 1;
         let place = pass.place.unwrap_or(self.last);
         self.queues[cause as usize].insert(place, conn.id);
-        assert!(conn.pause.place.replace((cause, place)).is_none(), "a connection has at most one position");
+        assert!(
+            conn.pause.place.replace((cause, place)).is_none(),
+            "a connection has at most one position"
+        );
         if cause != PauseCause::OwnBacklog {
             Probe::ReadingPausedByRequestLimit.reach_if(cause == PauseCause::Limit);
             Probe::ReadingPausedByLog.reach_if(cause == PauseCause::Log);
@@ -243,11 +268,24 @@ impl Backpressure {
         }
         if !context.is_suspended {
             let woken = std::mem::take(&mut self.queues[PauseCause::Election as usize]).into_values();
-            woken.for_each(|id| conns.get(id).expect("a removed connection has left its queue").reader.notify());
+            woken.for_each(|id| {
+                conns
+                    .get(id)
+                    .expect("a removed connection has left its queue")
+                    .reader
+                    .notify()
+            });
         }
-        let first = [(PauseCause::Log, are_writes_paused(context)), (PauseCause::Memory, budget.is_short())];
+        let first = [
+            (PauseCause::Log, are_writes_paused(context)),
+            (PauseCause::Memory, budget.is_short()),
+        ];
         for (cause, _) in first.into_iter().filter(|(_, persists)| !persists) {
-            if let Some(conn) = self.queues[cause as usize].values().next().and_then(|id| conns.get(*id)) {
+            if let Some(conn) = self.queues[cause as usize]
+                .values()
+                .next()
+                .and_then(|id| conns.get(*id))
+            {
                 conn.pause.is_called = cause == PauseCause::Log;
                 conn.reader.notify();
             }
@@ -260,7 +298,9 @@ impl Backpressure {
     /// A connection that waits at the limit may also send one request, or its client could time out in a long queue.
     pub(crate) fn touch_paused(&self, conns: &mut ConnTable, context: &Context, now: Now) {
         for id in self.queues.iter().flat_map(BTreeMap::values) {
-            let Some(conn) = conns.get(*id).filter(|conn| conn.session != SessionId::NONE) else { continue };
+            let Some(conn) = conns.get(*id).filter(|conn| conn.session != SessionId::NONE) else {
+                continue;
+            };
             if conn.pause.admission == Admission::Queued && conn.pipeline.is_empty() {
                 conn.pause.admission = Admission::Spared;
                 conn.reader.notify();
@@ -274,8 +314,15 @@ impl Backpressure {
     }
 
     pub(crate) fn check(&self, conns: &ConnTable) {
-        let queued = |conn: &Conn| conn.pause.place.and_then(|(cause, place)| self.queues[cause as usize].get(&place));
-        assert_eq!(conns.iter().filter(|conn| queued(conn) == Some(&conn.id)).count(), self.count());
+        let queued = |conn: &Conn| {
+            conn.pause
+                .place
+                .and_then(|(cause, place)| self.queues[cause as usize].get(&place))
+        };
+        assert_eq!(
+            conns.iter().filter(|conn| queued(conn) == Some(&conn.id)).count(),
+            self.count()
+        );
         let woken = || conns.iter().filter(|conn| conn.pause.admission == Admission::Reserved);
         assert_eq!(woken().count(), self.woken);
         assert_eq!(woken().map(|conn| conn.pause.burst).sum::<usize>(), self.reserved);
@@ -288,7 +335,9 @@ impl Backpressure {
     /// Whether the queue must advance without room, because spared requests alone can fill the limit. Every waiting
     /// connection then gets a turn for each limit's worth of them.
     fn is_overdue(&self) -> bool {
-        self.overtaken.saturating_mul(self.queues[PauseCause::Limit as usize].len()) > self.outstanding_max
+        self.overtaken
+            .saturating_mul(self.queues[PauseCause::Limit as usize].len())
+            > self.outstanding_max
     }
 
     /// Returns whether the next frame must wait because too many requests are outstanding.
@@ -337,6 +386,14 @@ impl Backpressure {
 
 /// Returns whether writes must wait. This includes writes still on their way to the log, which the log does not know yet.
 #[inline]
-fn are_writes_paused(Context { shared, to_replica, backlog, settings, .. }: &Context) -> bool {
+fn are_writes_paused(
+    Context {
+        shared,
+        to_replica,
+        backlog,
+        settings,
+        ..
+    }: &Context,
+) -> bool {
     shared.log_is_behind() || to_replica.is_full() || backlog.get().held_bytes > settings.log_behind_bytes
 }

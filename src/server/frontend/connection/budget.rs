@@ -178,7 +178,11 @@ impl MemoryBudget {
 
     /// Accounts for the bytes that remain in the receive buffer of a paused connection.
     pub(crate) fn keep_received(&mut self, conn: &mut Conn, arrived: usize, is_served: bool) {
-        conn.memory.received_bytes = if is_served { arrived } else { conn.memory.received_bytes.max(arrived) };
+        conn.memory.received_bytes = if is_served {
+            arrived
+        } else {
+            conn.memory.received_bytes.max(arrived)
+        };
         self.update(conn);
     }
 
@@ -190,13 +194,23 @@ impl MemoryBudget {
         }
         let (mut seen, mut conns) = (HashSet::new(), Vec::from_iter(conns.iter_mut()));
         for conn in &mut conns {
-            let shared = conn.link.outbox().shared_values().filter(|(end, _)| !seen.insert(*end)).map(|it| it.1).sum();
+            let shared = conn
+                .link
+                .outbox()
+                .shared_values()
+                .filter(|(end, _)| !seen.insert(*end))
+                .map(|it| it.1)
+                .sum();
             self.set_weight(weight_of(conn).saturating_sub(shared), conn);
         }
         conns.sort_unstable_by_key(|conn| conn.memory.weight);
         while let Some(conn) = conns.pop().filter(|_| self.is_short()) {
             let is_reply_too_long = conn.link.pending_bytes() > self.limit_bytes;
-            let why = if is_reply_too_long { "its replies are longer than that" } else { "it uses the most memory" };
+            let why = if is_reply_too_long {
+                "its replies are longer than that"
+            } else {
+                "it uses the most memory"
+            };
             self.evict(conn, why, metrics);
         }
     }
@@ -208,11 +222,21 @@ impl MemoryBudget {
         }
         self.warn_of_largest(conns, now);
         for conn in conns.iter_mut() {
-            let MemoryUse { received_bytes, arrived_bytes, stall, .. } = conn.memory;
-            let progress = Progress { arrived_bytes, unread_bytes: conn.link.pending_bytes() };
+            let MemoryUse {
+                received_bytes,
+                arrived_bytes,
+                stall,
+                ..
+            } = conn.memory;
+            let progress = Progress {
+                arrived_bytes,
+                unread_bytes: conn.link.pending_bytes(),
+            };
             let is_sending = received_bytes > BLOCK_BYTES && !conn.pause.waits_for_server();
             let is_heavy = progress.unread_bytes > LIGHT_BYTES || is_sending;
-            let since = stall.filter(|(_, seen)| *seen == progress).map_or(now.instant, |(since, _)| since);
+            let since = stall
+                .filter(|(_, seen)| *seen == progress)
+                .map_or(now.instant, |(since, _)| since);
             conn.memory.stall = is_heavy.then_some((since, progress));
             if is_heavy && now.instant.saturating_duration_since(since) >= STALL_MAX {
                 self.evict(conn, "it has stalled in the middle of a request or reply", metrics);
@@ -224,7 +248,9 @@ impl MemoryBudget {
     pub(crate) fn should_release(&mut self, now: Now) -> bool {
         let is_below_peak = self.held_bytes + RELEASE_MIN_BYTES <= self.peak_bytes;
         self.below_peak_since = is_below_peak.then(|| self.below_peak_since.unwrap_or(now.instant));
-        let is_due = self.below_peak_since.is_some_and(|since| now.instant >= since + RELEASE_DELAY);
+        let is_due = self
+            .below_peak_since
+            .is_some_and(|since| now.instant >= since + RELEASE_DELAY);
         if is_due {
             self.peak_bytes = self.held_bytes;
         }
@@ -232,14 +258,21 @@ impl MemoryBudget {
     }
 
     pub(crate) fn check(&self, conns: &ConnTable) {
-        assert_eq!(self.held_bytes, conns.iter().map(|conn| conn.memory.weight).sum::<usize>());
+        assert_eq!(
+            self.held_bytes,
+            conns.iter().map(|conn| conn.memory.weight).sum::<usize>()
+        );
     }
 
     fn warn_of_largest(&mut self, conns: &ConnTable, now: Now) {
-        let largest =
-            conns.iter().max_by_key(|conn| conn.memory.weight).filter(|conn| conn.memory.weight > LIGHT_BYTES);
+        let largest = conns
+            .iter()
+            .max_by_key(|conn| conn.memory.weight)
+            .filter(|conn| conn.memory.weight > LIGHT_BYTES);
         if let Some(conn) = largest
-            && self.warnings.on_failed("memory", &conn.session.to_string(), now.monotonic)
+            && self
+                .warnings
+                .on_failed("memory", &conn.session.to_string(), now.monotonic)
         {
             tracing::warn!(
                 session = %conn.session, peer = %conn.peer(), bytes = conn.memory.weight, limit_mib = self.limit_bytes >> 20,
@@ -280,7 +313,10 @@ fn weight_of(conn: &mut Conn) -> usize {
     if conn.link.is_closed() {
         return 0;
     }
-    let long = conn.pipeline.long_reply().map_or(0, |reply| reply.held_bytes() + conn.notifications.held.len());
+    let long = conn
+        .pipeline
+        .long_reply()
+        .map_or(0, |reply| reply.held_bytes() + conn.notifications.held.len());
     let rewatch = conn.rewatch.as_ref().map_or(0, |pending| pending.held_bytes())
         + conn.replay.as_ref().map_or(0, |replay| replay.held_bytes());
     conn.memory.received_bytes + conn.pipeline.backlog().held_bytes + conn.link.outbox().held_bytes() + long + rewatch

@@ -72,7 +72,11 @@ impl HeaderReader {
         if !local.proxy_protocol.trusts(link.peer_addr().ip()) {
             return Err(HeaderRejection::Untrusted);
         }
-        let waiting_max = if local.max_cnxns == 0 { WAITING_MAX } else { local.max_cnxns.min(WAITING_MAX) };
+        let waiting_max = if local.max_cnxns == 0 {
+            WAITING_MAX
+        } else {
+            local.max_cnxns.min(WAITING_MAX)
+        };
         if self.waiting.get() >= waiting_max {
             return Err(HeaderRejection::TooManyWaiting);
         }
@@ -86,14 +90,24 @@ impl HeaderReader {
 
 /// Returns the port's TLS mode. It accepts what the other client ports accept from other hosts.
 pub fn tls_mode(local: &LocalSettings) -> Option<PortTlsMode> {
-    local.tls.as_ref().map(|_| if local.is_tls_only() { PortTlsMode::Required } else { PortTlsMode::Optional })
+    local.tls.as_ref().map(|_| {
+        if local.is_tls_only() {
+            PortTlsMode::Required
+        } else {
+            PortTlsMode::Optional
+        }
+    })
 }
 
 async fn receive_header(link: &Connection, inbox: &mut ReceiveBuffer) -> Result<Header, HeaderRejection> {
     while inbox.bytes().len() < HEADER_LEN_MAX {
         if matches!(link.receive(inbox).await, Ok(0) | Err(_)) {
             // A health check may connect and close without sending anything.
-            return Err(if inbox.bytes().is_empty() { HeaderRejection::Gone } else { HeaderError::Malformed.into() });
+            return Err(if inbox.bytes().is_empty() {
+                HeaderRejection::Gone
+            } else {
+                HeaderError::Malformed.into()
+            });
         }
         if let Some((header, len)) = Header::decode(&inbox.bytes()[..inbox.bytes().len().min(HEADER_LEN_MAX)])? {
             inbox.skip(len);
@@ -105,5 +119,8 @@ async fn receive_header(link: &Connection, inbox: &mut ReceiveBuffer) -> Result<
 
 /// Returns whether a new connection must start with a header. In doubt it must.
 pub fn expects_header(link: &Connection, local: &LocalSettings) -> bool {
-    local.proxy_protocol.port.is_some_and(|port| !link.local_addr().is_ok_and(|local| local.port() != port))
+    local
+        .proxy_protocol
+        .port
+        .is_some_and(|port| !link.local_addr().is_ok_and(|local| local.port() != port))
 }

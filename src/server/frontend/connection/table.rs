@@ -82,14 +82,19 @@ impl ConnTable {
     }
 
     pub fn free(&mut self, id: ConnId) {
-        self.free.push(ConnId { generation: id.generation.wrapping_add(1), ..id });
+        self.free.push(ConnId {
+            generation: id.generation.wrapping_add(1),
+            ..id
+        });
     }
 
     pub fn check(&self) {
         assert!(self.len == self.iter().count() && self.len + self.free.len() <= self.slots.len());
         for (session, id) in &self.by_session {
             assert_eq!(
-                self.slots[id.slot as usize].as_ref().map(|conn| (conn.session, conn.id)),
+                self.slots[id.slot as usize]
+                    .as_ref()
+                    .map(|conn| (conn.session, conn.id)),
                 Some((*session, *id))
             );
         }

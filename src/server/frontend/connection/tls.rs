@@ -37,7 +37,11 @@ pub struct ClientTlsAcceptor {
 impl ClientTlsAcceptor {
     /// Creates an acceptor from the configuration.
     pub fn new(tls: ClientTls, certificates: Certificates) -> ClientTlsAcceptor {
-        ClientTlsAcceptor { tls, certificates, handshakes: Handshakes::default() }
+        ClientTlsAcceptor {
+            tls,
+            certificates,
+            handshakes: Handshakes::default(),
+        }
     }
 
     /// Performs the TLS handshake if the client starts one or the port requires it. Plaintext bytes are left in
@@ -54,7 +58,11 @@ impl ClientTlsAcceptor {
             return Err(TlsRejection::Gone);
         }
         if inbox.bytes().first() != Some(&FIRST_BYTE) {
-            return if tls_mode == PortTlsMode::Optional { Ok(()) } else { Err(self.plaintext_rejection(link)) };
+            return if tls_mode == PortTlsMode::Optional {
+                Ok(())
+            } else {
+                Err(self.plaintext_rejection(link))
+            };
         }
         let Some(_underway) = shared.begin_handshake(self.tls.handshakes_max) else {
             return Err(TlsRejection::TooManyHandshakes);
@@ -67,13 +75,20 @@ impl ClientTlsAcceptor {
             None if error.kind() == io::ErrorKind::Other => TlsRejection::Reported(error.to_string()),
             None => TlsRejection::Gone,
         })?;
-        self.certificates.check(link.peer_certificates()).await.map_err(TlsRejection::Reported)
+        self.certificates
+            .check(link.peer_certificates())
+            .await
+            .map_err(TlsRejection::Reported)
     }
 
     fn plaintext_rejection(&self, link: &Connection) -> TlsRejection {
         let port = link.local_addr().ok().map(|local| local.port());
         let is_secure_port = self.tls.port.as_ref().map(|(_, port)| *port) == port;
-        let key = if is_secure_port { "secureClientPort" } else { "without clientPort, ringkeeper.proxyProtocolPort" };
+        let key = if is_secure_port {
+            "secureClientPort"
+        } else {
+            "without clientPort, ringkeeper.proxyProtocolPort"
+        };
         TlsRejection::Reported(format!("the client sent plaintext, but {key} requires TLS"))
     }
 

@@ -77,7 +77,10 @@ impl WrongProtocolLog {
     /// If a warning may be logged now, returns how many were suppressed for this protocol.
     fn should_warn(&mut self, protocol: WrongProtocol, now: Instant) -> Option<u64> {
         let last = &mut self.0[protocol as usize];
-        if last.at.is_some_and(|at| now.saturating_duration_since(at) < WARNING_INTERVAL) {
+        if last
+            .at
+            .is_some_and(|at| now.saturating_duration_since(at) < WARNING_INTERVAL)
+        {
             last.suppressed += 1;
             return None;
         }
@@ -109,6 +112,9 @@ mod tests {
         assert_eq!(strangers.should_warn(WrongProtocol::Http, now), Some(0));
         assert!((0..100).all(|_| strangers.should_warn(WrongProtocol::Http, now).is_none()));
         assert_eq!(strangers.should_warn(WrongProtocol::Tls, now), Some(0));
-        assert_eq!(strangers.should_warn(WrongProtocol::Http, now + WARNING_INTERVAL), Some(100));
+        assert_eq!(
+            strangers.should_warn(WrongProtocol::Http, now + WARNING_INTERVAL),
+            Some(100)
+        );
     }
 }

@@ -15,12 +15,20 @@ impl Reporter<'_> {
         let (local, (data_size, log_size)) = (&self.context.settings.config.local, self.directory_sizes());
         let membership = self.context.settings.config.membership.as_ref();
         let dir = |dir: &Path| dir.join("version-2").display().to_string();
-        let backlog = local.listen_backlog.map_or_else(|| "-1".to_owned(), |backlog| backlog.to_string());
+        let backlog = local
+            .listen_backlog
+            .map_or_else(|| "-1".to_owned(), |backlog| backlog.to_string());
         let mut pairs = vec![
             ("clientPort", port(local.client_port)),
             (
                 "secureClientPort",
-                port(local.tls.as_ref().and_then(|tls| tls.port.as_ref()).map_or(0, |(_, port)| *port)),
+                port(
+                    local
+                        .tls
+                        .as_ref()
+                        .and_then(|tls| tls.port.as_ref())
+                        .map_or(0, |(_, port)| *port),
+                ),
             ),
             ("dataDir", dir(&local.data_dir)),
             ("dataDirSize", data_size.to_string()),
@@ -28,15 +36,29 @@ impl Reporter<'_> {
             ("dataLogSize", log_size.to_string()),
             ("tickTime", self.context.settings.tick_time_ms.to_string()),
             ("maxClientCnxns", local.max_client_cnxns.to_string()),
-            ("minSessionTimeout", self.context.settings.session_timeout_min_ms.to_string()),
-            ("maxSessionTimeout", self.context.settings.session_timeout_max_ms.to_string()),
+            (
+                "minSessionTimeout",
+                self.context.settings.session_timeout_min_ms.to_string(),
+            ),
+            (
+                "maxSessionTimeout",
+                self.context.settings.session_timeout_max_ms.to_string(),
+            ),
             ("clientPortListenBacklog", backlog),
-            ("serverId", membership.map_or(0, |membership| membership.my_id.to_u64()).to_string()),
+            (
+                "serverId",
+                membership.map_or(0, |membership| membership.my_id.to_u64()).to_string(),
+            ),
         ];
         pairs.extend(membership.into_iter().flat_map(of_member));
         pairs.push(("ringkeeper.layout", self.context.settings.layout.clone()));
         pairs.push(("ringkeeper.connectionMemoryMb", local.connection_memory_mib.to_string()));
-        pairs.extend(local.proxy_protocol.port.map(|port| ("ringkeeper.proxyProtocolPort", port.to_string())));
+        pairs.extend(
+            local
+                .proxy_protocol
+                .port
+                .map(|port| ("ringkeeper.proxyProtocolPort", port.to_string())),
+        );
         let mut text: String = pairs.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         // Without a leader, the membership may be out of date.
         if membership.is_some() && self.context.mode != Mode::ReadOnly {
@@ -50,16 +72,27 @@ impl Reporter<'_> {
     /// credentials could not read the list.
     pub(crate) fn member_list(&self) -> Option<String> {
         let config = &self.context.settings.config;
-        let membership = config.membership.as_ref().filter(|_| config.local.auth.enforced_schemes.is_empty())?;
-        self.context.tree.borrow().readable(CONFIG, &[], &self.context.settings.schemes).ok()?;
+        let membership = config
+            .membership
+            .as_ref()
+            .filter(|_| config.local.auth.enforced_schemes.is_empty())?;
+        self.context
+            .tree
+            .borrow()
+            .readable(CONFIG, &[], &self.context.settings.schemes)
+            .ok()?;
         // The tree has no list until the member has had a leader.
-        let list = Some(self.ensemble_text()).filter(|text| !text.is_empty()).unwrap_or_else(|| membership.text());
+        let list = Some(self.ensemble_text())
+            .filter(|text| !text.is_empty())
+            .unwrap_or_else(|| membership.text());
         Some(format!("serverId={}\n{list}\n", membership.my_id.to_u64()))
     }
 
     fn ensemble_text(&self) -> String {
         let tree = self.context.tree.borrow();
-        let data = tree.get(CONFIG).and_then(|node| node.data().map(|data| data.as_slice().to_vec()));
+        let data = tree
+            .get(CONFIG)
+            .and_then(|node| node.data().map(|data| data.as_slice().to_vec()));
         String::from_utf8_lossy(&data.unwrap_or_default()).into_owned()
     }
 

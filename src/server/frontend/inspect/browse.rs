@@ -77,39 +77,82 @@ impl<'q> Browsing<'q> {
         tree::path::validate(&query.path).map_err(|_| Code::BadArguments)?;
         let (mut tree, schemes) = (context.tree.borrow_mut(), &context.settings.schemes);
         let node = tree.readable(&query.path, &query.identities, schemes)?;
-        let data = node.data().map(|data| data.as_slice().iter().take(DATA_LEN_MAX).copied().collect());
+        let data = node
+            .data()
+            .map(|data| data.as_slice().iter().take(DATA_LEN_MAX).copied().collect());
         let (acl, stat) = tree.read_acl(&query.path, &query.identities, schemes)?;
-        let view =
-            NodeView { stat, data, acl: acl.into_owned(), children: Vec::new(), has_more: false, previews: Vec::new() };
+        let view = NodeView {
+            stat,
+            data,
+            acl: acl.into_owned(),
+            children: Vec::new(),
+            has_more: false,
+            previews: Vec::new(),
+        };
         let (listing, _) = tree.listing_begin(&query.path).ok_or(Code::NoNode)?;
-        let first = FirstNames { query, names: BTreeSet::new() };
-        Ok(Browsing { view, listing, first, in_sequence: FirstInSequence::default() })
+        let first = FirstNames {
+            query,
+            names: BTreeSet::new(),
+        };
+        Ok(Browsing {
+            view,
+            listing,
+            first,
+            in_sequence: FirstInSequence::default(),
+        })
     }
 
     /// Scans one slice of children. Returns false when done.
     pub fn step(&mut self, context: &Context) -> bool {
-        context.tree.borrow_mut().listing_step(self.listing, SLICE_NAMES, |name| {
-            self.first.offer(name);
-            self.in_sequence.offer(name);
-        })
+        context
+            .tree
+            .borrow_mut()
+            .listing_step(self.listing, SLICE_NAMES, |name| {
+                self.first.offer(name);
+                self.in_sequence.offer(name);
+            })
     }
 
     pub fn end(self, context: &Context) -> NodeView {
         let (tree, FirstNames { query, names }) = (context.tree.borrow(), self.first);
         let (parent, schemes) = (query.path.trim_end_matches('/'), &context.settings.schemes);
-        let stat = |name| tree.exists(&format!("{parent}/{name}"), &query.identities, schemes).ok();
-        let children = names.iter().take(CHILDREN_MAX).map(|name| (name.clone(), stat(name))).collect();
+        let stat = |name| {
+            tree.exists(&format!("{parent}/{name}"), &query.identities, schemes)
+                .ok()
+        };
+        let children = names
+            .iter()
+            .take(CHILDREN_MAX)
+            .map(|name| (name.clone(), stat(name)))
+            .collect();
         let previews = self.in_sequence.0.into_iter().filter_map(|(_, name)| {
             let node = match tree.readable(&format!("{parent}/{name}"), &query.identities, schemes) {
                 Ok(node) => node,
-                Err(code) => return (code == Code::NoAuth).then_some(ChildPreview { name, stat: None, data: None }),
+                Err(code) => {
+                    return (code == Code::NoAuth).then_some(ChildPreview {
+                        name,
+                        stat: None,
+                        data: None,
+                    });
+                }
             };
             let stat = node.stat();
-            let data = node.data().filter(|data| stat.ephemeral_owner != 0 || data.as_slice().starts_with(b"{"));
+            let data = node
+                .data()
+                .filter(|data| stat.ephemeral_owner != 0 || data.as_slice().starts_with(b"{"));
             let data = data.map(|data| data.as_slice()[..data.as_slice().len().min(PREVIEW_LEN_MAX)].to_vec());
-            Some(ChildPreview { name, stat: Some(stat), data })
+            Some(ChildPreview {
+                name,
+                stat: Some(stat),
+                data,
+            })
         });
-        NodeView { children, has_more: names.len() > CHILDREN_MAX, previews: previews.collect(), ..self.view }
+        NodeView {
+            children,
+            has_more: names.len() > CHILDREN_MAX,
+            previews: previews.collect(),
+            ..self.view
+        }
     }
 }
 
@@ -119,8 +162,16 @@ mod tests {
 
     #[test]
     fn the_first_names_of_many_are_kept_in_order() {
-        let query = NodeQuery { path: "/".into(), identities: Vec::new(), after: "n0099".into(), part: "1".into() };
-        let mut first = FirstNames { query: &query, names: BTreeSet::new() };
+        let query = NodeQuery {
+            path: "/".into(),
+            identities: Vec::new(),
+            after: "n0099".into(),
+            part: "1".into(),
+        };
+        let mut first = FirstNames {
+            query: &query,
+            names: BTreeSet::new(),
+        };
         (0..5000).rev().for_each(|number| first.offer(&format!("n{number:04}")));
         assert_eq!(first.names.len(), CHILDREN_MAX + 1);
         assert_eq!(first.names.first().map(|name| &**name), Some("n0100"));

@@ -47,8 +47,19 @@ impl SlowLog {
 
     /// Logs a write that is about to be answered, if it was slow.
     pub(crate) fn on_write(&mut self, request: RequestContext, committed: &Committed, context: &Context, now: Now) {
-        let Some((took_ms, untold)) = self.is_slow(request.received, context, now) else { return };
-        let Committed { txn, stages: StageTimes { prepared, synced, committed }, .. } = committed;
+        let Some((took_ms, untold)) = self.is_slow(request.received, context, now) else {
+            return;
+        };
+        let Committed {
+            txn,
+            stages:
+                StageTimes {
+                    prepared,
+                    synced,
+                    committed,
+                },
+            ..
+        } = committed;
         tracing::warn!(
             op = op_letters(request.op),
             path = ?truncated(txn.op.path()),
@@ -73,7 +84,9 @@ impl SlowLog {
         context: &Context,
         now: Now,
     ) {
-        let Some((took_ms, untold)) = self.is_slow(request.received, context, now) else { return };
+        let Some((took_ms, untold)) = self.is_slow(request.received, context, now) else {
+            return;
+        };
         let path = peek_path(body).and_then(|path| str::from_utf8(path).ok());
 
         tracing::warn!(op = op_letters(request.op), path = ?truncated(path), %session, took_ms, untold, "slow read");
@@ -81,7 +94,10 @@ impl SlowLog {
 
     /// If a line may be logged now, returns how many were suppressed since the last one.
     fn take(&mut self, now: Instant) -> Option<u64> {
-        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= SECOND) {
+        if self
+            .since
+            .is_none_or(|since| now.saturating_duration_since(since) >= SECOND)
+        {
             (self.since, self.lines) = (Some(now), 0);
         }
         if self.lines == LINES_MAX {

@@ -130,8 +130,25 @@ impl StatusQueries {
         self.last = self.last.wrapping_add(1);
         let (number, missing, metrics) = (self.last, context.count + 1, context.shared.admin_metrics());
         let (began, (frontends, replica)) = (now.instant, Default::default());
-        self.open.push((requester, StatusQuery { number, began, command, missing, metrics, frontends, replica }));
-        context.to_replica.post(ToReplica::QueryStatus(StatusQueryId { frontend: context.index, number }, command));
+        self.open.push((
+            requester,
+            StatusQuery {
+                number,
+                began,
+                command,
+                missing,
+                metrics,
+                frontends,
+                replica,
+            },
+        ));
+        context.to_replica.post(ToReplica::QueryStatus(
+            StatusQueryId {
+                frontend: context.index,
+                number,
+            },
+            command,
+        ));
         context.wakeups.status_query.notify();
     }
 
@@ -152,7 +169,10 @@ impl StatusQueries {
     }
 
     pub fn take_expired(&mut self, now: Now) -> Option<(Requester, StatusQuery)> {
-        let at = self.open.iter().position(|(_, query)| now.instant >= query.began + STATUS_QUERY_TIMEOUT)?;
+        let at = self
+            .open
+            .iter()
+            .position(|(_, query)| now.instant >= query.began + STATUS_QUERY_TIMEOUT)?;
         let StatusQuery { command, missing, .. } = self.open[at].1;
         tracing::warn!(word = ?command, missing, "status query timed out: the result lacks the data of some cores");
         Some(self.open.swap_remove(at))

@@ -32,7 +32,13 @@ enum Event {
 }
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
-    let ops = &[Some(OpCode::GetData), Some(OpCode::MultiRead), Some(OpCode::SetData), Some(OpCode::Sync), None];
+    let ops = &[
+        Some(OpCode::GetData),
+        Some(OpCode::MultiRead),
+        Some(OpCode::SetData),
+        Some(OpCode::Sync),
+        None,
+    ];
     let event = prop_oneof![
         40 => proptest::sample::select(ops).prop_map(Event::Request),
         10 => Just(Event::Commit),
@@ -44,7 +50,12 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 }
 
 fn request(xid: usize, op: Option<OpCode>) -> RequestContext {
-    RequestContext { xid: xid as i32, op, extension: None, received: Instant::now() }
+    RequestContext {
+        xid: xid as i32,
+        op,
+        extension: None,
+        received: Instant::now(),
+    }
 }
 
 struct Pair {
@@ -69,7 +80,11 @@ impl Pair {
         let after_control = matches!(self.model.last(), Some(State::Control(_)));
         let must_wait = after_control || (is_write && self.model.contains(&State::LongRead));
         assert_eq!(self.pipeline.may_start(|| is_write), !must_wait);
-        let read = |is_long| Answer::Read { body: Bytes::new(), identities: Arc::default(), is_long };
+        let read = |is_long| Answer::Read {
+            body: Bytes::new(),
+            identities: Arc::default(),
+            is_long,
+        };
         let state = match op {
             _ if must_wait => return,
             Some(OpCode::SetData) => State::Write(self.pipeline.submit(request, 100, true)),
@@ -125,7 +140,11 @@ impl Pair {
     fn answer_ready(&mut self) {
         while let Some((turn, answer)) = self.pipeline.next() {
             if let Answer::Read { is_long: true, .. } = answer {
-                let point = ReadPoint { view: ReadView::CURRENT, zxid: 0, identities: Arc::default() };
+                let point = ReadPoint {
+                    view: ReadView::CURRENT,
+                    zxid: 0,
+                    identities: Arc::default(),
+                };
                 let reply = Box::new(PendingMultiRead::new(
                     &[],
                     Extensions::Off,
@@ -178,8 +197,24 @@ fn totals_cover_exactly_the_live_pipelines() {
         full.submit(request(1, Some(OpCode::SetData)), 10, true);
     }
     other.submit(request(0, Some(OpCode::Delete)), 7, false);
-    let Backlog { requests, writes, queues, large_bytes, .. } = totals.get();
-    assert_eq!((requests, writes, queues, large_bytes), (LEN_MAX, LEN_MAX, 2, 10 * LEN_MAX));
+    let Backlog {
+        requests,
+        writes,
+        queues,
+        large_bytes,
+        ..
+    } = totals.get();
+    assert_eq!(
+        (requests, writes, queues, large_bytes),
+        (LEN_MAX, LEN_MAX, 2, 10 * LEN_MAX)
+    );
     drop(full);
-    assert_eq!(totals.get(), Backlog { queues: 1, held_bytes: size_of::<Entry>() + 7, ..Backlog::default() });
+    assert_eq!(
+        totals.get(),
+        Backlog {
+            queues: 1,
+            held_bytes: size_of::<Entry>() + 7,
+            ..Backlog::default()
+        }
+    );
 }

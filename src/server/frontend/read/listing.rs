@@ -28,7 +28,8 @@ pub(super) fn is_long(node: Option<NodeRef<'_>>, kind: ReadKind) -> bool {
     let is_wide = |node: NodeRef<'_>| {
         node.child_count() >= work::slice_len(CHILDREN_MIN) || node.has_names_above(NAMES_MIN_BYTES)
     };
-    kind.filter().is_some_and(|filter| filter != ListFilter::All || node.is_some_and(is_wide))
+    kind.filter()
+        .is_some_and(|filter| filter != ListFilter::All || node.is_some_and(is_wide))
 }
 
 /// A listing in progress.
@@ -52,13 +53,26 @@ impl PendingListing {
     /// Begins listing a node that exists at `point`.
     pub(crate) fn new(tree: &mut Tree, path: &str, kind: ReadKind, point: ReadPoint) -> PendingListing {
         let node = tree.get_in(point.view, path).expect("the node was just found");
-        let (stat, filter) = ((kind != ReadKind::Children).then_some(node.stat), kind.filter().expect("it is a list"));
+        let (stat, filter) = (
+            (kind != ReadKind::Children).then_some(node.stat),
+            kind.filter().expect("it is a list"),
+        );
         let candidates = match node.unchanged {
             Some(_) => (filter != ListFilter::All).then(Vec::new),
             None => Some(tree.deleted_children(point.view, path).collect()),
         };
         let (current, names) = (tree.listing_begin(path).map(|(id, _)| id), ChunkedReply::default());
-        PendingListing { point, path: path.into(), stat, filter, current, candidates, page: None, names, count: 0 }
+        PendingListing {
+            point,
+            path: path.into(),
+            stat,
+            filter,
+            current,
+            candidates,
+            page: None,
+            names,
+            count: 0,
+        }
     }
 
     /// Restricts a list of all current children to one page.
@@ -120,7 +134,9 @@ impl PendingListing {
         let mut record = ChunkedReply::default();
         record.writer().count(Some(self.count));
         record.append(self.names);
-        self.stat.iter().for_each(|stat| codec::reply::encode_stat(stat, &mut record.writer()));
+        self.stat
+            .iter()
+            .for_each(|stat| codec::reply::encode_stat(stat, &mut record.writer()));
         if let Some(page) = &self.page {
             record.writer().bool(page.has_more());
         }
@@ -142,7 +158,9 @@ impl PendingListing {
 
     fn includes(&self, name: &str, tree: &Tree, schemes: &Schemes) -> Result<bool, Code> {
         let path = [self.path.trim_end_matches('/'), "/", name].concat();
-        let Some(child) = tree.get_in(self.point.view, &path) else { return Ok(false) };
+        let Some(child) = tree.get_in(self.point.view, &path) else {
+            return Ok(false);
+        };
         match self.filter {
             ListFilter::All => Ok(true),
             _ if !schemes.allow(child.acl, perms::READ, &self.point.identities) => Err(Code::NoAuth),

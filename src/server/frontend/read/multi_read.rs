@@ -49,7 +49,9 @@ const NAME_BYTES: usize = 32;
 pub(super) fn is_long(tree: &Tree, body: &[u8]) -> bool {
     let (mut reader, mut reply_bytes) = (Reader::new(body), 0);
     for _ in 0..slice_len(SLICE_READS) {
-        let Ok(Some(op)) = ReadOp::next(&mut reader, Extensions::Reads) else { return false };
+        let Ok(Some(op)) = ReadOp::next(&mut reader, Extensions::Reads) else {
+            return false;
+        };
         let node = tree.get(&op.path);
         if reply_bytes >= SLICE_BYTES || listing::is_long(node, op.kind) {
             break;
@@ -101,7 +103,9 @@ impl TreeView<'_> {
             if out.body_len() >= SLICE_BYTES {
                 return Err(Unanswered::ManyReads(count));
             }
-            let len = self.answer(ReadView::CURRENT, &op, out, Some(traffic)).ok_or(Unanswered::ManyReads(count))?;
+            let len = self
+                .answer(ReadView::CURRENT, &op, out, Some(traffic))
+                .ok_or(Unanswered::ManyReads(count))?;
             spend(&mut left, len)?;
         }
         Err(Unanswered::ManyReads(slice_len(SLICE_READS)))
@@ -129,8 +133,11 @@ impl TreeView<'_> {
             (Some(_), _) => return None,
         };
         op.encode_header(0, &mut out.writer());
-        let len =
-            if op.kind == ReadKind::Data { put_data(node.data, out) } else { names.map_or(0, |it| put_names(it, out)) };
+        let len = if op.kind == ReadKind::Data {
+            put_data(node.data, out)
+        } else {
+            names.map_or(0, |it| put_names(it, out))
+        };
         if op.kind != ReadKind::Children {
             codec::reply::encode_stat(&node.stat, &mut out.writer());
         }
@@ -192,7 +199,11 @@ impl PendingMultiRead {
         recorded: usize,
         xid: Option<i32>,
     ) -> PendingMultiRead {
-        let (body, pass, answer) = (Bytes::copy_from_slice(body), Pass::Buffering { xid }, ChunkedReply::default());
+        let (body, pass, answer) = (
+            Bytes::copy_from_slice(body),
+            Pass::Buffering { xid },
+            ChunkedReply::default(),
+        );
         PendingMultiRead {
             point,
             listing: None,
@@ -220,7 +231,11 @@ impl PendingMultiRead {
 
     /// Returns the length of the reply, once it is being streamed.
     pub(crate) fn streamed_len(&self) -> Option<usize> {
-        if let Pass::Streaming { len, .. } = self.pass { Some(len) } else { None }
+        if let Pass::Streaming { len, .. } = self.pass {
+            Some(len)
+        } else {
+            None
+        }
     }
 
     /// Compares the next paths. After the last one, tells the tree which nodes this reply needs.
@@ -233,7 +248,13 @@ impl PendingMultiRead {
                 return tree.narrow_view(self.point.view, &search.prefix.unwrap_or_default());
             };
             let prefix = search.prefix.get_or_insert_with(|| op.path.as_bytes().into());
-            prefix.truncate(op.path.bytes().zip(&*prefix).take_while(|(one, other)| one == *other).count());
+            prefix.truncate(
+                op.path
+                    .bytes()
+                    .zip(&*prefix)
+                    .take_while(|(one, other)| one == *other)
+                    .count(),
+            );
         }
         search.compared_bytes = self.body.len() - reader.rest().len();
         self.prefix = Some(search);
@@ -293,8 +314,16 @@ impl PendingMultiRead {
             self.pass = Pass::Measuring { xid, len };
         } else {
             self.answer.writer().count(Some(len));
-            ReplyHeader { xid, zxid: self.point.zxid, err: 0 }.encode(&mut self.answer.writer());
-            self.pass = Pass::Streaming { len, written: ReplyHeader::LEN_MIN };
+            ReplyHeader {
+                xid,
+                zxid: self.point.zxid,
+                err: 0,
+            }
+            .encode(&mut self.answer.writer());
+            self.pass = Pass::Streaming {
+                len,
+                written: ReplyHeader::LEN_MIN,
+            };
             (self.read_bytes, self.recorded) = (0, usize::MAX);
             self.left = MultiReadLimits::default();
         }
@@ -330,7 +359,11 @@ impl PendingMultiRead {
         traffic: Option<&mut Namespaces>,
     ) -> Result<bool, Code> {
         let Some(mut listing) = self.listing.take() else {
-            let view = TreeView { tree, schemes, identities: &self.point.identities };
+            let view = TreeView {
+                tree,
+                schemes,
+                identities: &self.point.identities,
+            };
             match view.answer(self.point.view, op, &mut self.answer, traffic) {
                 Some(len) => spend(&mut self.left, len)?,
                 None => self.listing = Some(PendingListing::new(tree, &op.path, op.kind, self.point.clone())),

@@ -23,7 +23,13 @@ impl PageSelection {
     /// Begins the page that a client has requested, using at most `bytes_max` of memory or one name.
     pub fn new(page: &ChildPage<'_>, bytes_max: usize) -> PageSelection {
         let bytes_max = bytes_max.min(page.len_max as usize);
-        PageSelection { after: (*page.after).into(), bytes_max, names: BinaryHeap::new(), bytes: 0, ceiling: None }
+        PageSelection {
+            after: (*page.after).into(),
+            bytes_max,
+            names: BinaryHeap::new(),
+            bytes: 0,
+            ceiling: None,
+        }
     }
 
     pub fn offer(&mut self, name: &str) {

@@ -67,7 +67,10 @@ impl LongReplies {
     }
 
     pub fn current(&self, is_memory_short: bool) -> Option<ConnId> {
-        self.conns.get(self.next).copied().filter(|_| self.next == 0 || !is_memory_short)
+        self.conns
+            .get(self.next)
+            .copied()
+            .filter(|_| self.next == 0 || !is_memory_short)
     }
 
     pub fn remove(&mut self, id: ConnId) {
@@ -157,8 +160,16 @@ impl Responder<'_> {
     }
 
     fn read_point(&self, identities: &[Identity], needs_view: bool) -> ReadPoint {
-        let view = if needs_view { self.context.tree.borrow_mut().open_view() } else { ReadView::CURRENT };
-        ReadPoint { view, zxid: self.context.zxid(), identities: identities.into() }
+        let view = if needs_view {
+            self.context.tree.borrow_mut().open_view()
+        } else {
+            ReadView::CURRENT
+        };
+        ReadPoint {
+            view,
+            zxid: self.context.zxid(),
+            identities: identities.into(),
+        }
     }
 
     fn begin_long_reply(&mut self, turn: Turn, reply: LongReply) {
@@ -193,7 +204,11 @@ impl Responder<'_> {
         let has_more = self.write_slice();
         self.budget.update(self.conn);
         let (peer, session, is_streaming) = (self.conn.peer(), self.conn.session, self.is_streaming());
-        let reply = self.conn.pipeline.long_reply().expect("a listed connection has a long reply");
+        let reply = self
+            .conn
+            .pipeline
+            .long_reply()
+            .expect("a listed connection has a long reply");
         let is_too_long = has_more.is_ok() && !is_streaming && self.budget.is_exceeded_by(reply.held_bytes());
         if !is_too_long && !reply.is_too_long() {
             return has_more;
@@ -210,7 +225,12 @@ impl Responder<'_> {
     fn write_slice(&mut self) -> Result<bool, Code> {
         work::charge(STEP_UNITS);
         let (tree, schemes) = (&mut *self.context.tree.borrow_mut(), &self.context.settings.schemes);
-        match self.conn.pipeline.long_reply().expect("a listed connection has a long reply") {
+        match self
+            .conn
+            .pipeline
+            .long_reply()
+            .expect("a listed connection has a long reply")
+        {
             _ if self.conn.link.is_closed() => Ok(false),
             LongReply::Listing(listing) => {
                 let has_more = listing.step(tree, schemes);
@@ -219,10 +239,15 @@ impl Responder<'_> {
                 has_more
             }
             LongReply::MultiRead(reads) => {
-                let has_more =
-                    reads.step(tree, schemes, self.budget.reply_max_bytes(), &mut self.metrics.namespaces)?;
+                let has_more = reads.step(
+                    tree,
+                    schemes,
+                    self.budget.reply_max_bytes(),
+                    &mut self.metrics.namespaces,
+                )?;
                 if let Some(part) = reads.take_streamed() {
-                    part.into_chunks().for_each(|chunk| self.conn.link.outbox().raw_shared(chunk));
+                    part.into_chunks()
+                        .for_each(|chunk| self.conn.link.outbox().raw_shared(chunk));
                     self.output.flush(self.conn, self.budget);
                     self.conn.touch(self.context, self.now);
                 }
@@ -233,13 +258,21 @@ impl Responder<'_> {
 
     fn end_long_reply(&mut self, refusal: Option<Code>) {
         self.long_replies.remove(self.conn.id);
-        self.conn.pipeline.long_reply().iter().for_each(|reply| reply.release(&mut self.context.tree.borrow_mut()));
+        self.conn
+            .pipeline
+            .long_reply()
+            .iter()
+            .for_each(|reply| reply.release(&mut self.context.tree.borrow_mut()));
         self.conn.reader.notify();
         // The reply of a closed connection is incomplete. It is dropped together with the connection.
         if self.conn.link.is_closed() {
             return;
         }
-        let (turn, reply) = self.conn.pipeline.take_long_reply().expect("a listed connection has a long reply");
+        let (turn, reply) = self
+            .conn
+            .pipeline
+            .take_long_reply()
+            .expect("a listed connection has a long reply");
         let zxid = reply.point().zxid;
         match (reply, refusal) {
             (_, Some(code)) => self.reply_code(turn, zxid, code.to_i32()),
@@ -250,13 +283,18 @@ impl Responder<'_> {
             (LongReply::Listing(listing), None) => {
                 let (path, len) = listing.path_and_len();
                 if is_long_list(len, self.context) && !listing.is_page() {
-                    self.stats.sizes.on_long_list(path, len, self.conn, self.metrics, self.now.monotonic);
+                    self.stats
+                        .sizes
+                        .on_long_list(path, len, self.conn, self.metrics, self.now.monotonic);
                 }
                 let record = listing.finish(Some(&mut self.metrics.namespaces));
                 self.reply(turn, zxid, |frame| record.append_to(frame));
             }
         }
-        self.conn.link.outbox().raw(&std::mem::take(&mut self.conn.notifications.held));
+        self.conn
+            .link
+            .outbox()
+            .raw(&std::mem::take(&mut self.conn.notifications.held));
         self.budget.update(self.conn);
         self.answer_ready();
     }

@@ -29,7 +29,9 @@ pub struct ReplyStats {
 
 impl ReplyStats {
     pub fn end_turn(&mut self, mode: Mode, metrics: &mut Metrics) {
-        let reads @ 1.. = std::mem::take(&mut self.reads) else { return };
+        let reads @ 1.. = std::mem::take(&mut self.reads) else {
+            return;
+        };
         metrics.record(Summary::ReadsIssued, reads);
         // ZooKeeper counts reads in these write-path queues too, on servers that have them.
         if matches!(mode, Mode::Standalone | Mode::Leader) {
@@ -52,7 +54,9 @@ impl Responder<'_> {
         match &mut self.stats.immediate_reads {
             // `now` is the time at which this read arrived, so its latency is known only later.
             Some(reads) if !is_write && took.is_zero() => *reads += 1,
-            _ => self.metrics.time(if is_write { Latency::Update } else { Latency::Read }, took),
+            _ => self
+                .metrics
+                .time(if is_write { Latency::Update } else { Latency::Read }, took),
         }
         self.stats.reads += u64::from(!is_write);
         // A reply is stale if its session could have expired since the request arrived.

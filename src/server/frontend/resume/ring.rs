@@ -61,7 +61,14 @@ impl ResultRing {
     /// Creates a ring that does not record yet. With a limit of 0 it never does.
     pub fn new(limit_bytes: usize, is_tree_exact: bool) -> ResultRing {
         let (closed, open) = (VecDeque::new(), Chunk::default());
-        ResultRing { limit_bytes, is_tree_exact, floor: None, closed, closed_bytes: 0, open }
+        ResultRing {
+            limit_bytes,
+            is_tree_exact,
+            floor: None,
+            closed,
+            closed_bytes: 0,
+            open,
+        }
     }
 
     /// Starts recording after the `applied` zxid, if it can and has not started yet. Returns whether it records.
@@ -131,7 +138,9 @@ impl<'r> Outcome<'r> {
 
     /// Returns the changed nodes in firing order.
     pub fn changes(self) -> impl Iterator<Item = NodeChange<'r>> {
-        let Chunk { changes, paths, acls, .. } = self.chunk;
+        let Chunk {
+            changes, paths, acls, ..
+        } = self.chunk;
         changes[self.entry.changes.clone()].iter().map(|change| NodeChange {
             kind: change.kind,
             path: &paths[change.path.clone()],
@@ -142,9 +151,22 @@ impl<'r> Outcome<'r> {
 
     /// Returns the reply, if the transaction is a write of `session`.
     pub fn reply_to(self, session: SessionId) -> Option<Reply<'r>> {
-        let Entry { zxid, cxid, code, ref record, .. } = *self.entry;
-        let header = ReplyHeader { xid: cxid.to_i32(), zxid: zxid.to_wire(), err: code };
-        (self.entry.session == session).then(|| Reply { header, record: &self.chunk.records[record.clone()] })
+        let Entry {
+            zxid,
+            cxid,
+            code,
+            ref record,
+            ..
+        } = *self.entry;
+        let header = ReplyHeader {
+            xid: cxid.to_i32(),
+            zxid: zxid.to_wire(),
+            err: code,
+        };
+        (self.entry.session == session).then(|| Reply {
+            header,
+            record: &self.chunk.records[record.clone()],
+        })
     }
 }
 
@@ -195,16 +217,33 @@ impl Chunk {
             let path = self.paths.len()..self.paths.len() + change.path.len();
             self.paths.push_str(change.path);
             let (acl, parent_acl) = (self.index_of(change.acl), self.index_of(change.parent_acl));
-            self.changes.push(Change { kind: change.kind, path, acl, parent_acl });
+            self.changes.push(Change {
+                kind: change.kind,
+                path,
+                acl,
+                parent_acl,
+            });
         }
         let (record, changes) = (record_start..self.records.len(), changes_start..self.changes.len());
-        let Txn { zxid, session, cxid, .. } = *txn;
-        self.entries.push(Entry { zxid, session, cxid, code: result.header_code(), record, changes });
+        let Txn {
+            zxid, session, cxid, ..
+        } = *txn;
+        self.entries.push(Entry {
+            zxid,
+            session,
+            cxid,
+            code: result.header_code(),
+            record,
+            changes,
+        });
     }
 
     /// Returns the index of `acl`, which is added unless it was used recently.
     fn index_of(&mut self, acl: &AclList) -> u32 {
-        let recent = (0..self.acls.len()).rev().take(ACLS_SEARCHED_MAX).find(|at| self.acls[*at] == *acl);
+        let recent = (0..self.acls.len())
+            .rev()
+            .take(ACLS_SEARCHED_MAX)
+            .find(|at| self.acls[*at] == *acl);
         let at = recent.unwrap_or_else(|| {
             let entry_bytes = |entry: &Acl| size_of::<Acl>() + entry.scheme.len() + entry.id.len();
             self.acl_bytes += size_of::<AclList>() + acl.iter().map(entry_bytes).sum::<usize>();

@@ -18,21 +18,33 @@ impl Crowd {
     fn with(limit: &str, count: usize) -> Crowd {
         let mut harness = Harness::with(&[limit]);
         let clients = (0..count).map(|_| harness.connect()).collect();
-        let mut crowd = Crowd { harness, clients, admitted: VecDeque::new() };
+        let mut crowd = Crowd {
+            harness,
+            clients,
+            admitted: VecDeque::new(),
+        };
         (0..4 * count).for_each(|at| crowd.send(at / 4));
         crowd
     }
 
     fn send(&mut self, client: usize) {
-        let create = CreateRequest { path: Some("/a".into()), data: None, acl: Some(vec![Acl::open()]), flags: 0 };
-        self.harness.send(&mut self.clients[client], 1, &Request::Create(create));
+        let create = CreateRequest {
+            path: Some("/a".into()),
+            data: None,
+            acl: Some(vec![Acl::open()]),
+            flags: 0,
+        };
+        self.harness
+            .send(&mut self.clients[client], 1, &Request::Create(create));
         self.run_woken();
     }
 
     fn run_woken(&mut self) {
         let frontend = &mut self.harness.frontend;
-        while let Some(client) =
-            self.clients.iter_mut().find(|it| frontend.conns.get(it.id).is_some_and(|it| it.reader.take()))
+        while let Some(client) = self
+            .clients
+            .iter_mut()
+            .find(|it| frontend.conns.get(it.id).is_some_and(|it| it.reader.take()))
         {
             frontend.on_bytes(client.id, &mut client.inbox, Now::read());
             frontend.end_turn();
@@ -48,7 +60,11 @@ impl Crowd {
     /// Answers a write, and returns its client.
     fn answer(&mut self, reply_to: ReplyTo) -> usize {
         let client = reply_to.origin.conn.slot as usize;
-        self.harness.commit(self.clients[client].session, Some(reply_to), TxnOp::Error(Code::NodeExists.to_i32()));
+        self.harness.commit(
+            self.clients[client].session,
+            Some(reply_to),
+            TxnOp::Error(Code::NodeExists.to_i32()),
+        );
         client
     }
 
@@ -78,7 +94,10 @@ fn clients_at_the_throttle_get_equal_shares() {
         let mut crowd = Crowd::with(&format!("zookeeper.request_throttle_max_requests={limit}"), 4);
         let mut replies = [0; 4];
         crowd.run(100, &mut replies);
-        assert!(replies.iter().all(|count| (20..=30).contains(count)), "{limit}: {replies:?}");
+        assert!(
+            replies.iter().all(|count| (20..=30).contains(count)),
+            "{limit}: {replies:?}"
+        );
     }
 }
 
@@ -109,7 +128,9 @@ fn a_client_in_a_long_queue_sends_one_request_per_check() {
 #[test]
 fn a_connection_that_closes_gives_its_reserved_places_to_the_next() {
     let mut crowd = Crowd::new(8);
-    std::mem::take(&mut crowd.admitted).into_iter().for_each(|reply_to| _ = crowd.answer(reply_to));
+    std::mem::take(&mut crowd.admitted)
+        .into_iter()
+        .for_each(|reply_to| _ = crowd.answer(reply_to));
     for client in &crowd.clients[..7] {
         assert!(!crowd.harness.frontend.disconnect(client.id));
         crowd.harness.frontend.end_turn();

@@ -13,16 +13,31 @@ fn add_children(harness: &mut Harness, client: &Client) {
 }
 
 fn list() -> Request<'static> {
-    Request::GetChildren(GetChildrenRequest { path: "/list".into(), watch: false })
+    Request::GetChildren(GetChildrenRequest {
+        path: "/list".into(),
+        watch: false,
+    })
 }
 
 fn multi_read(path: &str, count: usize) -> Request<'_> {
-    let read = || MultiReadOp::GetData(GetDataRequest { path: path.into(), watch: false });
-    Request::MultiRead(MultiReadRequest { ops: std::iter::repeat_with(read).take(count).collect() })
+    let read = || {
+        MultiReadOp::GetData(GetDataRequest {
+            path: path.into(),
+            watch: false,
+        })
+    };
+    Request::MultiRead(MultiReadRequest {
+        ops: std::iter::repeat_with(read).take(count).collect(),
+    })
 }
 
 fn create(path: &str) -> Request<'_> {
-    Request::Create(CreateRequest { path: Some(path.into()), data: None, acl: Some(vec![Acl::open()]), flags: 0 })
+    Request::Create(CreateRequest {
+        path: Some(path.into()),
+        data: None,
+        acl: Some(vec![Acl::open()]),
+        flags: 0,
+    })
 }
 
 fn take_write(harness: &mut Harness) -> Option<ReplyTo> {
@@ -33,12 +48,22 @@ fn take_write(harness: &mut Harness) -> Option<ReplyTo> {
 }
 
 fn xids_and_errors(client: &Client) -> Vec<(i32, i32)> {
-    client.replies().iter().map(|(header, _)| (header.xid, header.err)).collect()
+    client
+        .replies()
+        .iter()
+        .map(|(header, _)| (header.xid, header.err))
+        .collect()
 }
 
 /// The replies to a create, a long read, an `exists` with a watch, and the create of the watched znode.
 fn replies_in_order() -> [(i32, i32); 5] {
-    [(1, 0), (2, 0), (3, Code::NoNode.to_i32()), (xid::NOTIFICATION, 0), (4, 0)]
+    [
+        (1, 0),
+        (2, 0),
+        (3, Code::NoNode.to_i32()),
+        (xid::NOTIFICATION, 0),
+        (4, 0),
+    ]
 }
 
 /// Regression: the write was applied while the long reply was pending, so the read saw it and its watch missed it.
@@ -85,14 +110,22 @@ fn a_read_that_becomes_long_while_it_is_queued_does_not_see_a_later_write() {
 #[test]
 fn the_work_of_a_read_that_must_end_at_once_is_bounded() {
     let too_long = Code::MarshallingError;
-    for (extensions, lists, code) in
-        [(Extensions::Off, 100, Code::Ok), (Extensions::Off, 200, too_long), (Extensions::Reads, 200, too_long)]
-    {
+    for (extensions, lists, code) in [
+        (Extensions::Off, 100, Code::Ok),
+        (Extensions::Off, 200, too_long),
+        (Extensions::Reads, 200, too_long),
+    ] {
         let mut harness = Harness::new();
         let mut client = harness.connect();
         harness.frontend.conns.get(client.id).unwrap().dialect.extensions = Some(extensions);
         let first = harness.send_create(&mut client, 1, "/other");
-        let ops = vec![MultiReadOp::GetChildren(GetChildrenRequest { path: "/list".into(), watch: false }); lists];
+        let ops = vec![
+            MultiReadOp::GetChildren(GetChildrenRequest {
+                path: "/list".into(),
+                watch: false
+            });
+            lists
+        ];
         harness.send(&mut client, 2, &Request::MultiRead(MultiReadRequest { ops }));
         let last = harness.send_create(&mut client, 3, "/value");
         add_children(&mut harness, &client);
@@ -132,7 +165,9 @@ fn a_connection_closes_at_a_dropped_write_after_the_earlier_replies() {
 fn an_eager_acl_check_does_not_overtake_an_earlier_write() {
     let mut harness = Harness::with(&["zookeeper.enableEagerACLCheck=true"]);
     let mut client = harness.connect();
-    let TxnOp::Create(open) = create_txn("/closed") else { unreachable!() };
+    let TxnOp::Create(open) = create_txn("/closed") else {
+        unreachable!()
+    };
     let acl = AclList::anyone(tree::acl::perms::READ);
     harness.commit(client.session, None, TxnOp::Create(CreateTxn { acl, ..open }));
     harness.send(&mut client, 1, &create("/closed/a"));

@@ -19,14 +19,23 @@ impl Harness {
 
     fn welcome(&mut self) -> ProxyWelcome {
         let response = ConnectResponse::refused(None);
-        let frame = welcome(&self.frontend.context, &mut self.frontend.results, [127, 0, 0, 1].into(), response);
+        let frame = welcome(
+            &self.frontend.context,
+            &mut self.frontend.results,
+            [127, 0, 0, 1].into(),
+            response,
+        );
         ProxyWelcome::find(&frame).expect("it follows the response")
     }
 
     /// Commits `count` creates whose paths have at least `len` bytes.
     fn create_nodes(&mut self, count: usize, len: usize) {
         for _ in 0..count {
-            self.commit(SessionId::new(1), None, create_txn(&format!("/{}{}", self.committed, "x".repeat(len))));
+            self.commit(
+                SessionId::new(1),
+                None,
+                create_txn(&format!("/{}{}", self.committed, "x".repeat(len))),
+            );
         }
     }
 
@@ -41,8 +50,18 @@ impl Harness {
             persistent_recursive_watches: Some(vec![Some("/".into())]),
         };
         self.receive(client, |writer| {
-            RequestHeader { xid: RESUME_XID, op: RESUME_OP }.encode(writer);
-            ResumeRequest { watches, results_after: 0, write_xids: Vec::new(), is_last: true }.encode(writer);
+            RequestHeader {
+                xid: RESUME_XID,
+                op: RESUME_OP,
+            }
+            .encode(writer);
+            ResumeRequest {
+                watches,
+                results_after: 0,
+                write_xids: Vec::new(),
+                is_last: true,
+            }
+            .encode(writer);
         });
     }
 
@@ -69,7 +88,13 @@ fn commits_during_a_replay_are_sent_once_and_in_order() {
     harness.create_nodes(1, 8);
     let events = (after as i64 + 1..=resumed).map(|zxid| (xid::NOTIFICATION, zxid));
     let expected = events.chain([(RESUME_XID, resumed), (xid::NOTIFICATION, resumed + 1)]);
-    assert!(client.replies().iter().map(|(header, _)| (header.xid, header.zxid)).eq(expected));
+    assert!(
+        client
+            .replies()
+            .iter()
+            .map(|(header, _)| (header.xid, header.zxid))
+            .eq(expected)
+    );
 }
 
 #[test]
@@ -83,7 +108,14 @@ fn a_replay_that_the_ring_overtakes_fails_and_leaves_its_slot_usable() {
     assert_eq!(harness.step(&mut client), ReaderAction::Finish);
     harness.frontend.end_turn();
     let (last, _) = client.replies().pop().unwrap();
-    assert_eq!(last, ReplyHeader { xid: RESUME_XID, zxid: 0, err: Code::RuntimeInconsistency.to_i32() });
+    assert_eq!(
+        last,
+        ReplyHeader {
+            xid: RESUME_XID,
+            zxid: 0,
+            err: Code::RuntimeInconsistency.to_i32()
+        }
+    );
 
     while harness.frontend.disconnect(client.id) {}
     while harness.to_replica.pop().is_some() {}
@@ -117,10 +149,16 @@ fn the_ring_skips_the_catch_up_after_a_snapshot_but_not_one_from_the_log() {
     let mut harness = Harness::new();
     harness.connect_proxy();
     let mut catch_up = |first: Option<ToFrontend>| {
-        harness.deliver(ToFrontend::SetMode { mode: Mode::Idle, config: None });
+        harness.deliver(ToFrontend::SetMode {
+            mode: Mode::Idle,
+            config: None,
+        });
         first.into_iter().for_each(|message| harness.deliver(message));
         harness.create_nodes(3, 8);
-        harness.deliver(ToFrontend::SetMode { mode: Mode::Follower, config: None });
+        harness.deliver(ToFrontend::SetMode {
+            mode: Mode::Follower,
+            config: None,
+        });
         harness.create_nodes(1, 8);
         harness.welcome().replays_after
     };

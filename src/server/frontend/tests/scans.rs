@@ -16,7 +16,11 @@ fn read_all(first: Scan, mut read: impl FnMut(Scan) -> Page) -> Vec<Row> {
     while let Some(scan) = next {
         let slice = Slice::begin();
         let page = read(scan);
-        assert!((page.rows.len() as u64..=work::SLICE_UNITS).contains(&slice.units()), "{} units", slice.units());
+        assert!(
+            (page.rows.len() as u64..=work::SLICE_UNITS).contains(&slice.units()),
+            "{} units",
+            slice.units()
+        );
         rows.extend(page.rows);
         next = page.next;
     }
@@ -31,7 +35,11 @@ fn every_table_is_read_in_pages_of_one_slice() {
         harness.send(client, 1, &watch("/a"));
         tracker.track(client.session, 10_000, Millis::new(0));
         harness.commit(client.session, None, create_txn(&format!("/zookeeper/quota/{number}")));
-        harness.commit(client.session, None, create_txn(&format!("/zookeeper/quota/{number}/zookeeper_limits")));
+        harness.commit(
+            client.session,
+            None,
+            create_txn(&format!("/zookeeper/quota/{number}/zookeeper_limits")),
+        );
     }
     let mut read = |scan| match scan {
         Scan::Expiries(scope, first) => Page::of_expiries(&tracker, scope, first),
@@ -62,7 +70,9 @@ fn a_scan_finds_the_watches_that_stay_while_others_are_removed() {
     }
     let Page { mut rows, next } = harness.frontend.read_page(Scan::Watches(0));
     assert!(harness.frontend.disconnect(leaving.id), "some of its watches remain");
-    let rest = read_all(next.expect("there are more pages"), |scan| harness.frontend.read_page(scan));
+    let rest = read_all(next.expect("there are more pages"), |scan| {
+        harness.frontend.read_page(scan)
+    });
     let stays = |row: &Row| matches!(row, Row::Watch(_, session, _) if *session == staying.session);
     rows.retain(stays);
     assert!(rest.iter().all(stays));
@@ -74,10 +84,20 @@ fn a_full_lane_refuses_only_its_own_commands() {
     let mut harness = Harness::new();
     let mut is_accepted = |command| {
         let (reply, mut report) = oneshot::channel();
-        harness.frontend.query_status(Requester::Thread(reply), command, Now::read());
+        harness
+            .frontend
+            .query_status(Requester::Thread(reply), command, Now::read());
         report.try_recv().is_ok()
     };
     assert!((0..WAITING_MAX).all(|_| is_accepted(FourLetterCommand::Wchp)));
     assert!(!is_accepted(FourLetterCommand::Wchp));
-    assert!([FourLetterCommand::Mntr, FourLetterCommand::Stat, FourLetterCommand::Srvr].into_iter().all(is_accepted));
+    assert!(
+        [
+            FourLetterCommand::Mntr,
+            FourLetterCommand::Stat,
+            FourLetterCommand::Srvr
+        ]
+        .into_iter()
+        .all(is_accepted)
+    );
 }

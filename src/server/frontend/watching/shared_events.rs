@@ -58,23 +58,37 @@ impl Stream {
                 encode_frame(&mut frames, zxid, kind, path);
                 repeats_acl = previous_acl.replace(acl) == Some(acl);
             }
-            events.push(Event { frame: from..start + frames.len(), repeats_acl });
+            events.push(Event {
+                frame: from..start + frames.len(),
+                repeats_acl,
+            });
         }
         frames.shrink_to_fit();
-        Stream { frames: frames.into(), start, events }
+        Stream {
+            frames: frames.into(),
+            start,
+            events,
+        }
     }
 }
 
 impl SharedEvents {
     pub fn encode(changes: &[NodeChange<'_>], zxid: Zxid) -> SharedEvents {
-        let of_nodes = changes.iter().map(|change| Some((EventKind::of(change.kind), change.path, change.acl)));
+        let of_nodes = changes
+            .iter()
+            .map(|change| Some((EventKind::of(change.kind), change.path, change.acl)));
         let of_nodes = Stream::encode(0, zxid, of_nodes);
         let of_parents = changes.iter().map(|change| {
             let changes_list = change.kind != ChangeKind::DataChanged;
             changes_list.then(|| (EventKind::ChildrenChanged, change.parent_path(), change.parent_acl))
         });
         let of_parents = Stream::encode(of_nodes.frames.len() + 1, zxid, of_parents);
-        SharedEvents { of_nodes, of_parents, current: 0, listeners: Vec::new() }
+        SharedEvents {
+            of_nodes,
+            of_parents,
+            current: 0,
+            listeners: Vec::new(),
+        }
     }
 
     /// Continues with the next change.
@@ -91,9 +105,17 @@ impl SharedEvents {
         schemes: &Schemes,
         sender: &mut Sender<'_>,
     ) -> Option<usize> {
-        let stream = if notification.kind == EventKind::ChildrenChanged { &self.of_parents } else { &self.of_nodes };
+        let stream = if notification.kind == EventKind::ChildrenChanged {
+            &self.of_parents
+        } else {
+            &self.of_nodes
+        };
         let Event { frame, repeats_acl } = &stream.events[self.current];
-        let has_previous = conn.notifications.run.as_ref().is_some_and(|run| !run.is_empty() && run.end == frame.start);
+        let has_previous = conn
+            .notifications
+            .run
+            .as_ref()
+            .is_some_and(|run| !run.is_empty() && run.end == frame.start);
         let is_allowed =
             (has_previous && *repeats_acl) || schemes.allow(notification.acl, perms::READ, &conn.identities);
         if !is_allowed {
@@ -114,8 +136,11 @@ impl SharedEvents {
     /// Moves a connection's run into its outbox.
     pub fn end_run(&self, conn: &mut Conn, sender: &mut Sender<'_>) {
         if let Some(run) = conn.notifications.run.as_mut().map(std::mem::take) {
-            let Stream { frames, start, .. } =
-                if run.start < self.of_parents.start { &self.of_nodes } else { &self.of_parents };
+            let Stream { frames, start, .. } = if run.start < self.of_parents.start {
+                &self.of_nodes
+            } else {
+                &self.of_parents
+            };
             // A slice keeps the whole stream alive, but only its own length counts towards the limits.
             let is_shared = run.len() >= SHARED_MIN_BYTES.max(frames.len() / 2);
             sender.append(conn, frames.slice(run.start - start..run.end - start), is_shared);
@@ -125,7 +150,9 @@ impl SharedEvents {
     /// Ends all runs.
     pub fn finish(self, conns: &mut ConnTable, sender: &mut Sender<'_>) {
         for id in &self.listeners {
-            let conn = conns.get(*id).expect("no connection is removed while a transaction notifies");
+            let conn = conns
+                .get(*id)
+                .expect("no connection is removed while a transaction notifies");
             self.end_run(conn, sender);
             conn.notifications.run = None;
         }

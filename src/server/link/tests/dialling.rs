@@ -29,7 +29,10 @@ fn a_failed_dial_reports_the_reason() {
         // None of these connections exists any more.
         for number in 1..5 {
             member.send(SocketId::dialled(number), "nobody hears");
-            member.command([ToLink::Close { socket: SocketId::dialled(number), finish: true }]);
+            member.command([ToLink::Close {
+                socket: SocketId::dialled(number),
+                finish: true,
+            }]);
         }
         member.expect_nothing().await;
         assert!(member.links.has_no_connections());
@@ -49,7 +52,10 @@ fn a_host_name_is_dialled_and_queued_bytes_are_sent() {
                 port,
                 timeout_ms: 20_000,
             },
-            ToLink::Send { socket, bytes: Bytes::from_static(b"hello") },
+            ToLink::Send {
+                socket,
+                bytes: Bytes::from_static(b"hello"),
+            },
         ]);
         left.expect_opened(socket).await;
         left.expect_drained(socket).await;
@@ -67,7 +73,10 @@ fn an_aborted_dial_reports_nothing() {
         sleep(Duration::from_millis(20)).await;
         member.command([ToLink::Close { socket, finish: false }]);
         let at_once = member.dial(2, full);
-        member.command([ToLink::Close { socket: at_once, finish: true }]);
+        member.command([ToLink::Close {
+            socket: at_once,
+            finish: true,
+        }]);
         let name = SocketId::dialled(3);
         member.command([
             ToLink::Dial {
@@ -77,7 +86,10 @@ fn an_aborted_dial_reports_nothing() {
                 port: full.port(),
                 timeout_ms: 20_000,
             },
-            ToLink::Close { socket: name, finish: false },
+            ToLink::Close {
+                socket: name,
+                finish: false,
+            },
         ]);
         sleep(Duration::from_millis(20)).await;
         drop(queued);

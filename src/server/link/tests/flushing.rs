@@ -6,16 +6,34 @@ use super::*;
 fn turns_that_are_ready_together_share_one_flush() {
     run(|| async {
         let ((to_link, from_replica), (to_replica, inlet)) = (near(Rc::default()), near(Rc::default()));
-        let (ends, stop) = (LinkEnds { from_replica, to_replica, mailbox_room: Rc::default() }, Stop::default());
+        let (ends, stop) = (
+            LinkEnds {
+                from_replica,
+                to_replica,
+                mailbox_room: Rc::default(),
+            },
+            Stop::default(),
+        );
         let links = Rc::new(Links::new(loopback(), ends, stop.clone()));
         links.spawn();
-        let (mut left, mut right) = (Member { links, inlet, heard: VecDeque::new(), stop }, Member::listening().await);
+        let (mut left, mut right) = (
+            Member {
+                links,
+                inlet,
+                heard: VecDeque::new(),
+                stop,
+            },
+            Member::listening().await,
+        );
         let socket = left.dial(1, right.address(MemberPort::Quorum));
         left.expect_opened(socket).await;
         let accepted = right.expect_accepted().await;
 
         for turn in ["first", "second"] {
-            to_link.post(ToLink::Send { socket, bytes: turn.into() });
+            to_link.post(ToLink::Send {
+                socket,
+                bytes: turn.into(),
+            });
             left.links.receive_from_near_replica();
         }
         assert_eq!(right.expect_bytes(accepted, 11).await, b"firstsecond");

@@ -10,8 +10,15 @@ use crate::link::messages::ObserverRoute;
 const HELLO: &[u8] = &kind::OBSERVER_INFO.to_be_bytes();
 
 fn settings(port: u16, stall_max: Duration) -> LinkSettings {
-    let observer_master = Some(ObserverMasterSettings { port, connect_timeout: TIMEOUT, stall_max });
-    LinkSettings { observer_master, ..loopback() }
+    let observer_master = Some(ObserverMasterSettings {
+        port,
+        connect_timeout: TIMEOUT,
+        stall_max,
+    });
+    LinkSettings {
+        observer_master,
+        ..loopback()
+    }
 }
 
 /// Returns settings with which no test reaches the stall limit.
@@ -28,7 +35,11 @@ async fn voter(settings: LinkSettings, route: ObserverRoute) -> Member {
 
 fn relay_to(leader: &Member) -> ObserverRoute {
     let quorum_port = leader.address(MemberPort::Quorum).port();
-    ObserverRoute::Relay(Box::new(MemberAddress { host: "127.0.0.1".into(), quorum_port, election_port: 1 }))
+    ObserverRoute::Relay(Box::new(MemberAddress {
+        host: "127.0.0.1".into(),
+        quorum_port,
+        election_port: 1,
+    }))
 }
 
 async fn connect(voter: &Member, first: &[u8]) -> (Member, SocketId) {
@@ -112,8 +123,16 @@ fn only_an_authenticated_observer_of_a_serving_voter_reaches_the_leader() {
             expect_refused(member, &kind::FOLLOWER_INFO.to_be_bytes()).await;
         }
         expect_refused(&voter(patient(), ObserverRoute::Refuse).await, HELLO).await;
-        let login = Some(MemberLogin { own: None, others: MemberVerifier::Users(BTreeMap::new()), is_required: true });
-        expect_refused(&voter(LinkSettings { login, ..patient() }, relay_to(&leader)).await, &HELLO.repeat(4)).await;
+        let login = Some(MemberLogin {
+            own: None,
+            others: MemberVerifier::Users(BTreeMap::new()),
+            is_required: true,
+        });
+        expect_refused(
+            &voter(LinkSettings { login, ..patient() }, relay_to(&leader)).await,
+            &HELLO.repeat(4),
+        )
+        .await;
         leader.expect_nothing().await;
     });
 }
@@ -122,7 +141,14 @@ fn only_an_authenticated_observer_of_a_serving_voter_reaches_the_leader() {
 fn relays_are_limited_separately_from_the_quorum_port() {
     run(|| async {
         let mut leader = Member::listening().await;
-        let mut follower = voter(LinkSettings { accepted_max: 1, ..patient() }, relay_to(&leader)).await;
+        let mut follower = voter(
+            LinkSettings {
+                accepted_max: 1,
+                ..patient()
+            },
+            relay_to(&leader),
+        )
+        .await;
         let _observer = connect(&follower, HELLO).await;
         expect_observer(&mut leader).await;
         expect_refused(&follower, HELLO).await;

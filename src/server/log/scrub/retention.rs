@@ -37,7 +37,9 @@ pub async fn set_aside_damaged(disk: &impl Disk, scrubbing: &Scrubbing) {
 async fn set_aside(disk: &impl Disk, file: &SnapshotFile) -> io::Result<()> {
     // The new snapshot has replaced a damaged one with the same zxid.
     let is_in_place = file.is_in_place(disk).await;
-    let Some(dir) = file.path.parent().filter(|_| is_in_place) else { return Ok(()) };
+    let Some(dir) = file.path.parent().filter(|_| is_in_place) else {
+        return Ok(());
+    };
     let target = dir.join(SET_ASIDE_NAME);
     disk.rename(&file.path, &target).await?;
     tracing::info!(from = %file.path.display(), to = %target.display(), "set a damaged snapshot aside");
@@ -47,11 +49,20 @@ async fn set_aside(disk: &impl Disk, file: &SnapshotFile) -> io::Result<()> {
 /// Returns whether an intact snapshot remains if only the newest `kept` in `dir` are retained. It reads them only if there
 /// are older ones, from which recovery may have started.
 pub async fn is_purge_safe(disk: &impl Disk, dir: &Path, kept: usize) -> bool {
-    let Ok(snapshots) = list(disk, dir).await else { return false };
+    let Ok(snapshots) = list(disk, dir).await else {
+        return false;
+    };
     if snapshots.len() <= kept {
         return true;
     }
-    let targets: Vec<_> = snapshots[..kept].iter().map(|(seq, path)| (*seq, disk.scrub_target(path))).collect();
-    let verify = move || targets.iter().any(|(seq, target)| verify_snapshot(target, *seq, &mut |_| ()).is_ok());
+    let targets: Vec<_> = snapshots[..kept]
+        .iter()
+        .map(|(seq, path)| (*seq, disk.scrub_target(path)))
+        .collect();
+    let verify = move || {
+        targets
+            .iter()
+            .any(|(seq, target)| verify_snapshot(target, *seq, &mut |_| ()).is_ok())
+    };
     ThreadPool::serial("scrub").run(verify).await.unwrap_or(false)
 }

@@ -46,7 +46,10 @@ mod tests {
     #[test]
     fn a_sync_covers_all_earlier_zxids() {
         let start = Instant::now();
-        let at = |ms| CompletedSync { at: start + Duration::from_millis(ms), took: Duration::ZERO };
+        let at = |ms| CompletedSync {
+            at: start + Duration::from_millis(ms),
+            took: Duration::ZERO,
+        };
         let mut syncs = SyncHistory::default();
         syncs.note(Zxid::from_u64(3), at(1));
         syncs.note(Zxid::from_u64(5), at(2));
@@ -63,11 +66,17 @@ mod tests {
             for zxid in [3, 5, 7] {
                 syncs.note(
                     Zxid::from_u64(zxid),
-                    CompletedSync { at: start + Duration::from_secs(round), took: Duration::ZERO },
+                    CompletedSync {
+                        at: start + Duration::from_secs(round),
+                        took: Duration::ZERO,
+                    },
                 );
             }
         }
         assert_eq!(syncs.0.len(), 3);
-        assert_eq!(syncs.of(Zxid::from_u64(6)).map(|sync| sync.at), Some(start + Duration::from_secs(99)));
+        assert_eq!(
+            syncs.of(Zxid::from_u64(6)).map(|sync| sync.at),
+            Some(start + Duration::from_secs(99))
+        );
     }
 }

@@ -77,13 +77,18 @@ impl Forwarded {
     pub fn take_unanswered(&mut self) -> impl Iterator<Item = (SessionId, ForwardedOp)> + use<> {
         let mut sessions: Vec<_> = self.0.drain().collect();
         sessions.sort_unstable_by_key(|(session, _)| session.to_i64());
-        sessions.into_iter().flat_map(|(session, ops)| ops.into_iter().map(move |(_, op)| (session, op)))
+        sessions
+            .into_iter()
+            .flat_map(|(session, ops)| ops.into_iter().map(move |(_, op)| (session, op)))
     }
 
     /// Returns the sessions whose handshake waits for their creation.
     pub fn opening(&self) -> Vec<SessionId> {
         let is_handshake = |op: &ForwardedOp| matches!(op, ForwardedOp::CreateSession { reply_to: Some(_), .. });
-        let opening = self.0.iter().filter(|(_, ops)| ops.front().is_some_and(|(_, op)| is_handshake(op)));
+        let opening = self
+            .0
+            .iter()
+            .filter(|(_, ops)| ops.front().is_some_and(|(_, op)| is_handshake(op)));
         let mut opening: Vec<SessionId> = opening.map(|(session, _)| *session).collect();
         opening.sort_unstable_by_key(|session| session.to_i64());
         opening
@@ -91,14 +96,24 @@ impl Forwarded {
 
     /// Forgets the requests of a session, and returns those that a client waits for.
     pub fn discard(&mut self, session: SessionId) -> impl Iterator<Item = ReplyTo> + use<> {
-        self.0.remove(&session).into_iter().flatten().filter_map(|(_, op)| op.reply_to())
+        self.0
+            .remove(&session)
+            .into_iter()
+            .flatten()
+            .filter_map(|(_, op)| op.reply_to())
     }
 
     /// Looks up a transaction among the forwarded requests, and removes its request if that is the session's oldest.
     pub fn take_match(&mut self, session: SessionId, cxid: Xid) -> Match {
-        let Some(waiting) = self.0.get_mut(&session) else { return Match::None };
+        let Some(waiting) = self.0.get_mut(&session) else {
+            return Match::None;
+        };
         let Some((_, op)) = waiting.pop_front_if(|(_, op)| op.cxid() == cxid) else {
-            return if waiting.iter().any(|(_, op)| op.cxid() == cxid) { Match::OutOfOrder } else { Match::None };
+            return if waiting.iter().any(|(_, op)| op.cxid() == cxid) {
+                Match::OutOfOrder
+            } else {
+                Match::None
+            };
         };
         if waiting.is_empty() {
             self.0.remove(&session);
@@ -109,6 +124,11 @@ impl Forwarded {
     /// Returns the cxids of a session's forwarded requests, oldest first.
     #[cfg(test)]
     pub fn cxids(&self, session: SessionId) -> Vec<i32> {
-        self.0.get(&session).into_iter().flatten().map(|(_, op)| op.cxid().to_i32()).collect()
+        self.0
+            .get(&session)
+            .into_iter()
+            .flatten()
+            .map(|(_, op)| op.cxid().to_i32())
+            .collect()
     }
 }

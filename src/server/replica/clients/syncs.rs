@@ -49,7 +49,9 @@ impl Syncs {
     pub fn take_refusals(&mut self) -> Vec<ClientConn> {
         let mut origins = Vec::new();
         let mut stays = |waiter: &SyncWaiter| {
-            let SyncWaiter::Refusal(origin, _) = waiter else { return true };
+            let SyncWaiter::Refusal(origin, _) = waiter else {
+                return true;
+            };
             origins.push(*origin);
             false
         };
@@ -62,8 +64,14 @@ impl Syncs {
     /// Takes all syncs, oldest first. Their rounds ended with their term, and the proposals that they wait for may have
     /// been discarded.
     pub fn take_all(&mut self) -> impl Iterator<Item = SyncWaiter> + use<> {
-        let Syncs { forwarded, unconfirmed, applying } = std::mem::take(self);
+        let Syncs {
+            forwarded,
+            unconfirmed,
+            applying,
+        } = std::mem::take(self);
         let applying = applying.into_iter().map(|(_, waiter)| waiter);
-        applying.chain(unconfirmed.into_iter().map(|(.., waiter)| waiter)).chain(forwarded)
+        applying
+            .chain(unconfirmed.into_iter().map(|(.., waiter)| waiter))
+            .chain(forwarded)
     }
 }

@@ -29,19 +29,33 @@ pub fn plan(
         return Err("a handover is in progress; try again".to_owned());
     }
     if wanted == leader {
-        return Ok(ControlReply::TransferLeader { leader, successor: leader, epoch, zookeeper_members: Vec::new() });
+        return Ok(ControlReply::TransferLeader {
+            leader,
+            successor: leader,
+            epoch,
+            zookeeper_members: Vec::new(),
+        });
     }
     if !role.leads() || member.peer().electorate().proposed().is_some() {
         return Err("the leader or the member list is changing; try again".to_owned());
     }
     let successor = choose_successor(member, wanted, draining, unchecked)?;
-    if !member.config().verifier().is_quorum(|sid| sid == member.me() || follows_handover(member, sid)) {
+    if !member
+        .config()
+        .verifier()
+        .is_quorum(|sid| sid == member.me() || follows_handover(member, sid))
+    {
         return Err("too few Ringkeeper members are up: they must form a quorum for a handover".to_owned());
     }
     check_priority(member, successor, draining)?;
     let others = member.peer().handlers().filter(|(_, handler)| !handler.is_ringkeeper);
     let zookeeper_members = others.map(|(_, handler)| wire_id(handler.sid)).collect();
-    Ok(ControlReply::TransferLeader { leader, successor, epoch, zookeeper_members })
+    Ok(ControlReply::TransferLeader {
+        leader,
+        successor,
+        epoch,
+        zookeeper_members,
+    })
 }
 
 /// Starts the handover that [`plan`] has accepted.
@@ -62,7 +76,10 @@ fn choose_successor(member: &Member, wanted: i64, draining: &[i64], unchecked: &
         match obstacle(member, status, draining.contains(&id(status))) {
             Some(obstacle) => reasons.push(format!("member {} {obstacle}", id(status))),
             None if unchecked.contains(&id(status)) => {
-                reasons.push(format!("member {} did not report whether it is draining; try again", id(status)));
+                reasons.push(format!(
+                    "member {} did not report whether it is draining; try again",
+                    id(status)
+                ));
             }
             None => return Ok(id(status)),
         }
@@ -72,7 +89,12 @@ fn choose_successor(member: &Member, wanted: i64, draining: &[i64], unchecked: &
         (NO_MEMBER, reasons) => format!("no other member can lead ({reasons})"),
         (_, reason) if !reason.is_empty() => reason,
         _ => {
-            let ids: Vec<String> = member.config().members().keys().map(|sid| sid.to_u64().to_string()).collect();
+            let ids: Vec<String> = member
+                .config()
+                .members()
+                .keys()
+                .map(|sid| sid.to_u64().to_string())
+                .collect();
             format!("there is no member {wanted}; the members are {}", ids.join(", "))
         }
     })
@@ -81,7 +103,11 @@ fn choose_successor(member: &Member, wanted: i64, draining: &[i64], unchecked: &
 /// Fails if `successor` would hand over again, because another voter has a higher priority.
 fn check_priority(member: &Member, successor: i64, draining: &[i64]) -> Result<(), String> {
     let learners = || member.peer().handlers().map(|(_, handler)| handler);
-    let Some((link, chosen)) = member.peer().handlers().find(|(_, handler)| wire_id(handler.sid) == successor) else {
+    let Some((link, chosen)) = member
+        .peer()
+        .handlers()
+        .find(|(_, handler)| wire_id(handler.sid) == successor)
+    else {
         return Ok(());
     };
     let acts_on_priority = member.connections.supports(link, Capabilities::KNOWS_PRIORITY)
@@ -94,7 +120,11 @@ fn check_priority(member: &Member, successor: i64, draining: &[i64]) -> Result<(
     let can_lead = |sid: Sid| verifier.is_voter(sid) && verifier.weight(sid) > 0 && !draining.contains(&wire_id(sid));
     let reached = learners().filter(|handler| handler.is_serving && handler.unreached_by.is_none());
     let serving = reached.map(|handler| (handler.priority, handler.sid));
-    match serving.chain([(member.reported_priority(), member.me())]).filter(|(_, sid)| can_lead(*sid)).max() {
+    match serving
+        .chain([(member.reported_priority(), member.me())])
+        .filter(|(_, sid)| can_lead(*sid))
+        .max()
+    {
         Some((priority, sid)) if priority > chosen.priority => Err(format!(
             "member {successor} would hand over to member {id}, whose priority is higher ({} against {}); run \
              `ringkeeper drain` on member {id}, or change ringkeeper.leaderPriority and reload the configuration",
@@ -113,14 +143,22 @@ fn obstacle(member: &Member, status: &LearnerStatus, is_draining: bool) -> Optio
         _ if member.config().verifier().weight(status.sid) == 0 => "has weight 0, so it cannot lead",
         MemberState::Down => "is down",
         MemberState::Lagging => {
-            return Some(format!("is lagging by {} transactions, and must catch up first", status.lag_zxids));
+            return Some(format!(
+                "is lagging by {} transactions, and must catch up first",
+                status.lag_zxids
+            ));
         }
         MemberState::Up if !follows_handover(member, status.sid) => "runs ZooKeeper, which does not support a handover",
         MemberState::Up if is_draining => "is draining, until `ringkeeper drain --undo` is run",
         MemberState::Up => {
-            let (_, handler) = member.peer().handlers().find(|(_, handler)| handler.sid == status.sid)?;
+            let (_, handler) = member
+                .peer()
+                .handlers()
+                .find(|(_, handler)| handler.sid == status.sid)?;
             let voter = wire_id(handler.unreached_by?);
-            return Some(format!("cannot be reached by member {voter}; check its address in DNS, and any firewall"));
+            return Some(format!(
+                "cannot be reached by member {voter}; check its address in DNS, and any firewall"
+            ));
         }
     };
     Some(obstacle.to_owned())

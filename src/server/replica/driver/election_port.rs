@@ -62,7 +62,12 @@ impl ElectionPort {
         let (mut manager, mut out) = (ElectionConnManager::new(parts.me, DialTiming::default()), Vec::new());
         manager.on_config(&parts.config, None, now, &mut out);
         assert!(out.is_empty(), "the initial configuration causes no actions");
-        ElectionPort { manager, connections: BTreeMap::new(), is_looking: false, hello_ms: parts.limits.hello_ms }
+        ElectionPort {
+            manager,
+            connections: BTreeMap::new(),
+            is_looking: false,
+            hello_ms: parts.limits.hello_ms,
+        }
     }
 
     /// Whether a message from the link role concerns this port.
@@ -79,10 +84,22 @@ impl ElectionPort {
         match message {
             FromLink::Accepted { socket, from, .. } => {
                 let (name, waiting_since) = (from.to_string().into(), Some(member.clock()));
-                self.connections.insert(socket, ElectionConnection { name, waiting_since, ..Default::default() });
+                self.connections.insert(
+                    socket,
+                    ElectionConnection {
+                        name,
+                        waiting_since,
+                        ..Default::default()
+                    },
+                );
                 // Socket ids are in arrival order, so the first is the oldest.
-                let mut unidentified = self.connections.iter().filter(|(_, connection)| !connection.is_introduced);
-                let (&oldest, _) = unidentified.next().filter(|_| unidentified.count() >= UNIDENTIFIED_MAX)?;
+                let mut unidentified = self
+                    .connections
+                    .iter()
+                    .filter(|(_, connection)| !connection.is_introduced);
+                let (&oldest, _) = unidentified
+                    .next()
+                    .filter(|_| unidentified.count() >= UNIDENTIFIED_MAX)?;
                 self.close(member, oldest);
             }
             FromLink::Opened(socket) => {
@@ -91,10 +108,15 @@ impl ElectionPort {
                 if !self.manager.is_hanging_up(sid) {
                     member.connections.unreached.on_reached(&connection.name);
                 }
-                self.drive(member, |manager, clock, out| manager.on_dialled(sid, conn_of(socket), clock, out));
+                self.drive(member, |manager, clock, out| {
+                    manager.on_dialled(sid, conn_of(socket), clock, out)
+                });
             }
             FromLink::Bytes(socket, bytes) => {
-                member.link().post(ToLink::Taken { socket, len: bytes.len() });
+                member.link().post(ToLink::Taken {
+                    socket,
+                    len: bytes.len(),
+                });
                 self.connections.get_mut(&socket)?.received.extend_from_slice(&bytes);
                 return Some(socket);
             }
@@ -107,7 +129,9 @@ impl ElectionPort {
                     self.drive(member, |manager, clock, out| manager.on_dial_failed(sid, clock, out));
                 } else {
                     let sid = self.manager.sid_of(conn_of(socket));
-                    self.drive(member, |manager, clock, out| manager.on_closed(conn_of(socket), clock, out));
+                    self.drive(member, |manager, clock, out| {
+                        manager.on_closed(conn_of(socket), clock, out)
+                    });
                     member.log_unreachable(
                         sid.filter(|sid| self.manager.is_hanging_up(*sid))?,
                         "election",
@@ -123,7 +147,10 @@ impl ElectionPort {
     /// Handles the next message in a connection's buffer, if it is complete.
     pub fn read(&mut self, member: &mut Member, socket: SocketId) -> Option<Received> {
         self.try_read(member, socket).unwrap_or_else(|problem| {
-            tracing::error!(peer = &*self.connections[&socket].name, "closing an election connection: {problem}");
+            tracing::error!(
+                peer = &*self.connections[&socket].name,
+                "closing an election connection: {problem}"
+            );
             self.close(member, socket);
             Some(Received::Other)
         })
@@ -133,8 +160,14 @@ impl ElectionPort {
     pub fn on_tick(&mut self, member: &mut Member) {
         let (now, hello_ms) = (member.clock(), self.hello_ms);
         let is_late = |connection: &ElectionConnection| {
-            let timeout_ms = if connection.is_introduced { IDENTIFY_TIMEOUT_MS } else { hello_ms };
-            connection.waiting_since.is_some_and(|since| now > since.plus(timeout_ms))
+            let timeout_ms = if connection.is_introduced {
+                IDENTIFY_TIMEOUT_MS
+            } else {
+                hello_ms
+            };
+            connection
+                .waiting_since
+                .is_some_and(|since| now > since.plus(timeout_ms))
         };
         while let Some((&socket, _)) = self.connections.iter().find(|(_, connection)| is_late(connection)) {
             self.close(member, socket);
@@ -166,7 +199,9 @@ impl ElectionPort {
         match action {
             ElectionConnAction::Dial { sid, address } => {
                 tracing::debug!(member = sid.to_u64(), "connecting to an election port");
-                let (socket, name, dial) = member.connections.dial(MemberPort::Election, address.host, address.port);
+                let (socket, name, dial) = member
+                    .connections
+                    .dial(MemberPort::Election, address.host, address.port);
                 let connection = self.connections.entry(socket).or_default();
                 (connection.is_introduced, connection.name, connection.dialled) = (true, name, Some(sid));
                 member.link().post(dial);
@@ -181,7 +216,11 @@ impl ElectionPort {
                 }
             }
             ElectionConnAction::Reachability { sid, is_reachable } => {
-                tracing::debug!(member = sid.to_u64(), is_reachable, "election port reachability changed");
+                tracing::debug!(
+                    member = sid.to_u64(),
+                    is_reachable,
+                    "election port reachability changed"
+                );
                 member.input(|peer, clock, out| peer.on_reachable(sid, is_reachable, clock, out));
             }
         }
@@ -191,7 +230,10 @@ impl ElectionPort {
         let (socket, mut bytes) = (SocketId::from_u64(conn.0), Vec::new());
         if self.connections.contains_key(&socket) {
             encode(&mut bytes);
-            member.link().post(ToLink::Send { socket, bytes: bytes.into() });
+            member.link().post(ToLink::Send {
+                socket,
+                bytes: bytes.into(),
+            });
         }
     }
 
@@ -200,7 +242,9 @@ impl ElectionPort {
         let connection = self.connections.remove(&socket).expect("the caller has just found it");
         tracing::debug!(peer = &*connection.name, "closing an election connection");
         member.link().post(ToLink::Close { socket, finish: false });
-        self.drive(member, |manager, clock, out| manager.on_closed(conn_of(socket), clock, out));
+        self.drive(member, |manager, clock, out| {
+            manager.on_closed(conn_of(socket), clock, out)
+        });
     }
 
     fn try_read(
@@ -208,14 +252,20 @@ impl ElectionPort {
         member: &mut Member,
         socket: SocketId,
     ) -> Result<Option<Received>, Box<dyn std::error::Error>> {
-        let Some(connection) = self.connections.get_mut(&socket) else { return Ok(None) };
+        let Some(connection) = self.connections.get_mut(&socket) else {
+            return Ok(None);
+        };
         if !connection.is_introduced {
-            let Initial::Whole { message, len } = split_initial(&connection.received)? else { return Ok(None) };
+            let Initial::Whole { message, len } = split_initial(&connection.received)? else {
+                return Ok(None);
+            };
             (connection.is_introduced, connection.waiting_since) = (true, None);
             drop(connection.received.split_to(len));
             let id = message.sid;
             let (sid, advertised) = to_introduction(message).ok_or_else(|| format!("{id} is not a valid server id"))?;
-            self.drive(member, |manager, clock, out| manager.on_accepted(conn_of(socket), sid, advertised, clock, out));
+            self.drive(member, |manager, clock, out| {
+                manager.on_accepted(conn_of(socket), sid, advertised, clock, out)
+            });
             return Ok(Some(Received::Introduction(sid)));
         }
         let since = connection.waiting_since.take().unwrap_or(member.clock());
@@ -224,11 +274,17 @@ impl ElectionPort {
             return Ok(None);
         };
         let framed = connection.received.split_to(frame::HEADER_LEN + body_len);
-        Ok(Some(self.on_frame(member, conn_of(socket), &framed[frame::HEADER_LEN..])))
+        Ok(Some(self.on_frame(
+            member,
+            conn_of(socket),
+            &framed[frame::HEADER_LEN..],
+        )))
     }
 
     fn on_frame(&mut self, member: &mut Member, conn: ElectionConnId, body: &[u8]) -> Received {
-        let Some(from) = self.manager.sid_of(conn) else { return Received::Other };
+        let Some(from) = self.manager.sid_of(conn) else {
+            return Received::Other;
+        };
         let wire = decode_notification(body).ok();
         if let Some((term, stall)) = wire.as_ref().and_then(to_heartbeat) {
             return Received::Heartbeat(from, term, stall);

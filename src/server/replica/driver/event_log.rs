@@ -143,7 +143,10 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
             tracing::debug!(peer, "closing a link: this member's role has changed")
         }
         CloseReason::OutOfTurn { packet, stage } => {
-            tracing::error!(peer, "closing a link: protocol violation, the peer sent {packet} {stage}");
+            tracing::error!(
+                peer,
+                "closing a link: protocol violation, the peer sent {packet} {stage}"
+            );
         }
         CloseReason::Silent { for_ms } => tracing::warn!(peer, for_ms, "closing a link: the peer is silent"),
         CloseReason::Stuck { for_ms } => {
@@ -157,7 +160,10 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
             );
         }
         CloseReason::Ahead => {
-            tracing::warn!(peer, "closing a link: the peer has a newer history than this prospective leader")
+            tracing::warn!(
+                peer,
+                "closing a link: the peer has a newer history than this prospective leader"
+            )
         }
         CloseReason::NewerConfig => tracing::warn!(peer, "closing a link: the peer has a newer configuration"),
         CloseReason::MissedChange => {
@@ -169,10 +175,16 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
         CloseReason::NoConfig => tracing::error!(peer, "closing a link: the leader's member list is invalid"),
         CloseReason::Superseded => tracing::info!(peer, "closing a link: the peer has opened a new one"),
         CloseReason::OtherEnsemble | CloseReason::Foreign => {
-            tracing::warn!(peer, "closing a link: the peer and this member have the data of different ensembles");
+            tracing::warn!(
+                peer,
+                "closing a link: the peer and this member have the data of different ensembles"
+            );
         }
         CloseReason::OldEpoch => {
-            tracing::warn!(peer, "closing a link: the peer's epoch is older than the accepted epoch")
+            tracing::warn!(
+                peer,
+                "closing a link: the peer's epoch is older than the accepted epoch"
+            )
         }
         CloseReason::Gap { after, found } => {
             tracing::error!(peer, %after, %found, "closing a link: the leader's proposals have a gap");
@@ -182,13 +194,19 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
         }
         CloseReason::SyncFailed => tracing::error!(peer, "closing a link: this member could not be brought up to date"),
         CloseReason::TooMany => tracing::error!(peer, "closing a link: there are too many learners"),
-        CloseReason::Crowded { kind: SyncKind::Snap, under_way } => tracing::warn!(
+        CloseReason::Crowded {
+            kind: SyncKind::Snap,
+            under_way,
+        } => tracing::warn!(
             peer,
             under_way,
             "closing observer links: too many concurrent snapshot syncs (leader.maxConcurrentSnapSyncs); the \
                  observers will retry"
         ),
-        CloseReason::Crowded { kind: SyncKind::Diff, under_way } => tracing::warn!(
+        CloseReason::Crowded {
+            kind: SyncKind::Diff,
+            under_way,
+        } => tracing::warn!(
             peer,
             under_way,
             "closing observer links: too many concurrent diff syncs (leader.maxConcurrentDiffSyncs); the \

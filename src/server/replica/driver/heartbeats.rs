@@ -35,8 +35,19 @@ impl Heartbeats {
         let timing = HeartbeatTiming::new(limits.heartbeat_ms, limits.suspect_ms, limits.sync_ms);
         let (term, pulse) = ((Sid::new(0), Epoch::new(0)), Pulse::default());
         pulse.set(now);
-        let prepared = Heartbeat { sockets: Vec::new(), term, config: Arc::default(), pulse, timing };
-        Heartbeats { prepared, ticked_at: now, expiry: ExpiryDelay::default(), java_ping_ms: limits.tick_ms / 2 }
+        let prepared = Heartbeat {
+            sockets: Vec::new(),
+            term,
+            config: Arc::default(),
+            pulse,
+            timing,
+        };
+        Heartbeats {
+            prepared,
+            ticked_at: now,
+            expiry: ExpiryDelay::default(),
+            java_ping_ms: limits.tick_ms / 2,
+        }
     }
 
     /// Returns the monotonic time up to which sessions may be expired. This is `now`, except during and shortly after a
@@ -44,7 +55,8 @@ impl Heartbeats {
     pub fn expiry_horizon(&mut self, member: &Member, now: Millis) -> Millis {
         self.observe_stall(member, now);
         let has_java = member.peer().handlers().any(|(_, handler)| !handler.is_ringkeeper);
-        self.expiry.horizon(now, if has_java { self.java_ping_ms } else { 0 }, &self.prepared.timing)
+        self.expiry
+            .horizon(now, if has_java { self.java_ping_ms } else { 0 }, &self.prepared.timing)
     }
 
     /// Reports a tick to the link role, and keeps the heartbeat current. Call this before the peer's tick.
@@ -57,10 +69,16 @@ impl Heartbeats {
         // in this way: it would keep serving clients whose sessions the leader expires.
         let is_link_stalled = !member.link().is_near() && (timing.after_ms..timing.until_ms).contains(&lag_ms);
         if is_link_stalled && member.leader_link().is_none() {
-            partners.iter().for_each(|(_, link)| self.postpone_suspicion(member, *link, Stalled::OwnLink, handled_at));
+            partners
+                .iter()
+                .for_each(|(_, link)| self.postpone_suspicion(member, *link, Stalled::OwnLink, handled_at));
         }
         let connect = |(sid, _)| election.drive(member, |manager, clock, out| manager.keep_connected(sid, clock, out));
-        let sockets = partners.into_iter().filter_map(connect).map(|conn| SocketId::from_u64(conn.0)).collect();
+        let sockets = partners
+            .into_iter()
+            .filter_map(connect)
+            .map(|conn| SocketId::from_u64(conn.0))
+            .collect();
         let (prepared, config) = (&mut self.prepared, member.config_text());
         let (term, sockets) = current_term(member).map_or((prepared.term, Vec::new()), |term| (term, sockets));
         if prepared.sockets != sockets || prepared.term != term || !Arc::ptr_eq(&prepared.config, config) {
@@ -80,7 +98,11 @@ impl Heartbeats {
 
     fn postpone_suspicion(&self, member: &mut Member, link: LinkId, stalled: Stalled, stall: Millis) {
         let (clock, timing) = (member.clock(), &self.prepared.timing);
-        if member.connections.on_link(link).is_some_and(|it| it.stalls.accepts(stalled, stall, clock, timing)) {
+        if member
+            .connections
+            .on_link(link)
+            .is_some_and(|it| it.stalls.accepts(stalled, stall, clock, timing))
+        {
             member.input(|peer, clock, _| peer.on_read_paused(link, clock));
         }
     }
@@ -104,6 +126,9 @@ fn partners(member: &Member) -> Vec<(Sid, LinkId)> {
     if let ServingState::Learning { leader, link } = member.standing() {
         return Vec::from_iter(member.is_leader_ringkeeper.then_some((leader, link)));
     }
-    let learners = member.peer().handlers().filter(|(_, handler)| handler.is_ringkeeper && handler.is_serving);
+    let learners = member
+        .peer()
+        .handlers()
+        .filter(|(_, handler)| handler.is_ringkeeper && handler.is_serving);
     learners.map(|(link, handler)| (handler.sid, link)).collect()
 }

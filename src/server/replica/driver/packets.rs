@@ -40,12 +40,16 @@ impl Driver<'_> {
             FromLink::Accepted { socket, from, .. } => {
                 let (link, clock) = self.member.input(|peer, clock, _| (peer.new_link(), clock));
                 let connection =
-                    self.member.connections.add(socket, link, Direction::FromLearner, from.to_string().into());
+                    self.member
+                        .connections
+                        .add(socket, link, Direction::FromLearner, from.to_string().into());
                 (connection.was_established, connection.unidentified_since) = (true, Some(clock));
                 self.close_unidentified();
             }
             FromLink::Opened(socket) => {
-                let Some(connection) = self.member.connections.get_mut(socket) else { return };
+                let Some(connection) = self.member.connections.get_mut(socket) else {
+                    return;
+                };
                 connection.was_established = true;
                 let (link, name) = (connection.link, connection.name.clone());
                 if !self.state.redial.has_hung_up() {
@@ -55,13 +59,17 @@ impl Driver<'_> {
             }
             FromLink::Bytes(socket, bytes) => {
                 let clock = self.member.clock();
-                let Some(connection) = self.member.connections.get_mut(socket) else { return };
+                let Some(connection) = self.member.connections.get_mut(socket) else {
+                    return;
+                };
                 connection.receive(&bytes);
                 connection.stalls.on_received(clock);
                 self.process(socket);
             }
             FromLink::Drained(socket) => {
-                let Some(&mut QuorumConnection { link, .. }) = self.member.connections.get_mut(socket) else { return };
+                let Some(&mut QuorumConnection { link, .. }) = self.member.connections.get_mut(socket) else {
+                    return;
+                };
                 let progress = self.state.sending.on_drained(link, self.member, self.db);
                 self.on_progress(progress);
             }
@@ -103,7 +111,10 @@ impl Driver<'_> {
     pub(super) fn send(&mut self, link: LinkId, packet: Packet) {
         let packet = match packet {
             Packet::Sync => PeerPacket::Sync,
-            Packet::Pong { last } => PeerPacket::Pong { last, touched: self.clients.sessions.take_touched() },
+            Packet::Pong { last } => PeerPacket::Pong {
+                last,
+                touched: self.clients.sessions.take_touched(),
+            },
             packet => PeerPacket::Zab(packet),
         };
         self.member.connections.send(link, &packet);
@@ -111,11 +122,23 @@ impl Driver<'_> {
 
     /// Connects to the leader's quorum port.
     pub(super) fn dial_leader(&mut self, to: Sid, link: LinkId) {
-        let Some(address) = self.member.config().member(to).and_then(|spec| spec.addresses.first()).cloned() else {
+        let Some(address) = self
+            .member
+            .config()
+            .member(to)
+            .and_then(|spec| spec.addresses.first())
+            .cloned()
+        else {
             return self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
         };
-        let (socket, name, dial) = self.member.connections.dial(MemberPort::Quorum, address.host, address.quorum_port);
-        self.member.connections.add(socket, link, Direction::FromLeader, name).sid = Some(to);
+        let (socket, name, dial) = self
+            .member
+            .connections
+            .dial(MemberPort::Quorum, address.host, address.quorum_port);
+        self.member
+            .connections
+            .add(socket, link, Direction::FromLeader, name)
+            .sid = Some(to);
         self.state.redial.dial(to, socket, dial);
         self.dial_leader_if_due();
     }
@@ -132,7 +155,9 @@ impl Driver<'_> {
     /// Closes a link at the protocol's request.
     pub(super) fn close_link(&mut self, link: LinkId, reason: &CloseReason) {
         let finish = matches!(reason, CloseReason::HandedOver | CloseReason::Foreign);
-        let Some(connection) = self.member.connections.close(link, finish) else { return };
+        let Some(connection) = self.member.connections.close(link, finish) else {
+            return;
+        };
         self.state.stats.on_close(connection.sid, reason, self.member.clock());
         self.state.sending.on_closed(link, self.db);
     }
@@ -141,7 +166,10 @@ impl Driver<'_> {
     /// only at debug level, because a peer that does this may do it often.
     pub(super) fn close_unidentified(&mut self) {
         while let Some(connection) = self.member.connections.close_unidentified(self.member.clock()) {
-            tracing::debug!(peer = &*connection.name, "closing a quorum connection: the peer did not identify itself");
+            tracing::debug!(
+                peer = &*connection.name,
+                "closing a quorum connection: the peer did not identify itself"
+            );
             self.on_link_lost(connection.link);
         }
     }
@@ -164,7 +192,9 @@ impl Driver<'_> {
 
     /// Handles a quorum connection that was lost or could not be established.
     fn on_closed(&mut self, socket: SocketId, error: &LinkError) {
-        let Some(connection) = self.member.connections.on_closed(socket, error) else { return };
+        let Some(connection) = self.member.connections.on_closed(socket, error) else {
+            return;
+        };
         let (address, reason) = (&*connection.name, &*error.to_string());
         let is_hangup = connection.was_established && self.state.redial.on_closed(socket, self.member.clock());
         match connection.sid {
@@ -172,7 +202,11 @@ impl Driver<'_> {
             Some(sid) if !connection.was_established => self.member.log_unreachable(sid, "quorum", address, reason),
             Some(sid) => tracing::info!(peer = sid.to_u64(), address, reason, "a quorum connection was closed"),
             // Probes do this, and so may any stranger.
-            None => tracing::debug!(address, reason, "a quorum connection was closed before its first packet"),
+            None => tracing::debug!(
+                address,
+                reason,
+                "a quorum connection was closed before its first packet"
+            ),
         }
         self.on_link_lost(connection.link);
     }
@@ -184,15 +218,26 @@ impl Driver<'_> {
 
     /// Disconnects a peer that sent an invalid packet.
     fn disconnect_peer(&mut self, link: LinkId, problem: &str) {
-        let Some(QuorumConnection { sid, name, .. }) = self.member.connections.close(link, false) else { return };
-        tracing::error!(peer = sid.map(Sid::to_u64), address = &*name, "disconnecting a member that sent {problem}");
+        let Some(QuorumConnection { sid, name, .. }) = self.member.connections.close(link, false) else {
+            return;
+        };
+        tracing::error!(
+            peer = sid.map(Sid::to_u64),
+            address = &*name,
+            "disconnecting a member that sent {problem}"
+        );
         self.on_link_lost(link);
     }
 
     /// Handles the buffered input of a connection, until it is used up or must wait.
     fn process(&mut self, socket: SocketId) {
         while !self.state.has_resigned
-            && let Some(&mut QuorumConnection { link, direction, is_raw, .. }) = self.member.connections.get_mut(socket)
+            && let Some(&mut QuorumConnection {
+                link,
+                direction,
+                is_raw,
+                ..
+            }) = self.member.connections.get_mut(socket)
         {
             if self.is_blocked(link, direction, is_raw) {
                 if !self.state.blocked.contains(&socket) {
@@ -200,7 +245,11 @@ impl Driver<'_> {
                 }
                 return self.keep_alive(link);
             }
-            let has_read = if is_raw { self.read_snapshot(link) } else { self.read_packet(socket, link) };
+            let has_read = if is_raw {
+                self.read_snapshot(link)
+            } else {
+                self.read_packet(socket, link)
+            };
             if !has_read {
                 if self.member.connections.acknowledge(socket) {
                     self.keep_alive(link);
@@ -214,7 +263,11 @@ impl Driver<'_> {
     fn is_blocked(&self, link: LinkId, direction: Direction, is_raw: bool) -> bool {
         let log = self.db.log();
         match (direction, &*self.role) {
-            _ if is_raw => !self.state.receiving.as_ref().is_some_and(|snapshot| snapshot.takes_more(self.db)),
+            _ if is_raw => !self
+                .state
+                .receiving
+                .as_ref()
+                .is_some_and(|snapshot| snapshot.takes_more(self.db)),
             _ if !self.member.peer().takes_packets(link) => true,
             (Direction::FromLeader, _) => log.room() != LogRoom::Free || log.is_full() || self.db.outruns_volume(),
             // Requests wait until the new leader has applied its history.
@@ -244,7 +297,11 @@ impl Driver<'_> {
 
     /// Handles the buffered bytes of a snapshot. Returns false if there are none.
     fn read_snapshot(&mut self, link: LinkId) -> bool {
-        let snapshot = self.state.receiving.as_mut().expect("the connection would be blocked otherwise");
+        let snapshot = self
+            .state
+            .receiving
+            .as_mut()
+            .expect("the connection would be blocked otherwise");
         snapshot.read(link, self.member, self.db).unwrap_or_else(|error| {
             tracing::error!("cannot decode the leader's snapshot: {error}");
             self.state.receiving = None;
@@ -255,7 +312,12 @@ impl Driver<'_> {
 
     /// Handles the next packet. Returns false if there is none.
     fn read_packet(&mut self, socket: SocketId, link: LinkId) -> bool {
-        match self.member.connections.get_mut(socket).map_or(Ok(None), QuorumConnection::next_packet) {
+        match self
+            .member
+            .connections
+            .get_mut(socket)
+            .map_or(Ok(None), QuorumConnection::next_packet)
+        {
             Ok(Some(packet)) => self.on_packet(link, packet),
             Ok(None) => return false,
             Err(problem) => self.disconnect_peer(link, &problem),
@@ -276,8 +338,21 @@ impl Driver<'_> {
             PeerPacket::Request(request) => {
                 self.with_requests(|requests, _| _ = requests.leading().map(|mut it| it.on_request(link, &request)));
             }
-            PeerPacket::Revalidate { session, timeout_ms, moved_after } => {
-                self.with_requests(|it, _| it.on_revalidate(link, Resumption { session, timeout_ms, moved_after }));
+            PeerPacket::Revalidate {
+                session,
+                timeout_ms,
+                moved_after,
+            } => {
+                self.with_requests(|it, _| {
+                    it.on_revalidate(
+                        link,
+                        Resumption {
+                            session,
+                            timeout_ms,
+                            moved_after,
+                        },
+                    )
+                });
             }
             PeerPacket::Revalidated { session, is_valid } => {
                 self.with_requests(|requests, _| requests.on_revalidated(session, is_valid))

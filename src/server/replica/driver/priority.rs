@@ -28,7 +28,9 @@ impl PriorityReport {
 /// Starts a handover if a voter with a higher priority is ready to lead, and the other voters have just reached it.
 pub(super) fn hand_over_if_outranked(member: &mut Member, probes: &mut Probes, metrics: &mut Metrics) {
     let own = member.priority();
-    let Some(better) = member.peer().better_leader(own, member.clock()) else { return };
+    let Some(better) = member.peer().better_leader(own, member.clock()) else {
+        return;
+    };
     if !probes.confirm(member, better) {
         return;
     }

@@ -42,7 +42,10 @@ enum Round {
     /// The last round ended at this time, or the follower began to serve.
     Idle { since: Millis, is_reached: bool },
     /// The voters whose results are missing, each with the link on which it was asked. The leader itself has none.
-    Running { awaited: BTreeMap<Sid, Option<LinkId>>, unreached_by: Option<Sid> },
+    Running {
+        awaited: BTreeMap<Sid, Option<LinkId>>,
+        unreached_by: Option<Sid>,
+    },
 }
 
 impl Probes {
@@ -61,7 +64,9 @@ impl Probes {
     pub(super) fn on_link(&mut self, member: &mut Member, message: &FromLink) {
         match message {
             FromLink::Opened(socket) => {
-                self.dials.entry(*socket).and_modify(|dial| dial.opened_at = Some(member.clock()));
+                self.dials
+                    .entry(*socket)
+                    .and_modify(|dial| dial.opened_at = Some(member.clock()));
             }
             FromLink::Closed { socket, reason } => {
                 tracing::debug!("a probe of a quorum port has failed: {reason}");
@@ -76,11 +81,24 @@ impl Probes {
         if self.dials.values().any(|dial| dial.target == target) {
             return;
         }
-        let Some(address) = member.config().member(target).and_then(|spec| spec.addresses.first()).cloned() else {
+        let Some(address) = member
+            .config()
+            .member(target)
+            .and_then(|spec| spec.addresses.first())
+            .cloned()
+        else {
             return self.report(member, target, false);
         };
-        let (socket, _, command) = member.connections.dial(MemberPort::Quorum, address.host, address.quorum_port);
-        self.dials.insert(socket, Dial { target, opened_at: None });
+        let (socket, _, command) = member
+            .connections
+            .dial(MemberPort::Quorum, address.host, address.quorum_port);
+        self.dials.insert(
+            socket,
+            Dial {
+                target,
+                opened_at: None,
+            },
+        );
         member.link().post(command);
     }
 
@@ -111,9 +129,14 @@ impl Probes {
 
     /// Returns whether the voters have just reached `target`, as far as they can check. If not, it starts a round.
     pub(super) fn confirm(&mut self, member: &mut Member, target: Sid) -> bool {
-        let Some(link) = link_of(member, target) else { return true };
+        let Some(link) = link_of(member, target) else {
+            return true;
+        };
         match self.rounds.get(&link) {
-            Some(Round::Idle { since, is_reached: true }) if member.clock() <= since.plus(FRESH_MS) => true,
+            Some(Round::Idle {
+                since,
+                is_reached: true,
+            }) if member.clock() <= since.plus(FRESH_MS) => true,
             Some(Round::Running { .. }) => false,
             Some(Round::Idle { .. }) | None => {
                 self.start_round(member, link, target);
@@ -131,7 +154,9 @@ impl Probes {
     fn report(&mut self, member: &mut Member, target: Sid, is_reached: bool) {
         match member.leader_link() {
             Some(link) if member.connections.supports(link, Capabilities::PROBES) => {
-                member.connections.send(link, &PeerPacket::Probed { target, is_reached });
+                member
+                    .connections
+                    .send(link, &PeerPacket::Probed { target, is_reached });
             }
             Some(_) => {}
             None => self.on_result(member, member.me(), target, is_reached),
@@ -140,7 +165,10 @@ impl Probes {
 
     fn advance_round(&mut self, member: &mut Member, link: LinkId, target: Sid) {
         let now = member.clock();
-        let round = self.rounds.entry(link).or_insert(Round::Idle { since: now, is_reached: false });
+        let round = self.rounds.entry(link).or_insert(Round::Idle {
+            since: now,
+            is_reached: false,
+        });
         match round {
             Round::Idle { since, is_reached } => {
                 let pause_ms = if *is_reached { PAUSE_MS } else { SHORT_PAUSE_MS };
@@ -152,7 +180,10 @@ impl Probes {
                 awaited.retain(|_, asked_on| asked_on.is_none_or(|link| member.is_serving(link)));
                 if awaited.is_empty() {
                     let unreached_by = *unreached_by;
-                    *round = Round::Idle { since: now, is_reached: unreached_by.is_none() };
+                    *round = Round::Idle {
+                        since: now,
+                        is_reached: unreached_by.is_none(),
+                    };
                     log_change(member, link, target, unreached_by);
                     member.input(|peer, _, _| peer.on_probed(link, unreached_by));
                 }
@@ -168,7 +199,13 @@ impl Probes {
                 awaited.insert(voter, Some(other));
             }
         }
-        self.rounds.insert(link, Round::Running { awaited, unreached_by: None });
+        self.rounds.insert(
+            link,
+            Round::Running {
+                awaited,
+                unreached_by: None,
+            },
+        );
         self.dial(member, target);
     }
 }
@@ -184,12 +221,17 @@ fn followers(member: &Member) -> Vec<(LinkId, Sid)> {
 }
 
 fn link_of(member: &Member, follower: Sid) -> Option<LinkId> {
-    followers(member).into_iter().find(|(_, sid)| *sid == follower).map(|(link, _)| link)
+    followers(member)
+        .into_iter()
+        .find(|(_, sid)| *sid == follower)
+        .map(|(link, _)| link)
 }
 
 /// Logs the result of a round, if it differs from the last one.
 fn log_change(member: &Member, link: LinkId, target: Sid, unreached_by: Option<Sid>) {
-    let was_reached = member.learner(link).is_none_or(|handler| handler.unreached_by.is_none());
+    let was_reached = member
+        .learner(link)
+        .is_none_or(|handler| handler.unreached_by.is_none());
     let target = target.to_u64();
     match unreached_by.map(Sid::to_u64) {
         Some(voter) if was_reached => tracing::warn!(

@@ -41,12 +41,28 @@ impl IncomingSnapshot {
     /// Starts receiving a snapshot on `link`.
     pub fn begin(link: LinkId, zxid: Zxid, member: &mut Member, db: &mut Database) -> IncomingSnapshot {
         tracing::info!(%zxid, "receiving a snapshot from the leader");
-        member.connections.on_link(link).iter_mut().for_each(|connection| connection.is_raw = true);
+        member
+            .connections
+            .on_link(link)
+            .iter_mut()
+            .for_each(|connection| connection.is_raw = true);
         db.replace_on_disk(ToLog::BeginState { zxid });
         let (tree, heard_at) = (db.tree().borrow(), member.clock());
-        let loader =
-            Some(TreeLoader::with_source(SnapshotSource::Leader, tree.seed(), tree.options(), tree.node_count()));
-        IncomingSnapshot { link, zxid, decoder: Decoder::new(), loader, passed: 0, tree: None, heard_at }
+        let loader = Some(TreeLoader::with_source(
+            SnapshotSource::Leader,
+            tree.seed(),
+            tree.options(),
+            tree.node_count(),
+        ));
+        IncomingSnapshot {
+            link,
+            zxid,
+            decoder: Decoder::new(),
+            loader,
+            passed: 0,
+            tree: None,
+            heard_at,
+        }
     }
 
     /// Whether the snapshot is incomplete, and the log keeps up with it.
@@ -56,9 +72,14 @@ impl IncomingSnapshot {
 
     /// Handles the buffered bytes of `link`, and puts back those after the end of the stream. Returns false if there are none.
     pub fn read(&mut self, link: LinkId, member: &mut Member, db: &mut Database) -> Result<bool, String> {
-        assert!(self.takes_more(db), "the connection is blocked until the log has caught up");
+        assert!(
+            self.takes_more(db),
+            "the connection is blocked until the log has caught up"
+        );
         let clock = member.clock();
-        let Some(connection) = member.connections.on_link(link) else { return Ok(false) };
+        let Some(connection) = member.connections.on_link(link) else {
+            return Ok(false);
+        };
         let bytes = connection.take_raw();
         if bytes.is_empty() || link != self.link {
             return Ok(false);
@@ -72,7 +93,9 @@ impl IncomingSnapshot {
             && let Some(len) = check_signature(self.decoder.rest()).map_err(|error| with_cause(&error))?
         {
             connection.put_back(Bytes::copy_from_slice(&self.decoder.rest()[len..]));
-            db.post_deferred([ToLog::EndState { metadata: self.finish() }]);
+            db.post_deferred([ToLog::EndState {
+                metadata: self.finish(),
+            }]);
         }
         Ok(true)
     }
@@ -98,13 +121,19 @@ impl IncomingSnapshot {
 
     /// Returns the connection to packets, and returns the tree if it is complete.
     pub fn end(self, connections: &mut QuorumConnections) -> Option<Tree> {
-        connections.on_link(self.link).iter_mut().for_each(|connection| connection.is_raw = false);
+        connections
+            .on_link(self.link)
+            .iter_mut()
+            .for_each(|connection| connection.is_raw = false);
         self.tree
     }
 
     /// Decodes the pushed `bytes` into the tree, and returns the part that belongs to the body.
     fn take_body(&mut self, bytes: &Bytes) -> Result<Bytes, String> {
-        let loader = self.loader.as_mut().expect("the loader exists until the snapshot is complete");
+        let loader = self
+            .loader
+            .as_mut()
+            .expect("the loader exists until the snapshot is complete");
         let mut batch = Batch::default();
         while let Some(item) = self.decoder.next_item().map_err(|error| with_cause(&error))? {
             batch.push(item, loader.hasher());
@@ -125,9 +154,18 @@ impl IncomingSnapshot {
 
     /// Completes the tree, and returns the metadata for the snapshot file.
     fn finish(&mut self) -> Vec<u8> {
-        let tree = self.loader.take().expect("a snapshot is finished only once").finish(self.zxid);
+        let tree = self
+            .loader
+            .take()
+            .expect("a snapshot is finished only once")
+            .finish(self.zxid);
         let (digest, nodes, sessions) = (tree.digest(), tree.node_count(), tree.sessions().len());
-        let metadata = snapshot::metadata(&SnapshotHead { zxid: self.zxid, digest, sessions, nodes });
+        let metadata = snapshot::metadata(&SnapshotHead {
+            zxid: self.zxid,
+            digest,
+            sessions,
+            nodes,
+        });
         self.tree = Some(tree);
         metadata.to_vec()
     }

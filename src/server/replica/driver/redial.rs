@@ -28,14 +28,18 @@ impl Redial {
     /// Queues the command that connects `socket` to `leader`. `take_due` returns it.
     pub(super) fn dial(&mut self, leader: Sid, socket: SocketId, command: ToLink) {
         if self.leader != Some(leader) {
-            *self = Redial { leader: Some(leader), ..Redial::default() };
+            *self = Redial {
+                leader: Some(leader),
+                ..Redial::default()
+            };
         }
         (self.unanswered, self.delayed) = (Some(socket), Some(command));
     }
 
     /// Returns the queued command and its socket, once the backoff has ended.
     pub(super) fn take_due(&mut self, now: Millis) -> Option<(SocketId, ToLink)> {
-        self.unanswered.zip(self.delayed.take_if(|_| self.hangups == 0 || now >= self.not_before))
+        self.unanswered
+            .zip(self.delayed.take_if(|_| self.hangups == 0 || now >= self.not_before))
     }
 
     /// Called when the leader has replied.

@@ -73,7 +73,11 @@ impl LearnerTransfers {
     }
 
     pub fn check_timeout(&self, now: Millis) -> Progress {
-        match self.snapshot.as_ref().map(|snapshot| (snapshot.link, now.to_i64() - snapshot.sent_at.to_i64())) {
+        match self
+            .snapshot
+            .as_ref()
+            .map(|snapshot| (snapshot.link, now.to_i64() - snapshot.sent_at.to_i64()))
+        {
             Some((link, for_ms)) if for_ms > PIECE_TIMEOUT_MS => Progress::Failed(link, CloseReason::Stuck { for_ms }),
             _ => Progress::Pending,
         }
@@ -85,11 +89,20 @@ impl LearnerTransfers {
         if self.snapshot.is_none() && self.waiting.is_empty() {
             db.snapshots().give_back();
         }
-        let next = self.waiting.pop_front_if(|_| self.snapshot.is_none() && db.snapshots().lend());
+        let next = self
+            .waiting
+            .pop_front_if(|_| self.snapshot.is_none() && db.snapshots().lend());
         let Some(link) = next else { return Progress::Pending };
         let head = db.tree().borrow_mut().begin_snapshot();
-        member.connections.send(link, &PeerPacket::Zab(Packet::Snap { last: head.zxid }));
-        let snapshot = OutgoingSnapshot { link, head, encoder: Encoder::new(head.sessions), sent_at: member.clock() };
+        member
+            .connections
+            .send(link, &PeerPacket::Zab(Packet::Snap { last: head.zxid }));
+        let snapshot = OutgoingSnapshot {
+            link,
+            head,
+            encoder: Encoder::new(head.sessions),
+            sent_at: member.clock(),
+        };
         self.send_piece(snapshot, member, db)
     }
 
@@ -98,7 +111,12 @@ impl LearnerTransfers {
         if let Some(snapshot) = self.snapshot.take_if(|snapshot| snapshot.link == link) {
             return self.send_piece(snapshot, member, db);
         }
-        let Some(&LogTransfer { upto, as_inform, next: Some(after) }) = self.reading.get(&link) else {
+        let Some(&LogTransfer {
+            upto,
+            as_inform,
+            next: Some(after),
+        }) = self.reading.get(&link)
+        else {
             return Progress::Idle(link);
         };
         self.send_log(link, after, upto, as_inform, db.log());
@@ -120,7 +138,14 @@ impl LearnerTransfers {
     }
 
     pub fn send_log(&mut self, link: LinkId, after: Zxid, upto: Zxid, as_inform: bool, log: &LogPort) {
-        self.reading.insert(link, LogTransfer { upto, as_inform, next: None });
+        self.reading.insert(
+            link,
+            LogTransfer {
+                upto,
+                as_inform,
+                next: None,
+            },
+        );
         log.post(ToLog::Read { link, after, upto });
     }
 
@@ -131,7 +156,9 @@ impl LearnerTransfers {
         entries: Vec<(Zxid, Bytes)>,
         connections: &mut QuorumConnections,
     ) -> Progress {
-        let Some(transfer) = self.reading.remove(&link) else { return Progress::Pending };
+        let Some(transfer) = self.reading.remove(&link) else {
+            return Progress::Pending;
+        };
         let Some(&(last, _)) = entries.last() else {
             // The entries were purged in the meantime. The learner will reconnect and get a snapshot.
             tracing::warn!("the log no longer has the entries that a learner needs; it must reconnect");
@@ -146,30 +173,54 @@ impl LearnerTransfers {
             }
         }
         if last < transfer.upto {
-            self.reading.insert(link, LogTransfer { next: Some(last), ..transfer });
+            self.reading.insert(
+                link,
+                LogTransfer {
+                    next: Some(last),
+                    ..transfer
+                },
+            );
         }
         Progress::LogSent(link, last)
     }
 
     fn send_piece(&mut self, mut outgoing: OutgoingSnapshot, member: &mut Member, db: &Database) -> Progress {
-        assert!(self.snapshot.is_none() && db.snapshots().is_lent(), "a tree supports one traversal at a time");
-        let OutgoingSnapshot { link, head, ref mut encoder, .. } = outgoing;
+        assert!(
+            self.snapshot.is_none() && db.snapshots().is_lent(),
+            "a tree supports one traversal at a time"
+        );
+        let OutgoingSnapshot {
+            link,
+            head,
+            ref mut encoder,
+            ..
+        } = outgoing;
         loop {
-            let step = db.tree().borrow_mut().snapshot_step(SLICE_NODES, |item| snapshot::encode(item, encoder));
+            let step = db
+                .tree()
+                .borrow_mut()
+                .snapshot_step(SLICE_NODES, |item| snapshot::encode(item, encoder));
             if step.is_corrupt {
                 return Progress::CorruptTree;
             } else if step.done {
                 break;
             } else if encoder.bytes().len() >= runtime::work::slice_len(PIECE_BYTES) {
-                member.connections.send_raw(link, Bytes::copy_from_slice(encoder.bytes()));
+                member
+                    .connections
+                    .send_raw(link, Bytes::copy_from_slice(encoder.bytes()));
                 encoder.clear();
-                self.snapshot = Some(OutgoingSnapshot { sent_at: member.clock(), ..outgoing });
+                self.snapshot = Some(OutgoingSnapshot {
+                    sent_at: member.clock(),
+                    ..outgoing
+                });
                 return Progress::Pending;
             }
         }
         encoder.end();
         encoder.sign();
-        member.connections.send_raw(link, Bytes::copy_from_slice(encoder.bytes()));
+        member
+            .connections
+            .send_raw(link, Bytes::copy_from_slice(encoder.bytes()));
         tracing::info!(zxid = %head.zxid, znodes = head.nodes, "a snapshot was sent to a learner");
         Progress::SnapshotSent(link, head.zxid)
     }

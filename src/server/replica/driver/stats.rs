@@ -101,7 +101,14 @@ impl MemberStats {
             ZabEvent::Syncing { learner, by, .. } => {
                 let is_snap = *by == "SNAP";
                 self.syncing.insert(*learner, is_snap);
-                metrics.count(if is_snap { Counter::SnapSyncs } else { Counter::DiffSyncs }, 1);
+                metrics.count(
+                    if is_snap {
+                        Counter::SnapSyncs
+                    } else {
+                        Counter::DiffSyncs
+                    },
+                    1,
+                );
                 self.record_in_flight(is_snap, metrics);
             }
             _ => {}
@@ -154,13 +161,28 @@ impl MemberStats {
         if members.is_empty() {
             self.states.clear();
         }
-        let is_synced = |sid| members.iter().all(|it| it.sid != sid || it.is_serving || it.state == MemberState::Down);
+        let is_synced = |sid| {
+            members
+                .iter()
+                .all(|it| it.sid != sid || it.is_serving || it.state == MemberState::Down)
+        };
         let synced: Vec<_> = self.syncing.extract_if(.., |sid, _| is_synced(*sid)).collect();
-        synced.into_iter().for_each(|(_, is_snap)| self.record_in_flight(is_snap, metrics));
+        synced
+            .into_iter()
+            .for_each(|(_, is_snap)| self.record_in_flight(is_snap, metrics));
         record_lag(&members, metrics);
         let are_joining =
             self.was_handed_over && self.leading_since.is_none_or(|since| now < since.plus(JOIN_GRACE_MS));
-        for LearnerStatus { sid, state, last, lag_zxids, lag_ms, seen_ms, .. } in members {
+        for LearnerStatus {
+            sid,
+            state,
+            last,
+            lag_zxids,
+            lag_ms,
+            seen_ms,
+            ..
+        } in members
+        {
             let member = sid.to_u64();
             match state {
                 MemberState::Lagging | MemberState::Down if are_joining && !self.states.contains_key(&sid) => {}
@@ -183,13 +205,25 @@ impl MemberStats {
             self.terms.pop_front();
         }
         let waited_ms = self.idle_since.map_or(0, |since| now.to_i64() - since.to_i64());
-        self.terms.push_back(TermStart { at: wall, leader, waited_ms, cause });
+        self.terms.push_back(TermStart {
+            at: wall,
+            leader,
+            waited_ms,
+            cause,
+        });
     }
 
     /// Samples the number of syncs in progress. Called whenever one starts or ends.
     fn record_in_flight(&self, is_snap: bool, metrics: &mut Metrics) {
         let count = self.syncing.values().filter(|other| **other == is_snap).count();
-        metrics.record(if is_snap { Summary::SnapsInFlight } else { Summary::DiffsInFlight }, count as u64);
+        metrics.record(
+            if is_snap {
+                Summary::SnapsInFlight
+            } else {
+                Summary::DiffsInFlight
+            },
+            count as u64,
+        );
     }
 }
 
@@ -201,7 +235,9 @@ pub fn record_lag(members: &[LearnerStatus], metrics: &mut Metrics) {
 }
 
 fn record_duration(metrics: &mut Metrics, summary: Summary, since: Option<Millis>, now: Millis) {
-    since.iter().for_each(|since| metrics.record(summary, (now.to_i64() - since.to_i64()).max(0).unsigned_abs()));
+    since
+        .iter()
+        .for_each(|since| metrics.record(summary, (now.to_i64() - since.to_i64()).max(0).unsigned_abs()));
 }
 
 #[cfg(test)]

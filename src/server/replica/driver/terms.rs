@@ -42,9 +42,15 @@ impl Driver<'_> {
         }
         let Role::Looking(looking) = self.role else { return };
         let applied = self.db.tree().borrow().last_zxid();
-        let Some((_, is_paused)) = looking.joined().filter(|(committed, _)| *committed <= applied) else { return };
+        let Some((_, is_paused)) = looking.joined().filter(|(committed, _)| *committed <= applied) else {
+            return;
+        };
         let suspended = looking.take_suspended();
-        let term = Term { epoch: self.member.peer().epochs().current, is_paused, digests: DigestPoll::default() };
+        let term = Term {
+            epoch: self.member.peer().epochs().current,
+            is_paused,
+            digests: DigestPoll::default(),
+        };
         let mode = match self.member.standing() {
             ServingState::Leading { epoch } => self.lead(Term { epoch, ..term }),
             ServingState::Learning { .. } => self.learn(term),
@@ -101,7 +107,9 @@ impl Driver<'_> {
     /// Handles the peer's report that it has joined or left a leader.
     pub(super) fn set_standing(&mut self, standing: ServingState) {
         self.member.alarm.notify();
-        self.state.stats.on_standing(standing, self.member.clock_read_at().monotonic);
+        self.state
+            .stats
+            .on_standing(standing, self.member.clock_read_at().monotonic);
         let (before, ended) = (self.member.replace_standing(standing), self.role.end_term());
         self.while_looking(|waiting| waiting.leave());
         // The next leader may know these sessions.
@@ -112,7 +120,10 @@ impl Driver<'_> {
             (ServingState::Idle, _) if before == ServingState::Idle => {}
             (ServingState::Idle, ended) => self.on_leader_lost(matches!(before, ServingState::Leading { .. }), ended),
             (ServingState::HandingOver, Some(Role::Leader(_, sequencer, _))) => {
-                assert!(self.db.outstanding().len() == self.db.committed_txns().count(), "no write or fence is lost");
+                assert!(
+                    self.db.outstanding().len() == self.db.committed_txns().count(),
+                    "no write or fence is lost"
+                );
                 self.clients.sessions.on_handed_over(sequencer.tracker());
             }
             (ServingState::HandingOver, Some(Role::Learner(_, waiting))) if !waiting.is_unfenced() => {
@@ -146,7 +157,11 @@ impl Driver<'_> {
 
     /// Suspends or disconnects the clients. A deposed leader is usually cut off, so another member serves its clients better.
     fn on_leader_lost(&mut self, has_led: bool, ended: Option<Role>) {
-        let is_suspended = if let Role::Looking(looking) = self.role { looking.suspension().is_some() } else { false };
+        let is_suspended = if let Role::Looking(looking) = self.role {
+            looking.suspension().is_some()
+        } else {
+            false
+        };
         let leaves = self.state.is_stopping || self.member.config().member(self.member.me()).is_none();
         if (has_led && !is_suspended) || leaves || self.member.peer().is_damaged() {
             return self.while_looking(|waiting| waiting.drop_clients());
@@ -179,10 +194,17 @@ impl Driver<'_> {
         let last = self.member.peer().history().last();
         self.clients.sessions.touch_all();
         for touched in self.clients.sessions.take_touched().chunks(CLAIMS_PER_PACKET) {
-            self.member.send_to_leader(&PeerPacket::Pong { last, touched: touched.to_vec() });
+            self.member.send_to_leader(&PeerPacket::Pong {
+                last,
+                touched: touched.to_vec(),
+            });
         }
         *self.role = Role::Learner(term, Revalidations::new(self.member.is_leader_ringkeeper));
-        if self.member.peer().is_observer() { Mode::Observer } else { Mode::Follower }
+        if self.member.peer().is_observer() {
+            Mode::Observer
+        } else {
+            Mode::Follower
+        }
     }
 
     /// Tells the frontends to accept clients in `mode`.
@@ -192,23 +214,40 @@ impl Driver<'_> {
         // Proxies get the ensemble id. Only a leader that stores ids makes its members agree on a tentative one. A leader
         // does not announce that it stores ids, but every build with this capability does.
         let stores_ids = |link| member.connections.supports(link, Capabilities::RELAYS_CONTROL);
-        let id =
-            if member.leader_link().map_or(self.role.leads(), stores_ids) { origin.id() } else { origin.decided() };
+        let id = if member.leader_link().map_or(self.role.leads(), stores_ids) {
+            origin.id()
+        } else {
+            origin.decided()
+        };
         // The first leader after a restore replaces the seed.
         let id = id.filter(|id| !id.is_seed()).map_or(0, EnsembleId::to_u64);
         self.state.shared.ensemble_id.store(id, Ordering::Relaxed);
-        self.state.shared.leader_lacks_extensions.store(member.leader_lacks_extensions(), Ordering::Relaxed);
+        self.state
+            .shared
+            .leader_lacks_extensions
+            .store(member.leader_lacks_extensions(), Ordering::Relaxed);
         let version = Zxid::from_u64(member.config().version());
-        let config = (version, Arc::clone(member.config_text()), member.clock_read_at().wall.to_i64());
+        let config = (
+            version,
+            Arc::clone(member.config_text()),
+            member.clock_read_at().wall.to_i64(),
+        );
         self.db.set_config(&config);
-        self.clients.frontends.post_to_all(|| ToFrontend::SetMode { mode, config: Some(config.clone()) });
+        self.clients.frontends.post_to_all(|| ToFrontend::SetMode {
+            mode,
+            config: Some(config.clone()),
+        });
     }
 }
 
 /// Sends the requests that the previous leader did not execute to the new one, and then those that were `suspended`. Syncs
 /// go first, because a later write must not overtake one.
 fn repeat_unanswered(requests: &mut Requests<'_>, suspended: Option<Vec<ToReplica>>) {
-    requests.clients.syncs.take_all().for_each(|waiter| requests.sync(waiter));
+    requests
+        .clients
+        .syncs
+        .take_all()
+        .for_each(|waiter| requests.sync(waiter));
     let Some(suspended) = suspended else { return };
     for (session, op) in requests.clients.forwarded.take_unanswered() {
         Probe::SuspendedRequestRepeated.reach();
@@ -216,13 +255,21 @@ fn repeat_unanswered(requests: &mut Requests<'_>, suspended: Option<Vec<ToReplic
         // If the connection has closed, these requests are rejected like any others from a former owner.
         match op {
             ForwardedOp::Write(write) => held.push_back(ToReplica::Write(write)),
-            ForwardedOp::Close { reply_to, cxid } => held.push_back(ToReplica::Close { reply_to, session, cxid }),
+            ForwardedOp::Close { reply_to, cxid } => held.push_back(ToReplica::Close {
+                reply_to,
+                session,
+                cxid,
+            }),
             ForwardedOp::CreateSession { .. } if sessions.owner(session).is_none() => {}
             ForwardedOp::CreateSession { timeout_ms, .. } => requests.create_session(session, timeout_ms, None),
         }
     }
     let Clients { held, sessions, .. } = requests.clients;
-    tracing::info!(sessions = sessions.len(), repeated = held.len(), "resuming the waiting clients");
+    tracing::info!(
+        sessions = sessions.len(),
+        repeated = held.len(),
+        "resuming the waiting clients"
+    );
     held.extend(suspended);
     requests.handle_held();
 }

@@ -41,7 +41,10 @@ const HELLO_MS: i64 = 300;
 const ALONE: &str = "server.1=a:1:2\nversion=0";
 const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
 
-const FOLLOWING: ServingState = ServingState::Learning { leader: Sid::new(2), link: LinkId(9) };
+const FOLLOWING: ServingState = ServingState::Learning {
+    leader: Sid::new(2),
+    link: LinkId(9),
+};
 
 struct Harness {
     replica: Replica,
@@ -55,7 +58,10 @@ struct Harness {
     last_request_id: u32,
 }
 
-const ORIGIN: ClientConn = ClientConn { frontend: 0, conn: ConnId { slot: 0, generation: 1 } };
+const ORIGIN: ClientConn = ClientConn {
+    frontend: 0,
+    conn: ConnId { slot: 0, generation: 1 },
+};
 
 impl Harness {
     fn new(config: &str, local_sessions: LocalSessions, read_only_after_ms: Option<i64>) -> Harness {
@@ -68,7 +74,11 @@ impl Harness {
         let ((serve, to_frontends), (log, to_log), (link, to_link)) =
             (near(Rc::default()), near(Rc::default()), near(Rc::default()));
         let shared = Arc::new(Shared::new(1, 0));
-        let limits = ZabLimits { tick_ms: TICK_MS, hello_ms: HELLO_MS, ..ZabLimits::default() };
+        let limits = ZabLimits {
+            tick_ms: TICK_MS,
+            hello_ms: HELLO_MS,
+            ..ZabLimits::default()
+        };
         let mut member = MemberParts {
             me: Sid::new(1),
             is_dynamic: false,
@@ -118,19 +128,55 @@ impl Harness {
 
     fn now(&self) -> Now {
         let now = Millis::new(self.now_ms);
-        Now { wall: now, monotonic: now, instant: Instant::now() }
+        Now {
+            wall: now,
+            monotonic: now,
+            instant: Instant::now(),
+        }
     }
 
     fn driver(&mut self) -> Driver<'_> {
         let now = self.now();
-        let Replica { role, clients, db, controls, member, metrics, .. } = &mut self.replica;
+        let Replica {
+            role,
+            clients,
+            db,
+            controls,
+            member,
+            metrics,
+            ..
+        } = &mut self.replica;
         let (member, state) = member.as_deref_mut().expect("it is a member");
-        Driver { state, member, role, clients, db, controls, metrics, now }
+        Driver {
+            state,
+            member,
+            role,
+            clients,
+            db,
+            controls,
+            metrics,
+            now,
+        }
     }
 
     fn handler(&mut self) -> Requests<'_> {
-        let Driver { member, role, clients, db, metrics, now, .. } = self.driver();
-        Requests { role, clients, db, member: Some(member), metrics, now }
+        let Driver {
+            member,
+            role,
+            clients,
+            db,
+            metrics,
+            now,
+            ..
+        } = self.driver();
+        Requests {
+            role,
+            clients,
+            db,
+            member: Some(member),
+            metrics,
+            now,
+        }
     }
 
     fn member(&mut self) -> &mut Member {
@@ -140,7 +186,11 @@ impl Harness {
     /// Changes the role as a handover does, without the peer's knowledge.
     fn hand_over(&mut self, next: ServingState) {
         self.member().is_leader_ringkeeper = true;
-        for action in [Action::Pause, Action::Stand(ServingState::HandingOver), Action::Stand(next)] {
+        for action in [
+            Action::Pause,
+            Action::Stand(ServingState::HandingOver),
+            Action::Stand(next),
+        ] {
             self.driver().run_action(action);
         }
         assert!(matches!(self.to_frontends.pop(), Some(ToFrontend::SetMode { .. })));
@@ -174,9 +224,18 @@ impl Harness {
                 ToLog::Entry { zxid, bytes } => {
                     self.synced_bytes += bytes.len() as u64;
                     let (synced_bytes, took) = (self.synced_bytes, Duration::ZERO);
-                    FromLog::Durable { upto: zxid, synced_bytes, took, batch: 1, wait: Wait::Async }
+                    FromLog::Durable {
+                        upto: zxid,
+                        synced_bytes,
+                        took,
+                        batch: 1,
+                        wait: Wait::Async,
+                    }
                 }
-                ToLog::Truncate { last, reload: false } => FromLog::Truncated { kept: Some(last), tree: None },
+                ToLog::Truncate { last, reload: false } => FromLog::Truncated {
+                    kept: Some(last),
+                    tree: None,
+                },
                 ToLog::BeginState { .. } => continue,
                 other => panic!("{other:?}"),
             };
@@ -187,15 +246,24 @@ impl Harness {
 
     fn ask(&mut self, message: impl FnOnce(ReplyTo) -> ToReplica) -> Vec<ToFrontend> {
         self.last_request_id += 1;
-        let message = message(ReplyTo { origin: ORIGIN, request_id: self.last_request_id });
+        let message = message(ReplyTo {
+            origin: ORIGIN,
+            request_id: self.last_request_id,
+        });
         self.replica.handle(message, self.now());
         self.settle();
         std::iter::from_fn(|| self.to_frontends.pop()).collect()
     }
 
     fn open(&mut self) -> SessionId {
-        let sent = self.ask(|reply_to| ToReplica::Open { reply_to, timeout_ms: 1000, seen: Zxid::ZERO });
-        let [ToFrontend::SessionGranted(_, session)] = sent[..] else { panic!("{sent:?}") };
+        let sent = self.ask(|reply_to| ToReplica::Open {
+            reply_to,
+            timeout_ms: 1000,
+            seen: Zxid::ZERO,
+        });
+        let [ToFrontend::SessionGranted(_, session)] = sent[..] else {
+            panic!("{sent:?}")
+        };
         session
     }
 
@@ -244,7 +312,11 @@ fn ops(sent: &[ToFrontend]) -> Vec<&TxnOp> {
 fn leader(local_sessions: LocalSessions) -> Harness {
     let mut bench = Harness::new(ALONE, local_sessions, None);
     let sent = bench.pass(1000);
-    assert!(sent.iter().any(|message| matches!(message, ToFrontend::SetMode { mode: Mode::Leader, .. })), "{sent:?}");
+    assert!(
+        sent.iter()
+            .any(|message| matches!(message, ToFrontend::SetMode { mode: Mode::Leader, .. })),
+        "{sent:?}"
+    );
     bench
 }
 
@@ -255,11 +327,21 @@ fn a_local_session_comes_and_goes_without_a_transaction() {
     let sent = bench.create(session, "/a", 0);
     assert!(matches!(ops(&sent)[..], [TxnOp::Create(_)]), "{sent:?}");
     let sent = bench.create(session, "/e", 1);
-    assert!(matches!(sent[..], [ToFrontend::Refused(_, _, Code::EphemeralOnLocalSession)]), "{sent:?}");
-    let sent = bench.ask(|reply_to| ToReplica::Close { reply_to, session, cxid: Xid::new(2) });
+    assert!(
+        matches!(sent[..], [ToFrontend::Refused(_, _, Code::EphemeralOnLocalSession)]),
+        "{sent:?}"
+    );
+    let sent = bench.ask(|reply_to| ToReplica::Close {
+        reply_to,
+        session,
+        cxid: Xid::new(2),
+    });
     assert!(matches!(sent[..], [ToFrontend::Closed(..)]), "{sent:?}");
     let sent = bench.create(session, "/b", 0);
-    assert!(matches!(sent[..], [ToFrontend::Dropped(..)]), "its session is gone: {sent:?}");
+    assert!(
+        matches!(sent[..], [ToFrontend::Dropped(..)]),
+        "its session is gone: {sent:?}"
+    );
     let silent = bench.open();
     let sent = bench.pass(2000);
     assert!(matches!(sent[..], [ToFrontend::Disconnect(_)]), "{sent:?}");
@@ -271,36 +353,75 @@ fn the_first_ephemeral_upgrades_a_local_session() {
     let mut bench = leader(LocalSessions::UntilEphemeral);
     let session = bench.open();
     let sent = bench.create(session, "/e", 1);
-    assert!(matches!(ops(&sent)[..], [TxnOp::CreateSession { timeout_ms: 1000 }, TxnOp::Create(_)]), "{sent:?}");
+    assert!(
+        matches!(
+            ops(&sent)[..],
+            [TxnOp::CreateSession { timeout_ms: 1000 }, TxnOp::Create(_)]
+        ),
+        "{sent:?}"
+    );
     assert!(!bench.replica.clients.sessions.is_local(session));
     let sent = bench.create(session, "/f", 1);
     assert!(matches!(ops(&sent)[..], [TxnOp::Create(_)]), "once is enough: {sent:?}");
     let sent = bench.pass(2000);
     let paths = |op: &TxnOp| matches!(op, TxnOp::CloseSession { paths: Some(paths) } if paths.len() == 2);
-    assert!(sent.iter().any(|sent| matches!(sent, ToFrontend::Committed(end) if paths(&end[0].txn.op))), "{sent:?}");
+    assert!(
+        sent.iter()
+            .any(|sent| matches!(sent, ToFrontend::Committed(end) if paths(&end[0].txn.op))),
+        "{sent:?}"
+    );
 }
 
 #[test]
 fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
     let mut bench = leader(LocalSessions::Always);
     let (session, now) = (bench.open(), bench.now());
-    let reply_to = |request_id| ReplyTo { origin: ORIGIN, request_id };
+    let reply_to = |request_id| ReplyTo {
+        origin: ORIGIN,
+        request_id,
+    };
     let (cxid, body, identities) = (Xid::new(1), Bytes::new(), Arc::from([]));
-    bench.replica.handle(create_message(reply_to(10), session, "/a", 0), now);
-    bench.replica.handle(create_message(reply_to(11), session, "/b", 0), now);
-    bench.replica.handle(ToReplica::Sync { reply_to: reply_to(12), session, cxid, body, identities }, now);
+    bench
+        .replica
+        .handle(create_message(reply_to(10), session, "/a", 0), now);
+    bench
+        .replica
+        .handle(create_message(reply_to(11), session, "/b", 0), now);
+    bench.replica.handle(
+        ToReplica::Sync {
+            reply_to: reply_to(12),
+            session,
+            cxid,
+            body,
+            identities,
+        },
+        now,
+    );
     // A later turn has another timing, so the latencies are recorded in two runs.
-    let later = Now { instant: now.instant + Duration::from_millis(1), ..now };
-    bench.replica.handle(create_message(reply_to(13), session, "/c", 0), later);
+    let later = Now {
+        instant: now.instant + Duration::from_millis(1),
+        ..now
+    };
+    bench
+        .replica
+        .handle(create_message(reply_to(13), session, "/c", 0), later);
     let sent = bench.pass(10);
-    let [ToFrontend::Committed(before), ToFrontend::Synced(_, 12), ToFrontend::Committed(after)] = &sent[..] else {
+    let [
+        ToFrontend::Committed(before),
+        ToFrontend::Synced(_, 12),
+        ToFrontend::Committed(after),
+    ] = &sent[..]
+    else {
         panic!("{sent:?}")
     };
     assert_eq!((before.len(), after.len()), (2, 1));
     let (mut metrics, mut text) = (Metrics::new(), String::new());
     metrics.merge(&bench.replica.metrics);
     families::write_mntr(&metrics, &mut text);
-    assert!(text.contains("zk_cnt_stage_sync_us\t3\n"), "each transaction is timed once:\n{text}");
+    assert!(
+        text.contains("zk_cnt_stage_sync_us\t3\n"),
+        "each transaction is timed once:\n{text}"
+    );
 }
 
 /// The first write of an epoch can be proposed while a sync waits for its confirmation.
@@ -308,16 +429,35 @@ fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
 fn a_sync_from_before_the_first_write_of_an_epoch_is_answered_before_it() {
     let mut bench = leader(LocalSessions::Always);
     let (session, now, upto) = (bench.open(), bench.now(), bench.replica.db.prepared());
-    let reply_to = |request_id| ReplyTo { origin: ORIGIN, request_id };
-    bench.replica.handle(create_message(reply_to(11), session, "/a", 0), now);
-    bench.replica.clients.syncs.unconfirmed.push_back((0, upto, SyncWaiter::Client(reply_to(10))));
+    let reply_to = |request_id| ReplyTo {
+        origin: ORIGIN,
+        request_id,
+    };
+    bench
+        .replica
+        .handle(create_message(reply_to(11), session, "/a", 0), now);
+    bench
+        .replica
+        .clients
+        .syncs
+        .unconfirmed
+        .push_back((0, upto, SyncWaiter::Client(reply_to(10))));
     bench.handler().on_confirmed(0);
     let sent = bench.pass(10);
-    assert!(matches!(sent[..], [ToFrontend::Synced(_, 10), ToFrontend::Committed(_)]), "{sent:?}");
+    assert!(
+        matches!(sent[..], [ToFrontend::Synced(_, 10), ToFrontend::Committed(_)]),
+        "{sent:?}"
+    );
 }
 
 fn sync_message(reply_to: ReplyTo) -> ToReplica {
-    ToReplica::Sync { reply_to, session: SESSION, cxid: Xid::new(1), body: Bytes::new(), identities: Arc::from([]) }
+    ToReplica::Sync {
+        reply_to,
+        session: SESSION,
+        cxid: Xid::new(1),
+        body: Bytes::new(),
+        identities: Arc::from([]),
+    }
 }
 
 #[test]
@@ -335,11 +475,18 @@ fn a_new_leader_answers_the_syncs_that_it_had_forwarded() {
 fn a_former_leader_forwards_its_confirmed_and_unconfirmed_syncs() {
     let mut bench = leader(LocalSessions::Always);
     let (session, now) = (bench.open(), bench.now());
-    let reply_to = |request_id| ReplyTo { origin: ORIGIN, request_id };
-    bench.replica.handle(create_message(reply_to(10), session, "/a", 0), now);
+    let reply_to = |request_id| ReplyTo {
+        origin: ORIGIN,
+        request_id,
+    };
+    bench
+        .replica
+        .handle(create_message(reply_to(10), session, "/a", 0), now);
     bench.replica.handle(sync_message(reply_to(11)), now);
     // The term ends before the replica learns of it, so the next sync is not confirmed.
-    bench.member().input(|peer, clock, _| peer.resign(clock, &mut Outbox::new()));
+    bench
+        .member()
+        .input(|peer, clock, _| peer.resign(clock, &mut Outbox::new()));
     bench.replica.handle(sync_message(reply_to(12)), now);
     // A leader hands over when its writes are committed, but it may not have announced them.
     bench.replica.db.commit(bench.replica.db.prepared());
@@ -347,10 +494,16 @@ fn a_former_leader_forwards_its_confirmed_and_unconfirmed_syncs() {
     bench.replica.announce(now);
     assert!(matches!(bench.to_frontends.pop(), Some(ToFrontend::Committed(_))));
     for expected in [11, 12] {
-        assert!(bench.to_frontends.pop().is_none(), "the new leader has not answered yet");
+        assert!(
+            bench.to_frontends.pop().is_none(),
+            "the new leader has not answered yet"
+        );
         bench.handler().on_synced();
         let sent = bench.to_frontends.pop();
-        assert!(matches!(sent, Some(ToFrontend::Synced(_, request_id)) if request_id == expected), "{sent:?}");
+        assert!(
+            matches!(sent, Some(ToFrontend::Synced(_, request_id)) if request_id == expected),
+            "{sent:?}"
+        );
     }
 }
 
@@ -359,12 +512,27 @@ fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() 
     let mut bench = leader(LocalSessions::Always);
     let (session, now) = (bench.open(), bench.now());
     for request_id in 0..5000 {
-        bench.replica.handle(create_message(ReplyTo { origin: ORIGIN, request_id }, session, "/a", 0), now);
+        bench.replica.handle(
+            create_message(
+                ReplyTo {
+                    origin: ORIGIN,
+                    request_id,
+                },
+                session,
+                "/a",
+                0,
+            ),
+            now,
+        );
     }
     let sent = bench.pass(10);
     assert_eq!(ops(&sent).len(), 5000);
     let heaviest = sent.iter().map(Weigh::weight_bytes).max();
-    assert_eq!(heaviest, Some(BATCH_MAX_BYTES), "a full message fills one batch of the mailbox");
+    assert_eq!(
+        heaviest,
+        Some(BATCH_MAX_BYTES),
+        "a full message fills one batch of the mailbox"
+    );
     assert!(bench.replica.db.outstanding().capacity() < 5000);
 }
 
@@ -373,24 +541,56 @@ fn without_a_leader_the_last_state_is_served_read_only() {
     let mut bench = Harness::new(THREE, LocalSessions::Never, Some(2000));
     assert!(bench.pass(1900).is_empty());
     let sent = bench.pass(200);
-    assert!(matches!(&sent[..], [ToFrontend::SetMode { mode: Mode::ReadOnly, config: Some(_) }]), "{sent:?}");
+    assert!(
+        matches!(
+            &sent[..],
+            [ToFrontend::SetMode {
+                mode: Mode::ReadOnly,
+                config: Some(_)
+            }]
+        ),
+        "{sent:?}"
+    );
     let session = bench.open();
     bench.ask(|_| ToReplica::Touch(session));
     assert!(bench.pass(900).is_empty(), "the session has not timed out yet");
     let attach = |origin, is_password_right| {
         let (timeout_ms, seen) = (1000, Zxid::ZERO);
-        move |_| ToReplica::Resume(Resume { origin, session, timeout_ms, seen, is_password_right, moved_after: None })
+        move |_| {
+            ToReplica::Resume(Resume {
+                origin,
+                session,
+                timeout_ms,
+                seen,
+                is_password_right,
+                moved_after: None,
+            })
+        }
     };
     let sent = bench.ask(attach(ORIGIN, false));
     assert!(matches!(sent[..], [ToFrontend::SessionRefused(..)]), "{sent:?}");
-    let other = ClientConn { frontend: 0, conn: ConnId { slot: 1, generation: 1 } };
+    let other = ClientConn {
+        frontend: 0,
+        conn: ConnId { slot: 1, generation: 1 },
+    };
     let sent = bench.ask(attach(other, true));
-    assert!(matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::SessionGranted(..)]), "{sent:?}");
-    bench.driver().run_action(Action::Tell(ZabEvent::Elected { leader: Sid::new(2) }));
+    assert!(
+        matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::SessionGranted(..)]),
+        "{sent:?}"
+    );
+    bench
+        .driver()
+        .run_action(Action::Tell(ZabEvent::Elected { leader: Sid::new(2) }));
     bench.settle();
     let sent: Vec<ToFrontend> = std::iter::from_fn(|| bench.to_frontends.pop()).collect();
-    assert!(matches!(sent[..], [ToFrontend::SetMode { mode: Mode::Idle, .. }]), "{sent:?}");
-    assert!(!bench.replica.clients.sessions.is_local(session), "the leader would know nothing of it");
+    assert!(
+        matches!(sent[..], [ToFrontend::SetMode { mode: Mode::Idle, .. }]),
+        "{sent:?}"
+    );
+    assert!(
+        !bench.replica.clients.sessions.is_local(session),
+        "the leader would know nothing of it"
+    );
 }
 
 /// A session created by another member.
@@ -405,7 +605,10 @@ fn follower() -> Harness {
 }
 
 fn conn(slot: u32) -> ClientConn {
-    ClientConn { frontend: 0, conn: ConnId { slot, generation: 1 } }
+    ClientConn {
+        frontend: 0,
+        conn: ConnId { slot, generation: 1 },
+    }
 }
 
 impl Harness {
@@ -413,14 +616,27 @@ impl Harness {
         let (origin, session, seen) = (conn(slot), SESSION, Zxid::ZERO);
         let (timeout_ms, is_password_right) = (TIMEOUT_MS, true);
         self.ask(|_| {
-            ToReplica::Resume(Resume { origin, session, timeout_ms, seen, is_password_right, moved_after: None })
+            ToReplica::Resume(Resume {
+                origin,
+                session,
+                timeout_ms,
+                seen,
+                is_password_right,
+                moved_after: None,
+            })
         })
     }
 
     fn write(&mut self, slot: u32, cxid: i32) {
         self.ask(|reply_to| {
-            let (cxid, identities, reply_to) =
-                (Xid::new(cxid), Arc::from([]), ReplyTo { origin: conn(slot), ..reply_to });
+            let (cxid, identities, reply_to) = (
+                Xid::new(cxid),
+                Arc::from([]),
+                ReplyTo {
+                    origin: conn(slot),
+                    ..reply_to
+                },
+            );
             ToReplica::Write(Write {
                 extension: None,
                 reply_to,
@@ -443,7 +659,13 @@ impl Harness {
     fn request(&mut self, link: LinkId, op: OpCode) -> Vec<ToFrontend> {
         let body = Bytes::copy_from_slice(&TIMEOUT_MS.to_be_bytes());
         let (session, cxid, opcode) = (SESSION, Xid::new(1), op.to_wire());
-        let request = ForwardedRequest { session, cxid, opcode, body, identities: None };
+        let request = ForwardedRequest {
+            session,
+            cxid,
+            opcode,
+            body,
+            identities: None,
+        };
         self.handler().leading().expect("it leads").on_request(link, &request);
         self.settle();
         std::iter::from_fn(|| self.to_frontends.pop()).collect()
@@ -460,7 +682,10 @@ fn an_old_connection_writes_nothing_once_its_session_is_presented_by_another() {
     bench.handler().on_revalidated(SESSION, true);
     bench.write(1, 1);
     let sent = bench.attach(2);
-    assert!(matches!(sent[..], [.., ToFrontend::Disconnect(ConnId { slot: 1, .. })]), "{sent:?}");
+    assert!(
+        matches!(sent[..], [.., ToFrontend::Disconnect(ConnId { slot: 1, .. })]),
+        "{sent:?}"
+    );
     bench.write(1, 2);
     assert_eq!(bench.forwarded(), [1]);
     bench.handler().on_revalidated(SESSION, true);
@@ -478,7 +703,10 @@ fn a_late_detach_does_not_stop_session_heartbeats() {
         bench.handler().on_revalidated(SESSION, true);
     }
     for (slot, touched) in [(1, vec![(SESSION, TIMEOUT_MS)]), (2, vec![])] {
-        bench.ask(|_| ToReplica::Release { origin: conn(slot), session: SESSION });
+        bench.ask(|_| ToReplica::Release {
+            origin: conn(slot),
+            session: SESSION,
+        });
         bench.ask(|_| ToReplica::Touch(SESSION));
         assert_eq!(bench.replica.clients.sessions.take_touched(), touched);
     }
@@ -492,7 +720,14 @@ fn a_late_close_does_not_end_a_session_that_has_moved() {
     let mut bench = leader(LocalSessions::Never);
     let sent = bench.request(before, OpCode::CreateSession);
     assert!(matches!(ops(&sent)[..], [TxnOp::CreateSession { .. }]), "{sent:?}");
-    bench.handler().on_revalidate(after, Resumption { session: SESSION, timeout_ms: TIMEOUT_MS, moved_after: None });
+    bench.handler().on_revalidate(
+        after,
+        Resumption {
+            session: SESSION,
+            timeout_ms: TIMEOUT_MS,
+            moved_after: None,
+        },
+    );
     assert_eq!(ops(&bench.pass(10)).len(), 1, "the fence");
     let sent = bench.request(before, OpCode::CloseSession);
     assert_eq!(ops(&sent), [&TxnOp::Error(Code::SessionMoved.to_i32())]);
@@ -506,14 +741,22 @@ fn silent_connections_time_out_on_both_ports() {
     let mut bench = Harness::new(THREE, LocalSessions::Never, None);
     let (connection, learner) = (SocketId::accepted(1), SocketId::accepted(2));
     let from = ([127, 0, 0, 1], 9).into();
-    let accepted = [(connection, MemberPort::Election), (learner, MemberPort::Quorum)]
-        .map(|(socket, member_port)| FromLink::Accepted { socket, member_port, from });
+    let accepted = [(connection, MemberPort::Election), (learner, MemberPort::Quorum)].map(|(socket, member_port)| {
+        FromLink::Accepted {
+            socket,
+            member_port,
+            from,
+        }
+    });
     let now = bench.now();
     bench.replica.on_link(accepted.into_iter(), now);
     let mut stand = |ms| {
         bench.pass(ms);
         let Driver { state, member, .. } = bench.driver();
-        (state.election.owns(&FromLink::Opened(connection)), member.connections.get_mut(learner).is_some())
+        (
+            state.election.owns(&FromLink::Opened(connection)),
+            member.connections.get_mut(learner).is_some(),
+        )
     };
     assert_eq!(stand(HELLO_MS), (true, true));
     assert_eq!(stand(10), (false, true));
@@ -524,8 +767,9 @@ fn silent_connections_time_out_on_both_ports() {
 #[test]
 fn the_stored_list_applies_before_the_peer_handles_anything() {
     let stored = Arc::new(EnsembleConfig::parse("server.1=a:1:2\nversion=100000005").expect("a list"));
-    let mut bench =
-        Harness::with(THREE, |parts| (parts.is_dynamic, parts.committed) = (true, Some(Arc::clone(&stored))));
+    let mut bench = Harness::with(THREE, |parts| {
+        (parts.is_dynamic, parts.committed) = (true, Some(Arc::clone(&stored)))
+    });
     bench.driver().drive(|_, _, _| {});
     assert_eq!(*bench.member().config_text().to_owned(), stored.to_text());
 }

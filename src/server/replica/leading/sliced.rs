@@ -30,20 +30,60 @@ pub(super) struct SlicedWrite {
 impl Leading<'_> {
     /// Prepares the next slice of the unfinished write, if there is one.
     pub fn continue_write(&mut self) {
-        let Some(write) = self.sequencer.unfinished.take() else { return };
-        let SlicedWrite { op, ref body, reply_to, session, cxid, ref identities, time } = *write;
-        if !self.step(op, body, &RequestSource { reply_to, session, cxid, identities, frame: Some(body) }, time) {
+        let Some(write) = self.sequencer.unfinished.take() else {
+            return;
+        };
+        let SlicedWrite {
+            op,
+            ref body,
+            reply_to,
+            session,
+            cxid,
+            ref identities,
+            time,
+        } = *write;
+        if !self.step(
+            op,
+            body,
+            &RequestSource {
+                reply_to,
+                session,
+                cxid,
+                identities,
+                frame: Some(body),
+            },
+            time,
+        ) {
             self.sequencer.unfinished = Some(write);
         }
     }
 
     pub(super) fn order_extension(&mut self, op: KeeperOp, body: &Bytes, source: &RequestSource<'_>) {
         // The request does not show which nodes a recursive delete reaches.
-        self.sequencer.settings.spares_java = self.member.as_ref().is_some_and(|member| member.may_have_java_members());
-        let (&RequestSource { reply_to, session, cxid, identities, .. }, time) = (source, self.now.wall);
+        self.sequencer.settings.spares_java = self
+            .member
+            .as_ref()
+            .is_some_and(|member| member.may_have_java_members());
+        let (
+            &RequestSource {
+                reply_to,
+                session,
+                cxid,
+                identities,
+                ..
+            },
+            time,
+        ) = (source, self.now.wall);
         if !self.step(op, body, source, time) {
-            let write =
-                SlicedWrite { op, body: body.clone(), reply_to, session, cxid, identities: identities.into(), time };
+            let write = SlicedWrite {
+                op,
+                body: body.clone(),
+                reply_to,
+                session,
+                cxid,
+                identities: identities.into(),
+                time,
+            };
             self.sequencer.unfinished = Some(Box::new(write));
             self.db.backlog().notify();
         }
@@ -53,8 +93,9 @@ impl Leading<'_> {
     fn step(&mut self, op: KeeperOp, body: &[u8], source: &RequestSource<'_>, time: Millis) -> bool {
         let steps = work::slice_len((work::SLICE_UNITS as usize).max(body.len() / DECODED_BYTES_PER_STEP));
         let mut steps_left = steps;
-        let is_ordered =
-            with_keeper_write(op, body, |request| self.order_slice(request, source, time, &mut steps_left));
+        let is_ordered = with_keeper_write(op, body, |request| {
+            self.order_slice(request, source, time, &mut steps_left)
+        });
         work::charge((steps - steps_left) as u64);
         is_ordered
     }

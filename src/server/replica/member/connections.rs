@@ -95,7 +95,16 @@ impl QuorumConnections {
     /// Creates an empty set of connections.
     pub fn new(limits: Limits, link: Outlet<ToLink>, dial_timeout_ms: u32) -> QuorumConnections {
         let (by_socket, by_link, unreached) = (BTreeMap::new(), BTreeMap::new(), LogThrottle::of_members());
-        QuorumConnections { link, dial_timeout_ms, limits, by_socket, by_link, unreached, dirty: Vec::new(), dials: 0 }
+        QuorumConnections {
+            link,
+            dial_timeout_ms,
+            limits,
+            by_socket,
+            by_link,
+            unreached,
+            dirty: Vec::new(),
+            dials: 0,
+        }
     }
 
     pub fn link(&self) -> &Outlet<ToLink> {
@@ -106,7 +115,17 @@ impl QuorumConnections {
     pub fn dial(&mut self, member_port: MemberPort, host: Box<str>, port: u16) -> (SocketId, Box<str>, ToLink) {
         self.dials += 1;
         let (socket, timeout_ms) = (SocketId::dialled(self.dials), self.dial_timeout_ms);
-        (socket, format!("{host}:{port}").into(), ToLink::Dial { socket, member_port, host, port, timeout_ms })
+        (
+            socket,
+            format!("{host}:{port}").into(),
+            ToLink::Dial {
+                socket,
+                member_port,
+                host,
+                port,
+                timeout_ms,
+            },
+        )
     }
 
     /// Adds a connection.
@@ -150,7 +169,10 @@ impl QuorumConnections {
     pub fn on_closed(&mut self, socket: SocketId, reason: &LinkError) -> Option<QuorumConnection> {
         let connection = self.by_socket.get_mut(&socket)?;
         if connection.is_deferred {
-            connection.end = Some(FromLink::Closed { socket, reason: reason.clone() });
+            connection.end = Some(FromLink::Closed {
+                socket,
+                reason: reason.clone(),
+            });
             return None;
         }
         self.by_link.remove(&connection.link);
@@ -163,7 +185,10 @@ impl QuorumConnections {
 
     /// Adds the connections with deferred packets to `sockets`, and returns the reports of those that have ended.
     pub fn take_deferred(&mut self, sockets: &mut Vec<SocketId>) -> Vec<FromLink> {
-        let deferred = self.by_socket.iter_mut().filter(|(_, connection)| connection.is_deferred);
+        let deferred = self
+            .by_socket
+            .iter_mut()
+            .filter(|(_, connection)| connection.is_deferred);
         let ends = deferred.filter_map(|(socket, connection)| {
             connection.is_deferred = false;
             sockets.push(*socket);
@@ -174,8 +199,14 @@ impl QuorumConnections {
 
     /// Lets the link read more, after bytes have been handled. Returns whether those end in the middle of a packet.
     pub fn acknowledge(&mut self, socket: SocketId) -> bool {
-        let Some(connection) = self.by_socket.get_mut(&socket) else { return false };
-        let deferred = if connection.is_deferred { connection.current.len() + connection.fresh.len() } else { 0 };
+        let Some(connection) = self.by_socket.get_mut(&socket) else {
+            return false;
+        };
+        let deferred = if connection.is_deferred {
+            connection.current.len() + connection.fresh.len()
+        } else {
+            0
+        };
         let len = connection.untaken.saturating_sub(deferred);
         if len > 0 {
             connection.untaken -= len;
@@ -195,7 +226,8 @@ impl QuorumConnections {
 
     /// Returns whether the peer on `link` has announced `capability`.
     pub fn supports(&self, link: LinkId, capability: u32) -> bool {
-        self.of(link).is_some_and(|socket| self.by_socket[&socket].capabilities.has(capability))
+        self.of(link)
+            .is_some_and(|socket| self.by_socket[&socket].capabilities.has(capability))
     }
 
     /// Returns the connection with this socket id.
@@ -205,7 +237,10 @@ impl QuorumConnections {
 
     /// Closes and returns the oldest unidentified connection, if it has timed out or there are too many.
     pub fn close_unidentified(&mut self, now: Millis) -> Option<QuorumConnection> {
-        let all = self.by_socket.values().filter_map(|it| Some((it.unidentified_since?, it.link)));
+        let all = self
+            .by_socket
+            .values()
+            .filter_map(|it| Some((it.unidentified_since?, it.link)));
         let (since, link) = all.clone().min()?;
         let is_due = now > since.plus(IDENTIFY_TIMEOUT_MS) || all.count() > UNIDENTIFIED_MAX;
         if is_due { self.close(link, false) } else { None }
@@ -231,9 +266,13 @@ impl QuorumConnections {
 
     /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices.
     pub fn flush(&mut self) {
-        self.by_socket.values_mut().for_each(|connection| connection.slice = None);
+        self.by_socket
+            .values_mut()
+            .for_each(|connection| connection.slice = None);
         for id in self.dirty.drain(..) {
-            let Some(socket) = self.by_socket.get_mut(&id) else { continue };
+            let Some(socket) = self.by_socket.get_mut(&id) else {
+                continue;
+            };
             socket.close_piece();
             for bytes in socket.ready.drain(..) {
                 self.link.post(ToLink::Send { socket: id, bytes });
@@ -280,12 +319,17 @@ impl QuorumConnection {
         }
         loop {
             if self.current.len() >= self.decoder.needed_len() {
-                let found = self.decoder.decode_shared(&self.current).map_err(|error| error.to_string())?;
+                let found = self
+                    .decoder
+                    .decode_shared(&self.current)
+                    .map_err(|error| error.to_string())?;
                 if let Some((raw, len)) = found {
                     self.current.advance(len);
                     work::charge(work::units_of_item(len));
                     self.capabilities = quorum::announced_capabilities(&raw).unwrap_or(self.capabilities);
-                    return quorum::from_raw(raw, self.direction).map(Some).map_err(|error| with_cause(&error));
+                    return quorum::from_raw(raw, self.direction)
+                        .map(Some)
+                        .map_err(|error| with_cause(&error));
                 }
             }
             // Join the buffers only once the packet can be complete, to avoid a copy for every piece.
@@ -324,7 +368,10 @@ impl QuorumConnection {
 
     /// Puts back the bytes that followed the snapshot stream.
     pub fn put_back(&mut self, rest: Bytes) {
-        assert!(self.current.is_empty() && self.fresh.is_empty(), "the buffers were emptied by take_raw");
+        assert!(
+            self.current.is_empty() && self.fresh.is_empty(),
+            "the buffers were emptied by take_raw"
+        );
         self.current = rest;
     }
 }

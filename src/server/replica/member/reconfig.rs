@@ -74,7 +74,9 @@ impl Member {
             leaving: request.leaving_servers.as_deref(),
             members: request.new_members.as_deref(),
         };
-        let next = change.apply(current, version.to_u64(), self.voters_min).map_err(|error| refuse(&error))?;
+        let next = change
+            .apply(current, version.to_u64(), self.voters_min)
+            .map_err(|error| refuse(&error))?;
         if !self.peer.has_quorum_of(&next) {
             tracing::warn!("reconfig rejected: no quorum of the new configuration is connected and up to date");
             return Err(Code::NewConfigNoQuorum);
@@ -85,7 +87,10 @@ impl Member {
     /// Tells the log to store the committed configuration. `is_required` is as in [`ToLog::SaveMembers`].
     pub(crate) fn save_committed_config(&self, log: &LogPort, is_required: bool) {
         if self.peer.electorate().is_dynamic() {
-            log.post(ToLog::SaveMembers { list: Arc::clone(self.peer.electorate().committed()), is_required });
+            log.post(ToLog::SaveMembers {
+                list: Arc::clone(self.peer.electorate().committed()),
+                is_required,
+            });
         }
     }
 
@@ -104,7 +109,10 @@ impl Member {
     /// Returns the configuration text to save for the next start, and whether it includes this member's client address.
     pub fn config_to_save(&self) -> (Arc<str>, bool) {
         let own = self.config.member(self.me());
-        (Arc::clone(&self.config_text), own.is_some_and(|own| own.client.is_some()))
+        (
+            Arc::clone(&self.config_text),
+            own.is_some_and(|own| own.client.is_some()),
+        )
     }
 
     /// Sends the hosts of the current members to the link role.
@@ -122,7 +130,9 @@ impl Member {
             ServingState::Leading { .. } => ObserverRoute::Serve,
             ServingState::Learning { leader, .. } => {
                 let address = self.config.member(leader).and_then(|leader| leader.addresses.first());
-                address.map_or(ObserverRoute::Refuse, |address| ObserverRoute::Relay(Box::new(address.clone())))
+                address.map_or(ObserverRoute::Refuse, |address| {
+                    ObserverRoute::Relay(Box::new(address.clone()))
+                })
             }
         };
         self.link().post(ToLink::RouteObservers(route));
@@ -144,7 +154,10 @@ impl Member {
 
     /// Moves the quorum and election ports if the configuration has changed this member's address.
     fn rebind_if_moved(&mut self) {
-        if let Some(own) = self.config.member(self.me()).filter(|own| own.addresses != self.own.addresses)
+        if let Some(own) = self
+            .config
+            .member(self.me())
+            .filter(|own| own.addresses != self.own.addresses)
             && let Some(address) = own.addresses.first()
         {
             self.link().post(ToLink::Rebind(Box::new(address.clone())));

@@ -46,8 +46,19 @@ use crate::replica::sessions::pending::{Fences, Resumption, Revalidated};
 impl Requests<'_> {
     /// Handles the handshake of a client of this server.
     pub(super) fn resume(&mut self, request: Resume) {
-        let Resume { origin, session, timeout_ms, seen, is_password_right, moved_after } = request;
-        let resumption = Resumption { session, timeout_ms, moved_after };
+        let Resume {
+            origin,
+            session,
+            timeout_ms,
+            seen,
+            is_password_right,
+            moved_after,
+        } = request;
+        let resumption = Resumption {
+            session,
+            timeout_ms,
+            moved_after,
+        };
         let is_local = self.role.is_read_only() || self.clients.sessions.is_local(session);
         let is_lost = |seen| !is_local && self.db.tree().borrow().has_lost(seen, self.epoch());
         if is_password_right && is_lost(seen) {
@@ -68,11 +79,23 @@ impl Requests<'_> {
         }
         if self.role.leads() && self.may_have_forgotten_resume(resumption) {
             // After a disconnect, the proxy tries another member, which may know more.
-            let has_learner = self.member.as_ref().is_some_and(|member| member.peer().handlers().next().is_some());
-            return if has_learner { self.clients.frontends.disconnect(origin) } else { self.reject(origin, session) };
+            let has_learner = self
+                .member
+                .as_ref()
+                .is_some_and(|member| member.peer().handlers().next().is_some());
+            return if has_learner {
+                self.clients.frontends.disconnect(origin)
+            } else {
+                self.reject(origin, session)
+            };
         }
         let sessions = &mut self.clients.sessions;
-        if is_local && sessions.locals_mut().tracker_mut().renew(session, timeout_ms, self.now.monotonic) {
+        if is_local
+            && sessions
+                .locals_mut()
+                .tracker_mut()
+                .renew(session, timeout_ms, self.now.monotonic)
+        {
             sessions.transfer(session, Owner::Here(origin));
         } else if let Role::Learner(..) = self.role {
             return self.ask_leader(origin, self.vouch_for(resumption));
@@ -91,7 +114,11 @@ impl Requests<'_> {
 
     /// Returns the last transaction of `session` that is ordered, but not announced yet.
     fn last_outstanding(&self, session: SessionId) -> Option<Zxid> {
-        self.db.outstanding().iter().rfind(|it| it.txn.session == session).map(|it| it.txn.zxid)
+        self.db
+            .outstanding()
+            .iter()
+            .rfind(|it| it.txn.session == session)
+            .map(|it| it.txn.zxid)
     }
 
     /// Advances a move's zxid to the start of the epoch, if this learner knows that the client has not resumed its session until then.
@@ -101,11 +128,16 @@ impl Requests<'_> {
             return resumption;
         }
         let moved_after = resumption.moved_after.map(|seen| seen.max(Zxid::new(self.epoch(), 0)));
-        Resumption { moved_after, ..resumption }
+        Resumption {
+            moved_after,
+            ..resumption
+        }
     }
 
     fn ask_leader(&mut self, origin: ClientConn, resumption: Resumption) {
-        let Learning { revalidations, clients, .. } = self.learning().expect("only a learner has a leader to ask");
+        let Learning {
+            revalidations, clients, ..
+        } = self.learning().expect("only a learner has a leader to ask");
         // The old connection's unread requests are older than those that the client may have sent through another
         // member. Forwarded after the revalidation, they would be accepted out of order.
         clients.sessions.evict(resumption.session);
@@ -123,11 +155,27 @@ impl Requests<'_> {
         }
     }
 
-    pub(super) fn send_revalidation(&mut self, Resumption { session, timeout_ms, moved_after }: Resumption) {
-        let Some(Learning { revalidations, member, .. }) = self.learning() else { return };
+    pub(super) fn send_revalidation(
+        &mut self,
+        Resumption {
+            session,
+            timeout_ms,
+            moved_after,
+        }: Resumption,
+    ) {
+        let Some(Learning {
+            revalidations, member, ..
+        }) = self.learning()
+        else {
+            return;
+        };
         revalidations.set_queued(session, false);
         let moved_after = moved_after.filter(|_| !revalidations.is_unfenced());
-        member.send_to_leader(&PeerPacket::Revalidate { session, timeout_ms, moved_after });
+        member.send_to_leader(&PeerPacket::Revalidate {
+            session,
+            timeout_ms,
+            moved_after,
+        });
     }
 
     /// Handles a learner's REVALIDATE on the leader. The replies keep their order.
@@ -138,11 +186,23 @@ impl Requests<'_> {
         }
         let may_be_superseded = self.is_superseded(resumption) || self.may_have_forgotten_resume(resumption);
         let is_valid = !may_be_superseded && self.change_owner(resumption, Owner::There(link));
-        let reply = Revalidated { link, resumption, is_valid };
+        let reply = Revalidated {
+            link,
+            resumption,
+            is_valid,
+        };
         // Without a fence, the writes of the previous connection must still precede the reply.
-        let committed = self.member.as_ref().expect("only a member has learners").peer().history().committed();
+        let committed = self
+            .member
+            .as_ref()
+            .expect("only a member has learners")
+            .peer()
+            .history()
+            .committed();
         let last_write = self.last_outstanding(resumption.session).unwrap_or(committed);
-        self.fences().expect("only a leader has learners").delay(reply, last_write.max(committed));
+        self.fences()
+            .expect("only a leader has learners")
+            .delay(reply, last_write.max(committed));
         self.answer_learners();
     }
 
@@ -157,7 +217,9 @@ impl Requests<'_> {
     }
 
     fn next_reply(&mut self) -> Option<Revalidated> {
-        let Role::Leader(.., fences) = self.role else { return None };
+        let Role::Leader(.., fences) = self.role else {
+            return None;
+        };
         let member = self.member.as_deref()?;
         fences.release(|link| Some(member.learner(link)?.sent_commit))
     }
@@ -170,7 +232,9 @@ impl Requests<'_> {
     /// still have the old connection.
     fn change_owner(&mut self, resumption: Resumption, owner: Owner) -> bool {
         let (session, is_by_client) = (resumption.session, resumption.moved_after.is_none());
-        let Some(mut leading) = self.leading() else { return false };
+        let Some(mut leading) = self.leading() else {
+            return false;
+        };
         if !leading.renew(session, resumption.timeout_ms) {
             return false;
         }
@@ -182,15 +246,27 @@ impl Requests<'_> {
                 Probe::FenceDismissesLearner.reach();
                 member.dismiss(link, session);
             }
-            let sid = if let Owner::There(link) = owner { member.learner(link).map(|it| it.sid) } else { None };
+            let sid = if let Owner::There(link) = owner {
+                member.learner(link).map(|it| it.sid)
+            } else {
+                None
+            };
             let cxid = Xid::new(fence_cxid(sid.unwrap_or(member.me())) | if is_by_client { 0 } else { FENCE_MOVE_BIT });
-            let source = RequestSource { cxid, ..RequestSource::by_server(session) };
+            let source = RequestSource {
+                cxid,
+                ..RequestSource::by_server(session)
+            };
             leading.order(&Request::Refused(Code::SessionMoved), &source);
             let (fence, applied) = (self.db.prepared(), self.db.tree().borrow().last_zxid());
-            self.fences().expect("a member that orders writes is the leader").push(fence, resumption, applied);
+            self.fences()
+                .expect("a member that orders writes is the leader")
+                .push(fence, resumption, applied);
         } else if is_by_client {
             // The previous connection is closed, so it never sees the next zxid.
-            self.db.tree().borrow_mut().note_resume(session, Zxid::from_u64(self.db.prepared().to_u64() + 1));
+            self.db
+                .tree()
+                .borrow_mut()
+                .note_resume(session, Zxid::from_u64(self.db.prepared().to_u64() + 1));
         }
         true
     }
@@ -206,14 +282,23 @@ impl Requests<'_> {
         }
     }
 
-    fn answer_learner(&mut self, Revalidated { link, resumption, is_valid }: Revalidated) {
+    fn answer_learner(
+        &mut self,
+        Revalidated {
+            link,
+            resumption,
+            is_valid,
+        }: Revalidated,
+    ) {
         let session = resumption.session;
         // The session may have moved on while the reply waited. The learner then had no connection to close.
         let has_moved_on = self.clients.sessions.owner(session) != Some(Owner::There(link));
         // A dismissal can be lost, and the proxy would then write after its client has resumed the session.
         let is_valid = is_valid && !(has_moved_on && self.is_superseded(resumption));
         let member = self.member.as_mut().expect("only a member has learners");
-        member.connections.send(link, &PeerPacket::Revalidated { session, is_valid });
+        member
+            .connections
+            .send(link, &PeerPacket::Revalidated { session, is_valid });
         if is_valid && has_moved_on {
             Probe::SessionMovesDuringRevalidation.reach();
             member.dismiss(link, session);
@@ -232,8 +317,12 @@ impl Requests<'_> {
     }
 
     pub(super) fn finish_revalidation(&mut self, session: SessionId, is_valid: bool) {
-        let Role::Learner(_, revalidations) = self.role else { return };
-        let Some((origin, timeout_ms, may_have_session)) = revalidations.pop(session) else { return };
+        let Role::Learner(_, revalidations) = self.role else {
+            return;
+        };
+        let Some((origin, timeout_ms, may_have_session)) = revalidations.pop(session) else {
+            return;
+        };
         if !is_valid {
             return self.reject_unknown(origin, session);
         }
@@ -245,14 +334,24 @@ impl Requests<'_> {
         self.clients.sessions.report(session, timeout_ms);
         self.clients.sessions.transfer(session, Owner::Here(origin));
         // The session's fence is committed. A proxy learns the applied zxid in the handshake, which must include it.
-        let unannounced = self.db.outstanding().partition_point(|next| next.txn.zxid <= self.db.committed());
+        let unannounced = self
+            .db
+            .outstanding()
+            .partition_point(|next| next.txn.zxid <= self.db.committed());
         let last = unannounced.checked_sub(1).map(|at| self.db.outstanding()[at].txn.zxid);
         self.clients.sessions.grant_after(last, session, origin);
     }
 
     /// Returns whether a proxy asks to move a session that its client has resumed on another connection.
     fn is_superseded(&mut self, resumption: Resumption) -> bool {
-        let Resumption { session, moved_after: Some(seen), .. } = resumption else { return false };
+        let Resumption {
+            session,
+            moved_after: Some(seen),
+            ..
+        } = resumption
+        else {
+            return false;
+        };
         let has_resumed = match self.db.tree().borrow().last_resume(session) {
             None => false,
             Some(LastResume::Fenced(zxid)) => zxid > seen,
@@ -289,11 +388,17 @@ impl Requests<'_> {
     }
 
     pub(super) fn reject(&self, origin: ClientConn, session: SessionId) {
-        self.clients.frontends.post(origin.frontend, ToFrontend::SessionRefused(origin.conn, session));
+        self.clients
+            .frontends
+            .post(origin.frontend, ToFrontend::SessionRefused(origin.conn, session));
     }
 
     fn fences(&mut self) -> Option<&mut Fences> {
-        if let Role::Leader(.., fences) = self.role { Some(fences) } else { None }
+        if let Role::Leader(.., fences) = self.role {
+            Some(fences)
+        } else {
+            None
+        }
     }
 }
 

@@ -34,7 +34,13 @@ impl LocalSessionSet {
     /// Creates an empty set.
     pub fn new(rule: LocalSessions, tick_ms: i64) -> LocalSessionSet {
         let (ended, is_ended) = (VecDeque::new(), HashSet::new());
-        LocalSessionSet { rule, tick_ms, tracker: SessionTracker::new(tick_ms), ended, is_ended }
+        LocalSessionSet {
+            rule,
+            tick_ms,
+            tracker: SessionTracker::new(tick_ms),
+            ended,
+            is_ended,
+        }
     }
 
     pub fn are_enabled(&self) -> bool {
@@ -51,7 +57,10 @@ impl LocalSessionSet {
 
     /// Stops tracking a session that is about to become global, and returns its timeout. `None` if upgrading is disabled.
     pub fn upgrade(&mut self, session: SessionId) -> Option<i32> {
-        let timeout_ms = self.tracker.timeout_ms(session).filter(|_| self.rule == LocalSessions::UntilEphemeral)?;
+        let timeout_ms = self
+            .tracker
+            .timeout_ms(session)
+            .filter(|_| self.rule == LocalSessions::UntilEphemeral)?;
         self.tracker.remove(session);
         tracing::debug!(%session, "upgrading a local session to create an ephemeral");
         Some(timeout_ms)
@@ -73,7 +82,10 @@ impl LocalSessionSet {
 
     /// Returns the sessions that have timed out, and forgets old closed ones.
     pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
-        while let Some((_, session)) = self.ended.pop_front_if(|(since, _)| now > since.plus(CLOSED_RETENTION_MS)) {
+        while let Some((_, session)) = self
+            .ended
+            .pop_front_if(|(since, _)| now > since.plus(CLOSED_RETENTION_MS))
+        {
             self.is_ended.remove(&session);
         }
         let mut due = Vec::new();
@@ -97,11 +109,17 @@ mod tests {
     fn a_closed_session_is_not_mistaken_for_a_local_one() {
         let (me, now) = (Sid::new(1), Millis::new(0));
         let mut locals = LocalSessionSet::new(LocalSessions::Always, 500);
-        let [mine, anothers] = [SessionId::new(0x0100_0000_0000_0007), SessionId::new(0x0200_0000_0000_0007)];
+        let [mine, anothers] = [
+            SessionId::new(0x0100_0000_0000_0007),
+            SessionId::new(0x0200_0000_0000_0007),
+        ];
         assert!(locals.may_be_elsewhere(anothers, me) && !locals.may_be_elsewhere(mine, me));
         locals.record_closed(anothers, now);
         locals.expire(now.plus(CLOSED_RETENTION_MS));
-        assert!(!locals.may_be_elsewhere(anothers, me), "its writes would be applied after its close");
+        assert!(
+            !locals.may_be_elsewhere(anothers, me),
+            "its writes would be applied after its close"
+        );
         locals.expire(now.plus(CLOSED_RETENTION_MS + 1));
         assert!(locals.is_ended.is_empty() && locals.ended.is_empty());
         let never = LocalSessionSet::new(LocalSessions::Never, 500);

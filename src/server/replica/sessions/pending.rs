@@ -44,15 +44,21 @@ impl Fences {
 
     /// Records a new fence. The tree has the transactions up to `applied`.
     pub fn push(&mut self, fence: Zxid, resumption: Resumption, applied: Zxid) {
-        assert!(self.last < Some(fence) && applied < fence, "fences are ordered like any transaction");
+        assert!(
+            self.last < Some(fence) && applied < fence,
+            "fences are ordered like any transaction"
+        );
         self.last = Some(fence);
         while self.unapplied.pop_front_if(|(zxid, _)| *zxid <= applied).is_some() {}
-        self.unapplied.extend(resumption.moved_after.is_none().then_some((fence, resumption.session)));
+        self.unapplied
+            .extend(resumption.moved_after.is_none().then_some((fence, resumption.session)));
     }
 
     /// Whether a client has resumed `session` after `seen`, with a fence that the tree may not have yet.
     pub fn has_resumed(&self, session: SessionId, seen: Zxid) -> bool {
-        self.unapplied.iter().any(|(fence, resumed)| *resumed == session && *fence > seen)
+        self.unapplied
+            .iter()
+            .any(|(fence, resumed)| *resumed == session && *fence > seen)
     }
 
     /// Records that `fence` is being announced.
@@ -76,7 +82,8 @@ impl Fences {
             let (_, reply) = replies.pop_front_if(|(awaited, _)| Some(*awaited) <= sent_commit(*link))?;
             Some(reply)
         });
-        self.replies.retain(|link, replies| !replies.is_empty() && sent_commit(*link).is_some());
+        self.replies
+            .retain(|link, replies| !replies.is_empty() && sent_commit(*link).is_some());
         reply
     }
 }
@@ -95,7 +102,10 @@ pub struct Revalidations {
 
 impl Revalidations {
     pub fn new(is_leader_ringkeeper: bool) -> Revalidations {
-        Revalidations { maybe_queued: (!is_leader_ringkeeper).then(HashSet::new), ..Revalidations::default() }
+        Revalidations {
+            maybe_queued: (!is_leader_ringkeeper).then(HashSet::new),
+            ..Revalidations::default()
+        }
     }
 
     /// Whether the leader runs ZooKeeper, which logs no fence when a session moves.
@@ -104,12 +114,18 @@ impl Revalidations {
     }
 
     pub fn may_be_queued(&self, session: SessionId) -> bool {
-        self.maybe_queued.as_ref().is_some_and(|sessions| sessions.contains(&session))
+        self.maybe_queued
+            .as_ref()
+            .is_some_and(|sessions| sessions.contains(&session))
     }
 
     pub fn set_queued(&mut self, session: SessionId, is_queued: bool) {
         if let Some(sessions) = &mut self.maybe_queued {
-            _ = if is_queued { sessions.insert(session) } else { sessions.remove(&session) };
+            _ = if is_queued {
+                sessions.insert(session)
+            } else {
+                sessions.remove(&session)
+            };
         }
     }
 
@@ -122,7 +138,10 @@ impl Revalidations {
     }
 
     pub fn push(&mut self, origin: ClientConn, resumption: Resumption) {
-        self.waiting.entry(resumption.session).or_default().push_back((origin, resumption.timeout_ms));
+        self.waiting
+            .entry(resumption.session)
+            .or_default()
+            .push_back((origin, resumption.timeout_ms));
     }
 
     /// Takes the oldest connection that waits for `session`. Also returns its timeout, and whether it may have the session:

@@ -9,7 +9,10 @@ use super::*;
 use crate::fixture::{READ_ONLY, Server, check, create, delete, set, set_acl};
 
 fn remove(path: &str, limit: u32) -> Request<'_> {
-    Request::RemoveRecursive { path: Some(path), limit }
+    Request::RemoveRecursive {
+        path: Some(path),
+        limit,
+    }
 }
 
 fn with_nodes(paths: &[&str]) -> Server {
@@ -23,7 +26,13 @@ fn failure(server: &mut Server, requests: &[Request<'_>]) -> Option<(usize, i32)
     let txn = server.prepare(&Request::Multi(requests.into()));
     server.apply(txn.clone());
     let TxnOp::Multi(ops) = txn.op else { panic!("{txn:?}") };
-    ops.iter().enumerate().find_map(|(at, op)| if let TxnOp::Error(code) = op { Some((at, *code)) } else { None })
+    ops.iter().enumerate().find_map(|(at, op)| {
+        if let TxnOp::Error(code) = op {
+            Some((at, *code))
+        } else {
+            None
+        }
+    })
 }
 
 #[test]
@@ -41,7 +50,10 @@ fn the_parent_and_every_node_must_allow_it() {
     for locked in ["/a", "/a/b", "/a/b/c"] {
         let mut server = with_nodes(&["/a", "/a/b", "/a/b/c", "/a/b/d"]);
         server.ok(&set_acl(locked, &[READ_ONLY], -1));
-        assert_eq!(failure(&mut server, &[remove("/a/b", 9)]), Some((0, Code::NoAuth.to_i32())));
+        assert_eq!(
+            failure(&mut server, &[remove("/a/b", 9)]),
+            Some((0, Code::NoAuth.to_i32()))
+        );
         assert!(server.exists("/a/b/d"));
     }
 }
@@ -51,15 +63,24 @@ fn built_in_nodes_and_those_that_would_crash_zookeeper_stay() {
     let mut server = with_nodes(&["/zookeeper/f", "/zookeeper/f/zookeeper_limits"]);
     server.settings.spares_java = true;
     for path in ["", "/", "/zookeeper", "/zookeeper/", "/zookeeper/quota", "/zookeeper/f"] {
-        assert_eq!(failure(&mut server, &[remove(path, 9)]), Some((0, Code::BadArguments.to_i32())), "{path}");
+        assert_eq!(
+            failure(&mut server, &[remove(path, 9)]),
+            Some((0, Code::BadArguments.to_i32())),
+            "{path}"
+        );
     }
 }
 
 /// Regression: each recursive delete scanned the overlay, so one multi could occupy the leader until sessions expired.
 #[test]
 fn many_subtrees_take_linear_work() {
-    let paths: Vec<_> = (0..2000).map(|number| (format!("/{number}"), format!("/{number}/child"))).collect();
-    let multi = paths.iter().flat_map(|(root, child)| [create(root), create(child), remove(root, 2)]).collect();
+    let paths: Vec<_> = (0..2000)
+        .map(|number| (format!("/{number}"), format!("/{number}/child")))
+        .collect();
+    let multi = paths
+        .iter()
+        .flat_map(|(root, child)| [create(root), create(child), remove(root, 2)])
+        .collect();
     let mut server = Server::new();
     server.zxid = server.zxid.next().unwrap();
     let txn = server.prepare_slice(&Request::Multi(multi), 5 * paths.len()).unwrap();

@@ -7,7 +7,9 @@ fn at(cversion: i32) -> Server {
     let mut server = Server::new();
     server.ok(&create("/q"));
     let id = server.tree.find("/q").unwrap();
-    server.tree.change(id, |tree| tree.slab[id].extra_mut().cversion = cversion);
+    server
+        .tree
+        .change(id, |tree| tree.slab[id].extra_mut().cversion = cversion);
     server
 }
 
@@ -26,11 +28,15 @@ const NAMES: [&str; 5] = ["2147483646", "2147483647", "-2147483648", "-214748364
 fn pipelined_sequential_creates_wrap_past_the_maximum() {
     let mut server = at(i32::MAX - 1);
     let several = Request::Multi((0..5).map(|_| create_with("/q/s", 2)).collect());
-    let OpResult::Multi(results) = server.ok(&several) else { panic!() };
+    let OpResult::Multi(results) = server.ok(&several) else {
+        panic!()
+    };
     assert_eq!(names(results), NAMES);
     // With nothing outstanding, the tree's saturated counter is used, and that name is taken.
     server.fails(&create_with("/q/s", 2), Code::NodeExists);
-    let OpResult::Multi(results) = server.run(&several) else { panic!() };
+    let OpResult::Multi(results) = server.run(&several) else {
+        panic!()
+    };
     assert_eq!(results[0].header_code(), Code::NodeExists.to_i32());
 
     let mut server = at(i32::MAX - 1);
@@ -61,7 +67,10 @@ fn other_changes_of_the_parent_keep_the_number() {
 fn negative_suffixes_count_up_through_zero() {
     let mut server = at(-3);
     let results = (0..5).map(|_| server.ok(&create_with("/q/s", 2))).collect();
-    assert_eq!(names(results), ["-000000003", "-000000002", "-000000001", "0000000000", "0000000001"]);
+    assert_eq!(
+        names(results),
+        ["-000000003", "-000000002", "-000000001", "0000000000", "0000000001"]
+    );
 }
 
 /// A node's version can be -1, but in a request -1 matches any version.

@@ -54,10 +54,18 @@ struct NetworkConditions {
 }
 
 /// No message is lost, and all arrive well within the final wait.
-const RELIABLE: NetworkConditions =
-    NetworkConditions { delay_max_ms: 40, lost_percent: 0, repeated_percent: 0, overtakes: false };
-const LOSSY: NetworkConditions =
-    NetworkConditions { delay_max_ms: 300, lost_percent: 25, repeated_percent: 20, overtakes: true };
+const RELIABLE: NetworkConditions = NetworkConditions {
+    delay_max_ms: 40,
+    lost_percent: 0,
+    repeated_percent: 0,
+    overtakes: false,
+};
+const LOSSY: NetworkConditions = NetworkConditions {
+    delay_max_ms: 300,
+    lost_percent: 25,
+    repeated_percent: 20,
+    overtakes: true,
+};
 
 struct Network {
     config: Arc<EnsembleConfig>,
@@ -77,15 +85,38 @@ impl Network {
     fn new(seed: u64, config: Arc<EnsembleConfig>, weather: NetworkConditions) -> Network {
         let (chance, now) = (Rng(seed), Millis::new(0));
         let (nodes, flying, last_arrival) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Network { config, chance, weather, now, nodes, flying, sent: 0, last_arrival, cut_off: BTreeSet::new() }
+        Network {
+            config,
+            chance,
+            weather,
+            now,
+            nodes,
+            flying,
+            sent: 0,
+            last_arrival,
+            cut_off: BTreeSet::new(),
+        }
     }
 
     /// Adds a node that starts within `spread_ms`.
     fn add(&mut self, raw: u64, candidacy: Candidacy, is_java: bool, spread_ms: u64) {
-        let election = Election::new(sid(raw), self.config.clone(), None, candidacy, ElectionSettings::default());
+        let election = Election::new(
+            sid(raw),
+            self.config.clone(),
+            None,
+            candidacy,
+            ElectionSettings::default(),
+        );
         let start_at = Some(self.now.plus(self.chance.below(spread_ms + 1) as i64));
-        let node =
-            Node { election, candidacy, is_java, start_at, elected: None, is_established: false, discovery_at: None };
+        let node = Node {
+            election,
+            candidacy,
+            is_java,
+            start_at,
+            elected: None,
+            is_established: false,
+            discovery_at: None,
+        };
         self.nodes.insert(sid(raw), node);
     }
 
@@ -110,7 +141,14 @@ impl Network {
         for action in out {
             match action {
                 ElectionAction::Send { to, notification } => {
-                    self.send(me, to, Notification { is_ringkeeper: !is_java, ..notification });
+                    self.send(
+                        me,
+                        to,
+                        Notification {
+                            is_ringkeeper: !is_java,
+                            ..notification
+                        },
+                    );
                 }
                 ElectionAction::Elected { leader, .. } => {
                     let node = self.nodes.get_mut(&me).unwrap();
@@ -146,10 +184,14 @@ impl Network {
     fn run_until(&mut self, end: Millis) {
         loop {
             let wakes = self.nodes.values().flat_map(|node| {
-                [node.start_at, node.discovery_at, node.election.next_deadline()].into_iter().flatten()
+                [node.start_at, node.discovery_at, node.election.next_deadline()]
+                    .into_iter()
+                    .flatten()
             });
             let arrival = self.flying.keys().next().map(|(at, _)| *at);
-            let Some(next) = wakes.chain(arrival).min().filter(|next| *next <= end) else { break };
+            let Some(next) = wakes.chain(arrival).min().filter(|next| *next <= end) else {
+                break;
+            };
             assert!(next >= self.now, "time does not go backwards");
             self.now = next;
             if arrival == Some(next) {
@@ -165,16 +207,24 @@ impl Network {
     fn deliver(&mut self, from: Sid, to: Sid, notification: Notification) {
         let is_java = self.nodes[&to].is_java;
         // Java servers do not read the Ringkeeper marker.
-        let heard = Notification { is_ringkeeper: notification.is_ringkeeper && !is_java, ..notification };
-        self.act(to, |node, now, out| node.election.on_notification(from, &heard, now, out));
+        let heard = Notification {
+            is_ringkeeper: notification.is_ringkeeper && !is_java,
+            ..notification
+        };
+        self.act(to, |node, now, out| {
+            node.election.on_notification(from, &heard, now, out)
+        });
     }
 
     fn wake(&mut self) {
         for me in self.nodes.keys().copied().collect::<Vec<_>>() {
             let node = &self.nodes[&me];
             let is_due = |at: Option<Millis>| at.is_some_and(|at| at <= self.now);
-            let (starts, checks, ticks) =
-                (is_due(node.start_at), is_due(node.discovery_at), is_due(node.election.next_deadline()));
+            let (starts, checks, ticks) = (
+                is_due(node.start_at),
+                is_due(node.discovery_at),
+                is_due(node.election.next_deadline()),
+            );
             if ticks {
                 self.act(me, |node, now, out| node.election.on_tick(now, out));
             }
@@ -204,10 +254,16 @@ impl Network {
     }
 
     fn discovery_succeeds(&self, me: Sid) -> bool {
-        let Some((leader, _)) = self.nodes[&me].elected else { return false };
-        let Some(leading) = self.nodes.get(&leader).filter(|_| !self.cut_off.contains(&leader)) else { return false };
+        let Some((leader, _)) = self.nodes[&me].elected else {
+            return false;
+        };
+        let Some(leading) = self.nodes.get(&leader).filter(|_| !self.cut_off.contains(&leader)) else {
+            return false;
+        };
         let follows = |sid: Sid| {
-            self.nodes.get(&sid).is_some_and(|node| node.elected.is_some_and(|(its, _)| its == leader))
+            self.nodes
+                .get(&sid)
+                .is_some_and(|node| node.elected.is_some_and(|(its, _)| its == leader))
                 && !self.cut_off.contains(&sid)
         };
         // Members that join an established leader adopt its history, regardless of their own.
@@ -218,15 +274,25 @@ impl Network {
 
     /// Returns the leader on which all reachable servers agree, if any.
     fn leader(&self) -> Option<Sid> {
-        let mut leaders =
-            self.nodes.iter().filter(|(sid, _)| !self.cut_off.contains(sid)).map(|(_, node)| node.elected);
+        let mut leaders = self
+            .nodes
+            .iter()
+            .filter(|(sid, _)| !self.cut_off.contains(sid))
+            .map(|(_, node)| node.elected);
         let (leader, _) = leaders.next()??;
-        leaders.all(|elected| elected.is_some_and(|(its, _)| its == leader)).then_some(leader)
+        leaders
+            .all(|elected| elected.is_some_and(|(its, _)| its == leader))
+            .then_some(leader)
     }
 
     /// Returns the time at which the last server finished its election.
     fn elected_at(&self) -> Millis {
-        self.nodes.values().filter_map(|node| node.elected).map(|(_, at)| at).max().unwrap()
+        self.nodes
+            .values()
+            .filter_map(|node| node.elected)
+            .map(|(_, at)| at)
+            .max()
+            .unwrap()
     }
 }
 
@@ -242,9 +308,15 @@ fn some_candidacy(chance: &mut Rng) -> Candidacy {
 
 /// Returns the best candidate among the reachable voters.
 fn best(network: &Network) -> Sid {
-    let voters = network.nodes.iter().filter(|(sid, _)| network.config.verifier().is_voter(**sid));
+    let voters = network
+        .nodes
+        .iter()
+        .filter(|(sid, _)| network.config.verifier().is_voter(**sid));
     let reached = voters.filter(|(sid, _)| !network.cut_off.contains(sid));
-    reached.max_by_key(|(sid, node)| (history(node), **sid)).map(|(sid, _)| *sid).unwrap()
+    reached
+        .max_by_key(|(sid, node)| (history(node), **sid))
+        .map(|(sid, _)| *sid)
+        .unwrap()
 }
 
 /// A network of voters, some of which are cut off from the start, and an observer.
@@ -305,11 +377,21 @@ fn loss_duplication_and_reordering_only_delay_the_election() {
     for seed in 0..200 {
         let mut network = ensemble(seed, LOSSY, [0, 50, 100][seed as usize % 3]);
         network.run_until(Millis::new(600_000));
-        let leader = network.leader().unwrap_or_else(|| panic!("seed {seed}: no leader after ten minutes"));
+        let leader = network
+            .leader()
+            .unwrap_or_else(|| panic!("seed {seed}: no leader after ten minutes"));
         let leading = &network.nodes[&leader];
         assert_eq!(leading.election.state(), PeerState::Leading, "seed {seed}");
-        let is_not_ahead = |sid: Sid| network.nodes.get(&sid).is_some_and(|node| history(node) <= history(leading));
-        assert!(network.config.verifier().is_quorum(is_not_ahead), "seed {seed}: a quorum elected it");
+        let is_not_ahead = |sid: Sid| {
+            network
+                .nodes
+                .get(&sid)
+                .is_some_and(|node| history(node) <= history(leading))
+        };
+        assert!(
+            network.config.verifier().is_quorum(is_not_ahead),
+            "seed {seed}: a quorum elected it"
+        );
     }
 }
 
@@ -351,7 +433,10 @@ fn a_lost_leader_is_replaced() {
         assert_eq!(network.leader(), Some(sid(2)), "seed {seed}");
         let voters_at = [1, 2].map(|raw| network.nodes[&sid(raw)].elected.unwrap().1);
         let longest = *voters_at.iter().max().unwrap();
-        assert!(longest <= began.plus(2 * 40), "seed {seed}: {longest:?} exceeds two message delays");
+        assert!(
+            longest <= began.plus(2 * 40),
+            "seed {seed}: {longest:?} exceeds two message delays"
+        );
     }
 }
 
@@ -359,7 +444,10 @@ fn a_lost_leader_is_replaced() {
 fn only_with_a_java_voter_there_is_a_wait() {
     for seed in 0..100 {
         for javas in [0, 1, 3] {
-            let weather = NetworkConditions { delay_max_ms: 5, ..RELIABLE };
+            let weather = NetworkConditions {
+                delay_max_ms: 5,
+                ..RELIABLE
+            };
             let mut network = Network::new(seed, config(3, 0, 0), weather);
             for raw in 1..=3 {
                 network.add(raw, candidacy(1, 5), raw <= javas, 0);

@@ -44,11 +44,23 @@ struct Wires {
 
 impl Wires {
     fn new(seed: u64, count: u64) -> Wires {
-        let boards =
-            (1..=count).map(|raw| (sid(raw), ElectionConnManager::new(sid(raw), DialTiming::default()))).collect();
+        let boards = (1..=count)
+            .map(|raw| (sid(raw), ElectionConnManager::new(sid(raw), DialTiming::default())))
+            .collect();
         let (now, down, events, under_way) = (Millis::new(0), None, BTreeMap::new(), BTreeMap::new());
         let (owners, heard) = (BTreeMap::new(), BTreeMap::new());
-        let mut wires = Wires { seed, now, boards, down, events, count: 0, under_way, owners, heard, dials: 0 };
+        let mut wires = Wires {
+            seed,
+            now,
+            boards,
+            down,
+            events,
+            count: 0,
+            under_way,
+            owners,
+            heard,
+            dials: 0,
+        };
         for me in wires.everybody() {
             wires.does(me, |board, now, out| board.on_config(&config(count), None, now, out));
         }
@@ -60,7 +72,10 @@ impl Wires {
     }
 
     fn schedule(&mut self, event: Event) {
-        self.seed = self.seed.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
+        self.seed = self
+            .seed
+            .wrapping_mul(0x5851_f42d_4c95_7f2d)
+            .wrapping_add(0x1405_7b7e_f767_814f);
         let at = self.now.plus(1 + ((self.seed >> 33) % 20) as i64);
         self.count += 1;
         self.events.insert((at, self.count), event);
@@ -100,9 +115,13 @@ impl Wires {
         loop {
             let event = self.events.keys().next().map(|(at, _)| *at);
             let deadlines = self.boards.iter().filter(|(sid, _)| self.down != Some(**sid));
-            let deadline = deadlines.filter_map(|(sid, board)| Some((board.next_deadline()?, *sid))).min();
+            let deadline = deadlines
+                .filter_map(|(sid, board)| Some((board.next_deadline()?, *sid)))
+                .min();
             let next = event.into_iter().chain(deadline.map(|(at, _)| at)).min();
-            let Some(next) = next.filter(|next| *next <= end) else { break };
+            let Some(next) = next.filter(|next| *next <= end) else {
+                break;
+            };
             self.now = self.now.max(next);
             if event == Some(next) {
                 let (_, event) = self.events.pop_first().unwrap();
@@ -143,7 +162,9 @@ impl Wires {
     fn arrives(&mut self, me: Sid, conn: ElectionConnId, sent: Sent) {
         match sent {
             Sent::Introduction(from) => {
-                self.does(me, |board, now, out| board.on_accepted(conn, from, Vec::new(), now, out));
+                self.does(me, |board, now, out| {
+                    board.on_accepted(conn, from, Vec::new(), now, out)
+                });
             }
             Sent::Notification(round) => {
                 if let Some(from) = self.boards[&me].sid_of(conn) {
@@ -159,7 +180,12 @@ impl Wires {
     }
 
     fn all_send(&mut self, round: i64) {
-        for me in self.everybody().into_iter().filter(|me| self.down != Some(*me)).collect::<Vec<_>>() {
+        for me in self
+            .everybody()
+            .into_iter()
+            .filter(|me| self.down != Some(*me))
+            .collect::<Vec<_>>()
+        {
             for to in self.everybody().into_iter().filter(|to| *to != me) {
                 self.does(me, |board, now, out| board.on_send(to, message(round), now, out));
             }
@@ -175,8 +201,12 @@ impl Wires {
     /// Kills a server: its connections close, and dials to it are refused.
     fn kill(&mut self, gone: Sid) {
         self.down = Some(gone);
-        let ends: Vec<ElectionConnId> =
-            self.owners.iter().filter(|(_, owner)| **owner == gone).map(|(conn, _)| *conn).collect();
+        let ends: Vec<ElectionConnId> = self
+            .owners
+            .iter()
+            .filter(|(_, owner)| **owner == gone)
+            .map(|(conn, _)| *conn)
+            .collect();
         for conn in ends {
             self.owners.remove(&conn);
             self.send(conn, Sent::End);
@@ -186,19 +216,27 @@ impl Wires {
     fn revive(&mut self) {
         let back = self.down.take().unwrap();
         let count = self.boards.len() as u64;
-        self.boards.insert(back, ElectionConnManager::new(back, DialTiming::default()));
+        self.boards
+            .insert(back, ElectionConnManager::new(back, DialTiming::default()));
         self.does(back, |board, now, out| board.on_config(&config(count), None, now, out));
         self.does(back, |board, now, out| board.on_looking(true, now, out));
     }
 
     /// Asserts that each pair has one connection, dialled by the larger sid, and that both sides received `round`.
     fn assert_connected(&self, seed: u64, round: i64) {
-        let up: Vec<Sid> = self.everybody().into_iter().filter(|sid| self.down != Some(*sid)).collect();
+        let up: Vec<Sid> = self
+            .everybody()
+            .into_iter()
+            .filter(|sid| self.down != Some(*sid))
+            .collect();
         let link = |me: &Sid, of: &Sid| self.boards[me].peers[of].link.as_ref().map(|link| link.conn);
         for larger in &up {
             for smaller in up.iter().filter(|smaller| *smaller < larger) {
                 let (ours, theirs) = (link(larger, smaller), link(smaller, larger));
-                assert!(ours.is_some_and(|conn| conn.0 % 2 == 0), "seed {seed}: the larger sid dials");
+                assert!(
+                    ours.is_some_and(|conn| conn.0 % 2 == 0),
+                    "seed {seed}: the larger sid dials"
+                );
                 assert_eq!(
                     ours.map(other_end),
                     theirs,
@@ -239,7 +277,10 @@ fn a_restarted_server_is_reconnected_within_1500_ms() {
         let dials = wires.dials;
         wires.run_for(10_000);
         // The two survivors also redial each other once or twice, because their idle connection looks dead.
-        assert!(wires.dials - dials <= 2 * 11 + 4, "seed {seed}: each survivor dials once per second");
+        assert!(
+            wires.dials - dials <= 2 * 11 + 4,
+            "seed {seed}: each survivor dials once per second"
+        );
         wires.all_send(2);
         wires.revive();
         wires.all_send(3);

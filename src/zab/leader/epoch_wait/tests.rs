@@ -16,9 +16,20 @@ fn elected() -> (Leader, History) {
     let list: alloc::string::String = (1..=5).map(|sid| alloc::format!("server.{sid}=h{sid}:1:2\n")).collect();
     let config = Arc::new(EnsembleConfig::parse(&(list + "server.6=h6:1:2:observer\nversion=0")).unwrap());
     let history = History::new(Zxid::ZERO);
-    let limits = ZabLimits { epoch_ms: 500, ..ZabLimits::default() };
+    let limits = ZabLimits {
+        epoch_ms: 500,
+        ..ZabLimits::default()
+    };
     let (electorate, now) = (Electorate::new(config, None), Millis::new(0));
-    let leader = Leader::new(Sid::new(5), limits, electorate, Epochs::default(), &history, now, &mut Outbox::new());
+    let leader = Leader::new(
+        Sid::new(5),
+        limits,
+        electorate,
+        Epochs::default(),
+        &history,
+        now,
+        &mut Outbox::new(),
+    );
     (leader, history)
 }
 
@@ -51,7 +62,13 @@ fn without_a_looking_voter_the_leader_waits_for_init_limit() {
         is_ringkeeper: true,
         origin: None,
     };
-    leader.on_packet(&mut history, LinkId(1), Packet::Hello(hello), Millis::new(600), &mut Outbox::new());
+    leader.on_packet(
+        &mut history,
+        LinkId(1),
+        Packet::Hello(hello),
+        Millis::new(600),
+        &mut Outbox::new(),
+    );
     assert!(waits(&mut leader, &history, 19_999), "the voter has connected");
     assert!(!waits(&mut leader, &history, 20_000));
 }

@@ -30,8 +30,21 @@ impl Term {
         let electorate = Electorate::new(Arc::new(EnsembleConfig::parse(config).unwrap()), None);
         let (mut history, now, mut out) = (History::new(Zxid::ZERO), Millis::new(0), Outbox::new());
         let epochs = Epochs::default();
-        let leader = Leader::new(Sid::new(3), ZabLimits::default(), electorate, epochs, &history, now, &mut out);
-        let mut term = Term { leader, history: History::new(Zxid::ZERO), now, last: 0 };
+        let leader = Leader::new(
+            Sid::new(3),
+            ZabLimits::default(),
+            electorate,
+            epochs,
+            &history,
+            now,
+            &mut out,
+        );
+        let mut term = Term {
+            leader,
+            history: History::new(Zxid::ZERO),
+            now,
+            last: 0,
+        };
         for (link, sid) in [(SLOW, 1), (QUICK, 2)] {
             let hello = Hello {
                 sid: Sid::new(sid),
@@ -45,7 +58,13 @@ impl Term {
         }
         term.leader.on_saved(&mut history, now, &mut out);
         for link in [SLOW, QUICK] {
-            term.hear(link, Packet::AckEpoch { last: Zxid::ZERO, current_epoch: Some(Epoch::default()) });
+            term.hear(
+                link,
+                Packet::AckEpoch {
+                    last: Zxid::ZERO,
+                    current_epoch: Some(Epoch::default()),
+                },
+            );
         }
         term.leader.on_saved(&mut history, now, &mut out);
         for link in [SLOW, QUICK] {
@@ -61,7 +80,8 @@ impl Term {
 
     fn hear(&mut self, link: LinkId, packet: Packet) -> Outbox {
         let mut out = Outbox::new();
-        self.leader.on_packet(&mut self.history, link, packet, self.now, &mut out);
+        self.leader
+            .on_packet(&mut self.history, link, packet, self.now, &mut out);
         out
     }
 
@@ -71,7 +91,13 @@ impl Term {
             let mut out = Outbox::new();
             self.last += 1;
             let zxid = self.zxid(self.last);
-            self.leader.propose(&mut self.history, zxid, Bytes::from(alloc::vec![0; 1 << 20]), self.now, &mut out);
+            self.leader.propose(
+                &mut self.history,
+                zxid,
+                Bytes::from(alloc::vec![0; 1 << 20]),
+                self.now,
+                &mut out,
+            );
             self.leader.flush(&self.history, &mut out);
             self.history.on_durable(zxid);
             self.leader.on_durable(&mut self.history, self.now, &mut out);
@@ -110,7 +136,12 @@ impl Term {
 
 fn requested_range(out: &Outbox) -> Option<(u32, u32)> {
     out.iter().find_map(|action| match action {
-        Action::SendHistory { link: SLOW, after, upto, .. } => Some((after.counter(), upto.counter())),
+        Action::SendHistory {
+            link: SLOW,
+            after,
+            upto,
+            ..
+        } => Some((after.counter(), upto.counter())),
         _ => None,
     })
 }
@@ -138,7 +169,10 @@ fn each_part_from_the_disk_may_be_acknowledged_when_it_is_sent() {
     term.write(20);
     assert_eq!(term.sent(40), Some((40, 60)), "the cache has moved on in the meantime");
     let out = term.hear(SLOW, Packet::Ack { zxid: term.zxid(41) });
-    assert!(matches!(closed(&out)[..], [CloseReason::OutOfTurn { .. }]), "that zxid was not sent yet");
+    assert!(
+        matches!(closed(&out)[..], [CloseReason::OutOfTurn { .. }]),
+        "that zxid was not sent yet"
+    );
 }
 
 /// Regression: the leader's disk was slow, and the learner was dropped for not acknowledging proposals that it had not
@@ -155,5 +189,8 @@ fn a_learner_waiting_for_the_leaders_disk_is_not_stuck() {
     term.sent(12);
     assert_eq!(term.pass(9_000), []);
     let reasons = term.pass(2_000);
-    assert!(matches!(reasons[..], [CloseReason::Stuck { .. }]), "the learner is stuck now: {reasons:?}");
+    assert!(
+        matches!(reasons[..], [CloseReason::Stuck { .. }]),
+        "the learner is stuck now: {reasons:?}"
+    );
 }

@@ -27,7 +27,11 @@ impl Term {
         // The history is not cached, so an empty learner needs a snapshot.
         let last = Zxid::new(Epoch::new(1), 5);
         let (mut history, mut out) = (History::new(last), Outbox::new());
-        let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() };
+        let epochs = Epochs {
+            accepted: Epoch::new(1),
+            current: Epoch::new(1),
+            ..Epochs::default()
+        };
         let electorate = Electorate::new(config, None);
         let mut leader = Leader::new(Sid::new(9), limits, electorate, epochs, &history, NOW, &mut out);
         leader.on_saved(&mut history, NOW, &mut out);
@@ -38,14 +42,22 @@ impl Term {
 
     fn hear(&mut self, link: u64, packet: Packet) -> Outbox {
         let mut out = Outbox::new();
-        self.leader.on_packet(&mut self.history, LinkId(link), packet, NOW, &mut out);
+        self.leader
+            .on_packet(&mut self.history, LinkId(link), packet, NOW, &mut out);
         out
     }
 
     /// Connects an up-to-date or empty learner on a new link. Returns the close reason if it is rejected.
     fn connect(&mut self, link: u64, is_observer: bool, has_all: bool) -> Option<CloseReason> {
         let (sid, accepted_epoch) = (Sid::new(100 + link), Epoch::new(1));
-        let hello = Hello { sid, is_observer, accepted_epoch, config_version: 0, is_ringkeeper: false, origin: None };
+        let hello = Hello {
+            sid,
+            is_observer,
+            accepted_epoch,
+            config_version: 0,
+            is_ringkeeper: false,
+            origin: None,
+        };
         self.hear(link, Packet::Hello(hello));
         let last = if has_all { self.history.last() } else { Zxid::ZERO };
         let current_epoch = has_all.then_some(Epoch::new(1));
@@ -59,10 +71,17 @@ impl Term {
     /// Completes a learner's sync.
     fn finish_sync(&mut self, link: u64) {
         let zxid = self.history.last();
-        self.leader.on_snapshot_sent(&mut self.history, LinkId(link), zxid, &mut Outbox::new());
+        self.leader
+            .on_snapshot_sent(&mut self.history, LinkId(link), zxid, &mut Outbox::new());
         let zxid = Zxid::new(self.leader.epoch(), 0);
         let out = self.hear(link, Packet::Ack { zxid });
-        assert!(out.contains(&Action::Send { link: LinkId(link), packet: Packet::UpToDate }), "{out:?}");
+        assert!(
+            out.contains(&Action::Send {
+                link: LinkId(link),
+                packet: Packet::UpToDate
+            }),
+            "{out:?}"
+        );
     }
 }
 
@@ -70,27 +89,47 @@ impl Term {
 fn observers_over_the_limit_must_retry() {
     for (has_all, kind) in [(false, SyncKind::Snap), (true, SyncKind::Diff)] {
         let limits = match kind {
-            SyncKind::Snap => ZabLimits { snap_syncs_max: 2, ..ZabLimits::default() },
-            SyncKind::Diff => ZabLimits { diff_syncs_max: 2, ..ZabLimits::default() },
+            SyncKind::Snap => ZabLimits {
+                snap_syncs_max: 2,
+                ..ZabLimits::default()
+            },
+            SyncKind::Diff => ZabLimits {
+                diff_syncs_max: 2,
+                ..ZabLimits::default()
+            },
         };
         let mut term = Term::new(limits);
         assert_eq!([1, 2].map(|link| term.connect(link, true, has_all)), [None, None]);
         let crowded = CloseReason::Crowded { kind, under_way: 2 };
         assert_eq!(term.connect(3, true, has_all), Some(crowded.clone()));
-        assert_eq!(term.connect(4, true, !has_all), None, "the other kind of sync has its own limit");
+        assert_eq!(
+            term.connect(4, true, !has_all),
+            None,
+            "the other kind of sync has its own limit"
+        );
         term.finish_sync(1);
         assert_eq!(term.connect(3, true, has_all), None, "a completed sync frees its slot");
         assert_eq!(term.connect(5, true, has_all), Some(crowded.clone()));
         term.leader.on_closed(LinkId(2), NOW);
-        assert_eq!(term.connect(5, true, has_all), None, "a disconnected learner frees its slot");
+        assert_eq!(
+            term.connect(5, true, has_all),
+            None,
+            "a disconnected learner frees its slot"
+        );
     }
 }
 
 #[test]
 fn followers_are_never_rejected_but_count_toward_the_limit() {
-    let mut term = Term::new(ZabLimits { snap_syncs_max: 2, ..ZabLimits::default() });
+    let mut term = Term::new(ZabLimits {
+        snap_syncs_max: 2,
+        ..ZabLimits::default()
+    });
     let refusals: Vec<_> = (1..=4).filter_map(|link| term.connect(link, false, false)).collect();
     assert_eq!(refusals, []);
-    let crowded = CloseReason::Crowded { kind: SyncKind::Snap, under_way: 4 };
+    let crowded = CloseReason::Crowded {
+        kind: SyncKind::Snap,
+        under_way: 4,
+    };
     assert_eq!(term.connect(5, true, false), Some(crowded));
 }

@@ -12,7 +12,11 @@ fn restart_damaged(world: &mut World, sid: u64) {
 }
 
 fn snapshots_sent(world: &World, leader: u64) -> usize {
-    world.nodes[&leader].events.iter().filter(|event| matches!(event, ZabEvent::Syncing { by: "SNAP", .. })).count()
+    world.nodes[&leader]
+        .events
+        .iter()
+        .filter(|event| matches!(event, ZabEvent::Syncing { by: "SNAP", .. }))
+        .count()
 }
 
 /// The damaged member and the one that lags are a quorum, and neither has the write.
@@ -103,10 +107,16 @@ fn a_term_that_ends_with_the_input_that_activates_it_is_not_announced() {
     let mut world = World::new(1);
     world.nodes.get_mut(&1).unwrap().is_disk_running = false;
     world.run(1000);
-    assert!(world.step_disk(1), "it saves the accepted epoch, and then waits for the current one");
+    assert!(
+        world.step_disk(1),
+        "it saves the accepted epoch, and then waits for the current one"
+    );
     world.act(1, |peer, _, _| peer.request_reload());
     assert!(world.step_disk(1));
-    assert_eq!((world.nodes[&1].serving, world.nodes[&1].idled), (ServingState::Idle, 0));
+    assert_eq!(
+        (world.nodes[&1].serving, world.nodes[&1].idled),
+        (ServingState::Idle, 0)
+    );
 
     world.nodes.get_mut(&1).unwrap().is_disk_running = true;
     world.run(1000);

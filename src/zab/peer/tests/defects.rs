@@ -23,12 +23,21 @@ impl World {
     /// The leader's end of its connection with a learner.
     pub(super) fn link_to(&self, learner: u64) -> LinkId {
         let peer = &self.nodes[&self.leader()].peer;
-        peer.handlers().find(|(_, handler)| handler.sid == Sid::new(learner)).unwrap().0
+        peer.handlers()
+            .find(|(_, handler)| handler.sid == Sid::new(learner))
+            .unwrap()
+            .0
     }
 
     /// Returns the last zxid with which a member entered its most recent election.
     fn looked_with(&self, sid: u64) -> Zxid {
-        let looking = |news: &ZabEvent| if let ZabEvent::Looking { last, .. } = news { Some(*last) } else { None };
+        let looking = |news: &ZabEvent| {
+            if let ZabEvent::Looking { last, .. } = news {
+                Some(*last)
+            } else {
+                None
+            }
+        };
         self.nodes[&sid].events.iter().rev().find_map(looking).unwrap()
     }
 
@@ -89,9 +98,17 @@ fn a_proposal_ack_before_the_newleader_ack_is_counted_later() {
     world.stall_disk(2);
     let (last, link) = (world.propose(6), world.link_to(1));
     world.settle();
-    world.act(3, |peer, now, out| peer.on_packet(link, Packet::Ack { zxid: last }, now, out));
-    assert_eq!(world.nodes[&3].delivered, zxid(1, 5), "the follower may still be truncated");
-    world.act(3, |peer, now, out| peer.on_packet(link, Packet::Ack { zxid: zxid(1, 0) }, now, out));
+    world.act(3, |peer, now, out| {
+        peer.on_packet(link, Packet::Ack { zxid: last }, now, out)
+    });
+    assert_eq!(
+        world.nodes[&3].delivered,
+        zxid(1, 5),
+        "the follower may still be truncated"
+    );
+    world.act(3, |peer, now, out| {
+        peer.on_packet(link, Packet::Ack { zxid: zxid(1, 0) }, now, out)
+    });
     assert_eq!(world.nodes[&3].delivered, last);
 }
 
@@ -146,7 +163,11 @@ fn a_member_does_not_vote_before_its_log_is_durable() {
     world.settle();
     world.kill(3);
     world.run(1000);
-    assert_eq!(world.nodes[&2].serving, ServingState::Idle, "only one of three has voted");
+    assert_eq!(
+        world.nodes[&2].serving,
+        ServingState::Idle,
+        "only one of three has voted"
+    );
     world.step_disk(1);
     assert_eq!(world.looked_with(1), last);
     world.nodes.get_mut(&1).unwrap().is_disk_running = true;
@@ -164,13 +185,20 @@ fn a_snapshot_that_was_not_adopted_is_forgotten() {
     world.run(600);
     assert!(world.step_disk(1), "the promise of epoch 2");
     world.settle();
-    assert!(matches!(world.nodes[&1].disk_queue.front(), Some(Action::ReceiveSnapshot { .. })));
+    assert!(matches!(
+        world.nodes[&1].disk_queue.front(),
+        Some(Action::ReceiveSnapshot { .. })
+    ));
     world.step_disk(1);
     assert_eq!(world.nodes[&1].delivered, zxid(1, 3));
     world.kill(3);
     assert_eq!(world.nodes[&1].disk_queue.front(), Some(&Action::Reload));
     world.step_disk(1);
-    assert_eq!(world.looked_with(1), zxid(1, 1), "it votes with the history on its disk");
+    assert_eq!(
+        world.looked_with(1),
+        zxid(1, 1),
+        "it votes with the history on its disk"
+    );
     world.nodes.get_mut(&1).unwrap().is_disk_running = true;
     world.run(1000);
     assert_eq!(world.leader(), 2);
@@ -188,10 +216,17 @@ fn a_truncation_finishes_before_the_next_election() {
     world.run(600);
     assert!(world.step_disk(3), "the promise of epoch 2");
     world.settle();
-    assert_eq!(world.nodes[&3].disk_queue.front(), Some(&Action::Truncate { last: zxid(1, 1) }));
+    assert_eq!(
+        world.nodes[&3].disk_queue.front(),
+        Some(&Action::Truncate { last: zxid(1, 1) })
+    );
     world.kill(2);
     world.run(600);
-    assert_eq!(world.looked_with(3), zxid(1, 2), "no new election starts before the truncation finishes");
+    assert_eq!(
+        world.looked_with(3),
+        zxid(1, 2),
+        "no new election starts before the truncation finishes"
+    );
     world.step_disk(3);
     assert_eq!(world.looked_with(3), zxid(1, 1));
 }
@@ -205,9 +240,16 @@ fn newleader_follows_proposals_made_during_a_snapshot() {
     world.run(600);
     world.propose_all(1..=2);
     world.settle();
-    assert!(matches!(world.nodes[&3].disk_queue.front(), Some(Action::SendSnapshot { .. })));
+    assert!(matches!(
+        world.nodes[&3].disk_queue.front(),
+        Some(Action::SendSnapshot { .. })
+    ));
     world.step_disk(3);
-    let to_first = world.packets.iter().filter(|(to, _)| to.0 == 1).map(|(_, packet)| packet.name());
+    let to_first = world
+        .packets
+        .iter()
+        .filter(|(to, _)| to.0 == 1)
+        .map(|(_, packet)| packet.name());
     let said: Vec<&str> = to_first.filter(|name| !["PING", "ENSEMBLE"].contains(name)).collect();
     assert_eq!(said, ["SNAP", "PROPOSAL", "PROPOSAL", "NEWLEADER"]);
 }
@@ -252,7 +294,10 @@ fn no_ack_is_sent_after_the_connection_closes() {
     let follower = world.nodes.get_mut(&1).unwrap();
     let mut out = Outbox::new();
     follower.peer.on_durable(last, Millis::new(world.now), &mut out);
-    assert!(!out.iter().any(|action| matches!(action, Action::Send { .. })), "{out:?}");
+    assert!(
+        !out.iter().any(|action| matches!(action, Action::Send { .. })),
+        "{out:?}"
+    );
 }
 
 /// ZOOKEEPER-1732 and 1805: members reported the epochs in which they had voted, so a late member found no matching
@@ -272,14 +317,32 @@ fn all_members_report_the_current_epoch() {
 /// A leader of an earlier epoch truncated the log of a follower that was ahead of it.
 #[test]
 fn a_leader_of_an_earlier_epoch_is_rejected() {
-    let (now, promised) =
-        (Millis::new(0), Epochs { accepted: Epoch::new(7), current: Epoch::new(1), ..Epochs::default() });
+    let (now, promised) = (
+        Millis::new(0),
+        Epochs {
+            accepted: Epoch::new(7),
+            current: Epoch::new(1),
+            ..Epochs::default()
+        },
+    );
     let (mut learner, mut history) = (learner(config(3), now), History::new(zxid(1, 1)));
     let mut out = Outbox::new();
     learner.on_connected(promised, now, &mut out);
-    let packet = Packet::LeaderInfo { epoch: Epoch::new(6), is_ringkeeper: false };
+    let packet = Packet::LeaderInfo {
+        epoch: Epoch::new(6),
+        is_ringkeeper: false,
+    };
     learner.on_packet(&mut history, promised, packet, now, &mut out);
-    assert!(matches!(out.last(), Some(Action::Close { reason: CloseReason::OldEpoch, .. })), "{out:?}");
+    assert!(
+        matches!(
+            out.last(),
+            Some(Action::Close {
+                reason: CloseReason::OldEpoch,
+                ..
+            })
+        ),
+        "{out:?}"
+    );
     assert!(learner.failure().is_some());
 
     // A member with a higher promise can still join. The ensemble jumps past that epoch, instead of trying each one in
@@ -292,7 +355,12 @@ fn a_leader_of_an_earlier_epoch_is_rejected() {
     world.add(1, config(3), None, promised, [zxid(1, 1)].into());
     world.run(3000);
     for (sid, node) in &world.nodes {
-        assert_eq!(node.peer.epochs().current, Epoch::new(8), "member {sid}: {:?}", node.events);
+        assert_eq!(
+            node.peer.epochs().current,
+            Epoch::new(8),
+            "member {sid}: {:?}",
+            node.events
+        );
     }
     let resigns = |news: &&ZabEvent| matches!(news, ZabEvent::Resigns { .. });
     assert_eq!(world.nodes[&3].events.iter().filter(resigns).count(), 1);
@@ -301,15 +369,29 @@ fn a_leader_of_an_earlier_epoch_is_rejected() {
 /// After a snapshot, a Java leader may resend transactions that the snapshot contains.
 #[test]
 fn proposals_already_in_the_snapshot_are_ignored() {
-    let (now, promised) =
-        (Millis::new(0), Epochs { accepted: Epoch::new(1), current: Epoch::new(0), ..Epochs::default() });
+    let (now, promised) = (
+        Millis::new(0),
+        Epochs {
+            accepted: Epoch::new(1),
+            current: Epoch::new(0),
+            ..Epochs::default()
+        },
+    );
     let (mut learner, mut history) = (learner(config(3), now), History::new(Zxid::ZERO));
     let mut out = Outbox::new();
     learner.on_connected(promised, now, &mut out);
-    let proposal = |counter| Packet::Proposal { zxid: zxid(1, counter), entry: Bytes::new() };
+    let proposal = |counter| Packet::Proposal {
+        zxid: zxid(1, counter),
+        entry: Bytes::new(),
+    };
     let commit = |counter| Packet::Commit { zxid: zxid(1, counter) };
-    for packet in [Packet::LeaderInfo { epoch: Epoch::new(1), is_ringkeeper: false }, Packet::Snap { last: zxid(1, 5) }]
-    {
+    for packet in [
+        Packet::LeaderInfo {
+            epoch: Epoch::new(1),
+            is_ringkeeper: false,
+        },
+        Packet::Snap { last: zxid(1, 5) },
+    ] {
         learner.on_packet(&mut history, promised, packet, now, &mut out);
     }
     learner.on_snapshot(&mut history, Some(zxid(1, 5)), now, &mut out);
@@ -317,24 +399,48 @@ fn proposals_already_in_the_snapshot_are_ignored() {
     for packet in [proposal(4), commit(4), proposal(5), commit(5), proposal(6)] {
         learner.on_packet(&mut history, promised, packet, now, &mut out);
     }
-    assert_eq!(out, [Action::Append { zxid: zxid(1, 6), entry: Bytes::new() }]);
+    assert_eq!(
+        out,
+        [Action::Append {
+            zxid: zxid(1, 6),
+            entry: Bytes::new()
+        }]
+    );
 }
 
 /// Regression: a Java leader synchronises observers like followers, and only then uses INFORM. Ringkeeper observers
 /// accepted only INFORM, missed the earlier transactions and diverged.
 #[test]
 fn an_observer_takes_the_history_as_proposals_and_their_commits() {
-    let (now, promised) =
-        (Millis::new(0), Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() });
+    let (now, promised) = (
+        Millis::new(0),
+        Epochs {
+            accepted: Epoch::new(1),
+            current: Epoch::new(1),
+            ..Epochs::default()
+        },
+    );
     let observed = "server.1=h1:2888:3888:observer\nserver.3=h3:2888:3888:participant\nversion=0";
     let observed = Arc::new(EnsembleConfig::parse(observed).unwrap());
     let (mut learner, mut history) = (learner(observed, now), History::new(zxid(1, 5)));
     let mut out = Outbox::new();
     learner.on_connected(promised, now, &mut out);
-    let proposal = |counter| Packet::Proposal { zxid: zxid(1, counter), entry: Bytes::new() };
+    let proposal = |counter| Packet::Proposal {
+        zxid: zxid(1, counter),
+        entry: Bytes::new(),
+    };
     let commit = |counter| Packet::Commit { zxid: zxid(1, counter) };
-    let begin = [Packet::LeaderInfo { epoch: Epoch::new(1), is_ringkeeper: false }, Packet::Diff { last: zxid(1, 7) }];
-    for packet in begin.into_iter().chain([proposal(6), commit(6), proposal(7), commit(7)]) {
+    let begin = [
+        Packet::LeaderInfo {
+            epoch: Epoch::new(1),
+            is_ringkeeper: false,
+        },
+        Packet::Diff { last: zxid(1, 7) },
+    ];
+    for packet in begin
+        .into_iter()
+        .chain([proposal(6), commit(6), proposal(7), commit(7)])
+    {
         learner.on_packet(&mut history, promised, packet, now, &mut out);
     }
     assert_eq!((history.last(), history.committed()), (zxid(1, 7), zxid(1, 7)));

@@ -42,7 +42,9 @@ fn a_leader_waits_for_the_preferred_successor() {
     let mut world = started(3);
     world.nodes.get_mut(&1).unwrap().is_disk_running = false;
     world.propose(1);
-    world.act(3, |peer, now, out| peer.hand_over_to(&[Sid::new(9), Sid::new(1)], now, out));
+    world.act(3, |peer, now, out| {
+        peer.hand_over_to(&[Sid::new(9), Sid::new(1)], now, out)
+    });
     world.settle();
     world.nodes.get_mut(&1).unwrap().is_disk_running = true;
     world.settle();
@@ -72,7 +74,11 @@ fn a_former_leader_follows_after_a_restart() {
     world.restart(3);
     world.run(1000);
     assert_eq!(world.leader(), leader);
-    assert!(matches!(world.nodes[&3].serving, ServingState::Learning { .. }), "{:?}", world.nodes[&3].events);
+    assert!(
+        matches!(world.nodes[&3].serving, ServingState::Learning { .. }),
+        "{:?}",
+        world.nodes[&3].events
+    );
 }
 
 #[test]
@@ -104,7 +110,10 @@ fn without_a_quorum_to_follow_the_successor_all_elect() {
     world.kill(1);
     hand_over(&mut world, true);
     world.settle();
-    assert_eq!(world.nodes[&2].idled, 1, "without the leader, one member is not a quorum");
+    assert_eq!(
+        world.nodes[&2].idled, 1,
+        "without the leader, one member is not a quorum"
+    );
     world.run(1000);
     world.all_have(zxid);
 }
@@ -117,7 +126,12 @@ fn a_successor_that_missed_the_handover_times_out() {
     world.settle();
     hand_over(&mut world, false);
     world.settle();
-    assert!(world.nodes.values().all(|node| !matches!(node.serving, ServingState::Leading { .. })));
+    assert!(
+        world
+            .nodes
+            .values()
+            .all(|node| !matches!(node.serving, ServingState::Leading { .. }))
+    );
     world.run(4000);
     world.leader();
     world.all_have(zxid);
@@ -144,11 +158,18 @@ fn a_learner_that_does_not_pause_times_out() {
 fn clients_kept_across_a_handover_see_only_committed_data() {
     let (own, more) = (Zxid::new(Epoch::new(1), 5), Zxid::new(Epoch::new(1), 6));
     let closes_clients = |last: Zxid| {
-        let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() };
+        let epochs = Epochs {
+            accepted: Epoch::new(1),
+            current: Epoch::new(1),
+            ..Epochs::default()
+        };
         let (mut history, mut out, now) = (History::new(own), Outbox::new(), Millis::new(0));
         let mut learner = Learner::new(parts(config(3), 2), ZabLimits::default(), now, &mut out);
         learner.on_connected(epochs, now, &mut out);
-        let info = Packet::LeaderInfo { epoch: Epoch::new(2), is_ringkeeper: true };
+        let info = Packet::LeaderInfo {
+            epoch: Epoch::new(2),
+            is_ringkeeper: true,
+        };
         learner.on_packet(&mut history, epochs, info, now, &mut out);
         learner.on_saved(&history, epochs, now, &mut out);
         learner.on_packet(&mut history, epochs, Packet::Diff { last }, now, &mut out);
@@ -156,5 +177,8 @@ fn clients_kept_across_a_handover_see_only_committed_data() {
     };
     assert!(closes_clients(more));
     assert!(!closes_clients(own));
-    assert!(!closes_clients(Zxid::new(Epoch::new(2), 1)), "a leader that has proposed had a quorum");
+    assert!(
+        !closes_clients(Zxid::new(Epoch::new(2), 1)),
+        "a leader that has proposed had a quorum"
+    );
 }

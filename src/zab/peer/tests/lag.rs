@@ -28,8 +28,15 @@ fn a_lagging_follower_is_disconnected_and_rejoins() {
     assert_eq!(world.nodes[&1].idled, 0);
     let mut world = started(3);
     let last = fall_behind(&mut world, &[1], 25_000);
-    assert_eq!((world.leader(), world.nodes[&1].idled, world.nodes[&2].idled), (3, 1, 0));
-    assert_eq!(world.nodes[&1].serving, ServingState::Idle, "its clients were disconnected");
+    assert_eq!(
+        (world.leader(), world.nodes[&1].idled, world.nodes[&2].idled),
+        (3, 1, 0)
+    );
+    assert_eq!(
+        world.nodes[&1].serving,
+        ServingState::Idle,
+        "its clients were disconnected"
+    );
     world.nodes.get_mut(&1).unwrap().is_disk_running = true;
     world.settle();
     world.run(2000);

@@ -9,7 +9,11 @@ fn zxid(epoch: u32, counter: u32) -> Zxid {
 
 fn epochs_of(id: u64, epoch: u32) -> Epochs {
     let epoch = Epoch::new(epoch);
-    Epochs { accepted: epoch, current: epoch, origin: DataOrigin::Decided(EnsembleId::new(id)) }
+    Epochs {
+        accepted: epoch,
+        current: epoch,
+        origin: DataOrigin::Decided(EnsembleId::new(id)),
+    }
 }
 
 fn restarted_as(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
@@ -37,10 +41,21 @@ fn empty_members_abstain_if_another_has_data() {
     world.run(20_000);
     assert!((1..=3).all(|sid| !is_serving(&world, sid)));
     for sid in [2, 3] {
-        let complaints = world.nodes[&sid].events.iter().filter(|news| matches!(news, ZabEvent::Abstains { .. }));
-        assert_eq!(complaints.count(), 1, "the warning is rate limited: {:?}", world.nodes[&sid].events);
+        let complaints = world.nodes[&sid]
+            .events
+            .iter()
+            .filter(|news| matches!(news, ZabEvent::Abstains { .. }));
+        assert_eq!(
+            complaints.count(),
+            1,
+            "the warning is rate limited: {:?}",
+            world.nodes[&sid].events
+        );
     }
-    let founder = Epochs { origin: DataOrigin::Founder, ..Epochs::default() };
+    let founder = Epochs {
+        origin: DataOrigin::Founder,
+        ..Epochs::default()
+    };
     restarted_as(&mut world, 2, founder, Vec::new());
     world.run(3000);
     assert_eq!(world.leader(), 1);
@@ -55,7 +70,10 @@ fn empty_members_abstain_if_another_has_data() {
 #[test]
 fn a_member_with_an_epoch_votes_even_with_an_empty_log() {
     let mut world = World::new(3);
-    let tentative = Epochs { origin: DataOrigin::Tentative(EnsembleId::new(7)), ..epochs_of(7, 1) };
+    let tentative = Epochs {
+        origin: DataOrigin::Tentative(EnsembleId::new(7)),
+        ..epochs_of(7, 1)
+    };
     world.add(3, config(3), None, epochs_of(7, 1), Vec::new());
     world.add(2, config(3), None, tentative, Vec::new());
     world.run(3000);
@@ -71,7 +89,11 @@ fn one_wiped_member_of_three_comes_back_by_itself() {
     world.run(2000);
     assert_eq!(world.nodes[&1].log, world.nodes[&3].log);
     assert!(
-        is_serving(&world, 1) && world.nodes[&1].events.iter().all(|news| !matches!(news, ZabEvent::Abstains { .. }))
+        is_serving(&world, 1)
+            && world.nodes[&1]
+                .events
+                .iter()
+                .all(|news| !matches!(news, ZabEvent::Abstains { .. }))
     );
 }
 
@@ -87,7 +109,11 @@ fn a_member_with_data_refuses_another_ensemble() {
     world.add(1, config(3), None, epochs_of(7, 4), log.clone());
     world.run(3000);
     assert_eq!(world.refused, [1].into());
-    assert_eq!((&world.nodes[&1].log, world.nodes[&1].peer.epochs()), (&log, epochs_of(7, 4)), "nothing was changed");
+    assert_eq!(
+        (&world.nodes[&1].log, world.nodes[&1].peer.epochs()),
+        (&log, epochs_of(7, 4)),
+        "nothing was changed"
+    );
     assert_eq!(world.leader(), 3, "the others go on");
     assert_eq!(world.nodes[&3].idled, 0, "without a pause");
 }
@@ -109,7 +135,11 @@ fn a_foreign_member_is_not_elected_despite_a_newer_history() {
 #[test]
 fn members_without_an_id_agree_on_one() {
     let mut world = World::new(3);
-    let old = Epochs { accepted: Epoch::new(2), current: Epoch::new(2), origin: DataOrigin::Unknown };
+    let old = Epochs {
+        accepted: Epoch::new(2),
+        current: Epoch::new(2),
+        origin: DataOrigin::Unknown,
+    };
     for sid in 1..=3 {
         world.add(sid, config(3), None, old, [zxid(2, 1)].into());
     }
@@ -134,7 +164,10 @@ fn empty_members_wait_for_a_voter_that_answers_late_or_refuses_connections() {
         world.run(2500);
         world.down.clear();
         world.run(10_000);
-        assert!(world.refused.is_empty() && (1..=3).all(|sid| !is_serving(&world, sid)), "refuses: {refuses}");
+        assert!(
+            world.refused.is_empty() && (1..=3).all(|sid| !is_serving(&world, sid)),
+            "refuses: {refuses}"
+        );
     }
 }
 
@@ -149,7 +182,10 @@ fn a_new_ensemble_starts_at_once_with_all_voters_and_after_the_grace_period_with
     world.run(2900);
     assert!(!is_serving(&world, 2));
     world.run(200);
-    assert_eq!((world.leader(), world.nodes[&2].peer.epochs().current), (2, Epoch::new(1)));
+    assert_eq!(
+        (world.leader(), world.nodes[&2].peer.epochs().current),
+        (2, Epoch::new(1))
+    );
 }
 
 #[test]
@@ -167,30 +203,50 @@ fn a_quorum_of_empty_members_that_start_far_apart_forms_an_ensemble() {
 #[test]
 fn founders_do_not_wait_for_absent_voters() {
     let mut world = World::new(3);
-    let founder = Epochs { origin: DataOrigin::Founder, ..Epochs::default() };
+    let founder = Epochs {
+        origin: DataOrigin::Founder,
+        ..Epochs::default()
+    };
     (1..=2).for_each(|sid| world.add(sid, config(3), None, founder, Vec::new()));
     world.kill(3);
     world.run(10);
-    assert_eq!((world.leader(), world.nodes[&2].peer.epochs().current), (2, Epoch::new(1)));
+    assert_eq!(
+        (world.leader(), world.nodes[&2].peer.epochs().current),
+        (2, Epoch::new(1))
+    );
 }
 
 /// Regression: the survivor continued in the epoch after its own, which the lost members had already used.
 #[test]
 fn each_recovery_with_a_founder_skips_epochs() {
     let mut world = with_two_wiped();
-    let founder = Epochs { origin: DataOrigin::Founder, ..Epochs::default() };
+    let founder = Epochs {
+        origin: DataOrigin::Founder,
+        ..Epochs::default()
+    };
     world.kill(3);
     for recoveries in 1..=2 {
         restarted_as(&mut world, 2, founder, Vec::new());
         world.run(5000);
-        assert_eq!((world.leader(), world.nodes[&1].peer.epochs().current), (1, Epoch::new(4 + recoveries * 8193)));
+        assert_eq!(
+            (world.leader(), world.nodes[&1].peer.epochs().current),
+            (1, Epoch::new(4 + recoveries * 8193))
+        );
     }
 }
 
 #[test]
 fn a_founder_that_joins_a_running_ensemble_does_not_change_its_epoch() {
     let mut world = started(3);
-    restarted_as(&mut world, 1, Epochs { origin: DataOrigin::Founder, ..Epochs::default() }, Vec::new());
+    restarted_as(
+        &mut world,
+        1,
+        Epochs {
+            origin: DataOrigin::Founder,
+            ..Epochs::default()
+        },
+        Vec::new(),
+    );
     world.run(2000);
     assert!(is_serving(&world, 1));
     assert_eq!(world.nodes[&1].peer.epochs().current, Epoch::new(1));
@@ -204,7 +260,12 @@ fn the_grace_period_starts_only_when_a_quorum_has_answered() {
         world.down = [1, other].into();
         world.run(5000);
         let events = &world.nodes[&alone].events;
-        assert!(!events.iter().any(|event| matches!(event, ZabEvent::StartsWithout { .. })), "{events:?}");
+        assert!(
+            !events
+                .iter()
+                .any(|event| matches!(event, ZabEvent::StartsWithout { .. })),
+            "{events:?}"
+        );
     }
     world.down = [1].into();
     world.run(2500);
@@ -217,7 +278,10 @@ fn the_grace_period_starts_only_when_a_quorum_has_answered() {
 #[test]
 fn a_leader_with_data_does_not_yield_to_empty_voters() {
     let mut world = with_two_wiped();
-    let founder = Epochs { origin: DataOrigin::Founder, ..Epochs::default() };
+    let founder = Epochs {
+        origin: DataOrigin::Founder,
+        ..Epochs::default()
+    };
     (2..=3).for_each(|sid| world.add(sid, config(3), None, founder, Vec::new()));
     world.blocked.insert(1);
     world.run(5000);
@@ -231,14 +295,26 @@ fn a_leader_with_data_does_not_yield_to_empty_voters() {
 #[test]
 fn a_leader_that_members_with_data_elected_skips_no_epochs() {
     let mut world = World::new(3);
-    world.add(1, config(3), None, Epochs { origin: DataOrigin::Founder, ..Epochs::default() }, Vec::new());
+    world.add(
+        1,
+        config(3),
+        None,
+        Epochs {
+            origin: DataOrigin::Founder,
+            ..Epochs::default()
+        },
+        Vec::new(),
+    );
     (2..=3).for_each(|sid| world.add(sid, config(3), None, epochs_of(7, 4), [zxid(4, 1)].into()));
     world.blocked.insert(3);
     world.run(10);
     // The founder's hello arrives first.
     world.blocked.clear();
     world.run(1000);
-    assert_eq!((world.leader(), world.nodes[&3].peer.epochs().current), (3, Epoch::new(5)));
+    assert_eq!(
+        (world.leader(), world.nodes[&3].peer.epochs().current),
+        (3, Epoch::new(5))
+    );
 }
 
 /// Regression: a founder that had promised an epoch to another empty member caused no skip.
@@ -246,8 +322,15 @@ fn a_leader_that_members_with_data_elected_skips_no_epochs() {
 fn a_recovery_skips_epochs_even_if_the_founder_has_promised_one() {
     let mut world = with_two_wiped();
     world.kill(3);
-    let founder = Epochs { accepted: Epoch::new(1), origin: DataOrigin::Founder, ..Epochs::default() };
+    let founder = Epochs {
+        accepted: Epoch::new(1),
+        origin: DataOrigin::Founder,
+        ..Epochs::default()
+    };
     restarted_as(&mut world, 2, founder, Vec::new());
     world.run(5000);
-    assert_eq!((world.leader(), world.nodes[&1].peer.epochs().current), (1, Epoch::new(4 + 8193)));
+    assert_eq!(
+        (world.leader(), world.nodes[&1].peer.epochs().current),
+        (1, Epoch::new(4 + 8193))
+    );
 }

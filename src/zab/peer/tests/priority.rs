@@ -8,7 +8,11 @@ impl World {
     pub(super) fn report_priority(&mut self, sid: u64, priority: i32) {
         let leader = self.leader();
         let peer = &mut self.nodes.get_mut(&leader).unwrap().peer;
-        let link = peer.handlers().find(|(_, handler)| handler.sid == Sid::new(sid)).unwrap().0;
+        let link = peer
+            .handlers()
+            .find(|(_, handler)| handler.sid == Sid::new(sid))
+            .unwrap()
+            .0;
         peer.on_priority(link, Priority::new(priority));
     }
 
@@ -16,7 +20,9 @@ impl World {
     pub(super) fn outranked_after(&mut self, ms: i64) -> Option<u64> {
         self.run(ms);
         let mut successor = None;
-        self.act(self.leader(), |peer, now, out| successor = peer.hand_over_by_priority(Priority::DEFAULT, now, out));
+        self.act(self.leader(), |peer, now, out| {
+            successor = peer.hand_over_by_priority(Priority::DEFAULT, now, out)
+        });
         successor.map(Sid::to_u64)
     }
 
@@ -74,7 +80,10 @@ fn draining_lagging_or_silence_restarts_the_wait() {
         world.set_disk_running(1, true);
         world.report_priority(1, 2);
         world.settle();
-        assert_eq!([world.outranked_after(9_900), world.outranked_after(200)], [None, Some(1)]);
+        assert_eq!(
+            [world.outranked_after(9_900), world.outranked_after(200)],
+            [None, Some(1)]
+        );
     }
 }
 
@@ -83,7 +92,14 @@ fn leadership_stays_while_a_zookeeper_member_is_connected() {
     let mut world = started(3);
     world.report_priority(1, 2);
     let (link, sid, accepted_epoch) = (LinkId(99), Sid::new(4), Epoch::new(0));
-    let hello = Hello { sid, is_observer: true, accepted_epoch, config_version: 0, is_ringkeeper: false, origin: None };
+    let hello = Hello {
+        sid,
+        is_observer: true,
+        accepted_epoch,
+        config_version: 0,
+        is_ringkeeper: false,
+        origin: None,
+    };
     world.act(3, |peer, now, out| peer.on_packet(link, Packet::Hello(hello), now, out));
     assert_eq!(world.outranked_after(11_000), None);
     world.act(3, |peer, now, out| peer.on_closed(link, now, out));

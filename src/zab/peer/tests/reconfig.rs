@@ -26,9 +26,15 @@ impl World {
 
     fn change(&mut self, counter: u32, joining: &str, leaving: &str) -> Zxid {
         let leader = self.leader();
-        let ServingState::Leading { epoch } = self.nodes[&leader].serving else { unreachable!() };
+        let ServingState::Leading { epoch } = self.nodes[&leader].serving else {
+            unreachable!()
+        };
         let zxid = Zxid::new(epoch, counter);
-        let change = MembershipChange { joining: Some(joining), leaving: Some(leaving), members: None };
+        let change = MembershipChange {
+            joining: Some(joining),
+            leaving: Some(leaving),
+            members: None,
+        };
         let peer = &self.nodes[&leader].peer;
         assert!(peer.electorate().proposed().is_none());
         let next = change.apply(peer.config(), zxid.to_u64(), 1).unwrap();
@@ -90,8 +96,16 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
     let mut world = dynamic();
     world.propose(1);
     world.join(4);
-    assert!(matches!(world.nodes[&4].serving, ServingState::Learning { .. }), "{:?}", world.nodes[&4].events);
-    assert_eq!(world.versions(4), (1 << 32, None), "the joiner has received the configuration");
+    assert!(
+        matches!(world.nodes[&4].serving, ServingState::Learning { .. }),
+        "{:?}",
+        world.nodes[&4].events
+    );
+    assert_eq!(
+        world.versions(4),
+        (1 << 32, None),
+        "the joiner has received the configuration"
+    );
     let zxid = world.change(2, "server.4=h4:2888:3888:participant;2181", "");
     world.settle();
     world.all_have(zxid);
@@ -125,14 +139,21 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
         world.nodes.get_mut(&sid).unwrap().is_disk_running = true;
     }
     world.settle();
-    assert_eq!(world.nodes[&3].delivered, Zxid::ZERO, "of the old members, only the leader has the proposal");
+    assert_eq!(
+        world.nodes[&3].delivered,
+        Zxid::ZERO,
+        "of the old members, only the leader has the proposal"
+    );
     world.step_disk(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, before);
     assert_eq!(world.versions(3), (1 << 32, Some(change.to_u64())));
     world.step_disk(1);
     world.settle();
-    assert_eq!(world.nodes[&3].delivered, behind, "the new members have all of it, and are enough from here on");
+    assert_eq!(
+        world.nodes[&3].delivered, behind,
+        "the new members have all of it, and are enough from here on"
+    );
     assert_eq!(world.versions(5), (change.to_u64(), None));
 }
 
@@ -145,7 +166,10 @@ fn a_leader_that_is_removed_hands_over_and_follows() {
     world.all_have(zxid);
     assert!(world.leader() < 3);
     assert!(matches!(world.nodes[&3].serving, ServingState::Learning { .. }));
-    assert!(world.nodes.values().all(|node| node.idled == 0), "no member disconnected its clients");
+    assert!(
+        world.nodes.values().all(|node| node.idled == 0),
+        "no member disconnected its clients"
+    );
     world.kill(3);
     let zxid = world.propose(1);
     world.settle();
@@ -204,7 +228,10 @@ fn a_promoted_observer_reconnects_as_a_voter() {
     world.run(2000);
     let role = |world: &World| {
         let leader = &world.nodes[&world.leader()].peer;
-        leader.handlers().find(|(_, handler)| handler.sid == Sid::new(4)).map(|(_, handler)| handler.is_observer)
+        leader
+            .handlers()
+            .find(|(_, handler)| handler.sid == Sid::new(4))
+            .map(|(_, handler)| handler.is_observer)
     };
     assert_eq!(role(&world), Some(true));
     let zxid = world.change(2, "server.4=h4:2888:3888:participant;2181", "");

@@ -8,18 +8,32 @@ const BACKUP: Zxid = Zxid::new(Epoch::new(2), 5);
 const LATER: Zxid = Zxid::new(Epoch::new(9), 1);
 
 fn restore(world: &mut World, sid: u64, state_hash: u32) {
-    world.add(sid, config(3), None, Epochs::restored(BACKUP, state_hash, Epoch::default()), vec![BACKUP]);
+    world.add(
+        sid,
+        config(3),
+        None,
+        Epochs::restored(BACKUP, state_hash, Epoch::default()),
+        vec![BACKUP],
+    );
 }
 
 /// Gives a member the original's data, and returns its epochs.
 fn keep_old(world: &mut World, sid: u64, origin: DataOrigin) -> Epochs {
-    let epochs = Epochs { accepted: LATER.epoch(), current: LATER.epoch(), origin };
+    let epochs = Epochs {
+        accepted: LATER.epoch(),
+        current: LATER.epoch(),
+        origin,
+    };
     world.add(sid, config(3), None, epochs, vec![BACKUP, LATER]);
     epochs
 }
 
 fn old_origins() -> [DataOrigin; 3] {
-    [DataOrigin::Decided(EnsembleId::new(7)), DataOrigin::Tentative(EnsembleId::new(7)), DataOrigin::Unknown]
+    [
+        DataOrigin::Decided(EnsembleId::new(7)),
+        DataOrigin::Tentative(EnsembleId::new(7)),
+        DataOrigin::Unknown,
+    ]
 }
 
 #[test]
@@ -31,7 +45,10 @@ fn an_old_member_stops_next_to_a_restored_majority() {
         world.run(3000);
         assert_eq!((world.leader(), &world.refused), (2, &[3].into()), "{origin:?}");
         assert_eq!(world.nodes[&1].log, [BACKUP]);
-        assert_eq!((world.nodes[&3].log.last(), world.nodes[&3].peer.epochs()), (Some(&LATER), before));
+        assert_eq!(
+            (world.nodes[&3].log.last(), world.nodes[&3].peer.epochs()),
+            (Some(&LATER), before)
+        );
     }
 }
 
@@ -72,8 +89,16 @@ fn a_member_that_is_restored_late_joins_without_an_election() {
     restore(&mut world, 3, 1);
     world.run(3000);
     let epochs = world.nodes[&2].peer.epochs();
-    assert!(epochs.origin.decided().is_some_and(|id| id.is_restored() && !id.is_seed()));
-    assert_eq!((&world.nodes[&3].log, world.nodes[&3].peer.epochs()), (&world.nodes[&2].log, epochs));
+    assert!(
+        epochs
+            .origin
+            .decided()
+            .is_some_and(|id| id.is_restored() && !id.is_seed())
+    );
+    assert_eq!(
+        (&world.nodes[&3].log, world.nodes[&3].peer.epochs()),
+        (&world.nodes[&2].log, epochs)
+    );
     assert_eq!(world.nodes[&2].idled, 0);
 }
 
@@ -85,7 +110,13 @@ fn only_the_first_leader_skips_to_the_epoch_of_its_restore() {
         let restore_at = |world: &mut World, sid, epoch| {
             world.limits.restored_epoch_min = Epoch::new(epoch);
             world.down.remove(&sid);
-            world.add(sid, config(count), None, Epochs::restored(BACKUP, 1, Epoch::default()), vec![BACKUP]);
+            world.add(
+                sid,
+                config(count),
+                None,
+                Epochs::restored(BACKUP, 1, Epoch::default()),
+                vec![BACKUP],
+            );
         };
         world.down.extend(1..=count);
         let quorum = count / 2 + 1;
@@ -106,12 +137,19 @@ fn a_first_term_that_failed_is_continued() {
     let seed = Epochs::restored(BACKUP, 1, Epoch::default());
     let id = seed.seed().unwrap().with_random_bits(EnsembleId::new(9));
     let epoch = Epoch::new(seed.accepted.to_u32() + 1);
-    let taken = Epochs { accepted: epoch, current: epoch, origin: DataOrigin::Tentative(id) };
+    let taken = Epochs {
+        accepted: epoch,
+        current: epoch,
+        origin: DataOrigin::Tentative(id),
+    };
     world.add(1, config(3), None, taken, vec![BACKUP]);
     restore(&mut world, 2, 1);
     world.down.insert(3);
     world.run(3000);
-    assert_eq!((world.leader(), world.nodes[&2].peer.epochs().origin), (1, DataOrigin::Decided(id)));
+    assert_eq!(
+        (world.leader(), world.nodes[&2].peer.epochs().origin),
+        (1, DataOrigin::Decided(id))
+    );
 }
 
 /// Regression: a server of another ensemble that used a follower's id replaced that follower's connection to the
@@ -131,7 +169,9 @@ fn a_foreign_server_does_not_replace_the_follower_with_its_number() {
         origin,
     };
     let link = world.nodes.get_mut(&leader).unwrap().peer.new_link();
-    world.act(leader, |peer, now, out| peer.on_packet(link, Packet::Hello(hello), now, out));
+    world.act(leader, |peer, now, out| {
+        peer.on_packet(link, Packet::Hello(hello), now, out)
+    });
     world.run(1000);
     assert!(world.nodes.values().all(|node| node.idled == 0));
 }
@@ -139,23 +179,42 @@ fn a_foreign_server_does_not_replace_the_follower_with_its_number() {
 /// Returns empty members, except for the first, which was recovered.
 fn with_survivor(count: u64) -> World {
     let mut world = World::new(count);
-    let old = Epochs { accepted: BACKUP.epoch(), current: BACKUP.epoch(), origin: old_origins()[0] };
+    let old = Epochs {
+        accepted: BACKUP.epoch(),
+        current: BACKUP.epoch(),
+        origin: old_origins()[0],
+    };
     world.add(1, config(count), None, old.recovered(Epoch::default(), 1), vec![BACKUP]);
     world
 }
 
 #[test]
 fn empty_members_elect_a_recovered_survivor_and_an_old_member_stops() {
-    for (count, origin) in [3, 5].into_iter().flat_map(|count| old_origins().map(|origin| (count, origin))) {
+    for (count, origin) in [3, 5]
+        .into_iter()
+        .flat_map(|count| old_origins().map(|origin| (count, origin)))
+    {
         let mut world = with_survivor(count);
         let before = keep_old(&mut world, count, origin);
         world.add(count, config(count), None, before, vec![BACKUP, LATER]);
         world.run(3000);
-        assert_eq!((world.leader(), &world.refused), (1, &[count].into()), "{count} {origin:?}");
+        assert_eq!(
+            (world.leader(), &world.refused),
+            (1, &[count].into()),
+            "{count} {origin:?}"
+        );
         let epochs = world.nodes[&2].peer.epochs();
-        assert!(epochs.origin.decided().is_some_and(|id| id.is_recovered() && !id.is_seed()));
+        assert!(
+            epochs
+                .origin
+                .decided()
+                .is_some_and(|id| id.is_recovered() && !id.is_seed())
+        );
         assert!(epochs.current > LATER.epoch());
-        assert_eq!((world.nodes[&2].log.last(), world.nodes[&count].peer.epochs()), (Some(&BACKUP), before));
+        assert_eq!(
+            (world.nodes[&2].log.last(), world.nodes[&count].peer.epochs()),
+            (Some(&BACKUP), before)
+        );
     }
 }
 

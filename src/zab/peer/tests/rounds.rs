@@ -24,12 +24,18 @@ impl World {
     }
 
     fn queued_for(&self, sid: u64) -> Vec<Packet> {
-        self.packets.iter().filter(|(to, _)| to.0 == sid).map(|(_, packet)| packet.clone()).collect()
+        self.packets
+            .iter()
+            .filter(|(to, _)| to.0 == sid)
+            .map(|(_, packet)| packet.clone())
+            .collect()
     }
 }
 
 fn ping(round: u64) -> Packet {
-    Packet::Ping { last: Zxid::from_u64(ROUND_MARK | round) }
+    Packet::Ping {
+        last: Zxid::from_u64(ROUND_MARK | round),
+    }
 }
 
 fn started_with(members: &str) -> World {
@@ -60,11 +66,20 @@ fn syncs_that_arrive_during_a_round_share_the_next_one() {
     assert!(first < second && second == third);
     assert_eq!(world.queued_for(1), [ping(first)]);
     world.settle_without(&[2]);
-    assert_eq!(world.nodes[&3].confirmed, first, "the answer may be older than the other syncs");
+    assert_eq!(
+        world.nodes[&3].confirmed, first,
+        "the answer may be older than the other syncs"
+    );
     world.flush(3);
-    assert_eq!((world.queued_for(1), world.queued_for(2)), (vec![ping(second)], vec![ping(first)]));
+    assert_eq!(
+        (world.queued_for(1), world.queued_for(2)),
+        (vec![ping(second)], vec![ping(first)])
+    );
     world.settle_without(&[1]);
-    assert_eq!(world.nodes[&3].confirmed, first, "a late answer to an old round confirms nothing");
+    assert_eq!(
+        world.nodes[&3].confirmed, first,
+        "a late answer to an old round confirms nothing"
+    );
     world.settle();
     assert_eq!(world.nodes[&3].confirmed, second);
 }
@@ -75,8 +90,15 @@ fn only_the_echo_of_a_round_is_a_confirmation() {
     let last = world.propose(1);
     world.settle();
     let (round, link) = (world.sync(3), world.link_to(1));
-    for last in [last, Zxid::from_u64(round), Zxid::from_u64(ROUND_MARK), Zxid::from_u64(ROUND_MARK | (round + 1))] {
-        world.act(3, |peer, now, out| peer.on_packet(link, Packet::Pong { last }, now, out));
+    for last in [
+        last,
+        Zxid::from_u64(round),
+        Zxid::from_u64(ROUND_MARK),
+        Zxid::from_u64(ROUND_MARK | (round + 1)),
+    ] {
+        world.act(3, |peer, now, out| {
+            peer.on_packet(link, Packet::Pong { last }, now, out)
+        });
     }
     assert_eq!(world.nodes[&3].confirmed, 0);
 }
@@ -110,7 +132,9 @@ fn only_the_commit_of_a_later_proposal_confirms_a_sync() {
     let before = world.sync(3);
     let zxid = world.propose(2);
     let after = world.sync(3);
-    world.packets.retain(|(_, packet)| !matches!(packet, Packet::Ping { .. }));
+    world
+        .packets
+        .retain(|(_, packet)| !matches!(packet, Packet::Ping { .. }));
     world.settle();
     world.all_have(zxid);
     assert!(world.nodes[&3].confirmed == before && before < after);
@@ -123,7 +147,11 @@ fn a_leader_that_is_a_quorum_by_itself_confirms_at_once() {
     for members in [with_observer, with_weights] {
         let mut world = started_with(members);
         let round = world.sync(2);
-        assert_eq!((world.nodes[&2].confirmed, world.queued_for(1)), (round, vec![]), "{members}");
+        assert_eq!(
+            (world.nodes[&2].confirmed, world.queued_for(1)),
+            (round, vec![]),
+            "{members}"
+        );
     }
 }
 
@@ -159,7 +187,11 @@ fn a_handover_waits_for_unconfirmed_syncs() {
     let round = world.sync(3);
     world.act(3, |peer, now, out| peer.hand_over(true, now, out));
     world.settle();
-    assert_eq!(world.leader(), 3, "all learners have paused, but the second round is not sent yet");
+    assert_eq!(
+        world.leader(),
+        3,
+        "all learners have paused, but the second round is not sent yet"
+    );
     world.flush(3);
     // One answer is enough. Unlike real links, these would deliver the other one after the term has ended.
     world.packets.retain(|(to, _)| to.0 != 1);
@@ -177,7 +209,12 @@ fn a_leader_that_is_cut_off_resigns_no_later_than_its_followers_leave() {
         let cut_at = world.now;
         world.links.clear();
         while world.nodes[&3].idled == 0 {
-            assert_eq!((world.nodes[&1].idled, world.nodes[&2].idled), (0, 0), "at {} ms", world.now - cut_at);
+            assert_eq!(
+                (world.nodes[&1].idled, world.nodes[&2].idled),
+                (0, 0),
+                "at {} ms",
+                world.now - cut_at
+            );
             world.run(10);
         }
         assert!(world.now - cut_at >= world.limits.suspect_ms - world.limits.heartbeat_ms);
@@ -191,7 +228,9 @@ fn followers_that_are_not_read_from_are_not_silent() {
     world.down.extend([1, 2]);
     for _ in 0..30 {
         world.run(100);
-        world.act(3, |peer, now, _| links.into_iter().for_each(|link| peer.on_read_paused(link, now)));
+        world.act(3, |peer, now, _| {
+            links.into_iter().for_each(|link| peer.on_read_paused(link, now))
+        });
     }
     assert_eq!(world.nodes[&3].idled, 0);
 }
@@ -236,5 +275,10 @@ fn a_handover_does_not_fail_because_the_leaders_own_sync_is_unconfirmed() {
     world.packets.clear();
     world.act(3, |peer, now, out| peer.hand_over(true, now, out));
     world.run(ZabLimits::default().suspect_ms + 100);
-    assert!(world.nodes[&3].events.iter().any(|news| matches!(news, ZabEvent::HandsOver { .. })));
+    assert!(
+        world.nodes[&3]
+            .events
+            .iter()
+            .any(|news| matches!(news, ZabEvent::HandsOver { .. }))
+    );
 }

@@ -23,7 +23,10 @@ pub(super) fn parts(config: Arc<EnsembleConfig>, leader: u64) -> LearnerInit {
 
 /// Returns the times at which a learner tries to connect to an unreachable leader, and the time at which it gives up.
 fn tries(limits: ZabLimits, rest_ms: i64) -> (Vec<i64>, i64) {
-    let parts = LearnerInit { rest_ms, ..parts(config(3), 2) };
+    let parts = LearnerInit {
+        rest_ms,
+        ..parts(config(3), 2)
+    };
     let mut out = Outbox::new();
     let mut learner = Learner::new(parts, limits, Millis::new(0), &mut out);
     let (mut tries, mut now) = (Vec::new(), 0);
@@ -42,23 +45,56 @@ fn tries(limits: ZabLimits, rest_ms: i64) -> (Vec<i64>, i64) {
 fn a_learner_retries_with_backoff_until_its_deadline() {
     let (at, end) = tries(ZabLimits::default(), 0);
     assert_eq!((&at[..], end), (&[0, 10, 30, 70, 150, 250, 350, 450][..], 460));
-    let (at, end) = tries(ZabLimits { connect_ms: 200, ..ZabLimits::default() }, 0);
+    let (at, end) = tries(
+        ZabLimits {
+            connect_ms: 200,
+            ..ZabLimits::default()
+        },
+        0,
+    );
     assert_eq!((&at[..], end), (&[0, 10, 30, 70, 150][..], 200));
-    let (at, end) = tries(ZabLimits { connect_retry_ms: 20, ..ZabLimits::default() }, 0);
+    let (at, end) = tries(
+        ZabLimits {
+            connect_retry_ms: 20,
+            ..ZabLimits::default()
+        },
+        0,
+    );
     assert_eq!((&at[..], end), (&[0, 10, 30, 50, 70, 90, 110, 130][..], 140));
-    let (at, end) = tries(ZabLimits { connect_retry_ms: 0, ..ZabLimits::default() }, 0);
-    assert_eq!((&at[..], end), (&[0, 10, 20, 30, 40, 50, 60, 70][..], 80), "one attempt per tick");
+    let (at, end) = tries(
+        ZabLimits {
+            connect_retry_ms: 0,
+            ..ZabLimits::default()
+        },
+        0,
+    );
+    assert_eq!(
+        (&at[..], end),
+        (&[0, 10, 20, 30, 40, 50, 60, 70][..], 80),
+        "one attempt per tick"
+    );
 }
 
 #[test]
 fn the_initial_delay_does_not_shorten_the_connect_timeout() {
-    let (at, end) = tries(ZabLimits { connect_ms: 100, ..ZabLimits::default() }, 300);
+    let (at, end) = tries(
+        ZabLimits {
+            connect_ms: 100,
+            ..ZabLimits::default()
+        },
+        300,
+    );
     assert_eq!((&at[..], end), (&[300, 310, 330, 370][..], 400));
 }
 
 /// Returns three voters, and three observers with these maximum delays.
 fn observed(election_ms: i64, reconnect_ms: i64) -> World {
-    let lines = |sid| format!("server.{sid}=h{sid}:2888:3888:{}", if sid > 3 { "observer" } else { "participant" });
+    let lines = |sid| {
+        format!(
+            "server.{sid}=h{sid}:2888:3888:{}",
+            if sid > 3 { "observer" } else { "participant" }
+        )
+    };
     let list = (1..=6).map(lines).collect::<Vec<_>>().join("\n") + "\nversion=0";
     let config = Arc::new(EnsembleConfig::parse(&list).unwrap());
     let mut world = World::new(0);
@@ -118,7 +154,10 @@ fn a_leader_resigns_when_its_voters_start_a_new_election() {
         world.blocked.insert(3);
         world.run(1500);
         let news = &world.nodes[&3].events;
-        assert!(news.iter().any(|news| matches!(news, ZabEvent::Resigns { .. })), "{epoch_ms} ms: {news:?}");
+        assert!(
+            news.iter().any(|news| matches!(news, ZabEvent::Resigns { .. })),
+            "{epoch_ms} ms: {news:?}"
+        );
     }
 }
 
@@ -132,10 +171,17 @@ fn a_leader_waits_only_for_the_epoch_limit_while_a_voter_is_looking() {
         world.blocked.insert(3);
         world.run(10);
         world.down.extend([1, 2]);
-        let vote = Notification { state: PeerState::Looking, ..world.said[&(1, 3)].clone() };
+        let vote = Notification {
+            state: PeerState::Looking,
+            ..world.said[&(1, 3)].clone()
+        };
         world.act(3, |peer, now, out| peer.on_notification(Sid::new(1), &vote, now, out));
-        let has_resigned =
-            |world: &World| world.nodes[&3].events.iter().any(|event| matches!(event, ZabEvent::Resigns { .. }));
+        let has_resigned = |world: &World| {
+            world.nodes[&3]
+                .events
+                .iter()
+                .any(|event| matches!(event, ZabEvent::Resigns { .. }))
+        };
         world.run(500);
         assert!(!has_resigned(&world), "{epoch_ms} ms");
         world.run(1000);

@@ -36,10 +36,22 @@ pub(super) struct Pipeline {
 impl Pipeline {
     /// Creates the session's znodes. Returns `None` if the connection is lost.
     pub fn new(session: Session) -> Option<Self> {
-        let exchange = Exchange { session: session.id(), ..Exchange::default() };
-        let mut pipeline = Self { session, marker: 0, replies: 0, exchange };
+        let exchange = Exchange {
+            session: session.id(),
+            ..Exchange::default()
+        };
+        let mut pipeline = Self {
+            session,
+            marker: 0,
+            replies: 0,
+            exchange,
+        };
         let body = multi([create(&pipeline.path(Node::Value)), create(&pipeline.marker_path())]);
-        pipeline.session.try_call(opcode::MULTI, &body).ok().filter(|reply| reply.err == 0)?;
+        pipeline
+            .session
+            .try_call(opcode::MULTI, &body)
+            .ok()
+            .filter(|reply| reply.err == 0)?;
         Some(pipeline)
     }
 
@@ -53,7 +65,13 @@ impl Pipeline {
         for request in requests {
             self.exchange.requests.push(*request);
             let (op, body) = self.encode(*request);
-            bytes.extend(frame(&Writer::new().int(length(self.exchange.requests.len())).int(op).raw(&body).done()));
+            bytes.extend(frame(
+                &Writer::new()
+                    .int(length(self.exchange.requests.len()))
+                    .int(op)
+                    .raw(&body)
+                    .done(),
+            ));
         }
         self.session.connection().send(&bytes);
     }
@@ -74,14 +92,23 @@ impl Pipeline {
 
     fn record(&mut self, reply: &Reply) {
         let frame = if let Some(event) = reply.as_event() {
-            let node = [Node::Value, Node::List, Node::Shared].into_iter().find(|node| self.path(*node) == event.path);
+            let node = [Node::Value, Node::List, Node::Shared]
+                .into_iter()
+                .find(|node| self.path(*node) == event.path);
             Frame::Event(node.unwrap_or_else(|| panic!("no watch was set for {event:?}")))
         } else {
             self.replies += 1;
             self.session.last_zxid = self.session.last_zxid.max(reply.zxid);
-            let request = usize::try_from(reply.xid - 1).ok().and_then(|at| self.exchange.requests.get(at));
+            let request = usize::try_from(reply.xid - 1)
+                .ok()
+                .and_then(|at| self.exchange.requests.get(at));
             let version = request.and_then(|request| self.decode_version(*request, &mut Reader::new(&reply.body)));
-            Frame::Reply { xid: reply.xid, zxid: reply.zxid, code: error_code(request, reply), version }
+            Frame::Reply {
+                xid: reply.xid,
+                zxid: reply.zxid,
+                code: error_code(request, reply),
+                version,
+            }
         };
         self.exchange.frames.push(frame);
     }
@@ -92,13 +119,22 @@ impl Pipeline {
             Request::Multi => {
                 let delete = (opcode::DELETE, Writer::new().string(&self.marker_path()).int(-1).done());
                 self.marker += 1;
-                (opcode::MULTI, multi([set(&self.path(Node::Value)), delete, create(&self.marker_path())]))
+                (
+                    opcode::MULTI,
+                    multi([set(&self.path(Node::Value)), delete, create(&self.marker_path())]),
+                )
             }
-            Request::Read { node: Node::List, watch } => (opcode::GET_CHILDREN, read(LIST, watch)),
+            Request::Read {
+                node: Node::List,
+                watch,
+            } => (opcode::GET_CHILDREN, read(LIST, watch)),
             Request::Read { node, watch } => (opcode::GET_DATA, read(&self.path(node), watch)),
             Request::MultiRead => {
                 let paths = (1..MULTI_READ_LEN).map(child).chain([self.path(Node::Value)]);
-                (opcode::MULTI_READ, multi(paths.map(|path| (opcode::GET_DATA, read(&path, false)))))
+                (
+                    opcode::MULTI_READ,
+                    multi(paths.map(|path| (opcode::GET_DATA, read(&path, false)))),
+                )
             }
             Request::Sync => (opcode::SYNC, Writer::new().string("/").done()),
             Request::Close => (opcode::CLOSE_SESSION, Vec::new()),
@@ -110,7 +146,9 @@ impl Pipeline {
             Request::Read { node: Node::List, .. } => {
                 let (names, prefix) = (reader.vector(Reader::string)??, self.marker_prefix());
                 let mut markers = names.iter().filter_map(|name| name.strip_prefix(&prefix));
-                let marker = markers.next().filter(|_| names.len() > CHILDREN && markers.next().is_none());
+                let marker = markers
+                    .next()
+                    .filter(|_| names.len() > CHILDREN && markers.next().is_none());
                 return marker?.parse().ok();
             }
             Request::Read { .. } => _ = reader.buffer()?,
@@ -160,16 +198,24 @@ fn multi_header(reader: &mut Reader<'_>) -> Option<(i32, i32)> {
 }
 
 fn multi(ops: impl IntoIterator<Item = (i32, Vec<u8>)>) -> Vec<u8> {
-    let writer = ops.into_iter().fold(Writer::new(), |writer, (op, body)| writer.int(op).byte(0).int(-1).raw(&body));
+    let writer = ops.into_iter().fold(Writer::new(), |writer, (op, body)| {
+        writer.int(op).byte(0).int(-1).raw(&body)
+    });
     writer.int(-1).byte(1).int(-1).done()
 }
 
 fn create(path: &str) -> (i32, Vec<u8>) {
-    (opcode::CREATE, Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done())
+    (
+        opcode::CREATE,
+        Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done(),
+    )
 }
 
 fn set(path: &str) -> (i32, Vec<u8>) {
-    (opcode::SET_DATA, Writer::new().string(path).buffer(Some(b"data")).int(-1).done())
+    (
+        opcode::SET_DATA,
+        Writer::new().string(path).buffer(Some(b"data")).int(-1).done(),
+    )
 }
 
 fn read(path: &str, watch: bool) -> Vec<u8> {

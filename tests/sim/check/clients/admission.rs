@@ -68,19 +68,25 @@ impl Admissions {
     ) -> Result<(), String> {
         for (route, attempt, at) in &self.unanswered {
             let handshake = &attempt.handshake;
-            let may_be_ending =
-                sessions.get(&handshake.session).is_some_and(|it| it.lifetime.may_have_ended_at(*at, facts));
+            let may_be_ending = sessions
+                .get(&handshake.session)
+                .is_some_and(|it| it.lifetime.may_have_ended_at(*at, facts));
             if !may_be_ending
                 && !self.may_turn_away(*route, handshake, *at, facts)
                 && !is_contested(attempt, *at, facts)
             {
                 let Route { conn, client, .. } = route;
                 let at = ms(*at);
-                return Err(format!("admission: a healthy server has turned c{} of n{client} away at {at}", conn.0));
+                return Err(format!(
+                    "admission: a healthy server has turned c{} of n{client} away at {at}",
+                    conn.0
+                ));
             }
         }
         for (route, at) in &self.opened {
-            let Some(from) = healthy_since(*route, *at, facts) else { continue };
+            let Some(from) = healthy_since(*route, *at, facts) else {
+                continue;
+            };
             let is_local = |other: &&Summary| {
                 let is_open = other.served.0 < route.dialed_at && *at < other.served.1;
                 is_open && other.route.server == route.server && !sessions[&other.session].lifetime.was_opened()
@@ -90,16 +96,24 @@ impl Admissions {
                 .min()
                 .is_some_and(|percent| percent >= SESSION_PERCENT_MAX)
             {
-                return Err(format!("session limit: c{} gets a session at {}", route.conn.0, ms(*at)));
+                return Err(format!(
+                    "session limit: c{} gets a session at {}",
+                    route.conn.0,
+                    ms(*at)
+                ));
             }
         }
-        served.iter().try_for_each(|summary| check_connections(summary, served, facts))
+        served
+            .iter()
+            .try_for_each(|summary| check_connections(summary, served, facts))
     }
 
     /// Returns whether a fault, an election, a limit or a lag allows a server to close a connection without a session.
     fn may_turn_away(&self, route: Route, handshake: &Handshake, at: Micros, facts: Facts<'_>) -> bool {
         let Facts { rules, history, .. } = facts;
-        let Some(from) = healthy_since(route, at, facts).filter(|_| route.server.is_some()) else { return true };
+        let Some(from) = healthy_since(route, at, facts).filter(|_| route.server.is_some()) else {
+            return true;
+        };
         let may_be_behind = history
             .get(handshake.seen)
             .is_none_or(|seen| seen.proposal.at > from || !history.is_committed(seen.zxid()));
@@ -150,7 +164,9 @@ fn session_percents(
     rules.service.sessions.into_iter().flat_map(move |limit| {
         let before = history.between(0, Zxid::MAX).rfind(|entry| entry.proposal.at <= from);
         let first = before.unwrap_or(history.entry(0));
-        let later = history.between(first.zxid(), Zxid::MAX).take_while(move |entry| entry.proposal.at <= to);
+        let later = history
+            .between(first.zxid(), Zxid::MAX)
+            .take_while(move |entry| entry.proposal.at <= to);
         [first]
             .into_iter()
             .chain(later)
@@ -162,7 +178,11 @@ fn session_percents(
 fn connection_limits(client: NodeId, facts: Facts<'_>) -> impl Iterator<Item = (u64, Option<NodeId>)> {
     let service = facts.rules.service;
     let of_client = service.connections_per_client.map(|limit| (limit, Some(client)));
-    service.connections.map(|limit| (limit, None)).into_iter().chain(of_client)
+    service
+        .connections
+        .map(|limit| (limit, None))
+        .into_iter()
+        .chain(of_client)
 }
 
 fn is_counted(other: Route, route: Route, only: Option<NodeId>) -> bool {
@@ -170,14 +190,19 @@ fn is_counted(other: Route, route: Route, only: Option<NodeId>) -> bool {
 }
 
 fn check_connections(summary: &Summary, served: &[Summary], facts: Facts<'_>) -> Result<(), String> {
-    let Some(server) = summary.route.server else { return Ok(()) };
+    let Some(server) = summary.route.server else {
+        return Ok(());
+    };
     let (granted_at, _) = summary.served;
     for (limit, only) in connection_limits(summary.route.client, facts) {
         let is_open = |other: &&Summary| {
             (other.served.0..other.served.1).contains(&granted_at) && is_counted(other.route, summary.route, only)
         };
         if served.iter().filter(is_open).count() as u64 > limit {
-            return Err(format!("connection limit: n{server} serves more than {limit} at {}", ms(granted_at)));
+            return Err(format!(
+                "connection limit: n{server} serves more than {limit} at {}",
+                ms(granted_at)
+            ));
         }
     }
     Ok(())

@@ -41,14 +41,23 @@ pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, fa
     for summary in served {
         let Some(at) = summary.lost_at else { continue };
         let lifetime = &sessions[&summary.session].lifetime;
-        let Route { conn, client, server, .. } = summary.route;
+        let Route {
+            conn, client, server, ..
+        } = summary.route;
         let (check, is_excused) = match server {
-            Some(member) => ("kept connections", summary.is_excused(member, at, lifetime.shortest_timeout(), facts)),
+            Some(member) => (
+                "kept connections",
+                summary.is_excused(member, at, lifetime.shortest_timeout(), facts),
+            ),
             None => ("seamless", !facts.rules.is_seamless),
         };
         let may_have_lost_session = summary.may_be_overtaken(at, facts) || lifetime.may_have_ended_at(at, facts);
         if !is_excused && !may_have_lost_session && !summary.has_met_late_write(at, facts) {
-            return Err(format!("{check}: n{client} has lost c{} at {} without a reason", conn.0, ms(at)));
+            return Err(format!(
+                "{check}: n{client} has lost c{} at {} without a reason",
+                conn.0,
+                ms(at)
+            ));
         }
     }
     Ok(())
@@ -83,7 +92,11 @@ impl Summary {
     ) -> bool {
         let margin = CLOSE_TIME + 2 * rules.latency_max;
         let (from, to) = (at.saturating_sub(margin), at + margin);
-        if to > now || !rules.plan.is_undisturbed(1 << member | 1 << self.route.client, self.route.dialed_at, to) {
+        if to > now
+            || !rules
+                .plan
+                .is_undisturbed(1 << member | 1 << self.route.client, self.route.dialed_at, to)
+        {
             return true;
         }
         if roles.steady_epoch(member, from, to).is_some() {
@@ -98,8 +111,12 @@ impl Summary {
             let end = last + changes[last..].iter().position(serves)?;
             Some(&changes[first..=end])
         });
-        let Some(&[(_, before), (idle_at, Role::Idle), (resumed_at, after)]) = around else { return true };
-        let (Role::Serving { epoch, leads: false }, Some(next)) = (before, after.epoch()) else { return true };
+        let Some(&[(_, before), (idle_at, Role::Idle), (resumed_at, after)]) = around else {
+            return true;
+        };
+        let (Role::Serving { epoch, leads: false }, Some(next)) = (before, after.epoch()) else {
+            return true;
+        };
         let waited = resumed_at + margin - self.waiting_since.unwrap_or(idle_at).min(idle_at);
         let is_direct = next == epoch + 1 && roles.leader_of(next) != roles.leader_of(epoch);
         !is_direct || rules.is_dynamic || waited > timeout / 4

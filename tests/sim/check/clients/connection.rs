@@ -90,7 +90,10 @@ pub struct Pending {
 impl Connection {
     /// Begins a connection whose client has seen the zxid `seen`.
     pub fn new(route: Route, session: Session, seen: Zxid, is_read_only: bool, facts: Facts<'_>) -> Connection {
-        let rights = Rights { skips_acl: facts.rules.service.skips_acl, ..Rights::default() };
+        let rights = Rights {
+            skips_acl: facts.rules.service.skips_acl,
+            ..Rights::default()
+        };
         Connection {
             route,
             session,
@@ -134,15 +137,22 @@ impl Connection {
         facts: Facts<'_>,
     ) -> Result<(), String> {
         self.watcher.on_proxy_event(event, facts.history);
-        let ProxyEvent::Moves(member) = event else { return Ok(()) };
+        let ProxyEvent::Moves(member) = event else {
+            return Ok(());
+        };
         let Facts { now, rules, .. } = facts;
         let latest = self.replied_at + timeout * 2 / 3 + DIAL_TIME + 2 * rules.latency_max;
         let is_silent = self.pending.is_empty() && self.answered_auths == self.sent_auths;
         let has_right_clocks = !rules.plan.has(|fault| matches!(fault, Fault::Drift { .. }));
         // The handshake may have waited for a member that was not listening yet, or for a lost packet.
-        let is_delayed = !rules.plan.is_undisturbed(1 << proxy | 1 << member, self.replied_at, now);
+        let is_delayed = !rules
+            .plan
+            .is_undisturbed(1 << proxy | 1 << member, self.replied_at, now);
         if is_silent && now > latest && has_right_clocks && !is_delayed {
-            return Err(format!("expiry: a proxy moves a session that has been silent since {}", ms(self.replied_at)));
+            return Err(format!(
+                "expiry: a proxy moves a session that has been silent since {}",
+                ms(self.replied_at)
+            ));
         }
         Ok(())
     }
@@ -154,8 +164,10 @@ impl Connection {
 
     /// Returns what is needed of it after its end. `lost_at` is set if the client has not ended it itself.
     pub fn summary(&self, lost_at: Option<Micros>, record: &SessionRecord, rules: &Rules) -> Summary {
-        let may_exceed_limit =
-            rules.service.watch_bytes.is_some_and(|limit| self.requested_watch_bytes > limit * 3 / 4);
+        let may_exceed_limit = rules
+            .service
+            .watch_bytes
+            .is_some_and(|limit| self.requested_watch_bytes > limit * 3 / 4);
         Summary {
             route: self.route,
             session: self.session,
@@ -234,10 +246,16 @@ impl Connection {
             }
             NOTIFICATION_XID => {
                 let (kind, path) = decode_event(body).ok_or_else(|| format!("extra event: {body:02x?} is invalid"))?;
-                let is_restoring =
-                    self.pending.front().is_some_and(|it| matches!(*it.request, Request::SetWatches { .. }));
+                let is_restoring = self
+                    .pending
+                    .front()
+                    .is_some_and(|it| matches!(*it.request, Request::SetWatches { .. }));
                 self.watcher.on_event(
-                    Event { zxid: header.zxid.try_into().ok(), kind, path },
+                    Event {
+                        zxid: header.zxid.try_into().ok(),
+                        kind,
+                        path,
+                    },
                     is_restoring,
                     facts.history,
                 )
@@ -260,13 +278,26 @@ impl Connection {
     /// # Errors
     /// If it does.
     pub fn check_progress(&self, facts: Facts<'_>) -> Result<(), String> {
-        let waiting_since = self.pending.front().map(|pending| pending.sent_at).or(self.closing_since);
-        let Some(since) = waiting_since.map(|since| since.max(self.received_at)) else { return Ok(()) };
+        let waiting_since = self
+            .pending
+            .front()
+            .map(|pending| pending.sent_at)
+            .or(self.closing_since);
+        let Some(since) = waiting_since.map(|since| since.max(self.received_at)) else {
+            return Ok(());
+        };
         let Facts { now, rules, .. } = facts;
         // An operator's request may wait for another member, which a fault has made unreachable.
-        let is_control = self.pending.front().is_some_and(|pending| matches!(*pending.request, Request::Control(_)));
+        let is_control = self
+            .pending
+            .front()
+            .is_some_and(|pending| matches!(*pending.request, Request::Control(_)));
         let may_wait_for_member = is_control && rules.plan.faults.iter().any(|planned| planned.begin <= now);
-        let since = if may_wait_for_member { since + CONTROL_TIMEOUT } else { since };
+        let since = if may_wait_for_member {
+            since + CONTROL_TIMEOUT
+        } else {
+            since
+        };
         let is_late = |since: Micros| now > since + WAIT_MAX + 6 * rules.latency_max;
         let is_overdue = if rules.is_seamless && self.route.server.is_none() {
             now > since + SEAMLESS_WAIT_MAX
@@ -276,7 +307,10 @@ impl Connection {
             is_late(since.max(STEADY.start)) && self.has_steady_server(facts)
         } else {
             let is_unbroken = rules.plan.is_undisturbed(self.nodes(), self.route.dialed_at, now);
-            is_unbroken && facts.healthy_since().is_some_and(|healthy_since| is_late(since.max(healthy_since)))
+            is_unbroken
+                && facts
+                    .healthy_since()
+                    .is_some_and(|healthy_since| is_late(since.max(healthy_since)))
         };
         if is_overdue {
             let Route { conn, client, .. } = self.route;
@@ -300,7 +334,9 @@ impl Connection {
     /// # Errors
     /// If it has waited for too long.
     pub fn check_overtaken(&self, overtaken_at: Micros, facts: Facts<'_>) -> Result<(), String> {
-        let Some(write) = self.pending.front().filter(|pending| pending.request.is_write()) else { return Ok(()) };
+        let Some(write) = self.pending.front().filter(|pending| pending.request.is_write()) else {
+            return Ok(());
+        };
         overdue::check_overtaken(self.route, write.sent_at.max(self.received_at), overtaken_at, facts)
     }
 
@@ -311,11 +347,17 @@ impl Connection {
     pub fn check_eviction(&self, record: &SessionRecord, facts: Facts<'_>) -> Result<(), String> {
         // A local session ends as soon as its member reads the request to close it. Its connection then waits with those of other sessions.
         let has_ended = !record.lifetime.was_opened() && self.pending.iter().any(|it| *it.request == Request::Close);
-        let timeout = if has_ended { timeout_max(facts) } else { record.lifetime.granted_timeout() };
+        let timeout = if has_ended {
+            timeout_max(facts)
+        } else {
+            record.lifetime.granted_timeout()
+        };
         if !self.is_read_only {
             overdue::check_leaderless(self.route, timeout, facts)?;
         }
-        let Some(healthy_since) = facts.healthy_since() else { return Ok(()) };
+        let Some(healthy_since) = facts.healthy_since() else {
+            return Ok(());
+        };
         if record.lifetime.was_opened() || !overdue::is_unbroken(self.route, facts) {
             return Ok(());
         }
@@ -330,7 +372,9 @@ impl Connection {
 
     /// Returns the nodes that the connection may pass.
     fn nodes(&self) -> NodeSet {
-        self.route.server.map_or(NodeSet::MAX, |server| 1 << server | 1 << self.route.client)
+        self.route
+            .server
+            .map_or(NodeSet::MAX, |server| 1 << server | 1 << self.route.client)
     }
 
     fn on_reply(
@@ -349,7 +393,11 @@ impl Connection {
         }
         if let Request::Unknown(_) = *pending.request {
             let is_refused = header.err == UNIMPLEMENTED && header.zxid == -1;
-            return if is_refused { Ok(()) } else { Err("results: an unknown operation is not refused".to_owned()) };
+            return if is_refused {
+                Ok(())
+            } else {
+                Err("results: an unknown operation is not refused".to_owned())
+            };
         }
         if header.err == UNIMPLEMENTED {
             return Err(format!("dialect: with {:?}, the operation exists", self.dialect));
@@ -362,10 +410,14 @@ impl Connection {
             return Err("sessions: the session has ended".to_owned());
         }
         // An earlier leader might still execute the connection's unanswered requests.
-        let is_broken = |member| facts.roles.has_broken_succession(member, self.served.0, pending.sent_at);
+        let is_broken = |member| {
+            facts
+                .roles
+                .has_broken_succession(member, self.served.0, pending.sent_at)
+        };
         if self.route.server.is_some_and(is_broken) {
             return Err(
-                "kept connections: it has outlived a term that the next one does not follow directly".to_owned()
+                "kept connections: it has outlived a term that the next one does not follow directly".to_owned(),
             );
         }
         let reply = Reply {
@@ -376,14 +428,26 @@ impl Connection {
             session: self.session,
             route: self.route,
         };
-        let is_ordered = if self.is_read_only { reply.check_read_only(facts)? } else { reply.check(record, facts)? };
+        let is_ordered = if self.is_read_only {
+            reply.check_read_only(facts)?
+        } else {
+            reply.check(record, facts)?
+        };
         if !self.is_read_only {
             self.watcher.on_reply(pending, zxid, &results[0], facts.history)?;
         }
         self.confirmed_watch_bytes += long_watched_len(&pending.request);
         // The server checks the limit after each turn, in which it may set many watches.
-        if facts.rules.service.watch_bytes.is_some_and(|limit| self.confirmed_watch_bytes > limit * 3 / 2) {
-            return Err(format!("watch limit: the connection watches paths of {} bytes", self.confirmed_watch_bytes));
+        if facts
+            .rules
+            .service
+            .watch_bytes
+            .is_some_and(|limit| self.confirmed_watch_bytes > limit * 3 / 2)
+        {
+            return Err(format!(
+                "watch limit: the connection watches paths of {} bytes",
+                self.confirmed_watch_bytes
+            ));
         }
         if *pending.request == Request::Close {
             record.lifetime.on_closed();
@@ -412,9 +476,10 @@ impl Connection {
 /// Returns the length of the path that a request watches, if that is long.
 fn long_watched_len(request: &Request) -> usize {
     match request {
-        Request::One(Op { path, action: Action::Exists { watch: true } }) if path.len() >= COUNTED_PATH_LEN_MIN => {
-            path.len()
-        }
+        Request::One(Op {
+            path,
+            action: Action::Exists { watch: true },
+        }) if path.len() >= COUNTED_PATH_LEN_MIN => path.len(),
         _ => 0,
     }
 }

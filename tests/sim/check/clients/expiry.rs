@@ -90,7 +90,12 @@ impl Lifetime {
         self.granted_at = sent_at;
         self.is_timeout_contested = is_contested;
         self.on_sent(route, facts);
-        self.on_contact(Contact { sent_at, answered_at: facts.now, server: route.server, has_reached_leader: true });
+        self.on_contact(Contact {
+            sent_at,
+            answered_at: facts.now,
+            server: route.server,
+            has_reached_leader: true,
+        });
     }
 
     /// Records that a request is answered.
@@ -148,14 +153,20 @@ impl Lifetime {
         let Facts { now, rules, .. } = facts;
         // A server that is still working through the client's requests keeps its session alive.
         let answered_at = self.contacts.last().map_or(0, |contact| contact.answered_at);
-        let silent_since = self.last_sent_at.max(answered_at).max(healthy_since).max(self.opened_at.unwrap_or(0));
+        let silent_since = self
+            .last_sent_at
+            .max(answered_at)
+            .max(healthy_since)
+            .max(self.opened_at.unwrap_or(0));
         // A proxy moves a session only within two thirds of a timeout after its client's last request.
         let (_, timeout) = self.timeouts_since(facts.roles.last_change(), |contact| contact.has_reached_leader);
         let renewal = if self.is_proxied { timeout * 2 / 3 } else { 0 };
         let lifetime = renewal + timeout + self.clock_error(facts) + rules.timing.tick;
         if now > silent_since + lifetime + report_time(facts) + PROCESSING_TIME + 2 * rules.latency_max {
             let (silence, timeout) = (ms(now - silent_since), ms(timeout));
-            return Err(format!("is open after {silence} of silence, but its timeout is {timeout}"));
+            return Err(format!(
+                "is open after {silence} of silence, but its timeout is {timeout}"
+            ));
         }
         Ok(())
     }
@@ -177,17 +188,25 @@ impl Lifetime {
 
     /// Returns whether the committed history up to `zxid` closes it, or it has ended without a transaction.
     pub fn has_ended_by(&self, zxid: Zxid, history: &History) -> bool {
-        self.has_lapsed || self.ended.is_some_and(|ended| ended <= zxid && history.is_committed(ended))
+        self.has_lapsed
+            || self
+                .ended
+                .is_some_and(|ended| ended <= zxid && history.is_committed(ended))
     }
 
     /// Returns whether it may have been ending at the time `at`.
     pub fn may_have_ended_at(&self, at: Micros, facts: Facts<'_>) -> bool {
-        let is_closing = self.closing_at.is_some_and(|closing_at| closing_at <= at + PROCESSING_TIME);
+        let is_closing = self
+            .closing_at
+            .is_some_and(|closing_at| closing_at <= at + PROCESSING_TIME);
         // A local session ends without a transaction. Any other waits for one while the disk is full.
         let may_end_unlogged =
             facts.rules.service.has_local_sessions || facts.rules.may_fill_disk || !self.was_opened();
         // A frontend may answer a request while the replica expires the session.
-        let last = self.contacts.iter().rfind(|contact| contact.answered_at + PROCESSING_TIME <= at);
+        let last = self
+            .contacts
+            .iter()
+            .rfind(|contact| contact.answered_at + PROCESSING_TIME <= at);
         let is_silent = last.or(self.contacts.first()).is_none_or(|last| {
             at + self.tolerance(facts) + report_time(facts) >= last.sent_at + self.shortest_timeout()
         });
@@ -196,7 +215,9 @@ impl Lifetime {
 
     /// Returns whether a leader may regard it as expired.
     pub fn may_have_expired(&self, facts: Facts<'_>) -> bool {
-        let may_wait_for_log = facts.healthy_since().is_none_or(|since| facts.now < since + self.longest_timeout());
+        let may_wait_for_log = facts
+            .healthy_since()
+            .is_none_or(|since| facts.now < since + self.longest_timeout());
         let is_old = self
             .opened_at
             .is_none_or(|opened_at| facts.now + self.tolerance(facts) >= opened_at + self.shortest_timeout());
@@ -207,12 +228,18 @@ impl Lifetime {
         let Proposal { at, term_began, .. } = entry.proposal;
         let was_known = |contact: &Contact| contact.answered_at <= at && is_known(contact, entry, facts);
         let known = self.contacts.iter().rfind(|contact| was_known(contact));
-        let known_at = known.map_or(0, |contact| contact.sent_at).max(term_began).max(self.opened_at.unwrap_or(0));
+        let known_at = known
+            .map_or(0, |contact| contact.sent_at)
+            .max(term_began)
+            .max(self.opened_at.unwrap_or(0));
         let silent_since = known_at.max(self.last_reported(at, facts).map_or(0, |contact| contact.sent_at));
         let (timeout, _) = self.timeouts_since(term_began, was_known);
         if at + self.tolerance(facts) < silent_since + timeout {
             let (silence, timeout) = (ms(at - silent_since), ms(timeout));
-            return Err(format!("expires at {} after {silence} of silence, but its timeout is {timeout}", ms(at)));
+            return Err(format!(
+                "expires at {} after {silence} of silence, but its timeout is {timeout}",
+                ms(at)
+            ));
         }
         Ok(())
     }
@@ -225,12 +252,17 @@ impl Lifetime {
         let report_time = UNREPORTED_MAX + self.longest_timeout() / 20;
         let is_proof = |contact: &&Contact| contact.answered_at + report_time <= at && !follows_pause(contact, facts);
         let proof = self.contacts.iter().rfind(is_proof)?;
-        self.contacts.iter().rfind(|contact| contact.sent_at + UNREPORTED_MAX <= proof.sent_at)
+        self.contacts
+            .iter()
+            .rfind(|contact| contact.sent_at + UNREPORTED_MAX <= proof.sent_at)
     }
 
     /// Returns the shortest and the longest timeout that a leader may apply, if it has served since the time `since`.
     fn timeouts_since(&self, since: Micros, is_known: impl Fn(&Contact) -> bool) -> (Micros, Micros) {
-        let mut contacts = self.contacts.iter().filter(|contact| contact.sent_at >= since.max(self.granted_at));
+        let mut contacts = self
+            .contacts
+            .iter()
+            .filter(|contact| contact.sent_at >= since.max(self.granted_at));
         if !self.is_timeout_contested && contacts.any(is_known) {
             return (self.timeout, self.timeout);
         }
@@ -275,7 +307,9 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
     let stays_in_term = |member| roles.steady_epoch(member, from, entry.proposal.at).is_some();
     let is_only_stalled = || {
         contact.server.is_some_and(stays_in_term)
-            && rules.plan.is_undisturbed_but(is_made_up_for, members, from, entry.proposal.at)
+            && rules
+                .plan
+                .is_undisturbed_but(is_made_up_for, members, from, entry.proposal.at)
     };
     to <= entry.proposal.at && is_steady && (rules.plan.is_undisturbed(members, from, to) || is_only_stalled())
 }
@@ -284,7 +318,9 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
 fn follows_pause(contact: &Contact, Facts { rules, .. }: Facts<'_>) -> bool {
     let members = contact.server.map_or(rules.all_servers(), |member| 1 << member);
     let is_other = |fault: &Fault| !matches!(fault, Fault::Pause { .. });
-    !rules.plan.is_undisturbed_but(is_other, members, contact.sent_at, contact.answered_at)
+    !rules
+        .plan
+        .is_undisturbed_but(is_other, members, contact.sent_at, contact.answered_at)
 }
 
 /// Returns the time within which a healthy member reports a contact: the leader's next ping must arrive, and then the answer.

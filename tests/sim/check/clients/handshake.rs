@@ -50,7 +50,12 @@ impl SessionRecord {
 impl Attempt {
     /// Records a handshake that is sent now.
     pub fn new(handshake: Handshake, facts: Facts<'_>) -> Attempt {
-        Attempt { handshake, sent_at: facts.now, committed: facts.history.last(), epoch: facts.roles.newest_epoch() }
+        Attempt {
+            handshake,
+            sent_at: facts.now,
+            committed: facts.history.last(),
+            epoch: facts.roles.newest_epoch(),
+        }
     }
 
     /// Checks the answer in `frame`. Returns the connection if it is served.
@@ -67,13 +72,17 @@ impl Attempt {
         let response: ConnectResponse<'_> =
             decode(frame).map_err(|error| format!("sessions: invalid answer, {error}"))?;
         let describe = |problem| format!("{problem}: {self:x?} gets {response:x?}");
-        let mut resumed =
-            sessions.get_mut(&self.handshake.session).filter(|it| it.password == Some(self.handshake.password));
+        let mut resumed = sessions
+            .get_mut(&self.handshake.session)
+            .filter(|it| it.password == Some(self.handshake.password));
         if let Some(record) = resumed.as_mut().filter(|_| !self.may_be_repeated(route, facts)) {
             record.open_attempts.pop();
         }
         if response.session_id == 0 {
-            return self.check_refusal(resumed.map(|record| &*record), route, facts).map(|()| None).map_err(describe);
+            return self
+                .check_refusal(resumed.map(|record| &*record), route, facts)
+                .map(|()| None)
+                .map_err(describe);
         }
         let is_password_right = resumed.is_some();
         let session = response.session_id as Session;
@@ -83,7 +92,8 @@ impl Attempt {
             self.check_new(record, &response, facts).map_err(describe)?;
             record.home = route.server;
         } else {
-            self.check_resumed(record, session, is_password_right, facts).map_err(describe)?;
+            self.check_resumed(record, session, is_password_right, facts)
+                .map_err(describe)?;
             if !record.lifetime.was_opened() && record.home != route.server {
                 return Err(describe("sessions: another server resumes a local session"));
             }
@@ -94,11 +104,24 @@ impl Attempt {
         }
         record.password = response.password.and_then(|password| password.try_into().ok());
         record.conn = Some(route.conn);
-        let is_contested = record.open_attempts.iter().any(|it| it.handshake.timeout_ms != self.handshake.timeout_ms);
-        record.lifetime.on_granted(route, granted_timeout(&self.handshake, facts), is_contested, self.sent_at, facts);
+        let is_contested = record
+            .open_attempts
+            .iter()
+            .any(|it| it.handshake.timeout_ms != self.handshake.timeout_ms);
+        record.lifetime.on_granted(
+            route,
+            granted_timeout(&self.handshake, facts),
+            is_contested,
+            self.sent_at,
+            facts,
+        );
         let is_read_only = response.read_only == Some(true);
         // A new session may begin in a history that lacks what its client has seen.
-        let seen = if is_read_only { self.handshake.seen } else { facts.history.last_upto(self.handshake.seen) };
+        let seen = if is_read_only {
+            self.handshake.seen
+        } else {
+            facts.history.last_upto(self.handshake.seen)
+        };
         Ok(Some(Connection::new(route, session, seen, is_read_only, facts)))
     }
 
@@ -167,7 +190,14 @@ impl Attempt {
             return Err("sessions: a new session is reported as expired");
         }
         let Some(record) = record else { return Ok(()) };
-        let is_open = |zxid| facts.history.entry(zxid).state.session(self.handshake.session).is_some();
+        let is_open = |zxid| {
+            facts
+                .history
+                .entry(zxid)
+                .state
+                .session(self.handshake.session)
+                .is_some()
+        };
         let has_no_leader = |member: &NodeId| {
             matches!(facts.roles.current(*member), Role::Idle | Role::Loading)
                 && facts.roles.last_change_of(*member) <= self.sent_at
@@ -175,7 +205,10 @@ impl Attempt {
         // A read-only member takes a session that it does not know for a local one.
         let may_be_read_only = facts.rules.service.has_read_only_mode && self.handshake.accepts_read_only == Some(true);
         if let Some(member) = route.server.filter(|member| may_be_read_only && has_no_leader(member)) {
-            let state = facts.history.get(facts.history.applied_by(member)).map(|entry| &entry.state);
+            let state = facts
+                .history
+                .get(facts.history.applied_by(member))
+                .map(|entry| &entry.state);
             if state.is_some_and(|state| state.session(self.handshake.session).is_some()) {
                 return Err("read-only: a member without a leader reports a session as expired");
             }
@@ -191,7 +224,12 @@ impl Attempt {
     }
 
     /// Returns whether a quorum has confirmed a leader since the handshake, or a refusal does not depend on the leader.
-    fn is_confirmed(&self, Facts { rules, history, roles, .. }: Facts<'_>) -> bool {
+    fn is_confirmed(
+        &self,
+        Facts {
+            rules, history, roles, ..
+        }: Facts<'_>,
+    ) -> bool {
         let has_seen_lost_write = !history.is_committed(self.handshake.seen);
         let confirming = roles.confirming_since(self.sent_at, self.epoch);
         has_seen_lost_write || rules.is_dynamic || rules.members.has_quorum(confirming)

@@ -38,7 +38,14 @@ struct AbandonedConnection {
 impl Abandoned {
     /// Records that a client starts to resume the session of this connection.
     pub fn add(&mut self, route: Route, session: Session) {
-        self.0.insert(route.conn, AbandonedConnection { route, session, replaced_at: None });
+        self.0.insert(
+            route.conn,
+            AbandonedConnection {
+                route,
+                session,
+                replaced_at: None,
+            },
+        );
     }
 
     /// Records that a session is granted on a new connection.
@@ -67,7 +74,10 @@ impl Abandoned {
             let Some(replaced_at) = *replaced_at else { continue };
             if is_late_while_healthy(*route, replaced_at, EVICTION_TIME, facts) {
                 let conn = route.conn.0;
-                return Err(format!("eviction: c{conn} is open, although its session moved at {}", ms(replaced_at)));
+                return Err(format!(
+                    "eviction: c{conn} is open, although its session moved at {}",
+                    ms(replaced_at)
+                ));
             }
         }
         Ok(())
@@ -82,7 +92,11 @@ pub fn check_silent(route: Route, facts: Facts<'_>) -> Result<(), String> {
     // A server looks for such connections once in each timeout.
     let patience = 2 * facts.rules.timing.handshake_timeout + CLOSE_TIME;
     if is_late_while_healthy(route, route.dialed_at, patience, facts) {
-        return Err(format!("eviction: c{} has had no handshake since {}", route.conn.0, ms(route.dialed_at)));
+        return Err(format!(
+            "eviction: c{} has had no handshake since {}",
+            route.conn.0,
+            ms(route.dialed_at)
+        ));
     }
     Ok(())
 }
@@ -93,7 +107,11 @@ pub fn check_silent(route: Route, facts: Facts<'_>) -> Result<(), String> {
 /// If the server should have answered it, or closed the connection.
 pub fn check_handshake(route: Route, sent_at: Micros, facts: Facts<'_>) -> Result<(), String> {
     if is_late_while_healthy(route, sent_at, HANDSHAKE_WAIT_MAX, facts) {
-        return Err(format!("progress: the handshake on c{} has waited since {}", route.conn.0, ms(sent_at)));
+        return Err(format!(
+            "progress: the handshake on c{} has waited since {}",
+            route.conn.0,
+            ms(sent_at)
+        ));
     }
     Ok(())
 }
@@ -105,10 +123,16 @@ pub fn check_handshake(route: Route, sent_at: Micros, facts: Facts<'_>) -> Resul
 /// If it has lost the request.
 pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts: Facts<'_>) -> Result<(), String> {
     let Facts { now, rules, roles, .. } = facts;
-    let Some(member) = route.server.filter(|_| !rules.may_fill_disk && !rules.is_overloaded) else { return Ok(()) };
+    let Some(member) = route.server.filter(|_| !rules.may_fill_disk && !rules.is_overloaded) else {
+        return Ok(());
+    };
     let is_late = overtaken_at > since.max(roles.last_change_of(member)) + OVERTAKING_MAX + 6 * rules.latency_max;
     let is_slow_disk = |fault: &Fault| matches!(fault, Fault::SlowDisk { .. });
-    if is_late && rules.plan.is_undisturbed_but(is_slow_disk, 1 << member | 1 << route.client, route.dialed_at, now) {
+    if is_late
+        && rules
+            .plan
+            .is_undisturbed_but(is_slow_disk, 1 << member | 1 << route.client, route.dialed_at, now)
+    {
         return Err(format!(
             "progress: n{member} executes later writes, but c{} has waited since {}",
             route.conn.0,
@@ -124,21 +148,36 @@ pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts:
 /// If it keeps the connection of a session with this `timeout` for too long.
 pub fn check_leaderless(route: Route, timeout: Micros, facts: Facts<'_>) -> Result<(), String> {
     let Facts { now, rules, roles, .. } = facts;
-    let Some(member) = route.server.filter(|_| is_unbroken(route, facts)) else { return Ok(()) };
-    let idle = roles.of(member).iter().rev().take_while(|(_, role)| *role == Role::Idle);
-    let Some(&(idle_since, _)) = idle.last() else { return Ok(()) };
+    let Some(member) = route.server.filter(|_| is_unbroken(route, facts)) else {
+        return Ok(());
+    };
+    let idle = roles
+        .of(member)
+        .iter()
+        .rev()
+        .take_while(|(_, role)| *role == Role::Idle);
+    let Some(&(idle_since, _)) = idle.last() else {
+        return Ok(());
+    };
     // A clock can be slow by a tenth.
     let patience = timeout / WAITS_PER_TIMEOUT * 9 / 8 + CLOSE_TIME + 4 * rules.latency_max;
     if now > idle_since.max(route.dialed_at) + patience {
         let conn = route.conn.0;
-        return Err(format!("eviction: n{member} keeps c{conn}, but has had no leader since {}", ms(idle_since)));
+        return Err(format!(
+            "eviction: n{member} keeps c{conn}, but has had no leader since {}",
+            ms(idle_since)
+        ));
     }
     Ok(())
 }
 
 /// Returns whether a connection is direct, and has felt no fault.
 pub fn is_unbroken(route: Route, Facts { now, rules, .. }: Facts<'_>) -> bool {
-    route.server.is_some_and(|member| rules.plan.is_undisturbed(1 << member | 1 << route.client, route.dialed_at, now))
+    route.server.is_some_and(|member| {
+        rules
+            .plan
+            .is_undisturbed(1 << member | 1 << route.client, route.dialed_at, now)
+    })
 }
 
 /// Returns whether the ensemble has been healthy for longer than `patience` after the time `since`.

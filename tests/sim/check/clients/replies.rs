@@ -77,10 +77,16 @@ impl Reply<'_> {
         let request = &*self.pending.request;
         if (request.is_write() || request.is_sync()) && *request != Request::Close {
             let is_refused = self.results == [Err(NOT_READ_ONLY)];
-            return if is_refused { Ok(false) } else { Err("read-only: the request is not refused".to_owned()) };
+            return if is_refused {
+                Ok(false)
+            } else {
+                Err("read-only: the request is not refused".to_owned())
+            };
         }
         // A member of an earlier ensemble has a state that is no longer known.
-        let Some(entry) = facts.history.get(self.zxid) else { return Ok(false) };
+        let Some(entry) = facts.history.get(self.zxid) else {
+            return Ok(false);
+        };
         self.check_read(&entry.state, facts).map(|()| false)
     }
 
@@ -93,13 +99,17 @@ impl Reply<'_> {
             return Err("stale sync: the reply lacks a transaction that was committed before the request".to_owned());
         }
         let served = |member| facts.roles.of(member).iter().rev().find_map(|(_, role)| role.epoch());
-        let Some(epoch) = self.route.server.and_then(served) else { return Ok(()) };
+        let Some(epoch) = self.route.server.and_then(served) else {
+            return Ok(());
+        };
         if epoch < self.pending.epoch {
             return Err(format!("stale sync: the deposed leader of epoch {epoch} answers"));
         }
         let confirming = facts.roles.confirming_since(self.pending.sent_at, self.pending.epoch);
         if !facts.rules.is_dynamic && !facts.rules.members.has_quorum(confirming) {
-            return Err(format!("stale sync: only {confirming:#b} have confirmed the leader since the request"));
+            return Err(format!(
+                "stale sync: only {confirming:#b} have confirmed the leader since the request"
+            ));
         }
         Ok(())
     }
@@ -110,9 +120,16 @@ impl Reply<'_> {
             _ if request.reads_flags() => {
                 let flags = self.results[0].as_ref().ok().and_then(|output| output.data.as_ref());
                 let is_right = flags.is_some_and(|flags| flags.bytes() == facts.rules.service.offered.flags());
-                if is_right { Ok(()) } else { Err(format!("dialect: the flags are {flags:x?}")) }
+                if is_right {
+                    Ok(())
+                } else {
+                    Err(format!("dialect: the flags are {flags:x?}"))
+                }
             }
-            Request::One(Op { action: Action::CheckWatches(_) | Action::RemoveWatches(_), .. }) => Ok(()),
+            Request::One(Op {
+                action: Action::CheckWatches(_) | Action::RemoveWatches(_),
+                ..
+            }) => Ok(()),
             Request::One(Op { path, .. }) if &**path == CONFIG => Ok(()),
             Request::Control(_) => Ok(()),
             _ => self.compare(&self.caller(facts).read(request, state)),
@@ -128,7 +145,10 @@ impl Reply<'_> {
             return Ok(false);
         }
         self.check_own(entry)?;
-        let author = Author { request: &self.pending.request, caller: self.caller(facts) };
+        let author = Author {
+            request: &self.pending.request,
+            caller: self.caller(facts),
+        };
         match author.explain(entry, facts)? {
             Some(prediction) => self.compare(&prediction.results).map(|()| true),
             None => Ok(true),
@@ -138,7 +158,10 @@ impl Reply<'_> {
     /// Checks that `entry` is a new transaction of this session.
     fn check_own(self, entry: &Entry) -> Result<(), String> {
         if entry.txn.stamp.session != self.session {
-            Err(format!("lost write: the reply is {:x?}, but its zxid belongs to {:x?}", self.results, entry.txn))
+            Err(format!(
+                "lost write: the reply is {:x?}, but its zxid belongs to {:x?}",
+                self.results, entry.txn
+            ))
         } else if self.zxid == self.previous {
             Err("session order: an earlier reply has reflected this write".to_owned())
         } else if self.zxid <= self.pending.committed {
@@ -164,7 +187,10 @@ impl Reply<'_> {
                 Err("results: the request cannot fail in this way".to_owned())
             }
             (request, _) => {
-                let author = Author { request, caller: self.caller(facts) };
+                let author = Author {
+                    request,
+                    caller: self.caller(facts),
+                };
                 let mut problem = None;
                 for prediction in author.predict(entry, facts) {
                     let compared = self.compare(&prediction.results);
@@ -192,16 +218,29 @@ impl Reply<'_> {
                 stored.push(&znode.acl);
             }
         }
-        let in_flight = history.between(entry.proposal.applied, self.zxid).flat_map(|entry| match &entry.txn.change {
-            Change::Edits(edits) => &edits[..],
-            _ => &[],
-        });
+        let in_flight = history
+            .between(entry.proposal.applied, self.zxid)
+            .flat_map(|entry| match &entry.txn.change {
+                Change::Edits(edits) => &edits[..],
+                _ => &[],
+            });
         let acls = stored.into_iter().chain(in_flight.chain(edits).filter_map(special_acl));
         let most_bytes = after.bytes + rules.servers as u64 * MEMBER_BYTES + acls.map(acl_bytes).sum::<u64>();
-        let is_ordinary = |edit: &Edit| matches!(edit, Edit::Create { mode: Mode::Persistent | Mode::Ttl { .. }, .. });
+        let is_ordinary = |edit: &Edit| {
+            matches!(
+                edit,
+                Edit::Create {
+                    mode: Mode::Persistent | Mode::Ttl { .. },
+                    ..
+                }
+            )
+        };
         let with_acl = || edits.iter().filter(|edit| special_acl(edit).is_some());
-        let allowed_bytes =
-            if with_acl().any(is_ordinary) { limit_bytes } else { after.allowed_bytes(before, limit_bytes) };
+        let allowed_bytes = if with_acl().any(is_ordinary) {
+            limit_bytes
+        } else {
+            after.allowed_bytes(before, limit_bytes)
+        };
         let grows = after.bytes > before.bytes || with_acl().next().is_some();
         self.results.contains(&Err(SYSTEM_ERROR)) && grows && most_bytes > allowed_bytes
     }
@@ -215,23 +254,39 @@ impl Reply<'_> {
             }
             _ => is_equivalent(found, predicted),
         };
-        let right =
-            self.results.iter().zip(predicted).take_while(|(found, predicted)| is_right(found, predicted)).count();
+        let right = self
+            .results
+            .iter()
+            .zip(predicted)
+            .take_while(|(found, predicted)| is_right(found, predicted))
+            .count();
         let (found, predicted) = (self.results.get(right), predicted.get(right));
         if found.is_none() && predicted.is_none() {
             return Ok(());
         }
         let is_denied = self.results.contains(&Err(NO_AUTH)) || predicted == Some(&Err(NO_AUTH));
-        let check = if is_denied || *self.pending.request == Request::WhoAmI { "identities" } else { "results" };
+        let check = if is_denied || *self.pending.request == Request::WhoAmI {
+            "identities"
+        } else {
+            "results"
+        };
         let show = |result: Option<&OpResult>| match result {
             Some(Err(code)) => format!("the error {code}"),
             other => format!("{other:x?}"),
         };
-        Err(format!("{check}: result {right} is {}, but the history implies {}", show(found), show(predicted)))
+        Err(format!(
+            "{check}: result {right} is {}, but the history implies {}",
+            show(found),
+            show(predicted)
+        ))
     }
 
     fn caller<'a>(&'a self, facts: Facts<'a>) -> Caller<'a> {
-        Caller { session: self.session, rights: &self.pending.rights, limits: &facts.rules.service.limits }
+        Caller {
+            session: self.session,
+            rights: &self.pending.rights,
+            limits: &facts.rules.service.limits,
+        }
     }
 }
 

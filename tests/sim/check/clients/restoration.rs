@@ -53,7 +53,14 @@ impl<'a> Restoration<'a> {
     /// Creates the check of a request that names the zxid `after`, and is answered at `upto`.
     pub fn new(after: Zxid, upto: Zxid, rights: &'a Rights, is_proxied: bool, history: &'a History) -> Restoration<'a> {
         let changed = history.between(after, upto).flat_map(changed_paths).collect();
-        Restoration { after, upto, rights, is_proxied, history, changed }
+        Restoration {
+            after,
+            upto,
+            rights,
+            is_proxied,
+            history,
+            changed,
+        }
     }
 
     /// Checks the `events` before the reply, and adds the watches that remain.
@@ -78,7 +85,10 @@ impl<'a> Restoration<'a> {
             let outcomes = self.outcomes(*kind, path);
             let is_reported = |outcome: &Outcome| matches!(outcome, Outcome::Reported(event) if events.contains(event));
             let may_be_reported = outcomes.iter().any(is_reported);
-            let silent: Vec<&Outcome> = outcomes.iter().filter(|it| !matches!(it, Outcome::Reported(_))).collect();
+            let silent: Vec<&Outcome> = outcomes
+                .iter()
+                .filter(|it| !matches!(it, Outcome::Reported(_)))
+                .collect();
             if !may_be_reported && silent.is_empty() {
                 return Err(format!(
                     "lost event: restoring the {kind:?} watch on {path} must report one of {outcomes:x?}"
@@ -90,22 +100,44 @@ impl<'a> Restoration<'a> {
                 _ => Presence::Uncertain,
             };
             // A proxy keeps every watch whose event it has not seen.
-            let stale = if self.is_proxied && !silent.is_empty() { Presence::Uncertain } else { Presence::Absent };
+            let stale = if self.is_proxied && !silent.is_empty() {
+                Presence::Uncertain
+            } else {
+                Presence::Absent
+            };
             // Like a client, it forgets all one-shot watches of a znode whose deletion any of them reports.
-            let is_deleted = events.iter().any(|event| event.kind == EventKind::Deleted && event.path == *path);
-            let presence_max = if self.is_proxied && is_deleted { Presence::Uncertain } else { Presence::Certain };
-            watches.add(path.clone(), *kind, presence_of(Outcome::Armed).max(stale).min(presence_max));
+            let is_deleted = events
+                .iter()
+                .any(|event| event.kind == EventKind::Deleted && event.path == *path);
+            let presence_max = if self.is_proxied && is_deleted {
+                Presence::Uncertain
+            } else {
+                Presence::Certain
+            };
+            watches.add(
+                path.clone(),
+                *kind,
+                presence_of(Outcome::Armed).max(stale).min(presence_max),
+            );
             let presence = presence_of(Outcome::Withheld).min(if self.is_proxied {
                 Presence::Uncertain
             } else {
                 Presence::Certain
             });
             if presence != Presence::Absent {
-                withheld.0.push(WithheldEvent { path: path.clone(), presence, rights: self.rights.clone() });
+                withheld.0.push(WithheldEvent {
+                    path: path.clone(),
+                    presence,
+                    rights: self.rights.clone(),
+                });
             }
-            let reported = outcomes
-                .into_iter()
-                .filter_map(|it| if let Outcome::Reported(event) = it { Some(event) } else { None });
+            let reported = outcomes.into_iter().filter_map(|it| {
+                if let Outcome::Reported(event) = it {
+                    Some(event)
+                } else {
+                    None
+                }
+            });
             possible.extend(reported);
         }
         for event in events {
@@ -121,7 +153,9 @@ impl<'a> Restoration<'a> {
     fn count_persistent(&self, event: &Event, watches: &WatchSet) -> usize {
         let is_watched = watches.firing(event.kind, &event.path) != Presence::Absent;
         let triggers = self.history.triggers(self.after, self.upto);
-        triggers.filter(|trigger| is_watched && self.outcome_of(trigger) == Outcome::Reported(event.clone())).count()
+        triggers
+            .filter(|trigger| is_watched && self.outcome_of(trigger) == Outcome::Reported(event.clone()))
+            .count()
     }
 
     /// Returns the different outcomes of a one-shot watch, for all zxids at which it may be restored.
@@ -129,8 +163,10 @@ impl<'a> Restoration<'a> {
         if !self.changed.contains(&**path) {
             return vec![self.outcome_at(self.upto, kind, path)];
         }
-        let changes =
-            self.history.between(self.after, self.upto).filter(|entry| changed_paths(entry).any(|it| it == &**path));
+        let changes = self
+            .history
+            .between(self.after, self.upto)
+            .filter(|entry| changed_paths(entry).any(|it| it == &**path));
         let mut outcomes = Vec::new();
         for zxid in changes.map(Entry::zxid).chain([self.history.last_upto(self.after)]) {
             let outcome = self.outcome_at(zxid, kind, path);
@@ -151,7 +187,11 @@ impl<'a> Restoration<'a> {
         };
         match missed {
             Some(_) if znode.is_some_and(|znode| !self.rights.allow(&znode.acl, acl::READ)) => Outcome::Withheld,
-            Some(kind) => Outcome::Reported(Event { zxid: None, kind, path: path.clone() }),
+            Some(kind) => Outcome::Reported(Event {
+                zxid: None,
+                kind,
+                path: path.clone(),
+            }),
             None => {
                 let fires = |trigger: &&Trigger| trigger.path == *path && trigger.kind.one_shots().contains(&kind);
                 let first = self.history.triggers(zxid, self.upto).find(fires);
@@ -164,7 +204,11 @@ impl<'a> Restoration<'a> {
         if !self.rights.allow(&trigger.acl, acl::READ) {
             return Outcome::Ended;
         }
-        Outcome::Reported(Event { zxid: Some(trigger.zxid), kind: trigger.kind, path: trigger.path.clone() })
+        Outcome::Reported(Event {
+            zxid: Some(trigger.zxid),
+            kind: trigger.kind,
+            path: trigger.path.clone(),
+        })
     }
 }
 
@@ -173,7 +217,9 @@ impl Withheld {
     pub fn release(&mut self, event: &Event, rights: &Rights, seen: Zxid, history: &History) -> bool {
         let is_same = |withheld: &WithheldEvent| withheld.path == event.path && withheld.rights != *rights;
         let candidates = self.0.iter().enumerate().filter(|(_, withheld)| is_same(withheld));
-        let Some((place, _)) = candidates.max_by_key(|(_, withheld)| withheld.presence) else { return false };
+        let Some((place, _)) = candidates.max_by_key(|(_, withheld)| withheld.presence) else {
+            return false;
+        };
         self.0.remove(place);
         readability(&event.path, rights, seen, Zxid::MAX, history).any(|is_readable| is_readable)
     }
@@ -184,7 +230,11 @@ impl Withheld {
     /// # Errors
     /// If one has not.
     pub fn check_released(&mut self, rights: &Rights, seen: Zxid, zxid: Zxid, history: &History) -> Result<(), String> {
-        for withheld in self.0.iter_mut().filter(|withheld| withheld.rights.users.len() < rights.users.len()) {
+        for withheld in self
+            .0
+            .iter_mut()
+            .filter(|withheld| withheld.rights.users.len() < rights.users.len())
+        {
             withheld.rights = rights.clone();
             let is_due = readability(&withheld.path, rights, seen, zxid, history).all(|is_readable| is_readable);
             if is_due && withheld.presence == Presence::Certain {
@@ -207,11 +257,24 @@ fn readability<'a>(
     history: &'a History,
 ) -> impl Iterator<Item = bool> {
     let entries = [history.entry(from)].into_iter().chain(history.between(from, upto));
-    entries.map(|entry| entry.state.get(path).is_none_or(|znode| rights.allow(&znode.acl, acl::READ)))
+    entries.map(|entry| {
+        entry
+            .state
+            .get(path)
+            .is_none_or(|znode| rights.allow(&znode.acl, acl::READ))
+    })
 }
 
 /// Returns the znodes whose data, children or ACL a transaction changes.
 fn changed_paths(entry: &Entry) -> impl Iterator<Item = &str> {
-    let edits = if let Change::Edits(edits) = &entry.txn.change { &edits[..] } else { &[] };
-    entry.triggers.iter().map(|trigger| &*trigger.path).chain(edits.iter().map(|edit| &**edit.path()))
+    let edits = if let Change::Edits(edits) = &entry.txn.change {
+        &edits[..]
+    } else {
+        &[]
+    };
+    entry
+        .triggers
+        .iter()
+        .map(|trigger| &*trigger.path)
+        .chain(edits.iter().map(|edit| &**edit.path()))
 }

@@ -82,9 +82,13 @@ impl WatchSet {
 
     /// Returns whether any watch reports an event.
     pub fn firing(&self, kind: EventKind, path: &str) -> Presence {
-        let own = self.strongest(path, kind.one_shots()).max(self.get(path, WatchKind::Persistent));
+        let own = self
+            .strongest(path, kind.one_shots())
+            .max(self.get(path, WatchKind::Persistent));
         let recursive = ancestry(path).filter(|_| kind != EventKind::ChildrenChanged);
-        recursive.map(|ancestor| self.get(ancestor, WatchKind::Recursive)).fold(own, Presence::max)
+        recursive
+            .map(|ancestor| self.get(ancestor, WatchKind::Recursive))
+            .fold(own, Presence::max)
     }
 
     fn strongest(&self, path: &str, kinds: &[WatchKind]) -> Presence {
@@ -146,7 +150,9 @@ impl Watcher {
         if is_expected {
             Ok(())
         } else {
-            Err(format!("extra event: {event:x?} is repeated, late, secret or not watched"))
+            Err(format!(
+                "extra event: {event:x?} is repeated, late, secret or not watched"
+            ))
         }
     }
 
@@ -166,28 +172,49 @@ impl Watcher {
         }
         let gained = self.gained.iter().find(|(_, rights)| *rights == pending.rights);
         let auth_after = gained.map_or(0, |(after, _)| history.last_upto(*after));
-        self.withheld.check_released(&pending.rights, auth_after, zxid, history)?;
+        self.withheld
+            .check_released(&pending.rights, auth_after, zxid, history)?;
         self.advance(zxid, history);
         self.skip(self.pending.len(), history)?;
         self.confirmed = pending.rights.clone();
         match &*pending.request {
             Request::SetWatches { after, watches } => {
                 let restoration = Restoration::new(*after as Zxid, zxid, &pending.rights, self.is_proxied, history);
-                restoration.check(watches, &std::mem::take(&mut self.early), &mut self.watches, &mut self.withheld)?;
+                restoration.check(
+                    watches,
+                    &std::mem::take(&mut self.early),
+                    &mut self.watches,
+                    &mut self.withheld,
+                )?;
             }
-            Request::One(Op { path, action: Action::CheckWatches(selector) }) => {
-                self.check_presence(path, *selector, result)?
-            }
-            Request::One(Op { path, action: Action::RemoveWatches(selector) }) => {
+            Request::One(Op {
+                path,
+                action: Action::CheckWatches(selector),
+            }) => self.check_presence(path, *selector, result)?,
+            Request::One(Op {
+                path,
+                action: Action::RemoveWatches(selector),
+            }) => {
                 self.check_presence(path, *selector, result)?;
-                let rest = if result.is_err() && self.is_proxied { Presence::Uncertain } else { Presence::Absent };
+                let rest = if result.is_err() && self.is_proxied {
+                    Presence::Uncertain
+                } else {
+                    Presence::Absent
+                };
                 self.watches.weaken(path, selector.kinds(), rest);
             }
             // A filtered list sets its watch even if it may not read a child. A proxy cannot tell, and may forget it.
-            Request::One(Op { path, action: Action::GetChildren { watch: true, .. } }) if result.is_err() => {
+            Request::One(Op {
+                path,
+                action: Action::GetChildren { watch: true, .. },
+            }) if result.is_err() => {
                 let znode = history.entry(zxid).state.get(path);
                 if znode.is_some_and(|znode| pending.rights.allow(&znode.acl, acl::READ)) {
-                    let presence = if self.is_proxied { Presence::Uncertain } else { Presence::Certain };
+                    let presence = if self.is_proxied {
+                        Presence::Uncertain
+                    } else {
+                        Presence::Certain
+                    };
                     self.watches.add(
                         path.clone(),
                         WatchKind::Child,
@@ -208,7 +235,9 @@ impl Watcher {
         match (self.watches.strongest(path, selector.kinds()), result) {
             (Presence::Certain | Presence::Uncertain, Ok(_)) => Ok(()),
             (Presence::Absent | Presence::Uncertain, Err(NO_WATCHER)) => Ok(()),
-            (presence, _) => Err(format!("results: the watch is {presence:?}, but the result is {result:?}")),
+            (presence, _) => Err(format!(
+                "results: the watch is {presence:?}, but the result is {result:?}"
+            )),
         }
     }
 
@@ -220,20 +249,28 @@ impl Watcher {
         self.advance(zxid, history);
         let is_same =
             |trigger: &Trigger| trigger.zxid == zxid && trigger.kind == event.kind && trigger.path == event.path;
-        let Some(place) = self.pending.iter().position(|it| is_same(it) && self.may_read(it)) else { return Ok(false) };
+        let Some(place) = self.pending.iter().position(|it| is_same(it) && self.may_read(it)) else {
+            return Ok(false);
+        };
         self.pending.remove(place);
         let is_unordered = matches!(history.entry(zxid).txn.change, Change::CloseSession { .. });
-        let earlier = if is_unordered { self.pending.partition_point(|trigger| trigger.zxid < zxid) } else { place };
+        let earlier = if is_unordered {
+            self.pending.partition_point(|trigger| trigger.zxid < zxid)
+        } else {
+            place
+        };
         // A move in the middle of a transaction restores an uncertain watch, whose event then comes late.
         let may_come_late =
             |it: &&Trigger| it.zxid == zxid && self.watches.firing(it.kind, &it.path) == Presence::Uncertain;
         let late: Vec<Trigger> = self.pending.range(..earlier).filter(may_come_late).cloned().collect();
-        self.skip(earlier, history).map_err(|problem| format!("{problem} before {event:x?}"))?;
+        self.skip(earlier, history)
+            .map_err(|problem| format!("{problem} before {event:x?}"))?;
         for trigger in late.into_iter().rev().filter(|_| self.is_proxied) {
             self.pending.push_front(trigger);
         }
         let is_watched = self.watches.firing(event.kind, &event.path) != Presence::Absent;
-        self.watches.weaken(&event.path, event.kind.one_shots(), Presence::Absent);
+        self.watches
+            .weaken(&event.path, event.kind.one_shots(), Presence::Absent);
         Ok(is_watched)
     }
 
@@ -261,7 +298,11 @@ impl Watcher {
         self.watches.weaken(
             &event.path,
             kinds,
-            if may_be_other_watch { Presence::Uncertain } else { Presence::Absent },
+            if may_be_other_watch {
+                Presence::Uncertain
+            } else {
+                Presence::Absent
+            },
         );
         was_withheld || is_explained
     }
@@ -281,23 +322,33 @@ impl Watcher {
             if is_watched && self.confirmed.allow(&trigger.acl, acl::READ) && !self.may_be_hidden(&trigger, history) {
                 return Err(format!("lost event: {trigger:x?} did not arrive"));
             }
-            let rest = if self.is_proxied { Presence::Uncertain } else { Presence::Absent };
+            let rest = if self.is_proxied {
+                Presence::Uncertain
+            } else {
+                Presence::Absent
+            };
             self.watches.weaken(&trigger.path, trigger.kind.one_shots(), rest);
         }
         Ok(())
     }
 
     fn may_read(&self, trigger: &Trigger) -> bool {
-        self.gained.iter().any(|(after, rights)| trigger.zxid > *after && rights.allow(&trigger.acl, acl::READ))
+        self.gained
+            .iter()
+            .any(|(after, rights)| trigger.zxid > *after && rights.allow(&trigger.acl, acl::READ))
     }
 
     /// Returns whether a gap may hide an event, because its znode is deleted or becomes unreadable in that gap.
     fn may_be_hidden(&self, trigger: &Trigger, history: &History) -> bool {
-        let Some((_, upto)) = self.gap_of(trigger) else { return false };
-        history.between(trigger.zxid - 1, upto).any(|entry| match entry.state.get(&trigger.path) {
-            Some(znode) => !self.confirmed.allow(&znode.acl, acl::READ),
-            None => trigger.kind == EventKind::Created,
-        })
+        let Some((_, upto)) = self.gap_of(trigger) else {
+            return false;
+        };
+        history
+            .between(trigger.zxid - 1, upto)
+            .any(|entry| match entry.state.get(&trigger.path) {
+                Some(znode) => !self.confirmed.allow(&znode.acl, acl::READ),
+                None => trigger.kind == EventKind::Created,
+            })
     }
 
     fn gap_of(&self, trigger: &Trigger) -> Option<(Zxid, Zxid)> {

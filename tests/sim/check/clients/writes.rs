@@ -42,7 +42,12 @@ pub struct Author<'a> {
 impl RequestLog {
     /// Adds a request, and returns its place.
     pub fn push(&mut self, request: Rc<Request>, rights: Rights) -> usize {
-        self.0.push(Logged { request, rights, answered: None, is_applied: false });
+        self.0.push(Logged {
+            request,
+            rights,
+            answered: None,
+            is_applied: false,
+        });
         self.0.len() - 1
     }
 
@@ -57,14 +62,25 @@ impl RequestLog {
         for entry in entries {
             let zxid = entry.zxid();
             let is_before_reply = |logged: &Logged| logged.answered.is_none_or(|answered| answered < zxid);
-            let end = next + self.0[next..].iter().take_while(|logged| is_before_reply(logged)).count();
-            if self.0.get(end).is_some_and(|logged| logged.is_applied && logged.answered == Some(zxid)) {
+            let end = next
+                + self.0[next..]
+                    .iter()
+                    .take_while(|logged| is_before_reply(logged))
+                    .count();
+            if self
+                .0
+                .get(end)
+                .is_some_and(|logged| logged.is_applied && logged.answered == Some(zxid))
+            {
                 next = end + 1;
                 continue;
             }
             let is_barrier =
                 |logged: &Logged| logged.answered.is_some() && (logged.is_applied || logged.request.is_sync());
-            let start = self.0[next..end].iter().rposition(is_barrier).map_or(next, |barrier| next + barrier + 1);
+            let start = self.0[next..end]
+                .iter()
+                .rposition(is_barrier)
+                .map_or(next, |barrier| next + barrier + 1);
             let is_cause = |index: &usize| self.0[*index].may_have_caused(session, entry, facts);
             match ((start..end).find(is_cause), (next..start).find(is_cause)) {
                 (Some(index), _) => next = index + 1,
@@ -76,7 +92,9 @@ impl RequestLog {
                 }
                 (None, None) => {
                     let txn = &entry.txn;
-                    return Err(format!("session order: {txn:x?} repeats or overtakes a request, or differs from it"));
+                    return Err(format!(
+                        "session order: {txn:x?} repeats or overtakes a request, or differs from it"
+                    ));
                 }
             }
         }
@@ -86,8 +104,15 @@ impl RequestLog {
 
 impl Logged {
     fn may_have_caused(&self, session: Session, entry: &Entry, facts: Facts<'_>) -> bool {
-        let caller = Caller { session, rights: &self.rights, limits: &facts.rules.service.limits };
-        let author = Author { request: &self.request, caller };
+        let caller = Caller {
+            session,
+            rights: &self.rights,
+            limits: &facts.rules.service.limits,
+        };
+        let author = Author {
+            request: &self.request,
+            caller,
+        };
         self.answered.is_none() && self.request.is_write() && author.explain(entry, facts).is_ok()
     }
 }
@@ -96,7 +121,9 @@ impl<'a> Author<'a> {
     /// Predicts a write to znodes that is ordered as `entry`, once for each state that the leader may have applied by then.
     pub fn predict(self, entry: &'a Entry, Facts { history, .. }: Facts<'a>) -> impl Iterator<Item = Prediction> {
         let before = &history.entry(entry.prev).state;
-        let applied = history.lineage(entry.prev).take_while(|earlier| earlier.zxid() >= entry.proposal.applied);
+        let applied = history
+            .lineage(entry.prev)
+            .take_while(|earlier| earlier.zxid() >= entry.proposal.applied);
         applied.map(move |applied| self.caller.write(self.request, before, &applied.state, entry.txn.stamp))
     }
 
@@ -105,12 +132,22 @@ impl<'a> Author<'a> {
     /// # Errors
     /// If it does something else.
     pub fn explain(self, entry: &'a Entry, facts: Facts<'a>) -> Result<Option<Prediction>, String> {
-        let differs = |expected| format!("effects: the history has {:x?}, but the model has {expected}", entry.txn);
+        let differs = |expected| {
+            format!(
+                "effects: the history has {:x?}, but the model has {expected}",
+                entry.txn
+            )
+        };
         match (self.request, &entry.txn.change) {
             (Request::Close, Change::CloseSession { is_requested: true }) => Ok(None),
             (Request::Reconfig { joining, leaving }, Change::Members(list)) => {
                 // The first list is the first leader's, which only the checks of quorums know.
-                let before = facts.history.entry(entry.prev).members.as_ref().map_or(list, |change| &change.list);
+                let before = facts
+                    .history
+                    .entry(entry.prev)
+                    .members
+                    .as_ref()
+                    .map_or(list, |change| &change.list);
                 let expected = before.reconfigured(joining.as_deref(), leaving.as_deref());
                 let is_allowed = self.caller.rights.allow(&Acl([].into()), acl::WRITE);
                 if is_allowed && expected == **list {
@@ -120,10 +157,16 @@ impl<'a> Author<'a> {
                 }
             }
             (Request::One(_) | Request::Multi(_), Change::Edits(edits)) => {
-                let has_edits =
-                    |it: &Prediction| it.edits.as_ref().is_some_and(|expected| have_same_effect(expected, edits));
+                let has_edits = |it: &Prediction| {
+                    it.edits
+                        .as_ref()
+                        .is_some_and(|expected| have_same_effect(expected, edits))
+                };
                 let first = || self.predict(entry, facts).next().map(|it| (it.results, it.edits));
-                self.predict(entry, facts).find(has_edits).map(Some).ok_or_else(|| differs(format!("{:?}", first())))
+                self.predict(entry, facts)
+                    .find(has_edits)
+                    .map(Some)
+                    .ok_or_else(|| differs(format!("{:?}", first())))
             }
             _ => Err(differs("another kind of transaction".to_owned())),
         }
@@ -152,9 +195,15 @@ pub fn check_all(sessions: &BTreeMap<Session, SessionRecord>, facts: Facts<'_>) 
         }
     }
     for (session, entries) in by_session {
-        let requests = &sessions.get(&session).ok_or_else(|| format!("sessions: no client has {session:#x}"))?.requests;
-        let has_seen_lost =
-            requests.0.iter().filter_map(|logged| logged.answered).any(|zxid| !history.is_committed(zxid));
+        let requests = &sessions
+            .get(&session)
+            .ok_or_else(|| format!("sessions: no client has {session:#x}"))?
+            .requests;
+        let has_seen_lost = requests
+            .0
+            .iter()
+            .filter_map(|logged| logged.answered)
+            .any(|zxid| !history.is_committed(zxid));
         if !has_seen_lost {
             requests.check(session, &entries, facts)?;
         }

@@ -96,15 +96,23 @@ impl Link {
         let frame = wire::next_frame(&mut self.received)?;
         self.received_at = context.steady();
         let is_handshake = !std::mem::replace(&mut self.is_established, true);
-        let received = if is_handshake { self.on_handshake(&frame, context) } else { self.on_frame(&frame, context) };
+        let received = if is_handshake {
+            self.on_handshake(&frame, context)
+        } else {
+            self.on_frame(&frame, context)
+        };
         // The checks report an invalid frame.
         Some(received.unwrap_or(Received::Other))
     }
 
     fn on_handshake(&self, frame: &[u8], context: &mut Context<'_, Process>) -> Option<Received> {
         let response: ConnectResponse<'_> = decode(frame).ok()?;
-        context
-            .note(|| format!("c{} has session {:#x} for {} ms", self.conn.0, response.session_id, response.timeout_ms));
+        context.note(|| {
+            format!(
+                "c{} has session {:#x} for {} ms",
+                self.conn.0, response.session_id, response.timeout_ms
+            )
+        });
         if response.session_id == 0 {
             return Some(Received::Expired);
         }

@@ -125,7 +125,12 @@ impl Requests {
                 _ = self.stats.remove(path)
             }
             _ if &**path == "/" || path.starts_with("/zookeeper") || path.starts_with("/keeper") => {}
-            (Action::Create(create), Ok(Output { path: Some(created), .. })) => {
+            (
+                Action::Create(create),
+                Ok(Output {
+                    path: Some(created), ..
+                }),
+            ) => {
                 self.stats.insert(created.clone(), Stat::default());
                 if create.mode == Mode::Ephemeral {
                     self.last_ephemeral = Some(created.clone());
@@ -165,7 +170,13 @@ impl Requests {
             Kind::Quota => return self.quota(),
             Kind::Read if self.random.chance(30) => Op::new(&path, Action::Exists { watch }),
             Kind::Read => Op::new(&path, Action::GetData { watch }),
-            Kind::List => Op::new(self.or_root(&path), Action::GetChildren { watch, form: self.list_form() }),
+            Kind::List => Op::new(
+                self.or_root(&path),
+                Action::GetChildren {
+                    watch,
+                    form: self.list_form(),
+                },
+            ),
             Kind::Inspect => return self.inspect(&path),
             Kind::MultiRead => return self.multi_read(),
             Kind::ChangeWatches => self.change_watches(&path),
@@ -203,8 +214,18 @@ impl Requests {
                 0 => self.create(&path),
                 1 => self.set_data(&path),
                 2 => self.delete(&path),
-                3 if checks_absence => Op::new(&path, Action::CheckNotExists { version: self.version(&path) }),
-                3 => Op::new(&path, Action::Check { version: self.version(&path) }),
+                3 if checks_absence => Op::new(
+                    &path,
+                    Action::CheckNotExists {
+                        version: self.version(&path),
+                    },
+                ),
+                3 => Op::new(
+                    &path,
+                    Action::Check {
+                        version: self.version(&path),
+                    },
+                ),
                 _ => self.create_sequential(),
             }
         };
@@ -213,12 +234,18 @@ impl Requests {
 
     fn replace(&mut self, any: &Path) -> Request {
         let path = self.last_ephemeral.take().unwrap_or_else(|| any.clone());
-        Request::Multi(vec![Op::new(&path, Action::Delete { version: ANY_VERSION }), self.create(&path)])
+        Request::Multi(vec![
+            Op::new(&path, Action::Delete { version: ANY_VERSION }),
+            self.create(&path),
+        ])
     }
 
     /// Does what `setquota`, `delquota` and `listquota` do.
     fn quota(&mut self) -> Request {
-        let (bytes, count) = (self.random.pick(&[-1, 300, 1000, 6000]), self.random.pick(&[-1, 2, 3, 5]));
+        let (bytes, count) = (
+            self.random.pick(&[-1, 300, 1000, 6000]),
+            self.random.pick(&[-1, 2, 3, 5]),
+        );
         // A soft quota only causes a warning.
         let soft = self.random.pick(&[-1, 1]);
         let limits = format!("count={soft},bytes={soft}=;byteHardLimit={bytes};countHardLimit={count}");
@@ -229,14 +256,37 @@ impl Requests {
         ];
         let create = |(path, text): (Path, &str)| {
             let data = Data::of(text.as_bytes());
-            let create =
-                Create { mode: Mode::Persistent, is_sequential: false, returns_stat: false, data, acl: Acl::open() };
-            Op { path, action: Action::Create(create) }
+            let create = Create {
+                mode: Mode::Persistent,
+                is_sequential: false,
+                returns_stat: false,
+                data,
+                acl: Acl::open(),
+            };
+            Op {
+                path,
+                action: Action::Create(create),
+            }
         };
-        let delete = |path| Op { path, action: Action::Delete { version: ANY_VERSION } };
+        let delete = |path| Op {
+            path,
+            action: Action::Delete { version: ANY_VERSION },
+        };
         match self.random.weighted(&[6, 1, 1, 4]) {
-            0 => Request::Multi(paths.into_iter().zip(["", &limits, "count=0,bytes=0"]).map(create).collect()),
-            1 => Request::one(&paths[1], Action::SetData { data: Data::of(limits.as_bytes()), version: ANY_VERSION }),
+            0 => Request::Multi(
+                paths
+                    .into_iter()
+                    .zip(["", &limits, "count=0,bytes=0"])
+                    .map(create)
+                    .collect(),
+            ),
+            1 => Request::one(
+                &paths[1],
+                Action::SetData {
+                    data: Data::of(limits.as_bytes()),
+                    version: ANY_VERSION,
+                },
+            ),
             2 => Request::Multi(paths.into_iter().rev().map(delete).collect()),
             _ => Request::one(&paths[2], Action::GetData { watch: false }),
         }
@@ -258,20 +308,36 @@ impl Requests {
         let choose_op = |_| {
             let action = match self.random.below(if has_extensions { 5 } else { 3 }) {
                 0 | 1 => Action::GetData { watch: false },
-                2 => Action::GetChildren { watch: false, form: ListForm::Names },
+                2 => Action::GetChildren {
+                    watch: false,
+                    form: ListForm::Names,
+                },
                 3 => Action::Exists { watch: false },
-                _ => Action::GetChildren { watch: false, form: self.list_form() },
+                _ => Action::GetChildren {
+                    watch: false,
+                    form: self.list_form(),
+                },
             };
             let path = self.path();
             let lists = matches!(action, Action::GetChildren { .. });
-            Op::new(if lists && self.random.chance(50) { split(&path).0 } else { &path }, action)
+            Op::new(
+                if lists && self.random.chance(50) {
+                    split(&path).0
+                } else {
+                    &path
+                },
+                action,
+            )
         };
         let ops: Vec<Op> = (0..count).map(choose_op).collect();
         let padding = std::iter::repeat_n(Op::new("/-", Action::GetData { watch: false }), self.slice_reads);
         let repeated = |times: usize| ops.iter().cycle().take(times * count).cloned().collect();
         let short_weight = if self.workload.focus == Focus::Scans { 2 } else { 20 };
         Request::MultiRead(
-            match self.random.weighted(&[short_weight, 8, 8, u32::from(has_extensions && !self.has_slow_work)]) {
+            match self
+                .random
+                .weighted(&[short_weight, 8, 8, u32::from(has_extensions && !self.has_slow_work)])
+            {
                 0 => repeated(1),
                 1 => repeated(self.random.pick(&[4, 12])),
                 2 => padding.chain(ops.iter().cloned()).collect(),
@@ -294,16 +360,26 @@ impl Requests {
         if create.mode == Mode::Container || self.random.chance(50) {
             create.mode = Mode::Ephemeral;
         }
-        Op::new(self.random.pick(&["/s", "/s", "/p0/s", "/q/s", "/q/"]), Action::Create(create))
+        Op::new(
+            self.random.pick(&["/s", "/s", "/p0/s", "/q/s", "/q/"]),
+            Action::Create(create),
+        )
     }
 
     fn set_data(&mut self, path: &str) -> Op {
-        let action = Action::SetData { data: self.data(), version: self.version(path) };
+        let action = Action::SetData {
+            data: self.data(),
+            version: self.version(path),
+        };
         Op::new(&self.maybe_invalid(path), action)
     }
 
     fn set_acl(&mut self, path: &str) -> Op {
-        let acl = if self.random.chance(40) { Acl::open() } else { self.acl(self.workload.acl_percent * 2) };
+        let acl = if self.random.chance(40) {
+            Acl::open()
+        } else {
+            self.acl(self.workload.acl_percent * 2)
+        };
         let version = self.choose_version(self.stats.get(path).map(|stat| stat.aversion));
         Op::new(path, Action::SetAcl { acl, version })
     }
@@ -311,9 +387,13 @@ impl Requests {
     fn delete(&mut self, path: &str) -> Op {
         let is_recursive = self.dialect == Dialect::All && self.random.chance(40);
         let action = if is_recursive {
-            Action::RemoveRecursive { limit: self.random.pick(&[0, 1, 2, 3, 6, 1000, u32::MAX, u32::MAX]) }
+            Action::RemoveRecursive {
+                limit: self.random.pick(&[0, 1, 2, 3, 6, 1000, u32::MAX, u32::MAX]),
+            }
         } else {
-            Action::Delete { version: self.version(path) }
+            Action::Delete {
+                version: self.version(path),
+            }
         };
         Op::new(if self.random.chance(1) { "/zookeeper" } else { path }, action)
     }
@@ -321,7 +401,9 @@ impl Requests {
     fn change_watches(&mut self, path: &str) -> Op {
         let selector = self.random.pick(&WatchSelector::ALL);
         let action = match self.random.below(4) {
-            0 => Action::AddWatch { is_recursive: self.random.chance(50) },
+            0 => Action::AddWatch {
+                is_recursive: self.random.chance(50),
+            },
             1 => Action::CheckWatches(selector),
             _ => Action::RemoveWatches(selector),
         };
@@ -334,13 +416,21 @@ impl Requests {
     /// Chooses a znode that probably exists.
     fn path(&mut self) -> Path {
         let any = self.any_path();
-        let known = self.stats.range(any.clone()..).chain(&self.stats).map(|(path, _)| path.clone()).next();
+        let known = self
+            .stats
+            .range(any.clone()..)
+            .chain(&self.stats)
+            .map(|(path, _)| path.clone())
+            .next();
         known.filter(|_| self.random.chance(70)).unwrap_or(any)
     }
 
     /// Chooses the previous request's znode, its parent or its child, in some cases.
     fn nearby_path(&mut self) -> Option<Path> {
-        let last = self.last_path.take().filter(|_| self.random.chance(self.workload.locality_percent))?;
+        let last = self
+            .last_path
+            .take()
+            .filter(|_| self.random.chance(self.workload.locality_percent))?;
         let depth = last.matches('/').count();
         Some(match self.random.below(4) {
             0 if depth > 1 => split(&last).0.into(),
@@ -358,7 +448,11 @@ impl Requests {
         let depth = self.random.weighted(&[2, 4, 3, 1][..=depth_max]);
         let path: Path = (0..depth).fold(root.into(), |parent, _| join(&parent, self.random.pick(&NAMES)));
         // This is a sibling, although its path starts with that of the other znode.
-        if self.random.chance(8) { format!("{path}x").into() } else { path }
+        if self.random.chance(8) {
+            format!("{path}x").into()
+        } else {
+            path
+        }
     }
 
     fn or_root<'p>(&mut self, path: &'p str) -> &'p str {
@@ -366,7 +460,11 @@ impl Requests {
     }
 
     fn maybe_invalid(&mut self, path: &str) -> String {
-        if self.random.chance(1) { format!("{path}/") } else { path.to_owned() }
+        if self.random.chance(1) {
+            format!("{path}/")
+        } else {
+            path.to_owned()
+        }
     }
 
     fn new_znode(&mut self, path: &str) -> Create {
@@ -376,10 +474,18 @@ impl Requests {
             0 => Mode::Persistent,
             1 => Mode::Ephemeral,
             2 => Mode::Container,
-            _ => Mode::Ttl { ms: 1 + self.random.below(800) as i64 },
+            _ => Mode::Ttl {
+                ms: 1 + self.random.below(800) as i64,
+            },
         };
         let returns_stat = self.random.chance(40);
-        Create { mode, is_sequential: false, returns_stat, data: self.data(), acl: self.acl(self.workload.acl_percent) }
+        Create {
+            mode,
+            is_sequential: false,
+            returns_stat,
+            data: self.data(),
+            acl: self.acl(self.workload.acl_percent),
+        }
     }
 
     /// Uses `CreateIfNotExists` in `percent` of the cases in which that is possible.
@@ -401,7 +507,10 @@ impl Requests {
             0 => return Data(None),
             1 => bytes.clear(),
             _ => bytes.resize(
-                bytes.len() + self.random.below(if is_large { DATA_LEN_MAX.1 } else { DATA_LEN_MAX.0 }),
+                bytes.len()
+                    + self
+                        .random
+                        .below(if is_large { DATA_LEN_MAX.1 } else { DATA_LEN_MAX.0 }),
                 bytes[0],
             ),
         }
@@ -431,17 +540,34 @@ impl Requests {
             0 => vec![AclEntry::user(acl::ALL, user)],
             1 => vec![AclEntry::anyone(acl::ALL & !one)],
             2 => vec![AclEntry::anyone(one), AclEntry::user(acl::ALL & !one, user)],
-            3 => vec![AclEntry::user(acl::READ, User::Bob), AclEntry::user(acl::ALL, User::Alice)],
+            3 => vec![
+                AclEntry::user(acl::READ, User::Bob),
+                AclEntry::user(acl::ALL, User::Alice),
+            ],
             4 => vec![AclEntry::new(acl::ALL, "auth", "")],
             5 => vec![AclEntry::anyone(acl::ALL); 2],
-            6 => vec![AclEntry::new(acl::ALL, self.random.pick(&["world", "digest", "none"]), "absent")],
+            6 => vec![AclEntry::new(
+                acl::ALL,
+                self.random.pick(&["world", "digest", "none"]),
+                "absent",
+            )],
             _ => Vec::new(),
         };
         Acl(entries.into())
     }
 
     fn list_form(&mut self) -> ListForm {
-        let forms = [ListForm::Names, ListForm::WithStat, ListForm::All, ListForm::Persistent, ListForm::Ephemeral];
-        self.random.pick(if self.dialect == Dialect::ZooKeeper { &forms[..2] } else { &forms })
+        let forms = [
+            ListForm::Names,
+            ListForm::WithStat,
+            ListForm::All,
+            ListForm::Persistent,
+            ListForm::Ephemeral,
+        ];
+        self.random.pick(if self.dialect == Dialect::ZooKeeper {
+            &forms[..2]
+        } else {
+            &forms
+        })
     }
 }

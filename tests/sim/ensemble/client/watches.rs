@@ -30,7 +30,11 @@ impl Watches {
                 self.remove(&path, &[WatchKind::Data, WatchKind::Exist]);
             }
             self.held.insert((kind, path));
-        } else if let Request::One(Op { path, action: Action::RemoveWatches(selector) }) = request {
+        } else if let Request::One(Op {
+            path,
+            action: Action::RemoveWatches(selector),
+        }) = request
+        {
             self.remove(path, selector.kinds());
         }
     }
@@ -38,7 +42,10 @@ impl Watches {
     /// Returns the request that restores the watches for a client that has `seen` this zxid, if there are any.
     pub fn restore(&self, seen: Zxid) -> Option<Request> {
         let watches: Vec<_> = self.held.iter().cloned().collect();
-        (!watches.is_empty()).then_some(Request::SetWatches { after: seen as i64, watches })
+        (!watches.is_empty()).then_some(Request::SetWatches {
+            after: seen as i64,
+            watches,
+        })
     }
 
     /// Chooses a request that shows at once whether the server has lost a watch, or has kept one for too long.
@@ -51,7 +58,11 @@ impl Watches {
             WatchKind::Persistent => WatchSelector::Persistent,
             WatchKind::Recursive => WatchSelector::Recursive,
         };
-        let action = if random.chance(15) { Action::RemoveWatches(selector) } else { Action::CheckWatches(selector) };
+        let action = if random.chance(15) {
+            Action::RemoveWatches(selector)
+        } else {
+            Action::CheckWatches(selector)
+        };
         Some(Request::one(path, action))
     }
 

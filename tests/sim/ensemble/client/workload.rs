@@ -195,7 +195,14 @@ impl Workload {
                 self.audit_percent = 15;
                 self.locality_percent = 50;
                 self.reconnect_percent = random.pick(&[1, 4, 8]);
-                &[Kind::Read, Kind::List, Kind::MultiRead, Kind::ChangeWatches, Kind::SetData, Kind::Delete]
+                &[
+                    Kind::Read,
+                    Kind::List,
+                    Kind::MultiRead,
+                    Kind::ChangeWatches,
+                    Kind::SetData,
+                    Kind::Delete,
+                ]
             }
             Focus::Sessions => {
                 self.reconnect_percent = random.pick(&[2, 10]);
@@ -209,7 +216,14 @@ impl Workload {
                 self.acl_percent = 20;
                 self.watch_percent = 50;
                 self.think_time_max = 30 * MILLI;
-                &[Kind::MultiRead, Kind::List, Kind::SetAcl, Kind::SetData, Kind::Delete, Kind::Multi]
+                &[
+                    Kind::MultiRead,
+                    Kind::List,
+                    Kind::SetAcl,
+                    Kind::SetData,
+                    Kind::Delete,
+                    Kind::Multi,
+                ]
             }
             Focus::Limits => {
                 self.path_weights = [2, 2, 5];
@@ -249,7 +263,10 @@ impl Workload {
         let request = match random.weighted(&self.control_weights) {
             0 => transfer(member, Vec::new()),
             1 => transfer(NO_MEMBER, vec![member]),
-            _ => ControlRequest::CloseSession { session: self.roster.choose(random) as i64, is_dry_run: false },
+            _ => ControlRequest::CloseSession {
+                session: self.roster.choose(random) as i64,
+                is_dry_run: false,
+            },
         };
         Request::Control(proto::jute::encode(&request))
     }
@@ -264,13 +281,20 @@ impl Roster {
     /// Chooses a recent session, or else one that does not exist.
     pub fn choose(&self, random: &mut Random) -> Session {
         let sessions = self.0.borrow();
-        if sessions.is_empty() { 1 } else { random.pick(&sessions[sessions.len().saturating_sub(RECENT_SESSIONS)..]) }
+        if sessions.is_empty() {
+            1
+        } else {
+            random.pick(&sessions[sessions.len().saturating_sub(RECENT_SESSIONS)..])
+        }
     }
 }
 
 /// Returns the reconfig that makes the last server a voter.
 pub fn add_last_server(servers: usize) -> Request {
-    Request::Reconfig { joining: Some(line(servers - 1, "participant")), leaving: None }
+    Request::Reconfig {
+        joining: Some(line(servers - 1, "participant")),
+        leaving: None,
+    }
 }
 
 /// Chooses a reconfig. The quorums of two lists can be disjoint only if the lists differ in several members.
@@ -278,14 +302,26 @@ pub fn choose_reconfig(servers: usize, random: &mut Random) -> Request {
     let node = random.below(servers);
     let changes_several = random.chance(50);
     if random.chance(35) {
-        let leaving = if changes_several { format!("{},{}", node + 1, node + 2) } else { (node + 1).to_string() };
-        return Request::Reconfig { joining: None, leaving: Some(leaving) };
+        let leaving = if changes_several {
+            format!("{},{}", node + 1, node + 2)
+        } else {
+            (node + 1).to_string()
+        };
+        return Request::Reconfig {
+            joining: None,
+            leaving: Some(leaving),
+        };
     }
     let role = if random.chance(25) { "observer" } else { "participant" };
     // Only one server ever moves. Two that have missed each other's move could never meet again.
     let shift = if node == 0 && random.chance(50) { PORT_SHIFT } else { 0 };
-    let earlier = (0..node).filter(|_| changes_several).map(|node| line(node, "participant"));
+    let earlier = (0..node)
+        .filter(|_| changes_several)
+        .map(|node| line(node, "participant"));
     let joining: Vec<String> = earlier.chain([shifted_line(node, role, shift)]).collect();
     let leaving = random.chance(15).then(|| (node + 2).to_string());
-    Request::Reconfig { joining: Some(joining.join(",")), leaving }
+    Request::Reconfig {
+        joining: Some(joining.join(",")),
+        leaving,
+    }
 }

@@ -84,13 +84,21 @@ enum State {
 impl Socket {
     fn set_state(&mut self, state: State) {
         self.state = state;
-        [self.reader.take(), self.writer.take()].into_iter().flatten().for_each(Waker::wake);
+        [self.reader.take(), self.writer.take()]
+            .into_iter()
+            .flatten()
+            .for_each(Waker::wake);
     }
 }
 
 impl Sockets {
     pub(super) fn new(send_buffer_len: usize) -> Sockets {
-        Sockets { send_buffer_len, last_id: 0, streams: BTreeMap::new(), listeners: BTreeMap::new() }
+        Sockets {
+            send_buffer_len,
+            last_id: 0,
+            streams: BTreeMap::new(),
+            listeners: BTreeMap::new(),
+        }
     }
 
     /// Queues a connection that has arrived at `local`. Returns `None` if the process does not listen there.
@@ -105,28 +113,43 @@ impl Sockets {
 
     /// Handles an outgoing connection that has been established.
     pub fn on_opened(&mut self, id: SocketId) {
-        self.streams.get_mut(&id).into_iter().for_each(|socket| socket.set_state(State::Open));
+        self.streams
+            .get_mut(&id)
+            .into_iter()
+            .for_each(|socket| socket.set_state(State::Open));
     }
 
     /// Buffers bytes that have arrived.
     pub fn on_bytes(&mut self, id: SocketId, bytes: &[u8]) {
-        let Some(socket) = self.streams.get_mut(&id) else { return };
+        let Some(socket) = self.streams.get_mut(&id) else {
+            return;
+        };
         socket.received.extend(bytes);
         socket.reader.take().into_iter().for_each(Waker::wake);
     }
 
     /// Handles the end of a connection.
     pub fn on_closed(&mut self, id: SocketId, why: CloseCause) {
-        let Some(socket) = self.streams.get_mut(&id) else { return };
+        let Some(socket) = self.streams.get_mut(&id) else {
+            return;
+        };
         socket.has_received_end |= why == CloseCause::Eof;
-        socket.set_state(if why == CloseCause::Eof { socket.state } else { State::Ended(why) });
+        socket.set_state(if why == CloseCause::Eof {
+            socket.state
+        } else {
+            State::Ended(why)
+        });
     }
 
     /// Updates the send buffers from the number of bytes that each socket has in flight.
     pub fn on_progress(&mut self, unsent_len: impl Fn(SocketId) -> usize) {
         for (id, socket) in self.streams.iter_mut().filter(|(_, socket)| socket.unsent_len > 0) {
             socket.unsent_len = unsent_len(*id);
-            socket.writer.take_if(|_| socket.unsent_len < self.send_buffer_len).into_iter().for_each(Waker::wake);
+            socket
+                .writer
+                .take_if(|_| socket.unsent_len < self.send_buffer_len)
+                .into_iter()
+                .for_each(Waker::wake);
         }
     }
 
@@ -188,12 +211,23 @@ pub(super) fn listen(machine: &Machine, address: SocketAddr) -> io::Result<Box<d
 }
 
 pub(super) fn connect(machine: &Machine, to: SocketAddr, timeout: Duration) -> io::Result<Box<dyn SimulatedStream>> {
-    let node = node_at(to.ip()).filter(|&node| node != machine.node).ok_or(io::ErrorKind::HostUnreachable)?;
+    let node = node_at(to.ip())
+        .filter(|&node| node != machine.node)
+        .ok_or(io::ErrorKind::HostUnreachable)?;
     let sockets = &mut *machine.sockets.borrow_mut();
     let local = SocketAddr::new(machine.address_of(machine.node), dynamic_port(sockets.last_id));
     let id = sockets.add(local, to, State::Connecting);
-    let port = if to.ip() == machine.address_of(node) { to.port() } else { UNANSWERED_PORT };
-    machine.output(Output::Socket(SocketOp::Dial(id, node, port, timeout.as_micros() as Micros)));
+    let port = if to.ip() == machine.address_of(node) {
+        to.port()
+    } else {
+        UNANSWERED_PORT
+    };
+    machine.output(Output::Socket(SocketOp::Dial(
+        id,
+        node,
+        port,
+        timeout.as_micros() as Micros,
+    )));
     Ok(Box::new(Stream(id)))
 }
 
@@ -204,9 +238,15 @@ impl SimulatedListener for Listener {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<Box<dyn SimulatedStream>> {
         current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
-            let backlog = sockets.listeners.get_mut(&self.0).expect("it exists as long as its handle");
+            let backlog = sockets
+                .listeners
+                .get_mut(&self.0)
+                .expect("it exists as long as its handle");
             backlog.waker = backlog.sockets.is_empty().then(|| cx.waker().clone());
-            backlog.sockets.pop_front().map_or(Poll::Pending, |id| Poll::Ready(Box::new(Stream(id)) as _))
+            backlog
+                .sockets
+                .pop_front()
+                .map_or(Poll::Pending, |id| Poll::Ready(Box::new(Stream(id)) as _))
         })
     }
 
@@ -238,7 +278,10 @@ impl Stream {
     fn with<T>(&self, act: impl FnOnce(&mut Socket, &Machine, usize) -> T) -> T {
         current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
-            let socket = sockets.streams.get_mut(&self.0).expect("it exists as long as its handle");
+            let socket = sockets
+                .streams
+                .get_mut(&self.0)
+                .expect("it exists as long as its handle");
             act(socket, machine, sockets.send_buffer_len)
         })
     }
@@ -280,7 +323,9 @@ impl SimulatedStream for Stream {
             }
             State::Open => {
                 let (mut bytes, room) = (Vec::new(), send_buffer_len - socket.unsent_len);
-                slices.iter().for_each(|slice| bytes.extend_from_slice(&slice[..slice.len().min(room - bytes.len())]));
+                slices
+                    .iter()
+                    .for_each(|slice| bytes.extend_from_slice(&slice[..slice.len().min(room - bytes.len())]));
                 let len = bytes.len();
                 socket.unsent_len += len;
                 machine.output(Output::Socket(SocketOp::Send(self.0, bytes)));
@@ -292,12 +337,20 @@ impl SimulatedStream for Stream {
     fn shutdown(&self, reads_on: bool) {
         with_current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
-            let Some(socket) = sockets.streams.get_mut(&self.0).filter(|socket| socket.state == State::Open) else {
+            let Some(socket) = sockets
+                .streams
+                .get_mut(&self.0)
+                .filter(|socket| socket.state == State::Open)
+            else {
                 return;
             };
             socket.has_sent_end = true;
             socket.set_state(if reads_on { State::Open } else { State::ShutDown });
-            let operation = if reads_on { SocketOp::ShutDown(self.0) } else { SocketOp::Close(self.0) };
+            let operation = if reads_on {
+                SocketOp::ShutDown(self.0)
+            } else {
+                SocketOp::Close(self.0)
+            };
             machine.output(Output::Socket(operation));
         });
     }
@@ -327,7 +380,11 @@ impl Drop for Stream {
             let is_graceful = socket.is_some_and(|socket| {
                 socket.state != State::Connecting && socket.received.is_empty() && !socket.resets_on_drop
             });
-            machine.output(Output::Socket(if is_graceful { SocketOp::Close(self.0) } else { SocketOp::Abort(self.0) }));
+            machine.output(Output::Socket(if is_graceful {
+                SocketOp::Close(self.0)
+            } else {
+                SocketOp::Abort(self.0)
+            }));
         });
     }
 }

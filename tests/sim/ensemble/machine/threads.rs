@@ -90,7 +90,11 @@ impl Threads {
     pub fn run(&mut self, machine: &Machine, now: Micros) -> Option<Micros> {
         loop {
             self.adopt(machine, now);
-            if let Some(call) = self.pools.values_mut().find_map(|calls| calls.pop_front_if(|call| call.due <= now)) {
+            if let Some(call) = self
+                .pools
+                .values_mut()
+                .find_map(|calls| calls.pop_front_if(|call| call.due <= now))
+            {
                 machine.begin_step(now);
                 (call.run)();
                 continue;

@@ -74,7 +74,10 @@ impl Burst {
                     data: Data(None),
                     acl: Acl::open(),
                 };
-                let op = |number| Op { path: path(number), action: Action::Create(create.clone()) };
+                let op = |number| Op {
+                    path: path(number),
+                    action: Action::Create(create.clone()),
+                };
                 let ops: Vec<Op> = (0..ephemerals).map(op).collect();
                 ops.chunks(MULTI_LEN).map(|ops| Request::Multi(ops.to_vec())).collect()
             }
@@ -107,7 +110,13 @@ impl Crowd {
     /// Starts the process.
     pub fn boot(burst: Burst, servers: usize, context: &mut Context<'_, Process>) -> Crowd {
         context.timer(START, 0);
-        Crowd { burst, servers, connections: BTreeMap::new(), unanswered: burst.sessions(), has_sent_requests: false }
+        Crowd {
+            burst,
+            servers,
+            connections: BTreeMap::new(),
+            unanswered: burst.sessions(),
+            has_sent_requests: false,
+        }
     }
 
     /// Handles an event.
@@ -128,19 +137,29 @@ impl Crowd {
                 }
                 context.timer(PING_INTERVAL, 1);
             }
-            Event::Opened { conn } => {
-                context.send(conn, Handshake { timeout_ms: TIMEOUT_MS, ..Handshake::default() }.encode())
-            }
+            Event::Opened { conn } => context.send(
+                conn,
+                Handshake {
+                    timeout_ms: TIMEOUT_MS,
+                    ..Handshake::default()
+                }
+                .encode(),
+            ),
             Event::Bytes { conn, bytes } => self.on_bytes(conn, &bytes, context),
             Event::Closed { conn, why } => {
-                assert!(!self.connections.contains_key(&conn), "overload: a client lost its connection ({why:?})");
+                assert!(
+                    !self.connections.contains_key(&conn),
+                    "overload: a client lost its connection ({why:?})"
+                );
             }
             _ => {}
         }
     }
 
     fn on_bytes(&mut self, conn: StreamId, bytes: &[u8], context: &mut Context<'_, Process>) {
-        let Some(connection) = self.connections.get_mut(&conn) else { return };
+        let Some(connection) = self.connections.get_mut(&conn) else {
+            return;
+        };
         connection.received.extend(bytes);
         while let Some(frame) = wire::next_frame(&mut connection.received) {
             if std::mem::replace(&mut connection.has_session, true) {
@@ -155,7 +174,9 @@ impl Crowd {
             return;
         }
         if std::mem::replace(&mut self.has_sent_requests, true) {
-            return std::mem::take(&mut self.connections).into_keys().for_each(|conn| context.abort(conn));
+            return std::mem::take(&mut self.connections)
+                .into_keys()
+                .for_each(|conn| context.abort(conn));
         }
         for &conn in self.connections.keys() {
             for (xid, request) in (1..).zip(self.burst.requests(conn)) {

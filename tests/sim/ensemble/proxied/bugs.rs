@@ -75,7 +75,10 @@ struct Unanswered {
 impl Tamperer {
     /// Creates a tamperer that injects `bug`, or that passes everything unchanged.
     pub fn new(bug: Option<ProxyBug>) -> Tamperer {
-        Tamperer { bug, ..Tamperer::default() }
+        Tamperer {
+            bug,
+            ..Tamperer::default()
+        }
     }
 
     /// Returns what the member receives instead of a handshake.
@@ -92,7 +95,9 @@ impl Tamperer {
 
     /// Returns what the member receives instead of a request.
     pub fn on_request(&mut self, frame: Vec<u8>, is_moving: bool) -> Option<Vec<u8>> {
-        let (Some(bug), Some((header, body))) = (self.bug, split::<RequestHeader>(&frame)) else { return Some(frame) };
+        let (Some(bug), Some((header, body))) = (self.bug, split::<RequestHeader>(&frame)) else {
+            return Some(frame);
+        };
         if header.op == RESUME_OP {
             return Some(self.alter_resume(bug, decode(body).expect("the proxy sends a valid request")));
         }
@@ -114,14 +119,18 @@ impl Tamperer {
 
     /// Returns what the session receives instead of a member's frame.
     pub fn on_member_frame(&mut self, frame: Vec<u8>) -> Option<Vec<u8>> {
-        let Ok(header) = decode::<ReplyHeader>(&frame) else { return Some(frame) };
+        let Ok(header) = decode::<ReplyHeader>(&frame) else {
+            return Some(frame);
+        };
         if header.xid == PROBE_XID && self.bug == Some(ProxyBug::BackdatesAuth) {
             return Some(encode(&ReplyHeader { zxid: 0, ..header }));
         }
         if header.xid == xid::NOTIFICATION {
             self.notified = header.zxid;
         }
-        let Some(at) = self.unanswered.iter().position(|request| request.xid == header.xid) else { return Some(frame) };
+        let Some(at) = self.unanswered.iter().position(|request| request.xid == header.xid) else {
+            return Some(frame);
+        };
         if at > 0 {
             self.unanswered[at].withheld = Some(frame);
             return None;
@@ -133,7 +142,11 @@ impl Tamperer {
     /// Records a request that is sent, or sent again under a new xid. Returns whether its reply is withheld.
     fn note_sent(&mut self, xid: i32) -> bool {
         let Some(request) = self.unanswered.iter_mut().find(|request| !request.is_sent) else {
-            self.unanswered.push(Unanswered { xid, is_sent: true, withheld: None });
+            self.unanswered.push(Unanswered {
+                xid,
+                is_sent: true,
+                withheld: None,
+            });
             return false;
         };
         (request.xid, request.is_sent) = (xid, true);
@@ -154,7 +167,14 @@ impl Tamperer {
 
 /// Returns a request that has a reply and no effect.
 fn no_op(xid: i32) -> Vec<u8> {
-    request(xid, OpCode::Exists.to_wire(), &ExistsRequest { path: "/".into(), watch: false })
+    request(
+        xid,
+        OpCode::Exists.to_wire(),
+        &ExistsRequest {
+            path: "/".into(),
+            watch: false,
+        },
+    )
 }
 
 fn request<'a>(xid: i32, op: i32, record: &impl Record<'a>) -> Vec<u8> {

@@ -55,10 +55,23 @@ impl Proxy {
         let stats = Rc::default();
         let program = Program::new(setup, context, serve(configure(setup, proxies), Rc::clone(&stats)));
         let wires = Wires::new(proxies);
-        let ProxySetup { break_percent, is_seamless, bug, .. } = *proxies;
+        let ProxySetup {
+            break_percent,
+            is_seamless,
+            bug,
+            ..
+        } = *proxies;
         let spared_until = if is_seamless { STARTED_BY } else { 0 };
-        let mut proxy =
-            Proxy { program, wires, break_percent, is_seamless, spared_until, silent: BTreeMap::new(), bug, stats };
+        let mut proxy = Proxy {
+            program,
+            wires,
+            break_percent,
+            is_seamless,
+            spared_until,
+            silent: BTreeMap::new(),
+            bug,
+            stats,
+        };
         proxy.program.run(&mut proxy.wires, context);
         proxy
     }
@@ -110,8 +123,12 @@ impl Proxy {
             }
             // The member still gets requests, so the move must find many results and events.
             if breaks && matches!(kind, FrameKind::Reply | FrameKind::Event) && context.random().chance(50) {
-                let silence =
-                    context.random().bits() % if self.is_seamless { SEAMLESS_SILENCE_MAX } else { SILENCE_MAX };
+                let silence = context.random().bits()
+                    % if self.is_seamless {
+                        SEAMLESS_SILENCE_MAX
+                    } else {
+                        SILENCE_MAX
+                    };
                 context.note(|| format!("FAULT the connection c{} falls silent", conn.0));
                 context.timer(silence + MILLI, Micros::MAX);
                 self.silent.insert(conn, context.world_time() + silence);
@@ -148,21 +165,37 @@ impl Proxy {
     fn reset(&mut self, connections: Vec<StreamId>, context: &mut Context<'_, Process>) {
         for conn in connections {
             context.abort(conn);
-            self.program.deliver(Event::Closed { conn, why: CloseCause::Reset }, context);
+            self.program.deliver(
+                Event::Closed {
+                    conn,
+                    why: CloseCause::Reset,
+                },
+                context,
+            );
         }
     }
 }
 
 /// Parses the proxy's flags with the real parser.
 fn configure(setup: &Setup, proxies: &ProxySetup) -> Config {
-    let members =
-        setup.config.members().keys().map(|sid| format!("--server={}:{CLIENT_PORT}", host(sid.to_u64() as usize - 1)));
+    let members = setup
+        .config
+        .members()
+        .keys()
+        .map(|sid| format!("--server={}:{CLIENT_PORT}", host(sid.to_u64() as usize - 1)));
     // The header tells the tap which client a connection is for. It is removed for a port that does not expect it.
-    let header = format!("--proxy-protocol={}", if proxies.has_header_port { "auto" } else { "always" });
-    let words =
-        [header, format!("--listen=0.0.0.0:{CLIENT_PORT}")].into_iter().chain(members).chain(proxies.flags.clone());
+    let header = format!(
+        "--proxy-protocol={}",
+        if proxies.has_header_port { "auto" } else { "always" }
+    );
+    let words = [header, format!("--listen=0.0.0.0:{CLIENT_PORT}")]
+        .into_iter()
+        .chain(members)
+        .chain(proxies.flags.clone());
     let matches = Flags::augment_args(Command::new("proxy").no_binary_name(true)).try_get_matches_from(words);
-    let flags = matches.and_then(|matches| Flags::from_arg_matches(&matches)).expect("the flags are valid");
+    let flags = matches
+        .and_then(|matches| Flags::from_arg_matches(&matches))
+        .expect("the flags are valid");
     Config::load(flags, None).expect("the settings are valid")
 }
 

@@ -36,7 +36,11 @@ pub struct ProxyTrial {
 impl ProxyTrial {
     /// Creates a trial, with an injected bug if one is given.
     pub fn new(profile: Profile, bug: Option<ProxyBug>) -> ProxyTrial {
-        ProxyTrial { ensemble: EnsembleTrial { profile }, bug, totals: Mutex::default() }
+        ProxyTrial {
+            ensemble: EnsembleTrial { profile },
+            bug,
+            totals: Mutex::default(),
+        }
     }
 
     /// Returns the sum of the statistics of all proxies at the end of their runs.
@@ -65,7 +69,9 @@ impl ProxyTrial {
         };
         let (setup, flags, mut ring_bytes) = (&mut params.setup, &mut proxies.flags, RING_BYTES_MAX);
         if proxies.has_header_port {
-            setup.deployment.set(&format!("ringkeeper.proxyProtocolPort={HEADER_PORT}"));
+            setup
+                .deployment
+                .set(&format!("ringkeeper.proxyProtocolPort={HEADER_PORT}"));
             setup.deployment.set("ringkeeper.proxyProtocolSenders=10.0.0.0/16");
         }
         if self.is_seamless() {
@@ -78,7 +84,10 @@ impl ProxyTrial {
         } else {
             setup.workload.timeout_min_ms = setup.workload.timeout_min_ms.max(random.pick(&[400, 2000, 4000]));
             let (interval_ms, timeout_ms) = random.pick(&[(100, 700), (40, 150)]);
-            flags.extend([format!("--check-interval-ms={interval_ms}"), format!("--check-timeout-ms={timeout_ms}")]);
+            flags.extend([
+                format!("--check-interval-ms={interval_ms}"),
+                format!("--check-timeout-ms={timeout_ms}"),
+            ]);
             if random.chance(50) || self.bug == Some(ProxyBug::RepeatsReads) {
                 flags.push(PIPELINE_WRITES.to_owned());
             }
@@ -132,8 +141,13 @@ impl ProxyTrial {
     /// Adds the statistics of a run's proxies to the totals, and returns their sum.
     fn tally(&self, world: &World<Process>, proxies: &ProxySetup) -> Stats {
         let mut sum = Stats::default();
-        let stats_of =
-            |node| if let Some(Process::Proxy(proxy)) = world.node(node) { proxy.stats() } else { Vec::new() };
+        let stats_of = |node| {
+            if let Some(Process::Proxy(proxy)) = world.node(node) {
+                proxy.stats()
+            } else {
+                Vec::new()
+            }
+        };
         for stats in proxies.nodes.clone().flat_map(stats_of) {
             add(&mut sum, &stats);
         }
@@ -163,7 +177,9 @@ fn check_closes(stats: &Stats, proxies: &ProxySetup) -> Result<(), String> {
         reason => **reason == CloseReason::InvalidFrame,
     };
     match stats.closes.keys().find(is_impossible) {
-        Some(reason) => Err(format!("kept connections: a proxy has closed a connection as {reason:?}")),
+        Some(reason) => Err(format!(
+            "kept connections: a proxy has closed a connection as {reason:?}"
+        )),
         None => Ok(()),
     }
 }
@@ -181,7 +197,11 @@ impl Trial for ProxyTrial {
         }
         if self.returns_to_leader(&params.setup) {
             let fault = Fault::SlowDisk { node: 0, times: 512 };
-            plan.faults = vec![PlannedFault { begin: params.span / 4, end: params.span, fault }];
+            plan.faults = vec![PlannedFault {
+                begin: params.span / 4,
+                end: params.span,
+                fault,
+            }];
         }
         plan.faults.sort_by_key(|planned| planned.begin);
         plan
@@ -207,7 +227,10 @@ impl ProxyTrial {
         if stats.moves.is_empty() && must_move {
             result = result.and(Err("harness: no session moved".to_owned()));
         }
-        Outcome { result, trace: world.into_trace() }
+        Outcome {
+            result,
+            trace: world.into_trace(),
+        }
     }
 }
 
@@ -216,11 +239,22 @@ fn proxy_fault(random: &mut Random, node: NodeId, params: &RunParams) -> Planned
     let other = random.below(params.nodes - PROXIES);
     let fault = match random.below(7) {
         0 | 1 => Fault::Pause { node },
-        2 => Fault::Crash { node, how: Crash::Process, when: CrashPoint::MidTurn(random.below(3)) },
-        3 => Fault::Partition { one: 1 << node, other: 1 << other },
+        2 => Fault::Crash {
+            node,
+            how: Crash::Process,
+            when: CrashPoint::MidTurn(random.below(3)),
+        },
+        3 => Fault::Partition {
+            one: 1 << node,
+            other: 1 << other,
+        },
         4 => Fault::NoDns { node },
         _ => Fault::Break { one: node, other },
     };
     let begin = random.bits() % params.span;
-    PlannedFault { begin, end: (begin + 1 + random.bits() % (3 * SECOND)).min(params.span), fault }
+    PlannedFault {
+        begin,
+        end: (begin + 1 + random.bits() % (3 * SECOND)).min(params.span),
+        fault,
+    }
 }

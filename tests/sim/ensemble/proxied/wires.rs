@@ -74,7 +74,12 @@ impl Wires {
     /// Creates the state for a new process.
     pub fn new(setup: &ProxySetup) -> Wires {
         let (links, clients) = Default::default();
-        Wires { has_header_port: setup.has_header_port, bug: setup.bug, links, clients }
+        Wires {
+            has_header_port: setup.has_header_port,
+            bug: setup.bug,
+            links,
+            clients,
+        }
     }
 
     /// Returns whether `conn` is a session's connection to a member.
@@ -84,14 +89,24 @@ impl Wires {
 
     /// Returns the health connections to the member of a session's connection.
     pub fn health_links_beside(&self, conn: StreamId) -> Vec<StreamId> {
-        let member = self.links.get(&conn).filter(|link| link.client.is_some()).map(|link| link.member);
+        let member = self
+            .links
+            .get(&conn)
+            .filter(|link| link.client.is_some())
+            .map(|link| link.member);
         let is_health = |link: &Link| Some(link.member) == member && link.client.is_none() && !link.awaits_header;
-        self.links.iter().filter(|(_, link)| is_health(link)).map(|(conn, _)| *conn).collect()
+        self.links
+            .iter()
+            .filter(|(_, link)| is_health(link))
+            .map(|(conn, _)| *conn)
+            .collect()
     }
 
     /// Buffers bytes that have arrived on a session's connection.
     pub fn receive(&mut self, conn: StreamId, bytes: &[u8]) {
-        self.links.entry(conn).and_modify(|link| link.received.extend_from_slice(bytes));
+        self.links
+            .entry(conn)
+            .and_modify(|link| link.received.extend_from_slice(bytes));
     }
 
     /// Returns what the proxy receives for the next complete frame.
@@ -99,7 +114,11 @@ impl Wires {
         let link = self.links.get_mut(&conn)?;
         let (received, conn) = (next_frame(&mut link.received)?, link.client?);
         let header = decode::<ReplyHeader>(&received).ok();
-        if let Some(ReplyHeader { xid: xid::SET_WATCHES, zxid, .. }) = header
+        if let Some(ReplyHeader {
+            xid: xid::SET_WATCHES,
+            zxid,
+            ..
+        }) = header
             && std::mem::take(&mut link.is_in_gap)
         {
             report(conn, ProxyEvent::GapEnds(zxid as Zxid), context);
@@ -154,20 +173,36 @@ impl Link {
 impl Tap for Wires {
     fn on_dial(&mut self, stream: StreamId, member: NodeId, port: u16) {
         let awaits_header = port == HEADER_PORT || !self.has_header_port;
-        self.links.insert(stream, Link { member, has_header: port == HEADER_PORT, awaits_header, ..Link::default() });
+        self.links.insert(
+            stream,
+            Link {
+                member,
+                has_header: port == HEADER_PORT,
+                awaits_header,
+                ..Link::default()
+            },
+        );
     }
 
     fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
-        let Some(link) = self.links.get_mut(&stream) else { return bytes };
+        let Some(link) = self.links.get_mut(&stream) else {
+            return bytes;
+        };
         link.sent.extend(bytes);
         let mut passed = Vec::new();
         if link.awaits_header {
-            let Some((header, len)) = Header::decode(&link.sent).expect("the header is valid") else { return passed };
+            let Some((header, len)) = Header::decode(&link.sent).expect("the header is valid") else {
+                return passed;
+            };
             (link.awaits_header, link.client) = (false, header.addresses.map(|(client, _)| stream_from(client)));
             passed.extend(link.sent.drain(..len).filter(|_| self.has_header_port));
         }
         while let Some(request) = next_frame(&mut link.sent) {
-            let new = || Client { tamperer: Tamperer::new(self.bug), has_had_member: false, has_sent_auth: false };
+            let new = || Client {
+                tamperer: Tamperer::new(self.bug),
+                has_had_member: false,
+                has_sent_auth: false,
+            };
             passed.extend(with_length(match link.client {
                 Some(conn) => link.on_request(request, (conn, self.clients.entry(conn).or_insert_with(new)), context),
                 None => Some(request),

@@ -17,16 +17,28 @@ pub async fn advance(client: &Client, may_hide: bool) -> Result<i64, ClientError
     let (set, replaced) = (format!("{ROOT}/set"), format!("{ROOT}/replaced"));
     let current = client.get(&set, false).await?;
     let old = current.as_ref().map_or(0, generation);
-    let (from, to, new) = (format!("{set}/{old}"), format!("{set}/{}", old + 1), (old + 1).to_string());
+    let (from, to, new) = (
+        format!("{set}/{old}"),
+        format!("{set}/{}", old + 1),
+        (old + 1).to_string(),
+    );
     if may_hide && client.random().is_multiple_of(4) {
         hide(client, &from).await?;
     }
     let (transaction, data, mode) = (client.transaction(), new.as_bytes(), CreateMode::Persistent);
     let transaction = match current {
         None => transaction.create(ROOT, b"", mode).create(&set, data, mode),
-        Some(_) => transaction.delete(&from, None).delete(&replaced, None).set_data(&set, data, None),
+        Some(_) => transaction
+            .delete(&from, None)
+            .delete(&replaced, None)
+            .set_data(&set, data, None),
     };
-    match transaction.create(&replaced, data, mode).create(&to, data, mode).commit().await {
+    match transaction
+        .create(&replaced, data, mode)
+        .create(&to, data, mode)
+        .commit()
+        .await
+    {
         // Another client has written it first.
         Err(error) if error.is(Code::NoNode) || error.is(Code::NodeExists) => Ok(old),
         written => written.map(|_| old + 1),
@@ -47,5 +59,7 @@ pub fn generations(view: &View) -> Vec<i64> {
 }
 
 fn generation(znode: &Znode) -> i64 {
-    String::from_utf8_lossy(&znode.data).parse().expect("all values are numbers")
+    String::from_utf8_lossy(&znode.data)
+        .parse()
+        .expect("all values are numbers")
 }

@@ -127,7 +127,9 @@ impl RecipeChecker {
             RecipeEvent::Cached { ref generations } => {
                 let (last, new) = (self.cached[user], generations.first().copied().unwrap_or(0));
                 if new < last || new > 0 && *generations != [new; cache::ZNODES] {
-                    return Err(format!("cache: n{node} has the generations {generations:?} after {last}"));
+                    return Err(format!(
+                        "cache: n{node} has the generations {generations:?} after {last}"
+                    ));
                 }
                 self.cached[user] = new;
             }
@@ -141,19 +143,32 @@ impl RecipeChecker {
 
     fn on_arrival(&mut self, user: usize) {
         self.places[user] = BarrierPosition::Waiting;
-        if self.places.iter().all(|place| matches!(place, BarrierPosition::Waiting | BarrierPosition::Admitted)) {
+        if self
+            .places
+            .iter()
+            .all(|place| matches!(place, BarrierPosition::Waiting | BarrierPosition::Admitted))
+        {
             self.places.fill(BarrierPosition::Admitted);
         }
     }
 
     /// Checks that a client was admitted with its group, or joins a group that was.
     fn on_entry(&mut self, at: Micros, node: NodeId) -> Result<(), String> {
-        let is_open =
-            self.places.iter().any(|place| matches!(place, BarrierPosition::Admitted | BarrierPosition::Inside));
-        let away = self.places.iter().filter(|place| **place == BarrierPosition::Away).count();
+        let is_open = self
+            .places
+            .iter()
+            .any(|place| matches!(place, BarrierPosition::Admitted | BarrierPosition::Inside));
+        let away = self
+            .places
+            .iter()
+            .filter(|place| **place == BarrierPosition::Away)
+            .count();
         self.died.retain(|died| died + SESSION_LINGER > at);
         if !is_open && away > self.died.len() {
-            return Err(format!("barrier: n{node} passed before all clients had arrived: {:?}", self.places));
+            return Err(format!(
+                "barrier: n{node} passed before all clients had arrived: {:?}",
+                self.places
+            ));
         }
         self.places[node - self.servers] = BarrierPosition::Inside;
         Ok(())
@@ -178,10 +193,14 @@ impl RecipeChecker {
                 let is_over = |of: &i64| self.done.contains(of) || self.maybe_done.contains(of);
                 let lost = self.put.iter().filter(|(of, is_put)| **is_put && !is_over(of)).count();
                 if lost > left {
-                    return Err(format!("queue: {lost} items were not completed, but only {left} remain"));
+                    return Err(format!(
+                        "queue: {lost} items were not completed, but only {left} remain"
+                    ));
                 }
                 let unknown = self.done.iter().find(|of| !self.put.contains_key(of));
-                unknown.map_or(Ok(()), |of| Err(format!("queue: item {of:#x} was completed but never pushed")))
+                unknown.map_or(Ok(()), |of| {
+                    Err(format!("queue: item {of:#x} was completed but never pushed"))
+                })
             }
             Recipe::Topic => {
                 let read: BTreeSet<i64> = self.read.values().copied().collect();
@@ -216,7 +235,10 @@ impl RecipeChecker {
                 active.insert((of, node));
             }
             if active.len() > self.usage.recipe.holders_max() {
-                return Err(format!("at once: too many concurrent holders at {} ms: {active:x?}", at / 2000));
+                return Err(format!(
+                    "at once: too many concurrent holders at {} ms: {active:x?}",
+                    at / 2000
+                ));
             }
         }
         Ok(())
@@ -225,7 +247,11 @@ impl RecipeChecker {
 
 impl Checker<Process> for RecipeChecker {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
-        if let Report::Recipe(used) = report { self.on_event(at, node, &used) } else { Ok(()) }
+        if let Report::Recipe(used) = report {
+            self.on_event(at, node, &used)
+        } else {
+            Ok(())
+        }
     }
 
     fn on_crash(&mut self, at: Micros, node: NodeId, _: Crash) {
@@ -241,8 +267,10 @@ impl Checker<Process> for RecipeChecker {
     }
 
     fn missing(&self) -> String {
-        let waiting: Vec<NodeId> =
-            (0..self.finished.len()).filter(|&user| !self.finished[user]).map(|user| user + self.servers).collect();
+        let waiting: Vec<NodeId> = (0..self.finished.len())
+            .filter(|&user| !self.finished[user])
+            .map(|user| user + self.servers)
+            .collect();
         format!("liveness: clients {waiting:?} did not finish in time")
     }
 }

@@ -27,7 +27,11 @@ impl RecipeTrial {
         let draw = EnsembleTrial { profile: self.profile }.draw(&mut random);
         // The recipe is always drawn, so that naming it does not change the rest of the run.
         let recipe = self.recipe.unwrap_or(random.pick(&Recipe::ALL));
-        let usage = RecipeSetup { recipe, users: 2 + random.below(3), mistake: self.mistake };
+        let usage = RecipeSetup {
+            recipe,
+            users: 2 + random.below(3),
+            mistake: self.mistake,
+        };
         (random, draw, usage)
     }
 }
@@ -36,7 +40,13 @@ impl Trial for RecipeTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
         let (mut random, draw, usage) = self.draw(seed);
         let servers = draw.setup.servers;
-        let shape = PlanLimits { servers, nodes: servers + usage.users, span: draw.span, faults_max: 12, wipes_max: 0 };
+        let shape = PlanLimits {
+            servers,
+            nodes: servers + usage.users,
+            span: draw.span,
+            faults_max: 12,
+            wipes_max: 0,
+        };
         FaultPlan::draw_for_ensemble(&mut random, self.profile, &shape)
     }
 
@@ -53,14 +63,23 @@ impl Trial for RecipeTrial {
             let (_, counted, left) = trees.max().ok_or("no server has a tree at the end")?;
             checker.added.finish(counted, left)
         });
-        Outcome { result: verdict, trace: world.into_trace() }
+        Outcome {
+            result: verdict,
+            trace: world.into_trace(),
+        }
     }
 }
 
 /// Returns a tree's last zxid, the counter's value, and the number of items in the queue.
 fn recipe_state(tree: &Tree) -> (u64, i64, usize) {
-    let data = tree.get(&format!("{ROOT}/c")).and_then(|node| Some(node.data()?.as_slice().to_vec()));
-    let counted = data.and_then(|data| Some(i64::from_be_bytes(data.try_into().ok()?))).unwrap_or_default();
-    let left = tree.get(&format!("{ROOT}/entries")).map_or(0, |node| node.children().count());
+    let data = tree
+        .get(&format!("{ROOT}/c"))
+        .and_then(|node| Some(node.data()?.as_slice().to_vec()));
+    let counted = data
+        .and_then(|data| Some(i64::from_be_bytes(data.try_into().ok()?)))
+        .unwrap_or_default();
+    let left = tree
+        .get(&format!("{ROOT}/entries"))
+        .map_or(0, |node| node.children().count());
     (tree.last_zxid().to_u64(), counted, left)
 }

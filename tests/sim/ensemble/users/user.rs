@@ -35,7 +35,10 @@ pub struct User {
 impl User {
     /// Starts the process.
     pub fn boot(setup: &Setup, usage: RecipeSetup, context: &mut Context<'_, Process>) -> User {
-        let address = |node| Address { host: host(node).into(), port: CLIENT_PORT };
+        let address = |node| Address {
+            host: host(node).into(),
+            port: CLIENT_PORT,
+        };
         let servers = (0..setup.servers).map(address).collect();
         let servers = Servers::new(servers, Policy::Random, context.random().bits());
         let wishes = SessionConfig::with_timeout(1000 + context.random().below(3000) as i32);
@@ -43,11 +46,21 @@ impl User {
         if let Some(ClientBug::Session(flaw)) = usage.mistake {
             client.inject_bug(flaw);
         }
-        let told = EventSink { events: Rc::new(RefCell::default()), is_quiet: Rc::new(Cell::new(false)) };
+        let told = EventSink {
+            events: Rc::new(RefCell::default()),
+            is_quiet: Rc::new(Cell::new(false)),
+        };
         let mut tasks = Tasks::default();
         tasks.spawn(run_workload(usage, context.id(), client.clone(), told.clone()));
         tasks.spawn(client.run_tasks());
-        let mut user = User { client, tasks, conn: None, sink: told, alarm: None, timer: 0 };
+        let mut user = User {
+            client,
+            tasks,
+            conn: None,
+            sink: told,
+            alarm: None,
+            timer: 0,
+        };
         user.run(context);
         user
     }
@@ -77,7 +90,11 @@ impl User {
         loop {
             self.client.on_time(now(context));
             self.tasks.run();
-            self.sink.events.take().into_iter().for_each(|used| context.report(Report::Recipe(used)));
+            self.sink
+                .events
+                .take()
+                .into_iter()
+                .for_each(|used| context.report(Report::Recipe(used)));
             let actions = self.client.take_actions();
             if actions.is_empty() && !self.tasks.is_woken() {
                 break;

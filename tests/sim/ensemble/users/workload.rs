@@ -66,7 +66,11 @@ async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, told:
     let owner = format!("n{node}");
     match usage.recipe {
         Recipe::Lock | Recipe::Election => {
-            let mode = if usage.recipe == Recipe::Lock { Mode::Exclusive } else { Mode::Leader };
+            let mode = if usage.recipe == Recipe::Lock {
+                Mode::Exclusive
+            } else {
+                Mode::Leader
+            };
             let lock = Lock::new(client, ROOT, mode, &owner);
             act(client, &lock.acquire(None).await?.expect("there is no deadline"), told).await;
             Ok(())
@@ -74,26 +78,36 @@ async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, told:
         Recipe::Semaphore => {
             let leases = usage.recipe.holders_max() as u32;
             let semaphore = Semaphore::new(client, ROOT, leases, Layout::Curator, &owner);
-            act(client, &semaphore.acquire(None).await?.expect("there is no deadline"), told).await;
+            act(
+                client,
+                &semaphore.acquire(None).await?.expect("there is no deadline"),
+                told,
+            )
+            .await;
             Ok(())
         }
         Recipe::Counter => {
             told.record(RecipeEvent::PutStarted { of: id });
-            let result =
-                Counter::new(client, &format!("{ROOT}/c"), Some(Form::Long)).change(|now| Some(now + 1)).await?;
+            let result = Counter::new(client, &format!("{ROOT}/c"), Some(Form::Long))
+                .change(|now| Some(now + 1))
+                .await?;
             told.record(RecipeEvent::PutDone { of: id, result });
             Ok(())
         }
         Recipe::Queue if node.is_multiple_of(2) => {
             told.record(RecipeEvent::PutStarted { of: id });
-            Queue::new(client, ROOT, &owner).push(&[id.to_string().as_bytes()], PRIORITY).await?;
+            Queue::new(client, ROOT, &owner)
+                .push(&[id.to_string().as_bytes()], PRIORITY)
+                .await?;
             told.record(RecipeEvent::PutDone { of: id, result: 0 });
             Ok(())
         }
         Recipe::Queue => work(&mut Queue::new(client, ROOT, &owner), client, told).await,
         Recipe::Topic if node.is_multiple_of(2) => {
             told.record(RecipeEvent::PutStarted { of: id });
-            Topic::new(client, ROOT, Retention::default()).publish(id.to_string().as_bytes()).await?;
+            Topic::new(client, ROOT, Retention::default())
+                .publish(id.to_string().as_bytes())
+                .await?;
             told.record(RecipeEvent::PutDone { of: id, result: 0 });
             Ok(())
         }
@@ -144,8 +158,13 @@ async fn act(client: &Client, held: &Ephemerals, told: &EventSink) {
 
 /// Takes a queue item, works on it, and either completes it or puts it back.
 async fn work(queue: &mut Queue, client: &Client, told: &EventSink) -> Outcome {
-    let Some(item) = queue.take(Some(client.now().plus(2_000))).await? else { return Ok(()) };
-    let of = std::str::from_utf8(&item.data).ok().and_then(|text| text.parse().ok()).expect("all items are numbers");
+    let Some(item) = queue.take(Some(client.now().plus(2_000))).await? else {
+        return Ok(());
+    };
+    let of = std::str::from_utf8(&item.data)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .expect("all items are numbers");
     let by = item.taken.token();
     let works = async {
         told.record(RecipeEvent::Works { of, by });
@@ -174,8 +193,14 @@ async fn read(client: &Client, told: &EventSink) -> Outcome {
     let topic = Topic::new(client, ROOT, Retention::default());
     let mut offset = 0;
     while let Some(message) = topic.read(offset, Some(client.now().plus(200))).await? {
-        let of = std::str::from_utf8(&message.data).ok().and_then(|text| text.parse().ok()).expect("a number");
-        told.record(RecipeEvent::Reads { offset: message.offset, of });
+        let of = std::str::from_utf8(&message.data)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .expect("a number");
+        told.record(RecipeEvent::Reads {
+            offset: message.offset,
+            of,
+        });
         offset = message.offset + 1;
     }
     Ok(())
@@ -202,12 +227,16 @@ async fn follow_cache(usage: RecipeSetup, client: &Client, sink: &EventSink) -> 
             }
             let snapshot = cached.snapshot();
             if snapshot.is_consistent() && snapshot.check_access().is_ok() {
-                sink.record(RecipeEvent::Cached { generations: cache::generations(&copy) });
+                sink.record(RecipeEvent::Cached {
+                    generations: cache::generations(&copy),
+                });
             }
         }
         if usage.mistake == Some(ClientBug::TornRead) {
             let read = View::read(client, ROOT, Depth::All, false).await?;
-            sink.record(RecipeEvent::Cached { generations: cache::generations(&read) });
+            sink.record(RecipeEvent::Cached {
+                generations: cache::generations(&read),
+            });
         }
         sleep(client, 300).await;
     }
@@ -229,9 +258,13 @@ async fn run_for_election(election: &Election, client: &Client, sink: &EventSink
         let mut leader = None;
         loop {
             leader = election.leader_changed(leader.as_ref()).await?;
-            leader.iter().for_each(|leader| sink.record(RecipeEvent::SeesLeader { of: leader.token }));
+            leader
+                .iter()
+                .for_each(|leader| sink.record(RecipeEvent::SeesLeader { of: leader.token }));
         }
     };
-    future::or(election.while_leader(lead), observe).await.expect("an election recovers from every fault");
+    future::or(election.while_leader(lead), observe)
+        .await
+        .expect("an election recovers from every fault");
     Ok(())
 }

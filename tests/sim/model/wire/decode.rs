@@ -99,31 +99,64 @@ fn decode_watches(lists: &[WatchKind], reader: &mut Reader<'_>) -> Option<Reques
 
 fn decode_op(opcode: i32, reader: &mut Reader<'_>) -> Option<Op> {
     let path = decode_path(reader)?;
-    let selector = |number| WatchSelector::ALL.into_iter().find(|selector| *selector as i32 == number);
+    let selector = |number| {
+        WatchSelector::ALL
+            .into_iter()
+            .find(|selector| *selector as i32 == number)
+    };
     let action = match opcode {
         opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
             Action::Create(decode_create(opcode != opcode::CREATE, reader)?)
         }
         CREATE_IF_NOT_EXISTS => Action::CreateIfNotExists(decode_create(false, reader)?),
-        opcode::DELETE => Action::Delete { version: reader.i32().ok()? },
-        REMOVE_RECURSIVE => Action::RemoveRecursive { limit: reader.i32().ok()?.cast_unsigned() },
-        opcode::SET_DATA => Action::SetData { data: decode_data(reader)?, version: reader.i32().ok()? },
-        opcode::SET_ACL => Action::SetAcl { acl: decode_acl(reader)?, version: reader.i32().ok()? },
-        opcode::CHECK => Action::Check { version: reader.i32().ok()? },
-        CHECK_NOT_EXISTS => Action::CheckNotExists { version: reader.i32().ok()? },
-        opcode::EXISTS => Action::Exists { watch: reader.bool().ok()? },
-        opcode::GET_DATA => Action::GetData { watch: reader.bool().ok()? },
-        opcode::GET_CHILDREN => Action::GetChildren { watch: reader.bool().ok()?, form: ListForm::Names },
-        opcode::GET_CHILDREN2 => Action::GetChildren { watch: reader.bool().ok()?, form: ListForm::WithStat },
+        opcode::DELETE => Action::Delete {
+            version: reader.i32().ok()?,
+        },
+        REMOVE_RECURSIVE => Action::RemoveRecursive {
+            limit: reader.i32().ok()?.cast_unsigned(),
+        },
+        opcode::SET_DATA => Action::SetData {
+            data: decode_data(reader)?,
+            version: reader.i32().ok()?,
+        },
+        opcode::SET_ACL => Action::SetAcl {
+            acl: decode_acl(reader)?,
+            version: reader.i32().ok()?,
+        },
+        opcode::CHECK => Action::Check {
+            version: reader.i32().ok()?,
+        },
+        CHECK_NOT_EXISTS => Action::CheckNotExists {
+            version: reader.i32().ok()?,
+        },
+        opcode::EXISTS => Action::Exists {
+            watch: reader.bool().ok()?,
+        },
+        opcode::GET_DATA => Action::GetData {
+            watch: reader.bool().ok()?,
+        },
+        opcode::GET_CHILDREN => Action::GetChildren {
+            watch: reader.bool().ok()?,
+            form: ListForm::Names,
+        },
+        opcode::GET_CHILDREN2 => Action::GetChildren {
+            watch: reader.bool().ok()?,
+            form: ListForm::WithStat,
+        },
         FILTERED_LIST => {
             let watch = reader.bool().ok()?;
-            Action::GetChildren { watch, form: *FILTERS.get(usize::from(reader.u8().ok()?))? }
+            Action::GetChildren {
+                watch,
+                form: *FILTERS.get(usize::from(reader.u8().ok()?))?,
+            }
         }
         opcode::GET_ACL => Action::GetAcl,
         opcode::GET_ALL_CHILDREN_NUMBER => Action::CountDescendants,
         opcode::GET_EPHEMERALS => Action::GetEphemerals,
         opcode::SYNC => Action::Sync,
-        opcode::ADD_WATCH => Action::AddWatch { is_recursive: reader.i32().ok()? == 1 },
+        opcode::ADD_WATCH => Action::AddWatch {
+            is_recursive: reader.i32().ok()? == 1,
+        },
         opcode::CHECK_WATCHES => Action::CheckWatches(selector(reader.i32().ok()?)?),
         opcode::REMOVE_WATCHES => Action::RemoveWatches(selector(reader.i32().ok()?)?),
         _ => return None,
@@ -143,5 +176,11 @@ fn decode_create(returns_stat: bool, reader: &mut Reader<'_>) -> Option<Create> 
         _ => return None,
     };
     let returns_stat = returns_stat || mode == Mode::Container;
-    Some(Create { mode, is_sequential: matches!(flags, 2 | 3 | 6), returns_stat, data, acl })
+    Some(Create {
+        mode,
+        is_sequential: matches!(flags, 2 | 3 | 6),
+        returns_stat,
+        data,
+        acl,
+    })
 }

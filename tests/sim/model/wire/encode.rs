@@ -90,9 +90,16 @@ fn encode_multi(opcode: i32, ops: &[Op], writer: &mut Writer<'_>) {
 /// Like the Java client, it uses setWatches2 only if there are persistent watches.
 fn encode_watches(after: i64, watches: &[(WatchKind, Path)], writer: &mut Writer<'_>) {
     let are_one_shots = watches.iter().all(|(kind, _)| kind.is_one_shot());
-    writer.i32(if are_one_shots { opcode::SET_WATCHES } else { opcode::SET_WATCHES2 });
+    writer.i32(if are_one_shots {
+        opcode::SET_WATCHES
+    } else {
+        opcode::SET_WATCHES2
+    });
     writer.i64(after);
-    for list in WatchKind::ALL.into_iter().filter(|kind| kind.is_one_shot() || !are_one_shots) {
+    for list in WatchKind::ALL
+        .into_iter()
+        .filter(|kind| kind.is_one_shot() || !are_one_shots)
+    {
         let paths = || watches.iter().filter(|(kind, _)| *kind == list);
         writer.count(Some(paths().count()));
         for (_, path) in paths() {

@@ -39,8 +39,13 @@ pub fn decode_results(request: &Request, dialect: Dialect, err: i32, body: &[u8]
         _ => (vec![Ok(Output::default())], &[]),
     };
     // A page of children ends with a flag, which says that no further page follows.
-    let is_last_page =
-        matches!(request, Request::One(Op { action: Action::GetChildren { .. }, .. })) && reader.rest() == [0];
+    let is_last_page = matches!(
+        request,
+        Request::One(Op {
+            action: Action::GetChildren { .. },
+            ..
+        })
+    ) && reader.rest() == [0];
     (reader.rest() == end || is_last_page).then_some(results)
 }
 
@@ -49,7 +54,10 @@ fn decode_multi(ops: &[Op], has_short_errors: bool, reader: &mut Reader<'_>) -> 
         let opcode = reader.i32().ok()?;
         reader.bool().ok().filter(|is_end| !is_end)?;
         let err = reader.i32().ok()?;
-        let is_create = matches!((&op.action, opcode), (Action::Create(_), opcode::CREATE | opcode::CREATE2));
+        let is_create = matches!(
+            (&op.action, opcode),
+            (Action::Create(_), opcode::CREATE | opcode::CREATE2)
+        );
         let is_expected = opcode == opcode_of(&op.action) || is_create;
         match (opcode, err) {
             (ERROR, _) if !has_short_errors => (reader.i32().ok()? == err).then_some(Err(err)),
@@ -98,5 +106,8 @@ fn decode_users(reader: &mut Reader<'_>) -> Option<Output> {
         }
     }
     names.sort_unstable();
-    Some(Output { names, ..Output::default() })
+    Some(Output {
+        names,
+        ..Output::default()
+    })
 }

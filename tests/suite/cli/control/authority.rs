@@ -15,12 +15,17 @@ fn a_follower_that_skips_acls_cannot_grant_a_change() {
     ensemble.wait_for_agreement();
     let mut session = ensemble.session(1);
     for line in [&*close_line(&session), "transfer-leader --to 2"] {
-        assert_fails(&anonymous(ensemble.address(0), line), "no permission to write /zookeeper/config at member 3");
+        assert_fails(
+            &anonymous(ensemble.address(0), line),
+            "no permission to write /zookeeper/config at member 3",
+        );
     }
     session.sync();
     operate(&ensemble, ensemble.address(0), &close_line(&session)).expect_success("close-session");
     let target = format!("operation=closeSession\ttarget={:#x}", session.id());
-    ensemble.member(2).wait_for_log(&format!("user=127.0.0.1,super\tip=127.0.0.1\t{target}\tresult=success"));
+    ensemble
+        .member(2)
+        .wait_for_log(&format!("user=127.0.0.1,super\tip=127.0.0.1\t{target}\tresult=success"));
 }
 
 #[test]
@@ -31,22 +36,35 @@ fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_execute
     let (victim, mut operator) = (ensemble.session(via), ensemble.session(via));
     let target = format!("operation=closeSession\ttarget={:#x}", victim.id());
     ensemble.stop(leader);
-    let reply = operator.call(CONTROL_OP, &Writer::new().int(3).long(victim.id()).byte(0).done()).unwrap();
+    let reply = operator
+        .call(CONTROL_OP, &Writer::new().int(3).long(victim.id()).byte(0).done())
+        .unwrap();
     ensemble.cont(leader);
-    assert!(String::from_utf8_lossy(&reply).contains("may still execute"), "{reply:?}");
+    assert!(
+        String::from_utf8_lossy(&reply).contains("may still execute"),
+        "{reply:?}"
+    );
     ensemble.member(via).wait_for_log(&format!("{target}\tresult=unknown"));
-    ensemble.member(leader).wait_for_log(&format!("user=127.0.0.1\tip=127.0.0.1\t{target}\tresult=success"));
+    ensemble
+        .member(leader)
+        .wait_for_log(&format!("user=127.0.0.1\tip=127.0.0.1\t{target}\tresult=success"));
     assert_expired(&ensemble, via, victim);
 
     // An audit line is written before the reply is sent.
     transfer(&ensemble, via, leader);
-    assert!(!ensemble.logs().contains("operation=transferLeader"), "{}", ensemble.logs());
+    assert!(
+        !ensemble.logs().contains("operation=transferLeader"),
+        "{}",
+        ensemble.logs()
+    );
 
     let id = via as i64 + 1;
     let unchecked = Writer::new().int(2).long(id).int(0).int(1).long(id).byte(1).done();
     ensemble.wait_for("a refusal", |_| {
         let reply = ensemble.session(via).call(CONTROL_OP, &unchecked).unwrap();
-        String::from_utf8_lossy(&reply).contains("did not report whether it is draining").then_some(())
+        String::from_utf8_lossy(&reply)
+            .contains("did not report whether it is draining")
+            .then_some(())
     });
 }
 
@@ -55,5 +73,10 @@ fn identities_that_do_not_fit_into_a_packet_are_not_relayed() {
     let ensemble = three(settings().property("jute.maxbuffer", 4096));
     let line = format!("cli top --auth digest:{}:s", "x".repeat(4050));
     let server = ensemble.address(ensemble.wait_for_agreement());
-    ensemble.wait_for("a refusal", |_| anonymous(server, &line).stderr.contains("too large for another").then_some(()));
+    ensemble.wait_for("a refusal", |_| {
+        anonymous(server, &line)
+            .stderr
+            .contains("too large for another")
+            .then_some(())
+    });
 }

@@ -18,7 +18,9 @@ use crate::{start, under_test};
 
 /// Writes and reads one znode on one connection, and checks that each write takes effect exactly once.
 fn write_and_read(mut session: Session, rounds: &AtomicU64, is_done: impl Fn() -> bool) {
-    let path = session.create("/client-", b"", 3).expect("an ephemeral sequential znode");
+    let path = session
+        .create("/client-", b"", 3)
+        .expect("an ephemeral sequential znode");
     for version in (0..).take_while(|_| !is_done()) {
         session.set(&path, b"x", version).expect("no write fails");
         session.sync();
@@ -67,13 +69,23 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     let observer = ensemble.address(3);
     let refused = |ensemble: &Ensemble, options: &str, reason: &str| {
         for dry_run in ["", " --dry-run"] {
-            assert_fails(&operate(ensemble, observer, &format!("transfer-leader{options}{dry_run}")), reason);
+            assert_fails(
+                &operate(ensemble, observer, &format!("transfer-leader{options}{dry_run}")),
+                reason,
+            );
         }
     };
-    assert_fails(&anonymous(observer, "transfer-leader --to 2"), "no permission to write /zookeeper/config");
-    ensemble.member(3).wait_for_log("operation=transferLeader\ttarget=2\tresult=failure");
+    assert_fails(
+        &anonymous(observer, "transfer-leader --to 2"),
+        "no permission to write /zookeeper/config",
+    );
+    ensemble
+        .member(3)
+        .wait_for_log("operation=transferLeader\ttarget=2\tresult=failure");
     refused(&ensemble, " --to 9", "there is no member 9; the members are 1, 2, 3, 4");
-    ensemble.member(3).wait_for_log("operation=transferLeader\ttarget=9\tresult=failure");
+    ensemble
+        .member(3)
+        .wait_for_log("operation=transferLeader\ttarget=9\tresult=failure");
     refused(&ensemble, " --to 4", "member 4 is an observer");
     transfer(&ensemble, 3, 1);
     let line = "user=127.0.0.1,super\tip=127.0.0.1\toperation=transferLeader\ttarget=2\tresult=success";
@@ -94,10 +106,15 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     assert_eq!(ensemble.wait_for_leader(), 0);
 
     ensemble.kill(1);
-    ensemble.wait_for("the loss of the quorum", |ensemble| ensemble.mode(0).is_none().then_some(()));
+    ensemble.wait_for("the loss of the quorum", |ensemble| {
+        ensemble.mode(0).is_none().then_some(())
+    });
     assert_fails(&anonymous(ensemble.address(0), "transfer-leader"), "has no leader");
     let standalone = start(server::Settings::new());
-    assert_fails(&anonymous(standalone.address(), "transfer-leader"), "the server is standalone");
+    assert_fails(
+        &anonymous(standalone.address(), "transfer-leader"),
+        "the server is standalone",
+    );
 }
 
 #[test]
@@ -110,21 +127,38 @@ fn priorities_are_shown_and_decide_transfers_and_drains() {
     }
     transfer(&ensemble, 1, 2);
     ensemble.wait_for_agreement();
-    let (via, all) = (ensemble.address(1), [0, 1, 2].map(|index| ensemble.address(index).to_string()).join(","));
+    let (via, all) = (
+        ensemble.address(1),
+        [0, 1, 2].map(|index| ensemble.address(index).to_string()).join(","),
+    );
     let table = anonymous(&all, "status --all").expect_success("status").stdout;
-    let column: Vec<&str> = table.lines().filter_map(|line| line.split_whitespace().last()).collect();
+    let column: Vec<&str> = table
+        .lines()
+        .filter_map(|line| line.split_whitespace().last())
+        .collect();
     assert_eq!(column, ["priority", "10", "0", "20"]);
     assert_eq!(json(&anonymous(via, "status --json"))["leader_priority"], 0);
 
     let refused = operate(&ensemble, via, "transfer-leader");
-    for part in ["member 1 would hand over to member 3", "`ringkeeper drain`", "ringkeeper.leaderPriority"] {
+    for part in [
+        "member 1 would hand over to member 3",
+        "`ringkeeper drain`",
+        "ringkeeper.leaderPriority",
+    ] {
         assert_fails(&refused, part);
     }
     ringkeeper(&["drain", "--force", &ensemble.admin_address(2).to_string()], None).expect_success("drain");
     let report = "zk_member_3_leader_priority\t-1\n";
-    ensemble.wait_for(report, |_| ask(ensemble.address(0), "mntr").ok().filter(|text| text.contains(report)));
+    ensemble.wait_for(report, |_| {
+        ask(ensemble.address(0), "mntr")
+            .ok()
+            .filter(|text| text.contains(report))
+    });
     ensemble.wait_for_agreement();
-    assert_fails(&operate(&ensemble, via, "transfer-leader --to 2"), "member 2 would hand over to member 1");
+    assert_fails(
+        &operate(&ensemble, via, "transfer-leader --to 2"),
+        "member 2 would hand over to member 1",
+    );
 }
 
 #[test]

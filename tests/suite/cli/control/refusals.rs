@@ -17,9 +17,14 @@ fn a_member_that_is_draining_or_has_no_leader_is_reported_as_such() {
     let admin = free_address();
     let drained = start(server::Settings::new().admin_port(admin));
     ringkeeper(&["drain", &admin.to_string(), "--force"], None).expect_success("drain");
-    alone.wait_for("the client port", |alone| std::net::TcpStream::connect(alone.address(0)).ok());
+    alone.wait_for("the client port", |alone| {
+        std::net::TcpStream::connect(alone.address(0)).ok()
+    });
     thread::scope(|scope| {
-        for (address, reason) in [(alone.address(0), "it has no leader"), (drained.address(), "it is draining")] {
+        for (address, reason) in [
+            (alone.address(0), "it has no leader"),
+            (drained.address(), "it is draining"),
+        ] {
             for line in ["cli ls /", "counter get /n"] {
                 scope.spawn(move || {
                     let finished = anonymous(address, line);
@@ -46,6 +51,9 @@ fn a_wrong_password_is_named_as_a_cause() {
 fn rejected_credentials_are_reported_by_reads_and_writes() {
     let server = start(server::Settings::new());
     for line in ["cli ls /", "cli create /a", "cli set /a b", "cli delete /a"] {
-        assert_fails(&anonymous(server.address(), &format!("{line} --auth unknown:a:b")), "rejected the credentials");
+        assert_fails(
+            &anonymous(server.address(), &format!("{line} --auth unknown:a:b")),
+            "rejected the credentials",
+        );
     }
 }

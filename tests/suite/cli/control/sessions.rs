@@ -29,7 +29,11 @@ fn status_request(member: i64) -> Vec<u8> {
 
 #[test]
 fn any_member_closes_a_global_or_local_session_of_any_member() {
-    let ensemble = three(settings().line("localSessionsEnabled", true).line("localSessionsUpgradingEnabled", true));
+    let ensemble = three(
+        settings()
+            .line("localSessionsEnabled", true)
+            .line("localSessionsUpgradingEnabled", true),
+    );
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
     let mut bystander = ensemble.session(0);
     for server in ensemble.addresses().into_iter().chain([proxy.address()]) {
@@ -38,8 +42,14 @@ fn any_member_closes_a_global_or_local_session_of_any_member() {
             let paths = Vec::from_iter(is_global.then(|| session.create("/ephemeral", b"", 1).unwrap()));
             let line = close_line(&session);
             let preview = json(&operate(&ensemble, server, &format!("{line} --dry-run --json")));
-            assert_eq!((&preview["member"], &preview["ephemerals"]), (&json!(owner + 1), &json!(paths)));
-            assert!(preview["address"].as_str().unwrap().starts_with("127.0.0.1:"), "{preview}");
+            assert_eq!(
+                (&preview["member"], &preview["ephemerals"]),
+                (&json!(owner + 1), &json!(paths))
+            );
+            assert!(
+                preview["address"].as_str().unwrap().starts_with("127.0.0.1:"),
+                "{preview}"
+            );
             session.sync();
 
             operate(&ensemble, server, &line).expect_success("close-session");
@@ -54,12 +64,21 @@ fn any_member_closes_a_global_or_local_session_of_any_member() {
 
 #[test]
 fn closing_a_session_needs_write_permission_on_the_configuration_and_is_audited() {
-    let settings = server::Settings::new().line("audit.enable", true).property("jute.maxbuffer", 4096).logged();
-    let server = start(settings.property("zookeeper.DigestAuthenticationProvider.superDigest", super::SUPER_DIGEST));
+    let settings = server::Settings::new()
+        .line("audit.enable", true)
+        .property("jute.maxbuffer", 4096)
+        .logged();
+    let server = start(settings.property(
+        "zookeeper.DigestAuthenticationProvider.superDigest",
+        super::SUPER_DIGEST,
+    ));
     let cli = |line: &str| anonymous(server.address(), line);
     let mut session = Session::open(server.address());
     (0..10).for_each(|at| drop(session.create(&format!("/{at}{}", "x".repeat(1000)), b"", 1).unwrap()));
-    let (line, target) = (close_line(&session), format!("operation=closeSession\ttarget={:#x}", session.id()));
+    let (line, target) = (
+        close_line(&session),
+        format!("operation=closeSession\ttarget={:#x}", session.id()),
+    );
     let as_bob = format!("{line} --auth digest:bob:secret");
     for line in [&line, &as_bob, &format!("{line} --dry-run")] {
         assert_fails(&cli(line), "no permission to write /zookeeper/config");
@@ -70,17 +89,27 @@ fn closing_a_session_needs_write_permission_on_the_configuration_and_is_audited(
     }
 
     let acl = "digest:bob:fyVmFCwVbTJYrznoSu1koqYEYF0=:rw";
-    cli(&format!("cli setAcl /zookeeper/config {acl} --auth digest:super:secret")).expect_success("setAcl");
+    cli(&format!(
+        "cli setAcl /zookeeper/config {acl} --auth digest:super:secret"
+    ))
+    .expect_success("setAcl");
     assert_eq!(session.call(CONTROL_OP, &status_request(-1)), Err(code::NO_AUTH));
     let closed = cli(&as_bob).expect_success("close-session").stdout;
-    assert!(closed.contains("deleted: 10\n") && closed.ends_with("  and 6 more\n"), "{closed}");
+    assert!(
+        closed.contains("deleted: 10\n") && closed.ends_with("  and 6 more\n"),
+        "{closed}"
+    );
     server.wait_for_log(&format!("{target}\tresult=success"));
     assert!(session.connection().closes());
 }
 
 #[test]
 fn top_lists_the_clients_of_all_members_and_names_those_that_it_cannot_ask() {
-    let mut ensemble = three(settings().line("enforce.auth.enabled", true).line("enforce.auth.schemes", "digest"));
+    let mut ensemble = three(
+        settings()
+            .line("enforce.auth.enabled", true)
+            .line("enforce.auth.schemes", "digest"),
+    );
     let leader = ensemble.wait_for_agreement();
     let (via, other) = (ensemble.address((leader + 1) % 3), (leader + 2) % 3);
     let sessions = [0, 1, 2].map(|index| ensemble.session(index));
@@ -100,9 +129,15 @@ fn top_lists_the_clients_of_all_members_and_names_those_that_it_cannot_ask() {
 
     ensemble.stop(other);
     let frozen = anonymous(via, "cli top --auth digest:super:secret");
-    assert_fails(&frozen, &format!("cannot ask member {} (127.0.0.1): the member did not reply", other + 1));
+    assert_fails(
+        &frozen,
+        &format!("cannot ask member {} (127.0.0.1): the member did not reply", other + 1),
+    );
     ensemble.kill(other);
-    assert_fails(&operate(&ensemble, via, "cli top"), &format!("member {} is down", other + 1));
+    assert_fails(
+        &operate(&ensemble, via, "cli top"),
+        &format!("member {} is down", other + 1),
+    );
 }
 
 #[test]
@@ -114,19 +149,32 @@ fn control_requests_keep_their_order_and_are_limited() {
         assert_eq!(session.call(CONTROL_OP, malformed), Err(code::MARSHALLING_ERROR));
     }
     ensemble.stop(other);
-    let (frozen, create) =
-        (status_request(other as i64 + 1), Writer::new().string("/a").buffer(None).open_acl().int(0));
+    let (frozen, create) = (
+        status_request(other as i64 + 1),
+        Writer::new().string("/a").buffer(None).open_acl().int(0),
+    );
     let exists = Writer::new().string("/a").byte(0).done();
     session.send(CONTROL_OP, &frozen);
     session.send(opcode::EXISTS, &exists);
     session.send(opcode::CREATE, &create.done());
-    assert_eq!([(); 3].map(|()| session.receive_reply().unwrap().err), [code::OK, code::NO_NODE, code::OK]);
+    assert_eq!(
+        [(); 3].map(|()| session.receive_reply().unwrap().err),
+        [code::OK, code::NO_NODE, code::OK]
+    );
 
     let mut sessions: Vec<Session> = (0..17).map(|_| ensemble.session(leader)).collect();
     ensemble.wait_for("a refusal", |_| {
-        sessions.iter_mut().for_each(|session| _ = session.send(CONTROL_OP, &frozen));
-        let replies: Vec<Vec<u8>> = sessions.iter_mut().map(|session| session.receive_reply().unwrap().body).collect();
-        replies.iter().any(|reply| String::from_utf8_lossy(reply).contains("too many status requests")).then_some(())
+        sessions
+            .iter_mut()
+            .for_each(|session| _ = session.send(CONTROL_OP, &frozen));
+        let replies: Vec<Vec<u8>> = sessions
+            .iter_mut()
+            .map(|session| session.receive_reply().unwrap().body)
+            .collect();
+        replies
+            .iter()
+            .any(|reply| String::from_utf8_lossy(reply).contains("too many status requests"))
+            .then_some(())
     });
 }
 
@@ -143,11 +191,14 @@ fn the_documented_search_for_a_noisy_client_works() {
     let mut noisy = noisy_session(&ensemble, 1);
     noisy.create("/worker-7", b"", 1).unwrap();
     noisy.get("/", false).unwrap();
-    let mut transcript =
-        Transcript::section(BINARY, "operating/troubleshooting.md", "Finding and stopping a noisy client")
-            .on(&ensemble)
-            .alias("0x2000038a5f40003", format!("{:#x}", noisy.id()))
-            .varying(r"\b(0x[0-9a-f]+|[0-9.]+)\b");
+    let mut transcript = Transcript::section(
+        BINARY,
+        "operating/troubleshooting.md",
+        "Finding and stopping a noisy client",
+    )
+    .on(&ensemble)
+    .alias("0x2000038a5f40003", format!("{:#x}", noisy.id()))
+    .varying(r"\b(0x[0-9a-f]+|[0-9.]+)\b");
     transcript.repeat_next();
     transcript.repeat_next();
     transcript.finish();
@@ -159,13 +210,24 @@ fn a_sasl_user_or_a_certificate_can_have_the_permission() {
     let (authority, secure) = (Authority::new(), free_address());
     authority.issue("server", "/CN=server", LOOPBACK);
     let path = |name: &str| authority.path(name).display().to_string();
-    fs::write(path("logins"), "Server { a.DigestLoginModule required user_bob=\"pw\"; };\n").unwrap();
+    fs::write(
+        path("logins"),
+        "Server { a.DigestLoginModule required user_bob=\"pw\"; };\n",
+    )
+    .unwrap();
     let settings = server::Settings::new()
         .line("secureClientPort", secure.port())
         .line("secureClientPortAddress", secure.ip())
         .line("ringkeeper.loginFile", path("logins"))
-        .property("zookeeper.DigestAuthenticationProvider.superDigest", super::SUPER_DIGEST);
-    let server = start(authority.settings("ssl.", "server").fold(settings, |all, (key, value)| all.line(&key, value)));
+        .property(
+            "zookeeper.DigestAuthenticationProvider.superDigest",
+            super::SUPER_DIGEST,
+        );
+    let server = start(
+        authority
+            .settings("ssl.", "server")
+            .fold(settings, |all, (key, value)| all.line(&key, value)),
+    );
     let set_acl = "cli setAcl /zookeeper/config sasl:bob:rw,x509:CN=server:rw --auth digest:super:secret";
     anonymous(server.address(), set_acl).expect_success("setAcl");
     let certificate = format!("--tls {} --tls-key {}", path("ca.pem"), path("server.pem"));

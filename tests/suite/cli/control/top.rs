@@ -17,26 +17,39 @@ fn rows<'v>(top: &'v Value, table: &str) -> &'v [Value] {
 
 #[test]
 fn session_ids_need_write_permission_or_cons() {
-    for (whitelist, options, is_shown) in
-        [("srvr", "", false), ("srvr", " --auth digest:super:secret", true), ("srvr,cons", "", true)]
-    {
+    for (whitelist, options, is_shown) in [
+        ("srvr", "", false),
+        ("srvr", " --auth digest:super:secret", true),
+        ("srvr,cons", "", true),
+    ] {
         let settings = Settings::new().line("4lw.commands.whitelist", whitelist);
         let server = start(settings.property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST));
         let session = Session::open(server.address());
-        let top = anonymous(server.address(), &format!("cli top{options}")).expect_success("top").stdout;
+        let top = anonymous(server.address(), &format!("cli top{options}"))
+            .expect_success("top")
+            .stdout;
         assert_eq!(top.contains(&format!("{:#x}", session.id())), is_shown, "{top}");
         assert_eq!(top.contains("Session ids are hidden"), !is_shown, "{top}");
 
         let both = format!("{},localhost:{}", server.address(), server.address().port());
         let top = json(&anonymous(both, &format!("cli top --json{options}")));
         assert_eq!(rows(&top, "servers").len(), 1, "{top}");
-        assert!(rows(&top, "clients").iter().all(|client| client["session"].is_null() != is_shown), "{top}");
+        assert!(
+            rows(&top, "clients")
+                .iter()
+                .all(|client| client["session"].is_null() != is_shown),
+            "{top}"
+        );
     }
 }
 
 #[test]
 fn a_new_busy_client_is_listed_although_the_list_is_cut() {
-    let server = start(Settings::new().property("jute.maxbuffer", 2048).property("zookeeper.skipACL", "yes"));
+    let server = start(
+        Settings::new()
+            .property("jute.maxbuffer", 2048)
+            .property("zookeeper.skipACL", "yes"),
+    );
     let busy = |count: usize| {
         let mut session = Session::open(server.address());
         (0..count).for_each(|_| assert!(session.exists("/", false).is_ok()));
@@ -60,11 +73,18 @@ fn a_new_busy_client_is_listed_although_the_list_is_cut() {
 
 #[test]
 fn each_server_is_listed_once_with_its_true_mode() {
-    let mut ensemble = three(settings().line("reconfigEnabled", true).line("readonlymode.enabled", true));
+    let mut ensemble = three(
+        settings()
+            .line("reconfigEnabled", true)
+            .line("readonlymode.enabled", true),
+    );
     let leader = ensemble.wait_for_agreement();
     let (removed, kept) = ((leader + 1) % 3, (leader + 2) % 3);
     let server = ensemble.address(removed);
-    let top = json(&anonymous(format!("{server},localhost:{}", server.port()), "cli top --json"));
+    let top = json(&anonymous(
+        format!("{server},localhost:{}", server.port()),
+        "cli top --json",
+    ));
     assert_eq!(rows(&top, "servers").len(), 3, "{top}");
 
     operate(&ensemble, server, &format!("reconfig --remove {}", removed + 1)).expect_success("reconfig");
@@ -73,6 +93,8 @@ fn each_server_is_listed_once_with_its_true_mode() {
 
     ensemble.kill(leader);
     let server = ensemble.address(kept);
-    ensemble.wait_for("read-only mode", |_| ask(server, "srvr").ok().filter(|text| text.contains("Mode: read-only")));
+    ensemble.wait_for("read-only mode", |_| {
+        ask(server, "srvr").ok().filter(|text| text.contains("Mode: read-only"))
+    });
     assert_fails(&anonymous(server, "cli top"), "it has no leader");
 }

@@ -14,19 +14,30 @@ fn a_member_that_is_answering_moves_keeps_its_sessions() {
     rig.pass(600);
     rig.receive(&granted(RINGKEEPER));
     rig.pass(600);
-    assert_eq!(rig.member(), busy, "its check is overdue, but it has just answered the handshake");
+    assert_eq!(
+        rig.member(),
+        busy,
+        "its check is overdue, but it has just answered the handshake"
+    );
     rig.receive(&reply(SYNC_XID, 100));
     rig.pass(600);
     assert_eq!(rig.member(), busy);
     rig.pass(100);
-    assert!(rig.member().is_some_and(|member| Some(member) != busy), "it has answered nothing for the timeout");
+    assert!(
+        rig.member().is_some_and(|member| Some(member) != busy),
+        "it has answered nothing for the timeout"
+    );
 }
 
 /// A handshake that overtakes the overdue check shows that the check is not merely waiting in a queue.
 #[test]
 fn a_move_that_began_after_the_overdue_check_does_not_excuse_it() {
     let mut rig = Rig::new(RINGKEEPER);
-    let stalled: Rc<str> = MEMBERS.into_iter().find(|name| rig.member().as_deref() != Some(name)).unwrap().into();
+    let stalled: Rc<str> = MEMBERS
+        .into_iter()
+        .find(|name| rig.member().as_deref() != Some(name))
+        .unwrap()
+        .into();
     rig.faults.insert(Rc::clone(&stalled), Fault::Frozen);
     rig.pass(400);
     rig.kill_member();

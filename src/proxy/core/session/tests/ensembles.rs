@@ -24,7 +24,9 @@ fn new_pool(choice: &EnsembleChoice) -> Pool {
 fn answer(pool: &mut Pool, ids: &[Option<i64>], now: Millis) {
     for (name, id) in NAMES.into_iter().zip(ids) {
         match id {
-            Some(id) => [granted_by(*id), reply(SYNC_XID, 0)].iter().for_each(|it| pool.on_check_frame(name, it, now)),
+            Some(id) => [granted_by(*id), reply(SYNC_XID, 0)]
+                .iter()
+                .for_each(|it| pool.on_check_frame(name, it, now)),
             None => pool.on_check_closed(name, now),
         }
     }
@@ -89,7 +91,11 @@ fn all_pools_use_the_first_choice() {
 fn a_client_receives_no_answer_of_another_ensemble() {
     let refused = ConnectResponse::refused(Some(false));
     let refused_by_other = ProxyEnsemble { id: 2 }.append_to(RINGKEEPER.unwrap().append_to(refused));
-    for (frame, is_checked) in [(granted_by(2), true), (refused_by_other, true), (encode(&refused), false)] {
+    for (frame, is_checked) in [
+        (granted_by(2), true),
+        (refused_by_other, true),
+        (encode(&refused), false),
+    ] {
         let mut rig = Rig::new(RINGKEEPER);
         rig.pool = new_pool(&EnsembleChoice::default());
         answer(&mut rig.pool, &[Some(1); 3], rig.now);
@@ -131,7 +137,12 @@ impl Threads {
         for pool in &mut pools {
             pool.set_given(given.iter().map(|name| (*name).to_owned()).collect());
         }
-        let mut threads = Threads { pools, now: Millis::new(0), forgotten_configs: 0, drops_packets: false };
+        let mut threads = Threads {
+            pools,
+            now: Millis::new(0),
+            forgotten_configs: 0,
+            drops_packets: false,
+        };
         assert_eq!(threads.run(&[Some((1, 1)), Some((1, 2)), Some((1, 3))], 1), [true; 3]);
         threads
     }
@@ -159,7 +170,10 @@ impl Threads {
         while let Some(action) = pool.next_action() {
             self.forgotten_configs += usize::from(action == Action::ForgetConfig);
             let Action::Send(name, frame) = action else { continue };
-            match (servers[NAMES.iter().position(|known| **known == *name).unwrap()], header(&frame).xid) {
+            match (
+                servers[NAMES.iter().position(|known| **known == *name).unwrap()],
+                header(&frame).xid,
+            ) {
                 (None, _) if !self.drops_packets => pool.on_check_closed(&name, now),
                 (Some((id, sid)), 0) => pool.on_check_frame(&name, &granted_by_server(id, sid), now),
                 (Some(_), SYNC_XID) => pool.on_check_frame(&name, &reply(SYNC_XID, 0), now),
@@ -186,7 +200,10 @@ fn the_proxy_follows_most_of_its_addresses_once_its_ensemble_has_been_absent_for
         assert_eq!(threads.run(&restored, 9), [false; 3]);
         assert_eq!(threads.run(&restored, 3), [true, true, false]);
         assert_eq!(threads.forgotten_configs, threads.pools.len());
-        assert_eq!(threads.run(&[Some((2, 1)), Some((2, 2)), Some((1, 3))], 30), [true, true, false]);
+        assert_eq!(
+            threads.run(&[Some((2, 1)), Some((2, 2)), Some((1, 3))], 30),
+            [true, true, false]
+        );
     }
 }
 
@@ -201,7 +218,11 @@ fn the_proxy_stays_unless_its_ensemble_is_absent_and_several_servers_at_most_add
         (&NAMES[2..], [Some((2, 1)), Some((2, 2)), None], [false; 3]),
         (&NAMES, [Some((STANDALONE, 1)), Some((STANDALONE, 2)), None], [false; 3]),
         (&NAMES, [Some((2, 1)), Some((2, 2)), Some((1, 3))], [false, false, true]),
-        (&NAMES, [Some((2, 1)), Some((2, 2)), Some((UNKNOWN, 3))], [false, false, true]),
+        (
+            &NAMES,
+            [Some((2, 1)), Some((2, 2)), Some((UNKNOWN, 3))],
+            [false, false, true],
+        ),
     ];
     for (given, servers, expected) in cases {
         assert_eq!(Threads::new(given).run(&servers, 60), expected, "{given:?} {servers:?}");

@@ -12,5 +12,11 @@ fn a_replay_begins_with_the_transaction_of_the_last_event() {
     rig.receive(&event(30, CHANGED, "/fired"));
     rig.kill_member();
     let sent = rig.attach();
-    assert_eq!(decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..]).unwrap().watches.relative_zxid, 29);
+    assert_eq!(
+        decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..])
+            .unwrap()
+            .watches
+            .relative_zxid,
+        29
+    );
 }

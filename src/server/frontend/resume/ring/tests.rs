@@ -18,12 +18,22 @@ impl Member {
     fn new() -> Member {
         let mut ring = ResultRing::new(LIMIT_BYTES, true);
         assert!(ring.start(Zxid::ZERO));
-        Member { tree: Tree::new(7, TreeOptions::default()), ring }
+        Member {
+            tree: Tree::new(7, TreeOptions::default()),
+            ring,
+        }
     }
 
     fn apply(&mut self, op: TxnOp) -> Zxid {
         let zxid = Zxid::from_u64(self.tree.last_zxid().to_u64() + 1);
-        let txn = Txn { session: SESSION, cxid: Xid::new(1), zxid, time: 0, op, digest: None };
+        let txn = Txn {
+            session: SESSION,
+            cxid: Xid::new(1),
+            zxid,
+            time: 0,
+            op,
+            digest: None,
+        };
         let mut effects = Effects::new();
         let result = self.tree.apply(&txn, &mut effects);
         self.ring.record(&txn, &result, &effects);
@@ -45,7 +55,12 @@ impl Member {
     }
 
     fn zxids_after(&self, zxid: u64) -> Option<Vec<u64>> {
-        Some(self.ring.after(Zxid::from_u64(zxid))?.map(|outcome| outcome.zxid().to_u64()).collect())
+        Some(
+            self.ring
+                .after(Zxid::from_u64(zxid))?
+                .map(|outcome| outcome.zxid().to_u64())
+                .collect(),
+        )
     }
 
     fn floor(&self) -> u64 {
@@ -74,9 +89,14 @@ fn a_full_ring_has_every_outcome_after_its_floor() {
 fn a_transaction_larger_than_the_ring_only_moves_the_floor() {
     let mut member = Member::new();
     member.create("/a", AclList::open());
-    let large = member.create(&format!("/{}", "x".repeat(LIMIT_BYTES)), AclList::open()).to_u64();
+    let large = member
+        .create(&format!("/{}", "x".repeat(LIMIT_BYTES)), AclList::open())
+        .to_u64();
     member.create("/b", AclList::open());
-    assert_eq!((member.floor(), member.zxids_after(large)), (large, Some(vec![large + 1])));
+    assert_eq!(
+        (member.floor(), member.zxids_after(large)),
+        (large, Some(vec![large + 1]))
+    );
 }
 
 #[test]
@@ -94,7 +114,10 @@ fn a_request_that_was_refused_because_its_session_moved_has_no_outcome() {
     let mut member = Member::new();
     let error = |code: Code| TxnOp::Error(code.to_i32());
     member.apply(error(Code::SessionMoved));
-    member.apply(TxnOp::Multi(vec![error(Code::SessionMoved), error(Code::RuntimeInconsistency)]));
+    member.apply(TxnOp::Multi(vec![
+        error(Code::SessionMoved),
+        error(Code::RuntimeInconsistency),
+    ]));
     let failed = member.apply(error(Code::BadVersion));
     assert_eq!(member.zxids_after(0), Some(vec![failed.to_u64()]));
 }

@@ -18,7 +18,11 @@ impl Harness {
     fn with_two_writes_under(is_ringkeeper: bool) -> Harness {
         let mut bench = Harness::new(THREE, LocalSessions::Never, None);
         bench.elect_kind(2, EPOCH, is_ringkeeper);
-        bench.diff(&[(Zxid::new(Epoch::new(EPOCH), 1), 0, TxnOp::CreateSession { timeout_ms: TIMEOUT_MS })]);
+        bench.diff(&[(
+            Zxid::new(Epoch::new(EPOCH), 1),
+            0,
+            TxnOp::CreateSession { timeout_ms: TIMEOUT_MS },
+        )]);
         bench.activate(EPOCH);
         bench.attach(1);
         bench.handler().on_revalidated(SESSION, true);
@@ -34,7 +38,14 @@ impl Harness {
 
     fn lose_leader(&mut self) {
         let (socket, now) = (self.leader_socket(), self.now());
-        self.replica.on_link([FromLink::Closed { socket, reason: "killed".into() }].into_iter(), now);
+        self.replica.on_link(
+            [FromLink::Closed {
+                socket,
+                reason: "killed".into(),
+            }]
+            .into_iter(),
+            now,
+        );
         self.settle();
     }
 
@@ -48,7 +59,11 @@ impl Harness {
         self.replica.on_member_tick(now);
         for from in [2, 3] {
             let notification = Notification {
-                state: if from == leader { PeerState::Leading } else { PeerState::Following },
+                state: if from == leader {
+                    PeerState::Leading
+                } else {
+                    PeerState::Following
+                },
                 vote: Vote::new(Sid::new(leader), Zxid::ZERO, Epoch::new(epoch)),
                 round: 1,
                 version: NOTIFICATION_VERSION,
@@ -56,21 +71,32 @@ impl Harness {
                 is_ringkeeper: false,
                 holds: HeldData::Nothing,
             };
-            self.driver().drive(|peer, at, out| peer.on_notification(Sid::new(from), &notification, at, out));
+            self.driver()
+                .drive(|peer, at, out| peer.on_notification(Sid::new(from), &notification, at, out));
         }
         self.settle();
         let dialled = std::iter::from_fn(|| self.to_link.pop()).filter_map(|message| match message {
-            ToLink::Dial { socket, member_port: MemberPort::Quorum, .. } => Some(socket),
+            ToLink::Dial {
+                socket,
+                member_port: MemberPort::Quorum,
+                ..
+            } => Some(socket),
             _ => None,
         });
         self.leader_socket = dialled.last();
-        self.replica.on_link([FromLink::Opened(self.leader_socket())].into_iter(), now);
-        self.receive(Packet::LeaderInfo { epoch: Epoch::new(epoch), is_ringkeeper });
+        self.replica
+            .on_link([FromLink::Opened(self.leader_socket())].into_iter(), now);
+        self.receive(Packet::LeaderInfo {
+            epoch: Epoch::new(epoch),
+            is_ringkeeper,
+        });
     }
 
     /// Sends DIFF and the given transactions of the session, each with its cxid.
     fn diff(&mut self, txns: &[(Zxid, i32, TxnOp)]) {
-        self.receive(Packet::Diff { last: txns.last().map_or(Zxid::ZERO, |(zxid, ..)| *zxid) });
+        self.receive(Packet::Diff {
+            last: txns.last().map_or(Zxid::ZERO, |(zxid, ..)| *zxid),
+        });
         for (zxid, cxid, op) in txns {
             self.proposal(*zxid, *cxid, op.clone());
             self.receive(Packet::Commit { zxid: *zxid });
@@ -80,14 +106,27 @@ impl Harness {
     fn proposal(&mut self, zxid: Zxid, cxid: i32, op: TxnOp) {
         let mut entry = Vec::new();
         codec::txn::encode(
-            &Txn { session: SESSION, cxid: Xid::new(cxid), zxid, time: 0, op, digest: None },
+            &Txn {
+                session: SESSION,
+                cxid: Xid::new(cxid),
+                zxid,
+                time: 0,
+                op,
+                digest: None,
+            },
             &mut entry,
         );
-        self.receive(Packet::Proposal { zxid, entry: entry.into() });
+        self.receive(Packet::Proposal {
+            zxid,
+            entry: entry.into(),
+        });
     }
 
     fn activate(&mut self, epoch: u32) {
-        self.receive(Packet::NewLeader { epoch: Epoch::new(epoch), config: None });
+        self.receive(Packet::NewLeader {
+            epoch: Epoch::new(epoch),
+            config: None,
+        });
         self.receive(Packet::UpToDate);
     }
 
@@ -95,7 +134,8 @@ impl Harness {
         let mut bytes = Vec::new();
         assert!(codec::quorum::encode_around(&PeerPacket::Zab(packet), usize::MAX, &mut bytes).is_none());
         let now = self.now();
-        self.replica.on_link([FromLink::Bytes(self.leader_socket(), bytes.into())].into_iter(), now);
+        self.replica
+            .on_link([FromLink::Bytes(self.leader_socket(), bytes.into())].into_iter(), now);
         self.settle();
     }
 
@@ -116,14 +156,19 @@ impl Harness {
             ToFrontend::Dropped(..) => Vec::new(),
             other => vec![format!("{other:?}")],
         };
-        std::iter::from_fn(|| self.to_frontends.pop()).flat_map(describe).collect()
+        std::iter::from_fn(|| self.to_frontends.pop())
+            .flat_map(describe)
+            .collect()
     }
 
     /// Returns the packets that were sent on `peer` since the last call.
     fn packets_to(&mut self, peer: SocketId, direction: Direction) -> Vec<PeerPacket> {
         self.settle();
-        let mut connections =
-            QuorumConnections::new(proto::quorum::Limits { data_len_max: 1 << 20 }, near(Rc::default()).0, 0);
+        let mut connections = QuorumConnections::new(
+            proto::quorum::Limits { data_len_max: 1 << 20 },
+            near(Rc::default()).0,
+            0,
+        );
         connections.add(peer, LinkId(0), direction, "peer".into());
         let connection = connections.get_mut(peer).expect("just added");
         while let Some(message) = self.to_link.pop() {
@@ -137,7 +182,9 @@ impl Harness {
 
     /// Summarises what was sent to the leader on behalf of clients since the last call.
     fn requests(&mut self) -> Vec<String> {
-        let packets = self.packets_to(self.leader_socket(), Direction::FromLearner).into_iter();
+        let packets = self
+            .packets_to(self.leader_socket(), Direction::FromLearner)
+            .into_iter();
         let describe = |packet| match packet {
             PeerPacket::Request(request) => Some(format!("write {}", request.cxid.to_i32())),
             PeerPacket::Pong { touched, .. } if !touched.is_empty() => Some("claim".to_owned()),
@@ -166,7 +213,11 @@ fn a_write_in_the_new_history_is_answered_once_it_is_committed_and_the_others_ar
     bench.write(1, 3);
     bench.elect(3, EPOCH + 1);
     bench.diff(&[second(1, Code::NoNode)]);
-    assert_eq!(bench.sent(), [""; 0], "the new leader may still fail, and its history be replaced");
+    assert_eq!(
+        bench.sent(),
+        [""; 0],
+        "the new leader may still fail, and its history be replaced"
+    );
     bench.activate(EPOCH + 1);
     assert_eq!(bench.sent(), ["reply", "serve"]);
     assert_eq!(bench.requests(), ["claim", "write 2", "write 3"]);
@@ -179,7 +230,9 @@ fn a_write_whose_proposal_is_truncated_is_repeated() {
     bench.proposal(zxid, cxid, op);
     bench.lose_leader();
     bench.elect(3, EPOCH + 1);
-    bench.receive(Packet::Trunc { last: Zxid::new(Epoch::new(EPOCH), 1) });
+    bench.receive(Packet::Trunc {
+        last: Zxid::new(Epoch::new(EPOCH), 1),
+    });
     bench.activate(EPOCH + 1);
     assert_eq!(bench.sent(), ["Suspend", "serve"]);
     assert_eq!(bench.requests(), ["claim", "write 1", "write 2"]);
@@ -201,7 +254,9 @@ fn connections_are_closed_unless_the_next_epoch_follows_directly() {
 fn connections_are_closed_before_a_snapshot() {
     let mut bench = suspended();
     bench.elect(3, EPOCH + 1);
-    bench.receive(Packet::Snap { last: Zxid::new(Epoch::new(EPOCH), 9) });
+    bench.receive(Packet::Snap {
+        last: Zxid::new(Epoch::new(EPOCH), 9),
+    });
     assert_eq!(bench.sent(), ["close all", "Discard"]);
 }
 
@@ -209,7 +264,10 @@ fn connections_are_closed_before_a_snapshot() {
 fn connections_are_closed_if_too_much_would_be_withheld() {
     let mut bench = suspended();
     bench.elect(3, EPOCH + 1);
-    bench.replica.db.on_logged(crate::replica::looking::WITHHELD_MAX_BYTES as usize);
+    bench
+        .replica
+        .db
+        .on_logged(crate::replica::looking::WITHHELD_MAX_BYTES as usize);
     bench.diff(&[second(1, Code::NoNode)]);
     assert_eq!(bench.sent(), ["close all", "apply"]);
 }
@@ -222,7 +280,13 @@ fn a_client_waits_for_a_quarter_of_its_timeout_since_its_oldest_request() {
     assert_eq!(bench.sent(), ["Suspend"]);
     assert!(bench.pass(i64::from(TIMEOUT_MS) / 4 - 110).is_empty());
     let sent = bench.pass(10);
-    assert!(matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::SetMode { mode: Mode::Idle, .. }]), "{sent:?}");
+    assert!(
+        matches!(
+            sent[..],
+            [ToFrontend::Disconnect(_), ToFrontend::SetMode { mode: Mode::Idle, .. }]
+        ),
+        "{sent:?}"
+    );
 }
 
 #[test]
@@ -253,10 +317,17 @@ fn the_fence_of_a_move_to_this_member_closes_nothing() {
 #[test]
 fn handshakes_do_not_wait_for_the_next_leader() {
     let mut bench = Harness::with_two_writes();
-    bench.ask(|reply_to| ToReplica::Open { reply_to, timeout_ms: TIMEOUT_MS, seen: Zxid::ZERO });
+    bench.ask(|reply_to| ToReplica::Open {
+        reply_to,
+        timeout_ms: TIMEOUT_MS,
+        seen: Zxid::ZERO,
+    });
     bench.lose_leader();
     assert_eq!(bench.sent(), ["close", "close", "Suspend"]);
-    assert!(matches!(bench.attach(2)[..], [ToFrontend::Disconnect(ConnId { slot: 2, .. })]));
+    assert!(matches!(
+        bench.attach(2)[..],
+        [ToFrontend::Disconnect(ConnId { slot: 2, .. })]
+    ));
 }
 
 #[test]
@@ -278,13 +349,22 @@ fn a_leader_resumes_a_session_only_after_its_fence_has_committed() {
     assert_eq!(bench.sent(), [""; 0]);
     bench.settle();
     let sent: Vec<ToFrontend> = std::iter::from_fn(|| bench.to_frontends.pop()).collect();
-    let [ToFrontend::Committed(batch), ToFrontend::SessionGranted(..)] = &sent[..] else { panic!("{sent:?}") };
+    let [ToFrontend::Committed(batch), ToFrontend::SessionGranted(..)] = &sent[..] else {
+        panic!("{sent:?}")
+    };
     assert!(batch[0].txn.is_fence());
     let mut sent = bench.attach(2);
     bench.settle();
     sent.extend(std::iter::from_fn(|| bench.to_frontends.pop()));
     assert!(
-        matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::Committed(_), ToFrontend::SessionGranted(..)]),
+        matches!(
+            sent[..],
+            [
+                ToFrontend::Disconnect(_),
+                ToFrontend::Committed(_),
+                ToFrontend::SessionGranted(..)
+            ]
+        ),
         "{sent:?}"
     );
 }
@@ -295,7 +375,13 @@ fn the_writes_of_a_moved_session_answer_no_request_here() {
     let mut bench = suspended();
     bench.write(1, 3);
     bench.elect(3, EPOCH + 1);
-    let write = |counter, cxid| (Zxid::new(Epoch::new(EPOCH + 1), counter), cxid, TxnOp::Error(Code::NoNode.to_i32()));
+    let write = |counter, cxid| {
+        (
+            Zxid::new(Epoch::new(EPOCH + 1), counter),
+            cxid,
+            TxnOp::Error(Code::NoNode.to_i32()),
+        )
+    };
     bench.diff(&[write(1, 2), write(2, 1)]);
     bench.activate(EPOCH + 1);
     assert!(!bench.sent().contains(&"reply".to_owned()));
@@ -336,7 +422,10 @@ fn the_refusal_of_a_moved_session_answers_no_request() {
     bench.diff(&[second(1, Code::SessionMoved)]);
     bench.activate(EPOCH + 1);
     let sent = bench.sent();
-    assert!(sent.contains(&"close".to_owned()) && !sent.contains(&"reply".to_owned()), "{sent:?}");
+    assert!(
+        sent.contains(&"close".to_owned()) && !sent.contains(&"reply".to_owned()),
+        "{sent:?}"
+    );
 }
 
 /// Regression: a proxy took a session back from its client's new connection, and sent writes that the client had given up.
@@ -350,11 +439,21 @@ fn a_move_is_refused_once_the_client_has_resumed_its_session() {
     let mut moves = |moved_after| {
         let (origin, session, timeout_ms, seen) = (conn(2), SESSION, TIMEOUT_MS, Zxid::ZERO);
         bench.ask(|_| {
-            ToReplica::Resume(Resume { origin, session, timeout_ms, seen, is_password_right: true, moved_after })
+            ToReplica::Resume(Resume {
+                origin,
+                session,
+                timeout_ms,
+                seen,
+                is_password_right: true,
+                moved_after,
+            })
         })
     };
     assert!(matches!(moves(Some(before))[..], [ToFrontend::SessionRefused(..)]));
-    assert!(matches!(moves(Some(after))[..], [ToFrontend::Disconnect(_), ToFrontend::SessionGranted(..)]));
+    assert!(matches!(
+        moves(Some(after))[..],
+        [ToFrontend::Disconnect(_), ToFrontend::SessionGranted(..)]
+    ));
 }
 
 /// Regression: the session had moved without a fence, and its old connection wrote under the next leader.
@@ -374,10 +473,24 @@ fn a_move_does_not_overtake_the_writes_that_a_zookeeper_leader_has_queued() {
     let mut bench = Harness::with_two_writes_under(false);
     let (origin, session, timeout_ms, seen) = (conn(2), SESSION, TIMEOUT_MS, Zxid::ZERO);
     let moved_after = Some(Zxid::new(Epoch::new(EPOCH), 1));
-    let sent = bench
-        .ask(|_| ToReplica::Resume(Resume { origin, session, timeout_ms, seen, is_password_right: true, moved_after }));
+    let sent = bench.ask(|_| {
+        ToReplica::Resume(Resume {
+            origin,
+            session,
+            timeout_ms,
+            seen,
+            is_password_right: true,
+            moved_after,
+        })
+    });
     assert!(
-        matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::Disconnect(ConnId { slot: 2, .. })]),
+        matches!(
+            sent[..],
+            [
+                ToFrontend::Disconnect(_),
+                ToFrontend::Disconnect(ConnId { slot: 2, .. })
+            ]
+        ),
         "{sent:?}"
     );
     assert_eq!(bench.requests(), [""; 0]);
@@ -392,7 +505,11 @@ fn a_leader_with_a_full_disk_fences_a_session_that_leaves_another_member() {
     let before = bench.replica.db.prepared();
     for slot in [1, 2] {
         bench.attach(slot);
-        assert_eq!(Some(bench.replica.db.prepared()), before.next(), "only the first resume changes the member");
+        assert_eq!(
+            Some(bench.replica.db.prepared()),
+            before.next(),
+            "only the first resume changes the member"
+        );
     }
 }
 
@@ -402,7 +519,9 @@ fn a_revalidation_waits_for_the_requests_that_a_zookeeper_leader_has_queued() {
     let discard = |bench: &mut Harness| bench.replica.clients.abandon(SESSION);
     // The client has used the same cxids on another member.
     let mismatch = |bench: &mut Harness| {
-        [1, 2].into_iter().for_each(|cxid| _ = bench.replica.clients.forwarded.take_match(SESSION, Xid::new(cxid)));
+        [1, 2]
+            .into_iter()
+            .for_each(|cxid| _ = bench.replica.clients.forwarded.take_match(SESSION, Xid::new(cxid)));
     };
     for forget in [|_: &mut Harness| {}, discard, mismatch] {
         let mut bench = Harness::with_two_writes_under(false);
@@ -448,18 +567,27 @@ fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
     let (mut bench, socket, link) = (leader(LocalSessions::Never), SocketId::accepted(9), LinkId(8));
     admit_learner(&mut bench, socket, link);
     bench.request(LinkId(7), OpCode::CreateSession);
-    let resumption =
-        Resumption { session: SESSION, timeout_ms: TIMEOUT_MS, moved_after: Some(bench.replica.db.prepared()) };
+    let resumption = Resumption {
+        session: SESSION,
+        timeout_ms: TIMEOUT_MS,
+        moved_after: Some(bench.replica.db.prepared()),
+    };
     bench.handler().on_revalidate(link, resumption);
     bench.attach(1);
     let mut replies = bench.packets_to(socket, Direction::FromLeader);
     replies.retain(|packet| matches!(packet, PeerPacket::Revalidated { .. }));
-    assert!(matches!(replies[..], [PeerPacket::Revalidated { is_valid: false, .. }]), "{replies:?}");
+    assert!(
+        matches!(replies[..], [PeerPacket::Revalidated { is_valid: false, .. }]),
+        "{replies:?}"
+    );
 }
 
 /// Lets an empty learner join a leader that has no transactions yet.
 fn admit_learner(bench: &mut Harness, socket: SocketId, link: LinkId) {
-    bench.member().connections.add(socket, link, Direction::FromLearner, "follower".into());
+    bench
+        .member()
+        .connections
+        .add(socket, link, Direction::FromLearner, "follower".into());
     let epoch = bench.member().peer().epochs().current;
     let hello = Hello {
         sid: Sid::new(2),
@@ -469,9 +597,20 @@ fn admit_learner(bench: &mut Harness, socket: SocketId, link: LinkId) {
         is_ringkeeper: true,
         origin: None,
     };
-    let promise = Packet::AckEpoch { last: Zxid::ZERO, current_epoch: Some(Epoch::default()) };
-    for packet in [Packet::Hello(hello), promise, Packet::Ack { zxid: Zxid::new(epoch, 0) }] {
-        bench.member().input(|peer, now, out| peer.on_packet(link, packet, now, out));
+    let promise = Packet::AckEpoch {
+        last: Zxid::ZERO,
+        current_epoch: Some(Epoch::default()),
+    };
+    for packet in [
+        Packet::Hello(hello),
+        promise,
+        Packet::Ack {
+            zxid: Zxid::new(epoch, 0),
+        },
+    ] {
+        bench
+            .member()
+            .input(|peer, now, out| peer.on_packet(link, packet, now, out));
         bench.settle();
     }
     assert!(bench.member().is_serving(link));

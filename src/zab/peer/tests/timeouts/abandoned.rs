@@ -27,7 +27,11 @@ fn restart_quietly(world: &mut World, sid: u64) {
 }
 
 fn count_events(world: &World, sid: u64, is_counted: fn(&ZabEvent) -> bool) -> usize {
-    world.nodes[&sid].events.iter().filter(|event| is_counted(event)).count()
+    world.nodes[&sid]
+        .events
+        .iter()
+        .filter(|event| is_counted(event))
+        .count()
 }
 
 /// Returns members 1 and 2 after they have elected 2, whose quorum port member 1 has not reached yet.
@@ -73,7 +77,11 @@ fn a_leader_resigns_if_its_only_voter_is_silent_and_another_one_keeps_looking() 
 #[test]
 fn a_leader_joins_the_better_leader_that_its_voter_changed_to() {
     let mut world = World::new(0);
-    let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), origin: DataOrigin::Unknown };
+    let epochs = Epochs {
+        accepted: Epoch::new(1),
+        current: Epoch::new(1),
+        origin: DataOrigin::Unknown,
+    };
     (1..=3).for_each(|sid| world.add(sid, config(3), None, epochs, Vec::new()));
     world.down.insert(3);
     world.act(2, |peer, now, out| peer.on_reachable(Sid::new(3), false, now, out));
@@ -94,7 +102,10 @@ fn a_leader_that_its_voters_cannot_reach_lets_them_elect_another() {
         world.blocked.insert(count);
         world.run(1000);
         assert_eq!(world.leader(), count - 1);
-        assert!(matches!(world.nodes[&count].serving, ServingState::Learning { .. }), "{count} members");
+        assert!(
+            matches!(world.nodes[&count].serving, ServingState::Learning { .. }),
+            "{count} members"
+        );
     }
 }
 
@@ -105,8 +116,14 @@ fn a_leader_keeps_its_term_if_a_voter_that_it_does_not_need_restarts() {
     world.run(500);
     world.nodes.get_mut(&4).unwrap().is_disk_running = true;
     world.settle();
-    assert_eq!((world.leader(), world.nodes[&4].peer.epochs().current), (4, Epoch::new(2)));
-    assert_eq!(count_events(&world, 4, |event| matches!(event, ZabEvent::Resigns { .. })), 0);
+    assert_eq!(
+        (world.leader(), world.nodes[&4].peer.epochs().current),
+        (4, Epoch::new(2))
+    );
+    assert_eq!(
+        count_events(&world, 4, |event| matches!(event, ZabEvent::Resigns { .. })),
+        0
+    );
 }
 
 #[test]
@@ -115,9 +132,15 @@ fn a_failover_takes_one_election_and_one_epoch_and_no_timer() {
         let mut world = started(count);
         world.nodes.values_mut().for_each(|node| node.events.clear());
         world.kill(count);
-        assert_eq!((world.leader(), world.nodes[&1].peer.epochs().current), (count - 1, Epoch::new(2)));
+        assert_eq!(
+            (world.leader(), world.nodes[&1].peer.epochs().current),
+            (count - 1, Epoch::new(2))
+        );
         for sid in 1..count {
-            assert_eq!(count_events(&world, sid, |event| matches!(event, ZabEvent::Looking { .. })), 1);
+            assert_eq!(
+                count_events(&world, sid, |event| matches!(event, ZabEvent::Looking { .. })),
+                1
+            );
         }
     }
 }
@@ -151,10 +174,17 @@ fn learners_leave_a_leader_that_freezes_when_it_is_elected() {
 #[test]
 fn a_connected_voter_counts_despite_a_stale_notification() {
     let mut world = failing_over(3, 1);
-    let stale = Notification { state: PeerState::Looking, round: 0, ..world.said[&(1, 2)].clone() };
+    let stale = Notification {
+        state: PeerState::Looking,
+        round: 0,
+        ..world.said[&(1, 2)].clone()
+    };
     world.notes.push_back((1, 2, stale));
     world.settle();
-    assert_eq!(count_events(&world, 2, |event| matches!(event, ZabEvent::Resigns { .. })), 0);
+    assert_eq!(
+        count_events(&world, 2, |event| matches!(event, ZabEvent::Resigns { .. })),
+        0
+    );
     world.nodes.get_mut(&1).unwrap().is_disk_running = true;
     world.settle();
     assert_eq!(world.leader(), 2);
@@ -181,7 +211,12 @@ fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
     world.propose(1);
     world.settle();
     let mut actions = Outbox::new();
-    world.nodes.get_mut(&3).unwrap().peer.resign(Millis::new(world.now), &mut actions);
+    world
+        .nodes
+        .get_mut(&3)
+        .unwrap()
+        .peer
+        .resign(Millis::new(world.now), &mut actions);
     // The followers lose their connections one after the other.
     for action in actions {
         world.carry_out(3, action);

@@ -4,8 +4,16 @@ use super::*;
 
 /// Makes member 1 join the leader 3, and returns how long it dials. Member 2 reports that it is looking at `looks_at`.
 fn dial_ms(world: &mut World, is_ringkeeper: bool, looks_at: &[i64]) -> i64 {
-    let vote = |state| Notification { state, is_ringkeeper, ..world.said[&(3, 1)].clone() };
-    let (peer, began, out) = (&mut world.nodes.get_mut(&1).unwrap().peer, Millis::new(world.now), &mut Outbox::new());
+    let vote = |state| Notification {
+        state,
+        is_ringkeeper,
+        ..world.said[&(3, 1)].clone()
+    };
+    let (peer, began, out) = (
+        &mut world.nodes.get_mut(&1).unwrap().peer,
+        Millis::new(world.now),
+        &mut Outbox::new(),
+    );
     peer.on_tick(began, out);
     peer.on_notification(Sid::new(3), &vote(PeerState::Leading), began, out);
     peer.on_notification(Sid::new(2), &vote(PeerState::Following), began, out);
@@ -14,7 +22,8 @@ fn dial_ms(world: &mut World, is_ringkeeper: bool, looks_at: &[i64]) -> i64 {
             peer.on_notification(Sid::new(2), &vote(PeerState::Looking), began.plus(*ms), out);
         }
         peer.on_tick(began.plus(*ms), out);
-        out.drain(..).any(|action| matches!(action, Action::Tell(ZabEvent::LeftLeader { .. })))
+        out.drain(..)
+            .any(|action| matches!(action, Action::Tell(ZabEvent::LeftLeader { .. })))
     });
     world.now += took.unwrap();
     took.unwrap()
@@ -30,8 +39,15 @@ fn restarted() -> World {
 #[test]
 fn each_attempt_gets_more_time_unless_another_voter_keeps_looking() {
     let mut world = restarted();
-    assert_eq!([(); 4].map(|()| dial_ms(&mut world, true, &[])), [2_000, 4_000, 8_000, 10_000]);
-    assert_eq!(dial_ms(&mut world, true, &[3_000, 3_200, 6_000]), 10_000, "the voter has only restarted twice");
+    assert_eq!(
+        [(); 4].map(|()| dial_ms(&mut world, true, &[])),
+        [2_000, 4_000, 8_000, 10_000]
+    );
+    assert_eq!(
+        dial_ms(&mut world, true, &[3_000, 3_200, 6_000]),
+        10_000,
+        "the voter has only restarted twice"
+    );
     assert_eq!(dial_ms(&mut world, true, &[3_000, 3_200, 3_600]), 3_600);
 }
 
