@@ -38,7 +38,8 @@ pub fn run(address: SocketAddr) -> io::Result<()> {
 }
 
 async fn answer(connection: Connection, pool: Rc<Pool>) {
-    let (mut inbox, mut has_session) = (ReceiveBuffer::new(&pool), false);
+    let mut inbox = ReceiveBuffer::new(&pool);
+    let mut has_session = false;
     let data = [b'x'; 100];
     let response = GetDataResponse {
         data: Some(&data),

@@ -50,7 +50,8 @@ const LISTENER: u64 = 0;
 pub fn run(address: SocketAddr, directory: &Path, members: usize) -> io::Result<()> {
     let mut followers = Vec::new();
     for _ in 1..members {
-        let (log, (to_follower, to_leader)) = (Log::create(directory)?, connected_pair()?);
+        let log = Log::create(directory)?;
+        let (to_follower, to_leader) = connected_pair()?;
         thread::spawn(move || follow(to_leader, log).inspect_err(|error| eprintln!("a follower failed: {error}")));
         followers.push(to_follower);
     }
@@ -91,7 +92,8 @@ impl Log {
 /// Returns both ends of a new loopback connection.
 fn connected_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let (near, (far, _)) = (TcpStream::connect(listener.local_addr()?)?, listener.accept()?);
+    let near = TcpStream::connect(listener.local_addr()?)?;
+    let (far, _) = listener.accept()?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
     Ok((near, far))
@@ -99,7 +101,8 @@ fn connected_pair() -> io::Result<(TcpStream, TcpStream)> {
 
 /// Runs a follower until the leader closes the connection.
 fn follow(mut leader: TcpStream, mut log: Log) -> io::Result<()> {
-    let (mut buffer, mut synced) = (vec![0; READY_MAX * RECEIVE_LEN], 0_u64);
+    let mut buffer = vec![0; READY_MAX * RECEIVE_LEN];
+    let mut synced = 0_u64;
     loop {
         let len = leader.read(&mut buffer)?;
         if len == 0 {
@@ -165,8 +168,10 @@ fn latest_ack(mut follower: &TcpStream) -> io::Result<u64> {
 fn serve(listener: &TcpListener, mut leader: Leader) -> io::Result<()> {
     let poller = epoll::create(CreateFlags::CLOEXEC)?;
     epoll::add(&poller, listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
-    let (mut clients, mut last_session) = (HashMap::<u64, Client>::new(), LISTENER);
-    let (mut ready, mut batch) = (Vec::with_capacity(READY_MAX), Vec::new());
+    let mut clients = HashMap::<u64, Client>::new();
+    let mut last_session = LISTENER;
+    let mut ready = Vec::with_capacity(READY_MAX);
+    let mut batch = Vec::new();
     loop {
         ready.clear();
         batch.clear();
@@ -214,7 +219,8 @@ impl Client {
     fn accept(listener: &TcpListener, session: u64) -> io::Result<Self> {
         let (stream, _) = listener.accept()?;
         stream.set_nodelay(true)?;
-        let (new_session, received) = (Some(session.cast_signed()), vec![0; RECEIVE_LEN].into());
+        let new_session = Some(session.cast_signed());
+        let received = vec![0; RECEIVE_LEN].into();
         Ok(Self {
             stream,
             new_session,
@@ -235,7 +241,8 @@ impl Client {
         let mut rest = &self.received[..self.received_len];
         while let Split::Frame { body_len } = split(rest, RECEIVE_LEN - HEADER_LEN).ok()? {
             let frame = rest.split_off(..HEADER_LEN + body_len)?;
-            let (mut request, mut reply) = (Reader::new(&frame[HEADER_LEN..]), Writer::new(&mut self.replies));
+            let mut request = Reader::new(&frame[HEADER_LEN..]);
+            let mut reply = Writer::new(&mut self.replies);
             let start = reply.position();
             reply.i32(0);
             if let Some(session_id) = self.new_session.take() {
@@ -265,7 +272,8 @@ impl Client {
 }
 
 fn encode_handshake(session_id: i64, request: &ConnectRequest<'_>, out: &mut Writer<'_>) {
-    let (timeout_ms, password) = (request.timeout_ms, Some(&[0; PASSWORD_LEN][..]));
+    let timeout_ms = request.timeout_ms;
+    let password = Some(&[0; PASSWORD_LEN][..]);
     ConnectResponse {
         protocol_version: 0,
         timeout_ms,

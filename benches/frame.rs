@@ -36,7 +36,9 @@ fn requests(criterion: &mut Criterion) {
     for operation in [Operation::Set, Operation::Create, Operation::Get, Operation::Children] {
         let template = Template::of(operation, PARENT).expect("each is one request");
         let mut received = Vec::new();
-        (0..FRAMES).for_each(|number| template.append(&mut received, number, &DATA));
+        for number in 0..FRAMES {
+            template.append(&mut received, number, &DATA);
+        }
         group.bench_function(operation.name(), |bencher| {
             bencher.iter(|| decode_all(black_box(&received)))
         });

@@ -25,7 +25,9 @@ use std::time::Duration;
 pub fn list_tests(names: impl IntoIterator<Item = impl Display>) -> bool {
     let has = |flag| env::args().any(|argument| argument == flag);
     if has("--list") && !has("--ignored") {
-        names.into_iter().for_each(|name| println!("{name}: test"));
+        for name in names {
+            println!("{name}: test");
+        }
     }
     has("--list")
 }

@@ -78,7 +78,9 @@ impl Machine {
     /// Creates a persistent znode.
     pub fn create(&mut self, path: &str, data: &[u8]) {
         let acl = Some(vec![OPEN]);
-        let (kind, path, data) = (CreateKind::Create, Some(path), Some(data));
+        let kind = CreateKind::Create;
+        let path = Some(path);
+        let data = Some(data);
         self.run(&Request::Create(Create {
             kind,
             path,

@@ -120,7 +120,8 @@ impl Report {
         let (values, steals): (Vec<_>, Vec<_>) = undisturbed(rounds.iter().copied(), |(_, steal)| steal.unwrap_or(0.0))
             .into_iter()
             .unzip();
-        let (spread, steals) = (Spread::of(&values), steals.into_iter().collect::<Option<Vec<_>>>());
+        let spread = Spread::of(&values);
+        let steals = steals.into_iter().collect::<Option<Vec<_>>>();
         Some((
             spread,
             steals.map_or(spread.to_string(), |steals| {
@@ -189,7 +190,8 @@ impl Spread {
     pub fn of(values: &[f64]) -> Self {
         let mut sorted = values.to_vec();
         sorted.sort_by(f64::total_cmp);
-        let (count, middle) = (sorted.len(), sorted.len() / 2);
+        let count = sorted.len();
+        let middle = sorted.len() / 2;
         assert!(count > 0, "a spread needs at least one value");
         let median = if count % 2 == 1 {
             sorted[middle]

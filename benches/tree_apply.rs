@@ -182,7 +182,8 @@ fn one_size(count: u32, copies: u32, rate_steps: u32) {
     let mut machines: Vec<Machine> = (0..copies).map(|_| grow(count, &mut longest)).collect();
     let resident = (resident_bytes() - before) as f64 / f64::from(count) / f64::from(copies);
     // One znode in a thousand is a parent. The parents' memory is included, and their paths are not subtracted.
-    let (name, whole) = ("n00000000".len(), path(0).len());
+    let name = "n00000000".len();
+    let whole = path(0).len();
     let beside = |path_len: usize| resident - (path_len + DATA.len()) as f64;
     let rates = rates(&mut machines[0], count, rate_steps)
         .map(|rate| format!("{rate:.0}"))
@@ -227,7 +228,10 @@ fn million_children(count: u32) {
         &longest,
     );
     let (listing, total) = machine.tree.listing_begin("/crowd").expect("it was made");
-    let (mut names, mut whole, mut longest, mut is_going_on) = (0, Duration::ZERO, LongestSteps::default(), true);
+    let mut names = 0;
+    let mut whole = Duration::ZERO;
+    let mut longest = LongestSteps::default();
+    let mut is_going_on = true;
     while is_going_on {
         let step = timed(|| {
             is_going_on = machine

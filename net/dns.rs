@@ -105,7 +105,9 @@ impl Resolver {
             Some(address) => vec![SocketAddr::new(address, port)],
             None => self.known.addresses.get(&self.pool, host, Purpose::Connect).await?,
         };
-        addresses.iter_mut().for_each(|address| address.set_port(port));
+        for address in addresses.iter_mut() {
+            address.set_port(port);
+        }
         addresses.sort_by_key(SocketAddr::is_ipv6);
         Ok(addresses)
     }
@@ -247,7 +249,8 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
 
     /// Starts a lookup. It runs even if the returned future is dropped.
     fn start(self: &Arc<Self>, pool: &ThreadPool, name: &str) -> impl Future<Output = Answer<T>> + use<T> {
-        let ((sender, answer), owned) = (oneshot::channel(), name.to_owned());
+        let (sender, answer) = oneshot::channel();
+        let owned = name.to_owned();
         let now = runtime::now();
         self.update(name, |known| {
             (known.running_since, known.requested_at) = (known.running_since.or(Some(now)), Some(now))
@@ -289,7 +292,9 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
 
 impl<T: Clone> Remembered<T> {
     fn record(&mut self, answer: &Answer<T>) {
-        (self.running_since, self.finished_at, self.error) = (None, Some(runtime::now()), answer.clone().err());
+        self.running_since = None;
+        self.finished_at = Some(runtime::now());
+        self.error = answer.clone().err();
         match answer {
             Ok(answer) => (self.answer, self.is_withdrawn) = (Some(answer.clone()), false),
             Err(error) => self.is_withdrawn |= matches!(error, LookupError::NoSuchHost(_)),
@@ -353,7 +358,8 @@ mod tests {
     fn a_withdrawn_answer_is_dialled_but_not_trusted() {
         static NEXT: Mutex<Option<Answer<u8>>> = Mutex::new(None);
         let lookups = Lookups::new(|_| NEXT.lock().unwrap().clone().unwrap());
-        let (pool, executor) = (ThreadPool::serial("test"), Executor::new(None).unwrap());
+        let pool = ThreadPool::serial("test");
+        let executor = Executor::new(None).unwrap();
         let after = async |answer: Answer<u8>| {
             *NEXT.lock().unwrap() = Some(answer);
             drop(lookups.start(&pool, "a").await);
@@ -399,7 +405,9 @@ mod tests {
     fn remembered_lookups_are_bounded() {
         let lookups = Lookups::new(|_| Ok(()));
         lookups.update("member", |known| known.is_member = true);
-        (0..REMEMBERED_MAX).for_each(|name| lookups.update(&name.to_string(), |known| known.record(&Ok(()))));
+        for name in 0..REMEMBERED_MAX {
+            lookups.update(&name.to_string(), |known| known.record(&Ok(())));
+        }
         assert!(lookups.lock().len() == 2 && lookups.remembered("member").is_member);
     }
 

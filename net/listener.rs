@@ -107,7 +107,8 @@ impl Listener {
     /// # Errors
     /// As for [`bind`](Listener::bind), if an address is in use or none is local.
     pub fn bind_each(at: &[SocketAddr], options: &ListenOptions, pool: &Rc<Pool>) -> io::Result<Vec<Listener>> {
-        let (mut listeners, mut missing) = (Vec::new(), None);
+        let mut listeners = Vec::new();
+        let mut missing = None;
         for address in at {
             match Listener::bind(ListenAddress::At(scope::complete(*address)?), options, pool) {
                 Ok(listener) => listeners.push(listener),

@@ -295,7 +295,8 @@ impl fmt::Display for SnapshotError {
                 )
             }
             SnapshotError::NoneReadable { dir, causes } => {
-                let (count, dir) = (causes.len(), dir.display());
+                let count = causes.len();
+                let dir = dir.display();
                 write!(
                     f,
                     "none of the {count} snapshots in {dir} can be read: restore one from a backup"

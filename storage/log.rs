@@ -414,7 +414,8 @@ impl<D: Disk> Log<D> {
             index: chunk.home.index,
             offset: chunk.end(),
         };
-        let (last_seq, count) = (chunk.last_seq, chunk.count);
+        let last_seq = chunk.last_seq;
+        let count = chunk.count;
         let written = chunk
             .file
             .write_durable(chunk.buffer, len, chunk.file_offset, wait)

@@ -99,7 +99,9 @@ fn repair_saves_the_readable_data_after_a_lost_page() {
 fn pages_below_the_snapshot_do_not_matter() {
     let disk = written();
     let from = prev_seq(&disk, 3);
-    (0..SEGMENT_LEN / 4096).for_each(|page| disk.lose_page(&path(1), page * 4096));
+    for page in 0..SEGMENT_LEN / 4096 {
+        disk.lose_page(&path(1), page * 4096);
+    }
     let (log, _, seen) = open_from(&disk, from + 1).unwrap();
     assert_eq!(seen, expected(from + 2..=LAST));
     assert_eq!(block_on(log.purge_before(from + 1)).unwrap(), 2);
@@ -114,7 +116,8 @@ fn pages_below_the_snapshot_do_not_matter() {
 fn an_open_log_stays_writable_and_readable_around_a_lost_page() {
     let disk = written();
     let (log, ..) = open(&disk);
-    let (second, third) = (prev_seq(&disk, 2), prev_seq(&disk, 3));
+    let second = prev_seq(&disk, 2);
+    let third = prev_seq(&disk, 3);
     disk.lose_page(&path(2), 9 * 4096);
     let mut cursor = log.read_after(0).unwrap();
     let error = loop {
@@ -172,7 +175,8 @@ fn a_log_is_identified_by_its_newest_readable_header() {
 
 #[test]
 fn a_snapshot_with_a_lost_page_falls_back_to_the_previous_one() {
-    let (disk, dir) = (MemDisk::new(), Path::new("/snap"));
+    let disk = MemDisk::new();
+    let dir = Path::new("/snap");
     block_on(disk.create_dir(dir)).unwrap();
     for seq in [1, 2] {
         block_on(async {
@@ -208,7 +212,8 @@ fn a_snapshot_with_a_lost_page_falls_back_to_the_previous_one() {
 
 #[test]
 fn a_register_opens_unless_both_slots_are_lost() {
-    let (disk, path) = (MemDisk::new(), Path::new("/register"));
+    let disk = MemDisk::new();
+    let path = Path::new("/register");
     block_on(disk.create_dir(Path::new("/"))).unwrap();
     let (register, _) = block_on(Register::open(&disk, path)).unwrap();
     for value in [b"one", b"two"] {
@@ -269,7 +274,8 @@ fn a_file_truncated_during_a_read_is_reported_as_damaged() {
         let mut cursor = log.read_after(0).unwrap();
         assert_eq!(cursor.next().unwrap(), Some((1, &[1; 1000][..])));
         drop(log);
-        let (mut shown, mut lost) = (0, 0);
+        let mut shown = 0;
+        let mut lost = 0;
         let visit = |seq, payload: &[u8]| {
             shown = seq;
             if seq == 3 {

@@ -56,7 +56,8 @@ pub fn read<D: Disk>(disk: &D, path: &Path) -> io::Result<Contents> {
 /// # Errors
 /// A system call failed. The file then holds this value or the previous one.
 pub async fn save<D: Disk>(disk: &D, dir: &Path, name: &str, value: &[u8]) -> io::Result<()> {
-    let (tmp, bytes) = (dir.join(format!("{name}.tmp")), encode(value));
+    let tmp = dir.join(format!("{name}.tmp"));
+    let bytes = encode(value);
     let file = disk.open(&tmp, OpenMode::Fresh, Strategy::Buffered).await?;
     file.allocate(bytes.len() as u64).await?;
     write_padded(&file, &bytes, 0).await?;
@@ -136,7 +137,9 @@ mod tests {
 
     #[test]
     fn a_saved_value_survives_a_crash_and_a_failed_save() {
-        let (disk, dir, path) = (MemDisk::new(), Path::new("/data"), Path::new("/data/file"));
+        let disk = MemDisk::new();
+        let dir = Path::new("/data");
+        let path = Path::new("/data/file");
         block_on(disk.create_dir(dir)).unwrap();
         assert_eq!(read(&disk, path).unwrap(), Contents::Missing);
         for value in [&[7; 3 * BLOCK][..], b"", b"short"] {
@@ -153,7 +156,8 @@ mod tests {
         let value = [7; BLOCK];
         let bytes = encode(&value);
         for at in (0..bytes.len()).step_by(BLOCK) {
-            let (mut zeroed, mut flipped) = (bytes.clone(), bytes.clone());
+            let mut zeroed = bytes.clone();
+            let mut flipped = bytes.clone();
             zeroed[at..at + BLOCK].fill(0);
             flipped[at + 20] ^= 0x80;
             assert_eq!(

@@ -113,7 +113,8 @@ impl Disk for OsDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         unblock(move || fs::rename(from, to)).await
     }
 
@@ -175,7 +176,8 @@ impl Disk for OsDisk {
     }
 
     async fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
-        let (path, text) = (path.to_owned(), text.to_owned());
+        let path = path.to_owned();
+        let text = text.to_owned();
         unblock(move || {
             let mut file = fs::File::create(path)?;
             file.write_all(text.as_bytes())?;
@@ -300,7 +302,9 @@ fn sync_parent(dir: &Path) -> io::Result<()> {
 
 /// Opens a file for writing, and locks it if it is a segment.
 async fn open_file(path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<(fs::File, Option<SegmentLock>)> {
-    let (path, is_fresh, mut options) = (path.to_owned(), open == OpenMode::Fresh, fs::OpenOptions::new());
+    let path = path.to_owned();
+    let is_fresh = open == OpenMode::Fresh;
+    let mut options = fs::OpenOptions::new();
     options
         .read(true)
         .write(true)

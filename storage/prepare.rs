@@ -120,7 +120,8 @@ impl<D: Disk> Log<D> {
 
     /// Returns the free space that [`prepare_next`](Log::prepare_next) would take. It takes none if it can reuse a spare.
     pub fn next_allocation_bytes(&self) -> u64 {
-        let (state, len) = (self.state.borrow(), self.next_len_wanted());
+        let state = self.state.borrow();
+        let len = self.next_len_wanted();
         let has_spare = len == self.options.segment_len && !state.spares.is_empty();
         if has_spare || self.has_next(&state) { 0 } else { len }
     }

@@ -288,7 +288,8 @@ pub fn fuzz_record(bytes: &[u8]) {
     let mut sealed = bytes.to_vec();
     let end_chain = fuzz_seal(0, &mut sealed);
     let home = SegmentId { salt: 1, index: 1 };
-    let (len, count) = (bytes.len() as u32, u32::from(*count));
+    let len = bytes.len() as u32;
+    let count = u32::from(*count);
     let batch = Batch {
         home,
         durable: Position::default(),

@@ -448,7 +448,8 @@ fn group_segments<D: Disk>(
     mut files: Vec<SegmentFile>,
     from_seq: u64,
 ) -> Result<SegmentGroups, LogScanError> {
-    let (mut used, mut unused): (Vec<(SegmentFile, Header)>, _) = (Vec::new(), Vec::new());
+    let mut used: Vec<(SegmentFile, Header)> = Vec::new();
+    let mut unused = Vec::new();
     while let Some(candidate) = files.pop() {
         if let Some((_, newer)) = used.last() {
             if newer.prev_seq <= from_seq {
@@ -583,7 +584,8 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         newer: Option<&Header>,
     ) -> Result<End, LogScanError> {
         let mut cursor = Cursor::start(header);
-        let (mut last, mut last_at) = ((0, 0), cursor.offset);
+        let mut last = (0, 0);
+        let mut last_at = cursor.offset;
         let cut_at = newer.and_then(Header::cut_at);
         let (bad_offset, torn_end) = loop {
             if cut_at.is_some_and(|cut_at| cursor.offset >= cut_at) {
@@ -593,7 +595,8 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
                 Next::Batch { batch, records, behind } => {
                     self.visit_records(file, records, || check_readable(file, bytes, cursor.offset))?;
                     self.report(behind.offset, false);
-                    (last, last_at) = ((batch.count, batch.flags), cursor.offset);
+                    last = (batch.count, batch.flags);
+                    last_at = cursor.offset;
                     cursor = behind;
                     if batch.flags & FLAG_CLOSES != 0 {
                         break (cursor.offset, None);
@@ -693,7 +696,9 @@ fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeq
     }
     let oldest = &used[0].header;
     let salt = oldest.home.salt;
-    let (mut prev_index, mut prev_seq, mut cut_at) = (oldest.prev_index(), oldest.prev_seq, oldest.cut_at());
+    let mut prev_index = oldest.prev_index();
+    let mut prev_seq = oldest.prev_seq;
+    let mut cut_at = oldest.cut_at();
     for file in lower.iter().rev() {
         if file.index > prev_index {
             continue; // Dropped by a truncation.

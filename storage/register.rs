@@ -143,7 +143,8 @@ impl<D: Disk> Register<D> {
             if self.closed.replace(true) {
                 return Err(RegisterError::Closed);
             }
-            let (number, mut block) = (self.number.get(), vec![0; BLOCK]);
+            let number = self.number.get();
+            let mut block = vec![0; BLOCK];
             encode(number, self.value().as_deref(), &mut block);
             rewrite(&self.file, &block, offset_of(number))
                 .await
@@ -260,7 +261,8 @@ fn decode(bytes: &[u8], place: usize) -> SlotStatus {
     if u32_at(slot, 8) != VERSION {
         return SlotStatus::Version(u32_at(slot, 8));
     }
-    let (number, len) = (u64_at(slot, 16), u32_at(slot, 24) as usize);
+    let number = u64_at(slot, 16);
+    let len = u32_at(slot, 24) as usize;
     let Some(value) = slot.get(VALUE_AT..VALUE_AT + len).filter(|_| len <= VALUE_LEN_MAX) else {
         return SlotStatus::Nothing;
     };

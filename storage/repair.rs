@@ -116,9 +116,11 @@ impl<D: Disk> Repairer<'_, D> {
 
     /// Saves the bytes of a segment after `keep`, then wipes them.
     async fn cut_within(&self, index: u64, keep: u64) -> Result<PathBuf, RepairError> {
-        let (path, saved) = (self.path(index), self.saved_path(index, keep).await?);
+        let path = self.path(index);
+        let saved = self.saved_path(index, keep).await?;
         let map = self.disk.map(&path).map_err(io("map", &path))?;
-        let (tail, len) = (map[block_down(keep) as usize..keep as usize].to_vec(), map.len() as u64);
+        let tail = map[block_down(keep) as usize..keep as usize].to_vec();
+        let len = map.len() as u64;
         if map.lost().is_some() {
             // This page was readable a moment ago. The next repair finds the new damage and truncates before it.
             return Err(io("read", &path)(std::io::Error::other(UNREADABLE)));

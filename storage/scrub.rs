@@ -90,7 +90,8 @@ impl DurableSegment {
         let end = self.cut_at.or(self.open_end);
         let mut file = target.open(end, on_read)?;
         let header = self.verify_header(&mut file, previous)?;
-        let (mut cursor, limit) = (Cursor::start(&header), end.unwrap_or(header.segment_len));
+        let mut cursor = Cursor::start(&header);
+        let limit = end.unwrap_or(header.segment_len);
         while end.is_none_or(|end| cursor.offset < end) {
             let records_at = cursor.offset + BATCH_HEADER_LEN as u64;
             let batch = Batch::decode(cursor.offset, file.read(cursor.offset..limit.min(records_at))?);

@@ -320,7 +320,8 @@ pub fn fuzz_segment(bytes: &[u8]) {
     }
     .encode(&mut image);
     image.extend_from_slice(bytes);
-    let (mut at, mut chain) = (BLOCK, 0);
+    let mut at = BLOCK;
+    let mut chain = 0;
     while let Some(fields) = image.get(at..at + BATCH_HEADER_LEN) {
         let [len, count, flags] = [48, 52, 56].map(|field| record::u32_at(fields, field));
         let durable = Position {
@@ -340,7 +341,8 @@ pub fn fuzz_segment(bytes: &[u8]) {
             end_chain,
         }
         .encode(at as u64, &mut image[at..]);
-        (at, chain) = (end.next_multiple_of(record::ALIGN), end_chain);
+        at = end.next_multiple_of(record::ALIGN);
+        chain = end_chain;
     }
     fuzz_walk(&image);
 }

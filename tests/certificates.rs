@@ -107,9 +107,9 @@ impl Authority {
             .open(self.path("index.txt"))
             .expect("the test directory is writable");
         for (how, names) in [("-valid", valid), ("-revoke", revoked)] {
-            names
-                .iter()
-                .for_each(|name| self.openssl(format!("ca -config ca.cnf {how} {name}.crt")));
+            for name in names.iter() {
+                self.openssl(format!("ca -config ca.cnf {how} {name}.crt"));
+            }
         }
         self.openssl("ca -config ca.cnf -gencrl -out list.pem");
         self.openssl("crl -in list.pem -outform DER -out ca.crl");

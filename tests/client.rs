@@ -243,7 +243,9 @@ impl Reply {
     /// Splits a frame into the reply header and the body.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
-        let (xid, zxid, err) = (reader.int()?, reader.long()?, reader.int()?);
+        let xid = reader.int()?;
+        let zxid = reader.long()?;
+        let err = reader.int()?;
         Some(Self {
             xid,
             zxid,

@@ -55,7 +55,8 @@ pub fn exchange(address: SocketAddr, request: &[u8]) -> Response {
 /// # Errors
 /// The connection fails, or the response is not HTTP.
 pub fn try_exchange(address: SocketAddr, request: &[u8]) -> io::Result<Response> {
-    let (mut stream, mut answer) = (TcpStream::connect(address)?, Vec::new());
+    let mut stream = TcpStream::connect(address)?;
+    let mut answer = Vec::new();
     stream.set_read_timeout(Some(LIMIT))?;
     stream.write_all(request)?;
     stream.read_to_end(&mut answer)?;

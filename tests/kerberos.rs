@@ -40,9 +40,8 @@ impl Realm {
     /// See `start`.
     pub fn with_tickets_for(life: &str) -> Self {
         let directory = TempDir::with_prefix("ringkeeper-realm-").expect("a temporary directory can be made");
-        let (address, path) = (free_address(), |name: &str| {
-            directory.path().join(name).display().to_string()
-        });
+        let address = free_address();
+        let path = |name: &str| directory.path().join(name).display().to_string();
         let client = format!(
             "[libdefaults]\ndefault_realm = {REALM}\nudp_preference_limit = 1\ndns_lookup_kdc = false\nrdns = false\n\
              dns_canonicalize_hostname = false\n[realms]\n{REALM} = {{\n kdc = {address}\n}}\n"

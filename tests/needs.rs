@@ -63,7 +63,9 @@ pub fn program(name: impl AsRef<OsStr>) -> Command {
 
 /// Stops the test if one of the programs that its scripts run is missing.
 pub fn programs(names: &[&str]) {
-    names.iter().for_each(|name| drop(program(name)));
+    for name in names.iter() {
+        drop(program(name));
+    }
 }
 
 /// Stops the test unless it runs as root.

@@ -102,13 +102,17 @@ impl Network {
             switch,
             hosts: (1..=count).map(host).collect(),
         };
-        network.hosts.iter().for_each(|host| network.connect(host));
+        for host in network.hosts.iter() {
+            network.connect(host);
+        }
         network.heal();
         network
     }
 
     fn connect(&self, host: &Host) {
-        let (number, ethernet, holder) = (host.number, host.ethernet(), host.namespace.process_id());
+        let number = host.number;
+        let ethernet = host.ethernet();
+        let holder = host.namespace.process_id();
         let peer = format!("peer name wire address {ethernet} netns {holder}");
         ip(&self.switch, &format!("link add port{number} type veth {peer}"));
         ip(&self.switch, &format!("link set port{number} master switch up"));
@@ -172,7 +176,8 @@ mod tests {
     fn a_cut_affects_only_one_direction() {
         within(2, |network| {
             let hosts = network.hosts();
-            let (one, other) = (socket(&hosts[0]), socket(&hosts[1]));
+            let one = socket(&hosts[0]);
+            let other = socket(&hosts[1]);
             let heard = |socket: &UdpSocket| {
                 let mut word = [0; 8];
                 let len = socket.recv(&mut word).expect("a datagram arrives");

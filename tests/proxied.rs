@@ -84,7 +84,8 @@ impl<S: Read + Write> Proxied<S> {
         let (response, extension) = frame.split_at(RESPONSE_LEN);
         let granted = ConnectResponse::decode(response).expect("a ConnectResponse");
         let mut welcome = Reader::new(extension.strip_prefix(MAGIC).expect("a ProxyWelcome"));
-        let (zxid, replays_after) = (welcome.long().expect("a zxid"), welcome.long().expect("a floor"));
+        let zxid = welcome.long().expect("a zxid");
+        let replays_after = welcome.long().expect("a floor");
         let handshake = Handshake {
             session_id: granted.session_id,
             password: Some(granted.password),
@@ -148,14 +149,14 @@ impl<S: Read + Write> Proxied<S> {
             (opcode::EXISTS, exist),
             (opcode::GET_CHILDREN, child),
         ] {
-            paths
-                .iter()
-                .for_each(|path| _ = self.call(op, &Writer::new().string(path).byte(1).done()));
+            for path in paths.iter() {
+                _ = self.call(op, &Writer::new().string(path).byte(1).done());
+            }
         }
         for (mode, paths) in [(0, persistent), (1, recursive)] {
-            paths
-                .iter()
-                .for_each(|path| _ = self.call(opcode::ADD_WATCH, &Writer::new().string(path).int(mode).done()));
+            for path in paths.iter() {
+                _ = self.call(opcode::ADD_WATCH, &Writer::new().string(path).int(mode).done());
+            }
         }
         self.sync().1
     }

@@ -130,7 +130,8 @@ impl Proxy {
 
     /// Returns the labels and the value of each sample of a metric, which is named without `ringkeeper_proxy_`.
     pub fn samples(&self, name: &str) -> Vec<(String, u64)> {
-        let (text, name) = (self.get("/metrics").1, format!("ringkeeper_proxy_{name}"));
+        let text = self.get("/metrics").1;
+        let name = format!("ringkeeper_proxy_{name}");
         assert!(
             text.contains(&format!("# TYPE {name} ")),
             "{name} is missing in\n{text}"

@@ -189,7 +189,8 @@ fn conclude(ensemble: &mut Ensemble, load: Load, promises: Guarantees) {
         left.is_empty(),
         "ephemerals remain after their sessions were closed: {left:?}"
     );
-    let (calls, writes) = (history.calls.len(), history.acknowledged());
+    let calls = history.calls.len();
+    let writes = history.acknowledged();
     println!(
         "  {calls} calls, {writes} writes acknowledged, {} znodes at the end",
         end.nodes.len()

@@ -79,7 +79,8 @@ impl Transcript {
     }
 
     fn parse(binary: PathBuf, text: &str) -> Transcript {
-        let (mut examples, mut is_console) = (VecDeque::<(String, String)>::new(), false);
+        let mut examples = VecDeque::<(String, String)>::new();
+        let mut is_console = false;
         for line in text.lines() {
             if line.starts_with("```") {
                 is_console = line == "```console";

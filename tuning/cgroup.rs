@@ -29,11 +29,9 @@ fn memory_limit() -> io::Result<u64> {
     let mut lowest = u64::MAX;
     for folder in folders(&try_read_text(Path::new(GROUPS))?, "memory") {
         let read = |file| try_read_text(&folder.join(file));
-        let (max, high, v1) = (
-            read("memory.max")?,
-            read("memory.high")?,
-            read("memory.limit_in_bytes")?,
-        );
+        let max = read("memory.max")?;
+        let high = read("memory.high")?;
+        let v1 = read("memory.limit_in_bytes")?;
         // Only v1 has this line. It includes the groups that a container cannot see.
         let stat = if max.is_empty() {
             read("memory.stat")?

@@ -130,7 +130,8 @@ impl Registry<'_> {
 
     /// Claims those of the plan's cores that are free.
     fn claim(self, machine: &Machine, plan: &Plan) -> io::Result<Claims> {
-        let (mut claims, mut held) = (Claims::default(), Vec::new());
+        let mut claims = Claims::default();
+        let mut held = Vec::new();
         for cpu in pinned_cpus(plan) {
             let core = core_of(machine, cpu);
             if held.contains(&core) {

@@ -297,9 +297,9 @@ fn plan_within_quota(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, Pl
         Layout::Explicit(groups) => explicit(machine, wishes, groups, as_configured)?,
     };
     if let Some(spin_us) = wishes.spin_us {
-        plan.executors
-            .iter_mut()
-            .for_each(|executor| executor.spin_us = spin_us);
+        for executor in plan.executors.iter_mut() {
+            executor.spin_us = spin_us;
+        }
     }
     plan.disable_polling_on_shared_cpus();
     plan.check(machine, wishes.has_peers);

@@ -80,7 +80,8 @@ fn paced(count: usize, rest: Duration) -> usize {
 /// # Errors
 /// A file cannot be created, written or synced.
 pub fn sync(directory: &Path, files: usize, rest: Duration) -> io::Result<Percentiles> {
-    let (together, rest) = (Barrier::new(files), rest.min(REST_MAX));
+    let together = Barrier::new(files);
+    let rest = rest.min(REST_MAX);
     thread::scope(|scope| {
         let others: Vec<_> = (1..files)
             .map(|_| scope.spawn(|| sync_one(directory, &together, rest)))
@@ -302,7 +303,8 @@ mod tests {
     #[test]
     fn every_probe_returns_measurements() {
         let rest = Duration::from_micros(100);
-        let (sync, round_trip) = (sync(&std::env::temp_dir(), 2, rest).unwrap(), round_trip(rest).unwrap());
+        let sync = sync(&std::env::temp_dir(), 2, rest).unwrap();
+        let round_trip = round_trip(rest).unwrap();
         let WakeUps { sleep_late, thread } = wake_ups();
         for times in [sync, round_trip, fan_out(10).unwrap(), sleep_late, thread] {
             assert!(Duration::ZERO < times.p99 && times.p50 <= times.p99, "{times:?}");

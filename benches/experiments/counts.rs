@@ -80,7 +80,8 @@ fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<[Option
 
 /// Runs a load and returns how much `count` grew between the first measured request and the last.
 fn counted(trial: &Trial<'_>, load: &Load, count: impl Fn() -> io::Result<f64>) -> io::Result<(MixResult, f64)> {
-    let (phase, before) = (Cell::new(0), OnceCell::new());
+    let phase = Cell::new(0);
+    let before = OnceCell::new();
     let outcomes = trial.run(load, &|| {
         phase.set(phase.get() + 1);
         if phase.get() == MEASURING {
@@ -112,7 +113,8 @@ fn switches(server: &Server) -> io::Result<f64> {
 
 /// Returns how often `event` occurs in all `servers` per reply, or `None` if `perf` is missing or lacks permission.
 pub(super) fn events(trial: &Trial<'_>, load: &Load, servers: &[Server], event: &str) -> io::Result<Option<f64>> {
-    let (phase, counter) = (Cell::new(0), RefCell::new(None));
+    let phase = Cell::new(0);
+    let counter = RefCell::new(None);
     let outcomes = trial.run(load, &|| {
         phase.set(phase.get() + 1);
         if phase.get() == MEASURING {
@@ -240,7 +242,9 @@ pub fn steps(operation: &str, count: u32) {
     const DATA: [u8; 100] = [b'x'; 100];
     let mut machine = Machine::new();
     let path = |number: u32| format!("/node-{number:08}");
-    (0..NODES).for_each(|number| machine.create(&path(number), &DATA));
+    for number in 0..NODES {
+        machine.create(&path(number), &DATA);
+    }
     for step in 0..count {
         match operation {
             "get" => assert_eq!(machine.read(&path(step % NODES)), DATA.len()),

@@ -38,7 +38,8 @@ impl Drop for Member {
 pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
     let (_members, endpoints) = start(trial)?;
     for operation in ["set", "get"] {
-        let (sessions, outstanding) = (trial.setup.sessions, trial.setup.outstanding);
+        let sessions = trial.setup.sessions;
+        let outstanding = trial.setup.outstanding;
         let steal = StealTimer::start();
         let [rate, _, p99, ..] = load(trial, &endpoints, operation, sessions, outstanding)?;
         trial.add(&format!("{operation}, 100 B: 1/s"), rate);

@@ -91,7 +91,8 @@ fn measure_clients_of_survivors(trial: &mut Trial<'_>) -> io::Result<()> {
         let mut leader = members.swap_remove(find(&members, "leader")?);
         // After the first kill, only the restarted member is cold.
         let warm_up = trial.program.warm_up(trial.setup.warm_up) / if kill == 0 { 1 } else { KILLS };
-        let (pace, load) = (Pace::Outstanding(1), trial.load(&members, "set"));
+        let pace = Pace::Outstanding(1);
+        let load = trial.load(&members, "set");
         let load = Load {
             sessions: SESSIONS,
             pace,

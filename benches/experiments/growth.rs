@@ -71,7 +71,8 @@ fn grow(trial: &mut Trial<'_>, what: &'static str, size: usize, change: impl FnO
         },
         &|| {},
     )? {
-        let (mix, seconds) = (outcome.mix.to_string(), outcome.elapsed().as_secs_f64());
+        let mix = outcome.mix.to_string();
+        let seconds = outcome.elapsed().as_secs_f64();
         let p99 = outcome.quantile(0.99).as_secs_f64() * 1e3;
         trial.add_point(
             &format!("{mix} by {what}, 1/s"),

@@ -62,7 +62,8 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 }
 
 fn gets_during_sets(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
-    let (pace, warm_up) = (Pace::Even(MIXED_RATE), trial.setup.warm_up / 10);
+    let pace = Pace::Even(MIXED_RATE);
+    let warm_up = trial.setup.warm_up / 10;
     let load = Load {
         sessions: MIXED_SESSIONS,
         pace,

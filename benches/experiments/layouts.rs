@@ -55,7 +55,8 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 
 /// Returns the names and the settings of the layouts that fit on `cpus`.
 fn layouts(cpus: &[usize]) -> Vec<(String, String)> {
-    let (first, last) = (cpus[0], cpus[cpus.len() - 1]);
+    let first = cpus[0];
+    let last = cpus[cpus.len() - 1];
     let one = format!("ringkeeper.layout=replica+log+serve={last}");
     let mut layouts = vec![("one executor, sleeping".to_owned(), format!("{one}\nringkeeper.spin=0"))];
     // By default, only the executors that poll use glommio.

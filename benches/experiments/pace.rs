@@ -142,7 +142,9 @@ impl<'r> Running<'r> {
         } else {
             0
         };
-        let (program, setup, members) = (self.program, self.setup, self.servers.len());
+        let program = self.program;
+        let setup = self.setup;
+        let members = self.servers.len();
         let trial = Trial {
             program,
             members,

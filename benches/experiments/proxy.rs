@@ -39,7 +39,8 @@ struct Route {
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
-    let (server, listen) = (servers[0].address(), free_address());
+    let server = servers[0].address();
+    let listen = free_address();
     let binary = match trial.program {
         Program::Ringkeeper(binary) | Program::Baseline(binary) => binary.clone(),
         _ => env::current_exe()?,
@@ -126,7 +127,8 @@ fn throughput(trial: &mut Trial<'_>, servers: &[Server], route: Route, mix: &str
     let (outcome, cpu) = trial
         .run_timed(&load(trial, servers, route, mix), route.process_id.as_slice())?
         .remove(0);
-    let (name, answered) = (format!("{mix}, {}", route.name), outcome.answered() as f64);
+    let name = format!("{mix}, {}", route.name);
+    let answered = outcome.answered() as f64;
     trial.add(&format!("{name}: 1/s"), answered / outcome.elapsed().as_secs_f64());
     if route.process_id.is_some() {
         trial.add(&format!("{name}: its CPU us each"), cpu.as_secs_f64() * 1e6 / answered);
@@ -138,7 +140,8 @@ fn throughput(trial: &mut Trial<'_>, servers: &[Server], route: Route, mix: &str
 fn idle_memory(trial: &mut Trial<'_>, servers: &[Server], route: Route) -> io::Result<()> {
     let process_id = route.process_id.expect("the route has a proxy");
     let resident_with = |idle| {
-        let (pace, resident) = (Pace::Outstanding(1), Cell::new(Ok(0)));
+        let pace = Pace::Outstanding(1);
+        let resident = Cell::new(Ok(0));
         let load = Load {
             sessions: 1,
             idle,
@@ -151,7 +154,8 @@ fn idle_memory(trial: &mut Trial<'_>, servers: &[Server], route: Route) -> io::R
     };
     // A proxy needs two descriptors for each client.
     let idle = trial.setup.idle / 2;
-    let (before, after) = (resident_with(0)?, resident_with(idle)?);
+    let before = resident_with(0)?;
+    let after = resident_with(idle)?;
     let each_kib = mebibytes(after.saturating_sub(before)) * 1024.0 / idle as f64;
     trial.add(&format!("RSS per idle client, {}: KiB", route.name), each_kib);
     Ok(())

@@ -48,8 +48,9 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
                 ("kazoo", kazoo.rate(used, time)?),
             ];
             if time == trial.setup.time {
-                done.iter()
-                    .for_each(|(library, rate)| trial.add(&format!("{used}: {library}, 1/s"), *rate));
+                for (library, rate) in done.iter() {
+                    trial.add(&format!("{used}: {library}, 1/s"), *rate);
+                }
             }
         }
     }
@@ -64,7 +65,8 @@ fn ours(server: &Server, used: &str, time: Duration) -> io::Result<f64> {
         port: address.port(),
     };
     let client = sockets::client(vec![address], SessionConfig::with_timeout(SESSION_MS));
-    let (begin, path) = (Instant::now(), format!("/bench/ours/{used}"));
+    let begin = Instant::now();
+    let path = format!("/bench/ours/{used}");
     let count = sockets::run(&client, async {
         let count = repeat(&client, used, &path, time).await;
         client.close().await;
@@ -75,7 +77,8 @@ fn ours(server: &Server, used: &str, time: Duration) -> io::Result<f64> {
 }
 
 async fn repeat(client: &Client, used: &str, path: &str, time: Duration) -> Result<u64, ClientError> {
-    let (begin, mut count) = (Instant::now(), 0);
+    let begin = Instant::now();
+    let mut count = 0;
     let lock = Lock::new(client, path, Mode::Exclusive, "bench");
     let mut queue = Queue::new(client, path, "bench");
     let mut topic = Topic::new(client, path, Retention::default());

@@ -45,7 +45,8 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 /// Adds the rate, the p99 and the CPU time of a saturating load.
 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
 pub(super) fn add(trial: &mut Trial<'_>, name: &str, outcome: &MixResult, cpu: Duration) {
-    let (answered, elapsed) = (outcome.answered() as f64, outcome.elapsed().as_secs_f64());
+    let answered = outcome.answered() as f64;
+    let elapsed = outcome.elapsed().as_secs_f64();
     trial.add(&format!("{name}: 1/s"), rate(outcome));
     trial.add_latencies(name, outcome, &[("p99", 0.99)]);
     trial.add(

@@ -73,7 +73,8 @@ fn measure(trial: &mut Trial<'_>, is_on: bool) -> io::Result<MixResult> {
     let outcome = trial
         .run(&load, &|| _ = before.replace((Instant::now(), bytes_read(&servers))))?
         .remove(0);
-    let (after, (began, before)) = (bytes_read(&servers)?, before.into_inner());
+    let after = bytes_read(&servers)?;
+    let (began, before) = before.into_inner();
     let least = after
         .iter()
         .zip(before?)
@@ -88,7 +89,8 @@ fn measure(trial: &mut Trial<'_>, is_on: bool) -> io::Result<MixResult> {
 }
 
 fn fill_segment(server: &Server) -> io::Result<()> {
-    let (mut session, value) = (Session::open(server.address()), vec![7; FILL_LEN]);
+    let mut session = Session::open(server.address());
+    let value = vec![7; FILL_LEN];
     let refused = |code| io::Error::other(format!("cannot fill a log segment: error {code:?}"));
     session.create("/fill", b"", 0).map_err(refused)?;
     (0..FILL_COUNT)

@@ -95,11 +95,9 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
             ..trial.load(&servers, "get")
         };
         let load = if port == "TLS" { by_tls(load) } else { load };
-        let (stop, address, before) = (
-            Arc::clone(&load.stop),
-            servers[0].address(),
-            servers[0].resident_bytes()?,
-        );
+        let stop = Arc::clone(&load.stop);
+        let address = servers[0].address();
+        let before = servers[0].resident_bytes()?;
         let measures = Arc::new(AtomicBool::new(false));
         let measuring = Arc::clone(&measures);
         let generator = thread::spawn(move || {

@@ -115,7 +115,8 @@ fn a_leader_replies_only_after_one_followers_sync() {
 
 #[test]
 fn a_late_acknowledgement_does_not_commit_the_next_write() {
-    let ((to_fast, mut fast), (to_slow, mut slow)) = (connected_pair().unwrap(), connected_pair().unwrap());
+    let (to_fast, mut fast) = connected_pair().unwrap();
+    let (to_slow, mut slow) = connected_pair().unwrap();
     let mut client = start_leader(working_log(), vec![to_fast, to_slow]);
     let first_ack = (set(1).len() as u64).to_be_bytes();
     client.write_all(&set(1)).unwrap();

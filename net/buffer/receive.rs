@@ -164,10 +164,13 @@ impl ReceiveBuffer {
             let mut block = self.pool.take_receive();
             let waiting = self.tail - self.head;
             block[..waiting].copy_from_slice(&self.block[self.head..self.tail]);
-            (self.block, self.head, self.tail) = (block, 0, waiting);
+            self.block = block;
+            self.head = 0;
+            self.tail = waiting;
         }
         if self.head == self.tail {
-            (self.head, self.tail) = (0, 0);
+            self.head = 0;
+            self.tail = 0;
         }
         if self.tail == self.block.len() {
             self.make_room();
@@ -215,7 +218,8 @@ impl ReceiveBuffer {
         }
         let stowed = self.bytes().to_vec();
         self.pool.give_receive(std::mem::replace(&mut self.block, stowed));
-        (self.head, self.tail) = (0, waiting);
+        self.head = 0;
+        self.tail = waiting;
     }
 }
 

@@ -87,7 +87,8 @@ impl ReplyBuffer {
         self.take_block();
         let start = self.small.len();
         self.small.extend_from_slice(&[0; HEADER_LEN]);
-        let (shared_before, shared_bytes_before) = (self.shared.len(), self.shared_bytes);
+        let shared_before = self.shared.len();
+        let shared_bytes_before = self.shared_bytes;
         ReplyFrame {
             buffer: self,
             start,
@@ -201,9 +202,9 @@ impl ReplyBuffer {
             self.shared = VecDeque::new();
         } else if self.small_sent >= COMPACT_MIN_BYTES && self.small_sent >= self.small.len() / 2 {
             self.small.drain(..self.small_sent);
-            self.shared
-                .iter_mut()
-                .for_each(|shared| shared.small_end -= self.small_sent);
+            for shared in self.shared.iter_mut() {
+                shared.small_end -= self.small_sent;
+            }
             self.small_sent = 0;
         }
     }
@@ -329,7 +330,8 @@ mod tests {
     #[test]
     fn raw_pieces_are_sent_in_order_whether_copied_or_shared() {
         for step in [1, 4096, 1 << 20] {
-            let (mut buffer, mut expected) = (ReplyBuffer::new(&Pool::new()), Vec::new());
+            let mut buffer = ReplyBuffer::new(&Pool::new());
+            let mut expected = Vec::new();
             for (nr, len) in [SHARED_MIN_BYTES, 3, 0, 20_000, 20_000, 7, 7].into_iter().enumerate() {
                 let piece = vec![u8::try_from(nr).unwrap(); len];
                 expected.extend_from_slice(&piece);
@@ -347,7 +349,8 @@ mod tests {
     #[test]
     fn small_and_large_values_are_sent_in_order() {
         for step in [1, 7, 4096, 5000, 1 << 20] {
-            let (mut buffer, mut expected) = (ReplyBuffer::new(&Pool::new()), Vec::new());
+            let mut buffer = ReplyBuffer::new(&Pool::new());
+            let mut expected = Vec::new();
             for values in [
                 &[10, 9000, SHARED_MIN_BYTES][..],
                 &[],
@@ -368,7 +371,8 @@ mod tests {
 
     #[test]
     fn a_dropped_frame_is_discarded() {
-        let (mut buffer, mut expected) = (ReplyBuffer::new(&Pool::new()), Vec::new());
+        let mut buffer = ReplyBuffer::new(&Pool::new());
+        let mut expected = Vec::new();
         fill(&mut buffer, &mut expected, &[10_000, 1]);
         let mut frame = buffer.frame();
         frame.shared_buffer(&Bytes::from(vec![1; 9000]));
@@ -385,7 +389,9 @@ mod tests {
         let mut buffer = ReplyBuffer::new(&Pool::new());
         let value = Bytes::from(vec![0; 64 << 20]);
         let mut frame = buffer.frame();
-        (0..32).for_each(|_| frame.shared_buffer(&value));
+        for _ in 0..32 {
+            frame.shared_buffer(&value);
+        }
         assert_eq!(frame.body_len(), 32 * (value.len() + 4));
         assert_eq!(frame.try_finish(), Err(ReplyTooLarge));
         assert!(buffer.is_empty());
@@ -408,7 +414,9 @@ mod tests {
 
     #[test]
     fn appending_between_partial_sends_keeps_the_order() {
-        let (mut buffer, mut expected, mut sent) = (ReplyBuffer::new(&Pool::new()), Vec::new(), Vec::new());
+        let mut buffer = ReplyBuffer::new(&Pool::new());
+        let mut expected = Vec::new();
+        let mut sent = Vec::new();
         for round in 0..200 {
             fill(&mut buffer, &mut expected, &[round * 37, SHARED_MIN_BYTES + round]);
             let mut slices = [IoSlice::new(&[]); 2];

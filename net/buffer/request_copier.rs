@@ -104,7 +104,9 @@ mod tests {
         let mut buffer = received(&frames_of(&bodies));
         let mut kept = RequestCopier::default();
         let mut next = || kept.body(buffer.next_frame(100_000).unwrap().unwrap(), 0);
-        let (first, second, large) = (next(), next(), next());
+        let first = next();
+        let second = next();
+        let large = next();
         assert_eq!(second.as_ptr() as usize - first.as_ptr() as usize, 100 + 4, "one copy");
         assert_eq!(large.len(), SHARED_COPY_MAX_BYTES + 1);
         assert!(large.is_unique(), "a large request has its own allocation");

@@ -102,7 +102,8 @@ impl Handshakes {
 
 /// Feeds received bytes to the handshake. Runs on the pool's thread, because signatures take up to a millisecond.
 fn advance(mut session: Session, mut received: Vec<u8>) -> HandshakeOutput {
-    let (mut outgoing, mut plain) = (Vec::new(), Vec::new());
+    let mut outgoing = Vec::new();
+    let mut plain = Vec::new();
     let (used, result) = session.decrypt(&mut received, &mut outgoing, &mut |bytes| {
         plain.extend_from_slice(bytes)
     });

@@ -97,7 +97,9 @@ fn a_slow_reader_gets_everything_in_order() {
     };
     let value = |nr: usize| Bytes::from(vec![u8::try_from(nr).unwrap(); 100_000 * (nr % 3) + 10]);
     let answers = with_peer(client, |connection, _| async move {
-        (0..VALUES / 2).for_each(|nr| answer(&connection, &value(nr)));
+        for nr in 0..VALUES / 2 {
+            answer(&connection, &value(nr));
+        }
         let mut flushed = Flushed::All;
         for _ in 0..1000 {
             flushed = connection.try_flush().unwrap();
@@ -108,7 +110,9 @@ fn a_slow_reader_gets_everything_in_order() {
             runtime::spawn(async move { connection.flush().await.unwrap() })
         };
         yield_now().await;
-        (VALUES / 2..VALUES).for_each(|nr| answer(&connection, &value(nr)));
+        for nr in VALUES / 2..VALUES {
+            answer(&connection, &value(nr));
+        }
         assert_eq!(connection.try_flush().unwrap(), Flushed::Underway);
         MAY_READ.wait();
         flushing.await;
@@ -134,7 +138,9 @@ fn close_wakes_the_reader_and_the_writer() {
         let _ = peer.read_to_end(&mut sink);
     };
     with_peer(client, |connection, mut inbox| async move {
-        (0..100).for_each(|_| answer(&connection, &Bytes::from(vec![0; 100_000])));
+        for _ in 0..100 {
+            answer(&connection, &Bytes::from(vec![0; 100_000]));
+        }
         let writer = {
             let connection = Rc::clone(&connection);
             runtime::spawn(async move { connection.flush().await })
@@ -177,7 +183,8 @@ fn a_flooding_peer_does_not_starve_other_tasks() {
     with_peer(client, |connection, mut inbox| async move {
         let received = Rc::new(Cell::new(0));
         let reader = {
-            let (connection, received) = (Rc::clone(&connection), Rc::clone(&received));
+            let connection = Rc::clone(&connection);
+            let received = Rc::clone(&received);
             runtime::spawn(async move {
                 while connection.receive(&mut inbox).await.unwrap() > 0 {
                     received.set(received.get() + inbox.bytes().len());
@@ -205,7 +212,9 @@ fn a_cancelled_flush_leaves_the_rest_to_the_next_one() {
         answers.len()
     };
     let received = with_peer(client, |connection, _| async move {
-        (0..100).for_each(|_| answer(&connection, &Bytes::from(vec![0; 100_000])));
+        for _ in 0..100 {
+            answer(&connection, &Bytes::from(vec![0; 100_000]));
+        }
         let cancelled = runtime::timeout(Duration::from_millis(5), connection.flush());
         assert!(cancelled.await.is_none());
         MAY_READ.wait();

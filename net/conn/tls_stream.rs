@@ -42,7 +42,8 @@ impl TlsStream {
     /// handshake.
     pub(super) fn new(session: Session, inbox: ReceiveBuffer, plain: &[u8]) -> TlsStream {
         let pool = inbox.pool();
-        let (outbox, mut rest) = (ReplyBuffer::new(pool), ReceiveBuffer::new(pool));
+        let outbox = ReplyBuffer::new(pool);
+        let mut rest = ReceiveBuffer::new(pool);
         rest.append(plain);
         let session = RefCell::new(session);
         TlsStream {
@@ -60,7 +61,8 @@ impl TlsStream {
     /// Decrypts received bytes into `plain`. Returns their count, `None` if more input is needed, or 0 at the end of
     /// the stream.
     pub(super) fn decrypt(&self, plain: &mut ReceiveBuffer) -> io::Result<Option<usize>> {
-        let (mut inbox, mut outbox) = (self.inbox.borrow_mut(), self.outbox.borrow_mut());
+        let mut inbox = self.inbox.borrow_mut();
+        let mut outbox = self.outbox.borrow_mut();
         let mut session = self.session.borrow_mut();
         let mut count = 0;
         while count < DECRYPT_MAX_BYTES {
@@ -86,7 +88,8 @@ impl TlsStream {
         if outbox.is_empty() && !plain.is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let used = plain.slices(&mut slices, ENCRYPT_MAX_BYTES);
-            let (mut session, mut inbox) = (self.session.borrow_mut(), self.inbox.borrow_mut());
+            let mut session = self.session.borrow_mut();
+            let mut inbox = self.inbox.borrow_mut();
             let mut count = 0;
             for slice in &slices[..used] {
                 outbox
@@ -101,7 +104,8 @@ impl TlsStream {
 
     /// Queues a `close_notify` alert for the peer.
     pub(super) fn end(&self) {
-        let (mut session, mut inbox) = (self.session.borrow_mut(), self.inbox.borrow_mut());
+        let mut session = self.session.borrow_mut();
+        let mut inbox = self.inbox.borrow_mut();
         // This fails if the keys are exhausted. The peer then sees the socket close instead.
         let _ = self
             .outbox

@@ -221,7 +221,10 @@ pub fn split_notification(received: &[u8]) -> Result<Split, FrameError> {
 /// If Java would drop the notification. The connection stays open.
 pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError> {
     let mut reader = Reader::new(body);
-    let (state, leader, zxid, round) = (reader.i32()?, reader.i64()?, reader.i64()?, reader.i64()?);
+    let state = reader.i32()?;
+    let leader = reader.i64()?;
+    let zxid = reader.i64()?;
+    let round = reader.i64()?;
     // The oldest servers send no epoch, so take it from the zxid.
     let epoch = if body.len() == LEN_WITHOUT_EPOCH {
         zxid >> 32
@@ -230,7 +233,9 @@ pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError>
     };
     let has_version = !matches!(body.len(), LEN_WITHOUT_EPOCH | LEN_WITHOUT_VERSION);
     let version = if has_version { reader.i32()? } else { 0 };
-    let (mut config, mut capabilities, mut ensemble) = (None, None, None);
+    let mut config = None;
+    let mut capabilities = None;
+    let mut ensemble = None;
     if version >= VERSION_WITH_CONFIG {
         let raw = reader.i32()?;
         let text = reader.take(usize::try_from(raw).map_err(|_| DecodeError::Length(raw))?)?;

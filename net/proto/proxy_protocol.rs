@@ -116,7 +116,8 @@ fn decode_body(family: u8, reader: &mut Reader<'_>) -> Option<Header> {
         FAMILY_TCP4 => array(reader).map(|octets| IpAddr::V4(Ipv4Addr::from(octets))),
         _ => array(reader).map(|octets: [u8; 16]| Ipv6Addr::from(octets).to_canonical()),
     };
-    let (client, server) = (address()?, address()?);
+    let client = address()?;
+    let server = address()?;
     let client = SocketAddr::new(client, u16::from_be_bytes(array(reader)?));
     let server = SocketAddr::new(server, u16::from_be_bytes(array(reader)?));
     let mut subject = None;

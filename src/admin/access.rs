@@ -251,7 +251,8 @@ mod tests {
 
     #[test]
     fn permissions_may_come_from_several_entries() {
-        let (one, other) = (perms::READ | perms::WRITE, perms::CREATE | perms::DELETE | perms::ADMIN);
+        let one = perms::READ | perms::WRITE;
+        let other = perms::CREATE | perms::DELETE | perms::ADMIN;
         let list = |id| AclList::new(&[Acl::new(one, "world", "anyone"), Acl::new(other, "digest", id)]);
         let bob = [Identity::new("digest", "bob:x")];
         assert!(grants_all(&Schemes::default(), &list("bob:x"), &bob));

@@ -172,7 +172,8 @@ fn name(route: Route) -> &'static str {
 }
 
 fn reject(config: &Config, (route, access): (Route, Access), caller: &Caller, denied: &Denied) -> AdminResponse {
-    let (status, reason) = (denied.status(access), denied.to_string());
+    let status = denied.status(access);
+    let reason = denied.to_string();
     match access {
         Access::Root => Entry::new(name(route), caller, config).failed(&reason),
         // A browser's first request has no password.

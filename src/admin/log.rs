@@ -78,7 +78,9 @@ async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, Admin
         )
     })?;
     let mut body = log_header().to_vec();
-    entries.iter().for_each(|(_, entry)| push_log_entry(entry, &mut body));
+    for (_, entry) in entries.iter() {
+        push_log_entry(entry, &mut body);
+    }
     let mut headers = vec![("last_zxid", format!("0x{:x}", upto.to_u64()))];
     headers.extend(synced_at.map(|time| ("synced_at", time.to_string())));
     if after > upto {

@@ -53,7 +53,8 @@ impl Entry {
 
     fn audit(&self, outcome: AuditOutcome) {
         let Some((settings, user)) = &self.audit else { return };
-        let (operation, ip) = (self.operation, Some(&*self.address));
+        let operation = self.operation;
+        let ip = Some(&*self.address);
         let event = AuditEvent {
             session: None,
             user,
@@ -72,7 +73,8 @@ impl Entry {
 
 /// Logs the rejection of a request for any other route.
 pub(super) fn rejected(caller: &Caller, denied: &Denied) {
-    let (address, reason) = (java_address(caller.address), denied.to_string());
+    let address = java_address(caller.address);
+    let reason = denied.to_string();
     if is_due(&address, &reason) {
         tracing::warn!(user = ?caller.names(true), ip = %address, "admin port: request rejected: {reason}");
     }

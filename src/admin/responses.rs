@@ -24,7 +24,8 @@ const DIGEST_VERSION: i32 = 2;
 pub(super) type Fields = Result<Value, String>;
 
 pub(super) fn configuration(admin: &AdminState, _: &StatusReport) -> Fields {
-    let (local, ensemble) = (&admin.config.local, &admin.config.ensemble);
+    let local = &admin.config.local;
+    let ensemble = &admin.config.ensemble;
     let dir = |dir: &PathBuf| dir.join("version-2").display().to_string();
     Ok(json!({
         "client_port": match local.client_port {
@@ -334,7 +335,8 @@ fn addresses(member: &MemberSpec, port: fn(&MemberAddress) -> u16) -> Value {
         .iter()
         .map(|each| format!("{}:{}", each.host, port(each)))
         .collect();
-    let (one, ports) = (all.first(), member.addresses.iter().map(port));
+    let one = all.first();
+    let ports = member.addresses.iter().map(port);
     json!({
         "empty": false,
         "all_addresses": all,

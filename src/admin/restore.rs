@@ -100,9 +100,9 @@ pub(super) async fn answer(
                 }
                 RestoreError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, Some(Counter::RestoreErrors)),
             };
-            counter
-                .into_iter()
-                .for_each(|counter| admin.shared.count_admin(counter));
+            for counter in counter {
+                admin.shared.count_admin(counter);
+            }
             entry.failed(&error.to_string());
             commands::failure(COMMAND, status, &error.to_string())
         }
@@ -123,7 +123,9 @@ async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zx
         .ok_or_else(|| RestoreError::Failed("the server is not responding".to_owned()))?
         .summary
         .zxid;
-    let (config, stop, entry) = (admin.config.clone(), admin.stop.clone(), entry.clone());
+    let config = admin.config.clone();
+    let stop = admin.stop.clone();
+    let entry = entry.clone();
     let (sender, result) = oneshot::channel();
     // A large tree takes a while. Unlike this future, the thread is not cancelled when the caller disconnects.
     let work = move || {

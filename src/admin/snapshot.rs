@@ -43,7 +43,8 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
     };
     match opened {
         Ok(copy) => {
-            let (zxid, len) = (format!("0x{:x}", copy.reader.seq()), copy.len.to_string());
+            let zxid = format!("0x{:x}", copy.reader.seq());
+            let len = copy.len.to_string();
             let answer = match query
                 .split('&')
                 .any(|pair| pair.eq_ignore_ascii_case("streaming=false"))

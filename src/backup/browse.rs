@@ -83,14 +83,17 @@ impl BackupBrowser {
             ..OwnerRules::default()
         };
         let found = state::load(backups, moment, TreeOptions { owners, digest: true }).map_err(BrowseError::Find)?;
-        found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in found.warnings.iter() {
+            tracing::warn!("{warning}");
+        }
         let tree = Arc::new(found.tree);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(BrowseError::Io)?;
         let address = listener.local_addr().map_err(BrowseError::Io)?;
         let secret: Arc<str> = self.secret.as_str().into();
         let accept = move || {
             for stream in listener.incoming().flatten() {
-                let (tree, secret) = (Arc::clone(&tree), Arc::clone(&secret));
+                let tree = Arc::clone(&tree);
+                let secret = Arc::clone(&secret);
                 // Errors are ignored: it is normal for a client to disconnect.
                 let serve = move || {
                     drop(
@@ -182,13 +185,11 @@ impl Connection<'_> {
     }
 
     fn answer(&mut self, request: &Request<'_>, writer: &mut Writer<'_>) -> Result<(), Code> {
-        let (schemes, who) = (
-            Schemes {
-                skip_acl: true,
-                ..Schemes::default()
-            },
-            [Identity::new("super", "")],
-        );
+        let schemes = Schemes {
+            skip_acl: true,
+            ..Schemes::default()
+        };
+        let who = [Identity::new("super", "")];
         let node = |path: &str| self.tree.readable(path, &who, &schemes);
         let op = request.op();
         match request {
@@ -214,7 +215,9 @@ impl Connection<'_> {
                 let node = node(&request.path)?;
                 let names = node.children();
                 writer.count(Some(names.len()));
-                names.for_each(|name| writer.string(Some(name)));
+                for name in names {
+                    writer.string(Some(name));
+                }
                 if op == OpCode::GetChildren2 {
                     encode_stat(&node.stat(), writer);
                 }

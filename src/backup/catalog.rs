@@ -160,7 +160,8 @@ pub fn read_consistently<T, E: From<DamagedFile>>(
 
 impl TimelineFiles {
     pub fn read(dir: &Path, record: Option<TimelineRecord>) -> Result<TimelineFiles, DamagedFile> {
-        let (name, files) = (file_name(dir), dir.join(VERSION_DIR));
+        let name = file_name(dir);
+        let files = dir.join(VERSION_DIR);
         let recorded = record.clone().unwrap_or_default();
         Ok(TimelineFiles {
             dir: dir.to_owned(),
@@ -233,7 +234,9 @@ impl BackupFile<SnapshotRecord> {
 
     /// Reads the file and computes a manifest record for it.
     pub fn measure(&self) -> io::Result<SnapshotRecord> {
-        let (mut file, mut hasher, mut len) = (buffered(&self.path)?, crc32fast::Hasher::new(), 0);
+        let mut file = buffered(&self.path)?;
+        let mut hasher = crc32fast::Hasher::new();
+        let mut len = 0;
         while let chunk @ [_, ..] = file.fill_buf()? {
             hasher.update(chunk);
             let chunk_len = chunk.len();
@@ -332,9 +335,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let files = dir.path().join("20261221T142233Z").join(VERSION_DIR);
         fs::create_dir_all(&files).unwrap();
-        ["log.1", "log.5", "snapshot.5"]
-            .iter()
-            .for_each(|name| fs::write(files.join(name), "").unwrap());
+        for name in ["log.1", "log.5", "snapshot.5"].iter() {
+            fs::write(files.join(name), "").unwrap();
+        }
         let read = |catalog: &Catalog| {
             _ = fs::remove_file(files.join("log.1"));
             let path = &catalog.timelines[0].logs[0].path;

@@ -93,7 +93,8 @@ impl<'l> LogReader<'l> {
                 None => (self.index, self.file, self.intact_len) = (self.index + 1, None, 0),
             }
         }
-        let (reached, recorded) = (self.last.max(self.listing.last_snapshot()), self.listing.recorded_end());
+        let reached = self.last.max(self.listing.last_snapshot());
+        let recorded = self.listing.recorded_end();
         if reached < recorded {
             Err(self.incomplete(recorded))
         } else {
@@ -124,7 +125,9 @@ impl<'l> LogReader<'l> {
             },
         };
         let Some(bytes) = file.entries.next_entry().map_err(broken)? else {
-            let (end, len, last) = (file.entries.end(), file.len, file.last);
+            let end = file.entries.end();
+            let len = file.len;
+            let last = file.last;
             return self.check_end(log, end, len, last).map(|()| None);
         };
         let txn = txn::decode(bytes, None).map_err(|error| broken(error.into()))?;
@@ -143,7 +146,8 @@ impl<'l> LogReader<'l> {
         if txn.zxid.epoch() == self.last.epoch() && txn.zxid.to_u64() > self.last.to_u64().saturating_add(1) {
             return Err(missing(self.listing, self.last, txn.zxid));
         }
-        (self.last, self.intact_len) = (self.last.max(txn.zxid), end);
+        self.last = self.last.max(txn.zxid);
+        self.intact_len = end;
         Ok(Some(txn))
     }
 

@@ -143,7 +143,8 @@ impl TimelineRecord {
     /// Lowers `last_zxid` to the end of the recorded files, accepting the loss of any later transactions.
     pub fn end_at_last_file(&mut self) {
         if self.last_in_files() < self.last_zxid {
-            (self.last_zxid, self.complete_until_ms) = (self.last_in_files(), None);
+            self.last_zxid = self.last_in_files();
+            self.complete_until_ms = None;
         }
     }
 }

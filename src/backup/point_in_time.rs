@@ -158,7 +158,8 @@ pub(super) fn locate(catalog: &Catalog, moment: PointInTime) -> Result<(&Timelin
 
 fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles, FindError> {
     let first = |listing: &TimelineFiles| listing.snapshots.first().map_or(Zxid::MAX, |snapshot| snapshot.zxid);
-    let (mut earlier, mut spanning) = (Vec::new(), Vec::new());
+    let mut earlier = Vec::new();
+    let mut spanning = Vec::new();
     for (index, listing) in timelines
         .iter()
         .enumerate()
@@ -193,7 +194,8 @@ fn choose_timeline<'t>(timelines: &[&'t TimelineFiles], zxid: Zxid) -> Option<&'
     let listing = matching.next()?;
     // A wiped server reuses zxids.
     if let Some(other) = matching.find(|other| zxid < other.recorded_end()) {
-        let (used, other) = (listing.dir.display(), other.dir.display());
+        let used = listing.dir.display();
+        let other = other.dir.display();
         tracing::warn!(
             "using {zxid} from the timeline {used}. It also occurs in {other}: pass that directory to use it instead"
         );
@@ -246,7 +248,8 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
 
 /// Returns the error for a point after the end of the timeline at `index`.
 fn uncovered(timelines: &[TimelineFiles], index: usize, moment: &str) -> FindError {
-    let (listing, end) = (&timelines[index], end_of(&timelines[index]));
+    let listing = &timelines[index];
+    let end = end_of(&timelines[index]);
     let place = match timelines.get(index + 1) {
         Some(next) => format!("in a gap of the backup, before the timeline {}", next.name),
         None => "after the end of the backup".to_owned(),
@@ -272,7 +275,8 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
     let starts_in_time =
         |&index: &usize| matches!(LogReader::at_file(listing, index).next_txn(), Ok(Some(txn)) if txn.time <= time);
     let mut reader = LogReader::at_file(listing, (0..listing.logs.len()).rfind(starts_in_time).unwrap_or(0));
-    let (mut upto, mut known_until) = ((first.taken_ms() <= time).then_some(first.zxid), None);
+    let mut upto = (first.taken_ms() <= time).then_some(first.zxid);
+    let mut known_until = None;
     while let Some(txn) = reader.next_txn().map_err(|broken| advised(broken, upto))? {
         // Clocks can be set back. Stop at the first transaction after `time`, even if later ones have earlier
         // timestamps.
@@ -280,7 +284,8 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
             return Ok(upto);
         }
         if txn.zxid >= first.zxid {
-            (upto, known_until) = (Some(txn.zxid), Some(txn.time));
+            upto = Some(txn.zxid);
+            known_until = Some(txn.time);
         }
     }
     let is_covered = known_until

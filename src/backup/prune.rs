@@ -37,9 +37,9 @@ pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
         return Ok(files);
     }
     check_last_state(newest).map_err(|broken| invalid(broken.with_note("No older files were removed")))?;
-    timelines
-        .iter()
-        .for_each(|listing| _ = manifest.0.remove(&listing.name));
+    for listing in timelines.iter() {
+        _ = manifest.0.remove(&listing.name);
+    }
     if let Some(record) = manifest.0.get_mut(&kept[0].name) {
         for name in files.iter().map(|path| file_name(path)) {
             record.snapshots.remove(&name);

@@ -114,7 +114,9 @@ fn repair(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFi
     }
     listing.snapshots.truncate(intact + 1);
     let mut reader = LogReader::after(listing, listing.last_snapshot());
-    let (result, (index, intact_len), is_torn) = (reader.finish(), reader.position(), reader.is_torn);
+    let result = reader.finish();
+    let (index, intact_len) = reader.position();
+    let is_torn = reader.is_torn;
     let first_lost = reader.last().to_u64().saturating_add(1);
     match result {
         Err(broken) if index < listing.logs.len() => {
@@ -161,10 +163,8 @@ fn truncate_log_at(
     intact_len: u64,
     broken: DamagedFile,
 ) -> io::Result<DamagedFile> {
-    let (path, copy) = (
-        listing.logs[index].path.clone(),
-        listing.dir.join(VERSION_DIR).join(RECEIVING),
-    );
+    let path = listing.logs[index].path.clone();
+    let copy = listing.dir.join(VERSION_DIR).join(RECEIVING);
     if intact_len > 0 {
         let mut file = private::create_file(&copy)?;
         io::copy(&mut File::open(&path)?.take(intact_len), &mut file)?;
@@ -349,10 +349,9 @@ pub fn mark_recorded(listing: &TimelineFiles) -> io::Result<()> {
     if marker.exists() || !listing.dir.exists() {
         return Ok(());
     }
-    listing
-        .files()
-        .chain([&listing.dir.join(VERSION_DIR), &listing.dir])
-        .for_each(|path| private::restrict(path));
+    for path in listing.files().chain([&listing.dir.join(VERSION_DIR), &listing.dir]) {
+        private::restrict(path);
+    }
     private::create_file(&marker)?;
     private::sync_dir(&listing.dir)
 }

@@ -126,13 +126,16 @@ impl<'l> Replay<'l> {
             ));
         }
         self.compared += u64::from(txn.digest.is_some() && self.fuzzy_until.is_none());
-        (self.reached, self.txns, self.last_time) = (txn.zxid, self.txns + 1, Some(txn.time));
+        self.reached = txn.zxid;
+        self.txns = self.txns + 1;
+        self.last_time = Some(txn.time);
         Ok(())
     }
 
     /// Returns the warnings that an operator should see about the tree in its current state.
     pub fn warnings(&self) -> Vec<String> {
-        let (snapshot, mut warnings) = (self.snapshot.display(), Vec::new());
+        let snapshot = self.snapshot.display();
+        let mut warnings = Vec::new();
         if let Some(until) = self.fuzzy_until {
             warnings.push(format!(
                 "{snapshot} was taken by ZooKeeper during writes. It has every transaction up to {}, and parts of later ones \

@@ -191,7 +191,8 @@ impl BackupRunner {
     /// Tries to continue the timeline from every server before it begins a new one, because a new timeline leaves a
     /// gap.
     async fn fetch(&mut self, tip: &mut BackupEnd) -> Result<BackupRound, BackupRoundError> {
-        let (mut failures, mut working) = (Vec::new(), Vec::new());
+        let mut failures = Vec::new();
+        let mut working = Vec::new();
         for index in 0..self.sources.len() {
             match self.resume(index, tip).await {
                 Ok(Some(round)) => return Ok(self.keep_using(index, round, &failures)),
@@ -215,14 +216,15 @@ impl BackupRunner {
     /// Makes the server of a successful round the first choice.
     fn keep_using(&mut self, index: usize, round: BackupRound, failures: &[(String, SourceError)]) -> BackupRound {
         if index > 0 {
-            failures
-                .iter()
-                .for_each(|(address, error)| tracing::warn!("cannot use {address}: {error}"));
+            for (address, error) in failures.iter() {
+                tracing::warn!("cannot use {address}: {error}");
+            }
             tracing::warn!("switched to the server {}", self.sources[index].address());
         }
         self.sources.rotate_left(index);
         self.sources[1..].iter_mut().for_each(SourceServer::disconnect);
-        (self.is_matched, self.is_snapshot_only) = (!round.has_no_log, round.has_no_log);
+        self.is_matched = !round.has_no_log;
+        self.is_snapshot_only = round.has_no_log;
         round
     }
 
@@ -243,7 +245,8 @@ impl BackupRunner {
 
     /// Continues the last timeline. Returns `None` if there is none, or if the server works but cannot continue it.
     async fn resume(&mut self, index: usize, tip: &mut BackupEnd) -> Result<Option<BackupRound>, BackupRoundError> {
-        let (source, is_matched) = (&mut self.sources[index], std::mem::take(&mut self.is_matched));
+        let source = &mut self.sources[index];
+        let is_matched = std::mem::take(&mut self.is_matched);
         let Some(timeline) = &mut tip.timeline else {
             return Ok(None);
         };
@@ -267,7 +270,8 @@ impl BackupRunner {
                 Err(error) => return Err(error),
             }
         }
-        let (mut round, mut unwritten) = (BackupRound::default(), None);
+        let mut round = BackupRound::default();
+        let mut unwritten = None;
         if is_due || tip.needs_snapshot {
             match timeline.add_snapshot(async |file| snapshot(source, file).await).await {
                 Ok(zxid) => (round.snapshot, tip.needs_snapshot) = (Some(zxid), false),
@@ -412,7 +416,8 @@ async fn catch_up(
         Err(SourceError::Gone) if timeline.last().is_none() => source.synced_log(timeline.snapshot()).await?,
         synced => synced?,
     };
-    let (target, mut txns) = (part.last, 0);
+    let target = part.last;
+    let mut txns = 0;
     loop {
         let fetched = timeline.append(&part.file).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => SourceError::Refused(format!("its log is damaged: {error}")).into(),

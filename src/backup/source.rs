@@ -255,10 +255,8 @@ fn zxid(answer: &Response<Incoming>, name: &str) -> Result<Zxid, SourceError> {
 
 /// Extracts the error text of a response: the `error` field of a JSON body, a plain first line, or else the status.
 fn reason(body: &[u8], status: StatusCode) -> String {
-    let (fields, text) = (
-        serde_json::from_slice::<Value>(body).unwrap_or_default(),
-        String::from_utf8_lossy(body),
-    );
+    let fields = serde_json::from_slice::<Value>(body).unwrap_or_default();
+    let text = String::from_utf8_lossy(body);
     let plain = text.lines().next().filter(|line| line.starts_with(char::is_alphabetic));
     match fields["error"].as_str().or(plain) {
         Some(text) => text

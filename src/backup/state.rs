@@ -37,7 +37,8 @@ fn load_from(catalog: &Catalog, moment: PointInTime, options: TreeOptions) -> Re
     }
     // A zxid with counter 0 marks the start of an epoch, and has no transaction.
     if matches!(moment, PointInTime::Zxid(_)) && replay.reached != upto && upto.counter() != 0 {
-        let (last, command) = (replay.reached, restore_command(&listing.dir, replay.reached));
+        let last = replay.reached;
+        let command = restore_command(&listing.dir, replay.reached);
         let text =
             format!("there was no transaction {upto}: the last one before it is {last}. To use that state: {command}");
         return Err(FindError::Uncovered(text));

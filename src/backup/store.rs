@@ -110,9 +110,11 @@ impl BackupStore {
             .filter(|parent| parent.ends_with(VERSION_DIR))
             .and_then(Path::parent);
         let timeline = of_file.unwrap_or(path);
-        let (name, prefix) = (file_name(timeline), timeline.parent().unwrap_or(timeline));
+        let name = file_name(timeline);
+        let prefix = timeline.parent().unwrap_or(timeline);
         if prefix != Path::new("") && prefix.canonicalize().ok() != Some(self.dir.canonicalize()?) {
-            let (path, dir) = (path.display(), self.dir.display());
+            let path = path.display();
+            let dir = self.dir.display();
             let text =
                 format!("{path} is not a timeline or file of {dir}: pass TIMELINE or TIMELINE/{VERSION_DIR}/FILE");
             return Err(io::Error::other(text));
@@ -179,7 +181,9 @@ impl BackupStore {
             earlier.retain(|other| other.name < name);
             record.history = history::classify(&listing, &earlier);
         }
-        manifest.0.values_mut().for_each(|record| record.is_unconfirmed = false);
+        for record in manifest.0.values_mut() {
+            record.is_unconfirmed = false;
+        }
         manifest.0.insert(name, record);
         manifest.write(&self.dir)?;
         repair::mark_recorded(&listing)

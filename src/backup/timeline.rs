@@ -250,7 +250,10 @@ impl Timeline {
     /// The file is damaged, or cannot be written. The log is unchanged.
     pub fn append(&mut self, file: &[u8]) -> io::Result<u64> {
         let last = self.last().map_or(Zxid::ZERO, |last| last.zxid);
-        let (mut first, mut newest, mut count, mut old_len) = (None, None, 0, HEADER_LEN as u64);
+        let mut first = None;
+        let mut newest = None;
+        let mut count = 0;
+        let mut old_len = HEADER_LEN as u64;
         let (end, is_torn) = entries(file, |entry| {
             if entry.zxid <= last {
                 old_len += (entry.bytes.len() + 13) as u64;

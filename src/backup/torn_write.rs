@@ -18,7 +18,8 @@ pub fn is_torn_write(path: &Path, end: u64, len: u64, is_suspect: bool) -> io::R
     if len - end > TORN_LEN_MAX {
         return Ok(false);
     }
-    let (mut file, mut rest) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut rest = Vec::new();
     file.seek(SeekFrom::Start(end))?;
     file.take(len - end).read_to_end(&mut rest)?;
     let is_incomplete = rest.len() < ENTRY_HEAD_LEN || entry_end(&rest).is_some_and(|end| end >= rest.len());

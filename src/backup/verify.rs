@@ -60,10 +60,14 @@ impl From<DamagedFile> for VerifyReport {
 /// A file is missing or damaged. If there are several, the last error is returned and the others are logged.
 pub fn verify(backups: &Path, options: TreeOptions, tell: impl FnMut(VerifiedRange)) -> Result<(), DamagedFile> {
     let (Ok(mut report) | Err(mut report)) = read_consistently(backups, |catalog| check_all(catalog, options));
-    report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in report.warnings.iter() {
+        tracing::warn!("{warning}");
+    }
     report.proven.into_iter().for_each(tell);
     let last = report.broken.pop();
-    report.broken.iter().for_each(|broken| tracing::error!("{broken}"));
+    for broken in report.broken.iter() {
+        tracing::error!("{broken}");
+    }
     last.map_or(Ok(()), Err)
 }
 

@@ -30,10 +30,8 @@ pub(super) async fn get_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErro
         return Ok(());
     }
     for acl in &response.acl {
-        let (scheme, id) = (
-            acl.id.scheme.as_deref().unwrap_or_default(),
-            acl.id.id.as_deref().unwrap_or_default(),
-        );
+        let scheme = acl.id.scheme.as_deref().unwrap_or_default();
+        let id = acl.id.id.as_deref().unwrap_or_default();
         outln!("'{scheme},'{id}\n: {}", letters(acl.perms));
     }
     if given.has("s") {
@@ -43,7 +41,8 @@ pub(super) async fn get_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErro
 }
 
 pub(super) async fn set_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let (shown, acl) = (&given.words[0], parse_acl(&given.words[1])?);
+    let shown = &given.words[0];
+    let acl = parse_acl(&given.words[1])?;
     let version = given.number("v")?.unwrap_or(-1);
     let request = |path: &str| {
         Request::SetAcl(SetAclRequest {
@@ -66,7 +65,8 @@ pub(super) async fn set_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErro
     if !given.has("R") {
         return set("").await;
     }
-    let (mut walk, mut result) = (place.walk(WalkDetail::Names).await?, Err(place.missing()));
+    let mut walk = place.walk(WalkDetail::Names).await?;
+    let mut result = Err(place.missing());
     while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         match set(&visit.path).await {
             Ok(()) if visit.path.is_empty() => result = Ok(()),
@@ -97,7 +97,8 @@ pub(super) async fn who_am_i(cli: &Cli) -> Result<(), CliError> {
         outln!("Auth scheme: User");
     }
     for info in &response.client_info {
-        let (scheme, user) = (&info.auth_scheme, &info.user);
+        let scheme = &info.auth_scheme;
+        let user = &info.user;
         cli.print(
             format_args!("{scheme}: {user}"),
             || json!({ "scheme": scheme, "user": user }),

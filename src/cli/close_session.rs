@@ -12,7 +12,8 @@ use crate::options::ParsedArgs;
 use crate::session::Cli;
 
 pub(super) async fn close_session(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let (session, is_dry_run) = (session_id(&given.words[0])?, given.has("dry-run"));
+    let session = session_id(&given.words[0])?;
+    let is_dry_run = given.has("dry-run");
     let name = format!("{session:#x}");
     let failed = |error: ControlError| format!("cannot close session {name}: {error}");
     let (count, mut paths) = request(&cli.client, session, is_dry_run).await.map_err(failed)?;
@@ -29,7 +30,8 @@ pub(super) async fn close_session(cli: &Cli, given: &ParsedArgs) -> Result<(), C
             None => "Client: no connection found".to_owned(),
         });
         let (address, member) = connection.unzip();
-        (result["address"], result["member"]) = (json!(address), json!(member.flatten()));
+        result["address"] = json!(address);
+        result["member"] = json!(member.flatten());
     } else {
         let is_closed = control::wait_for_status(&cli.client, session, |status| !status.has_session)
             .await
@@ -91,10 +93,9 @@ async fn find_connection(cli: &Cli, session: i64) -> Option<(String, Option<i64>
         Some((client.address.clone(), report.id))
     });
     if found.is_none() {
-        reports
-            .iter()
-            .filter_map(MemberReport::complaint)
-            .for_each(|complaint| errln!("warning: {complaint}"));
+        for complaint in reports.iter().filter_map(MemberReport::complaint) {
+            errln!("warning: {complaint}");
+        }
     }
     found
 }

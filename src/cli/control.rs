@@ -82,10 +82,8 @@ pub(crate) async fn status(client: &Client, member: i64, session: i64) -> Result
     else {
         return Err(ControlError::WrongReply);
     };
-    let (stats, clients) = (
-        ServerStats::read(&summary, "", ""),
-        ClientConnectionStats::read_all(&connections),
-    );
+    let stats = ServerStats::read(&summary, "", "");
+    let clients = ClientConnectionStats::read_all(&connections);
     Ok(MemberStatus {
         id,
         leader,

@@ -56,7 +56,8 @@ pub(super) struct Copier<'p> {
 impl<'p> Copier<'p> {
     /// Prepares a copy. If it does not finish, the owner of `acls` must [abandon](StagedAcls::abandon) them.
     pub fn new(cli: &'p Cli, to: &'p ZnodeLocation, force: bool, acls: &'p mut StagedAcls) -> Copier<'p> {
-        let (written, bar) = (WriteCounts::default(), progress("copied"));
+        let written = WriteCounts::default();
+        let bar = progress("copied");
         Copier {
             cli,
             to,

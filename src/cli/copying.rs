@@ -12,7 +12,8 @@ use crate::staged_acl::StagedAcls;
 use crate::walk::WalkDetail;
 
 pub(super) async fn cp(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
-    let (from, to) = (cli.locate(&given.words[0]).await?, cli.locate(&given.words[1]).await?);
+    let from = cli.locate(&given.words[0]).await?;
+    let to = cli.locate(&given.words[1]).await?;
     let copied = Box::pin(copy(
         &from,
         &to,
@@ -30,7 +31,8 @@ async fn copy(
     is_recursive: bool,
     mut copier: Copier<'_>,
 ) -> Result<WriteCounts, CliError> {
-    let (source, target) = (from.name(""), to.name(""));
+    let source = from.name("");
+    let target = to.name("");
     let overwrites_source = |path: &str| -> CliError {
         format!(
             "the copy of {} would overwrite the source {source}: choose another target",

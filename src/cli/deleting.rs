@@ -32,10 +32,11 @@ pub(super) async fn rm(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         let place = cli.local_location(path, shown);
         match remove(cli, given, &place).await {
             Err(error) if given.has("f") && error == place.missing() => {}
-            Err(error) => failed
-                .replace(error)
-                .into_iter()
-                .for_each(|earlier| errln!("{}", earlier.text)),
+            Err(error) => {
+                for earlier in failed.replace(error) {
+                    errln!("{}", earlier.text);
+                }
+            }
             Ok(()) => {}
         }
     }
@@ -75,7 +76,8 @@ async fn check_deletable(place: &ZnodeLocation, is_recursive: bool, each: impl F
             format!("cannot delete {name}: the servers need it. Nothing was deleted; name its children").into(),
         );
     }
-    let (mut walk, mut count) = (place.walk(WalkDetail::Names).await?, 0);
+    let mut walk = place.walk(WalkDetail::Names).await?;
+    let mut count = 0;
     while let Some(visit) = walk.next_node().await.map_err(|error| place.map_error(error))? {
         if !is_recursive && !visit.children.is_empty() {
             return Err(CliError::refused(Code::NotEmpty.to_i32(), &place.name("")));

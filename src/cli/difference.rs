@@ -42,13 +42,15 @@ impl<'p> DiffSide<'p> {
 /// Prints one line per difference: `-` for a subtree that is only in the first tree, `+` for one that is only in the
 /// second, and `~` for a znode that differs, followed by what differs.
 pub(super) async fn diff(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let (one, other) = (cli.locate(&given.words[0]).await?, cli.locate(&given.words[1]).await?);
+    let one = cli.locate(&given.words[0]).await?;
+    let other = cli.locate(&given.words[1]).await?;
     one.while_responsive(other.while_responsive(Box::pin(print_differences(cli, &one, &other))))
         .await
 }
 
 async fn print_differences(cli: &Cli, one: &ZnodeLocation, other: &ZnodeLocation) -> Result<(), CliError> {
-    let (mut one, mut other) = (DiffSide::new(one).await?, DiffSide::new(other).await?);
+    let mut one = DiffSide::new(one).await?;
+    let mut other = DiffSide::new(other).await?;
     let missing = [&one, &other]
         .into_iter()
         .find(|side| side.next.is_none())
@@ -80,10 +82,8 @@ async fn print_differences(cli: &Cli, one: &ZnodeLocation, other: &ZnodeLocation
 
 async fn print_one_sided(cli: &Cli, sign: &str, side: &mut DiffSide<'_>) -> Result<(), CliError> {
     let visit = side.next.take().expect("the caller checked that this side has a znode");
-    let (path, below) = (
-        display_path(&visit.path),
-        if visit.children.is_empty() { "" } else { "/…" },
-    );
+    let path = display_path(&visit.path);
+    let below = if visit.children.is_empty() { "" } else { "/…" };
     let below = if path == "/" {
         below.trim_start_matches('/')
     } else {

@@ -56,7 +56,8 @@ pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErr
         }
         (None, members) => members,
     };
-    let (joining, leaving) = (given.joined("add"), given.joined("remove"));
+    let joining = given.joined("add");
+    let leaving = given.joined("remove");
     if members.is_some() == (joining.is_some() || leaving.is_some()) {
         return Err(
             "use either -file or -members with the full member list, or -add and -remove with the changes".into(),

@@ -58,7 +58,8 @@ pub(super) async fn tree(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
     while let Some(step) = walk.next().await.map_err(|error| cli.map_error(error))? {
         match step {
             WalkStep::Enter(visit) => {
-                let (depth, stat) = (depth(&visit.path), &visit.stat);
+                let depth = depth(&visit.path);
+                let stat = &visit.stat;
                 let name = if depth == 0 { shown } else { name(&visit.path) };
                 let data = if stat.data_length > 0 {
                     format!("  {} B", stat.data_length)
@@ -110,7 +111,8 @@ pub(super) async fn du(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
                     cli.print(format_args!("{bytes:>14} {nodes:>10}  {path}"), json);
                 }
                 if let Some(above) = sums.last_mut() {
-                    (above.0, above.1) = (above.0 + bytes, above.1 + nodes);
+                    above.0 = above.0 + bytes;
+                    above.1 = above.1 + nodes;
                 }
             }
         }

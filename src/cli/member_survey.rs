@@ -76,8 +76,11 @@ impl MemberReport {
 
     fn fill(&mut self, status: MemberStatus) {
         self.id = Some(status.id).filter(|id| *id != NO_MEMBER);
-        (self.stats, self.clients, self.problem) = (Some(status.stats), status.clients, None);
-        (self.average_rates, self.unlisted_count) = (status.average_rates, status.unlisted_count);
+        self.stats = Some(status.stats);
+        self.clients = status.clients;
+        self.problem = None;
+        self.average_rates = status.average_rates;
+        self.unlisted_count = status.unlisted_count;
     }
 
     /// Whether both reports describe one server. A standalone server has no id, and is recognized by its clients.
@@ -120,7 +123,9 @@ impl MemberSurvey {
     /// other clients too.
     pub async fn ask(&mut self, session: i64) -> Vec<MemberReport> {
         let addresses: Vec<Address> = self.seeds.iter().map(|seed| seed.address.clone()).collect();
-        let (mut reports, mut config, mut relay) = (Vec::<MemberReport>::new(), None, None);
+        let mut reports = Vec::<MemberReport>::new();
+        let mut config = None;
+        let mut relay = None;
         for (seed, stats) in self.seeds.iter_mut().zip(survey(&addresses, server_stats).await) {
             let mut report = MemberReport {
                 name: seed.address.to_string(),
@@ -130,7 +135,8 @@ impl MemberSurvey {
                 Err(error) => report.problem = Some(error.to_string()),
                 Ok(stats) if matches!(&*stats.mode, "" | "read-only") => {
                     let problem = "it has no leader; check that a majority of the members is running";
-                    (report.stats, report.problem) = (Some(stats), Some(problem.to_owned()));
+                    report.stats = Some(stats);
+                    report.problem = Some(problem.to_owned());
                 }
                 Ok(stats) => {
                     report.stats = Some(stats);
@@ -180,10 +186,9 @@ impl MemberSurvey {
 impl Drop for MemberSurvey {
     /// Leaves the survey's own sessions to expire if the command is interrupted.
     fn drop(&mut self) {
-        self.seeds
-            .iter()
-            .filter(|_| self.owns_sessions)
-            .for_each(|seed| seed.client.end());
+        for seed in self.seeds.iter().filter(|_| self.owns_sessions) {
+            seed.client.end();
+        }
     }
 }
 
@@ -229,9 +234,9 @@ impl Seed {
 fn mark_non_members(config: &EnsembleConfig, reports: &mut [MemberReport]) {
     let is_outsider = |id: i64| config.member(Sid::new(id.cast_unsigned())).is_none() && !config.members().is_empty();
     let outsiders = reports.iter_mut().filter(|report| report.id.is_some_and(is_outsider));
-    outsiders
-        .filter_map(|report| report.stats.as_mut())
-        .for_each(|stats| NON_MEMBER.clone_into(&mut stats.mode));
+    for stats in outsiders.filter_map(|report| report.stats.as_mut()) {
+        NON_MEMBER.clone_into(&mut stats.mode);
+    }
 }
 
 /// Adds the reports of the members that have not been asked as servers of the connect string.

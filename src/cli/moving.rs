@@ -48,7 +48,8 @@ struct MoveSource<'p> {
 }
 
 pub(super) async fn mv(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
-    let (from, to) = (cli.locate(&given.words[0]).await?, cli.locate(&given.words[1]).await?);
+    let from = cli.locate(&given.words[0]).await?;
+    let to = cli.locate(&given.words[1]).await?;
     let copier = Copier::new(cli, &to, given.has("f"), acls);
     from.while_responsive(to.while_responsive(Box::pin(move_subtree(&from, &to, copier))))
         .await
@@ -88,7 +89,8 @@ async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, mut copier: Copi
 }
 
 async fn check_movable(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<(), CliError> {
-    let (source, target) = (from.name(""), to.name(""));
+    let source = from.name("");
+    let target = to.name("");
     if from.path.is_empty() || relative(&from.path, RESERVED).is_some() {
         return Err(format!("cannot move {source}: the servers need {RESERVED}. Name another subtree").into());
     }
@@ -132,7 +134,8 @@ impl<'p> MoveSource<'p> {
 
     /// Reads as many nodes as one transaction can move. Also returns whether that is the whole subtree.
     async fn read_start(&mut self, to: &ZnodeLocation) -> Result<(Vec<CopiedZnode>, bool), CliError> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while let Some(znode) = self.next().await? {
             let record = &znode.record;
             bytes += self.place.path.len() + to.path.len() + 2 * record.path.len();
@@ -227,7 +230,8 @@ async fn move_atomically(
 
 /// Returns the target's ancestors that do not exist, from the top down.
 async fn missing_ancestors(to: &ZnodeLocation) -> Result<Vec<&str>, CliError> {
-    let (mut missing, mut path) = (Vec::new(), parent(&to.path));
+    let mut missing = Vec::new();
+    let mut path = parent(&to.path);
     while !path.is_empty() {
         match to.client.exists(path, false).await {
             Ok(None) => missing.insert(0, path),

@@ -71,7 +71,9 @@ async fn data_argument(given: &ParsedArgs) -> Result<(Option<Vec<u8>>, &[String]
 
 pub(super) async fn create(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
-    let (ephemeral, sequential, container) = (given.has("e"), given.has("s"), given.has("c"));
+    let ephemeral = given.has("e");
+    let sequential = given.has("s");
+    let container = given.has("c");
     let ttl_ms = given.duration_ms("t", millis)?;
     if container && (ephemeral || sequential) || ttl_ms.is_some() && (ephemeral || container) {
         return Err("-c cannot be combined with -s, -e or -t, and -t cannot be combined with -e".into());
@@ -86,7 +88,8 @@ pub(super) async fn create(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
     if given.has("p") {
         create_ancestors(&cli.client, &path).await?;
     }
-    let (path, data) = (Some(path.into()), data.as_deref());
+    let path = Some(path.into());
+    let data = data.as_deref();
     let flags = i32::from(ephemeral) + 2 * i32::from(sequential);
     let request = match ttl_ms {
         Some(ttl_ms) => {
@@ -167,7 +170,8 @@ pub(super) async fn get(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
 }
 
 pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let (shown, version) = (&given.words[0], given.number("v")?.unwrap_or(-1));
+    let shown = &given.words[0];
+    let version = given.number("v")?.unwrap_or(-1);
     let path = Some(cli.path(shown)?.into());
     let mut data = match data_argument(given).await? {
         (Some(data), []) => data,
@@ -227,7 +231,8 @@ pub(super) async fn stat(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
 }
 
 pub(super) async fn ls(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let (shown, watch) = (&given.words[0], wants_watch(given)?);
+    let shown = &given.words[0];
+    let watch = wants_watch(given)?;
     let path = cli.path(shown)?;
     let found = cli
         .client

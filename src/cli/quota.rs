@@ -55,7 +55,8 @@ pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     }
     check_not_nested(cli, &path, shown).await?;
     let node = format!("{ROOT}{path}");
-    let (limit_path, stat_path) = (format!("{node}/{LIMITS}"), format!("{node}/{STATS}"));
+    let limit_path = format!("{node}/{LIMITS}");
+    let stat_path = format!("{node}/{STATS}");
     let kept = match cli
         .client
         .get(&limit_path, false)

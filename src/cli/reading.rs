@@ -55,9 +55,9 @@ impl<R: Read> TextLines<R> {
             .split_mut(|byte| *byte == b'\r')
             .filter(|part| part.trim_ascii().starts_with(b"#"))
         {
-            part.iter_mut()
-                .filter(|byte| !byte.is_ascii())
-                .for_each(|byte| *byte = b'?');
+            for byte in part.iter_mut().filter(|byte| !byte.is_ascii()) {
+                *byte = b'?';
+            }
         }
         let line = String::from_utf8(line).map_err(|error| {
             let at = error.utf8_error().valid_up_to();

@@ -77,7 +77,8 @@ pub struct WriteCounts {
 impl CopiedZnode {
     /// See [`ZnodeRecord::from_visit`]. `from` is the root of the walk.
     pub fn from_visit(from: &ZnodeLocation, visit: Visit) -> Result<Option<CopiedZnode>, CliError> {
-        let (next_sequence, children) = (next_sequence(from, &visit), visit.child_count());
+        let next_sequence = next_sequence(from, &visit);
+        let children = visit.child_count();
         Ok(ZnodeRecord::from_visit(visit)?.map(|record| CopiedZnode {
             record,
             next_sequence,
@@ -226,7 +227,9 @@ impl ZnodeRecord {
     }
 
     fn create(&self, path: String) -> MultiOp<'_> {
-        let (path, data, acl) = (Some(path.into()), self.data.as_deref(), Some(self.acl.clone()));
+        let path = Some(path.into());
+        let data = self.data.as_deref();
+        let acl = Some(self.acl.clone());
         match self.kind {
             ZnodeKind::Persistent => MultiOp::Create(CreateRequest {
                 path,

@@ -228,7 +228,8 @@ impl Shell {
 
     async fn run(&mut self, words: &[String]) -> Next {
         let is_patient = COMMANDS_WITHOUT_TIMEOUT.contains(&words[0].as_str());
-        let (client, target) = (self.cli.client.clone(), self.cli.target.to_string());
+        let client = self.cli.client.clone();
+        let target = self.cli.target.to_string();
         let mut acls = StagedAcls::default();
         let done = dispatch(&mut self.cli, words, &mut acls);
         let silence = async {

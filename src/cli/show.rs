@@ -58,7 +58,9 @@ pub fn format_for_terminal(data: &[u8]) -> String {
 pub fn hex_dump(data: &[u8]) -> String {
     let rule = "+--------+-------------------------------------------------+----------------+";
     let mut out = "         +-------------------------------------------------+\n         |".to_owned();
-    (0..DUMP_WIDTH).for_each(|column| write!(out, "  {column:x}").expect("writing to a String cannot fail"));
+    for column in 0..DUMP_WIDTH {
+        write!(out, "  {column:x}").expect("writing to a String cannot fail");
+    }
     write!(out, " |\n{rule}").expect("writing to a String cannot fail");
     for (line, bytes) in data.chunks(DUMP_WIDTH).enumerate() {
         let hex: String = bytes.iter().map(|byte| format!(" {byte:02x}")).collect();
@@ -119,7 +121,8 @@ pub fn acl_text(acl: &Acl<'_>) -> String {
 /// # Errors
 /// An entry is malformed, or has an unknown permission.
 pub fn parse_acl(text: &str) -> Result<Vec<Acl<'_>>, String> {
-    let (mut list, mut start) = (Vec::new(), 0);
+    let mut list = Vec::new();
+    let mut start = 0;
     for end in text.match_indices(',').map(|(at, _)| at).chain([text.len()]) {
         let entry = &text[start..end];
         // Only the last part of a name such as `CN=alice,O=Example` is followed by permissions.

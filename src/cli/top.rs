@@ -75,7 +75,8 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         };
         cli.request(&Request::AddWatch(request), "/").await?;
     }
-    let (mut members, mut rates) = (MemberSurvey::new(cli), Rates::default());
+    let mut members = MemberSurvey::new(cli);
+    let mut rates = Rates::default();
     let mut paths: BTreeMap<String, u64> = BTreeMap::new();
     let mut reports = Vec::new();
     for round in (0..rounds).take_while(|_| !is_pipe_closed()) {
@@ -99,10 +100,9 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         }
         rates.begin_round(cli.client.now());
         print_round(cli, &reports, &mut rates, given.has("p").then_some(&changed));
-        reports
-            .iter()
-            .filter_map(MemberReport::complaint)
-            .for_each(|complaint| errln!("warning: {complaint}"));
+        for complaint in reports.iter().filter_map(MemberReport::complaint) {
+            errln!("warning: {complaint}");
+        }
     }
     members.close().await;
     if !reports.is_empty() && reports.iter().all(|report| report.stats.is_none()) {
@@ -134,7 +134,8 @@ impl Rates {
 /// Returns the clients with the highest rates. The first round knows only averages, which understate an old connection
 /// that has become busy, so it fills half of the rows by the total of requests.
 fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<ClientLoad<'r>> {
-    let (mut all, is_first_round) = (Vec::new(), rates.before.is_empty());
+    let mut all = Vec::new();
+    let is_first_round = rates.before.is_empty();
     for member in reports {
         for (at, client) in member.clients.iter().enumerate() {
             let average = member.average_rates.get(at).map(|rate| rate.unsigned_abs());
@@ -152,7 +153,9 @@ fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<Cl
             .sort_unstable_by_key(by_total);
         all.truncate(LINES);
         all.sort_unstable_by_key(by_total);
-        all.iter_mut().for_each(|load| load.rate = None);
+        for load in all.iter_mut() {
+            load.rate = None;
+        }
     }
     all.truncate(LINES);
     all
@@ -161,7 +164,8 @@ fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<Cl
 /// Returns a line for each thing that the table of clients leaves out.
 fn omissions(reports: &[MemberReport], busiest: &[ClientLoad<'_>]) -> Vec<String> {
     let cut = reports.iter().filter(|report| report.unlisted_count > 0).map(|report| {
-        let (listed, unlisted) = (report.clients.len(), report.unlisted_count);
+        let listed = report.clients.len();
+        let unlisted = report.unlisted_count;
         format!(
             "{} reported its {listed} busiest connections, and left out {unlisted}.",
             report.name
@@ -221,7 +225,8 @@ fn print_round(cli: &Cli, reports: &[MemberReport], rates: &mut Rates, paths: Op
             .map(|(path, count)| json!({ "path": path, "changes": count }));
         let clients = busiest.iter().map(|ClientLoad { member, client, rate }| {
             let mut client = client_json(client);
-            (client["server"], client["member"]) = (json!(member.name), json!(member.id));
+            client["server"] = json!(member.name);
+            client["member"] = json!(member.id);
             client["requests_per_s"] = json!(rate);
             client
         });
@@ -331,7 +336,9 @@ pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
     }
     all.sort_unstable_by_key(|client| client.session);
     if cli.as_json {
-        all.iter().for_each(|client| outln!("{}", client_json(client)));
+        for client in all.iter() {
+            outln!("{}", client_json(client));
+        }
     } else {
         outln!("{}", client_table(&all));
     }

@@ -51,7 +51,9 @@ pub(super) async fn export(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
     };
     // When resuming, the file already contains every znode up to this path.
     let last = file.as_mut().and_then(|(_, last)| last.take());
-    let (bar, mut count, mut ephemerals) = (progress("exported"), 0u64, 0);
+    let bar = progress("exported");
+    let mut count = 0u64;
+    let mut ephemerals = 0;
     while let Some(visit) = match root.take() {
         None => walk.next_node().await.map_err(|error| cli.map_error(error))?,
         root => root,
@@ -126,7 +128,8 @@ fn open(name: &str, goes_on: bool) -> Result<(File, Option<String>), String> {
 
 /// Returns the length of the file up to its last newline.
 fn complete_len(file: &File) -> std::io::Result<u64> {
-    let (mut end, mut block) = (file.metadata()?.len(), [0; 4096]);
+    let mut end = file.metadata()?.len();
+    let mut block = [0; 4096];
     while end > 0 {
         let start = end.saturating_sub(block.len() as u64);
         let block = &mut block[..(end - start) as usize];
@@ -178,7 +181,8 @@ struct Parents {
 }
 
 pub(super) async fn import(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
-    let (name, shown) = (&given.words[0], &given.words[1]);
+    let name = &given.words[0];
+    let shown = &given.words[1];
     let to = cli.local_location(&cli.path(shown)?, shown);
     let (file, parents) = check(name, &to)
         .await
@@ -264,9 +268,13 @@ fn for_each_record(
     input: impl Read,
     mut take: impl FnMut(&CopiedZnode) -> Result<(), String>,
 ) -> Result<Parents, String> {
-    let (mut records, mut seen, mut parents) = (Records::new(name, input), HashSet::new(), Parents::default());
+    let mut records = Records::new(name, input);
+    let mut seen = HashSet::new();
+    let mut parents = Parents::default();
     while let Some(znode) = records.next()? {
-        let (number, path, above) = (records.lines.number, &znode.record.path, parent(&znode.record.path));
+        let number = records.lines.number;
+        let path = &znode.record.path;
+        let above = parent(&znode.record.path);
         if seen.contains(path) {
             return Err(format!("{name}, line {number}: duplicate path {path:?}"));
         }

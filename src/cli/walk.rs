@@ -244,7 +244,8 @@ impl Walk {
                 let request = |path| Request::GetData(GetDataRequest { path, watch: false });
                 self.request_each(&mut visits, request, |visit, record, path| {
                     let response: GetDataResponse<'_> = decoded(record, path)?;
-                    (visit.data, visit.stat) = (response.data.map(<[u8]>::to_vec), response.stat);
+                    visit.data = response.data.map(<[u8]>::to_vec);
+                    visit.stat = response.stat;
                     Ok(())
                 })
                 .await?;

@@ -30,7 +30,8 @@ fn name(change: Change) -> &'static str {
 
 /// Formats a watch event as zkCli prints it between commands.
 pub(super) fn event_text(cli: &Cli, event: &Event) -> String {
-    let (kind, path) = (name(event.change), cli.strip_chroot(&event.path));
+    let kind = name(event.change);
+    let path = cli.strip_chroot(&event.path);
     format!(
         "\nWATCHER::\n\nWatchedEvent state:SyncConnected type:{kind} path:{path} zxid: {}",
         event.zxid
@@ -126,7 +127,8 @@ fn show_change(cli: &Cli, event: &Event) {
         Change::Data => "set    ",
         Change::Children => "children",
     };
-    let (date, path) = (java_date(now_ms()), cli.strip_chroot(&event.path));
+    let date = java_date(now_ms());
+    let path = cli.strip_chroot(&event.path);
     cli.print(format_args!("{date}  {what}  {path}"), || event_json(cli, event));
 }
 

@@ -61,8 +61,16 @@ impl Chroot {
             Request::CheckWatches(r) => self.nullable_path(&mut r.path),
             Request::RemoveWatches(r) => self.nullable_path(&mut r.path),
             Request::AddWatch(r) => self.nullable_path(&mut r.path),
-            Request::Multi(r) => r.ops.iter_mut().for_each(|op| self.write_op(op)),
-            Request::MultiRead(r) => r.ops.iter_mut().for_each(|op| self.read_op(op)),
+            Request::Multi(r) => {
+                for op in r.ops.iter_mut() {
+                    self.write_op(op);
+                }
+            }
+            Request::MultiRead(r) => {
+                for op in r.ops.iter_mut() {
+                    self.read_op(op);
+                }
+            }
             // The core restores watches by itself, from absolute paths.
             Request::SetWatches(_) | Request::SetWatches2(_) => {}
             Request::CloseSession | Request::Ping | Request::Reconfig(_) => {}
@@ -95,7 +103,9 @@ impl Chroot {
     }
 
     fn nullable_path(&self, path: &mut Option<Cow<'_, str>>) {
-        path.iter_mut().for_each(|path| self.path(path));
+        for path in path.iter_mut() {
+            self.path(path);
+        }
     }
 
     /// A sequential create of `/` keeps its slash. Without it, the new znode would be a sibling of the chroot.

@@ -349,7 +349,9 @@ impl Core {
     pub fn forget(&mut self, request_id: RequestId) {
         self.unsent.retain(|(_, entry)| entry.id != Some(request_id));
         let sent = self.sent.iter_mut().find(|(_, _, entry)| entry.id == Some(request_id));
-        sent.into_iter().for_each(|(_, _, entry)| entry.id = None);
+        for (_, _, entry) in sent {
+            entry.id = None;
+        }
     }
 
     /// Ends the session without telling a server, unless it has already ended.
@@ -380,7 +382,8 @@ impl Core {
             sent.into_iter()
                 .filter_map(|(_, _, entry)| entry.end(Err(Failure::ConnectionLoss))),
         );
-        (self.pinged, self.writable_probe) = (None, None);
+        self.pinged = None;
+        self.writable_probe = None;
         let mut rest_ms = 0;
         if self.servers.is_round_over() {
             rest_ms = self.config.rest_ms;
@@ -453,7 +456,9 @@ impl Core {
             }
             Some((WatchEffect::Sets(kind), path)) if header.err == 0 => self.watches.add(*kind, path),
             Some((WatchEffect::Ends(kinds), path)) if header.err == 0 => {
-                kinds.iter().for_each(|kind| self.watches.remove(*kind, path));
+                for kind in kinds.iter() {
+                    self.watches.remove(*kind, path);
+                }
             }
             _ => {}
         }
@@ -568,7 +573,8 @@ impl Core {
                     out.extend(self.servers.another(server).map(Action::Look));
                 }
                 if self.pinged.is_none() && now >= self.last_sent.plus(self.lease.ping_interval_ms()) {
-                    (self.pinged, self.last_sent) = (Some(now), now);
+                    self.pinged = Some(now);
+                    self.last_sent = now;
                     out.push(Action::Send(framed(xid::PING, &Request::Ping)));
                 }
             }
@@ -626,7 +632,8 @@ pub fn fuzz_answers(bytes: &[u8]) {
     };
     let servers = Servers::new(vec![server], Policy::Random, 0);
     let config = SessionConfig::with_timeout(10_000);
-    let (now, mut out) = (Millis::new(0), Vec::new());
+    let now = Millis::new(0);
+    let mut out = Vec::new();
     let mut core = Core::new(servers, config, now);
     for path in ["/a", "/b"] {
         core.submit(

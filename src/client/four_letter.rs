@@ -18,8 +18,10 @@ const ANSWER_LEN_MAX: u64 = 64 << 20;
 /// # Errors
 /// If the server is unreachable, or the port is not a client port.
 pub fn send_command(server: &Address, command: &str) -> io::Result<Option<String>> {
-    let (socket, tls) = (transport::connect(server, TIMEOUT)?, transport::process_wide());
-    let (mut answer, mut diagnosis) = (Vec::new(), None);
+    let socket = transport::connect(server, TIMEOUT)?;
+    let tls = transport::process_wide();
+    let mut answer = Vec::new();
+    let mut diagnosis = None;
     let ended = Stream::open_with(socket, &server.host, tls).and_then(|mut stream| {
         stream.write_all(command.as_bytes())?;
         let began = Instant::now();

@@ -249,7 +249,9 @@ pub fn explain(code: i32) -> String {
 /// left unchanged.
 pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
     let client = client.without_chroot();
-    let (mut known, mut seen, events) = (servers.to_vec(), None, client.events());
+    let mut known = servers.to_vec();
+    let mut seen = None;
+    let events = client.events();
     loop {
         let changes = client.change_count();
         let has_changed = std::iter::from_fn(|| events.take()).any(|event| &*event.path == CONFIG);
@@ -403,7 +405,8 @@ impl ReconfigPreview {
     }
 
     fn write_member(&self, f: &mut fmt::Formatter<'_>, sid: Sid, next: &EnsembleConfig) -> fmt::Result {
-        let (before, after) = (self.now.member(sid), next.member(sid));
+        let before = self.now.member(sid);
+        let after = next.member(sid);
         let role = |spec: &MemberSpec| if spec.is_observer { "observes" } else { "votes" };
         let what = match (before, after) {
             (None, Some(spec)) => format!("joins and {}", role(spec)),

@@ -85,7 +85,8 @@ struct Pass<'c> {
 impl Pass<'_> {
     /// Returns the next paths, children before their parents and siblings sorted by name.
     async fn next_batch(&mut self, len_max: usize) -> Result<Option<Vec<String>>, ClientError> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < len_max && bytes < BATCH_BYTES {
             self.list().await?;
             let Some((path, mut page)) = self.listed.pop() else {

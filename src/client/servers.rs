@@ -86,9 +86,9 @@ impl Servers {
     }
 
     fn begin_round(&mut self) {
-        self.all
-            .iter()
-            .for_each(|server| self.balancer.mark(&server.to_string(), true, FIXED_TIME));
+        for server in self.all.iter() {
+            self.balancer.mark(&server.to_string(), true, FIXED_TIME);
+        }
     }
 
     /// Returns a random server other than `last`, for a probe. Returns `None` if there is no other server.
@@ -140,7 +140,9 @@ impl Servers {
         let mut all = self.all.clone();
         all.shuffle(random);
         let (stay, come): (Vec<_>, Vec<_>) = all.into_iter().partition(|server| before.all.contains(server));
-        let (was, is, staying) = (before.count() as f64, self.all.len() as f64, stay.len() as f64);
+        let was = before.count() as f64;
+        let is = self.all.len() as f64;
+        let staying = stay.len() as f64;
         let is_there = stay.contains(present);
         let (leaves, to_new) = match (is > was, is_there) {
             (true, true) => (random.random_bool(1.0 - was / is), true),
@@ -186,7 +188,8 @@ mod tests {
 
     /// Returns the number of clients on each server after the list changes, and how many clients moved.
     fn spread(before: std::ops::Range<u16>, after: std::ops::Range<u16>) -> (BTreeMap<u16, u32>, u32) {
-        let (mut clients, mut moved) = (BTreeMap::new(), 0);
+        let mut clients = BTreeMap::new();
+        let mut moved = 0;
         for seed in 0..20_000 {
             let mut all = Servers::new(servers(before.clone()), Policy::Random, seed);
             let mut present = all.next_try();

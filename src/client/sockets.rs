@@ -133,7 +133,9 @@ impl Sessions {
         let mut driven: Vec<DrivenSession> = Vec::new();
         loop {
             let mut context = Context::from_waker(&waker);
-            driven.iter().for_each(|driven| driven.client.on_time(now()));
+            for driven in driven.iter() {
+                driven.client.on_time(now());
+            }
             let polled = future.as_mut().poll(&mut context);
             driven.extend(self.0.take());
             for driven in &mut driven {
@@ -146,7 +148,9 @@ impl Sessions {
             }
             driven.retain(|driven| driven.client.state() != State::Closed);
             wait(&bell, &waker, &driven)?;
-            driven.iter_mut().for_each(|driven| driven.poll_io(&waker));
+            for driven in driven.iter_mut() {
+                driven.poll_io(&waker);
+            }
         }
     }
 }
@@ -163,7 +167,8 @@ pub fn run<T>(client: &Client, future: impl Future<Output = T>) -> io::Result<T>
 
 /// Sleeps until there is something to do.
 fn wait(bell: &EventFdWaker, waker: &Waker, driven: &[DrivenSession]) -> io::Result<()> {
-    let (mut descriptors, mut times) = (vec![PollFd::new(&bell.0, PollFlags::IN)], Vec::new());
+    let mut descriptors = vec![PollFd::new(&bell.0, PollFlags::IN)];
+    let mut times = Vec::new();
     for DrivenSession {
         client,
         connection,
@@ -193,7 +198,9 @@ fn wait(bell: &EventFdWaker, waker: &Waker, driven: &[DrivenSession]) -> io::Res
         Ok(_) | Err(rustix::io::Errno::INTR) => {}
         Err(error) => return Err(error.into()),
     }
-    driven.iter().for_each(|driven| driven.client.after_sleep());
+    for driven in driven.iter() {
+        driven.client.after_sleep();
+    }
     let _ = rustix::io::read(&bell.0, &mut [0; 8]);
     Ok(())
 }
@@ -212,10 +219,9 @@ impl DrivenSession {
 
     /// Performs the session's pending actions, and sends as much as the socket accepts.
     fn run_actions(&mut self, waker: &Waker) {
-        self.client
-            .take_actions()
-            .into_iter()
-            .for_each(|action| self.perform(action, waker));
+        for action in self.client.take_actions() {
+            self.perform(action, waker);
+        }
         self.port_check.on_time(&self.client, waker);
         self.flush();
     }

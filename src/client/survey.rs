@@ -74,7 +74,8 @@ pub async fn survey<T: Send + 'static>(
         .iter()
         .map(|server| {
             let (sender, receiver) = oneshot::channel();
-            let (server, ask) = (server.clone(), ask.clone());
+            let server = server.clone();
+            let ask = ask.clone();
             let started = thread::Builder::new()
                 .name("ask".to_owned())
                 .spawn(move || drop(sender.send(ask(&server))));

@@ -105,10 +105,9 @@ impl Watches {
     /// Removes the one-time watches that a notification fires, and returns its kind of change.
     pub fn on_event(&mut self, event: &WatcherEvent<'_>) -> Option<Change> {
         let change = Change::from_wire(event.event)?;
-        change
-            .fired_kinds()
-            .iter()
-            .for_each(|kind| self.remove(*kind, &event.path));
+        for kind in change.fired_kinds().iter() {
+            self.remove(*kind, &event.path);
+        }
         Some(change)
     }
 
@@ -138,7 +137,9 @@ impl Watches {
 
 fn request(relative_zxid: i64, piece: [Vec<Option<Cow<'_, str>>>; WatchKind::ALL.len()]) -> Request<'_> {
     let [data, exist, child, persistent, recursive] = piece;
-    let (data_watches, exist_watches, child_watches) = (Some(data), Some(exist), Some(child));
+    let data_watches = Some(data);
+    let exist_watches = Some(exist);
+    let child_watches = Some(child);
     if persistent.is_empty() && recursive.is_empty() {
         return Request::SetWatches(SetWatches {
             relative_zxid,
@@ -171,7 +172,9 @@ mod tests {
     #[test]
     fn a_watch_is_set_again_until_it_has_fired() {
         let mut watches = Watches::default();
-        WatchKind::ALL.into_iter().for_each(|kind| watches.add(kind, "/a"));
+        for kind in WatchKind::ALL {
+            watches.add(kind, "/a");
+        }
         let event = |change: Change| WatcherEvent::new(change as i32, "/a");
         assert_eq!(watches.on_event(&event(Change::Children)), Some(Change::Children));
         assert_eq!(
@@ -197,8 +200,11 @@ mod tests {
     #[test]
     fn many_watches_are_restored_in_batches_that_old_servers_accept() {
         let mut watches = Watches::default();
-        (0..10_000).for_each(|number| watches.add(WatchKind::Data, &format!("/a-rather-long-parent/node-{number:08}")));
-        let (mut count, requests) = (0, watches.requests(1));
+        for number in 0..10_000 {
+            watches.add(WatchKind::Data, &format!("/a-rather-long-parent/node-{number:08}"));
+        }
+        let mut count = 0;
+        let requests = watches.requests(1);
         for request in &requests {
             let Request::SetWatches(SetWatches {
                 data_watches: Some(paths),

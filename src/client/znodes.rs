@@ -407,7 +407,8 @@ impl Client {
 
     /// Like [`ensure`](Client::ensure), for a path that includes the chroot.
     pub(crate) async fn ensure_absolute(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
-        let (client, mut retries) = (self.without_chroot(), 0..PARENT_RETRIES_MAX);
+        let client = self.without_chroot();
+        let mut retries = 0..PARENT_RETRIES_MAX;
         loop {
             match client.create_each_level(path, mode).await {
                 Err(error) if error.is(Code::NoNode) && retries.next().is_some() => {}

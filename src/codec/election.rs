@@ -192,7 +192,8 @@ mod tests {
     #[test]
     fn a_heartbeat_is_not_a_vote() {
         let mut out = Vec::new();
-        let (term, stall) = ((Sid::new(3), Epoch::new(7)), Millis::new(99));
+        let term = (Sid::new(3), Epoch::new(7));
+        let stall = Millis::new(99);
         encode_heartbeat(term, stall, "version=0", &mut out);
         let wire = wire::decode_notification(&out[HEADER_LEN..]).unwrap();
         assert_eq!(
@@ -213,7 +214,8 @@ mod tests {
         let many = ("server.4=a:1:2|[::1]:3:5", -65535i64, &[("::1", 5), ("a", 2)][..]);
         for (line, version, expected) in [many, ("server.4=a:1:2", -65536, &[("a", 2)])] {
             let config = EnsembleConfig::parse(line).unwrap();
-            let (me, member) = (Sid::new(4), config.member(Sid::new(4)).unwrap());
+            let me = Sid::new(4);
+            let member = config.member(Sid::new(4)).unwrap();
             let mut out = Vec::new();
             encode_introduction(me, member, &mut out);
             assert_eq!(out[..8], version.to_be_bytes());

@@ -133,7 +133,8 @@ pub fn read(
     options: TreeOptions,
     upto: Zxid,
 ) -> Result<ImportedState, UnreadableData> {
-    let (data_dir, log_dir) = (version_dir(data_dir), version_dir(log_dir));
+    let data_dir = version_dir(data_dir);
+    let log_dir = version_dir(log_dir);
     let list = |dir: &Path, kind| files(dir, kind).map_err(|error| unreadable(dir, error));
     let snapshots = list(&data_dir, SNAPSHOT)?;
     let (state, warnings) = newest_state(&snapshots, options, upto);
@@ -168,7 +169,9 @@ fn newest_state(
 }
 
 fn no_snapshot(data_dir: &Path, warnings: &[String]) -> UnreadableData {
-    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in warnings.iter() {
+        tracing::warn!("{warning}");
+    }
     unreadable(
         data_dir,
         io::Error::other("found no readable snapshot. Check that this is the right directory"),

@@ -130,7 +130,9 @@ pub fn read_snapshot(
     mut source: impl Read,
     mut take: impl FnMut(Item<'_>) -> Result<(), FileError>,
 ) -> Result<Option<RecordedDigest>, FileError> {
-    let (mut sum, mut decoder, mut chunk) = (Adler32::new(), Decoder::new(), vec![0; CHUNK_LEN]);
+    let mut sum = Adler32::new();
+    let mut decoder = Decoder::new();
+    let mut chunk = vec![0; CHUNK_LEN];
     sum.write(&read_header(&mut source, SNAPSHOT_MAGIC)?);
     let mut tail = loop {
         let len = source.read(&mut chunk)?;
@@ -158,7 +160,9 @@ pub fn read_snapshot(
         return Ok(None);
     }
     sum.write(&rest[..DIGEST_LEN]);
-    let (zxid, version, digest) = (reader.i64()?, reader.i32()?, reader.i64()?);
+    let zxid = reader.i64()?;
+    let version = reader.i32()?;
+    let digest = reader.i64()?;
     check_seal(&mut reader, &mut sum, at + (SEAL_LEN + DIGEST_LEN) as u64)?;
     let is_known = version == DIGEST_VERSION && zxid != 0;
     Ok(is_known.then(|| RecordedDigest {
@@ -400,7 +404,8 @@ mod tests {
     fn a_captured_log_ends_before_a_torn_entry() {
         let [file] = testdata::log_files();
         let entries = |file: &[u8]| {
-            let (mut log, mut entries) = (LogFile::open(file).unwrap(), Vec::new());
+            let mut log = LogFile::open(file).unwrap();
+            let mut entries = Vec::new();
             while let Some(entry) = log.next_entry().unwrap() {
                 entries.push(entry.to_vec());
             }

@@ -306,7 +306,8 @@ fn from_learner(
         }
         kind::DIGEST => {
             let (difference, since) = parts.read(|data| payload::decode_digest(data))?;
-            let (difference, since) = (difference.cast_unsigned(), Zxid::from_wire(since));
+            let difference = difference.cast_unsigned();
+            let since = Zxid::from_wire(since);
             PeerPacket::DigestReport(DigestCheck {
                 zxid: parts.zxid,
                 difference,
@@ -342,7 +343,8 @@ fn from_learner(
             } = parts.read(RequestData::decode)?;
             let identities =
                 identities.map(|list| list.into_iter().map(|(scheme, id)| Identity { scheme, id }).collect());
-            let (session, cxid) = (SessionId::new(session), Xid::new(cxid));
+            let session = SessionId::new(session);
+            let cxid = Xid::new(cxid);
             PeerPacket::Request(ForwardedRequest {
                 session,
                 cxid,
@@ -574,13 +576,14 @@ fn outgoing(packet: &PeerPacket) -> Outgoing<'_> {
     match packet {
         PeerPacket::Zab(packet) => outgoing_zab(packet),
         PeerPacket::Pong { last, touched } => Outgoing::bare(kind::PING, last.to_wire()).with(|data| {
-            touched
-                .iter()
-                .for_each(|(session, timeout_ms)| payload::encode_touched(session.to_i64(), *timeout_ms, data));
+            for (session, timeout_ms) in touched.iter() {
+                payload::encode_touched(session.to_i64(), *timeout_ms, data);
+            }
         }),
         PeerPacket::Request(request) => {
             let head = |data: &mut Vec<u8>| {
-                let (session, cxid) = (request.session.to_i64(), request.cxid.to_i32());
+                let session = request.session.to_i64();
+                let cxid = request.cxid.to_i32();
                 payload::encode_request_head(session, cxid, request.opcode, data);
             };
             let identities = request.identities.as_deref();

@@ -59,7 +59,8 @@ impl<R: Read> Snappy<R> {
         if snap::raw::decompress_len(&compressed).map_err(io::Error::other)? > BLOCK_LEN_MAX {
             return Err(damaged("a decompressed block is too long"));
         }
-        (self.block, self.consumed) = (self.raw.decompress_vec(&compressed).map_err(io::Error::other)?, 0);
+        self.block = self.raw.decompress_vec(&compressed).map_err(io::Error::other)?;
+        self.consumed = 0;
         Ok(true)
     }
 }

@@ -123,15 +123,15 @@ impl Encoder {
 }
 
 fn encode_stat(stat: &StatPersisted, writer: &mut Writer<'_>) {
-    [stat.czxid, stat.mzxid, stat.ctime, stat.mtime]
-        .into_iter()
-        .for_each(|value| writer.i64(value));
-    [stat.version, stat.cversion, stat.aversion]
-        .into_iter()
-        .for_each(|value| writer.i32(value));
-    [stat.ephemeral_owner, stat.pzxid]
-        .into_iter()
-        .for_each(|value| writer.i64(value));
+    for value in [stat.czxid, stat.mzxid, stat.ctime, stat.mtime] {
+        writer.i64(value);
+    }
+    for value in [stat.version, stat.cversion, stat.aversion] {
+        writer.i32(value);
+    }
+    for value in [stat.ephemeral_owner, stat.pzxid] {
+        writer.i64(value);
+    }
 }
 
 fn decode_stat(reader: &mut Reader<'_>) -> Result<StatPersisted, DecodeError> {
@@ -348,7 +348,8 @@ fn decode_item<'a>(section: Section, reader: &mut Reader<'a>) -> Result<(Option<
         Section::Nodes => match reader.string()?.ok_or(DecodeError::Null)? {
             path if path == END_PATH => Ok((Some(Item::End), Section::Done)),
             path => {
-                let (data, acl_key) = (reader.buffer()?, reader.i64()?);
+                let data = reader.buffer()?;
+                let acl_key = reader.i64()?;
                 let item = Item::Node {
                     path,
                     data,
@@ -370,7 +371,8 @@ fn decode_item<'a>(section: Section, reader: &mut Reader<'a>) -> Result<(Option<
 pub fn fuzz_snapshot(bytes: &[u8]) {
     /// Re-encodes the decoded items, because they borrow from the decoder and cannot be collected.
     fn items(bytes: &[u8], step: usize) -> (Vec<u8>, Option<SnapshotError>) {
-        let (mut decoder, mut seen) = (Decoder::new(), Encoder::new(0));
+        let mut decoder = Decoder::new();
+        let mut seen = Encoder::new(0);
         for piece in bytes.chunks(step) {
             decoder.push(piece);
             loop {
@@ -397,7 +399,8 @@ pub fn fuzz_snapshot(bytes: &[u8]) {
     }
     assert_eq!(items(bytes, bytes.len().max(1)), items(bytes, 7));
     // The loader parses the ACL list with this key, which stores the gaps in the zxids.
-    let (mut decoder, mut loader) = (Decoder::new(), tree::loader::TreeLoader::new(0, Default::default(), 0));
+    let mut decoder = Decoder::new();
+    let mut loader = tree::loader::TreeLoader::new(0, Default::default(), 0);
     decoder.push(bytes);
     while let Ok(Some(item)) = decoder.next_item() {
         if let Item::Acl { list, .. } = item {

@@ -74,7 +74,8 @@ fn decode_digest(reader: &mut Reader<'_>) -> Result<Option<u64>, DecodeError> {
     if reader.rest().len() < DIGEST_LEN {
         return Ok(None);
     }
-    let (version, digest) = (reader.i32()?, reader.i64()?);
+    let version = reader.i32()?;
+    let digest = reader.i64()?;
     Ok((version == DIGEST_VERSION).then_some(digest.cast_unsigned()))
 }
 
@@ -107,7 +108,9 @@ fn encode_op(op: &TxnOp, writer: &mut Writer<'_>) {
 fn encode_paths(paths: Option<&[Box<str>]>, writer: &mut Writer<'_>) {
     let Some(paths) = paths else { return };
     writer.count(Some(paths.len()));
-    paths.iter().for_each(|path| writer.string(Some(path)));
+    for path in paths.iter() {
+        writer.string(Some(path));
+    }
 }
 
 fn encode_create(create: &CreateTxn, writer: &mut Writer<'_>) {
@@ -243,7 +246,8 @@ fn decode_multi(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp,
 
 /// The open ACL and its encoding. Nearly every node uses it, so it is recognised by its bytes and shared.
 static OPEN_ACL: LazyLock<(Vec<u8>, AclList)> = LazyLock::new(|| {
-    let (mut bytes, open) = (Vec::new(), AclList::open());
+    let mut bytes = Vec::new();
+    let open = AclList::open();
     encode_acl(&open, &mut Writer::new(&mut bytes));
     (bytes, open)
 });

@@ -119,10 +119,8 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     let store = match BackupStore::open(&arguments.dir) {
         Ok(store) => store,
         Err(LockError::Held { pid, .. }) => {
-            let (dir, process) = (
-                arguments.dir.display(),
-                pid.map(|pid| format!(" (process {pid})")).unwrap_or_default(),
-            );
+            let dir = arguments.dir.display();
+            let process = pid.map(|pid| format!(" (process {pid})")).unwrap_or_default();
             let text = format!("another backup{process} is writing to {dir}: stop it first, or use another directory");
             return fail(&text, Exit::DataDirectory);
         }
@@ -138,8 +136,11 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     if arguments.follow {
         follow(&mut taker).await;
     }
-    let (round, damage) = (taker.round().await, taker.take_damage());
-    damage.iter().for_each(|broken| errln!("error: {broken}"));
+    let round = taker.round().await;
+    let damage = taker.take_damage();
+    for broken in damage.iter() {
+        errln!("error: {broken}");
+    }
     match round {
         Ok(round) => print_summary(&round),
         Err(error) => return fail(&error, Exit::Unexpected),
@@ -208,10 +209,9 @@ async fn follow(taker: &mut BackupRunner) -> ! {
     let mut complaint = None;
     loop {
         let round = taker.round().await;
-        taker
-            .take_damage()
-            .iter()
-            .for_each(|broken| tracing::error!("{broken}"));
+        for broken in taker.take_damage().iter() {
+            tracing::error!("{broken}");
+        }
         let pause = match round {
             Ok(round) => {
                 if complaint.take().is_some() {

@@ -48,10 +48,9 @@ pub(super) struct Arguments {
 
 /// Prints settings to standard output, warnings and errors to standard error.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    arguments
-        .defines
-        .warnings()
-        .for_each(|warning| errln!("warning: {warning}"));
+    for warning in arguments.defines.warnings() {
+        errln!("warning: {warning}");
+    }
     let loaded = config::load(Some(&arguments.path), &arguments.defines.properties());
     let planned = loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded)));
     if let Some(pid) = arguments.reload.and_then(Pid::from_raw) {
@@ -66,7 +65,9 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
                 effective,
             },
         )) => {
-            warnings.iter().for_each(|warning| errln!("warning: {warning}"));
+            for warning in warnings.iter() {
+                errln!("warning: {warning}");
+            }
             if let Some(host) = host_missing_from_certificate(&config) {
                 errln!(
                     "warning: the certificate in ssl.quorum.keyStore.location does not name {host}, so other members \
@@ -84,8 +85,12 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
                 .map_or_else(ExitCode::from, |()| Exit::Success.into())
         }
         Err(LoadError { problems, warnings }) => {
-            warnings.iter().for_each(|warning| errln!("warning: {warning}"));
-            problems.iter().for_each(|problem| errln!("error: {problem}"));
+            for warning in warnings.iter() {
+                errln!("warning: {warning}");
+            }
+            for problem in problems.iter() {
+                errln!("error: {problem}");
+            }
             Exit::Configuration.into()
         }
     }
@@ -118,7 +123,9 @@ fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>) -> Result<
         return Err(Exit::Unexpected);
     }
     let (plan, LoadedConfig { config, .. }) = planned.map_err(|LoadError { problems, .. }| {
-        problems.iter().for_each(|problem| errln!("error: {problem}"));
+        for problem in problems.iter() {
+            errln!("error: {problem}");
+        }
         Exit::Configuration
     })?;
     let mut findings = preflight::unmet_requirements(&config, &plan);

@@ -63,7 +63,9 @@ pub(super) struct Arguments {
 
 /// Parses zkCli's own options, such as `-server`, which existing scripts put before the command.
 fn parse_zkcli_options(arguments: &Arguments) -> Result<(ClientArguments, bool, &[String]), String> {
-    let (mut client, mut read_only, mut words) = (arguments.client.clone(), arguments.read_only, &arguments.words[..]);
+    let mut client = arguments.client.clone();
+    let mut read_only = arguments.read_only;
+    let mut words = &arguments.words[..];
     while let [option, rest @ ..] = words
         && option.starts_with('-')
     {

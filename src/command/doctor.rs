@@ -132,7 +132,8 @@ fn gather(arguments: &Arguments) -> String {
 
 fn host() -> String {
     let name = rustix::system::uname();
-    let (system, release) = (name.sysname().to_string_lossy(), name.release().to_string_lossy());
+    let system = name.sysname().to_string_lossy();
+    let release = name.release().to_string_lossy();
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let memory = read("/proc/meminfo")
         .lines()

@@ -41,7 +41,8 @@ const ABOUT_WIDTH: usize = 61;
 
 /// Replaces the list of commands in the help of `root`.
 pub(super) fn group_commands(root: Command) -> Command {
-    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let header = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS {
         template += &format!("\n{header}{heading}:{header:#}\n");

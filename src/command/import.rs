@@ -94,7 +94,8 @@ fn has_log(dir: &Path) -> bool {
 /// Returns the directory with the log that belongs to `data_dir`, or `data_dir` itself if there is none.
 fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, UnreadableData> {
     let is_data_dir = |dir: &Path| is_same_dir(&version_dir(dir), &version_dir(data_dir));
-    let (own_data, own_log) = (&config.local.data_dir, &config.local.data_log_dir);
+    let own_data = &config.local.data_dir;
+    let own_log = &config.local.data_log_dir;
     // If the configured dataDir holds another ZooKeeper's files, the configured dataLogDir belongs to those.
     let is_candidate = is_data_dir(own_data) || !java_dir::has_files(own_data);
     if !is_candidate || is_data_dir(own_log) || !has_log(own_log) {
@@ -116,7 +117,9 @@ fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, Unre
 }
 
 pub(super) fn print_summary(found: &ImportedState) {
-    found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in found.warnings.iter() {
+        tracing::warn!("{warning}");
+    }
     let tree = &found.tree;
     let snapshot = if found.snapshot.as_os_str().is_empty() {
         Path::new("none")

@@ -22,12 +22,16 @@ pub(super) fn run<T>(
     work: impl AsyncFnOnce(&Config) -> Result<T, RunError>,
     tell: impl FnOnce(T),
 ) -> ExitCode {
-    defines.warnings().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in defines.warnings() {
+        tracing::warn!("{warning}");
+    }
     let loaded = config::load(path, &defines.properties());
     let (plan, mut config) = match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded.config))) {
         Ok(both) => both,
         Err(LoadError { problems, .. }) => {
-            problems.iter().for_each(|problem| tracing::error!("{problem}"));
+            for problem in problems.iter() {
+                tracing::error!("{problem}");
+            }
             return Exit::Configuration.into();
         }
     };
@@ -61,7 +65,7 @@ fn fail(config: &Config, error: &RunError) -> ExitCode {
 }
 
 fn advise(config: &Config) {
-    owner::advice(config)
-        .iter()
-        .for_each(|advice| tracing::warn!("{advice}"));
+    for advice in owner::advice(config).iter() {
+        tracing::warn!("{advice}");
+    }
 }

@@ -18,7 +18,8 @@ use tuning::host::{self, Finding, FindingSubject, HostRequirements, Severity};
 
 /// Returns what a server with this configuration and plan requires from the host.
 pub(super) fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
-    let (local, paths) = (&config.local, DataPaths::new(config));
+    let local = &config.local;
+    let paths = DataPaths::new(config);
     let directory = |configured: &std::path::PathBuf, own| host::Directory {
         configured: configured.clone(),
         own,

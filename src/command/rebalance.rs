@@ -73,7 +73,9 @@ async fn rebalance(arguments: &Arguments) -> Result<(), String> {
         rate: arguments.rate,
         dry_run: arguments.dry_run,
     };
-    let (mut futile_rounds, mut printed, mut settled_at) = (0, String::new(), Instant::now());
+    let mut futile_rounds = 0;
+    let mut printed = String::new();
+    let mut settled_at = Instant::now();
     loop {
         let mut rounds = run_round(&mut ports, request).await?;
         let unlisted = remove_unlisted(&mut rounds);
@@ -82,7 +84,8 @@ async fn rebalance(arguments: &Arguments) -> Result<(), String> {
             .iter()
             .find(|round| plan::spread(&round.members) != Spread::Even)
             .unwrap_or(&rounds[0]);
-        let (members, closed) = (&view.members, rounds.iter().map(|round| round.closed).sum::<usize>());
+        let members = &view.members;
+        let closed = rounds.iter().map(|round| round.closed).sum::<usize>();
         let progress = format!("connections: {}; closed {closed}", describe(members));
         if progress != printed {
             outln!("{progress}");
@@ -126,7 +129,8 @@ async fn rebalance(arguments: &Arguments) -> Result<(), String> {
 /// Runs a round on all members at once, and returns at least one result. Servers that cannot take part are removed.
 async fn run_round(ports: &mut Vec<AdminPort>, request: RebalanceRequest) -> Result<Vec<RebalanceRound>, String> {
     let ask = |mut port: AdminPort| tokio::spawn(async move { (port.post("rebalance", request).await, port) });
-    let (mut rounds, mut failures) = (Vec::new(), Vec::new());
+    let mut rounds = Vec::new();
+    let mut failures = Vec::new();
     for task in ports.drain(..).map(ask).collect::<Vec<_>>() {
         match task.await.map_err(|error| error.to_string())? {
             (Ok(round), port) => {
@@ -140,9 +144,9 @@ async fn run_round(ports: &mut Vec<AdminPort>, request: RebalanceRequest) -> Res
     if rounds.is_empty() {
         return Err(failures.join("; "));
     }
-    failures
-        .iter()
-        .for_each(|reason| errln!("warning: {reason}. That server closes no connections"));
+    for reason in failures.iter() {
+        errln!("warning: {reason}. That server closes no connections");
+    }
     Ok(rounds)
 }
 
@@ -205,7 +209,9 @@ fn check_complete(rounds: &[RebalanceRound]) -> Result<(), String> {
 
 /// Prints what each member would close, and returns the command's error.
 fn print_plan(members: &[MemberLoad]) -> String {
-    crowded(members).for_each(|(id, excess)| outln!("member {id} has {excess} more than the mean"));
+    for (id, excess) in crowded(members) {
+        outln!("member {id} has {excess} more than the mean");
+    }
     "the members are uneven: run the command without --dry-run to close the excess connections".to_owned()
 }
 

@@ -64,10 +64,9 @@ fn print_outcome(outcome: &RepairOutcome) {
             if let Some(next) = next {
                 outln!("resumes    at zxid {next}, so that the zxids of removed transactions are not reused");
             }
-            repaired
-                .saved
-                .iter()
-                .for_each(|path| outln!("saved      {}", path.display()));
+            for path in repaired.saved.iter() {
+                outln!("saved      {}", path.display());
+            }
         }
         RepairOutcome::Sound => outln!("intact     the log is not damaged, so nothing was changed"),
         RepairOutcome::Accepted => outln!("accepted   the server will start with the remaining data"),

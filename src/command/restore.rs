@@ -106,8 +106,11 @@ fn print_summary(
         ..
     }: &ImportedState,
 ) {
-    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    let (nodes, sessions) = (tree.node_count(), tree.sessions().len());
+    for warning in warnings.iter() {
+        tracing::warn!("{warning}");
+    }
+    let nodes = tree.node_count();
+    let sessions = tree.sessions().len();
     outln!("snapshot   {}\nlog        {txns} transactions", snapshot.display());
     outln!(
         "nodes      {nodes}\nsessions   {sessions}\nreached    zxid {}",

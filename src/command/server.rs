@@ -49,28 +49,34 @@ pub(super) struct Arguments {
 
 /// Runs the server. The reason for any failure is logged.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    arguments
-        .defines
-        .warnings()
-        .for_each(|warning| tracing::warn!("{warning}"));
+    for warning in arguments.defines.warnings() {
+        tracing::warn!("{warning}");
+    }
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
     let planned = loaded.and_then(|loaded| Ok((plan_with(&loaded, claim::plan_and_claim)?, loaded)));
     // The claims are held until the server has stopped.
     let ((plan, claims), loaded) = match planned {
         Ok(planned) => planned,
         Err(LoadError { problems, warnings }) => {
-            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-            problems.iter().for_each(|problem| tracing::error!("{problem}"));
+            for warning in warnings.iter() {
+                tracing::warn!("{warning}");
+            }
+            for problem in problems.iter() {
+                tracing::error!("{problem}");
+            }
             return Exit::Configuration.into();
         }
     };
-    loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in loaded.warnings.iter() {
+        tracing::warn!("{warning}");
+    }
     warn_of_contested_cpus(&claims);
     owner::foreign_directory_warning(&loaded.config).inspect(|warning| tracing::warn!("{warning}"));
     if let Err(exit) = check_host(&loaded.config, &plan) {
         return exit.into();
     }
-    let (path, defines) = (arguments.path.clone(), arguments.defines.properties());
+    let path = arguments.path.clone();
+    let defines = arguments.defines.properties();
     // SIGHUP reloads the configuration only for a service. On a terminal, it means that the terminal was closed, and
     // stops the server.
     let is_service = !io::stdin().is_terminal() && !io::stderr().is_terminal();
@@ -99,7 +105,8 @@ fn plan_with<T>(
     loaded: &LoadedConfig,
     planner: impl FnOnce(&Machine, &PlanOptions) -> Result<T, PlanError>,
 ) -> Result<T, LoadError> {
-    let (local, machine) = (&loaded.config.local, Machine::read());
+    let local = &loaded.config.local;
+    let machine = Machine::read();
     let options = PlanOptions {
         has_peers: loaded.config.membership.is_some(),
         layout: local.layout.clone(),
@@ -155,9 +162,9 @@ fn serve(
     reloader: Option<Reloader>,
 ) -> Result<ExitCode, RunError> {
     log_startup(&config.local);
-    plan.to_string()
-        .lines()
-        .for_each(|line| tracing::info!("layout: {}", line.trim_start()));
+    for line in plan.to_string().lines() {
+        tracing::info!("layout: {}", line.trim_start());
+    }
     let greeting = config.local.file.is_none().then(|| greeting(&config, plan));
     Ok(match start::run(config, settings, plan, greeting, reloader)? {
         Ended::Stopped => Exit::Success.into(),
@@ -184,8 +191,10 @@ fn restart() -> ExitCode {
 /// Logs the version, configuration file, client addresses and data directories at startup.
 fn log_startup(local: &LocalSettings) {
     let configuration = local.file.as_ref().map_or("none".into(), |path| path.to_string_lossy());
-    let (data_dir, log_dir) = (local.data_dir.display(), local.data_log_dir.display());
-    let (version, clients) = (env!("CARGO_PKG_VERSION"), listen_addresses(local));
+    let data_dir = local.data_dir.display();
+    let log_dir = local.data_log_dir.display();
+    let version = env!("CARGO_PKG_VERSION");
+    let clients = listen_addresses(local);
     tracing::info!(%configuration, clients, %data_dir, %log_dir, "ringkeeper {version} starts");
 }
 

@@ -55,19 +55,24 @@ pub(super) struct Arguments {
 
 /// Prints the report to stdout or, with `--write`, the installation instructions.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    arguments
-        .defines
-        .warnings()
-        .for_each(|warning| errln!("warning: {warning}"));
+    for warning in arguments.defines.warnings() {
+        errln!("warning: {warning}");
+    }
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
     let (plan, config) = match loaded.and_then(|loaded| Ok((super::server::plan(&loaded)?, loaded))) {
         Ok((plan, LoadedConfig { config, warnings, .. })) => {
-            warnings.iter().for_each(|warning| errln!("warning: {warning}"));
+            for warning in warnings.iter() {
+                errln!("warning: {warning}");
+            }
             (plan, config)
         }
         Err(LoadError { problems, warnings }) => {
-            warnings.iter().for_each(|warning| errln!("warning: {warning}"));
-            problems.iter().for_each(|problem| errln!("error: {problem}"));
+            for warning in warnings.iter() {
+                errln!("warning: {warning}");
+            }
+            for problem in problems.iter() {
+                errln!("error: {problem}");
+            }
             return Exit::Configuration.into();
         }
     };

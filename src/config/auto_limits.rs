@@ -102,7 +102,9 @@ impl Copies {
 impl Limits {
     /// Resolves the settings for a host with these resources.
     pub fn new(config: &Config, added: &AddedSettings, copies: Copies, resources: Resources) -> Limits {
-        let (local, settings, memory_bytes) = (&config.local, added.limits, resources.memory_bytes);
+        let local = &config.local;
+        let settings = added.limits;
+        let memory_bytes = resources.memory_bytes;
         // A program may have changed the field after loading it.
         let is_connection_auto = settings.auto_connection_mib == Some(local.connection_memory_mib);
         // What `auto` adds for a large `jute.maxbuffer` is not taken from the data, because no such request may ever come.

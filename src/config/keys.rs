@@ -282,7 +282,8 @@ const HEADINGS: &[(&str, &str)] = &[
 
 /// Returns the edit distance from `a` to `b`, counting insertions, deletions, substitutions and adjacent swaps.
 fn distance(a: &str, b: &str) -> usize {
-    let (a, b) = (a.as_bytes(), b.as_bytes());
+    let a = a.as_bytes();
+    let b = b.as_bytes();
     if a.len().abs_diff(b.len()) > 2 {
         return usize::MAX; // Above any threshold, so skip the table.
     }

@@ -65,7 +65,8 @@ fn each_line<T>(
     family: &str,
     parse: impl Fn(&str, &str, &Origin) -> Result<T, String>,
 ) -> Vec<T> {
-    let (mut parsed, mut problems) = (Vec::new(), Vec::new());
+    let mut parsed = Vec::new();
+    let mut problems = Vec::new();
     for (name, text, origin) in settings
         .family(family)
         .filter(|(rest, _, _)| keys::is_family(&format!("{family}{rest}")))
@@ -210,7 +211,8 @@ struct Address {
 fn parse_address(text: &str) -> Option<Address> {
     let (host, rest) = split_host(text)?;
     let mut parts = rest.strip_prefix(':')?.split(':');
-    let (quorum_port, election_port) = (port(parts.next()?)?, port(parts.next()?)?);
+    let quorum_port = port(parts.next()?)?;
+    let election_port = port(parts.next()?)?;
     let role = parts.next().unwrap_or("participant");
     let is_observer = role.eq_ignore_ascii_case("observer");
     let known = is_observer || role.eq_ignore_ascii_case("participant");

@@ -194,7 +194,9 @@ impl Member {
     /// Formats the member's `server.N=...` line, with all defaults written out.
     pub fn line(&self) -> String {
         let role = if self.is_observer { "observer" } else { "participant" };
-        let (host, quorum, election) = (bracketed(&self.host), self.quorum_port, self.election_port);
+        let host = bracketed(&self.host);
+        let quorum = self.quorum_port;
+        let election = self.election_port;
         let client = self.client.as_ref().map_or_else(String::new, |(host, port)| {
             format!(";{}:{port}", host.as_deref().map_or("0.0.0.0".to_owned(), bracketed))
         });

@@ -57,12 +57,10 @@ pub async fn apply_edits(
         .filter(|list| list.version() > configured.version());
     let differs = newer.clone().any(|list| !list.is_same_membership(&configured));
     let versions = newer.map(|list| list.version()).filter(|_| differs);
-    let (stored, replaced) = (
-        versions.clone().max(),
-        versions
-            .filter(|version| replaces(disk, membership, paths, *version))
-            .max(),
-    );
+    let stored = versions.clone().max();
+    let replaced = versions
+        .filter(|version| replaces(disk, membership, paths, *version))
+        .max();
     if let Err(error) = record(disk, paths, configured.clone(), replaced.unwrap_or(0)).await {
         let problem = format!(
             "cannot record the member list in {}: {error}",

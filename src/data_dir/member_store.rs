@@ -305,7 +305,8 @@ where
 
 /// Removes a generation durably. Succeeds if it does not exist.
 async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
-    let (snapshots, log) = (paths.snapshots(), paths.log());
+    let snapshots = paths.snapshots();
+    let log = paths.log();
     for dir in [Some(&snapshots), (log != snapshots).then_some(&log)]
         .into_iter()
         .flatten()

@@ -216,7 +216,8 @@ async fn recover_with<H: Host>(
     } else if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
     }
-    let (ends, reached) = (tree.last_zxid(), known.reached_as_standalone());
+    let ends = tree.last_zxid();
+    let reached = known.reached_as_standalone();
     if is_alone && ends < reached {
         return refuse(DirMismatch::OldLog { ends, reached });
     }
@@ -313,10 +314,8 @@ async fn start_empty<H: Host>(
         "this member's data is damaged: {damage}. It fetches the state from a leader that the other members elect, and does \
          not vote or serve until then"
     );
-    let (paths, options) = (
-        advice.paths.with_generation(0),
-        store_options::<H>(advice.config, strategy),
-    );
+    let paths = advice.paths.with_generation(0);
+    let options = store_options::<H>(advice.config, strategy);
     let (store, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
     store.keep_identity(kept);
     Ok(Recovery {

@@ -193,7 +193,8 @@ impl<D: Disk> ServerLog<D> {
     }
 
     async fn sync_log(&self, wait: Wait) -> Result<Synced, SyncError> {
-        let (log, taken) = (self.log(), self.taken.get());
+        let log = self.log();
+        let taken = self.taken.get();
         let upto = Zxid::from_u64(log.sync_by(wait).await?);
         self.note_synced(&log, upto, taken);
         Ok(self.synced.get())
@@ -214,7 +215,8 @@ impl<D: Disk> ServerLog<D> {
     /// As [`sync`](ServerLog::sync).
     pub async fn mark(&self) -> Result<(), SyncError> {
         let _pass = self.syncing.lock().await;
-        let (log, taken) = (self.log(), self.taken.get());
+        let log = self.log();
+        let taken = self.taken.get();
         log.mark().await?;
         self.note_synced(&log, Zxid::from_u64(log.durable_seq()), taken);
         Ok(())
@@ -420,7 +422,9 @@ mod tests {
             // Start in a segment that is two thirds full, and cross into the next.
             for count in [10, 10, 14] {
                 log.sync().await.expect("the disk works");
-                (0..count).for_each(|_| append(&log, &mut last));
+                for _ in 0..count {
+                    append(&log, &mut last);
+                }
             }
             let meanwhile = async { append(&log, &mut last) };
             future::zip(async { log.sync().await.expect("the disk works") }, meanwhile).await;
@@ -467,10 +471,9 @@ mod tests {
                 .expect("the disk has room");
             let entries = [vec![1; 100], vec![2; LONG], vec![3; 100]];
             assert_eq!(log.room(), LogRoom::Free);
-            entries
-                .iter()
-                .zip(1..)
-                .for_each(|(entry, zxid)| log.append_or_queue(Zxid::from_u64(zxid), entry));
+            for (entry, zxid) in entries.iter().zip(1..) {
+                log.append_or_queue(Zxid::from_u64(zxid), entry);
+            }
             assert_eq!((log.room(), log.log().last_seq()), (LogRoom::Soon, 1));
             log.sync().await.expect("the disk works");
             log.append_queued();

@@ -229,7 +229,8 @@ fn label_count(marks: &[Mark]) -> usize {
 
 /// Draws each mark in the colour of its series. In a chart of one series, marks have a contrasting colour.
 fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_names: bool) -> Result<(), Box<dyn std::error::Error>> {
-    let (x, y) = (chart.x_range(), chart.y_range());
+    let x = chart.x_range();
+    let y = chart.y_range();
     let mut rows = 0..label_count(marks) as i32;
     for mark in marks {
         let colour = COLOURS[if has_names { mark.series % COLOURS.len() } else { 1 }];

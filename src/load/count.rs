@@ -183,7 +183,8 @@ impl LoadRecorder {
     /// Completes the current second, which may be a partial one at the end, and returns its results.
     pub fn on_second(&mut self, now: Instant) -> SecondStats {
         let len = now.saturating_duration_since(self.second_begin);
-        let (mut all, mut errors) = (histogram(), 0);
+        let mut all = histogram();
+        let mut errors = 0;
         for (operation, (current, total)) in Operation::ALL
             .iter()
             .zip(self.current.iter_mut().zip(&mut self.tallies))
@@ -203,7 +204,8 @@ impl LoadRecorder {
         }
         let quantile = |quantile| Duration::from_nanos(all.value_at_quantile(quantile));
         let until = now.saturating_duration_since(self.begin);
-        let (p50, p99) = (quantile(0.5), quantile(0.99));
+        let p50 = quantile(0.5);
+        let p99 = quantile(0.99);
         let second = SecondStats {
             until,
             len,

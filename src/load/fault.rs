@@ -64,9 +64,11 @@ impl Faults {
     /// # Errors
     /// If a thread cannot be started.
     pub fn begin(faults: &[Fault], stop: &Arc<AtomicBool>) -> io::Result<Faults> {
-        let (begin, all) = (Instant::now(), Faults::default());
+        let begin = Instant::now();
+        let all = Faults::default();
         for fault in faults.iter().cloned() {
-            let (steps, stop) = (Arc::clone(&all.0), Arc::clone(stop));
+            let steps = Arc::clone(&all.0);
+            let stop = Arc::clone(stop);
             thread::Builder::new()
                 .name("fault".to_owned())
                 .spawn(move || run(fault, begin, &steps, &stop))?;

@@ -137,7 +137,8 @@ impl Load {
         let (Pace::Random(first) | Pace::Even(first)) = self.pace else {
             return Ok(None);
         };
-        let (mut search, mut best) = (RateSearch::from(first), None);
+        let mut search = RateSearch::from(first);
+        let mut best = None;
         while let Some(rate) = search.rate().filter(|_| !self.stop.load(Ordering::Relaxed)) {
             let outcome = self.measure(fleet, mix, self.pace.at(rate), progress).await?;
             let found = outcome.quantile(0.99);
@@ -160,7 +161,8 @@ impl Load {
         let faults = Faults::begin(&self.faults, &self.stop).map_err(LoadError::Thread)?;
         let steal = StealTimer::start();
         fleet.begin_count(self.log.clone());
-        let (begin, cpu) = (Instant::now(), thread_cpu());
+        let begin = Instant::now();
+        let cpu = thread_cpu();
         let seconds = async {
             loop {
                 sleep(Duration::from_secs(1)).await;
@@ -168,7 +170,8 @@ impl Load {
             }
         };
         future::or(fleet.load(pace, self.time), seconds).await?;
-        let (elapsed, cpu) = (begin.elapsed(), thread_cpu() - cpu);
+        let elapsed = begin.elapsed();
+        let cpu = thread_cpu() - cpu;
         let generator_share = cpu.as_secs_f64() / elapsed.as_secs_f64();
         Ok(fleet.end_count(mix, pace, generator_share, steal.percent(), faults.steps()))
     }

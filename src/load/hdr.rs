@@ -46,7 +46,8 @@ impl HdrLog {
     /// # Errors
     /// If the file cannot be created.
     pub fn create(path: &Path) -> io::Result<HdrLog> {
-        let (file, (sender, receiver)) = (File::create(path)?, sync_channel(WAITING_MAX));
+        let file = File::create(path)?;
+        let (sender, receiver) = sync_channel(WAITING_MAX);
         let thread = thread::Builder::new()
             .name("hdr log".to_owned())
             .spawn(move || write(file, &receiver))?;
@@ -97,7 +98,8 @@ impl HdrLog {
 }
 
 fn write(file: File, entries: &Receiver<Entry>) -> io::Result<()> {
-    let (mut file, mut serializer) = (BufWriter::new(file), V2DeflateSerializer::new());
+    let mut file = BufWriter::new(file);
+    let mut serializer = V2DeflateSerializer::new();
     let begin = Instant::now();
     let mut log = IntervalLogWriterBuilder::new()
         .add_comment("[Histogram log format version 1.3]")
@@ -138,9 +140,9 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let log = HdrLog::create(file.path()).unwrap();
         let mut latencies = histogram();
-        [1, 2, 3]
-            .iter()
-            .for_each(|ms| record(&mut latencies, Duration::from_millis(*ms)));
+        for ms in [1, 2, 3].iter() {
+            record(&mut latencies, Duration::from_millis(*ms));
+        }
         log.comment("a comment".to_owned());
         log.add("get", Instant::now(), Duration::from_secs(1), &latencies);
         log.finish().unwrap();

@@ -85,10 +85,9 @@ impl MixResult {
     /// Returns a latency quantile over all operations.
     pub fn quantile(&self, quantile: f64) -> Duration {
         let mut all = histogram();
-        self.count
-            .tallies
-            .iter()
-            .for_each(|tally| all.add(&tally.latencies).expect("they have the same bounds"));
+        for tally in self.count.tallies.iter() {
+            all.add(&tally.latencies).expect("they have the same bounds");
+        }
         Duration::from_nanos(all.value_at_quantile(quantile))
     }
 
@@ -134,7 +133,8 @@ pub(super) mod tests {
                 .on_success(at(latency_us))
                 .on_success(at(2_000_000)),
         ];
-        let (mix, pace) = ("set".parse().unwrap(), Pace::Even(0.5));
+        let mix = "set".parse().unwrap();
+        let pace = Pace::Even(0.5);
         MixResult {
             mix,
             pace,

@@ -110,7 +110,8 @@ fn cells(figures: &OperationStats) -> Markup {
 
 /// Renders the faults and outages of one run, and explains their marks in the timelines.
 fn outages(name: &str, trouble: &Outages) -> Markup {
-    let ((median, longest), (losses, expiries)) = (trouble.session_gaps(), trouble.losses());
+    let (median, longest) = trouble.session_gaps();
+    let (losses, expiries) = trouble.losses();
     html! {
         h3 { "Faults and lost connections" (suffix(name)) }
         ul {
@@ -225,7 +226,8 @@ mod tests {
 
     #[test]
     fn runs_share_a_section_and_text_is_escaped() {
-        let (one, other) = (report(2_000), report(5_000));
+        let one = report(2_000);
+        let other = report(5_000);
         let page = page(&[("<one>", &one), ("other", &other)]);
         assert_eq!(page.matches("<h2>").count(), 1, "one mix: {page}");
         assert!(

@@ -121,7 +121,8 @@ impl SessionPool {
         let (notified, replies): (Vec<_>, Vec<_>) = self
             .audience_sessions()
             .map(|session| {
-                let (notified, replies) = (session.watch(&watched), session.post(&get(watched.clone(), true)));
+                let notified = session.watch(&watched);
+                let replies = session.post(&get(watched.clone(), true));
                 session.flush();
                 (notified, replies)
             })

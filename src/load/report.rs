@@ -404,7 +404,8 @@ impl fmt::Display for Outages {
                 problem.as_ref().map_or(String::new(), |why| format!(": {why}"))
             )?;
         }
-        let ((median, longest), (losses, expiries)) = (self.session_gaps(), self.losses());
+        let (median, longest) = self.session_gaps();
+        let (losses, expiries) = self.losses();
         write!(
             f,
             "longest time without a success: {:.3} s overall, {median:.3} s for the median session, \

@@ -50,7 +50,8 @@ mod tests {
     #[test]
     fn a_search_ends_just_below_the_true_limit() {
         for (first, truth) in [(1_000.0, 12_345.0), (50_000.0, 700.0), (10.0, 10.0), (100.0, 0.0)] {
-            let (mut search, mut tries) = (RateSearch::from(first), 0);
+            let mut search = RateSearch::from(first);
+            let mut tries = 0;
             while let Some(rate) = search.rate() {
                 search.on_tried(rate <= truth);
                 tries += 1;

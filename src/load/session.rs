@@ -361,7 +361,8 @@ impl Session {
             // The connection was abandoned while we waited.
             return Ok(StepEvent::None);
         }
-        let (now, mut actions) = (Instant::now(), self.actions.take());
+        let now = Instant::now();
+        let mut actions = self.actions.take();
         let problem = match received {
             Ok(0) => Some(io::Error::other(
                 "the server closed the connection without replying; it may have reached its connection limit \
@@ -376,7 +377,8 @@ impl Session {
             self.core.borrow_mut().on_closed(millis(now), &mut actions);
         }
         {
-            let (core, at) = (&mut *self.core.borrow_mut(), millis(now));
+            let core = &mut *self.core.borrow_mut();
+            let at = millis(now);
             while problem.is_none()
                 && let Some(frame) = inbox.next_frame(REPLY_LEN_MAX).map_err(io::Error::other)?
                 && core.on_message(frame.bytes(), at, &mut actions)
@@ -414,7 +416,8 @@ impl Session {
         };
         let address = SocketAddr::new(address.host.parse().map_err(io::Error::other)?, address.port);
         let connected = self.servers.connect(address, limit).await;
-        let (now, mut actions) = (Instant::now(), Vec::new());
+        let now = Instant::now();
+        let mut actions = Vec::new();
         let problem = match connected {
             Ok(connection) => {
                 *inbox = ReceiveBuffer::new(&self.servers.pool);

@@ -101,7 +101,8 @@ impl SessionPool {
             identities: access.identities.clone(),
             is_auth_failed: Cell::new(false),
         });
-        let (mut clients, mut inboxes) = (Vec::new(), Vec::new());
+        let mut clients = Vec::new();
+        let mut inboxes = Vec::new();
         let count = load.sessions + load.idle;
         while clients.len() < count {
             let batch = (clients.len()..count).take(OPENED_AT_ONCE);
@@ -156,7 +157,8 @@ impl SessionPool {
     async fn serve(self: Rc<SessionPool>, at: usize, mut inbox: ReceiveBuffer) {
         let PooledSession { session, health } = &self.clients[at];
         loop {
-            let (mut ended, mut succeeded) = (0, None);
+            let mut ended = 0;
+            let mut succeeded = None;
             let step = session.step(&mut inbox, |sent, code, now| {
                 ended += 1;
                 match code {
@@ -197,7 +199,9 @@ impl SessionPool {
                 .unwrap_or_default();
             sleep((timeout / CHECKS_PER_TIMEOUT).max(SETTLE_INTERVAL)).await;
             let now = Instant::now();
-            self.clients.iter().for_each(|client| client.session.on_time(now));
+            for client in self.clients.iter() {
+                client.session.on_time(now);
+            }
         }
     }
 
@@ -307,7 +311,9 @@ impl SessionPool {
         let end = begin + time;
         if let Pace::Outstanding(window) = pace {
             self.refill_until.set(Some(end));
-            (0..self.active_count).for_each(|at| self.refill(at, window));
+            for at in 0..self.active_count {
+                self.refill(at, window);
+            }
             while Instant::now() < end && !self.is_stopped() {
                 self.check()?;
                 sleep(end.saturating_duration_since(Instant::now()).min(CHECK_INTERVAL)).await;
@@ -315,11 +321,13 @@ impl SessionPool {
             self.refill_until.set(None);
             return self.settle().await;
         }
-        let (mut due, mut turn) = (begin, 0);
+        let mut due = begin;
+        let mut turn = 0;
         while due < end && !self.is_stopped() {
             let now = Instant::now();
             while due <= now && due < end {
-                let (at, task) = (turn % self.active_count, self.draw.borrow_mut().task());
+                let at = turn % self.active_count;
+                let task = self.draw.borrow_mut().task();
                 self.begin(at, task, due);
                 self.clients[at].session.flush();
                 if let Some(count) = &mut *self.recorder.borrow_mut() {
@@ -357,9 +365,9 @@ impl SessionPool {
     /// Starts recording results.
     pub fn begin_count(&self, log: Option<Arc<HdrLog>>) {
         let now = Instant::now();
-        self.clients
-            .iter()
-            .for_each(|client| client.health.set(SessionHealth::since(now)));
+        for client in self.clients.iter() {
+            client.health.set(SessionHealth::since(now));
+        }
         self.recorder.replace(Some(LoadRecorder::begin(now, log)));
     }
 
@@ -481,7 +489,9 @@ impl SessionPool {
             if posted.is_empty() {
                 return Ok(());
             }
-            sessions.for_each(|session| session.flush());
+            for session in sessions {
+                session.flush();
+            }
             with_timeout(async {
                 for answer in posted {
                     match answer.await?.code {

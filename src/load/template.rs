@@ -76,7 +76,8 @@ impl Template {
                     version: ANY_VERSION,
                 };
                 let part = || MultiOp::Create(create_record(format!("{parent}/s"), b"the name of a part", SEQUENTIAL));
-                let (check, set) = (MultiOp::Check(check), MultiOp::SetData(set));
+                let check = MultiOp::Check(check);
+                let set = MultiOp::SetData(set);
                 let ops = if operation == Operation::Insert {
                     vec![check, part(), part(), set]
                 } else {
@@ -97,7 +98,8 @@ impl Template {
             (&value, 0, Piece::Value),
         ];
         let frame = framed(0, request);
-        let (mut pieces, mut rest) = (Vec::new(), frame.as_slice());
+        let mut pieces = Vec::new();
+        let mut rest = frame.as_slice();
         let find = |rest: &[u8], mark: &[u8]| rest.windows(mark.len()).position(|window| window == mark);
         while let Some((at, (mark, fixed, piece))) = marks
             .iter()

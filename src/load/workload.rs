@@ -453,7 +453,9 @@ mod tests {
     #[test]
     fn shares_and_gaps_are_kept_on_average() {
         let mut draw = draw("get=3,set=1", "uniform", "0..200");
-        let (mut gets, mut bytes, mut time) = (0, 0, Duration::ZERO);
+        let mut gets = 0;
+        let mut bytes = 0;
+        let mut time = Duration::ZERO;
         for _ in 0..100_000 {
             let task = draw.task();
             assert!(task.node < 100 && task.value_len <= 200);
@@ -474,7 +476,9 @@ mod tests {
     fn zipf_keys_follow_the_zipf_distribution() {
         let mut draw = draw("get", "zipf=1", "0");
         let mut seen = [0_u32; 100];
-        (0..100_000).for_each(|_| seen[draw.task().node as usize] += 1);
+        for _ in 0..100_000 {
+            seen[draw.task().node as usize] += 1;
+        }
         assert!(
             (18_800..19_800).contains(&seen[0]) && (1_750..2_100).contains(&seen[9]),
             "{seen:?}"

@@ -32,10 +32,8 @@ impl Metrics {
     /// Returns the statistics of `latency` since `before`, or `None` if nothing was recorded. Both readings must be the
     /// result of a merge.
     pub fn timed_since(&self, before: &Metrics, latency: Latency) -> Option<Interval> {
-        let (now, before) = (
-            &self.latencies[latency as usize].histogram,
-            &before.latencies[latency as usize].histogram,
-        );
+        let now = &self.latencies[latency as usize].histogram;
+        let before = &before.latencies[latency as usize].histogram;
         let mut these = now.clone();
         if these.subtract(before).is_err() {
             these.clone_from(now);
@@ -60,10 +58,11 @@ mod tests {
     use super::*;
 
     fn merged(times_us: &[u64]) -> Metrics {
-        let (mut frontend, mut all) = (Metrics::new(), Metrics::new());
-        times_us
-            .iter()
-            .for_each(|us| frontend.time(Latency::Update, Duration::from_micros(*us)));
+        let mut frontend = Metrics::new();
+        let mut all = Metrics::new();
+        for us in times_us.iter() {
+            frontend.time(Latency::Update, Duration::from_micros(*us));
+        }
         frontend.count(Counter::Commits, times_us.len() as u64);
         all.merge(&frontend);
         all
@@ -71,7 +70,8 @@ mod tests {
 
     #[test]
     fn percentiles_are_those_of_the_interval() {
-        let (before, now) = (merged(&[9_000; 50]), merged(&[[9_000; 50], [100; 50]].concat()));
+        let before = merged(&[9_000; 50]);
+        let now = merged(&[[9_000; 50], [100; 50]].concat());
         let interval = now.timed_since(&before, Latency::Update).unwrap();
         assert_eq!((interval.count, interval.p50_us, interval.p99_us), (50, 100, 100));
         assert_eq!(now.counted_since(&before, Counter::Commits), 50);
@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn after_a_reset_everything_is_new() {
-        let (before, now) = (merged(&[9_000; 50]), merged(&[100; 2]));
+        let before = merged(&[9_000; 50]);
+        let now = merged(&[100; 2]);
         assert_eq!(
             now.timed_since(&before, Latency::Update).map(|interval| interval.count),
             Some(2)

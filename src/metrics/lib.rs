@@ -168,9 +168,9 @@ impl Metrics {
         }
         for (learner, theirs) in &other.learners {
             let mine = self.learners.entry(*learner).or_default();
-            mine.iter_mut()
-                .zip(theirs)
-                .for_each(|(mine, theirs)| mine.merge(theirs));
+            for (mine, theirs) in mine.iter_mut().zip(theirs) {
+                mine.merge(theirs);
+            }
         }
         for (namespace, count) in &other.over_quota {
             *self.over_quota.entry(namespace.clone()).or_default() += count;
@@ -178,7 +178,8 @@ impl Metrics {
         self.namespaces.merge(&other.namespaces);
         self.packets_received += other.packets_received;
         self.packets_sent += other.packets_sent;
-        let (mine, theirs) = (&mut self.requests, &other.requests);
+        let mine = &mut self.requests;
+        let theirs = &other.requests;
         if theirs.count > 0 {
             mine.min_ms = if mine.count == 0 {
                 theirs.min_ms
@@ -208,7 +209,8 @@ mod tests {
 
     #[test]
     fn merging_two_cores_keeps_extremes_and_sums() {
-        let (mut one, mut two) = (Metrics::new(), Metrics::new());
+        let mut one = Metrics::new();
+        let mut two = Metrics::new();
         one.record(Summary::Fsync, 4);
         two.record(Summary::Fsync, 2);
         two.record(Summary::Fsync, 9);
@@ -230,7 +232,8 @@ mod tests {
 
     #[test]
     fn sizes_begin_with_the_first_message() {
-        let (mut one, mut two) = (Metrics::new(), Metrics::new());
+        let mut one = Metrics::new();
+        let mut two = Metrics::new();
         assert_eq!(
             one.proposals,
             Sizes {

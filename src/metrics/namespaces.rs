@@ -86,19 +86,26 @@ impl Namespaces {
             TxnOp::Create(create) => self.write(&create.path, create.data.as_deref()),
             TxnOp::SetData(set) | TxnOp::Reconfig(set) => self.write(&set.path, set.data.as_deref()),
             TxnOp::Delete { path } | TxnOp::DeleteContainer { path } => self.write(path, None),
-            TxnOp::CloseSession { paths } => paths.iter().flatten().for_each(|path| self.write(path, None)),
+            TxnOp::CloseSession { paths } => {
+                for path in paths.iter().flatten() {
+                    self.write(path, None);
+                }
+            }
             TxnOp::Multi(ops) if ops.iter().any(|op| matches!(op, TxnOp::Error(_))) => {}
-            TxnOp::Multi(ops) => ops.iter().for_each(|op| self.written(op)),
+            TxnOp::Multi(ops) => {
+                for op in ops.iter() {
+                    self.written(op);
+                }
+            }
             TxnOp::Error(_) | TxnOp::CreateSession { .. } | TxnOp::SetAcl { .. } | TxnOp::Check { .. } => {}
         }
     }
 
     /// Adds another frontend's traffic.
     pub(super) fn merge(&mut self, other: &Namespaces) {
-        other
-            .all
-            .iter()
-            .for_each(|(name, traffic)| self.named(name).merge(traffic));
+        for (name, traffic) in other.all.iter() {
+            self.named(name).merge(traffic);
+        }
         self.other.merge(&other.other);
     }
 
@@ -106,9 +113,9 @@ impl Namespaces {
     pub(super) fn summaries(&self) -> Vec<(&'static str, String, SummaryStats)> {
         // Different names can have the same key, and Prometheus rejects a series that appears twice.
         let mut by_key = BTreeMap::from([(OTHER.to_owned(), self.other.clone())]);
-        self.all
-            .iter()
-            .for_each(|(name, traffic)| by_key.entry(key(name)).or_default().merge(traffic));
+        for (name, traffic) in self.all.iter() {
+            by_key.entry(key(name)).or_default().merge(traffic);
+        }
         let mut all = Vec::new();
         for (key, Traffic { reads, writes }) in by_key {
             let both = [("read_per_namespace", reads), ("write_per_namespace", writes)].into_iter();

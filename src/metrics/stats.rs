@@ -78,7 +78,8 @@ fn record(histogram: &mut Histogram<u64>, value: u64, count: u64) {
 /// Computes all quantiles in one pass.
 fn quantiles(histogram: &Histogram<u64>) -> [u64; QUANTILES.len()] {
     let mut found = [0; QUANTILES.len()];
-    let (mut next, mut seen) = (0, 0);
+    let mut next = 0;
+    let mut seen = 0;
     for step in histogram.iter_recorded() {
         seen += step.count_since_last_iteration();
         while next < QUANTILES.len() && seen as f64 >= QUANTILES[next] * histogram.len() as f64 {

@@ -65,9 +65,9 @@ impl Metrics {
         }
         for (learner, mine) in &mut recent.learners {
             let theirs = before.learners.get(learner).into_iter().flatten();
-            mine.iter_mut()
-                .zip(theirs)
-                .for_each(|(mine, theirs)| take(&mut mine.histogram, &theirs.histogram));
+            for (mine, theirs) in mine.iter_mut().zip(theirs) {
+                take(&mut mine.histogram, &theirs.histogram);
+            }
         }
         recent
     }
@@ -80,16 +80,22 @@ mod tests {
 
     #[test]
     fn old_values_are_excluded_from_percentiles() {
-        let (mut window, mut metrics, start) = (Window::new(), Metrics::new(), Instant::now());
+        let mut window = Window::new();
+        let mut metrics = Metrics::new();
+        let start = Instant::now();
         let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
         let sync = |metrics: &Metrics| -> SummaryStats { metrics.summaries[Summary::Fsync as usize].stats() };
-        (0..100).for_each(|_| metrics.record(Summary::Fsync, 2));
+        for _ in 0..100 {
+            metrics.record(Summary::Fsync, 2);
+        }
         for minute in 0..10 {
             assert_eq!(sync(&window.recent(&metrics, at(minute))).quantile(0.5), 2, "{minute}");
         }
         let quiet = sync(&window.recent(&metrics, at(10)));
         assert_eq!((quiet.recent, quiet.count, quiet.sum), (0, 100, 200));
-        (0..3).for_each(|_| metrics.record(Summary::Fsync, 40));
+        for _ in 0..3 {
+            metrics.record(Summary::Fsync, 40);
+        }
         let slow = sync(&window.recent(&metrics, at(12)));
         assert!(slow.recent == 3 && slow.quantile(0.5) >= 40, "{slow:?}");
         assert_eq!(window.0.len(), READINGS_MAX);

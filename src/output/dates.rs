@@ -118,7 +118,8 @@ fn parse_java_custom_id(id: &str) -> Option<TimeZone> {
     } else {
         (&*digits, "0")
     };
-    let (hours, minutes): (i32, i32) = (hours.parse().ok()?, minutes.parse().ok()?);
+    let hours: i32 = hours.parse().ok()?;
+    let minutes: i32 = minutes.parse().ok()?;
     let offset = Offset::from_seconds(sign * (hours * 60 + minutes) * 60).ok();
     offset.filter(|_| hours < 24 && minutes < 60).map(TimeZone::fixed)
 }

@@ -15,7 +15,9 @@ pub fn write(
 ) {
     // Writing into a String cannot fail.
     _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-    samples.for_each(|(labels, value)| _ = writeln!(out, "{name}{labels} {value}"));
+    for (labels, value) in samples {
+        _ = writeln!(out, "{name}{labels} {value}");
+    }
 }
 
 /// Formats labels. `end` follows the last one, because ZooKeeper has a trailing comma there: `{key="a",}`.

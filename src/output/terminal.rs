@@ -18,10 +18,9 @@ pub fn escape(data: &[u8]) -> String {
                 _ => escaped.push(character),
             }
         }
-        chunk
-            .invalid()
-            .iter()
-            .for_each(|byte| push_hex(&mut escaped, (*byte).into()));
+        for byte in chunk.invalid().iter() {
+            push_hex(&mut escaped, (*byte).into());
+        }
     }
     escaped
 }

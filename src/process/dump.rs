@@ -76,7 +76,9 @@ impl ThreadDump {
     pub fn log(&self, signal: &str) {
         let mut state = self.state();
         state.number += 1;
-        state.enrolled.iter_mut().for_each(|executor| executor.answer = None);
+        for executor in state.enrolled.iter_mut() {
+            executor.answer = None;
+        }
         state.waiting.drain(..).for_each(Waker::wake);
         let is_open = |state: &mut State| state.enrolled.iter().any(|executor| executor.answer.is_none());
         let heard = self.0.answered.wait_timeout_while(state, RESPONSE_TIMEOUT, is_open);

@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn damage_is_permanent_and_a_failed_system_call_is_not() {
-        let (path, source) = (PathBuf::from("/data/1"), io::Error::from(io::ErrorKind::OutOfMemory));
+        let path = PathBuf::from("/data/1");
+        let source = io::Error::from(io::ErrorKind::OutOfMemory);
         assert!(RunError::Recovery(OpenError::Missing { path: path.clone() }.into()).is_permanent());
         assert!(
             !RunError::Recovery(

@@ -62,7 +62,9 @@ fn listening(table: &str, port: u16) -> impl Iterator<Item = &str> {
     const LISTEN: &str = "0A";
     table.lines().skip(1).filter_map(move |line| {
         let mut fields = line.split_whitespace().skip(1);
-        let (local, _, state) = (fields.next()?, fields.next()?, fields.next()?);
+        let local = fields.next()?;
+        let _ = fields.next()?;
+        let state = fields.next()?;
         let found = u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok()?;
         (found == port && state == LISTEN).then(|| fields.nth(5)).flatten()
     })

@@ -56,7 +56,8 @@ fn apply_reloadable(old: &Config, new: &Config) -> Config {
     let mut config = old.clone();
     config.ensemble.session_timeout_min_ms = new.ensemble.session_timeout_min_ms;
     config.ensemble.session_timeout_max_ms = new.ensemble.session_timeout_max_ms;
-    let (mine, theirs) = (&mut config.local, &new.local);
+    let mine = &mut config.local;
+    let theirs = &new.local;
     mine.max_client_cnxns = theirs.max_client_cnxns;
     mine.max_cnxns = theirs.max_cnxns;
     mine.proxy_protocol.senders = theirs.proxy_protocol.senders.clone();
@@ -175,16 +176,22 @@ impl Reloader {
         } = match (self.load)() {
             Ok(loaded) => loaded,
             Err(LoadError { problems, .. }) => {
-                problems.iter().for_each(|problem| tracing::error!("{problem}"));
+                for problem in problems.iter() {
+                    tracing::error!("{problem}");
+                }
                 return tracing::error!("the reloaded configuration is invalid: keeping the current settings");
             }
         };
-        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in warnings.iter() {
+            tracing::warn!("{warning}");
+        }
         let (now, later) = changes(&self.effective, &effective);
-        now.iter().for_each(|change| tracing::info!("{change}"));
-        later
-            .iter()
-            .for_each(|change| tracing::warn!("{change}: takes effect only after a restart"));
+        for change in now.iter() {
+            tracing::info!("{change}");
+        }
+        for change in later.iter() {
+            tracing::warn!("{change}: takes effect only after a restart");
+        }
         tracing::info!(
             taken_over = now.len(),
             for_a_restart = later.len(),
@@ -228,7 +235,8 @@ fn changes(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> (Vec<String>, 
     keys.sort_unstable();
     keys.dedup();
     let changed = keys.into_iter().filter_map(|key| {
-        let (before, after) = (value(old, key), value(new, key));
+        let before = value(old, key);
+        let after = value(new, key);
         (before != after).then(|| (is_reloaded(key), format!("{key}: {after}, was {before}")))
     });
     let (now, later): (Vec<_>, Vec<_>) = changed.partition(|(is_reloaded, _)| *is_reloaded);

@@ -219,7 +219,9 @@ impl Shared {
     pub fn admin_metrics(&self) -> Metrics {
         let mut metrics = Metrics::new();
         let counts = ADMIN_COUNTERS.iter().zip(&self.admin_counters);
-        counts.for_each(|(counter, count)| metrics.count(*counter, count.load(Ordering::Relaxed)));
+        for (counter, count) in counts {
+            metrics.count(*counter, count.load(Ordering::Relaxed));
+        }
         self.scrubbing.count_into(&mut metrics);
         metrics
     }

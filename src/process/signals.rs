@@ -154,9 +154,9 @@ mod tests {
         let stop = Stop::default();
         stop.set(StopReason::Signal("SIGTERM"));
         assert!(!stop.set(StopReason::Fatal("port".to_owned())));
-        ["disk", "executor"]
-            .into_iter()
-            .for_each(|cause| stop.abort(cause.to_owned()));
+        for cause in ["disk", "executor"] {
+            stop.abort(cause.to_owned());
+        }
         assert_eq!(stop.reason(), Some(StopReason::Fatal("disk".to_owned())));
     }
 }

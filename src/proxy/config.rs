@@ -56,7 +56,8 @@ impl Config {
         fn keep<T: Clone + PartialEq>(new: &mut T, old: &T) -> bool {
             std::mem::replace(new, old.clone()) != *old
         }
-        let (mut new, old) = (self.flags.options(self.file.as_deref())?, &self.options);
+        let mut new = self.flags.options(self.file.as_deref())?;
+        let old = &self.options;
         let changes = [
             ("listen", keep(&mut new.listen, &old.listen)),
             ("secure-listen", keep(&mut new.secure_listen, &old.secure_listen)),
@@ -82,10 +83,9 @@ impl Config {
 
     fn new(flags: Flags, file: Option<PathBuf>, mut options: Options) -> Result<Config, String> {
         check(&options)?;
-        options
-            .server
-            .iter_mut()
-            .for_each(|server| server.address.host.make_ascii_lowercase());
+        for server in options.server.iter_mut() {
+            server.address.host.make_ascii_lowercase();
+        }
         let mut seen = BTreeSet::new();
         if let Some(server) = options.server.iter().find(|server| !seen.insert(&server.address)) {
             return Err(format!(

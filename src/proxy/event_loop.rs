@@ -63,7 +63,8 @@ pub fn listen(
     admission: &Arc<Admission>,
     threads: &[Sender<Message>],
 ) -> Result<Vec<Task<()>>, String> {
-    let (config, mut tasks) = (Arc::clone(&worker.config()), Vec::new());
+    let config = Arc::clone(&worker.config());
+    let mut tasks = Vec::new();
     for (address, is_secure) in [(&config.options.listen, false), (&config.options.secure_listen, true)] {
         let Some(address) = address else { continue };
         let bind = |all: Vec<_>| Listener::bind_each(&all, &ListenOptions::default(), &worker.dialer.buffers);
@@ -75,7 +76,8 @@ pub fn listen(
                 .local_addr()
                 .map_or_else(|_| address.to_string(), |bound| bound.to_string());
             tracing::info!(%address, tls = is_secure, "listening for clients");
-            let (worker, admission) = (Rc::clone(worker), Arc::clone(admission));
+            let worker = Rc::clone(worker);
+            let admission = Arc::clone(admission);
             tasks.push(runtime::spawn(accept(
                 worker,
                 listener,
@@ -153,7 +155,8 @@ async fn check_health(worker: Rc<Worker>) {
 /// Keeps the pool's member list current. While none of its members is in step, it also has the configured servers,
 /// because the members may have moved to addresses that only those names lead to.
 async fn follow_members(worker: Rc<Worker>) {
-    let (mut current, mut in_step_at) = ((Vec::new(), 0), runtime::now());
+    let mut current = (Vec::new(), 0);
+    let mut in_step_at = runtime::now();
     loop {
         let config = Arc::clone(&worker.config());
         let members = derive_list(&worker, &config).await;
@@ -220,7 +223,8 @@ async fn derive_list(worker: &Worker, config: &Config) -> Vec<Server> {
     if options.fixed_members {
         return options.server.clone();
     }
-    let (names, mut hosts) = (worker.membership.borrow().hosts(&options.server), Hosts::new());
+    let names = worker.membership.borrow().hosts(&options.server);
+    let mut hosts = Hosts::new();
     for name in names {
         if let Ok(addresses) = worker.dialer.resolver.cached(&name).await {
             hosts.insert(name, addresses);

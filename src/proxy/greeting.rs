@@ -48,7 +48,8 @@ pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut permi
 
 /// Returns the relay for a client that wants a session.
 async fn greet(worker: Rc<Worker>, client: Connection, is_secure: bool) -> Option<Box<Relay>> {
-    let (mut inbox, address) = (worker.inbox(), Some(client.peer_addr().ip()));
+    let mut inbox = worker.inbox();
+    let address = Some(client.peer_addr().ip());
     let opening = async {
         let subject = if is_secure {
             Box::pin(secure(&worker, &client, &mut inbox)).await?

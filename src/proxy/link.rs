@@ -35,8 +35,12 @@ pub enum LinkEvent {
 /// Appends a frame that is given in parts, without its length prefix. The pieces of `rest` follow, and are not copied.
 pub fn queue_frame(outbox: &mut ReplyBuffer, parts: &[&[u8]], rest: Vec<Vec<u8>>) {
     let mut frame = outbox.frame();
-    parts.iter().for_each(|part| frame.writer().raw(part));
-    rest.into_iter().for_each(|piece| frame.shared_raw(&piece.into()));
+    for part in parts.iter() {
+        frame.writer().raw(part);
+    }
+    for piece in rest {
+        frame.shared_raw(&piece.into());
+    }
     frame.finish();
 }
 

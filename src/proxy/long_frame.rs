@@ -91,7 +91,8 @@ impl LongFrame {
 
     /// Returns its memory. Unless it waits, that includes the missing bytes.
     pub fn held_bytes(&self) -> usize {
-        let (full, last) = (self.pieces.len().saturating_sub(1) * PIECE_BYTES, self.pieces.last());
+        let full = self.pieces.len().saturating_sub(1) * PIECE_BYTES;
+        let last = self.pieces.last();
         full + if self.is_waiting {
             last.map_or(0, Vec::capacity)
         } else {
@@ -122,7 +123,8 @@ mod tests {
         ] {
             let record: Vec<u8> = (0..=250).cycle().take(len).collect();
             let prefix = ((REPLY_HEADER_LEN + len) as u32).to_be_bytes();
-            let (mut inbox, mut reply) = (ReceiveBuffer::new(&Pool::new()), None);
+            let mut inbox = ReceiveBuffer::new(&Pool::new());
+            let mut reply = None;
             for bytes in [&prefix[..], &encode(&header), &record, b"next"]
                 .concat()
                 .chunks(read_len)
@@ -130,7 +132,9 @@ mod tests {
                 inbox.space()[..bytes.len()].copy_from_slice(bytes);
                 inbox.received(bytes.len());
                 reply = reply.or_else(|| LongReply::begin(&mut inbox, usize::MAX));
-                reply.iter_mut().for_each(|reply| _ = reply.rest.fill(&mut inbox));
+                for reply in reply.iter_mut() {
+                    _ = reply.rest.fill(&mut inbox);
+                }
             }
             let mut reply = reply.unwrap();
             assert!(reply.rest.fill(&mut inbox) && reply.header == header && reply.rest.join() == record);

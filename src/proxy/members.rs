@@ -73,7 +73,8 @@ impl Membership {
             address: client_address(spec, first),
             has_port: spec.client.is_some(),
         };
-        let (mut members, mut servers): (Vec<_>, _) = (self.specs().map(to_member).collect(), configured.to_vec());
+        let mut members: Vec<_> = self.specs().map(to_member).collect();
+        let mut servers = configured.to_vec();
         // A member may list itself under a wildcard address, which here would mean the proxy's own host.
         members.retain(|member| !member.address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()));
         let mut is_complete = !members.is_empty() && members.len() == self.specs().count();

@@ -114,8 +114,12 @@ mod tests {
     /// Regression: all frames of a burst were received at once, and healthy clients were evicted.
     #[test]
     fn a_large_frame_waits_only_for_other_large_clients() {
-        let (mut memory, limit, frame) = (Memory::default(), 16 * LARGE_BYTES, 4 * LARGE_BYTES);
-        (1..10).for_each(|key| memory.update(SessionKey(key), 0, LARGE_BYTES / 2));
+        let mut memory = Memory::default();
+        let limit = 16 * LARGE_BYTES;
+        let frame = 4 * LARGE_BYTES;
+        for key in 1..10 {
+            memory.update(SessionKey(key), 0, LARGE_BYTES / 2);
+        }
         memory.update(SessionKey(0), 0, frame);
         assert_eq!([0, frame].map(|own| memory.has_room(own, limit)), [false, true]);
         memory.update(SessionKey(0), frame, 0);
@@ -140,7 +144,9 @@ mod tests {
 
     #[test]
     fn the_memory_of_an_evicted_client_counts_until_it_is_freed() {
-        let (mut memory, large, small) = (Memory::default(), SessionKey(0), SessionKey(1));
+        let mut memory = Memory::default();
+        let large = SessionKey(0);
+        let small = SessionKey(1);
         memory.update(large, 0, 60);
         memory.update(small, 0, 5);
         assert_eq!(

@@ -193,7 +193,8 @@ impl Flags {
     /// Converts a configuration file to flags. Relative paths start in `folder`.
     fn from_toml(text: &str, folder: &Path) -> Result<Flags, String> {
         let table: Table = text.parse().map_err(|error| syntax_error(text, &error))?;
-        let (command, mut flags) = (Options::command(), Vec::new());
+        let command = Options::command();
+        let mut flags = Vec::new();
         for (name, value) in table {
             let find = |name: &str| command.get_arguments().find(|setting| setting.get_long() == Some(name));
             let Some(setting) = find(&name) else {
@@ -216,7 +217,8 @@ impl FromArgMatches for Flags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Flags, clap::Error> {
         let mut flags = Vec::new();
         for setting in Options::command().get_arguments() {
-            let (id, name) = (setting.get_id().as_str(), setting.get_long().unwrap_or_default());
+            let id = setting.get_id().as_str();
+            let name = setting.get_long().unwrap_or_default();
             if matches.value_source(id) == Some(ValueSource::CommandLine) {
                 let values = matches.get_raw(id).into_iter().flatten();
                 flags.extend(values.map(|value| (name.to_owned(), flag(setting, value.into()))));

@@ -99,7 +99,8 @@ impl Relay {
             &mut worker.pool.borrow_mut(),
             worker.now(),
         );
-        let (from_member, sockets) = (worker.inbox(), Sockets::new(worker, client, subject));
+        let from_member = worker.inbox();
+        let sockets = Sockets::new(worker, client, subject);
         Relay {
             key,
             session,
@@ -221,7 +222,8 @@ impl Relay {
 
     fn receive_from_member(&mut self, cx: &mut Context<'_>, now: Millis) -> Result<bool, End> {
         if std::mem::take(&mut self.sockets.was_disconnected) {
-            (self.from_member, self.long_reply) = (self.sockets.worker.inbox(), None);
+            self.from_member = self.sockets.worker.inbox();
+            self.long_reply = None;
         }
         let is_waiting = self.long_reply.as_ref().is_some_and(|reply| reply.rest.is_waiting);
         if is_waiting || self.sockets.unsent_to_client() >= OUTBOX_FULL_BYTES {
@@ -399,7 +401,8 @@ impl Relay {
             if self.long_request.take().is_none() {
                 self.from_client.skip(total_len);
             }
-            (has_taken, self.has_handshake) = (true, true);
+            has_taken = true;
+            self.has_handshake = true;
         }
         has_taken
     }

@@ -124,9 +124,9 @@ impl Proxy {
                 return tracing::error!("cannot reload the configuration, so the old settings stay in use: {problem}");
             }
         };
-        ignored
-            .iter()
-            .for_each(|name| tracing::warn!("the new value of {name} takes effect after a restart"));
+        for name in ignored.iter() {
+            tracing::warn!("the new value of {name} takes effect after a restart");
+        }
         self.config = Arc::new(config);
         self.publish_limit();
         for thread in &self.shared.threads {
@@ -145,9 +145,13 @@ impl Proxy {
 
     /// Closes the client ports and stops the threads. The clients' sessions stay valid.
     pub fn stop(self) {
-        self.shared.threads.iter().for_each(|thread| _ = thread.close());
+        for thread in self.shared.threads.iter() {
+            _ = thread.close();
+        }
         // A panic has already been logged.
-        self.threads.into_iter().for_each(|thread| drop(thread.join()));
+        for thread in self.threads {
+            drop(thread.join());
+        }
     }
 
     fn publish_limit(&self) {
@@ -162,7 +166,8 @@ impl Proxy {
     }
 
     fn start_thread(&mut self, thread: ProxyThread, on_exit: impl Fn() + Send + 'static) -> Result<(), String> {
-        let (name, (report, outcome)) = (format!("proxy-{}", thread.index), mpsc::channel());
+        let name = format!("proxy-{}", thread.index);
+        let (report, outcome) = mpsc::channel();
         let body = move || {
             let _on_exit = OnDrop(on_exit);
             if let Err(problem) = thread.block_on(|| drop(report.send(Ok(())))) {

@@ -32,7 +32,8 @@ pub struct Sockets {
 
 impl Sockets {
     pub fn new(worker: Rc<Worker>, client: Connection, subject: Box<str>) -> Sockets {
-        let (member, member_name) = (Link::default(), None);
+        let member = Link::default();
+        let member_name = None;
         Sockets {
             worker,
             client,
@@ -75,7 +76,8 @@ impl Links for Sockets {
     }
 
     fn disconnect(&mut self) {
-        (self.member, self.was_disconnected) = (Link::default(), true);
+        self.member = Link::default();
+        self.was_disconnected = true;
     }
 }
 

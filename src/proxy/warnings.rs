@@ -38,10 +38,12 @@ pub fn check_frame(worker: &Worker, client: IpAddr, frame: &[u8], is_handshake: 
 
 /// Warns when the members' `maxClientCnxns` becomes known, and each time the clients get closer to it.
 pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
-    let (mut throttle, mut previous) = (LogThrottle::of_clients(), None);
+    let mut throttle = LogThrottle::of_clients();
+    let mut previous = None;
     loop {
         runtime::sleep(CAPACITY_CHECK_INTERVAL).await;
-        let (by_thread, mode) = (admission.by_thread(), worker.config().options.proxy_protocol);
+        let by_thread = admission.by_thread();
+        let mode = worker.config().options.proxy_protocol;
         let capacity = worker
             .pool
             .borrow()
@@ -49,7 +51,8 @@ pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
         let Some(capacity) = capacity.filter(|_| mode != ProxyProtocol::Always) else {
             continue;
         };
-        let (clients, safe_clients) = (by_thread.iter().sum::<usize>(), capacity.after_failure);
+        let clients = by_thread.iter().sum::<usize>();
+        let safe_clients = capacity.after_failure;
         let usage = Usage::of(clients, capacity);
         let is_news = previous
             .replace((usage, safe_clients))

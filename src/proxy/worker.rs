@@ -118,7 +118,8 @@ impl Worker {
 
     /// Starts to connect to a member.
     pub fn link(self: &Rc<Self>, target: Target, header: Header) -> Link {
-        let (worker, config) = (Rc::clone(self), Arc::clone(&self.config()));
+        let worker = Rc::clone(self);
+        let config = Arc::clone(&self.config());
         Link::new(Box::pin(
             async move { worker.dialer.dial(&config, &target, &header).await },
         ))
@@ -139,10 +140,8 @@ impl Worker {
     /// Counts a rejection, and logs it unless the same one was logged recently.
     pub fn reject(&self, client: Option<IpAddr>, rejection: Rejection, cause: Option<&str>) {
         self.counters.borrow_mut().rejections[rejection as usize] += 1;
-        let (client, (_, _, reason)) = (
-            client.map(|client| client.to_string()),
-            Rejection::ALL[rejection as usize],
-        );
+        let client = client.map(|client| client.to_string());
+        let (_, _, reason) = Rejection::ALL[rejection as usize];
         let key = cause.unwrap_or(reason);
         if self
             .client_log

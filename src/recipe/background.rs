@@ -42,7 +42,8 @@ impl<T: Send + 'static> Background<T> {
             changed: Event::new(),
         });
         let [(wanted, is_wanted), (is_running, running)] = [(); 2].map(|()| bounded(1));
-        let (task, reported) = (Box::pin(task(shared.clone())), shared.clone());
+        let task = Box::pin(task(shared.clone()));
+        let reported = shared.clone();
         client.spawn(async move {
             let failed = async {
                 let Err(error) = task.await;
@@ -83,7 +84,8 @@ impl<T: Send + 'static> Background<T> {
     /// Waits until `check` returns a value, or the task has ended.
     pub async fn when<R>(&self, mut check: impl FnMut(&mut T) -> Option<R>) -> Result<R, ClientError> {
         loop {
-            let (changed, has_ended) = (self.shared.changed.listen(), self.running.is_closed());
+            let changed = self.shared.changed.listen();
+            let has_ended = self.running.is_closed();
             {
                 let (state, error) = &mut *self.shared.lock();
                 match (check(state), error) {

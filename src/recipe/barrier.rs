@@ -130,7 +130,8 @@ impl DoubleBarrier {
     }
 
     async fn arrive(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
-        let (client, ready) = (&self.client, self.ready());
+        let client = &self.client;
+        let ready = self.ready();
         let events = client.events();
         // Returns the zxid of each creation of `ready` that was reported since the last call, or -1 if it is unknown.
         let creations = || -> Vec<i64> {
@@ -184,7 +185,8 @@ impl DoubleBarrier {
         creations: impl Fn() -> Vec<i64>,
         deadline: Option<Millis>,
     ) -> Result<WaitOutcome, ClientError> {
-        let (client, ready) = (&self.client, self.ready());
+        let client = &self.client;
+        let ready = self.ready();
         while client.session() == Some(session) {
             let changes = client.change_count();
             // Check the events too, because a participant may have entered, left and deleted `ready` before we read it.

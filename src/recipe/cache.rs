@@ -77,7 +77,8 @@ impl Cache {
             path: root.to_owned(),
             ..Snapshot::default()
         });
-        let (background, root) = (client.for_background().retrying(), root.to_owned());
+        let background = client.for_background().retrying();
+        let root = root.to_owned();
         let task = |shared: Arc<Shared<Contents>>| async move {
             let is_loaded = || shared.read(|contents| contents.is_loaded);
             let attempt = || async {
@@ -131,7 +132,8 @@ impl Cache {
     /// Any other error if the cache has stopped. [`get`](Cache::get) and [`snapshot`](Cache::snapshot) then keep
     /// returning its last contents.
     pub async fn sync(&self) -> Result<(), ClientError> {
-        let (client, root) = (self.0.client().retrying(), self.snapshot().path.clone());
+        let client = self.0.client().retrying();
+        let root = self.snapshot().path.clone();
         recovering(&client, || client.sync(&root)).await?;
         let number = self.0.update(|contents| {
             contents.syncs_requested += 1;
@@ -333,7 +335,8 @@ impl Contents {
     }
 
     fn take_changes(&mut self) -> Option<Vec<ZnodeChange>> {
-        let (reported, view) = (take(&mut self.reported), &self.snapshot.view.0);
+        let reported = take(&mut self.reported);
+        let view = &self.snapshot.view.0;
         let changes: Vec<_> = reported
             .iter()
             .filter_map(|(path, old)| ZnodeChange::between(path, old.as_ref(), view.get(path)))

@@ -43,7 +43,8 @@ pub(super) struct Cleanup {
 impl Cleanup {
     /// Returns a cleanup that deletes `path` in the current or a later session. No other client may use that name.
     pub fn remove_in_any_session(client: &Client, path: &str) -> Cleanup {
-        let (background, path) = (client.for_background(), path.to_owned());
+        let background = client.for_background();
+        let path = path.to_owned();
         // If the delete fails, the znode stays until the server expires its session.
         let task = Box::pin(async move { drop(background.remove(&path).await) });
         Cleanup {
@@ -59,7 +60,9 @@ impl Cleanup {
 
 impl Drop for Cleanup {
     fn drop(&mut self) {
-        self.task.take().into_iter().for_each(|task| self.client.spawn(task));
+        for task in self.task.take() {
+            self.client.spawn(task);
+        }
     }
 }
 
@@ -92,14 +95,13 @@ impl Id {
 
 /// Formats 128 random bits as a version 4 UUID.
 pub fn uuid([high, low]: [u64; 2]) -> String {
-    let (high, low) = (high & !0xf000 | 0x4000, low & !(0b11 << 62) | 0b10 << 62);
-    let (a, b, c, d, e) = (
-        high >> 32,
-        high >> 16 & 0xffff,
-        high & 0xffff,
-        low >> 48,
-        low & 0xffff_ffff_ffff,
-    );
+    let high = high & !0xf000 | 0x4000;
+    let low = low & !(0b11 << 62) | 0b10 << 62;
+    let a = high >> 32;
+    let b = high >> 16 & 0xffff;
+    let c = high & 0xffff;
+    let d = low >> 48;
+    let e = low & 0xffff_ffff_ffff;
     format!("{a:08x}-{b:04x}-{c:04x}-{d:04x}-{e:012x}")
 }
 

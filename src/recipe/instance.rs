@@ -148,7 +148,8 @@ impl Instance {
         });
         if let Some((Endpoint { host, port, weight }, enabled)) = endpoint {
             let payload = weight.map_or(Value::Null, |weight| json!({ "weight": weight }));
-            let (address, port) = (Some(host), Some(port));
+            let address = Some(host);
+            let port = Some(port);
             return Ok(Instance {
                 address,
                 port,

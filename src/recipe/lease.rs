@@ -68,7 +68,8 @@ impl Ephemerals {
         let client = self.client();
         let expiring = async {
             loop {
-                let (changes, deadline) = (client.change_count(), self.held_until().plus(-notice_ms));
+                let changes = client.change_count();
+                let deadline = self.held_until().plus(-notice_ms);
                 if client.now() >= deadline {
                     break;
                 }
@@ -129,7 +130,8 @@ impl Ephemerals {
 
     /// Extends the lease in two round trips. Returns false if the nodes are gone.
     async fn check(&self) -> Result<bool, ClientError> {
-        let (client, paths) = (self.client(), self.paths());
+        let client = self.client();
+        let paths = self.paths();
         loop {
             // If the sync is rejected, by an overloaded server for example, the lease is merely not extended.
             let _ = client.sync(&paths[0]).await;

@@ -156,13 +156,15 @@ impl Queue {
     /// # Errors
     /// If the server rejects a request.
     pub async fn list(&self, watch: bool) -> Result<Vec<Entry>, ClientError> {
-        let (taken, entries) = (self.taken(), self.entries());
+        let taken = self.taken();
+        let entries = self.entries();
         let (taken, names) = future::zip(
             self.client.children(&taken, watch),
             self.client.children(&entries, watch),
         )
         .await;
-        let (taken, names) = (taken?.unwrap_or_default(), names?.unwrap_or_default());
+        let taken = taken?.unwrap_or_default();
+        let names = names?.unwrap_or_default();
         let taken: HashSet<String> = taken.into_iter().collect();
         let mut entries: Vec<Entry> = names.iter().map(|name| entry(name, taken.contains(name))).collect();
         entries.sort_unstable();
@@ -224,7 +226,8 @@ impl Queue {
     /// Tries to claim an entry. Returns `None` if another consumer was first.
     async fn try_take(&mut self, claimant: &Client, wanted: &Entry) -> Result<Option<Item>, ClientError> {
         let name = &wanted.name;
-        let (entry, path) = (format!("{}/{name}", self.entries()), format!("{}/{name}", self.taken()));
+        let entry = format!("{}/{name}", self.entries());
+        let path = format!("{}/{name}", self.taken());
         let Some(taken) = Ephemerals::claim(claimant, &path, &self.owner).await? else {
             return Ok(None);
         };
@@ -255,7 +258,8 @@ impl Item {
     /// # Errors
     /// If the server rejects a request, or the outcome can no longer be determined.
     pub async fn done(self) -> Result<bool, ClientError> {
-        let (taken, mut is_certain) = (&self.taken.paths()[0], true);
+        let taken = &self.taken.paths()[0];
+        let mut is_certain = true;
         while self.client.session() == Some(self.taken.session()) {
             match self
                 .client

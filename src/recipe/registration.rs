@@ -29,7 +29,9 @@ impl Registration {
     /// # Cancel safety
     /// If the future is dropped, the znode is deleted in the background.
     pub async fn start(client: &Client, path: &str, data: &[u8]) -> Result<Registration, ClientError> {
-        let (background, path, data) = (client.for_background(), path.to_owned(), data.to_vec());
+        let background = client.for_background();
+        let path = path.to_owned();
+        let data = data.to_vec();
         let cleanup = Ephemerals::remove_if_owned(background.clone(), path.clone(), data.clone());
         let task = |shared: Arc<Shared<bool>>| async move {
             let on_created = |_: &Ephemerals| {

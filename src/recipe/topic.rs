@@ -241,7 +241,9 @@ impl Topic {
     }
 
     async fn wait_for_message(&self, offset: i64, deadline: Option<Millis>) -> Result<Option<Message>, ClientError> {
-        let (mut offset, mut next, mut is_last_try) = (offset, 0, false);
+        let mut offset = offset;
+        let mut next = 0;
+        let mut is_last_try = false;
         loop {
             let changes = self.client.change_count();
             let path = self.message(offset);
@@ -332,7 +334,8 @@ impl Subscription {
         loop {
             match self.client.set(&self.path, text.as_bytes(), self.version).await {
                 Ok(stat) => {
-                    (self.version, self.next) = (stat.version, Some(next));
+                    self.version = stat.version;
+                    self.next = Some(next);
                     return Ok(());
                 }
                 Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
@@ -345,7 +348,8 @@ impl Subscription {
                     let is_held = self.client.session() == Some(self.held.session());
                     match node.map(|node| (node.stat.version - self.version, node.data == text.as_bytes())) {
                         Some((1, true)) => {
-                            (self.version, self.next) = (self.version + 1, Some(next));
+                            self.version = self.version + 1;
+                            self.next = Some(next);
                             return Ok(());
                         }
                         Some((0, _)) if is_held => {}

@@ -185,7 +185,10 @@ mod tests {
     fn changes_are_detected_by_zxid() {
         let before = view(&[("same", 1, 1), ("set", 2, 2), ("again", 3, 3), ("gone", 4, 4)]);
         let now = view(&[("same", 1, 1), ("set", 2, 7), ("again", 8, 8), ("new", 9, 9)]);
-        let (again, new, set, gone) = (&now.0["again"], &now.0["new"], &now.0["set"], &before.0["gone"]);
+        let again = &now.0["again"];
+        let new = &now.0["new"];
+        let set = &now.0["set"];
+        let gone = &before.0["gone"];
         let expected = [
             ZnodeChange::Updated("again".into(), again.clone()),
             ZnodeChange::Created("new".into(), new.clone()),

@@ -80,7 +80,8 @@ pub async fn recover<H: Host>(
         ));
     };
     let survivor = Survivor::<H>::open(config, membership).await?;
-    let (me, epochs) = (membership.my_id, survivor.epochs());
+    let me = membership.my_id;
+    let epochs = survivor.epochs();
     if let Some(recovered) = outcome(epochs, true) {
         return Ok(Some(recovered));
     }
@@ -122,11 +123,10 @@ async fn check_others(
     survivor: &Survivor<impl Host>,
     assumed_lost: &[u64],
 ) -> Result<Vec<(Sid, Report)>, RunError> {
-    let (lists, epochs) = (&survivor.electorate, survivor.epochs());
-    let (holds, position) = (
-        epochs.holds(survivor.last),
-        Position::new(epochs.current, survivor.last),
-    );
+    let lists = &survivor.electorate;
+    let epochs = survivor.epochs();
+    let holds = epochs.holds(survivor.last);
+    let position = Position::new(epochs.current, survivor.last);
     let answers = poll::ask(membership, lists).await?;
     let others: Vec<_> = answers
         .into_iter()
@@ -148,9 +148,9 @@ async fn save(config: &Config, survivor: &Survivor<impl Host>, epochs: Epochs) -
         })?;
     }
     let record = |outcome| {
-        settings
-            .iter()
-            .for_each(|settings| audit::record_server_event(settings, "recover", outcome))
+        for settings in settings.iter() {
+            audit::record_server_event(settings, "recover", outcome);
+        }
     };
     record(AuditOutcome::Invoked);
     let saved = survivor.save(epochs).await;

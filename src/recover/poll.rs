@@ -55,7 +55,8 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
         bind_retries: Some(1),
         ..link_settings(membership)?
     };
-    let ((_, from_replica), (to_replica, inlet)) = (near(Rc::default()), near(Rc::default()));
+    let (_, from_replica) = near(Rc::default());
+    let (to_replica, inlet) = near(Rc::default());
     let stop = Stop::default();
     let ends = LinkEnds {
         from_replica,
@@ -84,22 +85,23 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
         runtime::sleep(TICK).await;
     }
     let mut poll = VoterPoll::new(membership.my_id, lists, Rc::clone(&links));
-    let (deadline, mut repeat_at) = (monotonic().plus(ANSWER_TIMEOUT_MS), monotonic());
+    let deadline = monotonic().plus(ANSWER_TIMEOUT_MS);
+    let mut repeat_at = monotonic();
     while monotonic() < deadline && poll.voters.values().any(|voter| voter.answer.is_none()) {
         if monotonic() >= repeat_at {
             repeat_at = monotonic().plus(REPEAT_INTERVAL_MS);
-            lists.voters().iter().for_each(|sid| poll.ask(*sid));
+            for sid in lists.voters().iter() {
+                poll.ask(*sid);
+            }
         }
         poll.drive(|conns, out| conns.on_tick(monotonic(), out));
         let tick = async {
             runtime::sleep(TICK).await;
             None
         };
-        future::or(inlet.receive(), tick)
-            .await
-            .into_iter()
-            .flatten()
-            .for_each(|message| poll.on_link(message));
+        for message in future::or(inlet.receive(), tick).await.into_iter().flatten() {
+            poll.on_link(message);
+        }
     }
     links.take([ToLink::End].into_iter());
     // Let the link's tasks close the election port, because a prompt blocks this thread.
@@ -235,7 +237,8 @@ impl<'l> VoterPoll<'l> {
         if notification.state != PeerState::Looking || has_no_data(&notification) || is_fresh {
             voter.answer = Some(Ok(notification));
         } else if voter.round == 0 {
-            (voter.round, voter.answer) = (notification.round.saturating_add(1).max(1), None);
+            voter.round = notification.round.saturating_add(1).max(1);
+            voter.answer = None;
             self.ask(from);
         }
     }
@@ -333,7 +336,9 @@ impl<'l> VoterPoll<'l> {
     fn drive(&mut self, input: impl FnOnce(&mut ElectionConnManager, &mut Vec<ElectionConnAction>)) {
         let mut actions = Vec::new();
         input(&mut self.conns, &mut actions);
-        actions.into_iter().for_each(|action| self.execute(action));
+        for action in actions {
+            self.execute(action);
+        }
     }
 
     fn execute(&mut self, action: ElectionConnAction) {
@@ -348,7 +353,8 @@ impl<'l> VoterPoll<'l> {
                     ..Connection::default()
                 };
                 self.connections.insert(socket, connection);
-                let (member_port, timeout_ms) = (MemberPort::Election, DIAL_TIMEOUT_MS);
+                let member_port = MemberPort::Election;
+                let timeout_ms = DIAL_TIMEOUT_MS;
                 self.send(ToLink::Dial {
                     socket,
                     member_port,

@@ -79,7 +79,8 @@ impl ThreadPool {
     }
 
     fn new(name: &'static str, threads_max: usize, calls_max: usize, keeps_a_thread: bool) -> ThreadPool {
-        let (state, queued) = (Mutex::default(), Condvar::new());
+        let state = Mutex::default();
+        let queued = Condvar::new();
         ThreadPool(Arc::new(Shared {
             name,
             threads_max,
@@ -222,7 +223,8 @@ mod tests {
 
     #[test]
     fn a_parallel_pool_runs_calls_at_once_and_rejects_more_than_its_limit() {
-        let (pool, barrier) = (ThreadPool::parallel("test", 3), Arc::new(Barrier::new(4)));
+        let pool = ThreadPool::parallel("test", 3);
+        let barrier = Arc::new(Barrier::new(4));
         for barrier in vec![Arc::clone(&barrier); 3] {
             pool.spawn(move || _ = barrier.wait()).unwrap();
         }
@@ -236,7 +238,9 @@ mod tests {
 
     #[test]
     fn a_serial_pool_keeps_the_order_and_skips_cancelled_calls() {
-        let (pool, (release, released), (sender, ran)) = (ThreadPool::serial("test"), mpsc::channel(), mpsc::channel());
+        let pool = ThreadPool::serial("test");
+        let (release, released) = mpsc::channel();
+        let (sender, ran) = mpsc::channel();
         pool.spawn(move || released.recv().unwrap()).unwrap();
         for number in 0..4 {
             let sender = sender.clone();

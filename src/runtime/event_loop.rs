@@ -81,7 +81,8 @@ impl EventLoop {
         )?;
         poller.watch(&Source::wake_up(eventfd.try_clone()?))?;
         poller.watch(&Source::wake_up(timerfd.try_clone()?))?;
-        let (scheduler, timers) = (Rc::new(Scheduler::new(Some(eventfd))), Timers::new(Some(timerfd)));
+        let scheduler = Rc::new(Scheduler::new(Some(eventfd)));
+        let timers = Timers::new(Some(timerfd));
         Ok(Rc::new(EventLoop {
             scheduler,
             timers,
@@ -92,7 +93,8 @@ impl EventLoop {
 
     /// Creates a loop that never polls or sleeps, and so needs no descriptors.
     fn without_poller() -> Rc<EventLoop> {
-        let (scheduler, timers) = (Rc::new(Scheduler::new(None)), Timers::new(None));
+        let scheduler = Rc::new(Scheduler::new(None));
+        let timers = Timers::new(None);
         Rc::new(EventLoop {
             scheduler,
             timers,
@@ -130,7 +132,8 @@ impl EventLoop {
     }
 
     fn run_until<T>(&self, main: impl Future<Output = T>) -> T {
-        let (mut main, waker) = (pin!(main), self.scheduler.main_waker());
+        let mut main = pin!(main);
+        let waker = self.scheduler.main_waker();
         let mut last_busy = Instant::now();
         loop {
             let is_main_woken = self.scheduler.take_main_wake_up();

@@ -168,8 +168,8 @@ fn pin(pin: &Pin) -> io::Result<()> {
         Pin::Among(cpus) => cpus,
     };
     let mut set = CpuSet::new();
-    cpus.iter()
-        .filter(|&&cpu| cpu < CpuSet::MAX_CPU)
-        .for_each(|&cpu| set.set(cpu));
+    for &cpu in cpus.iter().filter(|&&cpu| cpu < CpuSet::MAX_CPU) {
+        set.set(cpu);
+    }
     sched_setaffinity(None, &set).map_err(|error| io::Error::other(format!("cannot pin to CPUs {cpus:?}: {error}")))
 }

@@ -60,7 +60,8 @@ pub(crate) fn make(builder: LocalExecutorBuilder) -> io::Result<LocalExecutor> {
         .current
         .filter(|&limit| limit < LOCKED_MEMORY_MIN_BYTES)
     {
-        let (limit_kib, needed_kib) = (limit >> 10, LOCKED_MEMORY_MIN_BYTES >> 10);
+        let limit_kib = limit >> 10;
+        let needed_kib = LOCKED_MEMORY_MIN_BYTES >> 10;
         return Err(io::Error::other(format!(
             "locked memory is limited to {limit_kib} KiB, and it needs {needed_kib}"
         )));

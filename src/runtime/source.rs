@@ -46,7 +46,8 @@ impl Source {
 
     fn new(fd: OwnedFd, interest: EventFlags) -> Rc<Source> {
         // The first event reports the state at the time of registration.
-        let (is_readable, has_ended) = (Cell::new(false), Cell::new(false));
+        let is_readable = Cell::new(false);
+        let has_ended = Cell::new(false);
         Rc::new(Source {
             fd,
             interest,

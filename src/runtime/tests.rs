@@ -50,14 +50,16 @@ fn run_on(driver: Driver, test: impl AsyncFnOnce() + Send + 'static) {
 }
 
 fn on_each_driver(test: impl AsyncFnOnce() + Clone + Send + 'static) {
-    Driver::ALL.into_iter().for_each(|driver| run_on(driver, test.clone()));
+    for driver in Driver::ALL {
+        run_on(driver, test.clone());
+    }
 }
 
 /// Runs `test` on the drivers of the built-in event loop.
 fn on_event_loop(test: impl AsyncFnOnce() + Clone + Send + 'static) {
-    [Driver::Uring, Driver::Epoll]
-        .into_iter()
-        .for_each(|driver| run_on(driver, test.clone()));
+    for driver in [Driver::Uring, Driver::Epoll] {
+        run_on(driver, test.clone());
+    }
 }
 
 fn any_driver() -> impl Strategy<Value = Driver> {
@@ -86,7 +88,9 @@ fn auto_uses_glommio_only_for_an_executor_that_polls() {
         Executor::planned(&planned, None).unwrap().driver()
     };
     // On a host without io_uring, these report the cause.
-    Driver::ALL.into_iter().for_each(|driver| drop(executor(driver, 0)));
+    for driver in Driver::ALL {
+        drop(executor(driver, 0));
+    }
     assert_eq!((chosen(100), chosen(0)), (Driver::Glommio, Driver::Uring));
 }
 

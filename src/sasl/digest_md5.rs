@@ -133,9 +133,9 @@ impl Proofs {
     fn new(who: [&str; 3], [nonce, cnonce]: [&str; 2], authzid: Option<&str>, uri: &str) -> Proofs {
         let mut a1 = hash(&latin(who)).to_vec();
         a1.extend(format!(":{nonce}:{cnonce}").bytes());
-        authzid
-            .iter()
-            .for_each(|authzid| a1.extend(format!(":{authzid}").bytes()));
+        for authzid in authzid.iter() {
+            a1.extend(format!(":{authzid}").bytes());
+        }
         let a1 = hex(&hash(&a1));
         let proof = |a2: String| {
             let a2 = hex(&hash(a2.as_bytes()));

@@ -97,7 +97,8 @@ impl GssContext {
         let principal = client.principal.as_deref();
         let credentials = match &client.source {
             Source::Keytab(path) => {
-                let (tickets, keytab) = (OsString::from("MEMORY:ringkeeper"), path.as_os_str());
+                let tickets = OsString::from("MEMORY:ringkeeper");
+                let keytab = path.as_os_str();
                 Credentials::of_client(principal, &[(c"client_keytab", keytab), (c"ccache", &tickets)])?
             }
             Source::Cache(Some(path)) => Credentials::of_client(principal, &[(c"ccache", path.as_os_str())])?,

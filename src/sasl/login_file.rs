@@ -229,7 +229,8 @@ fn starts_word(c: char) -> bool {
 /// If a property is not set.
 pub fn expand(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
     let unset = |name: &str| format!("the property {name} is not set; set it with -D{name}=VALUE");
-    let (mut out, mut rest) = (String::new(), text);
+    let mut out = String::new();
+    let mut rest = text;
     while let Some(begin) = rest.find("${") {
         let (before, behind) = rest.split_at(begin);
         out.push_str(before);

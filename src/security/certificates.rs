@@ -42,7 +42,8 @@ struct LoadedTls {
 
 impl LoadedTls {
     fn new(stores: &TlsStores) -> Result<LoadedTls, SettingsError> {
-        let (contents, rules) = (&stores.contents, &stores.rules);
+        let contents = &stores.contents;
+        let rules = &stores.rules;
         let [server, slow_server] =
             [false, true].map(|is_slow| settings::server(contents, rules, is_slow).map(Arc::new));
         // Host names are verified by the caller, which accepts more names than the one it dialled.

@@ -197,7 +197,8 @@ struct LogRole<D: Disk> {
 impl<H: Host> ExecutorState<H> {
     /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks.
     async fn start_log(&mut self, ends: LogEnds, is_alone: bool) -> Result<(), RunError> {
-        let (config, disk) = (&self.context.config, H::disk());
+        let config = &self.context.config;
+        let disk = H::disk();
         let strategy = self.strategy(is_alone);
         let Recovery {
             mut tree,
@@ -226,9 +227,12 @@ impl<H: Host> ExecutorState<H> {
         }
         monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, store.paths().generation, store.is_damaged()));
         let record_len_max = store.log().log().options().record_len_max;
-        let (tree, snapshot_dir) = (Arc::new(tree), store.paths().snapshots());
+        let tree = Arc::new(tree);
+        let snapshot_dir = store.paths().snapshots();
         for delivery in ends.deliveries {
-            let (tree, snapshot_dir, committed_members) = (Arc::clone(&tree), snapshot_dir.clone(), committed.clone());
+            let tree = Arc::clone(&tree);
+            let snapshot_dir = snapshot_dir.clone();
+            let committed_members = committed.clone();
             // The receiving executor may have stopped already.
             drop(delivery.send(RecoveredData {
                 tree,
@@ -240,7 +244,8 @@ impl<H: Host> ExecutorState<H> {
             }));
         }
         drop(tree);
-        let (log, ended) = (Rc::clone(store.log()), Rc::new(Notify::default()));
+        let log = Rc::clone(store.log());
+        let ended = Rc::new(Notify::default());
         let pipeline = self.pipeline(store, ends.to_replica, is_alone);
         // Until the replica's executor has looked at the disk, the log must not take the space for a snapshot.
         self.context.shared.disk_space.set_ample_bytes(u64::MAX);
@@ -250,10 +255,8 @@ impl<H: Host> ExecutorState<H> {
             self.context.backups.log.clone(),
         ))
         .detach();
-        let (positions, held_mib) = (
-            self.context.backups.positions.clone(),
-            config.local.storage.backup_log_max_mib,
-        );
+        let positions = self.context.backups.positions.clone();
+        let held_mib = config.local.storage.backup_log_max_mib;
         runtime::spawn(backup_retention::hold_log(
             Rc::clone(&log),
             positions,

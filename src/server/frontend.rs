@@ -170,7 +170,8 @@ impl Frontend {
 
     /// Registers a new connection. Returns `None` if a limit is reached, in which case the caller must close it.
     pub fn connect(&mut self, link: Rc<dyn ClientLink>, now: Now) -> Option<(ConnId, Rc<Notify>)> {
-        let (address, local) = (link.peer_addr().ip(), &self.context.settings.config.local);
+        let address = link.peer_addr().ip();
+        let local = &self.context.settings.config.local;
         let limits = ConnectionLimits {
             per_address: local.max_client_cnxns,
             total: local.max_cnxns as usize,

@@ -129,7 +129,8 @@ where
     }
 
     fn choose_wait(&self, now: Instant) -> Wait {
-        let (taken, synced) = (self.log.taken(), self.log.synced().taken);
+        let taken = self.log.taken();
+        let synced = self.log.synced().taken;
         let batch = AppendTotals {
             entries: taken.entries - synced.entries,
             bytes: taken.bytes - synced.bytes,

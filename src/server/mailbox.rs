@@ -205,7 +205,8 @@ impl<T: Send + Weigh + 'static> Far<T> {
         if waiting.is_empty() {
             return None;
         }
-        let (mut len, mut bytes) = (0, 0);
+        let mut len = 0;
+        let mut bytes = 0;
         while len < waiting.len().min(BATCH_LEN_MAX) && bytes < BATCH_MAX_BYTES {
             bytes += waiting[len].weight_bytes();
             len += 1;

@@ -369,7 +369,9 @@ impl Replica {
     pub fn end(&mut self, now: Now) {
         self.drive(now, |driver| driver.resign());
         self.clients.frontends.post_to_all(|| ToFrontend::End);
-        self.member().iter().for_each(|member| member.link().post(ToLink::End));
+        for member in self.member().iter() {
+            member.link().post(ToLink::End);
+        }
         self.dispatch(now);
         self.db.log().post(ToLog::End);
         self.db.log().dispatch();
@@ -385,7 +387,9 @@ impl Replica {
     /// Returns the replica's role and the progress of its writes in one line, for the thread dump.
     pub fn status_line(&self) -> String {
         let role = self.member().map_or("alone", |member| member.peer().state_name());
-        let (txns, held, progress) = (self.outstanding(), self.clients.held.len(), self.db.progress());
+        let txns = self.outstanding();
+        let held = self.clients.held.len();
+        let progress = self.db.progress();
         format!("{role}, {txns} transactions in flight, {held} messages waiting for room in the log, {progress}")
     }
 

@@ -134,7 +134,8 @@ fn admin_state(
     } = context.clone();
     let secure = match &config.local.operators.tls {
         Some(rules) => {
-            let (client_port, certificates) = (certificates, certificates_of(&rules.stores, "operators")?);
+            let client_port = certificates;
+            let certificates = certificates_of(&rules.stores, "operators")?;
             Some(AdminTls {
                 rules: rules.clone(),
                 certificates,

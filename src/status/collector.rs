@@ -137,6 +137,8 @@ fn frontend(report: &mut StatusReport, index: u16) -> &mut FrontendStatus {
 
 fn group<K: Ord, V>(pairs: impl Iterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {
     let mut groups: BTreeMap<K, Vec<V>> = BTreeMap::new();
-    pairs.for_each(|(key, value)| groups.entry(key).or_default().push(value));
+    for (key, value) in pairs {
+        groups.entry(key).or_default().push(value);
+    }
     groups.into_iter().collect()
 }

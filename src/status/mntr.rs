@@ -32,7 +32,9 @@ pub fn text(gauges: &str, metrics: &Metrics, has_prometheus: bool) -> String {
             .is_none_or(|(name, value)| name == MASTER || value.parse::<f64>().is_err())
     };
     let (words, numbers): (Vec<&str>, Vec<&str>) = gauges.lines().partition(is_word);
-    words.into_iter().for_each(|line| out.extend([line, "\n"]));
+    for line in words {
+        out.extend([line, "\n"]);
+    }
     samples::write_mntr(&numbers.join("\n"), metrics, &mut out);
     families::write_stages(metrics, &mut out);
     out

@@ -277,7 +277,8 @@ mod tests {
     /// The expected output is that of ZooKeeper with the Prometheus provider.
     #[test]
     fn mntr_shows_samples_as_decimals() {
-        let (mut metrics, mut out) = (Metrics::new(), String::new());
+        let mut metrics = Metrics::new();
+        let mut out = String::new();
         metrics.record(Summary::Fsync, 2);
         write_mntr(
             "zk_version\t3.9.5-a, built on a day\nzk_znode_count\t5\n",

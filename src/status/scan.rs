@@ -80,7 +80,8 @@ pub struct Page {
 impl Page {
     /// Takes one slice of `entries`, each with its own position. An empty slot also counts as work.
     pub fn fill(entries: impl Iterator<Item = (Scan, Option<Row>)>) -> Page {
-        let (slice, mut rows) = (Slice::begin(), Vec::new());
+        let slice = Slice::begin();
+        let mut rows = Vec::new();
         for (position, row) in entries {
             if slice.is_used_up() {
                 return Page {

@@ -216,10 +216,12 @@ impl RequestSampler {
         };
         let len = len as u64;
         self.samples.clients.0[client].bytes += len;
-        path.into_iter().for_each(|at| self.samples.paths.0[at].bytes += len);
-        parent
-            .into_iter()
-            .for_each(|at| self.samples.parents.0[at].bytes += len);
+        for at in path {
+            self.samples.paths.0[at].bytes += len;
+        }
+        for at in parent {
+            self.samples.parents.0[at].bytes += len;
+        }
     }
 
     /// Ends the current request, so that later replies are not attributed to it.

@@ -187,7 +187,8 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
                     .all(|((address, network), mask)| (address ^ network) & mask == 0)
         }
         (GeneralName::DirectoryName(subject), GeneralName::DirectoryName(base)) => {
-            let (subject, base) = (name::parts(subject), name::parts(base));
+            let subject = name::parts(subject);
+            let base = name::parts(base);
             subject.len() >= base.len()
                 && subject
                     .iter()
@@ -200,10 +201,8 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
 
 /// A `base` with a leading dot matches its subdomains. Any other matches only itself.
 fn is_host_within(host: &str, base: &str) -> bool {
-    let (host, base) = (
-        host.trim_end_matches('.').to_ascii_lowercase(),
-        base.to_ascii_lowercase(),
-    );
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let base = base.to_ascii_lowercase();
     if base.starts_with('.') {
         host.ends_with(&base)
     } else {

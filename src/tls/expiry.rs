@@ -35,7 +35,8 @@ static NOT_AFTER: Mutex<BTreeMap<Certificate, i64>> = Mutex::new(BTreeMap::new()
 pub fn record(port: &'static str, contents: &StoreContents) {
     let entry = |store, certificate: &CertificateDer<'_>| {
         let parsed = chain::parse(certificate)?;
-        let (subject, serial) = (name::text(parsed.subject()), parsed.serial.to_str_radix(16));
+        let subject = name::text(parsed.subject());
+        let serial = parsed.serial.to_str_radix(16);
         Some((
             Certificate {
                 port,

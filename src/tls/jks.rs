@@ -74,7 +74,9 @@ impl<'f> Reader<'f> {
 
 fn hash(password: &[u8], parts: &[&[u8]]) -> [u8; HASH_LEN] {
     let mut hash = Sha1::new_with_prefix(password);
-    parts.iter().for_each(|part| hash.update(part));
+    for part in parts.iter() {
+        hash.update(part);
+    }
     hash.finalize().into()
 }
 
@@ -92,7 +94,8 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
     if hash(&password, &[b"Mighty Aphrodite", all]) != *end {
         return Err(JksError::Password);
     }
-    let (version, count) = (reader.u32()?, reader.u32()?);
+    let version = reader.u32()?;
+    let count = reader.u32()?;
     let mut contents = Contents::default();
     for _ in 0..count {
         let kind = reader.u32()?;
@@ -124,7 +127,9 @@ fn decrypt(info: &[u8], password: &[u8]) -> Result<Vec<u8>, JksError> {
     let mut key = body.to_vec();
     let mut stream = hash(password, &[salt]);
     for block in key.chunks_mut(HASH_LEN) {
-        block.iter_mut().zip(stream).for_each(|(byte, with)| *byte ^= with);
+        for (byte, with) in block.iter_mut().zip(stream) {
+            *byte ^= with;
+        }
         stream = hash(password, &[&stream]);
     }
     // A mismatch means that the key has a different password than the store.

@@ -102,7 +102,8 @@ pub(super) fn octets(address: IpAddr) -> Vec<u8> {
 /// Whether a name in a certificate matches a host. As in ZooKeeper, one `*` matches any text without a dot. It never matches in
 /// an IP address.
 pub(super) fn matches_host(name: &str, host: &str) -> bool {
-    let (name, host) = (name.to_ascii_lowercase(), host.to_ascii_lowercase());
+    let name = name.to_ascii_lowercase();
+    let host = host.to_ascii_lowercase();
     let Some((before, after)) = name.split_once('*') else {
         return name == host;
     };
@@ -168,7 +169,8 @@ fn comparable_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 
 /// Formats a value with `format` if its type has a name and its tag is in `strings`, and otherwise in hexadecimal.
 fn format_attribute(attribute: &AttributeTypeAndValue<'_>, strings: &[u32], format: fn(&[u8]) -> String) -> String {
-    let (number, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
+    let number = attribute.attr_type().to_id_string();
+    let value = attribute.attr_value();
     let named = TYPES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
     match named {
         Some(name) if strings.contains(&value.tag().0) => format!("{name}={}", format(value.data)),

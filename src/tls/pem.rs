@@ -36,7 +36,8 @@ pub(super) fn sections(file: &[u8]) -> Result<Vec<Section>, PemError> {
     let text = user_file::lossy_text(file)?;
     let mut parts = text.split(BEGIN);
     let mut before = parts.next().unwrap_or_default();
-    let (mut sections, mut line) = (Vec::new(), 1);
+    let mut sections = Vec::new();
+    let mut line = 1;
     for part in parts {
         line += before.matches('\n').count();
         let prefix = before.rsplit(['\n', '\r']).next().unwrap_or_default();

@@ -71,7 +71,8 @@ pub fn queries_for(
     let path = roots.path(own, intermediates, purpose, now)?;
     let query = |(Link { parsed, .. }, issuer): (&Link<'_>, &Link<'_>)| {
         let (lists, responders) = sources(parsed);
-        let (serial, is_authority) = (parsed.raw_serial().to_vec(), parsed.is_ca());
+        let serial = parsed.raw_serial().to_vec();
+        let is_authority = parsed.is_ca();
         RevocationQuery {
             serial,
             is_authority,
@@ -91,7 +92,8 @@ pub fn strip_scheme<'a>(address: &'a str, scheme: &str) -> Option<&'a str> {
 
 /// Returns the addresses of revocation lists and of OCSP responders in a certificate, if we can fetch from them.
 fn sources(certificate: &X509Certificate<'_>) -> (Vec<Box<str>>, Vec<Box<str>>) {
-    let (mut lists, mut responders) = (Vec::new(), Vec::new());
+    let mut lists = Vec::new();
+    let mut responders = Vec::new();
     for extension in certificate.iter_extensions() {
         match extension.parsed_extension() {
             ParsedExtension::CRLDistributionPoints(points) => {
@@ -351,7 +353,8 @@ fn is_signed(basic: &BasicOcspResponse, whole: &[u8], issuer: &CertificateDer<'_
 pub fn fuzz_revocation(bytes: &[u8]) {
     let anything = CertificateDer::from(bytes.to_vec());
     let _ = queries(std::slice::from_ref(&anything), &[]);
-    let (lists, responders) = (Vec::new(), Vec::new());
+    let lists = Vec::new();
+    let responders = Vec::new();
     let query = RevocationQuery {
         serial: Vec::new(),
         is_authority: false,
@@ -405,7 +408,8 @@ mod tests {
 
     #[test]
     fn a_chain_yields_its_revocation_sources() {
-        let (authority, own) = (certificate(file!("ca.pem")), certificate(file!("carol.crt")));
+        let authority = certificate(file!("ca.pem"));
+        let own = certificate(file!("carol.crt"));
         let carols = query(file!("carol.crt"));
         assert_eq!(
             carols.lists,

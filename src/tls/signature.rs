@@ -45,7 +45,8 @@ pub(super) fn is_valid(
 
 /// Whether `certificate` carries the signature of `issuer`. Names are not compared.
 pub(super) fn is_signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
-    let (signed, algorithm) = (&certificate.tbs_certificate, &certificate.signature_algorithm);
+    let signed = &certificate.tbs_certificate;
+    let algorithm = &certificate.signature_algorithm;
     signed.signature.algorithm == algorithm.algorithm
         && is_valid(issuer, algorithm, signed.as_ref(), &certificate.signature_value.data)
 }

@@ -280,10 +280,8 @@ pub fn fuzz_certificate(bytes: &[u8]) {
     let Ok((rest, own)) = X509Certificate::from_der(bytes) else {
         return;
     };
-    let (der, others) = (
-        &bytes[..bytes.len() - rest.len()],
-        [CertificateDer::from(rest.to_vec())],
-    );
+    let der = &bytes[..bytes.len() - rest.len()];
+    let others = [CertificateDer::from(rest.to_vec())];
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(
         own.validity().not_before.timestamp().unsigned_abs(),
     ));

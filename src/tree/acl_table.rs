@@ -116,7 +116,8 @@ impl AclTable {
     }
 
     fn insert_by_content(&mut self, hash: u64, id: u32) {
-        let (entries, seed) = (&self.entries, self.seed);
+        let entries = &self.entries;
+        let seed = self.seed;
         self.by_content.insert_unique(hash, id, |&other| {
             let list = entries[other as usize]
                 .list

@@ -209,7 +209,8 @@ impl Tree {
         let Some(parent) = changed.map(|parent| parent.id).or_else(|| self.find_parent(&txn.path)) else {
             return no_node(());
         };
-        let (data, shared) = (txn.data.as_deref(), txn.data.as_ref());
+        let data = txn.data.as_deref();
+        let shared = txn.data.as_ref();
         let stat = txn.stat(self.options.owners, header.session, header.zxid, header.time);
         let hashes = hashes.unwrap_or_else(|| self.hasher().node(&txn.path, data, &stat));
         if let Some(existing) = self.find_hashed(&txn.path, hashes.path_hash) {
@@ -238,7 +239,8 @@ impl Tree {
         let stat = NodeRef { tree: self, id }.stat();
         self.quota_created(&txn.path, data.map_or(0, <[u8]>::len));
         if !effects.skips_changes() {
-            let (acl, parent_acl) = (self.acls.list(acl), self.acls.list(self.slab[parent].acl));
+            let acl = self.acls.list(acl);
+            let parent_acl = self.acls.list(self.slab[parent].acl);
             effects.push(ChangeKind::Created, &txn.path, acl, Some(parent_acl));
         }
         OpResult::Created {
@@ -308,12 +310,14 @@ impl Tree {
     /// Prep never deletes a node with children, but a fuzzy ZooKeeper snapshot may contain children that are created
     /// later in the log. Their own records recreate them during replay.
     fn detach_descendants(&mut self, id: NodeId) {
-        let (mut at, mut place) = (id, PathCursor::default());
+        let mut at = id;
+        let mut place = PathCursor::default();
         while self.slab[id].first_child() != NONE {
             while self.slab[at].first_child() != NONE {
                 at = self.slab[at].first_child();
             }
-            let (parent, node_path) = (self.slab[at].parent, place.move_to(&self.slab, at).to_owned());
+            let parent = self.slab[at].parent;
+            let node_path = place.move_to(&self.slab, at).to_owned();
             self.before_change(parent);
             place.leave(&self.slab, at);
             let node = self.detach(at, &node_path);
@@ -332,7 +336,8 @@ impl Tree {
         let path_hash = || hashes.map_or_else(|| self.hash_of(&txn.path), |hashes| hashes.path_hash);
         let known = self.changed_node(hashes).map(|node| node.id);
         let id = known.or_else(|| self.find_hashed(&txn.path, path_hash())).ok_or(())?;
-        let (data, shared) = (txn.data.as_deref(), txn.data.as_ref());
+        let data = txn.data.as_deref();
+        let shared = txn.data.as_ref();
         let before = self.slab[id].data_len() as i64;
         self.change_to(id, hashes.map(|hashes| hashes.digest), |tree| {
             tree.replace_data(id, &txn.path, (data, shared), hashes.map(|hashes| hashes.content_crc));

@@ -60,7 +60,8 @@ impl<T: Default> Arena<T> {
     }
 
     pub(crate) fn remove(&mut self, at: u32) -> T {
-        let (number, offset) = (at as usize / CHUNK, at as usize % CHUNK);
+        let number = at as usize / CHUNK;
+        let offset = at as usize % CHUNK;
         let chunk = &mut self.chunks[number];
         if chunk.is_full() {
             self.open.push(number);

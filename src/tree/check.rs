@@ -15,7 +15,9 @@ impl Tree {
     /// If any value differs.
     pub fn check(&self) {
         // The root contributes its second name, "/", and its data to the size.
-        let (mut count, mut sum, mut size_bytes) = (0, 0u64, 1 + self.slab[ROOT].data_len() as u64);
+        let mut count = 0;
+        let mut sum = 0u64;
+        let mut size_bytes = 1 + self.slab[ROOT].data_len() as u64;
         let mut stack: Vec<NodeId> = Vec::from([ROOT]);
         while let Some(id) = stack.pop() {
             count += 1;
@@ -37,7 +39,8 @@ impl Tree {
     }
 
     fn check_node(&self, id: NodeId) {
-        let (node, path) = (&self.slab[id], self.path_of(id));
+        let node = &self.slab[id];
+        let path = self.path_of(id);
         assert_eq!(self.find(&path), Some(id), "{path} is in the index");
         assert_eq!(node.is_outside_digest(), digest::is_excluded(&path), "{path}");
         assert!(self.acls.get(node.acl).is_some(), "{path} has an ACL");
@@ -49,7 +52,9 @@ impl Tree {
     }
 
     fn check_children(&self, id: NodeId, stack: &mut Vec<NodeId>) {
-        let (mut children, mut descendants, mut prev) = (0, 0, NONE);
+        let mut children = 0;
+        let mut descendants = 0;
+        let mut prev = NONE;
         let mut child = self.slab[id].first_child();
         while child != NONE {
             let node = &self.slab[child];
@@ -57,7 +62,8 @@ impl Tree {
             children += 1;
             descendants += 1 + self.descendants(child);
             stack.push(child);
-            (prev, child) = (child, node.next);
+            prev = child;
+            child = node.next;
         }
         let node = &self.slab[id];
         assert_eq!(

@@ -28,7 +28,8 @@ impl DigestCheck {
     /// Records the comparison for the transaction `zxid`.
     pub(crate) fn record(&mut self, zxid: Zxid, difference: u64) {
         if difference != self.difference {
-            (self.difference, self.since) = (difference, zxid);
+            self.difference = difference;
+            self.since = zxid;
         }
         self.zxid = zxid;
     }

@@ -76,9 +76,9 @@ fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid
     let mut pause = |live: &mut Live| live.advance(pace.next().unwrap_or(0));
     let mut loader = TreeLoader::with_source(SnapshotSource::Leader, 5, live.tree.options(), 0);
     pause(live);
-    live.tree
-        .sessions()
-        .for_each(|(id, timeout_ms)| loader.session(id, timeout_ms));
+    for (id, timeout_ms) in live.tree.sessions() {
+        loader.session(id, timeout_ms);
+    }
     pause(live);
     let mut keys = Keys::default();
     loader.acl(99, &AclList::anyone(30));
@@ -276,17 +276,19 @@ proptest! {
     ) {
         let mut tree = Server::new().tree;
         for (session, zxid, op) in ops {
-            let (session, zxid) = (SessionId::new(session), Zxid::from_wire(zxid));
+            let session = SessionId::new(session);
+            let zxid = Zxid::from_wire(zxid);
             tree.apply(&Txn { session, zxid, ..txn(1, op) }, &mut Effects::new());
             tree.check();
         }
         // Loading recounts quota usage, regardless of what a client wrote to the stats node.
         let nodes = |tree: &Tree| {
             let mut nodes = plain_of(tree);
-            nodes.iter_mut().filter(|(path, _)| path.ends_with("_stats")).for_each(|(_, node)| node.data = None);
+            for (_, node) in nodes.iter_mut().filter(|(path, _)| path.ends_with("_stats")) { node.data = None; }
             nodes
         };
-        let (zxid, expected) = (tree.last_zxid(), nodes(&tree));
+        let zxid = tree.last_zxid();
+        let expected = nodes(&tree);
         let mut live = Live { tree, parts: Vec::new().into_iter() };
         let copy = fuzzy_copy(&mut live, core::iter::empty(), zxid);
         copy.check();
@@ -306,7 +308,8 @@ fn txn(zxid: u64, op: TxnOp) -> Txn {
 }
 
 fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
-    let (path, acl) = (Box::from(path), AclList::anyone(3));
+    let path = Box::from(path);
+    let acl = AclList::anyone(3);
     TxnOp::Create(CreateTxn {
         kind,
         path,

@@ -42,7 +42,9 @@ impl Gaps {
     /// Reads the gaps from a snapshot's list. Malformed entries are ignored.
     pub(crate) fn from_acl(list: &AclList) -> Gaps {
         let mut gaps = Gaps::default();
-        list.iter().filter_map(Gap::from_acl).for_each(|gap| gaps.push(gap));
+        for gap in list.iter().filter_map(Gap::from_acl) {
+            gaps.push(gap);
+        }
         gaps
     }
 
@@ -141,7 +143,8 @@ mod tests {
     }
 
     fn reloaded(tree: &mut Tree) -> Tree {
-        let (head, mut loader) = (tree.begin_snapshot(), TreeLoader::new(2, TreeOptions::default(), 0));
+        let head = tree.begin_snapshot();
+        let mut loader = TreeLoader::new(2, TreeOptions::default(), 0);
         let mut load = |item: SnapshotItem<'_>| match item {
             SnapshotItem::Session { id, timeout_ms } => loader.session(id, timeout_ms),
             SnapshotItem::Acl { key, list } => loader.acl(key, list),

@@ -290,7 +290,9 @@ mod tests {
         let hash = |id: NodeId| id.wrapping_mul(0x9e37_79b1);
         let mut index = Index::new();
         for count in [SMALL_MAX as u32, SMALL_MAX as u32 + 1, 2 * SMALL_MAX as u32] {
-            (index.count as u32..count).for_each(|id| index.insert(hash(id), id));
+            for id in index.count as u32..count {
+                index.insert(hash(id), id);
+            }
             assert_eq!(
                 index.shard_bits,
                 if count as usize > SMALL_MAX {
@@ -299,10 +301,14 @@ mod tests {
                     FEW_BITS
                 }
             );
-            index.shards.iter().for_each(|shard| shard.check(index.shard_bits));
+            for shard in index.shards.iter() {
+                shard.check(index.shard_bits);
+            }
             assert!((0..count).all(|id| index.guess(hash(id)) == Some(id)));
         }
-        (0..index.count as u32).for_each(|id| index.remove(hash(id), id));
+        for id in 0..index.count as u32 {
+            index.remove(hash(id), id);
+        }
         assert!(index.count == 0 && index.shards.iter().all(|shard| shard.count == 0));
     }
 }

@@ -195,7 +195,8 @@ mod tests {
             assert_eq!(misuses_quota_node(&tree, &request), None);
             crashes_java(&tree, &request).is_some()
         };
-        let (deepest, too_deep) = ("/a".repeat(DEPTH_MAX), "/a".repeat(DEPTH_MAX + 1));
+        let deepest = "/a".repeat(DEPTH_MAX);
+        let too_deep = "/a".repeat(DEPTH_MAX + 1);
         assert!(!is_fatal(create(&deepest)) && is_fatal(create(&too_deep)));
         assert!(is_fatal(Request::Multi([create("/a"), create(&too_deep)].into())));
         assert!(
@@ -228,7 +229,8 @@ mod tests {
     #[test]
     fn fatal_writes_are_rejected_only_with_java_members() {
         let mut server = Server::new();
-        let (parent, limits) = ("/zookeeper/quota/a", "/zookeeper/quota/a/zookeeper_limits");
+        let parent = "/zookeeper/quota/a";
+        let limits = "/zookeeper/quota/a/zookeeper_limits";
         let statistics = "/zookeeper/quota/a/zookeeper_stats";
         server.ok(&create(parent));
         server.ok(&create(statistics));

@@ -29,7 +29,8 @@ impl Tree {
     pub fn listing_begin(&mut self, path: &str) -> Option<(ListingId, usize)> {
         let parent = self.find(path)?;
         let node = &self.slab[parent];
-        let (cursor, count) = (node.first_child(), node.child_count() as usize);
+        let cursor = node.first_child();
+        let count = node.child_count() as usize;
         self.listings.last_id += 1;
         let id = ListingId(self.listings.last_id);
         self.listings.active.push(Listing {

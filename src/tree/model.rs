@@ -270,9 +270,11 @@ impl Model<'_> {
                 }
                 node.stat.version += 1;
                 node.data = data.clone();
-                let (zxid, time) = (self.zxid, self.time);
+                let zxid = self.zxid;
+                let time = self.time;
                 let stat = &mut self.nodes.get_mut(path).unwrap().stat;
-                (stat.mzxid, stat.mtime) = (zxid, time);
+                stat.mzxid = zxid;
+                stat.mtime = time;
                 Ok(())
             }
             Op::SetAcl {
@@ -357,7 +359,8 @@ impl Model<'_> {
             _ if flags == 1 || flags == 3 => self.session,
             _ => 0,
         };
-        let (zxid, time) = (self.zxid, self.time);
+        let zxid = self.zxid;
+        let time = self.time;
         let times = StatPersisted {
             czxid: zxid,
             mzxid: zxid,
@@ -523,7 +526,8 @@ proptest! {
         let mut nodes = plain_of(&server.tree);
         for step in &steps {
             let result = { let txn = prepare(&mut server, step); server.apply(txn) };
-            let (zxid, time) = (server.zxid.to_wire(), server.time);
+            let zxid = server.zxid.to_wire();
+            let time = server.time;
             let codes = Model { nodes: &mut nodes, session: step.0, zxid, time }.step(&step.1);
             prop_assert_eq!(codes_of(&result), codes, "{:?}", step);
             prop_assert_eq!(&plain_of(&server.tree), &nodes, "{:?}", step);
@@ -533,7 +537,8 @@ proptest! {
 
     #[test]
     fn pipelining_changes_nothing(steps in steps(60), depths in vec(1usize..9, 60)) {
-        let (mut single, mut piped) = (Server::new(), Server::new());
+        let mut single = Server::new();
+        let mut piped = Server::new();
         let mut depths = depths.into_iter();
         let mut rest = &steps[..];
         while !rest.is_empty() {
@@ -553,7 +558,8 @@ proptest! {
 
     #[test]
     fn overlapping_windows_change_nothing(steps in steps(60), window in 1usize..12) {
-        let (mut single, mut piped) = (Server::new(), Server::new());
+        let mut single = Server::new();
+        let mut piped = Server::new();
         let mut in_flight = alloc::collections::VecDeque::new();
         for step in &steps {
             in_flight.push_back(prepare(&mut piped, step));
@@ -565,7 +571,7 @@ proptest! {
                 piped.apply(txn);
             }
         }
-        in_flight.into_iter().for_each(|txn| _ = piped.apply(txn));
+        for txn in in_flight { _ = piped.apply(txn); }
         prop_assert!(piped.prep.overlay.is_empty());
         prop_assert_eq!(plain_of(&single.tree), plain_of(&piped.tree));
     }
@@ -610,7 +616,8 @@ proptest! {
         let mut expected: Vec<String> = server.tree.get("/p").unwrap().children().map(String::from).collect();
         let (listing, count) = server.tree.listing_begin("/p").unwrap();
         prop_assert_eq!(count, expected.len());
-        let (mut got, mut is_on) = (Vec::new(), true);
+        let mut got = Vec::new();
+        let mut is_on = true;
         for (is_create, number, budget) in during {
             let path = name(number);
             let request = if is_create { crate::fixture::create(&path) } else { crate::fixture::delete(&path, -1) };

@@ -84,17 +84,20 @@ mod tests {
 
     #[test]
     fn an_id_is_used_only_if_it_belongs_to_the_same_node() {
-        let (mut server, mut other) = (Server::new(), Server::new());
+        let mut server = Server::new();
+        let mut other = Server::new();
         // Freeing the slots in a different order gives equal trees with different ids.
         for (server, freed) in [(&mut server, ["/x", "/y"]), (&mut other, ["/y", "/x"])] {
-            let (first, second) = (delete(freed[0], -1), delete(freed[1], -1));
+            let first = delete(freed[0], -1);
+            let second = delete(freed[1], -1);
             for request in [create("/x"), create("/y"), first, second, create("/a"), create("/b")] {
                 server.ok(&request);
             }
         }
         assert_eq!(server.tree.find("/a"), other.tree.find("/b"));
         for request in [set("/a", "x", -1), create("/a/child")] {
-            let (txn, hashes) = (server.prepare(&request), server.prep.hashes());
+            let txn = server.prepare(&request);
+            let hashes = server.prep.hashes();
             assert_eq!(
                 server.tree.changed_node(hashes).map(|node| node.id),
                 server.tree.find("/a")

@@ -403,7 +403,9 @@ mod tests {
                 "at most twice the ten pending paths"
             );
         }
-        (1000..20_000).for_each(|zxid| put(&mut overlay, zxid));
+        for zxid in 1000..20_000 {
+            put(&mut overlay, zxid);
+        }
         overlay.expire(Zxid::from_u64(20_000));
         assert!(overlay.is_empty() && overlay.queue.changes.capacity() <= KEPT_CHANGES_MAX);
         assert!(overlay.queue.paths.text.capacity() <= KEPT_PATHS_MAX_BYTES);

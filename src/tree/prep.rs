@@ -198,7 +198,9 @@ impl Prep {
 
     fn begin(&mut self, tree: &Tree, zxid: Zxid) {
         assert!(zxid > self.last_zxid && zxid > tree.last_zxid(), "zxids must increase");
-        (self.last_zxid, self.expansion_left, self.hashes) = (zxid, EXPANSION_MAX_BYTES, None);
+        self.last_zxid = zxid;
+        self.expansion_left = EXPANSION_MAX_BYTES;
+        self.hashes = None;
         if self.overlay.is_empty() {
             self.digest = tree.digest();
         }
@@ -259,7 +261,8 @@ impl Prep {
     fn roll_back(&mut self, zxid: Zxid, digest_before: u64) {
         self.overlay.roll_back(zxid);
         self.growth.forget_request();
-        (self.digest, self.hashes) = (digest_before, None);
+        self.digest = digest_before;
+        self.hashes = None;
     }
 
     /// Closes a session and deletes its ephemerals, including those not yet applied.

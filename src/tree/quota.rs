@@ -60,7 +60,8 @@ impl<'a> QuotaText<'a> {
                 return Some(());
             }
             let mut parts = pair.trim_end_matches('=').split('=');
-            let (key, value) = (parts.next()?, parts.next()?);
+            let key = parts.next()?;
+            let value = parts.next()?;
             parsed.set(key, if value.is_empty() { -1 } else { value.parse().ok()? });
             Some(())
         })?;
@@ -189,7 +190,8 @@ impl Tree {
 
     /// Recounts the subtree at `covered` and writes the result to its stats node, if that exists.
     pub(crate) fn quota_recount(&mut self, covered: &str) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         let mut stack: Vec<_> = self.find(covered).into_iter().collect();
         while let Some(id) = stack.pop() {
             let node = &self.slab[id];
@@ -253,7 +255,8 @@ impl Tree {
         ) else {
             return Ok(());
         };
-        let (limits, stats) = (limits.data(), stats.data());
+        let limits = limits.data();
+        let stats = stats.data();
         let limits = limits
             .as_ref()
             .and_then(|data| QuotaText::parse(data.as_slice()))

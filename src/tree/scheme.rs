@@ -437,7 +437,8 @@ mod tests {
     /// Ringkeeper leader.
     #[test]
     fn sasl_and_x509_identities_match_entries() {
-        let (alice, bob) = ("CN=alice,O=x", "bob/host@REALM");
+        let alice = "CN=alice,O=x";
+        let bob = "bob/host@REALM";
         let who = [
             Identity::new("ip", "::1"),
             Identity::new("x509", alice),

@@ -264,7 +264,9 @@ impl SessionTracker {
             self.slots[head as usize].prev = at;
         }
         let slot = &mut self.slots[at as usize];
-        (slot.expiry, slot.prev, slot.next) = (expiry, NONE, head);
+        slot.expiry = expiry;
+        slot.prev = NONE;
+        slot.next = head;
     }
 
     fn unlink(&mut self, at: u32) {

@@ -153,7 +153,8 @@ impl Tree {
         let mut run = self.snapshot.take().expect("a snapshot is in progress");
         // The cursor is valid only for this step, because the tree may change before the next.
         let mut place = PathCursor::default();
-        let (mut emitted_bytes, mut digest_left) = (0, run.digest_left);
+        let mut emitted_bytes = 0;
+        let mut digest_left = run.digest_left;
         for _ in 0..budget {
             if emitted_bytes >= STEP_MAX_BYTES {
                 break;
@@ -297,15 +298,21 @@ mod tests {
         for (paths, is_changed) in [(&siblings, false), (&siblings, true), (&chain, false)] {
             let mut server = Server::new();
             // Slots are reused in LIFO order, so the walk reaches the deepest node of the chain before its ancestors.
-            siblings.iter().for_each(|path| _ = server.ok(&create(path)));
-            siblings.iter().for_each(|path| _ = server.ok(&delete(path, -1)));
+            for path in siblings.iter() {
+                _ = server.ok(&create(path));
+            }
+            for path in siblings.iter() {
+                _ = server.ok(&delete(path, -1));
+            }
             for path in paths {
                 server.ok(&create(path));
                 server.ok(&set(path, &value, -1));
             }
             server.tree.begin_snapshot();
             if is_changed {
-                paths.iter().for_each(|path| _ = server.ok(&set(path, "", -1)));
+                for path in paths.iter() {
+                    _ = server.ok(&set(path, "", -1));
+                }
             }
             let mut counts = Vec::new();
             while server.tree.is_snapshotting() {

@@ -43,7 +43,8 @@ pub(crate) mod effort {
 
     /// Runs `work` and returns the work counted.
     pub(crate) fn of(work: impl FnOnce()) -> Effort {
-        let (visited, hashed) = (VISITED.get(), HASHED.get());
+        let visited = VISITED.get();
+        let hashed = HASHED.get();
         work();
         Effort {
             visited: VISITED.get() - visited,
@@ -88,7 +89,8 @@ fn emit(tree: &mut Tree, mut out: impl FnMut(SnapshotItem<'_>)) {
 
 #[test]
 fn a_node_costs_the_same_at_any_depth() {
-    let (mut server, paths) = (Server::new(), chain());
+    let mut server = Server::new();
+    let paths = chain();
     server
         .watches
         .add(crate::watch::WatcherId(1), "/a", Watch::PersistentRecursive);
@@ -101,7 +103,8 @@ fn a_node_costs_the_same_at_any_depth() {
     assert_eq!(server.tree.get(&paths[9]).unwrap().descendant_count(), LEVELS - 10);
 
     let mut items: Vec<(String, Vec<u8>, i64, _)> = Vec::new();
-    let (mut lists, tree) = (Vec::new(), &mut server.tree);
+    let mut lists = Vec::new();
+    let tree = &mut server.tree;
     let effort = effort::of(|| {
         emit(tree, |item| match item {
             SnapshotItem::Acl { key, list } => lists.push((key, list.clone())),
@@ -124,7 +127,9 @@ fn a_node_costs_the_same_at_any_depth() {
     );
 
     let mut loader = TreeLoader::new(1, TreeOptions::default(), items.len());
-    lists.iter().for_each(|(key, list)| loader.acl(*key, list));
+    for (key, list) in lists.iter() {
+        loader.acl(*key, list);
+    }
     for (path, data, acl_key, stat) in &items {
         let effort = effort::of(|| loader.node(path, Some(data), *acl_key, *stat).unwrap());
         assert!(
@@ -148,8 +153,11 @@ fn a_node_costs_the_same_at_any_depth() {
 
 #[test]
 fn a_change_during_a_snapshot_builds_ancestor_paths_once() {
-    let (mut server, paths) = (Server::new(), chain());
-    paths.iter().for_each(|path| _ = server.ok(&create(path)));
+    let mut server = Server::new();
+    let paths = chain();
+    for path in paths.iter() {
+        _ = server.ok(&create(path));
+    }
     server.tree.begin_snapshot();
     let effort = effort::of(|| _ = server.ok(&set(&paths[LEVELS - 1], "new", -1)));
     assert!(
@@ -176,7 +184,9 @@ fn descendant_counts_are_correct_after_scattered_changes() {
     let mut server = Server::new();
     for top in ["/a", "/b"] {
         server.ok(&create(top));
-        (0..5).for_each(|name| _ = server.ok(&create(&format!("{top}/{name}"))));
+        for name in 0..5 {
+            _ = server.ok(&create(&format!("{top}/{name}")));
+        }
     }
     for (step, path) in ["/a/1/x", "/b/1/x", "/b/1/x/y", "/b/1/x/y/z", "/a/1/x/y", "/c", "/b/2/x"]
         .into_iter()

@@ -407,7 +407,9 @@ impl Tree {
         self.before_change(id);
         self.digest_subtract(id);
         self.disown(id, node_path);
-        let (parent, next, prev) = (self.slab[id].parent, self.slab[id].next, self.slab[id].prev);
+        let parent = self.slab[id].parent;
+        let next = self.slab[id].next;
+        let prev = self.slab[id].prev;
         self.save_for_views(parent);
         self.listings.detaching(&self.slab, id);
         self.deep_cursor.leave(&self.slab, id);
@@ -452,7 +454,8 @@ impl Tree {
         content_crc: Option<u32>,
     ) {
         let node = &mut self.slab[id];
-        let (before, after) = (node.data_len(), data.map_or(0, <[u8]>::len));
+        let before = node.data_len();
+        let after = data.map_or(0, <[u8]>::len);
         if before != after {
             self.size_bytes = self.size_bytes - before as u64 + after as u64;
             self.nodes_bytes -= memory::of_node(node);

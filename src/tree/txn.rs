@@ -224,7 +224,8 @@ pub fn data_for_txn(frame: Option<&Bytes>, data: &[u8]) -> Bytes {
 }
 
 fn is_within(part: &[u8], whole: &[u8]) -> bool {
-    let (part, whole) = (part.as_ptr_range(), whole.as_ptr_range());
+    let part = part.as_ptr_range();
+    let whole = whole.as_ptr_range();
     whole.start <= part.start && part.end <= whole.end
 }
 
@@ -235,8 +236,10 @@ mod tests {
     #[test]
     fn large_data_is_copied_inside_a_multi() {
         let create = |data: &Bytes| {
-            let (kind, acl) = (CreateKind::Create, AclList::open());
-            let (path, data) = ("/a".into(), Some(data.clone()));
+            let kind = CreateKind::Create;
+            let acl = AclList::open();
+            let path = "/a".into();
+            let data = Some(data.clone());
             TxnOp::Create(CreateTxn {
                 kind,
                 path,
@@ -247,10 +250,8 @@ mod tests {
                 ttl: 0,
             })
         };
-        let (large, small) = (
-            Bytes::from(alloc::vec![7; LARGE_DATA_BYTES]),
-            Bytes::from_static(b"small"),
-        );
+        let large = Bytes::from(alloc::vec![7; LARGE_DATA_BYTES]);
+        let small = Bytes::from_static(b"small");
         let mut multi = TxnOp::Multi(alloc::vec![create(&large), create(&small)]);
         let before = multi.clone();
         multi.adopt_large_data();

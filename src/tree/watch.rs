@@ -365,7 +365,8 @@ impl Watches {
             path: path.into(),
             ..WatchedPath::default()
         });
-        let (paths, seed) = (&self.paths, self.seed);
+        let paths = &self.paths;
+        let seed = self.seed;
         self.by_path
             .insert(hash, at, |other| hash::bytes(seed, paths[other].path.as_bytes()));
         at
@@ -472,7 +473,8 @@ impl Watches {
     }
 
     fn count_data_pair(&mut self, watcher: WatcherId, path: u32) {
-        let (entry, state) = (&mut self.paths[path], &mut self.watchers[watcher.0 as usize]);
+        let entry = &mut self.paths[path];
+        let state = &mut self.watchers[watcher.0 as usize];
         self.totals.watches += 1;
         self.totals.paths += usize::from(entry.data_watchers == 0);
         self.totals.connections += usize::from(!state.is_reported);
@@ -482,7 +484,8 @@ impl Watches {
     }
 
     fn discount_data_pair(&mut self, watcher: u32, path: u32) {
-        let (entry, state) = (&mut self.paths[path], &mut self.watchers[watcher as usize]);
+        let entry = &mut self.paths[path];
+        let state = &mut self.watchers[watcher as usize];
         entry.data_watchers -= 1;
         state.data_paths -= 1;
         self.totals.watches -= 1;

@@ -130,7 +130,9 @@ impl Watches {
             self.fire_list(RegistrationList::Child, trigger, &mut notify);
         }
         self.trigger += 1;
-        let (kind, path, acl) = (EventKind::ChildrenChanged, change.parent_path(), change.parent_acl);
+        let kind = EventKind::ChildrenChanged;
+        let path = change.parent_path();
+        let acl = change.parent_acl;
         self.fire_list(
             RegistrationList::Child,
             Trigger {

@@ -52,7 +52,9 @@ mod tests {
 
     #[test]
     fn memory_counts_a_shared_path_once_and_returns_to_zero() {
-        let (mut watches, first, second) = (Watches::new(1), WatcherId(0), WatcherId(3));
+        let mut watches = Watches::new(1);
+        let first = WatcherId(0);
+        let second = WatcherId(3);
         watches.add(first, "/shared", Watch::Data);
         watches.add(second, "/shared", Watch::Persistent);
         watches.set_withheld_bytes(second, 1000);

@@ -128,7 +128,8 @@ fn is_der(der: &[u8]) -> bool {
 }
 
 fn hex_pair(high: char, rest: &mut Peekable<Chars<'_>>) -> Option<u8> {
-    let (high, low) = (high.to_digit(16)?, rest.next()?.to_digit(16)?);
+    let high = high.to_digit(16)?;
+    let low = rest.next()?.to_digit(16)?;
     u8::try_from(high << 4 | low).ok()
 }
 

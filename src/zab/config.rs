@@ -73,7 +73,9 @@ impl EnsembleConfig {
         mut groups: BTreeMap<u64, BTreeSet<Sid>>,
         mut weights: BTreeMap<Sid, u64>,
     ) -> EnsembleConfig {
-        members.values_mut().for_each(|member| member.addresses.sort());
+        for member in members.values_mut() {
+            member.addresses.sort();
+        }
         // An empty group has no text form and no weight.
         groups.retain(|_, members| !members.is_empty());
         let voters: BTreeSet<Sid> = members
@@ -345,7 +347,8 @@ fn member(text: &str) -> Option<MemberSpec> {
 fn address(text: &str) -> Option<(MemberAddress, bool)> {
     let (host, rest) = split_host(text)?;
     let mut parts = rest.split(':');
-    let (quorum_port, election_port) = (port(parts.next()?)?, port(parts.next()?)?);
+    let quorum_port = port(parts.next()?)?;
+    let election_port = port(parts.next()?)?;
     let role = parts.next().map_or("participant", str::trim);
     let is_observer = role.eq_ignore_ascii_case("observer");
     let is_known = is_observer || role.eq_ignore_ascii_case("participant");

@@ -205,7 +205,8 @@ impl ElectionConnManager {
         for (sid, addresses) in configured {
             let is_only_proposed = committed.member(sid).is_none();
             let peer = self.peers.entry(sid).or_default();
-            (peer.configured, peer.next_address) = (addresses, 0);
+            peer.configured = addresses;
+            peer.next_address = 0;
             if is_only_proposed {
                 self.ensure_connected(sid, now, out);
             }
@@ -219,7 +220,8 @@ impl ElectionConnManager {
         for peer in self.peers.values_mut() {
             if let Some(link) = &mut peer.link {
                 // Silence from before this state change is irrelevant.
-                (link.is_unanswered, link.silent_since) = (false, None);
+                link.is_unanswered = false;
+                link.silent_since = None;
             }
             peer.failures = 0;
             peer.retries &= is_looking;
@@ -341,7 +343,8 @@ impl ElectionConnManager {
         let peer = self.peers.entry(sid).or_default();
         advertised.retain(|address| !address.is_wildcard());
         peer.advertised = advertised;
-        (peer.failures, peer.hangups) = (0, 0);
+        peer.failures = 0;
+        peer.hangups = 0;
         peer.report_reachable(sid, true, out);
         if sid > me {
             peer.attach(conn, now, out);
@@ -406,9 +409,13 @@ impl ElectionConnManager {
         let Some(sid) = self.sid_of(conn) else { return };
         let Some(peer) = self.peers.get_mut(&sid) else { return };
         // The notification itself makes the election wait for the server again.
-        (peer.silences, peer.hangups, peer.is_unreachable) = (0, 0, false);
+        peer.silences = 0;
+        peer.hangups = 0;
+        peer.is_unreachable = false;
         if let Some(link) = &mut peer.link {
-            (link.is_heard, link.is_unanswered, link.silent_since) = (true, false, None);
+            link.is_heard = true;
+            link.is_unanswered = false;
+            link.silent_since = None;
         }
     }
 

@@ -177,7 +177,9 @@ mod tests {
 
     fn filled(upto: u32) -> History {
         let mut history = History::new(Zxid::ZERO);
-        (1..=upto).for_each(|counter| history.append(zxid(counter), Bytes::from_static(b"x")));
+        for counter in 1..=upto {
+            history.append(zxid(counter), Bytes::from_static(b"x"));
+        }
         history
     }
 
@@ -215,7 +217,9 @@ mod tests {
     fn only_committed_and_durable_entries_are_evicted() {
         let mut history = History::new(Zxid::ZERO);
         let big = Bytes::from(alloc::vec![0; history.bytes_max / 4]);
-        (1..=8).for_each(|counter| history.append(zxid(counter), big.clone()));
+        for counter in 1..=8 {
+            history.append(zxid(counter), big.clone());
+        }
         assert_eq!(history.before(), Zxid::ZERO);
         history.on_durable(zxid(8));
         history.commit(zxid(2));

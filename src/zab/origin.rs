@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn only_decided_ids_are_foreign_to_each_other() {
-        let (one, two) = (EnsembleId::new(1), EnsembleId::new(2));
+        let one = EnsembleId::new(1);
+        let two = EnsembleId::new(2);
         assert!(DataOrigin::Decided(one).is_foreign_to(DataOrigin::Decided(two)));
         for other in [
             DataOrigin::Unknown,

@@ -140,7 +140,8 @@ impl Peer {
             may_begin,
         } = start;
         let electorate = Electorate::new(config, seen.filter(|_| reader.is_some())).with_reader(reader);
-        let (committed, proposed) = (Arc::clone(electorate.committed()), electorate.proposed().cloned());
+        let committed = Arc::clone(electorate.committed());
+        let proposed = electorate.proposed().cloned();
         let candidacy = Candidacy {
             last: Some(last),
             current_epoch: epochs.current,
@@ -480,7 +481,8 @@ impl Peer {
     fn after_input(&mut self, now: Millis, out: &mut Outbox) {
         self.note_saves(out);
         self.sync_electorate(now, out);
-        let (mut suspect, mut successor) = (None, None);
+        let mut suspect = None;
+        let mut successor = None;
         let reason = "this member must reload its state from disk";
         let ended = match &mut self.mode {
             PeerMode::Leading(_) if self.must_reload => Some(ZabEvent::Resigns { reason }),
@@ -610,7 +612,8 @@ impl Peer {
         if let Some(successor) = self.successor.take() {
             return self.on_successor(successor, now, out);
         }
-        let (last, epoch) = (self.history.last(), self.epochs.current);
+        let last = self.history.last();
+        let epoch = self.epochs.current;
         out.push(Action::Tell(ZabEvent::Looking { last, epoch }));
         self.start_election(now, out);
     }

@@ -134,7 +134,9 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
     assert!(is_new(&member, FOREIGN));
     write(&member.log, FOREIGN + 1..=FOREIGN + 2);
     disk.note(2);
-    let (mut olds, mut news, mut twice) = (0, 0, 0);
+    let mut olds = 0;
+    let mut news = 0;
+    let mut twice = 0;
     disk.images(|image| {
         let member = start(&image.disk);
         if is_old(&member) {

@@ -53,7 +53,8 @@ impl SegmentLock {
             return None;
         }
         let take = || -> io::Result<SegmentLock> {
-            let (file, offset) = (file.try_clone()?, offset_for(path)?);
+            let file = file.try_clone()?;
+            let offset = offset_for(path)?;
             byte_lock::lock(&file, offset)?;
             let lock = SegmentLock {
                 file,

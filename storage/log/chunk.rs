@@ -101,7 +101,8 @@ impl<F: DiskFile> Chunk<F> {
             chain: self.chain_before,
             end_chain: self.chain,
         };
-        let (used, at) = (self.used, self.batch_at);
+        let used = self.used;
+        let at = self.batch_at;
         let len = block_up(used as u64) as usize + if self.has_witness { BLOCK } else { 0 };
         let bytes = self.buffer.as_mut();
         batch.encode(self.file_offset + at as u64, &mut bytes[at..]);

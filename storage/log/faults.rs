@@ -49,9 +49,9 @@ fn records_found_after_a_failed_sync_survive_a_power_failure() {
         let mut seqs = 1..;
         let mut append_batch = || {
             block_on(log.prepare_next()).unwrap();
-            seqs.by_ref()
-                .take(12)
-                .for_each(|seq| log.append(seq, &payload(seq)).unwrap());
+            for seq in seqs.by_ref().take(12) {
+                log.append(seq, &payload(seq)).unwrap();
+            }
         };
         for _ in 0..batches {
             append_batch();

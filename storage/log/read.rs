@@ -60,7 +60,8 @@ impl<D: Disk> Log<D> {
     }
 
     async fn cursor_after(&self, seq: u64, wait: Wait) -> Result<LogCursor<D>, ReadError> {
-        let (view, truncations) = (self.view(), self.state.borrow().truncations);
+        let view = self.view();
+        let truncations = self.state.borrow().truncations;
         let scan = Scan::after(&view, seq, wait).await;
         if self.state.borrow().truncations != truncations {
             return Err(ReadError::Truncated);
@@ -197,7 +198,8 @@ impl<D: Disk> LogCursor<D> {
             return Err(self.view.purged());
         }
         let (scan, _) = Scan::after(&self.view, self.after, wait).await?;
-        let (before, behind) = (self.scan.at(), scan.at());
+        let before = self.scan.at();
+        let behind = scan.at();
         if before.last_seq == behind.last_seq && before.chain != behind.chain {
             return Err(scan.damaged("it does not follow the segments before it"));
         }
@@ -339,7 +341,8 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             _ => return Err(damaged("the segment header is corrupt")),
         };
         let durable = reach.segment(part.index).and_then(|(_, limit)| limit);
-        let (limit, grows) = (part.cut_at.or(durable).unwrap_or(map.len() as u64), durable.is_some());
+        let limit = part.cut_at.or(durable).unwrap_or(map.len() as u64);
+        let grows = durable.is_some();
         if limit > map.len() as u64 {
             return Err(damaged("the file is shorter than expected"));
         }
@@ -447,7 +450,8 @@ impl<M: DiskMap> Scan<M> {
             return Err(self.damaged("corrupt record"));
         };
         let begin = at.offset as usize + record::RECORD_HEADER_LEN;
-        let (seq, payload) = (found.seq, begin..begin + found.payload.len());
+        let seq = found.seq;
+        let payload = begin..begin + found.payload.len();
         let offset = at.offset + record::record_len(found.payload.len()) as u64;
         self.position.at = Cursor {
             offset,

@@ -90,7 +90,9 @@ impl Durable {
         let (settled, open) = std::mem::take(&mut self.unsynced).into_iter().partition(covered);
         self.unsynced = open;
         let settled: Vec<Op> = settled;
-        settled.iter().for_each(|op| self.apply(op, Fate::Whole));
+        for op in settled.iter() {
+            self.apply(op, Fate::Whole);
+        }
     }
 
     fn apply(&mut self, op: &Op, fate: Fate) {
@@ -139,7 +141,9 @@ impl Durable {
     /// Returns the state after all recorded operations.
     fn now(inner: &Inner) -> Durable {
         let mut durable = inner.base.clone();
-        inner.history.iter().for_each(|op| durable.record(op));
+        for op in inner.history.iter() {
+            durable.record(op);
+        }
         durable
     }
 
@@ -213,15 +217,15 @@ impl MemDisk {
     /// history, it covers only a crash at the present point.
     pub fn images(&self, mut look: impl FnMut(Image)) {
         let inner = self.inner.borrow();
-        let (mut durable, mut noted) = (inner.base.clone(), 0);
+        let mut durable = inner.base.clone();
+        let mut noted = 0;
         for ops in 0..=inner.history.len() {
             for choice in choices(&durable.unsynced) {
                 let mut image = durable.clone();
                 let unsynced = std::mem::take(&mut image.unsynced);
-                unsynced
-                    .iter()
-                    .zip(&choice)
-                    .for_each(|(op, &fate)| image.apply(op, fate));
+                for (op, &fate) in unsynced.iter().zip(&choice) {
+                    image.apply(op, fate);
+                }
                 look(Image {
                     ops,
                     noted,

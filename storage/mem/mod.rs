@@ -242,7 +242,8 @@ impl MemDisk {
     /// If either does not exist.
     pub fn swap(&self, one: &Path, other: &Path) {
         let inner = &mut *self.inner.borrow_mut();
-        let (first, second) = (inner.names[one], inner.names[other]);
+        let first = inner.names[one];
+        let second = inner.names[other];
         inner.names.insert(one.to_owned(), second);
         inner.names.insert(other.to_owned(), first);
     }
@@ -269,7 +270,8 @@ impl MemDisk {
     #[must_use]
     pub fn copy(&self) -> MemDisk {
         let inner = self.inner.borrow();
-        let (dirs, names) = (inner.dirs.clone(), inner.names.clone());
+        let dirs = inner.dirs.clone();
+        let names = inner.names.clone();
         let copy = MemDisk::from_durable(dirs, names, inner.files.clone(), inner.forgetful);
         copy.inner.borrow_mut().lost.clone_from(&inner.lost);
         copy

@@ -83,7 +83,8 @@ impl OsFile {
         strategy: Strategy,
         disk: OsDisk,
     ) -> io::Result<OsFile> {
-        let (file, path) = (File::new(file)?, path.to_owned());
+        let file = File::new(file)?;
+        let path = path.to_owned();
         Ok(OsFile {
             lock,
             file,
@@ -228,7 +229,8 @@ impl DiskFile for OsFile {
     async fn write_durable(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait) -> io::Result<()> {
         let (mut memory, range) = buffer.into_prefix(len);
         let write_syncs = self.strategy == Strategy::DirectDsync;
-        let (began, mut waiting) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut waiting = None;
         while let Err(error) = self.put(&mut memory, range.clone(), offset, wait).await {
             // A write that also syncs is not retried: it is unknown which of the two ran out of space.
             if write_syncs || !is_no_space(&error) {

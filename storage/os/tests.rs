@@ -315,7 +315,8 @@ fn a_large_file_is_unlinked_at_once_and_its_space_freed_gradually() {
 fn stalled_reads_do_not_delay_a_sync() {
     on_each_driver(async |dir| {
         let disk = OsDisk::new();
-        let (mut releases, mut reads) = (Vec::new(), Vec::new());
+        let mut releases = Vec::new();
+        let mut reads = Vec::new();
         // More reads than there are file threads.
         for _ in 0..20 {
             let (release, released) = mpsc::channel::<()>();

@@ -128,7 +128,8 @@ async fn clean_directory<D: Disk>(
 ) -> Result<Cleared<D::File>, OpenError> {
     let dir = &options.dir;
     let active_index = segments.back().expect("a log has a segment").index;
-    let (mut next, mut spares) = (None, Vec::new());
+    let mut next = None;
+    let mut spares = Vec::new();
     for entry in disk.list(dir).await.map_err(OpenError::io("list", dir))? {
         let whole = entry.len == options.segment_len;
         let path = join(dir, &entry.name);

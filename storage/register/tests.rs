@@ -117,7 +117,8 @@ fn unsynced_value_is_synced_before_it_is_returned() {
 
 #[test]
 fn a_save_whose_first_write_is_torn_at_any_byte_leaves_the_previous_value() {
-    let (disk, path) = (disk(), Path::new(PATH));
+    let disk = disk();
+    let path = Path::new(PATH);
     let (register, _) = open(&disk).unwrap();
     for number in 1..=3 {
         let before = disk.copy();
@@ -142,7 +143,8 @@ fn a_save_whose_first_write_is_torn_at_any_byte_leaves_the_previous_value() {
 /// Regression: damage to the newest slot brought back the previous epochs, and with them the previous generation.
 #[test]
 fn damage_to_one_slot_loses_nothing_and_is_repaired() {
-    let (disk, path) = (disk(), Path::new(PATH));
+    let disk = disk();
+    let path = Path::new(PATH);
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&value(1))).unwrap();
     block_on(register.save(&value(2))).unwrap();

@@ -57,7 +57,8 @@ impl<'a> DirectReader<'a> {
             // The eviction of a piece skips a cached folio that is larger than the piece.
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
         }
-        let (read_end, memory) = (block_up(end.unwrap_or(file_len)), vec![0; READ_LEN_MAX + BLOCK]);
+        let read_end = block_up(end.unwrap_or(file_len));
+        let memory = vec![0; READ_LEN_MAX + BLOCK];
         Ok(DirectReader {
             path,
             file,
@@ -106,7 +107,8 @@ impl<'a> DirectReader<'a> {
                 .as_ref()
                 .is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
         {
-            (self.has_direct_flag, self.may_use_cache) = (false, true);
+            self.has_direct_flag = false;
+            self.may_use_cache = true;
             read = fcntl_setfl(&self.file, OFlags::empty())
                 .map_err(Into::into)
                 .and_then(|()| self.read_piece(offset));

@@ -48,7 +48,8 @@ fn verify_all(disk: &MemDisk, log: &Log<MemDisk>, dir: &TempDir) -> Vec<Cursor> 
 
 #[test]
 fn closed_truncated_and_open_segments_pass_and_a_change_in_any_used_block_does_not() {
-    let (disk, dir) = (MemDisk::new(), TempDir::new().unwrap());
+    let disk = MemDisk::new();
+    let dir = TempDir::new().unwrap();
     let (log, ..) = open(&disk);
     write(&log, 1..=300);
     block_on(log.truncate_after(180)).unwrap();
@@ -76,7 +77,8 @@ fn closed_truncated_and_open_segments_pass_and_a_change_in_any_used_block_does_n
 
 #[test]
 fn recovery_does_not_read_a_segment_that_was_closed_early() {
-    let (disk, dir) = (MemDisk::new(), TempDir::new().unwrap());
+    let disk = MemDisk::new();
+    let dir = TempDir::new().unwrap();
     let (log, ..) = open(&disk);
     write(&log, 1..=10);
     let damaged = log.durable_segments().remove(0);
@@ -94,7 +96,8 @@ fn recovery_does_not_read_a_segment_that_was_closed_early() {
 
 #[test]
 fn a_snapshot_is_read_in_small_pieces_and_a_change_in_any_block_is_found() {
-    let (disk, dir) = (MemDisk::new(), TempDir::new().unwrap());
+    let disk = MemDisk::new();
+    let dir = TempDir::new().unwrap();
     block_on(async {
         disk.create_dir(Path::new("/snapshots")).await.unwrap();
         let mut writer = SnapshotWriter::create(disk.clone(), Path::new("/snapshots"), 7)
@@ -103,10 +106,8 @@ fn a_snapshot_is_read_in_small_pieces_and_a_change_in_any_block_is_found() {
         writer.write(&vec![1; CHUNK_LEN + 5000]).await.unwrap();
         writer.finish(b"metadata").await.unwrap();
     });
-    let (intact, path) = (
-        disk.map(&disk.paths()[0]).unwrap().to_vec(),
-        dir.path().join("snapshot"),
-    );
+    let intact = disk.map(&disk.paths()[0]).unwrap().to_vec();
+    let path = dir.path().join("snapshot");
     let verify = |bytes: &[u8], seq| {
         fs::write(&path, bytes).unwrap();
         verify_snapshot(&ScrubTarget::on_disk(&path), seq, &mut |len| assert!(len <= 64 << 10))

@@ -159,13 +159,16 @@ impl ChunkScan {
         let (header, body) = chunk
             .split_at_checked(CHUNK_HEADER_LEN)
             .ok_or((at, "a chunk is missing"))?;
-        let (len, number, flags) = (u32_at(header, 4) as usize, u32_at(header, 8), u32_at(header, 12));
+        let len = u32_at(header, 4) as usize;
+        let number = u32_at(header, 8);
+        let flags = u32_at(header, 12);
         let (payload, padding) = body.split_at_checked(len).ok_or((at, "a chunk's length is wrong"))?;
         let crc = chunk_crc(self.chain, &header[4..], payload);
         if crc != u32_at(header, 0) || number != self.chunk {
             return Err((at, "a chunk's checksum is wrong"));
         }
-        let (finished, payload_read) = (flags & CHUNK_LAST != 0, self.payload_read + len as u64);
+        let finished = flags & CHUNK_LAST != 0;
+        let payload_read = self.payload_read + len as u64;
         if finished {
             let matches = block_up((at + CHUNK_HEADER_LEN + len) as u64) as usize == self.frame.trailer_at
                 && u64::from(number) + 1 == self.frame.chunks
@@ -237,7 +240,9 @@ fn frame(head: &[u8], tail: &[u8], len: usize) -> Result<Frame, DamageAt> {
     if u32_at(trailer, 8) != crc32fast::hash(&trailer[12..end]) || trailer[end..].iter().any(|&byte| byte != 0) {
         return Err((trailer_at, "the trailer's checksum is wrong"));
     }
-    let (chain, payload_len, chunks) = (u32_at(trailer, 12), u64_at(trailer, 16), u64_at(trailer, 24));
+    let chain = u32_at(trailer, 12);
+    let payload_len = u64_at(trailer, 16);
+    let chunks = u64_at(trailer, 24);
     Ok(Frame {
         seq,
         header_crc,

@@ -86,7 +86,8 @@ impl MapRegistration {
     pub fn register(map: &[u8]) -> io::Result<MapRegistration> {
         install_handler();
         let range = map.as_ptr_range();
-        let (start, end) = (range.start.expose_provenance(), range.end.addr());
+        let start = range.start.expose_provenance();
+        let end = range.end.addr();
         let take = |place: &&MapEntry| {
             place.start.load(Ordering::Relaxed) == 0
                 && place

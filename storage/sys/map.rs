@@ -86,7 +86,8 @@ impl ReadMap {
     /// tests.
     pub fn with_losses(bytes: &[u8], losses: &[usize]) -> io::Result<ReadMap> {
         let memory = || memfd_create("losses", MemfdFlags::CLOEXEC).map(File::from);
-        let (mut file, nothing) = (memory()?, memory()?);
+        let mut file = memory()?;
+        let nothing = memory()?;
         file.write_all(bytes)?;
         let read = ReadMap::of(&file)?;
         let page_len = page_len();
@@ -202,9 +203,11 @@ mod tests {
 
     #[test]
     fn truncated_pages_read_as_zeros_and_are_reported() {
-        let (dir, page_len) = (tempfile::tempdir().unwrap(), page_len());
+        let dir = tempfile::tempdir().unwrap();
+        let page_len = page_len();
         let path = file(&dir);
-        let (map, other) = (ReadMap::open(&path).unwrap(), ReadMap::open(&path).unwrap());
+        let map = ReadMap::open(&path).unwrap();
+        let other = ReadMap::open(&path).unwrap();
         cut(&path, 3);
         assert_eq!(
             (map[3 * page_len - 1], map.lost()),
@@ -284,7 +287,8 @@ mod tests {
 
     #[test]
     fn a_store_to_a_lost_page_is_reported() {
-        let (dir, page_len) = (tempfile::tempdir().unwrap(), page_len());
+        let dir = tempfile::tempdir().unwrap();
+        let page_len = page_len();
         let path = file(&dir);
         let mut map = WriteMap::open(&path).unwrap();
         cut(&path, 2);

@@ -46,14 +46,14 @@ fn main() -> ExitCode {
         }
     }
     let mut failed = false;
-    run_seeds(&range, &subject, &|seed, found| match found {
+    for _ in run_seeds(&range, &subject, &|seed, found| match found {
         None => println!("seed {seed}: no divergence"),
         Some(divergence) => println!(
             "{}",
             describe(&divergence, ["ZooKeeper 3.9.5", "the server under test"])
         ),
-    })
-    .into_iter()
-    .for_each(|_| failed = true);
+    }) {
+        failed = true;
+    }
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

@@ -35,9 +35,13 @@ struct FailoverOptions {
 }
 
 fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions, String> {
-    let (mut kinds, mut other) = ("zookeeper395,zookeeper395,zookeeper395".to_owned(), None);
-    let (mut ringkeeper, mut tests) = (PathBuf::from("ringkeeper"), Vec::new());
-    let (mut observers, mut seed, mut rounds) = (0, 1, 1);
+    let mut kinds = "zookeeper395,zookeeper395,zookeeper395".to_owned();
+    let mut other = None;
+    let mut ringkeeper = PathBuf::from("ringkeeper");
+    let mut tests = Vec::new();
+    let mut observers = 0;
+    let mut seed = 1;
+    let mut rounds = 1;
     while let Some(name) = arguments.next() {
         let value = arguments.next().ok_or_else(|| format!("{name} requires a value"))?;
         let number = || value.parse::<u64>().map_err(|error| format!("{name} {value}: {error}"));

@@ -76,7 +76,8 @@ fn main() -> ExitCode {
 }
 
 fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions, String> {
-    let (mut ensembles, mut ringkeeper) = (Vec::new(), PathBuf::from("ringkeeper"));
+    let mut ensembles = Vec::new();
+    let mut ringkeeper = PathBuf::from("ringkeeper");
     let mut plan = FailoverOptions {
         ensembles: Vec::new(),
         faults: Vec::new(),
@@ -132,7 +133,8 @@ impl FailoverOptions {
             for fault in &self.faults {
                 let gaps: Vec<Gap> = (0..self.rounds).map(|_| round(&mut ensemble, &fleet, *fault)).collect();
                 let of = |which: fn(&Gap) -> Duration| spread(gaps.iter().map(which).collect());
-                let (any, slowest) = (of(|gap| gap.all_clients), of(|gap| gap.slowest_client));
+                let any = of(|gap| gap.all_clients);
+                let slowest = of(|gap| gap.slowest_client);
                 println!(
                     "{}, {fault:?}: all clients {any}, the slowest client {slowest}",
                     names.join(",")
@@ -229,10 +231,9 @@ impl Writers {
     }
 
     fn clear_times(&self) {
-        self.shared
-            .times
-            .iter()
-            .for_each(|times| times.lock().expect("the lock is not poisoned").clear());
+        for times in self.shared.times.iter() {
+            times.lock().expect("the lock is not poisoned").clear();
+        }
     }
 
     fn gap(&self) -> Gap {
@@ -253,9 +254,9 @@ impl Writers {
 
     fn finish(self) {
         self.shared.ending.store(true, Ordering::Relaxed);
-        self.clients
-            .into_iter()
-            .for_each(|client| client.join().expect("clients do not panic"));
+        for client in self.clients {
+            client.join().expect("clients do not panic");
+        }
     }
 }
 

@@ -263,7 +263,9 @@ fn acl(reader: &mut Reader<'_>) -> Option<Value> {
 fn results(reader: &mut Reader<'_>) -> Option<Value> {
     let mut results = Vec::new();
     loop {
-        let (kind, done, err) = (reader.int()?, reader.byte()?, reader.int()?);
+        let kind = reader.int()?;
+        let done = reader.byte()?;
+        let err = reader.int()?;
         let mut fields = vec![("type", Value::Number(kind.into())), ("err", Value::Number(err.into()))];
         if done != 0 {
             results.push(Value::Record(fields));

@@ -181,12 +181,12 @@ fn sorted(frames: &[Frame]) -> Vec<Frame> {
     let mut frames = frames.to_vec();
     let together =
         |a: &Frame, b: &Frame| matches!((a, b), (Frame::Event { zxid: a, .. }, Frame::Event { zxid: b, .. }) if a == b);
-    frames.chunk_by_mut(together).for_each(|chunk| {
+    for chunk in frames.chunk_by_mut(together) {
         chunk.sort_by(|a, b| match (a, b) {
             (Frame::Event { body: a, .. }, Frame::Event { body: b, .. }) => a.cmp(b),
             _ => std::cmp::Ordering::Equal,
         });
-    });
+    }
     frames
 }
 

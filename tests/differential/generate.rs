@@ -426,7 +426,8 @@ impl Generator {
     }
 
     fn watchable(&mut self) -> (Path, u8) {
-        let (path, watch) = (self.path(), self.watch());
+        let path = self.path();
+        let watch = self.watch();
         if watch != 0 {
             self.note_watch(&path);
         }

@@ -65,7 +65,8 @@ impl Ensemble {
     /// If one has logged such a mismatch, or counts another one.
     pub fn check_digests(&self) {
         for index in 0..self.size() {
-            let (member, found) = (self.member(index), self.digest_mismatches(index));
+            let member = self.member(index);
+            let found = self.digest_mismatches(index);
             assert!(
                 found.is_empty(),
                 "member {index} ({}): {}\n{}",
@@ -97,7 +98,8 @@ impl Ensemble {
 }
 
 fn mismatches(log: &str) -> Vec<String> {
-    let (mut is_loading, mut is_stopping) = (false, false);
+    let mut is_loading = false;
+    let mut is_stopping = false;
     let mut found = Vec::new();
     for line in log.lines() {
         if REBUILD_START.iter().any(|text| line.contains(text)) {
@@ -105,7 +107,8 @@ fn mismatches(log: &str) -> Vec<String> {
         } else if line.contains(REBUILD_END) || line.contains(ELECTED) {
             is_loading = false;
         } else if line.contains(COMMITS_STOPPING) {
-            (is_loading, is_stopping) = (true, true);
+            is_loading = true;
+            is_stopping = true;
         } else if line.contains(COMMITS_STOPPED) || line.contains(LOADER) {
             is_stopping = false;
         } else if line.contains(MISMATCH_START) && !is_loading && !is_stopping {

@@ -57,10 +57,8 @@ impl Dump {
         while !left.is_empty() {
             let paths = left.split_off(left.len().saturating_sub(NODES_IN_FLIGHT_MAX));
             let mut request = |path: &String| {
-                let (without_watch, alone) = (
-                    Writer::new().string(path).byte(0).done(),
-                    Writer::new().string(path).done(),
-                );
+                let without_watch = Writer::new().string(path).byte(0).done();
+                let alone = Writer::new().string(path).done();
                 let reads = [
                     (opcode::GET_DATA, &without_watch),
                     (opcode::GET_ACL, &alone),
@@ -108,7 +106,8 @@ impl Dump {
         }
         let owners: BTreeSet<&i64> = self.ephemerals.keys().chain(other.ephemerals.keys()).collect();
         for owner in owners {
-            let (left, right) = (self.ephemerals.get(owner), other.ephemerals.get(owner));
+            let left = self.ephemerals.get(owner);
+            let right = other.ephemerals.get(owner);
             if left != right {
                 lines.push(format!("ephemerals of {owner:#x}: {left:?} / {right:?}"));
             }
@@ -130,7 +129,9 @@ impl Node {
             assert_eq!((reply.xid, reply.err), (xid, 0), "a read of {path}");
             Ok(reply.body)
         };
-        let (found, acl, names) = (next(xids[0])?, next(xids[1])?, next(xids[2])?);
+        let found = next(xids[0])?;
+        let acl = next(xids[1])?;
+        let names = next(xids[2])?;
         let mut found = Reader::new(&found);
         let data = found.buffer().expect("a buffer").map(<[u8]>::to_vec);
         let stat = Stat::read(&mut found).expect("a Stat");
@@ -154,7 +155,8 @@ impl Node {
                 write!(line, " {what} {left} / {right};").expect("writing to a String cannot fail");
             }
         };
-        let (a, b) = (self.stat, other.stat);
+        let a = self.stat;
+        let b = other.stat;
         let text = |data: &Option<Vec<u8>>| {
             data.as_ref().map_or_else(
                 || "null".to_owned(),

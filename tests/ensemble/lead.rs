@@ -16,7 +16,8 @@ impl Ensemble {
     /// If the number of voters is even (the two quorums would then not overlap in the chosen member alone), or if
     /// another member is elected.
     pub fn make_leader(&mut self, chosen: usize) {
-        let (voters, leader) = (self.voters(), self.wait_for_leader());
+        let voters = self.voters();
+        let leader = self.wait_for_leader();
         assert!(
             voters % 2 == 1 && chosen < voters,
             "the number of voters must be odd, and the chosen member must be a voter"
@@ -28,7 +29,9 @@ impl Ensemble {
         let mut inside = vec![chosen, leader];
         inside.extend((0..voters).filter(|index| *index != chosen && *index != leader));
         let outside = inside.split_off(quorum);
-        outside.iter().for_each(|index| self.kill(*index));
+        for index in outside.iter() {
+            self.kill(*index);
+        }
         // Every running voter must log these writes to commit them. A new session is not enough, as it may be local.
         let mut session = self.session(chosen);
         session
@@ -36,11 +39,12 @@ impl Ensemble {
             .expect("no other client creates this znode");
         session.delete("/lead", -1).expect("no other client deletes this znode");
         session.close();
-        inside
-            .iter()
-            .filter(|index| **index != chosen)
-            .for_each(|index| self.kill(*index));
-        outside.iter().for_each(|index| self.spawn(*index));
+        for index in inside.iter().filter(|index| **index != chosen) {
+            self.kill(*index);
+        }
+        for index in outside.iter() {
+            self.spawn(*index);
+        }
         self.wait_until_serving(chosen);
         assert_eq!(
             self.wait_for_leader(),
@@ -48,10 +52,9 @@ impl Ensemble {
             "the member with the highest zxid must be elected\n{}",
             self.logs()
         );
-        inside
-            .iter()
-            .filter(|index| **index != chosen)
-            .for_each(|index| self.spawn(*index));
+        for index in inside.iter().filter(|index| **index != chosen) {
+            self.spawn(*index);
+        }
         self.wait_until_all_serve();
     }
 }

@@ -60,7 +60,9 @@ pub fn fix_snapshot_file(bytes: &mut [u8]) {
 
 fn crc(chain: u32, parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(chain);
-    parts.iter().for_each(|part| hasher.update(part));
+    for part in parts.iter() {
+        hasher.update(part);
+    }
     hasher.finalize()
 }
 

@@ -624,7 +624,8 @@ fn append_records(first_seq: u64, mut chain: u32, out: &mut Vec<u8>) -> u32 {
 
 /// Returns a mirrored file with a short value.
 fn mirrored_file() -> Vec<u8> {
-    let (disk, dir) = (MemDisk::new(), Path::new("/m"));
+    let disk = MemDisk::new();
+    let dir = Path::new("/m");
     block_on(disk.create_dir(dir)).expect("memory");
     block_on(storage::mirrored::save(&disk, dir, "file", b"one")).expect("memory");
     disk.bytes(&dir.join("file")).expect("it was made")
@@ -632,7 +633,8 @@ fn mirrored_file() -> Vec<u8> {
 
 /// Returns a register with a value in each slot.
 fn register() -> Vec<u8> {
-    let (disk, path) = (MemDisk::new(), PathBuf::from("/r/register"));
+    let disk = MemDisk::new();
+    let path = PathBuf::from("/r/register");
     block_on(async {
         disk.create_dir(Path::new("/r")).await.expect("memory");
         let (register, _) = Register::open(&disk, &path).await.expect("memory");
@@ -644,7 +646,8 @@ fn register() -> Vec<u8> {
 }
 
 fn snapshot_file(payload: &[u8]) -> Vec<u8> {
-    let (disk, dir) = (MemDisk::new(), PathBuf::from("/s"));
+    let disk = MemDisk::new();
+    let dir = PathBuf::from("/s");
     block_on(async {
         disk.create_dir(&dir).await.expect("memory");
         let mut writer = SnapshotWriter::create(disk.clone(), &dir, 9).await.expect("memory");

@@ -137,7 +137,8 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
         ]
         .map(|session| Side::new(session.expect("the settings fit")))
     };
-    let (mut sides, mut is_tampered) = (connect(), false);
+    let mut sides = connect();
+    let mut is_tampered = false;
     while let Some(&[action, count]) = steps.split_off(..2) {
         let [client, server] = &mut sides;
         let (side, other) = if action & SERVER == 0 {
@@ -161,11 +162,11 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
                     side.in_flight = [&[*kind, 3, 3, 0, count - 1], payload, &side.in_flight].concat();
                 }
             }
-            OVERWRITE => side
-                .in_flight
-                .iter_mut()
-                .zip(forged())
-                .for_each(|(old, new)| *old = *new),
+            OVERWRITE => {
+                for (old, new) in side.in_flight.iter_mut().zip(forged()) {
+                    *old = *new;
+                }
+            }
             RECONNECT => sides = connect(),
             _ => {}
         }

@@ -128,9 +128,9 @@ impl<'a> HistoryIndex<'a> {
                 }
             }
         }
-        case.puts
-            .values_mut()
-            .for_each(|puts| puts.sort_by_key(|(txn, _)| *txn));
+        for puts in case.puts.values_mut() {
+            puts.sort_by_key(|(txn, _)| *txn);
+        }
         case
     }
 

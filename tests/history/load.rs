@@ -65,11 +65,14 @@ impl Load {
                 .unwrap_or_else(|code| panic!("create {path}: {code}"));
         }
         first.close();
-        let (ending, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let ending = Arc::new(AtomicBool::new(false));
+        let answered = Arc::new(AtomicUsize::new(0));
         let origin = Instant::now();
         let spawn = |index: usize| {
-            let (ending, answered) = (Arc::clone(&ending), Arc::clone(&answered));
-            let (root, addresses) = (root.clone(), addresses.to_vec());
+            let ending = Arc::clone(&ending);
+            let answered = Arc::clone(&answered);
+            let root = root.clone();
+            let addresses = addresses.to_vec();
             thread::spawn(move || {
                 let mut client = Client::new(index, root, addresses, seed, origin, ending);
                 client.run(&answered);
@@ -201,7 +204,8 @@ impl Client {
     fn choose(&mut self) -> Request {
         self.next += 1;
         let data = format!("{}:{}", self.index, self.next);
-        let (place, step) = (self.random.below(KEYS), 1 + self.random.below(KEYS - 1));
+        let place = self.random.below(KEYS);
+        let step = 1 + self.random.below(KEYS - 1);
         let root = &self.root;
         let path = format!("{root}/key/{place}");
         match self.random.weighted(&[25, 10, 10, 12, 8, 10, 20, 10, 1]) {
@@ -274,10 +278,13 @@ impl Client {
 
     /// Sends and records a request, and reconnects if no reply arrives. Returns whether the request succeeded.
     fn call(&mut self, request: Request) -> bool {
-        let (session, member, invoked) = (self.session.id(), self.member, self.origin.elapsed());
+        let session = self.session.id();
+        let member = self.member;
+        let invoked = self.origin.elapsed();
         let answer = ask(&mut self.session, &request).unwrap_or(Answer::Lost);
         let returned = self.origin.elapsed();
-        let (is_lost, is_done) = (answer == Answer::Lost, matches!(answer, Answer::Done { .. }));
+        let is_lost = answer == Answer::Lost;
+        let is_done = matches!(answer, Answer::Done { .. });
         if let (
             Request::Create {
                 path,
@@ -319,7 +326,8 @@ impl Client {
             self.expired.push(self.session.id());
             self.begin_session();
         } else {
-            (self.session, self.member) = (session, member);
+            self.session = session;
+            self.member = member;
         }
     }
 }
@@ -331,10 +339,8 @@ fn connect_to_any(addresses: &[SocketAddr], first: usize, old: Option<&Session>)
         timeout_ms: SESSION_TIMEOUT_MS,
         ..Handshake::default()
     };
-    let (handshake, deadline) = (
-        old.map_or_else(fresh, Session::resume_handshake),
-        Instant::now() + SEARCH_LIMIT,
-    );
+    let handshake = old.map_or_else(fresh, Session::resume_handshake);
+    let deadline = Instant::now() + SEARCH_LIMIT;
     for attempt in 0.. {
         let member = (first + attempt) % addresses.len();
         match Session::handshake_within(addresses[member], &handshake, REPLY_TIMEOUT) {
@@ -434,9 +440,12 @@ fn decode_reply(request: &Request, body: &[u8]) -> Option<(Outcome, Option<Strin
 }
 
 fn decode_multi(paths: &[String; 2], reader: &mut Reader<'_>) -> Option<Outcome> {
-    let (mut nodes, mut refused) = (Vec::new(), None);
+    let mut nodes = Vec::new();
+    let mut refused = None;
     for path in paths {
-        let (op, _done, _code) = (reader.int()?, reader.byte()?, reader.int()?);
+        let op = reader.int()?;
+        let _done = reader.byte()?;
+        let _code = reader.int()?;
         if op == -1 {
             let code = reader.int()?;
             // The failed operation has the real error code. The other is reported as rolled back or not attempted.

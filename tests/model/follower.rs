@@ -236,7 +236,8 @@ impl Follower {
             Step::DiffOrTrunc => self.diff_or_truncate(leaders, disk, term)?,
             Step::Snap { len } => {
                 term.log = leaders.log(term.epoch)[..len].to_vec();
-                (term.stage, term.next_generation) = (Stage::Streaming, Some(len));
+                term.stage = Stage::Streaming;
+                term.next_generation = Some(len);
                 if self.bug == Some(Bug::SnapshotBeforeNewLeader) {
                     term.adopt(disk);
                 }
@@ -255,7 +256,8 @@ impl Follower {
             }
             Step::SaveEpoch => {
                 (durable_len == term.log.len() || self.bug == Some(Bug::EpochBeforeLog)).then_some(())?;
-                (disk.current_epoch, term.stage) = (term.epoch, Stage::EpochSaved);
+                disk.current_epoch = term.epoch;
+                term.stage = Stage::EpochSaved;
                 if self.bug != Some(Bug::EpochBeforeSnapshot) {
                     term.adopt(disk);
                 }

@@ -190,7 +190,8 @@ impl Model for Members {
             Step::Damage { id } => {
                 let member = next.end_term(id);
                 (member.data == Data::Intact).then_some(())?;
-                (member.log, member.data) = (Log::default(), Data::Damaged);
+                member.log = Log::default();
+                member.data = Data::Damaged;
                 member.load_lists(member.stored);
             }
             Step::Wipe { id } => {
@@ -208,7 +209,8 @@ impl Model for Members {
             }
             Step::Recover { id } => {
                 let survivor = next.end_term(id);
-                (survivor.origin, survivor.accepted_epoch) = (Origin::Seed, survivor.accepted_epoch + EPOCH_GAP);
+                survivor.origin = Origin::Seed;
+                survivor.accepted_epoch = survivor.accepted_epoch + EPOCH_GAP;
                 next.has_recovered = true;
             }
         }
@@ -307,9 +309,12 @@ impl Members {
         .then_some(())?;
         let epoch = ids.clone().map(|voter| state.member(voter).accepted_epoch).max()? + 1;
         (epoch % EPOCH_GAP <= self.epoch_max && self.is_quorum(leader.lists, voters)).then_some(())?;
-        ids.for_each(|voter| state.end_term(voter).accepted_epoch = epoch);
+        for voter in ids {
+            state.end_term(voter).accepted_epoch = epoch;
+        }
         let leader = state.member_mut(id);
-        (leader.role, leader.current_epoch) = (Role::Elected, epoch);
+        leader.role = Role::Elected;
+        leader.current_epoch = epoch;
         if leader.origin == Origin::Seed {
             leader.origin = if self.bug == Some(Bug::RecoveryKeepsId) {
                 Origin::Original

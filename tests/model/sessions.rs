@@ -190,8 +190,11 @@ impl Model for Sessions {
             Step::Commit => self.commit(&mut next),
             Step::Receive { member } => self.receive(&mut next, member),
             Step::Elect { kept, is_zookeeper } => {
-                (0..FOLLOWERS).for_each(|member| self.suspend(&mut next, member));
-                let (epoch, log) = (state.leader.epoch + 1, state.leader.log[..kept].to_vec());
+                for member in 0..FOLLOWERS {
+                    self.suspend(&mut next, member);
+                }
+                let epoch = state.leader.epoch + 1;
+                let log = state.leader.log[..kept].to_vec();
                 next.leader = Leader {
                     epoch,
                     is_zookeeper,

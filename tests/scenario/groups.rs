@@ -24,7 +24,8 @@ pub fn run(run: &Run) {
     let mut ensemble = run.start(settings);
     let load = load(&ensemble, run);
     load.wait_for_writes(WRITES);
-    let (group, last) = ((0..voters - 2).collect::<Vec<usize>>(), [voters - 2, voters - 1]);
+    let group = (0..voters - 2).collect::<Vec<usize>>();
+    let last = [voters - 2, voters - 1];
     let step = StepTimer::begin("the last two are a quorum");
     without(&mut ensemble, &group, |ensemble| {
         ensemble.wait_for_leader();
@@ -52,8 +53,12 @@ pub fn run(run: &Run) {
 
 /// Kills `members`, runs `then`, and restarts them.
 fn without(ensemble: &mut Ensemble, members: &[usize], then: impl FnOnce(&mut Ensemble)) {
-    members.iter().for_each(|index| ensemble.kill(*index));
+    for index in members.iter() {
+        ensemble.kill(*index);
+    }
     then(ensemble);
-    members.iter().for_each(|index| ensemble.spawn(*index));
+    for index in members.iter() {
+        ensemble.spawn(*index);
+    }
     ensemble.wait_until_all_serve();
 }

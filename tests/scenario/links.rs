@@ -74,7 +74,8 @@ pub fn run(run: &Run) {
     network::within(run.kinds.len(), |network| {
         let mut ensemble = run.start(Settings::new().on(network));
         let load = load(&ensemble, run);
-        let (mut random, mut left) = (Random::new(run.seed), CUTS.to_vec());
+        let mut random = Random::new(run.seed);
+        let mut left = CUTS.to_vec();
         while !left.is_empty() {
             run_cut(left.swap_remove(random.below(left.len())), &ensemble, network, &load);
         }
@@ -88,7 +89,9 @@ fn run_cut(cut: Cut, ensemble: &Ensemble, network: &Network, load: &Load) {
     let step = StepTimer::begin(cut.what);
     for (senders, receivers) in (cut.links)(leader, &others) {
         for sender in senders {
-            receivers.iter().for_each(|receiver| network.cut(sender, *receiver));
+            for receiver in receivers.iter() {
+                network.cut(sender, *receiver);
+            }
         }
     }
     if let Some(loser) = (cut.isolated)(leader, others[0]) {

@@ -56,7 +56,8 @@ pub fn run(run: &Run) {
 /// Retries a reconfiguration until it succeeds, and returns the new configuration.
 fn reconfigure(ensemble: &Ensemble, through: usize, joining: Option<&str>, leaving: Option<&str>) -> String {
     let text = |text: Option<&str>| text.map(str::as_bytes).map(<[u8]>::to_vec);
-    let (joining, leaving) = (text(joining), text(leaving));
+    let joining = text(joining);
+    let leaving = text(leaving);
     let body = Writer::new()
         .buffer(joining.as_deref())
         .buffer(leaving.as_deref())

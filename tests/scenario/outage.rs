@@ -23,10 +23,8 @@ pub fn run(run: &Run) {
     load.wait_for_writes(WRITES);
     let absent = (ensemble.wait_for_agreement() + 1) % ensemble.size();
     ensemble.kill(absent);
-    let (all, others): (Vec<usize>, Vec<usize>) = (
-        (0..ensemble.size()).collect(),
-        (0..ensemble.size()).filter(|index| *index != absent).collect(),
-    );
+    let all: Vec<usize> = (0..ensemble.size()).collect();
+    let others: Vec<usize> = (0..ensemble.size()).filter(|index| *index != absent).collect();
     write_large_values(&ensemble, others[0]);
     ensemble.wait_for("snapshot on every running member", |ensemble| {
         others
@@ -78,9 +76,15 @@ fn has_snapshot(dir: &Path) -> bool {
 /// Kills these members, and waits until they serve again.
 fn crash(ensemble: &mut Ensemble, members: &[usize]) {
     let _step = StepTimer::begin("every running member is killed and restarted");
-    members.iter().for_each(|index| ensemble.kill(*index));
-    members.iter().for_each(|index| ensemble.spawn(*index));
-    members.iter().for_each(|index| ensemble.wait_until_serving(*index));
+    for index in members.iter() {
+        ensemble.kill(*index);
+    }
+    for index in members.iter() {
+        ensemble.spawn(*index);
+    }
+    for index in members.iter() {
+        ensemble.wait_until_serving(*index);
+    }
 }
 
 /// Returns the number of snapshots that these members have sent to learners since they started.

@@ -55,7 +55,8 @@ fn serve_through_all(ensemble: &Ensemble) {
         sessions[writer]
             .delete(&path, 0)
             .expect("no other client deletes this znode");
-        let (zxid, watching) = (sessions[writer].last_zxid, &mut sessions[watcher]);
+        let zxid = sessions[writer].last_zxid;
+        let watching = &mut sessions[watcher];
         catch_up(ensemble, watching, zxid);
         assert_eq!(
             watching.events.pop_front().map(|event| (event.kind, event.path)),

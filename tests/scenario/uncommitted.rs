@@ -38,9 +38,15 @@ pub fn run(run: &Run) {
             log_alone(&mut ensemble, leader, &path);
             let others: Vec<usize> = (0..ensemble.size()).filter(|index| *index != leader).collect();
             // They are killed while stopped, so the proposal in their socket buffers is lost.
-            others.iter().for_each(|index| ensemble.kill(*index));
-            others.iter().for_each(|index| ensemble.spawn(*index));
-            others.iter().for_each(|index| ensemble.wait_until_serving(*index));
+            for index in others.iter() {
+                ensemble.kill(*index);
+            }
+            for index in others.iter() {
+                ensemble.spawn(*index);
+            }
+            for index in others.iter() {
+                ensemble.wait_until_serving(*index);
+            }
             let _step = StepTimer::begin("the old leader rejoins");
             if writes_between {
                 let load = load(&ensemble, run);
@@ -69,9 +75,9 @@ pub fn undecided(run: &Run) {
         ensemble.make_leader(leader);
         let path = format!("/undecided-{leader}");
         log_alone(&mut ensemble, leader, &path);
-        (0..ensemble.size())
-            .filter(|index| *index != leader)
-            .for_each(|index| ensemble.cont(index));
+        for index in (0..ensemble.size()).filter(|index| *index != leader) {
+            ensemble.cont(index);
+        }
         ensemble.wait_for_leader();
         let load = load(&ensemble, run);
         load.wait_for_writes(50);
@@ -93,9 +99,9 @@ fn settings() -> Settings {
 fn log_alone(ensemble: &mut Ensemble, leader: usize, path: &str) {
     let mut client = ensemble.session(leader);
     client.connection().set_limit(NO_ANSWER);
-    (0..ensemble.size())
-        .filter(|index| *index != leader)
-        .for_each(|index| ensemble.stop(index));
+    for index in (0..ensemble.size()).filter(|index| *index != leader) {
+        ensemble.stop(index);
+    }
     client.send(
         opcode::CREATE,
         &Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done(),

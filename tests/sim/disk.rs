@@ -325,7 +325,8 @@ impl Disk for SimDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         self.at_any_time(self.exposed(Call::Rename, FileKind::Other, move |mem| {
             block_on(mem.rename(&from, &to))
         }))
@@ -399,7 +400,8 @@ impl SimFile {
     /// Writes at the start or at the end of one operation, which ends with a sync if the write `is_durable`.
     async fn write_once(&self, buffer: Vec<u8>, len: usize, offset: u64, is_durable: bool) -> io::Result<()> {
         let written = Rc::new(RefCell::new(Ok(())));
-        let (file, result) = (Rc::clone(&self.file), Rc::clone(&written));
+        let file = Rc::clone(&self.file);
+        let result = Rc::clone(&written);
         let effect = self.disk.exposed(Call::Write, self.kind, move |_| {
             block_on(file.write(buffer, len, offset))
         });
@@ -494,7 +496,8 @@ mod tests {
     #[test]
     fn a_later_operation_may_complete_first() {
         let (disk, file) = with_file("epochs", 1);
-        let (mut first, mut second) = (Box::pin(file.sync()), Box::pin(file.sync()));
+        let mut first = Box::pin(file.sync());
+        let mut second = Box::pin(file.sync());
         assert!(block_on(poll_once(&mut first)).is_none() && block_on(poll_once(&mut second)).is_none());
         disk.finish(disk.take_begun()[1].0);
         assert!(block_on(poll_once(&mut first)).is_none() && block_on(poll_once(&mut second)).is_some());

@@ -190,7 +190,8 @@ impl FileReader {
         while let Some(batch) = segment.batch_at(offset)
             && let Some(zxid) = last_record(&segment.0[batch.clone()], last)
         {
-            (offset, last) = (batch.end, zxid);
+            offset = batch.end;
+            last = zxid;
         }
         self.cursor = Some((id, offset, last));
         last

@@ -252,7 +252,8 @@ impl Options {
 
     /// Runs one seed and prints its trace.
     fn play_one(&self, trial: &impl Trial) -> ExitCode {
-        let (seed, plan) = (self.seed, trial.plan(self.seed));
+        let seed = self.seed;
+        let plan = trial.plan(self.seed);
         outln!("faults of seed {seed}, {}:\n{plan}", self.profile.name());
         let outcome = play(trial, seed, plan, self.detail);
         outln!("{}", outcome.trace);
@@ -260,7 +261,8 @@ impl Options {
             .result
             .as_ref()
             .map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
-        let (events, fingerprint) = (outcome.trace.events(), outcome.trace.fingerprint());
+        let events = outcome.trace.events();
+        let fingerprint = outcome.trace.fingerprint();
         outln!("seed {seed}: {verdict}; {events} events, fingerprint {fingerprint:016x}");
         if outcome.result.is_ok() {
             ExitCode::SUCCESS
@@ -285,7 +287,8 @@ impl Options {
             failures,
         } = run_seeds(trial, &range);
         let seconds = begun.elapsed().as_secs_f64();
-        let (options, rate) = (self.to_arguments(), played as f64 / seconds);
+        let options = self.to_arguments();
+        let rate = played as f64 / seconds;
         outln!(
             "{options}: {played} seeds, {events} events in {seconds:.1} s, {rate:.0} seeds/s, fingerprint {fingerprint:016x}"
         );
@@ -312,7 +315,9 @@ impl Options {
             trace,
         } = failure;
         if self.detail > Detail::Nothing {
-            trace.tail(TAIL_LINES).for_each(|line| outln!("{line}"));
+            for line in trace.tail(TAIL_LINES) {
+                outln!("{line}");
+            }
         }
         outln!("\nFAILED: {message}");
         outln!(

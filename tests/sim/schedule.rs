@@ -125,7 +125,9 @@ mod tests {
     fn the_seed_orders_simultaneous_events() {
         let order = |seed| {
             let mut schedule = Schedule::new(Random::new(seed));
-            (0..8).for_each(|number| schedule.after(7, number));
+            for number in 0..8 {
+                schedule.after(7, number);
+            }
             std::iter::from_fn(|| schedule.pop(7)).collect::<Vec<_>>()
         };
         assert_eq!(order(1), order(1));

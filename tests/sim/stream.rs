@@ -398,7 +398,8 @@ impl Streams {
         if !entry.is_dialing {
             return;
         }
-        let (port, [from, to]) = (entry.port, self.nodes_from(conn, Side::Dialer));
+        let port = entry.port;
+        let [from, to] = self.nodes_from(conn, Side::Dialer);
         if network.is_cut(from, to) || self.hosts[to].is_off || port == UNANSWERED_PORT {
             let delay = self.resend_delay();
             self.outcome.later.push((delay, StreamEvent::Syn(conn)));

@@ -132,7 +132,9 @@ pub struct Fingerprint(u64);
 impl Hasher for Fingerprint {
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks();
-        words.iter().for_each(|word| self.write_u64(u64::from_le_bytes(*word)));
+        for word in words.iter() {
+            self.write_u64(u64::from_le_bytes(*word));
+        }
         self.write_u64(rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte)));
     }
 
@@ -167,7 +169,9 @@ mod tests {
     fn the_fingerprint_depends_on_event_order() {
         let story = |events: [u64; 2]| {
             let mut story = Trace::new(Detail::Nothing);
-            events.iter().for_each(|event| story.mark(1, event));
+            for event in events.iter() {
+                story.mark(1, event);
+            }
             story.fingerprint()
         };
         assert_eq!(story([1, 2]), story([1, 2]));

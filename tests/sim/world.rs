@@ -467,11 +467,9 @@ impl<N: Node> World<N> {
             format!("boots ({process})")
         });
         self.in_context(node, |place, setup, context| *place = Some(N::boot(setup, context)));
-        self.machines[node]
-            .faults
-            .clone()
-            .iter()
-            .for_each(|fault| self.tell_process(node, fault, true));
+        for fault in self.machines[node].faults.clone().iter() {
+            self.tell_process(node, fault, true);
+        }
     }
 
     /// Applies the outputs of a node's turn, and triggers a planned crash if it is due.

@@ -270,7 +270,8 @@ fn metrics_are_in_prometheus_format_and_health_probes_respond() {
         .expect("it serves");
     let (status, text) = get(admin, "/metrics");
     assert_eq!(status, 200);
-    let (mut kinds, mut current) = (BTreeSet::new(), String::new());
+    let mut kinds = BTreeSet::new();
+    let mut current = String::new();
     for line in text.lines() {
         if let Some(kind) = line.strip_prefix("# TYPE ") {
             current = kind.split(' ').next().expect("it has a name").to_owned();

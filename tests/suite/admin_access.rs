@@ -274,7 +274,8 @@ fn an_unknown_host_name_reaches_only_public_routes() {
 
 #[test]
 fn required_sasl_applies_to_the_admin_port() {
-    let (admin, folder) = (free_address(), tempfile::tempdir().expect("a temporary directory"));
+    let admin = free_address();
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let logins = folder.path().join("logins.conf");
     fs::write(&logins, LOGINS).expect("it is writable");
     let settings = base(admin)
@@ -393,7 +394,8 @@ fn need_client_auth_protects_data_even_where_plain_http_is_accepted() {
 /// The admin port trusts the members' authority, which must not be able to issue a client's identity.
 #[test]
 fn a_certificate_gives_an_identity_only_if_the_client_port_accepts_it() {
-    let (members, clients) = (authority(), authority());
+    let members = authority();
+    let clients = authority();
     for (client_authority, highest) in [(&clients, Status), (&members, Root)] {
         let admin = free_address();
         let settings = with_stores(
@@ -418,7 +420,8 @@ fn a_certificate_gives_an_identity_only_if_the_client_port_accepts_it() {
 
 #[test]
 fn a_certificate_and_sasl_are_both_needed_where_clients_need_both() {
-    let (authority, admin) = (authority(), free_address());
+    let authority = authority();
+    let admin = free_address();
     let logins = authority.path("logins.conf");
     fs::write(&logins, LOGINS).expect("it is writable");
     let settings = with_stores(with_stores(base(admin), &authority, "ssl.quorum."), &authority, "ssl.")
@@ -530,7 +533,8 @@ fn digest(password: &str) -> String {
 /// `superDigest` without its prefix used to be ignored, and was then shown in full.
 #[test]
 fn the_short_super_digest_key_works_and_stays_secret() {
-    let (admin, hash) = (free_address(), digest("super:secret"));
+    let admin = free_address();
+    let hash = digest("super:secret");
     let server = start(Settings::new().admin_port(admin).line("superDigest", &hash));
     cli(&server, &["create", "/closed", "", "digest:other:x:cdrwa"]);
     cli(&server, &["--auth", "digest:super:secret", "get", "/closed"]);

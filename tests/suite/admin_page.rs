@@ -60,7 +60,9 @@ fn the_script_passes_its_type_checker_and_its_linter() {
 #[test]
 fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     let mut ensemble = prepare_three();
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     let leader = ensemble.wait_for_agreement();
     let here = (leader + 1) % 3;
     let name = |index: usize| format!("erver {} ", index + 1);
@@ -318,7 +320,9 @@ fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
 /// Clients need TLS and a certificate. So does the page's own connection, which uses the server's certificate.
 #[test]
 fn the_page_changes_nodes_where_clients_need_tls() {
-    let (authority, page, folder) = (authority(), free_address(), tempfile::tempdir().expect("there is room"));
+    let authority = authority();
+    let page = free_address();
+    let folder = tempfile::tempdir().expect("there is room");
     let port = free_address().port();
     let mut text = format!(
         "dataDir={}\nsecureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nringkeeper.page.writable=true\n\
@@ -327,9 +331,9 @@ fn the_page_changes_nodes_where_clients_need_tls() {
         page.ip(),
         page.port()
     );
-    authority
-        .settings("ssl.", "server")
-        .for_each(|(key, value)| text.push_str(&format!("{key}={value}\n")));
+    for (key, value) in authority.settings("ssl.", "server") {
+        text.push_str(&format!("{key}={value}\n"));
+    }
     let file = folder.path().join("zoo.cfg");
     std::fs::write(&file, text).expect("it is ours");
     let mut server = Command::new(env!("CARGO_BIN_EXE_ringkeeper"))

@@ -107,7 +107,8 @@ fn events(text: &str) -> Vec<String> {
 
 #[test]
 fn audit_lines_match_zookeeper() {
-    let (ours, theirs) = (under_test(), Kind::ZooKeeper395);
+    let ours = under_test();
+    let theirs = Kind::ZooKeeper395;
     let [said, expected] = [&ours, &theirs].map(|kind| {
         let mut server = Server::start(kind, settings(kind));
         send_audited_requests(&server);
@@ -137,7 +138,8 @@ fn audit_lines_match_zookeeper() {
 #[test]
 fn a_file_can_be_rotated() {
     let directory = tempfile::TempDir::new().expect("a temporary directory can be made");
-    let (file, old) = (directory.path().join("audit.log"), directory.path().join("audit.log.1"));
+    let file = directory.path().join("audit.log");
+    let old = directory.path().join("audit.log.1");
     let settings = settings(&under_test()).line("ringkeeper.audit.file", file.display());
     let settings = settings.line("ringkeeper.audit.digestUsers", false);
     let mut server = Server::start(&under_test(), settings);

@@ -73,7 +73,8 @@ pub fn paths_below(dir: &Path) -> Vec<PathBuf> {
 /// Runs `restore` into a new directory. `lines` are added to the configuration.
 pub fn restore_elsewhere(backups: &Path, at: &str, lines: &str) -> Finished {
     let folder = TempDir::new().expect("a temporary directory can be made");
-    let (data, zoo_cfg) = (folder.path().join("data"), folder.path().join("zoo.cfg"));
+    let data = folder.path().join("data");
+    let zoo_cfg = folder.path().join("zoo.cfg");
     fs::create_dir(&data).expect("it is ours");
     fs::write(data.join("myid"), "1").expect("it is ours");
     fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=1\n{lines}", data.display())).expect("it is ours");
@@ -112,7 +113,8 @@ fn each_state_of_a_backup_can_be_restored() {
     let first = backup(admin, &backups).expect_success("a backup");
     assert!(first.stdout.contains("snapshot   zxid"), "{}", first.stdout);
     session.create("/later", b"1", 0).expect("it serves");
-    let (before, at) = (dump(&server), zxid(&server));
+    let before = dump(&server);
+    let at = zxid(&server);
     session.set("/later", b"2", 0).expect("it serves");
     let second = backup(admin, &backups).expect_success("a backup");
     assert!(
@@ -191,10 +193,8 @@ fn an_ensemble_is_restored_member_by_member() {
         &kinds,
         ensemble::Settings::new().admin_port().property(EXTENDED_TYPES, true),
     );
-    let (backups, operators) = (
-        TempDir::new().expect("a temporary directory can be made"),
-        ensemble.admin_address(0),
-    );
+    let backups = TempDir::new().expect("a temporary directory can be made");
+    let operators = ensemble.admin_address(0);
     let following = Following::start(operators, backups.path());
     // A state from before the first snapshot could not be restored.
     until("the backup has a snapshot", || {
@@ -216,7 +216,8 @@ fn an_ensemble_is_restored_member_by_member() {
         .expect("two are a quorum");
     ensemble.restart(0);
     ensemble.wait_until_all_serve();
-    let (before, at) = (ensemble.check_equal(), zxid(ensemble.member(0)));
+    let before = ensemble.check_equal();
+    let at = zxid(ensemble.member(0));
     drop(following);
     let following = Following::start(operators, backups.path());
     ensemble.session(2).create("/later", b"", 0).expect("it serves");
@@ -229,11 +230,14 @@ fn an_ensemble_is_restored_member_by_member() {
         proof.status.success() && proof.stdout.contains(&format!(" to {last}\n"))
     });
 
-    (0..ensemble.size()).for_each(|index| ensemble.kill(index));
+    for index in 0..ensemble.size() {
+        ensemble.kill(index);
+    }
     for index in 0..ensemble.size() {
         let member = ensemble.member(index);
         fs::remove_dir_all(member.data_dir().join("version-2")).expect("it is ours");
-        let (define, dir) = (format!("-D{EXTENDED_TYPES}=true"), backups.path().display().to_string());
+        let define = format!("-D{EXTENDED_TYPES}=true");
+        let dir = backups.path().display().to_string();
         let words = ["restore", &define, "--at", &at, &dir];
         ringkeeper(&words, Some(&member.config_path())).expect_success("restore");
         ensemble.spawn(index);

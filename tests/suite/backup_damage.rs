@@ -42,12 +42,16 @@ impl Damage {
         match self {
             Damage::Missing => return fs::remove_file(path).map(|()| None).expect("it is ours"),
             Damage::Truncated => bytes.truncate(middle),
-            Damage::ZeroedPage => bytes
-                .iter_mut()
-                .skip(middle / PAGE_LEN * PAGE_LEN)
-                .take(PAGE_LEN)
-                .for_each(|byte| *byte = 0),
-            Damage::FlippedBit => bytes.iter_mut().skip(middle).take(1).for_each(|byte| *byte ^= 4),
+            Damage::ZeroedPage => {
+                for byte in bytes.iter_mut().skip(middle / PAGE_LEN * PAGE_LEN).take(PAGE_LEN) {
+                    *byte = 0;
+                }
+            }
+            Damage::FlippedBit => {
+                for byte in bytes.iter_mut().skip(middle).take(1) {
+                    *byte ^= 4;
+                }
+            }
         }
         fs::write(path, &bytes).expect("it is ours");
         Some(bytes)
@@ -69,11 +73,11 @@ impl Fixture {
         let backups = server.directory().join("backups");
         let write_and_back_up = |server: &Server, prefix: &str, snapshot_every: &str| {
             let mut session = long_session(server.address());
-            (0..30).for_each(|n| {
+            for n in 0..30 {
                 _ = session
                     .create(&format!("/{prefix}{n}"), &[b'x'; 500], 0)
                     .expect("it serves")
-            });
+            }
             let words = [
                 "backup",
                 "--snapshot-every",
@@ -182,15 +186,11 @@ fn each_file_survives_each_kind_of_damage_or_is_named() {
         (3, 3)
     );
     for (file, damage) in files.iter().flat_map(|file| Damage::ALL.map(|damage| (file, damage))) {
-        let (copy, file) = (
-            fixture.copy(),
-            file.strip_prefix(&fixture.backups).expect("it is below"),
-        );
-        let (backups, path, case) = (
-            copy.path(),
-            copy.path().join(file),
-            format!("{} {damage:?}", file.display()),
-        );
+        let copy = fixture.copy();
+        let file = file.strip_prefix(&fixture.backups).expect("it is below");
+        let backups = copy.path();
+        let path = copy.path().join(file);
+        let case = format!("{} {damage:?}", file.display());
         let has_data = !file.ends_with("lock") && !file.ends_with("in-manifest");
         let damaged = damage.apply(&path).filter(|_| has_data);
         let verified = ringkeeper(&["verify"], Some(backups));
@@ -215,7 +215,9 @@ fn each_file_survives_each_kind_of_damage_or_is_named() {
             restored.status.success() || !continued.status.success(),
             "{case}: damage is an error"
         );
-        damaged.iter().for_each(|bytes| assert_kept(backups, bytes, &case));
+        for bytes in damaged.iter() {
+            assert_kept(backups, bytes, &case);
+        }
         fixture.assert_restores(backups, &case);
         // Damage that the backup has reported is also repaired, as the server still has the whole log.
         let verified = ringkeeper(&["verify"], Some(backups));
@@ -239,7 +241,8 @@ fn a_missing_timeline_is_an_error_until_it_is_set_aside() {
     let fixture = Fixture::new();
     for index in 0..2 {
         let copy = fixture.copy();
-        let (backups, timeline) = (copy.path(), named(copy.path(), "20").remove(index));
+        let backups = copy.path();
+        let timeline = named(copy.path(), "20").remove(index);
         fs::remove_dir_all(&timeline).expect("it is ours");
         assert_explained(&ringkeeper(&["verify"], Some(backups)), &timeline, "verify");
         if index == 1 {
@@ -359,10 +362,8 @@ fn damage_in_an_old_file_leaves_the_later_states_of_its_timeline() {
         let backups = unpack_saved_backup(folder.path());
         let path = named(&backups, name).remove(0);
         Damage::ZeroedPage.apply(&path);
-        let (verified, range) = (
-            ringkeeper(&["verify"], Some(&backups)),
-            format!("zxid {later} to 0x105\n"),
-        );
+        let verified = ringkeeper(&["verify"], Some(&backups));
+        let range = format!("zxid {later} to 0x105\n");
         assert!(
             !verified.status.success() && verified.stdout.contains(&range),
             "{name}: {}",
@@ -429,14 +430,15 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
         .create("/a", b"real", 0)
         .expect("it serves");
     backup(admin, &backups).expect_success("a backup");
-    let (real, at) = (named(&backups, "20").remove(0), zxid(&server));
+    let real = named(&backups, "20").remove(0);
+    let at = zxid(&server);
     server.kill();
     fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
     server.restart();
     let mut session = long_session(server.address());
-    ["/a", "/b", "/c"]
-        .iter()
-        .for_each(|path| _ = session.create(path, b"", 0).expect("it serves"));
+    for path in ["/a", "/b", "/c"].iter() {
+        _ = session.create(path, b"", 0).expect("it serves");
+    }
     let taken = backup(admin, &backups).expect_success("a backup");
     prune();
     assert_eq!(cli_on_backup(&real, "get /a").stdout, "real\n");
@@ -522,7 +524,8 @@ fn only_a_file_of_this_backup_can_be_set_aside() {
             named(&timeline, "lock"),
         ]
     };
-    let (before, typo) = (files(), folder.path().join("typo"));
+    let before = files();
+    let typo = folder.path().join("typo");
     let unknown = ["log.30", "log.19.bad", "log.1"].map(|file| format!("{name}/version-2/{file}"));
     let foreign = [format!("copy/{name}"), format!("{}/damaged/{name}", backups.display())];
     let cases = unknown.iter().chain(&foreign).map(|what| (what.as_str(), &backups));

@@ -77,18 +77,23 @@ fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let backups = TempDir::new().expect("a temporary directory can be made");
     let leader = ensemble.wait_for_leader();
-    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    let first = (leader + 1) % 3;
+    let second = (leader + 2) % 3;
     let admin = ensemble.admin_address(leader);
     ensemble.session(leader).create("/start", b"", 0).expect("it serves");
     backup(admin, backups.path()).expect_success("a backup");
 
-    [first, second].into_iter().for_each(|index| ensemble.stop(index));
+    for index in [first, second] {
+        ensemble.stop(index);
+    }
     assert_cut_off(&backup(admin, backups.path()));
     assert_eq!(
         ensemble.wait_for("role", |ensemble| ensemble.mode(leader)),
         Mode::Leader
     );
-    [first, second].into_iter().for_each(|index| ensemble.cont(index));
+    for index in [first, second] {
+        ensemble.cont(index);
+    }
 
     let following = Following::start(format!("{},{admin}", ensemble.admin_address(first)), backups.path());
     let write_and_wait = |ensemble: &Ensemble, path: &str| {
@@ -111,7 +116,9 @@ fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
 
     // The unused end of an epoch holds no state.
     ensemble.kill(leader);
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_until_all_serve();
     let created = ensemble
         .session(leader)
@@ -141,7 +148,9 @@ fn fall_behind(settings: Settings) -> (Server, impl Fn() -> Finished, Finished) 
     let mut session = long_session(server.address());
     session.create("/a", b"", 0).expect("it serves");
     take();
-    (0..200).for_each(|_| _ = session.set("/a", &[7; 60_000], -1).expect("it serves"));
+    for _ in 0..200 {
+        _ = session.set("/a", &[7; 60_000], -1).expect("it serves");
+    }
     let snapshots = || server.log().matches("snapshot written").count();
     let before = snapshots();
     until("five more snapshots are written", || {
@@ -206,7 +215,9 @@ fn a_backup_of_a_busy_zookeeper_can_be_restored() {
         Settings::new().admin_port(admin).property("zookeeper.forceSync", "no"),
     );
     let mut session = long_session(server.address());
-    (0..500).for_each(|n| _ = session.create(&format!("/n{n}"), &[7; 10_000], 0).expect("it serves"));
+    for n in 0..500 {
+        _ = session.create(&format!("/n{n}"), &[7; 10_000], 0).expect("it serves");
+    }
     let is_done = AtomicBool::new(false);
     let back_up_until_fuzzy = || {
         until("a snapshot overlaps a write", || {

@@ -34,7 +34,8 @@ pub(crate) fn rss_mib(server: &Server) -> usize {
 
 /// Keeps the log busy with large writes while `act` runs. `act` receives the count of answered writes.
 fn among_large_writers(server: &Server, act: impl FnOnce(&AtomicUsize)) {
-    let (answers, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let answers = AtomicUsize::new(0);
+    let is_over = AtomicBool::new(false);
     let body = Writer::new()
         .string("/large")
         .buffer(Some(&vec![7; LARGE]))
@@ -269,7 +270,8 @@ fn a_long_multi_read_sees_one_consistent_state() {
             let value = |at: usize| u32::from_be_bytes(answer[at..at + 4].try_into().expect("four bytes"));
             // Each result is a 9-byte header, the value with its length, and a 68-byte Stat. The reply ends with 9 more
             // bytes.
-            let (first, last_one) = (value(13), value(answer.len() - 9 - 68 - 4));
+            let first = value(13);
+            let last_one = value(answer.len() - 9 - 68 - 4);
             assert_eq!(first, last_one, "one reply mixes two states of the tree");
             assert!(first >= last, "the value went backwards");
             last = first;
@@ -298,7 +300,8 @@ fn check_sessions_survive_a_stalled_disk(settings: Settings) {
     };
     let mut writer = of(60_000);
     writer.create("/large", b"", 0).expect("a fresh server");
-    let (mut held, _silent) = (of(4_000), of(16_000));
+    let mut held = of(4_000);
+    let _silent = of(16_000);
     let body = Writer::new()
         .string("/large")
         .buffer(Some(&vec![7; LARGE]))

@@ -82,7 +82,8 @@ fn a_script_for_zkcli_runs_unchanged() {
     let finished = run_with_stdin(&mut cli(&server), script, LIMIT).expect_success("the script");
     for (name, printed) in [("zkcli.out.txt", &finished.stdout), ("zkcli.err.txt", &finished.stderr)] {
         let golden = fs::read_to_string(zkcli::testdata(name)).expect("it is in the repository");
-        let (expected, got) = (without_zkcli_banner(&golden), zkcli::normalized(printed));
+        let expected = without_zkcli_banner(&golden);
+        let got = zkcli::normalized(printed);
         for (number, (expected, got)) in expected.lines().zip(got.lines()).enumerate() {
             assert_eq!(got, expected, "{name}, line {}; all of it:\n{printed}", number + 1);
         }
@@ -179,7 +180,8 @@ fn subtrees_can_be_inspected_copied_and_moved() {
 
 #[test]
 fn subtrees_can_be_copied_to_other_ensembles_and_files() {
-    let (server, other) = (start(Settings::new()), start(Settings::new()));
+    let server = start(Settings::new());
+    let other = start(Settings::new());
     fill(&server);
     stdout_of(&server, &["setAcl", "/a/d", "world:anyone:rwa"]);
     let there = format!("{}/from/here", other.connect_string());
@@ -230,10 +232,8 @@ impl InteractiveCli {
             .stdout(Stdio::piped())
             .spawn()
             .expect("every Debian has it");
-        let (keys, screen) = (
-            script.stdin.take().expect("a pipe"),
-            script.stdout.take().expect("a pipe"),
-        );
+        let keys = script.stdin.take().expect("a pipe");
+        let screen = script.stdout.take().expect("a pipe");
         InteractiveCli {
             script,
             keys,

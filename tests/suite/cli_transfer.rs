@@ -53,7 +53,9 @@ fn fill(session: &mut Session, root: &str, children: usize) {
                 .done(),
         );
     }
-    (0..=children).for_each(|_| drop(session.receive_reply().expect("the server answers")));
+    for _ in 0..=children {
+        drop(session.receive_reply().expect("the server answers"));
+    }
 }
 
 fn count(session: &mut Session, root: &str) -> Option<usize> {
@@ -81,7 +83,8 @@ fn forward(mut client: TcpStream, server: SocketAddr, op: i32, hook: &Mutex<Opti
     let mut server = TcpStream::connect(server)?;
     server.set_nodelay(true)?;
     client.set_nodelay(true)?;
-    let (mut replies, mut back) = (server.try_clone()?, client.try_clone()?);
+    let mut replies = server.try_clone()?;
+    let mut back = client.try_clone()?;
     thread::spawn(move || (io::copy(&mut replies, &mut back), back.shutdown(Shutdown::Both)));
     loop {
         let mut len = [0; 4];
@@ -104,13 +107,12 @@ fn dump(server: &Server) -> Dump {
 #[test]
 fn overlapping_subtrees_are_refused_under_any_name() {
     let server = start(Settings::new());
-    let (here, mut session) = (server.connect_string(), Session::open(server.address()));
+    let here = server.connect_string();
+    let mut session = Session::open(server.address());
     fill(&mut session, "/app", 2);
     fill(&mut session, "/app/n000/n000", 0);
-    let (alias, chroot) = (
-        proxy(server.address(), opcode::RECONFIG, || false),
-        format!("{here}/app"),
-    );
+    let alias = proxy(server.address(), opcode::RECONFIG, || false);
+    let chroot = format!("{here}/app");
     let before = dump(&server);
     for (connect, words) in [
         (&here, ["mv", "-r", "/app", &format!("{here}/app")]),
@@ -208,7 +210,8 @@ fn set_acl(session: &mut Session, path: &str) -> String {
 #[test]
 fn a_concurrent_write_survives_a_move_and_fails_it() {
     let server = start(Settings::new());
-    let (address, mut session) = (server.address(), Session::open(server.address()));
+    let address = server.address();
+    let mut session = Session::open(server.address());
     // The first create starts the copy. The first multi starts the deletes, which reach `n000` last.
     let cases: [(usize, i32, Change); 9] = [
         (3, opcode::MULTI, set),
@@ -222,9 +225,11 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
         (LARGE, opcode::MULTI, set_acl),
     ];
     for (number, (children, op, change)) in cases.into_iter().enumerate() {
-        let (from, to) = (format!("/from{number}"), format!("/to{number}"));
+        let from = format!("/from{number}");
+        let to = format!("/to{number}");
         fill(&mut session, &from, children);
-        let (victim, (sender, changed)) = (format!("{from}/n000"), std::sync::mpsc::channel());
+        let victim = format!("{from}/n000");
+        let (sender, changed) = std::sync::mpsc::channel();
         let through = proxy(address, op, move || {
             sender.send(change(&mut Session::open(address), &victim)).is_err()
         });
@@ -273,12 +278,12 @@ fn a_move_continues_after_a_lost_reply() {
 
 #[test]
 fn a_node_that_cannot_be_copied_stops_a_move_before_any_delete() {
-    let (server, other) = (
-        start(Settings::new()),
-        start(Settings::new().property("jute.maxbuffer", 100_000)),
-    );
-    let (mut session, mut theirs) = (Session::open(server.address()), Session::open(other.address()));
-    let (here, there) = (server.connect_string(), format!("{}/app", other.connect_string()));
+    let server = start(Settings::new());
+    let other = start(Settings::new().property("jute.maxbuffer", 100_000));
+    let mut session = Session::open(server.address());
+    let mut theirs = Session::open(other.address());
+    let here = server.connect_string();
+    let there = format!("{}/app", other.connect_string());
     fill(&mut session, "/app", LARGE);
     let is_refused = |session: &mut Session, reason: &str| {
         refused(&cli(&here, &["mv", "-f", "/app", &there]), reason);
@@ -298,7 +303,8 @@ fn a_node_that_cannot_be_copied_stops_a_move_before_any_delete() {
 
 #[test]
 fn a_move_ends_when_the_other_ensemble_stops_answering() {
-    let (server, other) = (start(Settings::new()), start(Settings::new()));
+    let server = start(Settings::new());
+    let other = start(Settings::new());
     let mut session = Session::open(server.address());
     fill(&mut session, "/app", 2);
     let through = proxy(other.address(), opcode::CREATE, move || {
@@ -317,7 +323,8 @@ fn a_move_ends_when_the_other_ensemble_stops_answering() {
 #[test]
 fn import_refuses_a_bad_line_before_it_changes_anything() {
     let server = start(Settings::new());
-    let (here, file) = (server.connect_string(), server.directory().join("nodes.jsonl"));
+    let here = server.connect_string();
+    let file = server.directory().join("nodes.jsonl");
     let valid: String = (0..150)
         .map(|number| format!("{{\"path\":\"/n{number}\"}}\n"))
         .collect();
@@ -372,7 +379,8 @@ fn import_refuses_a_bad_line_before_it_changes_anything() {
 #[test]
 fn import_reads_a_byte_order_mark_a_comma_in_an_id_and_a_file_without_its_top_node() {
     let server = start(Settings::new());
-    let (here, file) = (server.connect_string(), server.directory().join("nodes.jsonl"));
+    let here = server.connect_string();
+    let file = server.directory().join("nodes.jsonl");
     let line = r#"{"acl":["world:anyone:ra","x509:CN=bob,OU=Ops:rw"],"data":"x","path":"/a"}"#;
     fs::write(&file, format!("\u{feff}{line}\r\n")).expect("it is ours");
     let mut piped = Command::new(binary());
@@ -400,12 +408,11 @@ fn import_waits_for_a_slow_pipe() {
 /// An import into `/` used to ignore the line for the root, which left it with the open ACL.
 #[test]
 fn the_root_is_compared_and_overwritten_like_any_other_node() {
-    let (server, other) = (start(Settings::new()), start(Settings::new()));
-    let (here, there, file) = (
-        server.connect_string(),
-        other.connect_string(),
-        server.directory().join("root.jsonl"),
-    );
+    let server = start(Settings::new());
+    let other = start(Settings::new());
+    let here = server.connect_string();
+    let there = other.connect_string();
+    let file = server.directory().join("root.jsonl");
     let line = r#"{"acl":["world:anyone:cdra"],"data":"top","path":""}"#;
     fs::write(&file, format!("{line}\n{{\"path\":\"/a\"}}\n")).expect("it is ours");
     let name = file.display().to_string();
@@ -429,7 +436,8 @@ fn the_root_is_compared_and_overwritten_like_any_other_node() {
 #[test]
 fn a_refused_move_creates_no_ancestors() {
     let server = start(Settings::new());
-    let (here, mut session) = (server.connect_string(), Session::open(server.address()));
+    let here = server.connect_string();
+    let mut session = Session::open(server.address());
     fill(&mut session, "/kept", 1);
     set_acl(&mut session, "/kept");
     refused(

@@ -109,7 +109,8 @@ fn clickhouse_needs_no_permission_to_create_existing_ancestors() {
 
 #[test]
 fn the_script_passes_the_type_checker() {
-    let (script, mut checker) = (script(), peers::tool("ty"));
+    let script = script();
+    let mut checker = peers::tool("ty");
     checker
         .args(["check", "--error-on-warning", "--python"])
         .arg(script.get_program())
@@ -139,16 +140,17 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
     clickhouse.run_until(Some(statement));
     // Without a quorum, the statement cannot finish before the kill.
     let others = [(member + 1) % 3, (member + 2) % 3];
-    others.into_iter().for_each(|other| ensemble.stop(other));
+    for other in others {
+        ensemble.stop(other);
+    }
     clickhouse.start_statement();
     ensemble.wait_for("waiting request", |ensemble| {
         has_waiting_request(ensemble.address(member)).then_some(())
     });
     ensemble.kill(leader);
-    others
-        .into_iter()
-        .filter(|other| *other != leader)
-        .for_each(|other| ensemble.cont(other));
+    for other in others.into_iter().filter(|other| *other != leader) {
+        ensemble.cont(other);
+    }
     clickhouse.finish_statement(statement);
 
     let requests = clickhouse.finish();

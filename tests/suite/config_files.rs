@@ -82,7 +82,8 @@ fn write_configs(name: &str, folder: &Path) -> Vec<Member> {
                 .map(|line| adapted(line, id, &ports, &home) + "\n")
                 .collect::<String>()
         };
-        let (config, text) = (home.join("zoo.cfg"), adapt(&text));
+        let config = home.join("zoo.cfg");
+        let text = adapt(&text);
         let data = text
             .lines()
             .find_map(|line| line.strip_prefix("dataDir="))
@@ -258,7 +259,8 @@ fn a_server_listens_on_every_address_of_a_name() {
     let hosts = folder.path().join("hosts");
     fs::write(&hosts, "127.0.0.1 twofold\n::1 twofold\n").expect("our own directory is writable");
     let namespace = Namespace::hold(Separate::Mount, r#"mount --bind "$1" /etc/hosts"#, &[hosts.as_os_str()]);
-    let (port, config) = (free_address().port(), folder.path().join("zoo.cfg"));
+    let port = free_address().port();
+    let config = folder.path().join("zoo.cfg");
     let data = folder.path().join("data");
     let text = format!(
         "dataDir={}\nclientPort={port}\nclientPortAddress=twofold\n",

@@ -103,7 +103,8 @@ fn without_variables_the_server_is_standalone() {
         format!("{USER}\nserver {}\n", container.path("conf/zoo.cfg").display())
     );
     assert_eq!(container.text("data/myid"), "1\n");
-    let (data, log) = (container.path("data"), container.path("datalog"));
+    let data = container.path("data");
+    let log = container.path("datalog");
     let expected = format!(
         "dataDir={}\ndataLogDir={}\ntickTime=2000\ninitLimit=5\nsyncLimit=2\nautopurge.snapRetainCount=3\n\
          maxClientCnxns=60\nstandaloneEnabled=true\nadmin.enableServer=true\n\
@@ -178,7 +179,8 @@ fn servers_without_a_client_port_get_the_default() {
 
 #[test]
 fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
-    let (extra, servers) = ("ZOO_CFG_EXTRA", "ZOO_SERVERS");
+    let extra = "ZOO_CFG_EXTRA";
+    let servers = "ZOO_SERVERS";
     let tls = (extra, "secureClientPort=2281");
     for (variables, is_open) in [
         (&[tls][..], false),
@@ -203,7 +205,8 @@ fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
 fn import_gets_both_volumes_and_runs_as_the_user() {
     let container = Container::new();
     let said = container.run_with_stub(&[("JVMFLAGS", "-Da=b")], &["ringkeeper", "import"]);
-    let (data, zoo_cfg) = (container.path("data"), container.path("conf/zoo.cfg"));
+    let data = container.path("data");
+    let zoo_cfg = container.path("conf/zoo.cfg");
     assert_eq!(
         said.stdout,
         format!("{USER}\nimport -Da=b {} {}\n", data.display(), zoo_cfg.display())
@@ -257,8 +260,10 @@ fn other_commands_are_just_run() {
 #[test]
 fn the_configuration_file_may_be_named() {
     let container = Container::new();
-    let (zoo_cfg, other) = (container.path("conf/zoo.cfg"), container.path("conf/other.cfg"));
-    let (zoo_cfg, other) = (zoo_cfg.to_str().unwrap(), other.to_str().unwrap());
+    let zoo_cfg = container.path("conf/zoo.cfg");
+    let other = container.path("conf/other.cfg");
+    let zoo_cfg = zoo_cfg.to_str().unwrap();
+    let other = other.to_str().unwrap();
     let started = |words: &[&str]| {
         container
             .run_with_stub(&[], words)
@@ -285,12 +290,15 @@ fn the_configuration_file_may_be_named() {
 
 #[test]
 fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
-    let (container, address, admin) = (Container::new(), free_address(), free_address());
+    let container = Container::new();
+    let address = free_address();
+    let admin = free_address();
     install(
         Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
         &container.path("bin/ringkeeper"),
     );
-    let (zoo_cfg, data) = (container.path("conf/zoo.cfg"), container.path("data"));
+    let zoo_cfg = container.path("conf/zoo.cfg");
+    let data = container.path("data");
     fs::create_dir(container.path("conf")).unwrap();
     let text = format!(
         "dataDir={}\nclientPort={}\nadmin.serverPort={}\n",
@@ -341,7 +349,8 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
         "ip link set lo up && ip address add 192.0.2.1/32 dev lo",
         &[],
     );
-    let (container, port) = (Container::new(), free_address().port());
+    let container = Container::new();
+    let port = free_address().port();
     install(
         Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
         &container.path("bin/ringkeeper"),
@@ -388,7 +397,8 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
 
 #[test]
 fn the_generated_file_does_not_override_an_admin_address_in_jvm_flags() {
-    let (container, flag) = (Container::new(), "-Dzookeeper.admin.serverAddress=127.0.0.1");
+    let container = Container::new();
+    let flag = "-Dzookeeper.admin.serverAddress=127.0.0.1";
     let said = container.run_with_stub(&[("JVMFLAGS", flag)], &["ringkeeper", "server"]);
     assert_eq!(
         said.stdout,
@@ -421,7 +431,8 @@ fn instructions(kind: &str) -> Vec<String> {
 
 #[test]
 fn the_images_variables_equal_the_entry_points_defaults() {
-    let (container, text) = (Container::new(), instructions("ENV").join(" "));
+    let container = Container::new();
+    let text = instructions("ENV").join(" ");
     let (paths, values): (Vec<_>, Vec<_>) = text
         .split(' ')
         .filter_map(|word| word.split_once('='))
@@ -533,7 +544,9 @@ fn the_health_check_follows_a_tls_only_server() {
     )
     .expect_success("chmod");
     for has_admin_port in [true, false] {
-        let (container, secure, admin) = (Container::new(), free_address(), free_address());
+        let container = Container::new();
+        let secure = free_address();
+        let admin = free_address();
         install(
             Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
             &container.path("bin/ringkeeper"),
@@ -546,9 +559,9 @@ fn the_health_check_follows_a_tls_only_server() {
             admin.port(),
             admin.ip()
         );
-        authority
-            .settings("ssl.", "server")
-            .for_each(|(key, value)| extra += &format!(" {key}={value}"));
+        for (key, value) in authority.settings("ssl.", "server") {
+            extra += &format!(" {key}={value}");
+        }
         let variables = [("ZOO_CFG_EXTRA", &*extra)];
         let mut entry = container.command(&variables, &["ringkeeper", "server"]);
         let running = Running(entry.stdin(Stdio::null()).spawn().expect("the script is executable"));

@@ -56,7 +56,8 @@ fn ballast(server: &Server) -> PathBuf {
 
 /// Makes a page unreadable until the ballast file is removed.
 fn lose_page(server: &Server, file: &Path, offset: u64) {
-    let (offset, len) = (offset.to_string(), PAGE.to_string());
+    let offset = offset.to_string();
+    let len = PAGE.to_string();
     let mut punch = Command::new("fallocate");
     run(
         punch
@@ -154,7 +155,9 @@ fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
     let begun = files(&server, "snapshots", "snapshot.")
         .into_iter()
         .filter(|path| path.extension().is_some_and(|name| name == "tmp"));
-    begun.for_each(|path| fs::remove_file(path).expect("it is ours"));
+    for path in begun {
+        fs::remove_file(path).expect("it is ours");
+    }
     lose_page(&server, &newest, PAGE);
     let before = server.log().len();
     server.restart();
@@ -212,13 +215,15 @@ fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
     let known: Vec<u64> = members.iter().map(|member| used(&log(member))).collect();
     let others: Vec<usize> = (0..members.len()).filter(|member| *member != learner).collect();
     create(&mut Session::open(members[others[0]].address()), 50..NODES);
-    others.iter().for_each(|member| members[*member].kill());
-    others
-        .iter()
-        .for_each(|member| members[*member].spawn().expect("it starts"));
-    others
-        .iter()
-        .for_each(|member| members[*member].wait_until_serving().expect("it serves"));
+    for member in others.iter() {
+        members[*member].kill();
+    }
+    for member in others.iter() {
+        members[*member].spawn().expect("it starts");
+    }
+    for member in others.iter() {
+        members[*member].wait_until_serving().expect("it serves");
+    }
 
     let leader = *others
         .iter()

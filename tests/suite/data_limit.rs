@@ -26,7 +26,9 @@ fn create_batch(session: &mut Session, prefix: &str, len: usize) -> bool {
         .int(31)
         .string("world");
     let create = create.string("anyone").int(SEQUENTIAL).done();
-    (0..BATCH).for_each(|_| _ = session.send(opcode::CREATE, &create));
+    for _ in 0..BATCH {
+        _ = session.send(opcode::CREATE, &create);
+    }
     (0..BATCH)
         .filter(|_| session.receive_reply().expect("it stays connected").err == code::OK)
         .count()
@@ -91,7 +93,9 @@ fn long_child_lists_are_counted_and_logged_once() {
         session.create(parent, b"", 0).unwrap();
         let prefix = format!("{parent}/{}", "n".repeat(name_len));
         assert!((0..count / BATCH).all(|_| create_batch(&mut session, &prefix, 0)));
-        (0..2).for_each(|_| assert_eq!(session.children(parent, false).unwrap().len(), count));
+        for _ in 0..2 {
+            assert_eq!(session.children(parent, false).unwrap().len(), count);
+        }
     }
     assert_eq!(
         ["zk_long_child_list_count", "zk_wide_znode_count"].map(|name| metric(server.address(), name)),
@@ -154,7 +158,9 @@ fn status_names_the_limit_and_keeps_its_exit_code() {
         "{refused:?}"
     );
     assert_eq!(metric(server.address(), "zk_writes_refused"), 5);
-    (0..10).for_each(|number| session.delete(&format!("/n{number:010}"), -1).unwrap());
+    for number in 0..10 {
+        session.delete(&format!("/n{number:010}"), -1).unwrap();
+    }
     assert_eq!(
         (status().stderr.as_str(), metric(server.address(), "zk_writes_refused")),
         ("", 0)

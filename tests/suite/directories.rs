@@ -144,7 +144,8 @@ fn directories_can_be_moved_together_or_symlinked() {
     let (mut server, log_dir) = with_log_dir(Settings::new());
     put(&server, "/kept");
     server.kill();
-    let (data_dir, home) = (server.data_dir(), server.directory().join("moved"));
+    let data_dir = server.data_dir();
+    let home = server.directory().join("moved");
     fs::create_dir(&home).expect("ours");
     fs::rename(&data_dir, home.join("data")).expect("ours");
     fs::rename(&log_dir, home.join("log")).expect("ours");

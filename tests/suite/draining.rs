@@ -40,8 +40,10 @@ fn three(settings: Settings) -> Ensemble {
 }
 
 fn standalone_with_two_frontends() -> (Server, SocketAddr) {
-    let (admin, cpus) = (free_address(), tuning::Machine::read().cpus().to_vec());
-    let (first, last) = (cpus[0].id, cpus[cpus.len() - 1].id);
+    let admin = free_address();
+    let cpus = tuning::Machine::read().cpus().to_vec();
+    let first = cpus[0].id;
+    let last = cpus[cpus.len() - 1].id;
     let layout = format!("replica+log+serve={first}/serve={last}");
     (
         start(
@@ -178,12 +180,11 @@ fn a_drain_closes_health_checks_first_and_proxied_connections_last() {
 fn a_drained_leader_follows_and_refuses_clients_until_the_drain_is_undone() {
     let mut ensemble = three(Settings::new());
     let leader = ensemble.wait_for_agreement();
-    let (address, admin, other) = (
-        ensemble.address(leader),
-        ensemble.admin_address(leader),
-        (leader + 1) % 3,
-    );
-    let (mut own, mut bystander) = (ensemble.session(leader), ensemble.session(other));
+    let address = ensemble.address(leader);
+    let admin = ensemble.admin_address(leader);
+    let other = (leader + 1) % 3;
+    let mut own = ensemble.session(leader);
+    let mut bystander = ensemble.session(other);
     own.create("/ephemeral", b"", 1).unwrap();
 
     assert!(
@@ -267,7 +268,8 @@ fn leadership_ends_at_the_only_member_that_is_not_draining() {
     let first = ensemble.wait_for_agreement();
     // Without a preference, the leader would hand over to the higher of the two others.
     let others: Vec<usize> = (0..3).filter(|index| *index != first).collect();
-    let (lower, higher) = (others[0], others[1]);
+    let lower = others[0];
+    let higher = others[1];
     drain(ensemble.admin_address(higher), &["--force"]).expect_success("drain of a follower");
     drain(ensemble.admin_address(first), &["--force"]).expect_success("drain of the leader");
     ensemble.wait_for("handover", |ensemble| {

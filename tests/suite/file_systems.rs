@@ -67,7 +67,9 @@ fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system()
         println!("{system:?}");
         let mut server = start(settings(system));
         let mut session = Session::open(server.address());
-        (0..50).for_each(|number| drop(session.create(&path(number), &value(number), 0).expect("there is room")));
+        for number in 0..50 {
+            drop(session.create(&path(number), &value(number), 0).expect("there is room"));
+        }
         if system == FileSystem::Ramfs {
             crash(&mut server);
             assert_holds(
@@ -133,7 +135,9 @@ fn a_disk_with_large_sectors_is_written_through_the_page_cache() {
 fn a_snapshotted_btrfs_fills_up_and_recovers() {
     let mut server = start(settings(FileSystem::Btrfs));
     let mut session = Session::open(server.address());
-    (0..50).for_each(|number| drop(session.create(&path(number), &value(number), 0).expect("there is room")));
+    for number in 0..50 {
+        drop(session.create(&path(number), &value(number), 0).expect("there is room"));
+    }
     let disk = server.disk().expect("it has its own");
     disk.run(r#"btrfs -q subvolume snapshot "$1" "$1/snapshot""#);
     let ballast = disk.fill();
@@ -208,7 +212,8 @@ fn a_member_answers_reads_while_its_disk_stalls() {
         );
         let leader = ensemble.wait_for_agreement();
         let follower = (leader + 1) % 3;
-        let (mut writer, mut reader) = (ensemble.session(leader), ensemble.session(follower));
+        let mut writer = ensemble.session(leader);
+        let mut reader = ensemble.session(follower);
         let _stall = ensemble.stall_disk(follower);
         // The member relies on its last fast sync for this long.
         thread::sleep(Duration::from_secs(1));

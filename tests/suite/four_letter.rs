@@ -330,7 +330,9 @@ fn watch_reports_name_the_same_watches() {
         sessions.extend([removing, of_children]);
     }
     compare_watch_reports(&pair);
-    pair.sessions.iter_mut().for_each(|sessions| sessions.remove(0).close());
+    for sessions in pair.sessions.iter_mut() {
+        sessions.remove(0).close();
+    }
     compare_watch_reports(&pair);
 }
 
@@ -346,7 +348,9 @@ fn compare_watch_reports(pair: &Pair) {
                     None => blocks.push(vec![line]),
                 }
             }
-            blocks.iter_mut().for_each(|block| block[1..].sort_unstable());
+            for block in blocks.iter_mut() {
+                block[1..].sort_unstable();
+            }
             blocks.sort();
             let lines: Vec<&str> = blocks.into_iter().flatten().collect();
             lines.join("\n")

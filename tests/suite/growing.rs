@@ -24,7 +24,9 @@ fn servers() -> Ensemble {
         .line("ringkeeper.suspectAfterMs", 10_000);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let unlisted = |own: server::Settings| (1..=3).fold(own, |own, sid| own.without(&format!("server.{sid}")));
-    (0..3).for_each(|index| ensemble.change_settings(index, unlisted));
+    for index in 0..3 {
+        ensemble.change_settings(index, unlisted);
+    }
     ensemble
 }
 
@@ -59,7 +61,8 @@ fn reconfig(ensemble: &Ensemble, words: &[&str]) -> Finished {
 fn keep_writing(mut session: Session) -> (Sender<()>, JoinHandle<i32>) {
     let (running, stopped) = mpsc::channel();
     let writer = thread::spawn(move || {
-        let (mut version, mut is_last) = (0, false);
+        let mut version = 0;
+        let mut is_last = false;
         while !is_last {
             is_last = stopped.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Disconnected);
             version = session.set("/counter", b"", version).expect("no write fails").version;
@@ -100,7 +103,9 @@ fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_writ
     ensemble.terminate(0);
     start_member(&mut ensemble, 0);
     let (running, writer) = keep_writing(ensemble.moved(&session, 0));
-    [1, 2].into_iter().for_each(|index| start_member(&mut ensemble, index));
+    for index in [1, 2] {
+        start_member(&mut ensemble, index);
+    }
     // A new member used to save a list without itself, and then could not start again.
     ensemble.terminate(2);
     ensemble.restart(2);

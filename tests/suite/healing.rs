@@ -63,7 +63,9 @@ fn stopped_with_one_behind(settings: Settings) -> Ensemble {
     ensemble.kill(2);
     ensemble.wait_for_leader();
     ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
-    [0, 1].into_iter().for_each(|index| ensemble.terminate(index));
+    for index in [0, 1] {
+        ensemble.terminate(index);
+    }
     ensemble
 }
 
@@ -106,7 +108,9 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
     ensemble.change_settings(0, |settings| settings.property("readonlymode.enabled", true));
     for _ in 0..2 {
         let waits = ensemble.member(0).log().matches(WAITING).count();
-        [0, 2].into_iter().for_each(|index| ensemble.spawn(index));
+        for index in [0, 2] {
+            ensemble.spawn(index);
+        }
         ensemble.wait_for(WAITING, |ensemble| {
             (ensemble.member(0).log().matches(WAITING).count() > waits).then_some(())
         });
@@ -117,7 +121,9 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
             ensemble.kill(index);
         }
     }
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_until_all_serve();
     assert!(ensemble.check_equal().nodes.contains_key("/kept"));
     assert_eq!(
@@ -178,7 +184,9 @@ fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     crate::commands::ringkeeper(&["check-config"], Some(&ensemble.member(0).config_path()))
         .expect_success("check-config");
     spawn_damaged(&mut ensemble, 0);
-    [2, 1].into_iter().for_each(|index| ensemble.spawn(index));
+    for index in [2, 1] {
+        ensemble.spawn(index);
+    }
     ensemble.wait_until_all_serve();
     assert!(ensemble.check_equal().nodes.contains_key("/kept"));
 }

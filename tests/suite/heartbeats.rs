@@ -142,7 +142,8 @@ fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
     let kinds = [under_test(), Kind::ZooKeeper395];
     let ensemble = Ensemble::start(&kinds, patient().line("standaloneEnabled", false));
     assert_eq!(ensemble.wait_for_agreement(), 1, "the higher id wins");
-    let (mut session, before) = (ensemble.session(0), elections(&ensemble));
+    let mut session = ensemble.session(0);
+    let before = elections(&ensemble);
     let stopped = StoppedThread::of(&ensemble, 0, "replica");
     thread::sleep(STALL);
     drop(stopped);
@@ -164,7 +165,8 @@ fn values_of_40_mb_cost_no_client_its_connection() {
     let ensemble = start(3, settings);
     ensemble.wait_for_agreement();
     let mut sessions = [0, 1, 2].map(|index| ensemble.session(index));
-    let (before, value) = (elections(&ensemble), vec![7; 40_000_000]);
+    let before = elections(&ensemble);
+    let value = vec![7; 40_000_000];
     for session in &mut sessions {
         session.connection().set_limit(ensemble::LIMIT);
         assert!(session.set("/", &value, -1).is_ok(), "{}", ensemble.logs());

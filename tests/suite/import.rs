@@ -30,13 +30,13 @@ fn stopped_zookeeper(starts: usize, has_digests: bool) -> Stopped {
     for start in 0..starts {
         server.restart();
         let mut session = Session::open(server.address());
-        (0..NODES).for_each(|number| {
+        for number in 0..NODES {
             drop(
                 session
                     .create(&format!("/{start}-{number}"), b"x", 0)
                     .expect("it serves"),
             )
-        });
+        }
         server.kill();
     }
     Stopped { server, log }
@@ -55,7 +55,8 @@ fn files(dir: &Path, kind: &str) -> Vec<PathBuf> {
 /// Copies these files into one directory, changes it, and imports it for a new server.
 fn import(files: &[&[PathBuf]], change: impl FnOnce(&Path), options: &[&str]) -> Finished {
     let dir = TempDir::new().expect("a temporary directory can be made");
-    let (source, zoo_cfg) = (dir.path().join("source"), dir.path().join("zoo.cfg"));
+    let source = dir.path().join("source");
+    let zoo_cfg = dir.path().join("zoo.cfg");
     fs::create_dir(&source).expect("it is ours");
     for file in files.concat() {
         fs::copy(&file, source.join(file.file_name().expect("it has a name"))).expect("it is ours");
@@ -84,10 +85,8 @@ fn refused(finished: &Finished, reason: &str) {
 #[test]
 fn the_log_is_found_in_the_configured_data_log_dir() {
     let Stopped { mut server, log } = stopped_zookeeper(1, true);
-    let (data_dir, snapshots) = (
-        server.data_dir().display().to_string(),
-        files(&server.data_dir(), "snapshot"),
-    );
+    let data_dir = server.data_dir().display().to_string();
+    let snapshots = files(&server.data_dir(), "snapshot");
     refused(&import(&[&snapshots], |_| {}, &[]), "there is no transaction log");
     import(&[&snapshots], |_| {}, &["--allow-incomplete"]).expect_success("the loss was accepted");
 
@@ -149,7 +148,8 @@ fn a_zookeeper_that_was_never_written_to_needs_no_log() {
     let Stopped { mut server, log } = stopped_zookeeper(0, true);
     server.restart();
     server.kill();
-    let (data_dir, version_dir) = (server.data_dir().display().to_string(), log.path().join("version-2"));
+    let data_dir = server.data_dir().display().to_string();
+    let version_dir = log.path().join("version-2");
     fs::remove_dir(&version_dir).expect("ZooKeeper has left it empty");
     for _ in 0..2 {
         refused(
@@ -165,7 +165,8 @@ fn a_zookeeper_that_was_never_written_to_needs_no_log() {
 /// Without digests, as before ZooKeeper 3.6, only the files themselves can reveal what is missing.
 #[test]
 fn an_incomplete_or_foreign_log_is_refused() {
-    let (ours, other) = (stopped_zookeeper(3, false), stopped_zookeeper(3, true));
+    let ours = stopped_zookeeper(3, false);
+    let other = stopped_zookeeper(3, true);
     let [(snapshots, logs), (other_snapshots, other_logs)] = [&ours, &other].map(|stopped| {
         (
             files(&stopped.server.data_dir(), "snapshot"),
@@ -197,7 +198,8 @@ fn an_incomplete_or_foreign_log_is_refused() {
         refused(&import(files, |_| {}, &[]), reason);
     }
     // The second entry of the last log begins after the header and a createSession.
-    let (last, second) = (logs[2].file_name().expect("it has a name"), 16 + 49);
+    let last = logs[2].file_name().expect("it has a name");
+    let second = 16 + 49;
     let open = |dir: &Path| {
         fs::File::options()
             .write(true)

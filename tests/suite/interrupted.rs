@@ -162,7 +162,8 @@ fn text(path: &Path) -> String {
 
 #[test]
 fn a_restore_that_is_interrupted_begins_again() {
-    let (source, folder) = (source(3), TempDir::new().expect("a temporary directory can be made"));
+    let source = source(3);
+    let folder = TempDir::new().expect("a temporary directory can be made");
     let prepare = || {
         vec![
             "restore".to_owned(),
@@ -183,10 +184,12 @@ fn a_restore_that_is_interrupted_begins_again() {
 
 #[test]
 fn an_export_that_is_interrupted_begins_again() {
-    let (source, folder) = (source(3), TempDir::new().expect("a temporary directory can be made"));
+    let source = source(3);
+    let folder = TempDir::new().expect("a temporary directory can be made");
     let zoo_cfg = source.new_config(folder.path());
     ringkeeper(&["restore", &text(&source.backups), &zoo_cfg], None).expect_success("restore");
-    let (whole, target) = (contents(&zoo_cfg), folder.path().join("exported"));
+    let whole = contents(&zoo_cfg);
+    let target = folder.path().join("exported");
     let prepare = || {
         let _ = fs::remove_dir_all(&target);
         vec!["export".to_owned(), zoo_cfg.clone(), text(&target)]
@@ -206,7 +209,8 @@ fn an_export_that_is_interrupted_begins_again() {
 
 #[test]
 fn a_backup_that_is_interrupted_continues() {
-    let (source, backups) = (source(3), TempDir::new().expect("a temporary directory can be made"));
+    let source = source(3);
+    let backups = TempDir::new().expect("a temporary directory can be made");
     let mut session = Session::open(source.server.address());
     let mut rounds = 0;
     let words = || {

@@ -65,10 +65,8 @@ fn round_trip(java: &Kind, compression: &str, absent: &[&str]) {
     let before = dump(&server);
     server.kill();
 
-    let (zoo_cfg, target) = (
-        server.config_path().display().to_string(),
-        server.directory().join("back"),
-    );
+    let zoo_cfg = server.config_path().display().to_string();
+    let target = server.directory().join("back");
     let define = format!("-D{EXTENDED_TYPES}=true");
     let done = ringkeeper(&["export", &define, &zoo_cfg], Some(&target));
     assert!(done.status.success(), "{}", done.stderr);
@@ -97,7 +95,9 @@ fn each_member_imports_its_own_data() {
     let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper395, Kind::ZooKeeper395], settings);
     fill(&mut long_session(ensemble.address(0)));
     let before = ensemble.check_equal();
-    (0..ensemble.size()).for_each(|index| ensemble.kill(index));
+    for index in 0..ensemble.size() {
+        ensemble.kill(index);
+    }
     for index in 0..ensemble.size() {
         import(ensemble.member(index), true);
         ensemble.set_kind(index, &under_test());

@@ -159,7 +159,8 @@ fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
 
 #[test]
 fn a_signal_that_nohup_ignores_stays_ignored() {
-    let (server, place) = (start(Settings::new()), JobDir::new());
+    let server = start(Settings::new());
+    let place = JobDir::new();
     let mut command = Command::new("nohup");
     command.args([
         env!("CARGO_BIN_EXE_ringkeeper"),
@@ -176,11 +177,13 @@ fn a_signal_that_nohup_ignores_stays_ignored() {
 
 #[test]
 fn the_lock_is_held_until_a_child_has_shut_down() {
-    let (server, place) = (start(Settings::new()), JobDir::new());
+    let server = start(Settings::new());
+    let place = JobDir::new();
     let address = server.connect_string();
     let script = "sh -c 'trap \"sh work shutdown; exit\" TERM; sh work child' & exec sh work command";
     let mut holder = place.spawn(&address, "lock /l", script);
-    let (command, _) = (place.pid("command"), place.pid("child"));
+    let command = place.pid("command");
+    let _ = place.pid("child");
     signal(holder.0.id(), "TERM");
     place.pid("shutdown");
     wait::value("the command's end", || state(command).is_none().then_some(()));
@@ -198,7 +201,8 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
         for name in ["KILL", "STOP"] {
             let address = server.connect_string();
             scope.spawn(move || {
-                let (place, words) = (JobDir::new(), format!("lock /{name} --session-timeout 4000"));
+                let place = JobDir::new();
+                let words = format!("lock /{name} --session-timeout 4000");
                 // The change of user cancels the signal that the kernel sends when a parent ends.
                 let holder = place.spawn(
                     &address,
@@ -218,7 +222,8 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
 #[test]
 fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
     needs::root();
-    let (server, place) = (start(Settings::new()), JobDir::new());
+    let server = start(Settings::new());
+    let place = JobDir::new();
     let inner = place.command(
         &server.connect_string(),
         "lock /l",
@@ -230,7 +235,8 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
         .args(inner.get_args())
         .current_dir(&place.0);
     let mut holder = Holder(outer.spawn().expect("there is a shell"));
-    let (pids, unrelated) = (FAMILY_NAMES.map(|name| place.pid(name)), place.pid("unrelated"));
+    let pids = FAMILY_NAMES.map(|name| place.pid(name));
+    let unrelated = place.pid("unrelated");
     signal(place.pid("parent"), "KILL");
     assert_eq!(holder.code(), Some(128 + 9));
     assert_ended(&pids, "supervisor");
@@ -241,7 +247,8 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
 #[test]
 fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
     needs::root();
-    let (server, place) = (start(Settings::new()), JobDir::new());
+    let server = start(Settings::new());
+    let place = JobDir::new();
     let inner = place.command(
         &server.connect_string(),
         "lock /l",
@@ -302,7 +309,8 @@ fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
 
 #[test]
 fn a_command_that_exits_0_on_sigterm_does_not_hide_a_lost_lock() {
-    let (mut server, place) = (start(Settings::new()), JobDir::new());
+    let mut server = start(Settings::new());
+    let place = JobDir::new();
     let script = "trap 'exit 0' TERM; sh work command";
     let mut holder = place.spawn(&server.connect_string(), "lock /l --session-timeout 4000", script);
     place.pid("command");
@@ -314,7 +322,8 @@ fn a_command_that_exits_0_on_sigterm_does_not_hide_a_lost_lock() {
 /// claim.
 #[test]
 fn a_consumer_that_lost_its_claim_leaves_the_next_claim_alone() {
-    let (server, place) = (start(Settings::new()), JobDir::new());
+    let server = start(Settings::new());
+    let place = JobDir::new();
     ringkeeper(&server, "queue push /q item");
     let mut first = place.spawn(&server.connect_string(), "queue take /q", "sh work first");
     let pid = place.pid("first");
@@ -331,7 +340,8 @@ fn a_consumer_that_lost_its_claim_leaves_the_next_claim_alone() {
 
 #[test]
 fn a_command_that_holds_nothing_may_leave_a_daemon_running() {
-    let (server, place) = (start(Settings::new()), JobDir::new());
+    let server = start(Settings::new());
+    let place = JobDir::new();
     assert_eq!(
         place
             .spawn(&server.connect_string(), "group join /g", "sh work daemon &")
@@ -343,14 +353,16 @@ fn a_command_that_holds_nothing_may_leave_a_daemon_running() {
 
 #[test]
 fn an_item_goes_back_when_a_signal_ends_the_work_that_its_command_left_running() {
-    let (server, place) = (start(Settings::new()), JobDir::new());
+    let server = start(Settings::new());
+    let place = JobDir::new();
     ringkeeper(&server, "queue push /q item");
     let mut taker = place.spawn(
         &server.connect_string(),
         "queue take /q",
         "sh work child & echo $$ > command.pid",
     );
-    let (command, _) = (place.pid("command"), place.pid("child"));
+    let command = place.pid("command");
+    let _ = place.pid("child");
     wait::value("the command's end", || state(command).is_none().then_some(()));
     signal(taker.0.id(), "TERM");
     assert_eq!(taker.code(), Some(128 + 15));
@@ -379,7 +391,8 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
 #[test]
 fn commands_run_through_the_loader_and_without_proc_if_they_hold_nothing() {
     needs::namespaces();
-    let (server, binary) = (start(Settings::new()), env!("CARGO_BIN_EXE_ringkeeper"));
+    let server = start(Settings::new());
+    let binary = env!("CARGO_BIN_EXE_ringkeeper");
     let libraries = run(needs::program("ldd").arg(binary), LIMIT).stdout;
     let loader = libraries
         .split_whitespace()

@@ -159,7 +159,8 @@ fn a_client_that_does_not_begin_with_the_flags_sees_no_extension() {
 
 #[test]
 fn a_proxy_that_does_not_know_the_extensions_gets_none() {
-    let (server, (op, request)) = (start(Settings::new()), read(opcode::GET_DATA, FLAGS));
+    let server = start(Settings::new());
+    let (op, request) = read(opcode::GET_DATA, FLAGS);
     assert_eq!(Proxied::open(server.address()).call(op, &request).err, code::NO_NODE);
 }
 

@@ -118,7 +118,8 @@ fn clients_stay_connected_when_their_member_becomes_the_leader() {
 fn clients_stay_connected_when_a_reloaded_priority_moves_leadership() {
     let ensemble = start(&vec![under_test(); 3], 0);
     let leader = ensemble.wait_for_agreement();
-    let (preferred, programs) = ((leader + 1) % 3, Programs::compile());
+    let preferred = (leader + 1) % 3;
+    let programs = Programs::compile();
     let mut clients = Libraries::start(&programs, &ensemble, ensemble.address(leader));
     let path = ensemble.member(preferred).config_path();
     fs::write(

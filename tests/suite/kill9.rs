@@ -196,7 +196,8 @@ impl WriterSession {
             "counter {counter}, known {:?}",
             self.counter
         );
-        let (left, right) = (read(&mut self.session, "left"), read(&mut self.session, "right"));
+        let left = read(&mut self.session, "left");
+        let right = read(&mut self.session, "right");
         assert_eq!(left, right, "a multi is torn");
         let pair = left.expect("a number was written");
         assert!(

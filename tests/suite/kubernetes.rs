@@ -48,7 +48,8 @@ fn list(value: &Value) -> &[Value] {
 #[test]
 fn the_manifest_is_valid_and_its_parts_fit_together() {
     let [headless, clients, budget, set] = resources();
-    let (spec, labels) = (&set["spec"], &set["spec"]["template"]["metadata"]["labels"]);
+    let spec = &set["spec"];
+    let labels = &set["spec"]["template"]["metadata"]["labels"];
     let apart =
         &spec["template"]["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     for selector in [
@@ -77,10 +78,8 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
 #[test]
 fn the_validation_rejects_a_broken_manifest() {
     let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
-    let (manifest, broken) = (
-        fs::read_to_string(package_file("kubernetes.yaml")).unwrap(),
-        folder.path().join("broken"),
-    );
+    let manifest = fs::read_to_string(package_file("kubernetes.yaml")).unwrap();
+    let broken = folder.path().join("broken");
     for (right, wrong, named) in [
         ("readinessProbe", "readynessProbe", "readynessProbe"),
         ("replicas: 3", "replicas: three", "three"),
@@ -146,7 +145,9 @@ impl Cluster {
             .append(true)
             .open(self.folder.path().join("hosts"))
             .expect("it exists");
-        (0..3).for_each(|pod| writeln!(hosts, "127.0.0.1 {}", self.host_name(pod)).expect("there is room"));
+        for pod in 0..3 {
+            writeln!(hosts, "127.0.0.1 {}", self.host_name(pod)).expect("there is room");
+        }
     }
 
     /// Returns the value of one of the container's variables, with the pod's own ports and directories.
@@ -157,8 +158,8 @@ impl Cluster {
         let value = text(&variable["value"]);
         match text(&variable["name"]) {
             "ZOO_SERVERS" => (0..3).fold(value.to_owned(), |servers, pod| {
-                let (host, [quorum, election, client, _]) =
-                    (self.host_name(pod), self.addresses[pod].map(|at| at.port()));
+                let host = self.host_name(pod);
+                let [quorum, election, client, _] = self.addresses[pod].map(|at| at.port());
                 servers.replace(
                     &format!("={host}:2888:3888;2181"),
                     &format!("={host}:{quorum}:{election};{client}"),
@@ -198,15 +199,15 @@ impl Cluster {
     }
 
     fn passes(&self, pod: usize, probe: &str) -> bool {
-        let (admin, path) = (
-            self.addresses[pod][3],
-            text(&self.container()[probe]["httpGet"]["path"]),
-        );
+        let admin = self.addresses[pod][3];
+        let path = text(&self.container()[probe]["httpGet"]["path"]);
         TcpStream::connect(admin).is_ok() && support::http::get(admin, path).0 == 200
     }
 
     fn wait_until_ready(&self) {
-        (0..3).for_each(|pod| until("the pod is ready", || self.passes(pod, "readinessProbe")));
+        for pod in 0..3 {
+            until("the pod is ready", || self.passes(pod, "readinessProbe"));
+        }
     }
 
     fn status(&self, pod: usize) -> Finished {

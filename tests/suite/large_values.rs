@@ -93,10 +93,8 @@ fn slow_proxy(to: SocketAddr) -> SocketAddr {
             let Ok(called) = TcpStream::connect(to) else { continue };
             let pair = [(&caller, &called), (&called, &caller)];
             for (source, target) in pair.map(|(from, to)| (from.try_clone(), to.try_clone())) {
-                let (source, target) = (
-                    source.expect("the socket can be duplicated"),
-                    target.expect("the socket can be duplicated"),
-                );
+                let source = source.expect("the socket can be duplicated");
+                let target = target.expect("the socket can be duplicated");
                 thread::spawn(move || trickle(source, target));
             }
         }
@@ -142,9 +140,9 @@ fn far_members() -> Vec<Server> {
             member
         })
         .collect();
-    members
-        .iter_mut()
-        .for_each(|member| member.spawn().unwrap_or_else(|problem| panic!("{problem}")));
+    for member in members.iter_mut() {
+        member.spawn().unwrap_or_else(|problem| panic!("{problem}"));
+    }
     for member in &mut members {
         member
             .wait_until_serving()

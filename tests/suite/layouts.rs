@@ -29,7 +29,8 @@ const SEQUENTIAL: i32 = 2;
 /// Returns layouts for two CPUs. They also work with one CPU, because an explicit layout may use a CPU twice.
 fn layouts() -> Vec<String> {
     let cpus: Vec<usize> = tuning::Machine::read().cpus().iter().map(|cpu| cpu.id).collect();
-    let (first, last) = (cpus[0], cpus[cpus.len() - 1]);
+    let first = cpus[0];
+    let last = cpus[cpus.len() - 1];
     vec![
         "auto".to_owned(),
         format!("log={last}/replica+serve={first}"),
@@ -322,9 +323,9 @@ fn what_was_acknowledged_survives_a_kill_and_a_stop() {
                         })
                     })
                     .collect();
-                workers
-                    .into_iter()
-                    .for_each(|worker| kept.extend(worker.join().unwrap()));
+                for worker in workers {
+                    kept.extend(worker.join().unwrap());
+                }
             });
             if round % 2 == 0 {
                 server.kill();
@@ -393,12 +394,12 @@ fn many_small_requests_on_every_core_do_not_deadlock() {
                         .int(-1)
                         .done();
                     for _ in 0..20 {
-                        (0..200).for_each(|_| {
+                        for _ in 0..200 {
                             session.send(opcode::SET_DATA, &body);
-                        });
-                        (0..200).for_each(|_| {
+                        }
+                        for _ in 0..200 {
                             assert_eq!(session.receive_reply().expect(layout).err, 0);
-                        });
+                        }
                     }
                 });
             }

@@ -25,7 +25,8 @@ fn a_leader_leaves_clients_to_the_others() {
         .iter()
         .position(|index| *index == next)
         .expect("one of the others leads");
-    let (mut left, mut kept) = (sessions.remove(at), sessions.remove(0));
+    let mut left = sessions.remove(at);
+    let mut kept = sessions.remove(0);
     assert!(
         left.connection().closes(),
         "the new leader must close its client connections"

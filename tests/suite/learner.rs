@@ -23,7 +23,8 @@ fn connect_as_observer(leader: SocketAddr, sid: u64) -> TcpStream {
     learner
         .set_read_timeout(Some(Duration::from_secs(60)))
         .expect("the timeout is not zero");
-    let (sid, accepted_epoch) = (Sid::new(sid), Epoch::new(0));
+    let sid = Sid::new(sid);
+    let accepted_epoch = Epoch::new(0);
     let hello = Hello {
         sid,
         is_observer: true,

@@ -87,9 +87,9 @@ fn tokio_tasks_on_several_threads_share_one_client() {
         let write =
             |client: Client| async move { client.create_znode("/all/", b"", CreateMode::EphemeralSequential).await };
         let tasks: Vec<_> = (0..1_100).map(|_| runtime.spawn(write(client.clone()))).collect();
-        tasks
-            .into_iter()
-            .for_each(|task| drop(runtime.block_on(task).unwrap().unwrap()));
+        for task in tasks {
+            drop(runtime.block_on(task).unwrap().unwrap());
+        }
     };
     thread::scope(|scope| (0..3).for_each(|_| drop(scope.spawn(many_tasks))));
     let mut session = Session::open(server.address());
@@ -264,7 +264,8 @@ fn a_frozen_server_in_the_list_is_passed_over() {
 #[test]
 fn a_write_above_the_size_limit_fails_with_the_cause() {
     let server = start(Settings::new().property("jute.maxbuffer", 4_096));
-    let (large, address) = (format!("key={}", "x".repeat(5_000)), server.connect_string());
+    let large = format!("key={}", "x".repeat(5_000));
+    let address = server.connect_string();
     for [command, action] in [["queue", "push"], ["topic", "publish"], ["config", "set"]] {
         let run = |value: &str| {
             ringkeeper(

@@ -47,7 +47,9 @@ fn receive_sync_and_get(session: &mut Session) -> Option<String> {
 fn a_java_follower_confirms_the_leader_and_no_write_overtakes_a_sync() {
     let settings = Settings::new().line("maxSessionTimeout", NEVER_MS);
     let mut ensemble = Ensemble::prepare(&[Kind::ZooKeeper395, under_test()], settings);
-    (0..2).for_each(|index| ensemble.spawn(index));
+    for index in 0..2 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_until_all_serve();
     assert_eq!(
         ensemble.wait_for_leader(),

@@ -42,12 +42,16 @@ impl Stub {
         let address = listener.local_addr().expect("it is bound");
         let gets = Arc::new(AtomicU64::new(0));
         let open = Arc::new(AtomicU64::new(0));
-        let (counted, delay, turn) = (Arc::clone(&gets), Arc::new(delay), Arc::new(Mutex::new(())));
+        let counted = Arc::clone(&gets);
+        let delay = Arc::new(delay);
+        let turn = Arc::new(Mutex::new(()));
         let held = Arc::clone(&open);
         // This thread runs until the process exits. Its clients disconnect earlier.
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let (counted, delay, turn) = (Arc::clone(&counted), Arc::clone(&delay), Arc::clone(&turn));
+                let counted = Arc::clone(&counted);
+                let delay = Arc::clone(&delay);
+                let turn = Arc::clone(&turn);
                 let mut stream = stream.expect("a client");
                 let held = Arc::clone(&held);
                 held.fetch_add(1, Ordering::Relaxed);
@@ -62,7 +66,8 @@ impl Stub {
                     let _ = receive(&mut stream).and_then(|_| send(&mut stream, &encode(&response)));
                     while let Ok(request) = receive(&mut stream) {
                         let int = |at: usize| i32::from_be_bytes(request[at..at + 4].try_into().expect("four bytes"));
-                        let (xid, op) = (int(0), int(4));
+                        let xid = int(0);
+                        let op = int(4);
                         let turn = turn.lock().expect("the mutex is not poisoned");
                         if op == proto::opcode::OpCode::GetData.to_wire() {
                             thread::sleep(delay(counted.fetch_add(1, Ordering::Relaxed)));
@@ -236,7 +241,8 @@ fn a_server_restart_is_reported_as_a_gap() {
     };
     let parent = load.parent();
     let is_measuring = Arc::new(Barrier::new(2));
-    let (told, address) = (Arc::clone(&is_measuring), server.address());
+    let told = Arc::clone(&is_measuring);
+    let address = server.address();
     let loading = thread::spawn(move || {
         let progress = |progress: Progress<'_>| {
             if matches!(progress, Progress::Phase(Phase::Measuring(_))) {

@@ -72,7 +72,8 @@ fn sessions_authenticate_and_reports_omit_the_credentials() {
 #[test]
 fn the_connect_string_may_have_a_chroot_and_come_from_a_file_or_the_environment() {
     let server = start(Settings::new());
-    let (chrooted, nowhere) = (format!("{}/team", server.address()), free_address().to_string());
+    let chrooted = format!("{}/team", server.address());
+    let nowhere = free_address().to_string();
     let missing = bench(&server, &chrooted, "");
     assert!(
         missing.status.code() == Some(1) && missing.stderr.contains("/team: the chroot does not"),

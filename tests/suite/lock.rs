@@ -61,9 +61,11 @@ fn wait_for(log: &Path, line: &str) {
 #[test]
 fn the_lock_excludes_curator_and_kazoo() {
     let server = start(Settings::new());
-    let (log, address) = (log(&server), server.connect_string());
+    let log = log(&server);
+    let address = server.connect_string();
     let classes = peers::compile_java("CuratorTurns.java");
-    let (mut curator, mut kazoo) = (peers::java(64, Some(&classes)), peers::python());
+    let mut curator = peers::java(64, Some(&classes));
+    let mut kazoo = peers::python();
     curator.args(["CuratorTurns", &address]);
     kazoo
         .arg(peers::sources().join("kazoo_suite.py"))
@@ -91,23 +93,29 @@ fn the_lock_excludes_curator_and_kazoo() {
                         LIMIT,
                     )
                 };
-                (1..TURNS).for_each(|_| drop(turn().expect_success("lock")));
+                for _ in 1..TURNS {
+                    drop(turn().expect_success("lock"));
+                }
                 turn()
             }));
         }
-        all.into_iter()
-            .for_each(|one| drop(one.join().expect("it ends").expect_success("a participant")));
+        for one in all {
+            drop(one.join().expect("it ends").expect_success("a participant"));
+        }
     });
     let lines = lines(&log);
     assert_eq!(lines.len(), 4 * TURNS * 2);
     // Curator and kazoo may hold the lock together, because neither recognizes the other's znodes.
-    let (mut libraries, mut ours, mut last) = (0, false, 0);
+    let mut libraries = 0;
+    let mut ours = false;
+    let mut last = 0;
     for line in &lines {
         match line.strip_prefix("in ") {
             Some(fence) => {
                 let fence: i64 = fence.parse().expect("a number");
                 assert!(libraries == 0 && !ours && fence > last, "{lines:?}");
-                (ours, last) = (true, fence);
+                ours = true;
+                last = fence;
             }
             None if ours => {
                 assert_eq!(
@@ -124,7 +132,8 @@ fn the_lock_excludes_curator_and_kazoo() {
 #[test]
 fn the_exit_code_is_the_commands_or_identifies_the_failure() {
     let server = start(Settings::new());
-    let (log, address) = (log(&server), server.connect_string());
+    let log = log(&server);
+    let address = server.connect_string();
     assert_eq!(code(&run(&mut lock(&address, &[], &log, "exit 3"), LIMIT)), Some(3));
     assert_eq!(
         code(&run(&mut lock(&address, &[], &log, "kill -9 $$"), LIMIT)),
@@ -169,7 +178,8 @@ impl Drop for Holder {
 #[test]
 fn readers_share_the_lock() {
     let server = start(Settings::new());
-    let (log, address) = (log(&server), server.connect_string());
+    let log = log(&server);
+    let address = server.connect_string();
     let _reader = Holder::start(&address, &["--shared"], &log);
     assert_eq!(
         code(&run(
@@ -268,7 +278,8 @@ fn show_lists_the_holders_and_then_the_waiters() {
 #[test]
 fn a_command_gets_sigterm_before_its_session_can_expire() {
     let mut server = start(Settings::new());
-    let (log, address) = (log(&server), server.connect_string());
+    let log = log(&server);
+    let address = server.connect_string();
     let mut holder = Holder::start(&address, &[], &log);
     server.kill();
     assert_eq!(holder.0.wait().expect("it ends").code(), Some(7));

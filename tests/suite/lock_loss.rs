@@ -56,9 +56,9 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
         places.iter().map(spawn).collect()
     };
     let holders = start(member, "trap '' TERM; sh work first");
-    places
-        .iter()
-        .for_each(|(_, place)| assert!(state(place.pid("first")).is_some()));
+    for (_, place) in places.iter() {
+        assert!(state(place.pid("first")).is_some());
+    }
     for peer in (0..3).filter(|peer| *peer != member) {
         network.cut(member, peer);
         network.cut(peer, member);
@@ -76,10 +76,8 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
 fn cut_off_a_follower(kind: &Kind) {
     network::within(3, |network| {
         let ensemble = ensemble(network, kind, SYNC_LIMIT_TICKS);
-        let (place, both) = (
-            JobDir::new(),
-            format!("{},{}", ensemble.address(0), ensemble.address(1)),
-        );
+        let place = JobDir::new();
+        let both = format!("{},{}", ensemble.address(0), ensemble.address(1));
         let _mover = place.spawn(
             &both,
             &format!("lock /m --session-timeout {}", MOVER_TIMEOUT.as_millis()),
@@ -144,14 +142,13 @@ fn delay(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
 /// Regression: the pause between two renewals started only after the reply, so the lease expired.
 #[test]
 fn a_holder_on_a_slow_link_keeps_its_lock() {
-    let (server, place) = (start(server::Settings::new()), JobDir::new());
+    let server = start(server::Settings::new());
+    let place = JobDir::new();
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = relay.local_addr().expect("it is bound").to_string();
     let mut holder = place.spawn(&address, "lock /l --session-timeout 8000", "sleep 9");
-    let (near, far) = (
-        relay.accept().expect("it connects").0,
-        TcpStream::connect(server.address()).expect("it serves"),
-    );
+    let near = relay.accept().expect("it connects").0;
+    let far = TcpStream::connect(server.address()).expect("it serves");
     let latency = Duration::from_millis(250);
     delay(
         near.try_clone().expect("it is open"),

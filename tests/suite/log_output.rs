@@ -45,7 +45,8 @@ struct LoggingServer {
 impl LoggingServer {
     fn start(stderr: Stdio) -> LoggingServer {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-        let (address, path) = (free_address(), folder.path().join("zoo.cfg"));
+        let address = free_address();
+        let path = folder.path().join("zoo.cfg");
         let text = format!(
             "dataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\n4lw.commands.whitelist=*\naudit.enable=true\n",
             folder.path().join("data").display(),
@@ -106,7 +107,9 @@ impl Drop for LoggingServer {
 fn a_closed_log_pipe_does_not_stop_the_server() {
     let mut server = LoggingServer::start(Stdio::piped());
     drop(server.child.stderr.take());
-    (0..3).for_each(|_| server.log(1));
+    for _ in 0..3 {
+        server.log(1);
+    }
     assert!(server.serves());
     let lost = |line: &str| {
         line.strip_prefix("zk_log_messages_dropped\t")
@@ -122,7 +125,9 @@ fn a_closed_log_pipe_does_not_stop_the_server() {
 fn a_stalled_log_reader_does_not_block_the_server_and_the_loss_is_reported() {
     let mut server = LoggingServer::start(Stdio::piped());
     let stderr = server.child.stderr.take().expect("it is a pipe");
-    (0..10).for_each(|_| server.log(LONG));
+    for _ in 0..10 {
+        server.log(LONG);
+    }
     assert!(server.serves());
     let mut lines = BufReader::new(stderr).lines().map(|line| line.expect("it is text"));
     assert!(
@@ -138,7 +143,9 @@ fn a_stalled_log_reader_does_not_block_the_server_and_the_loss_is_reported() {
 fn a_server_exits_although_its_log_is_not_read() {
     let mut server = LoggingServer::start(Stdio::piped());
     let _unread = server.child.stderr.take();
-    (0..2).for_each(|_| server.log(LONG));
+    for _ in 0..2 {
+        server.log(LONG);
+    }
     assert!(server.end().success());
 }
 
@@ -146,14 +153,14 @@ fn a_server_exits_although_its_log_is_not_read() {
 fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let disk = SmallDisk::mount(folder.path(), 1);
-    let (log, ballast) = (
-        disk.outside(&folder.path().join("log")),
-        disk.outside(&folder.path().join("ballast")),
-    );
+    let log = disk.outside(&folder.path().join("log"));
+    let ballast = disk.outside(&folder.path().join("ballast"));
     let server = LoggingServer::start(File::create(&log).expect("the disk is empty").into());
     // Write more than fits, to fill the disk.
     let _ = fs::write(&ballast, vec![1; 2 << 20]);
-    (0..3).for_each(|_| server.log(5_000));
+    for _ in 0..3 {
+        server.log(5_000);
+    }
     let text = || fs::read_to_string(&log).expect("it is text");
     until("a message is truncated by the full disk", || !text().ends_with('\n'));
     assert!(server.serves());
@@ -202,7 +209,8 @@ fn refused_clients_cannot_flood_the_log() {
         assert!(session.connection().closes());
     }
     assert!(server.terminate().success());
-    let (log, lines_max) = (server.log(), BURST + began.elapsed().as_secs() as usize / PAUSE_SECONDS);
+    let log = server.log();
+    let lines_max = BURST + began.elapsed().as_secs() as usize / PAUSE_SECONDS;
     assert!(
         (BURST..=lines_max).contains(&log.matches("session refused").count()),
         "{log}"
@@ -267,7 +275,8 @@ fn strangers_on_the_election_port_cannot_flood_the_log() {
         assert!(connection.closes());
     }
     ensemble.terminate(2);
-    let (log, lines_max) = (ensemble.member(2).log(), BURST + began.elapsed().as_secs() as usize);
+    let log = ensemble.member(2).log();
+    let lines_max = BURST + began.elapsed().as_secs() as usize;
     assert!(
         (BURST..=lines_max).contains(&log.matches("closing an election connection").count()),
         "{log}"
@@ -311,7 +320,8 @@ fn log_filters_and_lines_name_modules_below_ringkeeper() {
         ("json", r#""target":"ringkeeper::server::"#),
     ] {
         let folder = TempDir::new().expect("there is a temporary directory");
-        let (config, log) = (folder.path().join("zoo.cfg"), folder.path().join("log"));
+        let config = folder.path().join("zoo.cfg");
+        let log = folder.path().join("log");
         let port = free_address().port();
         let settings =
             format!("clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\ndataDir=data\n");

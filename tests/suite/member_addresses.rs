@@ -18,7 +18,9 @@ fn three(kind: &Kind, settings: Settings) -> Ensemble {
 }
 
 fn start_all(ensemble: &mut Ensemble) -> usize {
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_until_all_serve();
     ensemble.wait_for_agreement()
 }
@@ -63,11 +65,9 @@ fn with_own_resolver(dir: &Path) -> Kind {
 fn listed_by_name(dir: &Path, settings: Settings) -> Ensemble {
     let mut ensemble = three(&with_own_resolver(dir), settings);
     for (index, other) in (0..3).flat_map(|index| (0..3).map(move |other| (index, other))) {
-        let (sid, quorum, election) = (
-            other + 1,
-            ensemble.quorum_address(other),
-            ensemble.election_address(other),
-        );
+        let sid = other + 1;
+        let quorum = ensemble.quorum_address(other);
+        let election = ensemble.election_address(other);
         let line = format!("m{sid}.test:{}:{}", quorum.port(), election.port());
         ensemble.change_settings(index, |settings| settings.line(&format!("server.{sid}"), line));
     }
@@ -164,9 +164,12 @@ fn a_proxy_on_the_election_port_of_a_dead_member_is_redialled_with_backoff() {
 #[test]
 fn a_proxy_on_the_quorum_port_of_the_leader_is_redialled_with_backoff() {
     let mut ensemble = three(&under_test(), Settings::new());
-    (1..3).for_each(|index| ensemble.spawn(index));
+    for index in 1..3 {
+        ensemble.spawn(index);
+    }
     let leader = ensemble.wait_for_leader();
-    let (proxy, election) = (free_address(), ensemble.election_address(leader).port());
+    let proxy = free_address();
+    let election = ensemble.election_address(leader).port();
     ensemble.change_settings(0, |settings| {
         settings.line(&format!("server.{}", leader + 1), format!("{proxy}:{election}"))
     });
@@ -213,17 +216,17 @@ fn wait_until_saved(ensemble: &Ensemble, index: usize, lines: &[String]) {
 
 /// Replaces the member list with `reconfig`, and waits until all members have saved it.
 fn reconfigure(ensemble: &Ensemble, lines: &[String]) {
-    let (server, list) = (
-        ensemble.address(ensemble.wait_for_leader()),
-        ensemble.member(0).directory().join("next"),
-    );
+    let server = ensemble.address(ensemble.wait_for_leader());
+    let list = ensemble.member(0).directory().join("next");
     fs::write(&list, lines.join("\n")).expect("the directory is ours");
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     command
         .args(["reconfig", "--server", &server.to_string(), "--members"])
         .arg(list);
     run(&mut command, LIMIT).expect_success("reconfig");
-    (0..3).for_each(|index| wait_until_saved(ensemble, index, lines));
+    for index in 0..3 {
+        wait_until_saved(ensemble, index, lines);
+    }
 }
 
 /// Returns a stopped ensemble whose data contains a reconfiguration, and the lines of that change.
@@ -238,16 +241,16 @@ fn stopped_after_a_reconfig() -> (Ensemble, Vec<String>) {
         ensemble.session(index).close();
     }
     // A member can save a list before its own log has the change.
-    (0..3).for_each(|index| ensemble.terminate(index));
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
     (ensemble, lines)
 }
 
 /// Makes `lines` the member list of a stopped member, in a file without a version.
 fn edit(ensemble: &Ensemble, index: usize, lines: &[String]) {
-    let (file, list) = (
-        ensemble.member(index).config_path(),
-        ensemble.member(index).directory().join("members"),
-    );
+    let file = ensemble.member(index).config_path();
+    let list = ensemble.member(index).directory().join("members");
     fs::write(&list, lines.join("\n")).expect("the directory is ours");
     let text = fs::read_to_string(&file).expect("the member has run");
     let saved = list_file(ensemble, index).expect("the member has saved a list");
@@ -284,10 +287,8 @@ fn a_reconfig_moves_the_quorum_and_election_ports() {
 fn a_member_takes_its_new_port_once_that_is_free() {
     let ensemble = reconfigurable();
     let follower = (ensemble.wait_for_leader() + 1) % 3;
-    let (old, taken) = (
-        ensemble.quorum_address(follower),
-        TcpListener::bind(free_address()).expect("the port is free"),
-    );
+    let old = ensemble.quorum_address(follower);
+    let taken = TcpListener::bind(free_address()).expect("the port is free");
     let taken = taken
         .local_addr()
         .map(|address| (address.to_string(), taken))
@@ -331,7 +332,9 @@ fn a_survivor_that_is_listed_alone_serves() {
 fn members_that_are_moved_in_their_files_keep_the_new_addresses() {
     let (mut ensemble, _) = stopped_after_a_reconfig();
     let moved = moved_lines(&ensemble);
-    (0..3).for_each(|index| edit(&ensemble, index, &moved));
+    for index in 0..3 {
+        edit(&ensemble, index, &moved);
+    }
     start_all(&mut ensemble);
     for index in 0..3 {
         assert_eq!(served_list(&ensemble, index), moved);
@@ -343,7 +346,9 @@ fn members_that_are_moved_in_their_files_keep_the_new_addresses() {
 #[test]
 fn an_unedited_stale_file_does_not_undo_a_reconfig() {
     let (mut ensemble, lines) = stopped_after_a_reconfig();
-    (0..3).for_each(|index| fs::remove_file(ensemble.member(index).config_path()).expect("the member has run"));
+    for index in 0..3 {
+        fs::remove_file(ensemble.member(index).config_path()).expect("the member has run");
+    }
     let leader = start_all(&mut ensemble);
     assert_eq!(served_list(&ensemble, leader), lines);
 }

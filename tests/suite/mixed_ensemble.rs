@@ -198,7 +198,8 @@ impl Observer {
     fn forward(&mut self, opcode: i32, body: &[u8], who: &[(&str, &str)]) -> String {
         self.cxid += 1;
         let identities = Some(who.iter().map(|(scheme, id)| Identity::new(scheme, id)).collect());
-        let (session, cxid) = (self.session, Xid::new(self.cxid));
+        let session = self.session;
+        let cxid = Xid::new(self.cxid);
         self.send(&PeerPacket::Request(ForwardedRequest {
             session,
             cxid,
@@ -439,7 +440,9 @@ fn the_limits_of_java_members_apply_only_while_there_are_some() {
 fn create2_in_a_multi_returns_its_stat_and_survives_a_rollback() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
     let follower = (ensemble.wait_for_agreement() + 1) % 3;
-    (0..3).for_each(|member| check_create2_in_multi(&ensemble, member));
+    for member in 0..3 {
+        check_create2_in_multi(&ensemble, member);
+    }
     ensemble.kill(follower);
     check_create2_in_multi(&ensemble, (follower + 1) % 3);
     ensemble.replace(follower, &Kind::ZooKeeper380);

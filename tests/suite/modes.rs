@@ -86,9 +86,9 @@ fn requests() -> Vec<(&'static str, i32, Vec<u8>)> {
 
 /// Kills all members except `alone`, and waits until it serves in read-only mode.
 pub fn kill_all_but(ensemble: &mut Ensemble, alone: usize) {
-    (0..ensemble.size())
-        .filter(|index| *index != alone)
-        .for_each(|index| ensemble.kill(index));
+    for index in (0..ensemble.size()).filter(|index| *index != alone) {
+        ensemble.kill(index);
+    }
     ensemble.wait_for("read-only service", |ensemble| {
         let answer = four_letter::ask(ensemble.address(alone), "isro").ok()?;
         (answer == "ro").then_some(())
@@ -96,9 +96,9 @@ pub fn kill_all_but(ensemble: &mut Ensemble, alone: usize) {
 }
 
 fn bring_back(ensemble: &mut Ensemble, alone: usize) {
-    (0..ensemble.size())
-        .filter(|index| *index != alone)
-        .for_each(|index| ensemble.spawn(index));
+    for index in (0..ensemble.size()).filter(|index| *index != alone) {
+        ensemble.spawn(index);
+    }
     ensemble.wait_until_all_serve();
 }
 
@@ -158,9 +158,9 @@ fn isolated_member_transcript(ensemble: &mut Ensemble, alone: usize) -> Vec<Stri
     }
     let srvr = four_letter::ask(address, "srvr").expect("it answers");
     let is_told = |line: &&str| line.starts_with("READ-ONLY") || line.starts_with("Mode");
-    srvr.lines()
-        .filter(is_told)
-        .for_each(|line| tell("srvr", line.to_owned()));
+    for line in srvr.lines().filter(is_told) {
+        tell("srvr", line.to_owned());
+    }
     let again = Handshake {
         read_only: Some(true),
         ..session.resume_handshake()
@@ -242,7 +242,8 @@ fn defect_9_read_only_clients_can_connect_to_an_isolated_member() {
 
 /// Returns a transcript of the life cycle of sessions on one member.
 fn session_transcript(ensemble: &Ensemble, at: usize, upgrades: bool) -> Vec<String> {
-    let (here, elsewhere) = (ensemble.address(at), ensemble.address((at + 1) % ensemble.size()));
+    let here = ensemble.address(at);
+    let elsewhere = ensemble.address((at + 1) % ensemble.size());
     let is_known = |session: &Session, address| {
         outcome(address, &session.resume_handshake())
             .1

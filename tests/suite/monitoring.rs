@@ -174,8 +174,9 @@ fn monitoring_output_matches_zookeeper_for_every_role() {
         command_output(ensemble, index, word)
     };
     let is_read_only = |ensemble: &Ensemble| alone(ensemble, "isro") == "ro";
-    both.iter()
-        .for_each(|ensemble| ensemble.wait_for("read-only service", |ensemble| is_read_only(ensemble).then_some(())));
+    for ensemble in both.iter() {
+        ensemble.wait_for("read-only service", |ensemble| is_read_only(ensemble).then_some(()));
+    }
     agree(&both, "srvr, read-only", |ensemble| summary(&alone(ensemble, "srvr")));
     agree(&both, "mntr, read-only", |ensemble| states(&alone(ensemble, "mntr")));
 }
@@ -276,7 +277,8 @@ impl Drop for ZonedServer {
 impl ZonedServer {
     fn start(kind: &Kind, tz: &str) -> ZonedServer {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-        let (address, path) = (free_address(), folder.path().join("zoo.cfg"));
+        let address = free_address();
+        let path = folder.path().join("zoo.cfg");
         let text = format!(
             "dataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n4lw.commands.whitelist=*\n",
             folder.path().join("data").display(),

@@ -157,7 +157,11 @@ fn flatten(name: &str, value: &Value, found: &mut Fields) {
                 flatten(&name, value, found);
             }
         }
-        Value::Array(list) => list.iter().take(1).for_each(|value| flatten(name, value, found)),
+        Value::Array(list) => {
+            for value in list.iter().take(1) {
+                flatten(name, value, found);
+            }
+        }
         value => {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             found.insert(name.to_owned(), text);
@@ -220,7 +224,8 @@ impl Reader {
 
 #[test]
 fn monitoring_made_for_zookeeper_finds_what_it_reads() {
-    let (kind, operators) = (under_test(), free_address());
+    let kind = under_test();
+    let operators = free_address();
     let alone = Server::start(&kind, server::Settings::new().admin_port(operators));
     let ensemble = Ensemble::start(
         &[kind.clone(), kind.clone(), kind],

@@ -140,9 +140,9 @@ fn a_quota_keeps_a_name_that_cannot_break_a_line() {
         "/zookeeper/quota/app:prod/zookeeper_limits",
     ];
     let mut session = Session::open(server.address());
-    paths
-        .iter()
-        .for_each(|path| drop(session.create(path, b"", 0).expect("it serves")));
+    for path in paths.iter() {
+        drop(session.create(path, b"", 0).expect("it serves"));
+    }
     assert!(
         lines(&server)
             .iter()

@@ -54,11 +54,15 @@ fn remove(dir: &Path) {
 
 #[test]
 fn files_written_by_root_belong_to_the_owner_of_the_data() {
-    let (admin, folder) = (free_address(), private_dir());
+    let admin = free_address();
+    let folder = private_dir();
     let mut server = Server::start(&Kind::Ringkeeper(binary()), settings().admin_port(admin));
-    let (private, version_dir) = (folder.path().display(), server.data_dir().join("version-2"));
+    let private = folder.path().display();
+    let version_dir = server.data_dir().join("version-2");
     let mut session = Session::open(server.address());
-    (0..100).for_each(|number| drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves")));
+    for number in 0..100 {
+        drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves"));
+    }
     sudo(&server, &format!("backup --server {admin} {private}/backup")).expect_success("backup");
     server.kill();
 
@@ -70,10 +74,8 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
     assert_keeps_the_owner(&server, &format!("import --allow-incomplete {private}/export CFG"));
 
     // `install -d -o USER` gives only the last directory of a path to that user.
-    let (restore, uid) = (
-        format!("restore {private}/backup CFG"),
-        version_dir.metadata().expect("it exists").uid(),
-    );
+    let restore = format!("restore {private}/backup CFG");
+    let uid = version_dir.metadata().expect("it exists").uid();
     remove(&version_dir);
     let mut install = Command::new("install");
     run(
@@ -124,7 +126,9 @@ fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
     // A survivor needs data, and opening a session is a write.
     let _session = ensemble.session(0);
     // A member can reply before its own log has the write, so it must not be killed.
-    (0..3).for_each(|index| ensemble.terminate(index));
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
     run(
         Command::new("chown")
             .args(["-R", "65534"])
@@ -143,9 +147,11 @@ fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
 
 #[test]
 fn root_can_work_on_a_copy_that_its_owner_cannot_reach() {
-    let (mut server, folder) = (Server::start(&Kind::Ringkeeper(binary()), settings()), private_dir());
+    let mut server = Server::start(&Kind::Ringkeeper(binary()), settings());
+    let folder = private_dir();
     server.terminate();
-    let (copy, zoo_cfg) = (folder.path().join("copy"), folder.path().join("zoo.cfg"));
+    let copy = folder.path().join("copy");
+    let zoo_cfg = folder.path().join("zoo.cfg");
     run(Command::new("cp").arg("-a").arg(server.data_dir()).arg(&copy), LIMIT).expect_success("cp");
     let text = format!("dataDir={}\nclientPort={}\n", copy.display(), free_address().port());
     fs::write(&zoo_cfg, text).expect("the folder is ours");

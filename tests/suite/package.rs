@@ -31,10 +31,12 @@ static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
     needs::programs(&["strip", "objdump"]);
     // The build installs nfpm with Python.
     peers::python();
-    let (here, program) = (Path::new(env!("CARGO_MANIFEST_DIR")), env!("CARGO_BIN_EXE_ringkeeper"));
+    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let program = env!("CARGO_BIN_EXE_ringkeeper");
     let lock = fs::File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("package.lock")).expect("it is ours");
     lock.lock().expect("the file system supports locks");
-    let (packages, run_id) = (here.join("target/package"), env::var("NEXTEST_RUN_ID").ok());
+    let packages = here.join("target/package");
+    let run_id = env::var("NEXTEST_RUN_ID").ok();
     if run_id.is_none() || fs::read_to_string(packages.join("run-id")).ok() != run_id {
         run(
             Command::new(here.join("tuning/package/build")).args(["--program", program]),

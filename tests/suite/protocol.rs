@@ -150,7 +150,8 @@ fn a_client_that_has_seen_a_later_zxid_is_refused(driver: Driver) {
 fn unknown_sessions_and_wrong_passwords_are_refused(driver: Driver) {
     let server = start(Settings::new().driver(driver));
     let session = Session::open(server.address());
-    let (id, password) = (session.id(), session.granted.password.clone());
+    let id = session.id();
+    let password = session.granted.password.clone();
     let wrong: Vec<u8> = password.iter().map(|byte| byte ^ 0x80).collect();
     let unknown = wire::session_password(id + 1_000_000).to_vec();
     for (session_id, password) in [

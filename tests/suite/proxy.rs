@@ -65,7 +65,8 @@ on_each_driver!(pipelined_requests_of_any_size_are_answered_in_order);
 fn pipelined_requests_of_any_size_are_answered_in_order(driver: Driver) {
     let (_server, proxy) = behind_proxy(&["--runtime", &driver.to_string(), "--threads=2"]);
     proxy.wait_for("the drivers", |proxy| Driver::logged(&proxy.log()) == [driver; 2]);
-    let (mut writer, mut watcher) = (Session::open(proxy.address()), Session::open(proxy.address()));
+    let mut writer = Session::open(proxy.address());
+    let mut watcher = Session::open(proxy.address());
     writer.create("/a", b"", 0).expect("a new znode");
     watcher.get("/a", true).expect("it exists");
     let values: Vec<Vec<u8>> = (0..40_u8)
@@ -81,10 +82,8 @@ fn pipelined_requests_of_any_size_are_answered_in_order(driver: Driver) {
             xids.push(writer.send(opcode::GET_DATA, &get_request("/a")));
         }
         for (value, xids) in values.iter().zip(xids.chunks(2)) {
-            let (set, get) = (
-                writer.receive_reply().expect("a reply"),
-                writer.receive_reply().expect("a reply"),
-            );
+            let set = writer.receive_reply().expect("a reply");
+            let get = writer.receive_reply().expect("a reply");
             assert_eq!(([set.xid, get.xid], set.err), ([xids[0], xids[1]], code::OK));
             assert!(get.body.starts_with(&Writer::new().buffer(Some(value)).done()));
         }
@@ -112,7 +111,8 @@ fn connections_go_to_the_thread_with_the_fewest() {
     };
     let mut sessions: Vec<_> = (0..6).map(|_| Some(Session::open(proxy.address()))).collect();
     assert_eq!(counts(&proxy), [2, 2, 2]);
-    (sessions[1], sessions[4]) = (None, None);
+    sessions[1] = None;
+    sessions[4] = None;
     proxy.wait_for("two closed connections", |proxy| counts(proxy) == [2, 0, 2]);
     sessions.extend((0..2).map(|_| Some(Session::open(proxy.address()))));
     assert_eq!((counts(&proxy), proxy.metric("member_sessions")), (vec![2, 2, 2], 6));
@@ -122,7 +122,8 @@ fn connections_go_to_the_thread_with_the_fewest() {
 #[test]
 fn requests_that_precede_a_close_are_forwarded() {
     let (server, proxy) = behind_proxy(&[]);
-    let (mut session, mut observer) = (Session::open(proxy.address()), Session::open(server.address()));
+    let mut session = Session::open(proxy.address());
+    let mut observer = Session::open(server.address());
     session.create("/ephemeral", b"", 1).expect("a new znode");
     proxy.send_signal("STOP");
     session.send(opcode::GET_DATA, &get_request("/"));
@@ -173,7 +174,8 @@ fn a_sasl_session_is_passed_through_and_closed_when_its_member_dies() {
         )
         .property("java.security.auth.login.config", users.display());
     let (mut ensemble, proxy, follower) = on_a_follower(settings, &["--log-level=trace"]);
-    let (mut pinned, mut movable) = (Session::open(proxy.address()), Session::open(proxy.address()));
+    let mut pinned = Session::open(proxy.address());
+    let mut movable = Session::open(proxy.address());
     let challenge = pinned
         .call(opcode::SASL, &Writer::new().buffer(Some(b"")).done())
         .expect("a challenge");
@@ -262,8 +264,8 @@ fn every_metric_is_documented() {
             .split('"')
             .nth_back(1)
             .filter(|_| !line.contains("sessions{") && !line.contains("{thread"));
-        name.or(label)
-            .into_iter()
-            .for_each(|word| assert!(page.contains(&format!("`{word}`")), "{word}"));
+        for word in name.or(label) {
+            assert!(page.contains(&format!("`{word}`")), "{word}");
+        }
     }
 }

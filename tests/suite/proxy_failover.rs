@@ -108,10 +108,8 @@ fn real_clients_stay_connected_while_each_member_is_killed_frozen_and_restarted(
     );
     assert!(cluster.proxy.sum("moves_total", "member_closed") > 0);
 
-    let (freeze, thaw) = (
-        |c: &mut Cluster, m| c.ensemble.stop(m),
-        |c: &mut Cluster, m| c.ensemble.cont(m),
-    );
+    let freeze = |c: &mut Cluster, m| c.ensemble.stop(m);
+    let thaw = |c: &mut Cluster, m| c.ensemble.cont(m);
     interrupt_each_member(&mut cluster, &mut clients, freeze, thaw);
     assert!(cluster.proxy.sum("moves_total", "member_silent") > 0);
 
@@ -230,7 +228,9 @@ fn the_session_of_a_dead_client_expires() {
 fn a_ping_is_not_answered_while_all_members_are_frozen() {
     let mut cluster = start(Settings::new());
     let mut session = Session::open(cluster.address());
-    (0..3).for_each(|member| cluster.ensemble.stop(member));
+    for member in 0..3 {
+        cluster.ensemble.stop(member);
+    }
     send_ping(&mut session);
     cluster.proxy.wait_for("no member is in step", |proxy| {
         proxy.sum("member_status", "in_step") == 0
@@ -238,7 +238,9 @@ fn a_ping_is_not_answered_while_all_members_are_frozen() {
     session.connection().set_limit(Duration::from_secs(2));
     assert_eq!(session.receive_reply(), Err(Received::Silent));
 
-    (0..3).for_each(|member| cluster.ensemble.cont(member));
+    for member in 0..3 {
+        cluster.ensemble.cont(member);
+    }
     session.connection().set_limit(FRAME_LIMIT);
     assert_eq!(
         session.receive_reply().map(|reply| (reply.xid, reply.err)),
@@ -253,7 +255,8 @@ fn a_ping_is_not_answered_while_all_members_are_frozen() {
 fn a_move_reports_no_change_from_before_the_client_authenticated() {
     let mut cluster = start(Settings::new());
     let (follower, leader) = cluster.follower_and_leader();
-    let (mut owner, mut watcher) = (cluster.ensemble.session(leader), cluster.session_on(follower));
+    let mut owner = cluster.ensemble.session(leader);
+    let mut watcher = cluster.session_on(follower);
     watcher
         .call(
             opcode::ADD_WATCH,

@@ -69,7 +69,8 @@ fn connect(source: &str, address: SocketAddr, first: &[u8]) -> TcpStream {
 /// Connects with the certificate `name`. The header and the first TLS message are sent in one segment.
 fn connect_tls(address: SocketAddr, header: &[u8], authority: &Authority, name: &str) -> impl Read + Write + use<> {
     let open = |file: &str| store::open(&fs::read(authority.path(file)).expect("it was made"), "").expect("it is PEM");
-    let (own, roots) = (open(&format!("{name}.pem")), open("ca.pem"));
+    let own = open(&format!("{name}.pem"));
+    let roots = open("ca.pem");
     let trusted = [roots.trusted, roots.certificates].concat();
     let contents = StoreContents {
         identities: identities(own).expect("it has a key"),
@@ -190,9 +191,9 @@ fn the_header_names_the_client(driver: Driver) {
 
     let mut stream = connect(TRUSTED, port, &[]);
     stream.set_nodelay(true).expect("it is a TCP socket");
-    header(CLIENT, None)
-        .iter()
-        .for_each(|byte| stream.write_all(&[*byte]).expect("it is open"));
+    for byte in header(CLIENT, None).iter() {
+        stream.write_all(&[*byte]).expect("it is open");
+    }
     assert_eq!(
         identities_on(stream, None).as_deref(),
         Some(CLIENT_ID),

@@ -169,7 +169,8 @@ impl Participant {
 
     /// Ends the command's input, and returns the exit code.
     fn leave(mut self) -> Option<i32> {
-        let (child, deadline) = (&mut self.0.0, Instant::now() + LIMIT);
+        let child = &mut self.0.0;
+        let deadline = Instant::now() + LIMIT;
         drop(child.stdin.take());
         loop {
             if let Some(status) = child.try_wait().expect("it is ours") {
@@ -192,12 +193,16 @@ impl Relay {
     /// Starts a relay that pauses before the first request whose opcode `is_chosen` accepts.
     fn start(server: &Server, mut is_chosen: impl FnMut(i32) -> bool + Send + 'static) -> Relay {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-        let (address, target) = (listener.local_addr().expect("it is bound"), server.address());
-        let ((pause, paused), (resume, resumed)) = (channel(), channel());
+        let address = listener.local_addr().expect("it is bound");
+        let target = server.address();
+        let (pause, paused) = channel();
+        let (resume, resumed) = channel();
         // The threads end when either side closes its connection.
         thread::spawn(move || -> io::Result<u64> {
-            let (mut client, mut server) = (listener.accept()?.0, TcpStream::connect(target)?);
-            let (mut replies, mut to_client) = (server.try_clone()?, client.try_clone()?);
+            let mut client = listener.accept()?.0;
+            let mut server = TcpStream::connect(target)?;
+            let mut replies = server.try_clone()?;
+            let mut to_client = client.try_clone()?;
             thread::spawn(move || io::copy(&mut replies, &mut to_client));
             // The first frame is the handshake, which has no opcode.
             let mut request = read_frame(&mut client)?;
@@ -241,7 +246,8 @@ fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 #[test]
 fn semaphore_leases_are_shared_with_curator_and_kazoo() {
     let server = start(Settings::new());
-    let (mut curator, mut kazoo) = (Peer::curator(&server), Peer::kazoo(&server));
+    let mut curator = Peer::curator(&server);
+    let mut kazoo = Peer::kazoo(&server);
     for (peer, path, flag) in [(&mut curator, "/s/curator", ""), (&mut kazoo, "/s/kazoo", " --kazoo")] {
         let words = format!("semaphore {path} --leases 1{flag}");
         assert_eq!(peer.ask(&format!("semaphore-take {path} 1")), "true");
@@ -261,7 +267,8 @@ fn semaphore_leases_are_shared_with_curator_and_kazoo() {
 #[test]
 fn barriers_are_shared_with_curator_and_kazoo() {
     let server = start(Settings::new());
-    let (mut curator, mut kazoo) = (Peer::curator(&server), Peer::kazoo(&server));
+    let mut curator = Peer::curator(&server);
+    let mut kazoo = Peer::kazoo(&server);
     for peer in [&mut curator, &mut kazoo] {
         peer.ask("barrier-close /b/one");
         assert_eq!(attempt(&server, "barrier wait /b/one --timeout 0", None), Some(124));
@@ -290,8 +297,9 @@ fn barriers_are_shared_with_curator_and_kazoo() {
             let kazoo = scope.spawn(|| kazoo.ask("double-leave"));
             assert_eq!(curator.ask("double-leave"), "true", "round {round}");
             assert_eq!(kazoo.join().expect("it answers"), "false true", "round {round}");
-            ours.into_iter()
-                .for_each(|one| assert_eq!(one.join().expect("it ends"), Some(0), "round {round}"));
+            for one in ours {
+                assert_eq!(one.join().expect("it ends"), Some(0), "round {round}");
+            }
         });
     }
 }
@@ -386,7 +394,8 @@ fn create_and_delete_ready(peer: &mut Session) {
 #[test]
 fn counters_are_shared_with_curator_and_kazoo() {
     let server = start(Settings::new());
-    let (mut curator, mut kazoo) = (Peer::curator(&server), Peer::kazoo(&server));
+    let mut curator = Peer::curator(&server);
+    let mut kazoo = Peer::kazoo(&server);
     assert_eq!(stdout_of(&server, "counter add /c/long 40"), "40");
     assert_eq!(curator.ask("counter-add /c/long 2 long"), "42");
     assert_eq!(stdout_of(&server, "counter add /c/long -50"), "-8");
@@ -437,7 +446,8 @@ fn items_pass_between_us_and_kazoo() {
 #[test]
 fn an_election_has_one_leader_across_libraries() {
     let server = start(Settings::new());
-    let (mut curator, mut kazoo) = (Peer::curator(&server), Peer::kazoo(&server));
+    let mut curator = Peer::curator(&server);
+    let mut kazoo = Peer::kazoo(&server);
     let leader = Holder::start(&server, "elect /e --id ours");
     assert_eq!(curator.ask("latch /e"), "false");
     assert_eq!(kazoo.ask("elect /e"), "false");
@@ -452,7 +462,8 @@ fn an_election_has_one_leader_across_libraries() {
 #[test]
 fn members_of_a_group_see_each_other() {
     let server = start(Settings::new());
-    let (mut curator, mut kazoo) = (Peer::curator(&server), Peer::kazoo(&server));
+    let mut curator = Peer::curator(&server);
+    let mut kazoo = Peer::kazoo(&server);
     curator.ask("group-join /g java");
     kazoo.ask("group-join /g party python");
     let member = Holder::start(&server, "group join /g --as shell --data x");
@@ -504,7 +515,8 @@ fn service_discovery_is_shared_with_curator() {
 #[test]
 fn an_unhealthy_service_is_not_found() {
     let server = start(Settings::new());
-    let (well, check) = (server.directory().join("well"), server.directory().join("check"));
+    let well = server.directory().join("well");
+    let check = server.directory().join("check");
     fs::write(&check, format!("#!/bin/sh\ntest -e {}\n", well.display())).expect("ours");
     fs::set_permissions(&check, Permissions::from_mode(0o700)).expect("ours");
     let words = format!(
@@ -552,7 +564,8 @@ fn a_topic_reader_resumes_at_its_offset() {
 #[test]
 fn config_changes_are_atomic_and_update_rendered_files() {
     let server = start(Settings::new());
-    let (template, file) = (server.directory().join("t"), server.directory().join("f"));
+    let template = server.directory().join("t");
+    let file = server.directory().join("f");
     fs::write(&template, "{{ db.url }}/{{ db.pool }}\n").expect("ours");
     stdout_of(&server, "config set /conf db.url=one db.pool=1");
     let render = format!(

@@ -125,9 +125,15 @@ fn reconfig_previews_and_applies_a_membership_change() {
     ensemble.wait_for("a leader among the remaining members", |ensemble| {
         ensemble.leader().filter(|leader| staying.contains(leader))
     });
-    (0..ensemble.size()).for_each(|index| ensemble.kill(index));
-    staying.iter().for_each(|index| ensemble.spawn(*index));
-    staying.iter().for_each(|index| ensemble.wait_until_serving(*index));
+    for index in 0..ensemble.size() {
+        ensemble.kill(index);
+    }
+    for index in staying.iter() {
+        ensemble.spawn(*index);
+    }
+    for index in staying.iter() {
+        ensemble.wait_until_serving(*index);
+    }
     let (shown, _) = ensemble
         .session(staying[0])
         .get("/zookeeper/config", false)
@@ -164,7 +170,8 @@ fn a_dry_run_reports_the_same_refusal_and_changes_nothing() {
                     .expect("the configuration is world-readable")
                     .0
             };
-            let (before, other) = (members(), ((leader + 1) % 3 + 1).to_string());
+            let before = members();
+            let other = ((leader + 1) % 3 + 1).to_string();
             let auth = ["--auth", "digest:super:secret"];
             let outdated = [&auth[..], &["--if-version", "7777"]].concat();
             let cases = [

@@ -37,7 +37,9 @@ fn settings() -> Settings {
 fn start(size: usize, settings: Settings) -> Ensemble {
     let ensemble = Ensemble::start(&vec![under_test(); size], settings);
     write(&ensemble, 0, "/kept");
-    (0..size).for_each(|index| assert!(has(&ensemble, index, "/kept")));
+    for index in 0..size {
+        assert!(has(&ensemble, index, "/kept"));
+    }
     ensemble
 }
 
@@ -60,9 +62,9 @@ fn has(ensemble: &Ensemble, index: usize, path: &str) -> bool {
 fn stop(ensemble: &mut Ensemble, index: usize) {
     ensemble.terminate(index);
     ensemble.wait_for_leader();
-    (0..ensemble.size())
-        .filter(|index| ensemble.is_running(*index))
-        .for_each(|index| drop(ensemble.session(index)));
+    for index in (0..ensemble.size()).filter(|index| ensemble.is_running(*index)) {
+        drop(ensemble.session(index));
+    }
 }
 
 pub fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
@@ -131,7 +133,9 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
     );
     stop(&mut ensemble, 0);
     let lost = write(&ensemble, 1, "/lost");
-    [1, 2].into_iter().for_each(|index| ensemble.kill(index));
+    for index in [1, 2] {
+        ensemble.kill(index);
+    }
     ensemble.wipe(1);
     let before = epochs(&ensemble, 0);
     assert_fails(&recover(&ensemble, 0, &[]), EXIT_REFUSED, "pass --yes");
@@ -201,7 +205,9 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
         assert_eq!(epochs(ensemble, index), before);
     };
 
-    [1, 4].into_iter().for_each(|index| stop(&mut ensemble, index));
+    for index in [1, 4] {
+        stop(&mut ensemble, index);
+    }
     write(&ensemble, 2, "/later");
     // Neither a rejected login nor a TLS handshake that times out shows that a member is lost.
     let plain = TcpListener::bind(ensemble.election_address(4)).expect("that member is stopped");
@@ -256,12 +262,18 @@ fn recover_asks_zookeeper_members_and_lets_an_empty_one_join() {
     write(&ensemble, 0, "/kept");
     stop(&mut ensemble, 0);
     write(&ensemble, 1, "/later");
-    [1, 2, 3].into_iter().for_each(|index| ensemble.kill(index));
+    for index in [1, 2, 3] {
+        ensemble.kill(index);
+    }
     ensemble.spawn(1);
     dry_run_until(&ensemble, 0, &[], "member 2 is further ahead");
     ensemble.kill(1);
-    [1, 2].into_iter().for_each(|index| ensemble.wipe(index));
-    [1, 2].into_iter().for_each(|index| ensemble.spawn(index));
+    for index in [1, 2] {
+        ensemble.wipe(index);
+    }
+    for index in [1, 2] {
+        ensemble.spawn(index);
+    }
     dry_run_until(
         &ensemble,
         3,
@@ -292,7 +304,9 @@ fn recover_on_terminal(zoo_cfg: &Path, answer: &str) -> Finished {
 fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() {
     let mut ensemble = start(3, settings());
     stop(&mut ensemble, 0);
-    [1, 2].into_iter().for_each(|index| ensemble.stop(index));
+    for index in [1, 2] {
+        ensemble.stop(index);
+    }
     let before = epochs(&ensemble, 0);
     assert_fails(
         &recover(&ensemble, 0, &["--yes", "--assume-lost", "2"]),
@@ -300,7 +314,9 @@ fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() 
         "pass --assume-lost 3",
     );
     assert_eq!(epochs(&ensemble, 0), before);
-    [1, 2].into_iter().for_each(|index| ensemble.cont(index));
+    for index in [1, 2] {
+        ensemble.cont(index);
+    }
     // The option does not override an answer.
     let answered = dry_run_until(&ensemble, 0, &["--assume-lost", "2,3"], "a quorum is alive");
     assert_eq!(answered.status.code(), Some(EXIT_REFUSED));
@@ -309,7 +325,9 @@ fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() 
 #[test]
 fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
     let mut ensemble = start(3, settings());
-    (0..3).for_each(|index| ensemble.terminate(index));
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
     let before = epochs(&ensemble, 0);
     let screen = ensemble.member(0).directory().join("screen");
     let line = format!("{BINARY} recover {}", ensemble.member(0).config_path().display());
@@ -320,7 +338,9 @@ fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
     ensemble.wait_for("the prompt", |_| {
         fs::read_to_string(&screen).ok()?.contains("type yes").then_some(())
     });
-    [1, 2].into_iter().for_each(|index| ensemble.spawn(index));
+    for index in [1, 2] {
+        ensemble.spawn(index);
+    }
     ensemble.wait_for_leader();
     keyboard.write_all(b"yes\n").unwrap();
     let finished = command.join().unwrap();
@@ -337,14 +357,16 @@ fn empty_members_vote_for_neither_of_two_recovered_survivors() {
     let mut ensemble = start(4, settings());
     stop(&mut ensemble, 1);
     write(&ensemble, 0, "/later");
-    [0, 2, 3].into_iter().for_each(|index| ensemble.terminate(index));
+    for index in [0, 2, 3] {
+        ensemble.terminate(index);
+    }
     for index in [0, 1] {
         let done = recover(&ensemble, index, &["--yes"]).expect_success("recover");
         assert!(done.stdout.contains("recover no other member"), "{}", done.stdout);
     }
-    [0, 1]
-        .into_iter()
-        .for_each(|index| spawn_until_looking(&mut ensemble, index));
+    for index in [0, 1] {
+        spawn_until_looking(&mut ensemble, index);
+    }
     // A survivor needs both empty members, so it cannot win before the first of them has heard its rival.
     for index in [2, 3] {
         ensemble.wipe(index);
@@ -357,7 +379,9 @@ fn empty_members_vote_for_neither_of_two_recovered_survivors() {
     ensemble.terminate(1);
     ensemble.wipe(1);
     ensemble.restart(1);
-    (0..4).for_each(|index| assert!(has(&ensemble, index, "/later")));
+    for index in 0..4 {
+        assert!(has(&ensemble, index, "/later"));
+    }
 }
 
 #[test]
@@ -371,7 +395,9 @@ fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
     });
     stop(&mut ensemble, 0);
     let lost = write(&ensemble, 1, "/lost");
-    [1, 2].into_iter().for_each(|index| ensemble.kill(index));
+    for index in [1, 2] {
+        ensemble.kill(index);
+    }
     let before = epochs(&ensemble, 0);
     let declined = recover_on_terminal(&zoo_cfg, "y\n");
     assert!(
@@ -406,7 +432,9 @@ fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
 #[test]
 fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survivor() {
     let mut ensemble = start(3, settings().observers(1).line("audit.enable", true));
-    (0..3).rev().for_each(|index| ensemble.terminate(index));
+    for index in (0..3).rev() {
+        ensemble.terminate(index);
+    }
     assert_fails(&recover(&ensemble, 2, &["--yes"]), EXIT_REFUSED, "it has no vote");
     fs::remove_dir_all(state_dir(&ensemble, 1)).expect("the directory is ours");
     assert_fails(
@@ -459,7 +487,9 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
 #[test]
 fn a_member_with_damaged_data_has_no_usable_data_and_joins_after_the_documented_step() {
     let mut ensemble = start(3, settings());
-    (0..3).for_each(|index| ensemble.terminate(index));
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
     let segment = state_dir(&ensemble, 1).join("log/segment.0000000000000001");
     let file = fs::File::options()
         .write(true)
@@ -473,9 +503,9 @@ fn a_member_with_damaged_data_has_no_usable_data_and_joins_after_the_documented_
     assert!(!recover(&ensemble, 1, &["--yes"]).status.success());
 
     recover(&ensemble, 0, &["--yes"]).expect_success("recover");
-    [0, 1, 2]
-        .into_iter()
-        .for_each(|index| spawn_until_looking(&mut ensemble, index));
+    for index in [0, 1, 2] {
+        spawn_until_looking(&mut ensemble, index);
+    }
     rejoin_after_refusal(&mut ensemble, 1);
     assert!(has(&ensemble, 1, "/kept"));
 }

@@ -56,7 +56,8 @@ fn zookeeper_data_is_refused_by_all_and_left_unchanged() {
     fs::create_dir(&data).expect("ours");
     fs::write(data.join("log.1"), "").expect("ours");
     let zoo_cfg = folder.path().join("zoo.cfg");
-    let (dir, port) = (folder.path().display(), free_address().port());
+    let dir = folder.path().display();
+    let port = free_address().port();
     fs::write(
         &zoo_cfg,
         format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"),
@@ -74,7 +75,8 @@ fn an_interrupted_import_is_refused_by_all() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     fs::create_dir_all(folder.path().join("version-2/ringkeeper.importing/snapshots")).expect("ours");
     let zoo_cfg = folder.path().join("zoo.cfg");
-    let (dir, port) = (folder.path().display(), free_address().port());
+    let dir = folder.path().display();
+    let port = free_address().port();
     fs::write(
         &zoo_cfg,
         format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"),

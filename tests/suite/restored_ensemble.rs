@@ -49,7 +49,9 @@ fn stopped_with_backup(kinds: &[Kind]) -> (Ensemble, TempDir) {
 fn write_and_stop(ensemble: &mut Ensemble, path: &str) {
     ensemble.session(0).create(path, b"", 0).expect("it serves");
     assert!((0..3).all(|index| has(ensemble, index, path)));
-    (0..3).for_each(|index| ensemble.terminate(index));
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
 }
 
 fn remove_data(server: &Server) {
@@ -104,8 +106,12 @@ fn configured(settings: Settings) -> Ensemble {
 #[test]
 fn an_old_member_does_not_undo_a_restore() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
-    (0..2).for_each(|index| restore(ensemble.member(index), backup.path()));
-    (0..3).rev().for_each(|index| ensemble.spawn(index));
+    for index in 0..2 {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in (0..3).rev() {
+        ensemble.spawn(index);
+    }
     expect_stop(&mut ensemble, 2, "the data of this member is not from that restore");
     assert!((0..2).all(|index| has(&ensemble, index, "/before") && !has(&ensemble, index, "/after")));
 
@@ -119,11 +125,19 @@ fn an_old_member_does_not_undo_a_restore() {
 #[test]
 fn a_second_restore_of_one_state_is_another_ensemble() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
-    (0..3).for_each(|index| restore(ensemble.member(index), backup.path()));
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     write_and_stop(&mut ensemble, "/first-restore");
-    (0..2).for_each(|index| restore(ensemble.member(index), backup.path()));
-    (0..3).rev().for_each(|index| ensemble.spawn(index));
+    for index in 0..2 {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in (0..3).rev() {
+        ensemble.spawn(index);
+    }
     expect_stop(&mut ensemble, 2, "the data of this member is not from that restore");
     assert!(!has(&ensemble, 0, "/first-restore"));
 }
@@ -133,7 +147,9 @@ fn one_restored_member_stops_next_to_two_old_ones() {
     for others in [under_test(), Kind::ZooKeeper395] {
         let (mut ensemble, backup) = stopped_with_backup(&[under_test(), others.clone(), others]);
         restore(ensemble.member(0), backup.path());
-        (0..3).for_each(|index| ensemble.spawn(index));
+        for index in 0..3 {
+            ensemble.spawn(index);
+        }
         expect_stop(&mut ensemble, 0, "Joining it could undo the restore");
         assert!(has(&ensemble, 1, "/after"));
         remove_data(ensemble.member(0));
@@ -145,13 +161,19 @@ fn one_restored_member_stops_next_to_two_old_ones() {
 #[test]
 fn a_member_restored_to_another_state_stops() {
     let (mut ensemble, older) = stopped_with_backup(&ours());
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     let newer = backup(&ensemble);
-    (0..3).for_each(|index| ensemble.kill(index));
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
     for (index, backup) in [&older, &older, &newer].into_iter().enumerate() {
         restore(ensemble.member(index), backup.path());
     }
-    (0..3).rev().for_each(|index| ensemble.spawn(index));
+    for index in (0..3).rev() {
+        ensemble.spawn(index);
+    }
     expect_stop(&mut ensemble, 2, "restore each to the same zxid");
     assert!(!has(&ensemble, 0, "/after"));
 }
@@ -159,7 +181,9 @@ fn a_member_restored_to_another_state_stops() {
 #[test]
 fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
     let (mut ensemble, backup) = stopped_with_backup(&[under_test(), under_test(), Kind::ZooKeeper395]);
-    (0..2).for_each(|index| restore(ensemble.member(index), backup.path()));
+    for index in 0..2 {
+        restore(ensemble.member(index), backup.path());
+    }
     // The first round is the restored members' first election, and the second a later one.
     for round in 1..=2 {
         let exclusions = |ensemble: &Ensemble| -> usize {
@@ -168,7 +192,9 @@ fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
                 .sum()
         };
         let before = exclusions(&ensemble);
-        [2, 0].into_iter().for_each(|index| ensemble.spawn(index));
+        for index in [2, 0] {
+            ensemble.spawn(index);
+        }
         ensemble.wait_for("ZooKeeper's start", |ensemble| {
             std::net::TcpStream::connect(ensemble.election_address(2))
                 .ok()
@@ -180,10 +206,14 @@ fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
             (exclusions(ensemble) > before).then_some(())
         });
         assert!(has(&ensemble, 0, "/before") && !has(&ensemble, 0, "/after"));
-        (0..3).for_each(|index| ensemble.kill(index));
+        for index in 0..3 {
+            ensemble.kill(index);
+        }
     }
     ensemble.wipe(2);
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     assert!(has(&ensemble, 2, "/before") && !has(&ensemble, 2, "/after"));
 }
 
@@ -192,7 +222,9 @@ struct Tripwire(Vec<TcpListener>);
 
 impl Tripwire {
     fn replace(original: &mut Ensemble) -> Tripwire {
-        (0..3).for_each(|index| original.kill(index));
+        for index in 0..3 {
+            original.kill(index);
+        }
         let addresses = (0..3).flat_map(|index| [original.election_address(index), original.quorum_address(index)]);
         let listen = |address| {
             // The kernel may keep the port of a killed server for a moment.
@@ -213,7 +245,9 @@ impl Tripwire {
     /// Starts the copy twice, and checks that it has the data and only its own members.
     fn check_independent(&self, copy: &mut Ensemble) {
         for _ in 0..2 {
-            (0..3).for_each(|index| copy.spawn(index));
+            for index in 0..3 {
+                copy.spawn(index);
+            }
             copy.wait_for("three serving members", |copy| {
                 self.check();
                 (0..3).all(|index| copy.mode(index).is_some()).then_some(())
@@ -226,7 +260,9 @@ impl Tripwire {
                     "{text}"
                 );
             }
-            (0..3).for_each(|index| copy.kill(index));
+            for index in 0..3 {
+                copy.kill(index);
+            }
         }
         self.check();
     }
@@ -251,7 +287,9 @@ fn a_restored_ensemble_knows_only_its_own_members() {
     let backup = backup(&original);
     let tripwire = Tripwire::replace(&mut original);
     let mut copy = configured(settings().line("reconfigEnabled", true));
-    (0..3).for_each(|index| restore(copy.member(index), backup.path()));
+    for index in 0..3 {
+        restore(copy.member(index), backup.path());
+    }
     tripwire.check_independent(&mut copy);
 }
 
@@ -274,10 +312,14 @@ fn a_standalone_server_restored_from_an_ensemble_lists_no_members() {
 fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
     for round in 0..2 {
-        (0..3).for_each(|index| ensemble.spawn(index));
+        for index in 0..3 {
+            ensemble.spawn(index);
+        }
         write_and_stop(&mut ensemble, &format!("/round-{round}"));
     }
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     let seen = ensemble.session(0).set("/before", b"", -1).expect("it serves").mzxid;
     let mut server = crate::start(support::server::Settings::new().logged());
     server.kill();
@@ -299,8 +341,12 @@ fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections
 #[test]
 fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
-    (0..3).for_each(|index| restore(ensemble.member(index), backup.path()));
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     let verified = ringkeeper(&["verify"], Some(backup.path()))
         .expect_success("verify")
         .stdout;
@@ -311,7 +357,9 @@ fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
     let seen = ensemble.session(0).set("/before", b"", -1).expect("it serves").mzxid;
     let words = ["backup", "--server", &ensemble.admin_address(0).to_string()];
     ringkeeper(&words, Some(backup.path())).expect_success("backup");
-    (0..3).for_each(|index| ensemble.kill(index));
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
     for server in (0..3).map(|index| ensemble.member(index)) {
         remove_data(server);
         let words = [
@@ -323,7 +371,9 @@ fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
         ];
         ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
     }
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     let stat = ensemble
         .session(0)
         .set("/before", b"", 0)

@@ -45,9 +45,9 @@ fn multi(ops: &[(i32, Vec<u8>)]) -> Vec<u8> {
 /// Returns a session that has created `paths`.
 fn writer(address: SocketAddr, paths: &[&str]) -> Session {
     let mut session = Session::open(address);
-    paths
-        .iter()
-        .for_each(|path| _ = session.create(path, b"", 0).expect("a new node"));
+    for path in paths.iter() {
+        _ = session.create(path, b"", 0).expect("a new node");
+    }
     session
 }
 
@@ -88,9 +88,9 @@ fn a_replay_has_the_events_that_set_watches_gets_wrong() {
     other.delete("/again", -1).unwrap();
     other.create("/again", b"", 0).unwrap();
     other.delete("/both", -1).unwrap();
-    ["/two", "/one", "/one", "/tree/a"]
-        .iter()
-        .for_each(|path| _ = other.set(path, b"", -1).unwrap());
+    for path in ["/two", "/one", "/one", "/tree/a"].iter() {
+        _ = other.set(path, b"", -1).unwrap();
+    }
     let (live, _) = old.sync();
 
     let mut new = old.moved(server.address());
@@ -115,9 +115,9 @@ fn a_replay_has_the_events_that_set_watches_gets_wrong() {
     assert_eq!(metric(server.address(), "zk_resume_replayed_events_count"), 10);
 
     // One-shot watches that fired are consumed, and all others are live.
-    ["/one", "/again", "/quiet", "/kept", "/tree"]
-        .iter()
-        .for_each(|path| _ = other.set(path, b"", -1).unwrap());
+    for path in ["/one", "/again", "/quiet", "/kept", "/tree"].iter() {
+        _ = other.set(path, b"", -1).unwrap();
+    }
     assert_events(
         &new.sync().0,
         &[(CHANGED, "/quiet"), (CHANGED, "/kept"), (CHANGED, "/tree")],
@@ -224,7 +224,8 @@ fn recovered_replies_and_their_notifications_equal_the_live_ones_on_each_layout(
 #[test]
 fn only_listed_writes_of_the_session_after_the_given_zxid_are_answered() {
     let server = start(Settings::new());
-    let (mut old, mut other) = (Proxied::open(server.address()), Proxied::open(server.address()));
+    let mut old = Proxied::open(server.address());
+    let mut other = Proxied::open(server.address());
     let [early, listed, _] = ["/a", "/b", "/c"].map(|path| old.call(opcode::CREATE, &create(path, 0)));
     let foreign = ["/d", "/e", "/f", "/g"].map(|path| other.call(opcode::CREATE, &create(path, 0)).xid);
     let xids = [early.xid, listed.xid, foreign[3]];
@@ -257,7 +258,8 @@ fn replayed_events_are_filtered_by_the_acl_at_the_time_of_the_change() {
         ..Watches::default()
     };
     let after = old.watch(watches);
-    let (unreadable, readable) = (30, 31);
+    let unreadable = 30;
+    let readable = 31;
     for (path, perms) in [
         ("/a", unreadable),
         ("/a", readable),
@@ -284,20 +286,18 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
     let after = old.zxid;
     assert_eq!(old.replays_after, after);
     // A create's path is kept twice: in its reply and in its change.
-    (0..6).for_each(|_| {
+    for _ in 0..6 {
         _ = other
             .create(&format!("/busy/{}", "x".repeat(100_000)), b"", SEQUENTIAL)
             .unwrap()
-    });
+    }
     assert!((1..=1 << 20).contains(&metric(server.address(), "zk_result_buffer_bytes")));
 
-    let (none, busy) = (
-        Watches::default(),
-        Watches {
-            child: &["/busy"],
-            ..Watches::default()
-        },
-    );
+    let none = Watches::default();
+    let busy = Watches {
+        child: &["/busy"],
+        ..Watches::default()
+    };
     for (watches, xids) in [(busy, &[][..]), (none, &[1])] {
         let mut new = old.moved(server.address());
         assert_eq!(new.resume(after, watches, xids), Err(code::RUNTIME_INCONSISTENCY));

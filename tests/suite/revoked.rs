@@ -89,7 +89,8 @@ impl Drop for Responder {
 #[test]
 fn revoked_certificates_are_refused_as_by_zookeeper() {
     let authority = authority();
-    let (lists, responder) = (publish(authority.path("ca.crl")), free_address());
+    let lists = publish(authority.path("ca.crl"));
+    let responder = free_address();
     let by_list = format!("crlDistributionPoints=URI:http://{lists}/ca.crl");
     let by_responder = format!("authorityInfoAccess=OCSP;URI:http://{responder}/");
     for (name, extension) in [
@@ -142,9 +143,11 @@ fn revoked_certificates_are_refused_as_by_zookeeper() {
 #[test]
 fn crls_are_read_from_files_and_after_redirects() {
     let authority = authority();
-    let (list, pipe) = (authority.path("ca.crl"), authority.path("pipe"));
+    let list = authority.path("ca.crl");
+    let pipe = authority.path("pipe");
     command::run(Command::new("mkfifo").arg(&pipe), Duration::from_secs(60)).expect_success("mkfifo");
-    let (http, file) = (publish(list.clone()), format!("file://{}", list.display()));
+    let http = publish(list.clone());
+    let file = format!("file://{}", list.display());
     let cases = [
         ("file", file.clone(), true),
         (
@@ -170,7 +173,9 @@ fn crls_are_read_from_files_and_after_redirects() {
             &format!("crlDistributionPoints=URI:{address}"),
         );
     };
-    cases.iter().for_each(|(name, address, _)| issue(name, address));
+    for (name, address, _) in cases.iter() {
+        issue(name, address);
+    }
     issue("pipe", &format!("file://{}", pipe.display()));
     authority.revoke(&["revoked-file", "revoked-redirect"], &[]);
     for kind in [under_test(), Kind::ZooKeeper395] {
@@ -191,7 +196,8 @@ fn crls_are_read_from_files_and_after_redirects() {
 /// another certificate for the same key.
 #[test]
 fn revocation_is_checked_on_the_validated_path() {
-    let (root, middle) = (authority(), Authority::new());
+    let root = authority();
+    let middle = Authority::new();
     let list_of =
         |authority: &Authority| format!("crlDistributionPoints=URI:file:{}", authority.path("ca.crl").display());
     let key = middle.path("ca.key");
@@ -276,9 +282,9 @@ fn a_member_whose_certificate_was_revoked_cannot_join() {
         "{LOOPBACK}\ncrlDistributionPoints=URI:http://{}/",
         publish(authority.path("ca.crl"))
     );
-    ["server", "stolen"]
-        .iter()
-        .for_each(|name| authority.issue(name, &format!("/CN={name}"), &extensions));
+    for name in ["server", "stolen"].iter() {
+        authority.issue(name, &format!("/CN={name}"), &extensions);
+    }
     authority.revoke(&["stolen"], &[]);
     let more = ["sslQuorum", "ssl.quorum.crl"].map(|key| (key.to_owned(), "true".to_owned()));
     let lines = member_lines(&authority).into_iter().chain(more);
@@ -288,7 +294,9 @@ fn a_member_whose_certificate_was_revoked_cannot_join() {
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let stolen = authority.path("stolen.p12").display().to_string();
     ensemble.change_settings(2, |settings| settings.line("ssl.quorum.keyStore.location", stolen));
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_for_leader();
     ensemble.wait_for("a log line about the revocation", |ensemble| {
         ensemble

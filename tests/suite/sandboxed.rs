@@ -55,7 +55,8 @@ fn ringkeeper(sandbox: Sandbox, server: &Server, words: &str) -> Finished {
 /// Returns a server that has not run, with a zoo.cfg that has this value for `ringkeeper.runtime`.
 fn configured(sandbox: Sandbox, runtime: &str) -> Server {
     let server = Server::prepare(&ours(), auto(sandbox));
-    let (data_dir, address) = (server.data_dir(), server.address());
+    let data_dir = server.data_dir();
+    let address = server.address();
     let text = format!(
         "dataDir={}\nclientPort={}\nclientPortAddress={}\nadmin.enableServer=false\n{SETTING}={runtime}\n",
         data_dir.display(),
@@ -74,7 +75,8 @@ fn assert_chosen(server: &Server, driver: Driver, reason: &str) {
         "{}",
         server.log()
     );
-    let (log, chosen) = (server.log(), format!("driver={driver} reason="));
+    let log = server.log();
+    let chosen = format!("driver={driver} reason=");
     assert!(
         log.lines().any(|line| line.contains(&chosen) && line.contains(reason)),
         "{chosen}{reason} in\n{log}"
@@ -130,8 +132,9 @@ fn three_members_run_where_io_uring_is_blocked() {
         ensemble.restart(leader);
         let nodes = ensemble.check_equal().nodes;
         assert!(nodes.contains_key("/first") && nodes.contains_key("/second"));
-        (0..3)
-            .for_each(|index| assert_chosen(ensemble.member(index), Driver::Epoll, "the uring driver is unavailable"));
+        for index in 0..3 {
+            assert_chosen(ensemble.member(index), Driver::Epoll, "the uring driver is unavailable");
+        }
     }
 }
 
@@ -155,10 +158,13 @@ fn import_needs_no_io_uring() {
 #[test]
 fn backup_restore_and_repair_work_where_io_uring_is_blocked() {
     for io_uring in BLOCKED {
-        let (sandbox, admin) = (Sandbox::new(io_uring), free_address());
+        let sandbox = Sandbox::new(io_uring);
+        let admin = free_address();
         let mut server = Server::start(&ours(), auto(sandbox).admin_port(admin));
         let mut session = Session::open(server.address());
-        (0..100).for_each(|number| drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves")));
+        for number in 0..100 {
+            drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves"));
+        }
         ringkeeper(sandbox, &server, &format!("backup --server {admin} DIR/backups")).expect_success("backup");
         server.kill();
 
@@ -247,7 +253,8 @@ fn little_locked_memory_only_keeps_polling_executors_from_glommio() {
 #[test]
 fn many_executors_start_with_any_limit_on_locked_memory() {
     let cpus: Vec<usize> = tuning::Machine::read().cpus().iter().map(|cpu| cpu.id).collect();
-    let (first, last) = (cpus[0], cpus[cpus.len() - 1]);
+    let first = cpus[0];
+    let last = cpus[cpus.len() - 1];
     let layouts = [
         (format!("replica+serve={first}/log={last}"), 2),
         (format!("replica={first}/log={last}/serve={first}/serve={last}"), 4),

@@ -208,7 +208,9 @@ fn auth_to_local_maps_names_as_zookeeper_does() {
         let names = PrincipalMapping::new(rules);
         assert_eq!(names.is_ok(), answers.next() == Some("valid"), "{rules}");
         let Ok(mut names) = names else { continue };
-        (names.realm, names.removes_host, names.removes_realm) = (Some("OURS".to_owned()), true, true);
+        names.realm = Some("OURS".to_owned());
+        names.removes_host = true;
+        names.removes_realm = true;
         for principal in PRINCIPALS {
             let expected = match answers.next().expect("a line for each principal") {
                 "malformed" => None,
@@ -228,7 +230,8 @@ fn auth_to_local_maps_names_as_zookeeper_does() {
 /// Starts a server with these options in its login file, and returns the identity of each `user:password`.
 fn identities(settings: Settings, options: &str, logins: &[&str]) -> Vec<String> {
     let dir = TempDir::new().expect("a temporary directory can be made");
-    let (file, krb5) = (dir.path().join("server.conf"), dir.path().join("krb5.conf"));
+    let file = dir.path().join("server.conf");
+    let krb5 = dir.path().join("krb5.conf");
     fs::write(&file, format!("Server {{ {MODULE} {options}; }};")).expect("it is the test's directory");
     fs::write(&krb5, "[libdefaults]\n default_realm = OURS\n").expect("it is the test's directory");
     let settings = settings
@@ -572,7 +575,8 @@ fn a_new_members_ticket_is_accepted_immediately() {
 #[test]
 fn members_authenticate_with_passwords() {
     let dir = TempDir::new().expect("a temporary directory can be made");
-    let (right, wrong) = (members_file(&dir, "right"), members_file(&dir, "wrong"));
+    let right = members_file(&dir, "right");
+    let wrong = members_file(&dir, "wrong");
     let mut settings = ensemble::Settings::new()
         .property("java.security.auth.login.config", right.display())
         .property("zookeeper.fips-mode", false);

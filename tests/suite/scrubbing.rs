@@ -45,11 +45,11 @@ fn eager(settings: Settings) -> Settings {
 }
 
 fn fill(session: &mut Session) {
-    (0..NODES).for_each(|number| {
+    for number in 0..NODES {
         _ = session
             .create(&format!("/node{number:02}"), &VALUE, 0)
             .expect("it serves")
-    });
+    }
 }
 
 fn start_filled(settings: Settings) -> (Server, Session) {
@@ -160,7 +160,9 @@ fn files_that_are_purged_during_a_pass_are_not_reported() {
     let mut session = long_session(server.address());
     session.create("/a", b"", 0).expect("it serves");
     until("passes and purges have overlapped", || {
-        (0..10).for_each(|_| _ = session.set("/a", &VALUE, -1).expect("it serves"));
+        for _ in 0..10 {
+            _ = session.set("/a", &VALUE, -1).expect("it serves");
+        }
         metric(server.address(), "zk_scrub_bytes_count") > 6 << 20 && server.log().matches("log purged").count() >= 5
     });
     wait_for_a_pass(&server);

@@ -79,7 +79,9 @@ fn append(server: &Server, lines: &str) {
 fn the_unit_restarts_the_server_only_if_that_can_help() {
     let mut server = start();
     let mut session = Session::open(server.address());
-    (0..100).for_each(|number| drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves")));
+    for number in 0..100 {
+        drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves"));
+    }
     server.kill();
     let unit = Unit::of(&server);
 
@@ -111,10 +113,8 @@ fn a_reload_fails_if_the_file_is_invalid() {
     server.wait_for_log("maxClientCnxns: 77");
 
     // The server ignores these settings until its next start, which would fail.
-    let (valid, missing) = (
-        fs::read(server.config_path()).unwrap(),
-        server.directory().join("none/audit"),
-    );
+    let valid = fs::read(server.config_path()).unwrap();
+    let missing = server.directory().join("none/audit");
     for (lines, code, error) in [
         ("ringkeeper.layout=serve=999".to_owned(), 2, "ringkeeper.layout"),
         (
@@ -160,7 +160,8 @@ fn a_reload_fails_if_the_file_is_invalid() {
 #[test]
 fn lines_in_the_journal_have_a_priority_and_no_timestamp() {
     let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
-    let (journal, missing) = (folder.path().join("journal"), folder.path().join("missing.cfg"));
+    let journal = folder.path().join("journal");
+    let missing = folder.path().join("missing.cfg");
     // A file stands for the connection to the journal. Each command warns about -Xmx, and then fails.
     let starts = |words: &[&str], inode_offset: u64| {
         let file = File::create(&journal).unwrap();
@@ -196,12 +197,11 @@ fn the_server_and_its_tools_work_where_sys_and_proc_are_unreadable() {
         let script = format!("for dir in {hidden}; do mount -t tmpfs -o mode=000 none $dir || exit; done");
         let host = Namespace::hold(namespace::Kind::Mount, &script, &[]);
         let sandbox = Sandbox::new(IoUring::Allowed).memlock_kib(1024);
-        let (folder, address, admin) = (
-            TempDir::with_prefix("ringkeeper-test-").unwrap(),
-            free_address(),
-            free_address(),
-        );
-        let (zoo_cfg, log) = (folder.path().join("zoo.cfg"), folder.path().join("log"));
+        let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
+        let address = free_address();
+        let admin = free_address();
+        let zoo_cfg = folder.path().join("zoo.cfg");
+        let log = folder.path().join("log");
         let text = format!(
             "dataDir={}/data\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.serverPort={}\n\
              4lw.commands.whitelist=*\nringkeeper.layout={layout}\n",

@@ -297,10 +297,12 @@ fn interfering_relay(place: &Place, opcode: i32) -> String {
 /// Relays connections to the server, and passes each request and its opcode to `on_request`. Returns its address.
 fn relay(place: &Place, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'static) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let (address, server) = (listener.local_addr().expect("it is bound"), place.server.address());
+    let address = listener.local_addr().expect("it is bound");
+    let server = place.server.address();
     let mut relay = move |mut client: TcpStream| -> io::Result<()> {
         let mut upstream = TcpStream::connect(server)?;
-        let (mut replies, mut back) = (upstream.try_clone()?, client.try_clone()?);
+        let mut replies = upstream.try_clone()?;
+        let mut back = client.try_clone()?;
         back.set_nodelay(true)?;
         thread::spawn(move || io::copy(&mut replies, &mut back).and_then(|_| back.shutdown(Shutdown::Both)));
         loop {
@@ -313,10 +315,9 @@ fn relay(place: &Place, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'sta
         }
     };
     thread::spawn(move || {
-        listener
-            .incoming()
-            .map_while(Result::ok)
-            .for_each(|client| drop(relay(client)))
+        for client in listener.incoming().map_while(Result::ok) {
+            drop(relay(client));
+        }
     });
     address.to_string()
 }

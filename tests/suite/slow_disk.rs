@@ -84,10 +84,8 @@ fn the_replica_does_not_wait_for_a_slow_disk_during_a_snapshot_and_a_purge() {
     let leader = ensemble.wait_for_leader();
     let mut session = ensemble.session(leader);
     let process = ensemble.member(leader).process_id().expect("it runs");
-    let (replica, trace) = (
-        replica_thread(process),
-        ensemble.member(leader).directory().join("trace"),
-    );
+    let replica = replica_thread(process);
+    let trace = ensemble.member(leader).directory().join("trace");
     let _slow = SlowDisk::attach(process, &trace);
     session.create("/node", b"", 0).expect("it serves");
     // A snapshot starts only after the purge that follows the previous one.

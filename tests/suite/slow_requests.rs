@@ -34,7 +34,9 @@ fn a_slow_write_is_logged_with_its_stage_times() {
         session.send(opcode::EXISTS, &Writer::new().string(PATH).byte(0).done());
         sleep(STALL);
         drop(stall);
-        (0..2).for_each(|_| drop(session.receive_reply().expect("it was only slow")));
+        for _ in 0..2 {
+            drop(session.receive_reply().expect("it was only slow"));
+        }
         // On a busy machine the read may arrive after the stall has ended, so retry.
         let log = server.log();
         log.contains("slow write op=\"SETD\"") && log.contains("slow read")

@@ -86,7 +86,9 @@ fn small_writes_do_not_write_large_data_again_and_again() {
     }
     assert_eq!(newest(&server), settled, "a few KiB of log must not trigger a snapshot");
     // More snapshots are written once there is enough new log. Without purging, these would exceed the bound.
-    (0..TIMES_THE_DATA).for_each(|_| write_until_snapshot(&server, &mut session));
+    for _ in 0..TIMES_THE_DATA {
+        write_until_snapshot(&server, &mut session);
+    }
     let bound = TIMES_THE_DATA * (NODES * LEN) as u64 + SEGMENTS;
     // A snapshot that started late has a longer log, which is kept until later snapshots replace it.
     until("old files are purged", || {

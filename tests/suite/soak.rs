@@ -52,7 +52,8 @@ fn leaks_cost_no_member_its_memory_and_no_other_client_its_lock() {
     let rounds = number("RINGKEEPER_SOAK_ROUNDS", 1) as usize;
     let peaks_mib = thread::scope(|scope| {
         let (running, ended) = channel();
-        let (ensemble, owner) = (&ensemble, &mut owner);
+        let ensemble = &ensemble;
+        let owner = &mut owner;
         let watching = scope.spawn(move || behave(ensemble, owner, &ended));
         for round in 0..rounds {
             let member = ensemble.member((leader + round) % 3);
@@ -128,7 +129,8 @@ fn ringkeeper(member: &Server, words: &[&str]) -> Finished {
 
 /// Creates children of one znode until the data limit refuses them. Then writes more than the volume holds, and cleans up.
 fn leak_znodes(member: &Server, name_len: usize, value_len: usize, batch: usize) {
-    let (mut session, value) = (Session::open(member.address()), vec![7; value_len]);
+    let mut session = Session::open(member.address());
+    let value = vec![7; value_len];
     session
         .create("/leak", &vec![7; LARGE], 0)
         .expect("the last leak is gone");
@@ -182,10 +184,8 @@ fn leak_watches(member: &Server) {
         (0..BATCH).all(|_| session.receive_reply().is_ok_and(|reply| reply.err == code::NO_NODE))
     };
     assert!(!(0..4000).all(&mut watch_batch), "two million watches were accepted");
-    let (log, id) = (
-        member.wait_for_log("closing the connection with the most watches"),
-        session.id(),
-    );
+    let log = member.wait_for_log("closing the connection with the most watches");
+    let id = session.id();
     assert!(
         log.lines()
             .any(|line| line.contains("near their memory limit") && line.contains(&format!("0x{id:x}")))

@@ -51,10 +51,8 @@ fn one_member_is_enough_to_find_all_even_without_a_leader() {
         .map(|host| SocketAddr::from(([127, 0, 0, host], port)))
         .collect();
     let line = |index: usize| {
-        let (quorum, election) = (
-            ensemble.quorum_address(index).port(),
-            ensemble.election_address(index).port(),
-        );
+        let quorum = ensemble.quorum_address(index).port();
+        let election = ensemble.election_address(index).port();
         format!("{}:{quorum}:{election}", all[index].ip())
     };
     let lines = [0, 1, 2].map(line);
@@ -80,13 +78,17 @@ fn one_member_is_enough_to_find_all_even_without_a_leader() {
     };
     ensemble.spawn(0);
     check_without_leader(&ensemble);
-    (1..3).for_each(|index| ensemble.spawn(index));
+    for index in 1..3 {
+        ensemble.spawn(index);
+    }
     let rows = ensemble.wait_for("success", |_| {
         let (finished, rows) = status(&all[1..2], &["--all"]);
         finished.status.success().then_some(rows)
     });
     assert_eq!(addresses(&rows), all);
-    (1..3).for_each(|index| ensemble.kill(index));
+    for index in 1..3 {
+        ensemble.kill(index);
+    }
     check_without_leader(&ensemble);
 }
 
@@ -101,7 +103,8 @@ fn a_removed_member_is_not_a_follower_and_a_protected_list_needs_credentials() {
     assert_eq!(addresses(&status(&all, &["--all"]).1), all);
 
     let removed = (ensemble.wait_for_leader() + 1) % 3;
-    let (server, id) = (all[removed].to_string(), (removed + 1).to_string());
+    let server = all[removed].to_string();
+    let id = (removed + 1).to_string();
     let as_super = |words: &[&str]| {
         ringkeeper(
             &[&words[..1], &["--server", &server, "--auth", SUPER_AUTH], &words[1..]].concat(),

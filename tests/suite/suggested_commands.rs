@@ -169,7 +169,8 @@ fn a_profile_quotes_paths_for_shells_and_systemd() {
     fs::create_dir(&home).expect("ours");
     let program = home.join("ring keeper");
     install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &program);
-    let (zoo_cfg, target) = (zoo_cfg(&home, &home.join("data")), home.join("profile"));
+    let zoo_cfg = zoo_cfg(&home, &home.join("data"));
+    let target = home.join("profile");
     let mut tune = Command::new(&program);
     let said = run(
         tune.args(["tune", "-Da=$b", "--write"]).arg(&target).arg(&zoo_cfg),

@@ -37,7 +37,8 @@ fn files(extensions: &[&str]) -> BTreeMap<String, String> {
     let mut folders = vec![root()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).expect("the checkout is readable").flatten() {
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            let path = entry.path();
+            let name = entry.file_name().to_string_lossy().into_owned();
             if path.is_dir() {
                 if !SKIPPED.contains(&name.as_str()) {
                     folders.push(path);

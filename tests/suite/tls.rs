@@ -405,7 +405,9 @@ fn our_commands_connect_over_tls() {
         let secure = free_address();
         let _server = Server::start(&kind, common.clone().line("secureClientPort", secure.port()));
         let file = |name: &str| authority.path(name).display().to_string();
-        let (trusted, alice, servers) = (file("ca.pem"), file("alice.pem"), secure.to_string());
+        let trusted = file("ca.pem");
+        let alice = file("alice.pem");
+        let servers = secure.to_string();
         let ask = |more: &[&str]| ringkeeper(&[&["cli", "--server", &servers, "--tls"], more].concat(), None);
         let said = ask(&[&trusted, "--tls-key", &alice, "whoami"])
             .expect_success("cli")
@@ -533,7 +535,8 @@ fn tls_can_be_enabled_in_a_running_ensemble() {
 /// certificates must contain their address.
 #[test]
 fn authorities_may_share_a_name_and_client_addresses_are_verified() {
-    let (authority, other) = (authority(), Authority::new());
+    let authority = authority();
+    let other = Authority::new();
     other.issue("carol", "/CN=carol", "subjectAltName=IP:127.0.0.1");
     authority.issue("dave", "/CN=dave", "subjectAltName=IP:127.0.0.1");
     for ending in ["key", "crt"] {
@@ -587,7 +590,9 @@ fn a_members_certificate_must_match_its_host() {
     ensemble.change_settings(2, |settings| {
         settings.line("ssl.quorum.keyStore.location", store("elsewhere.p12"))
     });
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_for_leader();
     let ports = (0..2).flat_map(|index| [ensemble.quorum_address(index), ensemble.election_address(index)]);
     let _silent: Vec<TcpStream> = ports
@@ -644,7 +649,9 @@ fn members_verify_host_names_by_default() {
                 .then_some(())
         });
     };
-    (0..2).for_each(|index| ensemble.spawn(index));
+    for index in 0..2 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_for_leader();
     present(&mut ensemble, "alice");
     expect_refused(&ensemble, "CN=alice");
@@ -657,7 +664,9 @@ fn members_verify_host_names_by_default() {
     // The members are listed by address, so only reverse DNS leads to this name.
     present(&mut ensemble, "by-name");
     ensemble.wait_for_agreement();
-    (0..3).for_each(|index| ensemble.kill(index));
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
     for index in 0..3 {
         ensemble.change_settings(index, |settings| {
             settings.line("ssl.quorum.allowReverseDnsLookup", false)
@@ -672,7 +681,9 @@ fn members_verify_host_names_by_default() {
         "{}",
         ensemble.logs()
     );
-    (0..3).for_each(|index| ensemble.kill(index));
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
     for index in 0..3 {
         ensemble.change_settings(index, |settings| {
             settings.line("ssl.quorum.hostnameVerification", false)
@@ -703,7 +714,9 @@ fn members_share_a_keytool_key_with_zookeeper() {
             });
         }
         // ZooKeeper leads the first member. The third joins later, so both kinds dial and both accept.
-        (0..2).for_each(|index| ensemble.spawn(index));
+        for index in 0..2 {
+            ensemble.spawn(index);
+        }
         ensemble.wait_for_leader();
         ensemble.spawn(2);
         ensemble.wait_for_agreement();
@@ -715,7 +728,8 @@ fn expiry_metrics_follow_the_stores() {
     const DAY: f64 = 86_400.0;
     let authority = authority();
     self_sign(&authority, "renewed", LOOPBACK, 90);
-    let (operators, (settings, _)) = (free_address(), settings(&authority));
+    let operators = free_address();
+    let (settings, _) = settings(&authority);
     let server = Server::start(&under_test(), settings.admin_port(operators));
     let days = |text: &str, start: &str| {
         let (_, value) = text

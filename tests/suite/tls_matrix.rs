@@ -48,7 +48,8 @@ impl<'c> Case<'c> {
             panic!("not a case: {line}")
         };
         let format = usize::from(role != "client" && !name.ends_with(".pem"));
-        let (mut client, mut stores) = ("P-256", DEFAULTS[format]);
+        let mut client = "P-256";
+        let mut stores = DEFAULTS[format];
         match role {
             "client" => client = name,
             "keyStore" => stores[0] = (name, password),
@@ -77,10 +78,8 @@ struct Subject<'d> {
 
 impl<'d> Subject<'d> {
     fn start(kind: &Kind, files: &'d Path, format: usize) -> Self {
-        let (stores, secure) = (
-            TempDir::new().expect("a temporary directory can be made"),
-            free_address(),
-        );
+        let stores = TempDir::new().expect("a temporary directory can be made");
+        let secure = free_address();
         let mut settings = Settings::new()
             .line(
                 "serverCnxnFactory",
@@ -161,7 +160,8 @@ fn mismatches_of_zookeeper(files: &Path, cases: &[Case<'_>]) -> Vec<String> {
 
 fn mismatches_of_ringkeeper<'c>(files: &Path, cases: &[Case<'c>]) -> Vec<String> {
     let mut subject = Subject::start(&under_test(), files, 0);
-    let (mut installed, mut is_running) = (DEFAULTS[0], true);
+    let mut installed = DEFAULTS[0];
+    let mut is_running = true;
     let mismatch = |case: &Case<'c>| {
         if case.stores != installed {
             subject.server.kill();

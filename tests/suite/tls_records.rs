@@ -52,7 +52,8 @@ fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) 
             (sequence, ConnectionTrafficSecrets::Aes128Gcm { key, iv }) => (sequence, key, iv),
             _ => panic!("no other cipher was offered"),
         });
-    let (mut encrypter, mut decrypter) = (cipher.encrypter(key, iv), cipher.decrypter(their_key, their_iv));
+    let mut encrypter = cipher.encrypter(key, iv);
+    let mut decrypter = cipher.decrypter(their_key, their_iv);
     let version = ProtocolVersion::TLSv1_2;
     let sent = records
         .iter()
@@ -69,7 +70,8 @@ fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) 
     let _ = socket
         .write_all(&sent.collect::<Vec<u8>>())
         .and_then(|()| socket.shutdown(Shutdown::Write));
-    let (mut header, mut answer) = ([0; 5], Vec::new());
+    let mut header = [0; 5];
+    let mut answer = Vec::new();
     while socket.read_exact(&mut header).is_ok() {
         let mut body = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
         socket.read_exact(&mut body).expect("a short record comes whole");

@@ -104,7 +104,8 @@ fn tune_writes_its_profile_and_overwrites_only_on_request() {
 #[test]
 fn the_unit_may_write_the_audit_log() {
     let (folder, zoo_cfg) = configured();
-    let (target, logs) = (folder.path().join("profile"), folder.path().join("logs"));
+    let target = folder.path().join("profile");
+    let logs = folder.path().join("logs");
     let file = format!("-Dringkeeper.audit.file={}/audit.log", logs.display());
     let words = [
         "-Dzookeeper.audit.enable=true",

@@ -28,7 +28,8 @@ fn run_in(folder: &Path, words: &str, file: &str) -> Finished {
 
 /// Checks that the command rejects the file `name` in UTF-16 and an endless file, and also Latin-1 if `is_strict`.
 fn check_rejections(folder: &Path, words: &str, name: &str, is_strict: bool) {
-    let (path, text) = (folder.join(name), format!("{MARK}first line\n"));
+    let path = folder.join(name);
+    let text = format!("{MARK}first line\n");
     let rejects = |cause: &str| {
         let ended = run_in(folder, words, name);
         assert!(
@@ -53,7 +54,8 @@ fn check_rejections(folder: &Path, words: &str, name: &str, is_strict: bool) {
 
 #[test]
 fn other_encodings_and_endless_files_are_rejected_with_the_cause() {
-    let (authority, nowhere) = (Authority::new(), free_address());
+    let authority = Authority::new();
+    let nowhere = free_address();
     let folder = &authority.path("");
     fs::write(folder.join("zoo.cfg"), "dataDir=.\nclientPort=2181").unwrap();
     let secure = "check-config zoo.cfg -DsecureClientPort=2281 -Dzookeeper.ssl.keyStore.location";
@@ -97,7 +99,8 @@ fn other_encodings_and_endless_files_are_rejected_with_the_cause() {
 
 #[test]
 fn a_byte_order_mark_is_ignored() {
-    let (authority, secure) = (Authority::new(), free_address());
+    let authority = Authority::new();
+    let secure = free_address();
     authority.issue("server", "/CN=server", LOOPBACK);
     let folder = &authority.path("");
     let save = |name: &str, text: &str| {

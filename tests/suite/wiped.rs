@@ -19,8 +19,12 @@ fn with_two_wiped(settings: Settings) -> Ensemble {
     ensemble.wait_for_leader();
     let mut session = ensemble.session(0);
     assert_eq!(session.create("/kept", b"data", 0).as_deref(), Ok("/kept"));
-    (0..2).for_each(|index| ensemble.kill(index));
-    [1, 2].iter().for_each(|index| ensemble.wipe(*index));
+    for index in 0..2 {
+        ensemble.kill(index);
+    }
+    for index in [1, 2].iter() {
+        ensemble.wipe(*index);
+    }
     ensemble
 }
 
@@ -33,7 +37,9 @@ fn has_kept(ensemble: &Ensemble, index: usize) -> bool {
 #[test]
 fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     let mut ensemble = with_two_wiped(Settings::new());
-    [1, 2].iter().for_each(|index| ensemble.spawn(*index));
+    for index in [1, 2].iter() {
+        ensemble.spawn(*index);
+    }
     ensemble.wait_for_leader();
     ensemble.spawn(0);
     assert_eq!(
@@ -58,7 +64,9 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     ensemble.wait_for("the election port", |ensemble| {
         (starts(ensemble) > before).then_some(())
     });
-    [1, 2].iter().for_each(|index| ensemble.spawn(*index));
+    for index in [1, 2].iter() {
+        ensemble.spawn(*index);
+    }
     ensemble.wait_until_all_serve();
     assert!((0..3).all(|index| has_kept(&ensemble, index)));
 }

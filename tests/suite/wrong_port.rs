@@ -68,7 +68,8 @@ struct Running {
 impl Running {
     fn start(command: &str, address: SocketAddr, options: &str) -> Running {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-        let (host, port) = (address.ip().to_string(), address.port().to_string());
+        let host = address.ip().to_string();
+        let port = address.port().to_string();
         let settings = format!(
             "dataDir=.\nclientPortAddress={host}\nclientPort={}\n",
             free_address().port()
@@ -189,7 +190,8 @@ fn recovering_balancer(server: SocketAddr) -> SocketAddr {
 
 #[test]
 fn a_closed_connection_does_not_end_the_retries() {
-    let (server, authority) = (start(Settings::new()), tls::authority());
+    let server = start(Settings::new());
+    let authority = tls::authority();
     let deadline = Instant::now() + LIMIT;
     // On a slow machine, the command can time out before the balancer has recovered.
     while let Some(problem) =
@@ -213,7 +215,8 @@ fn a_closed_connection_does_not_end_the_retries() {
 fn status_all_gives_only_advice_that_works() {
     let authority = tls::authority();
     let (settings, secure) = tls::settings(&authority);
-    let (_server, secure) = (start(settings), secure.to_string());
+    let _server = start(settings);
+    let secure = secure.to_string();
     let plain = ringkeeper(&["status", "--all", "--server", &secure], None);
     assert!(
         plain.stdout.lines().next().is_some_and(|head| head.len() < 100) && plain.stderr.is_empty(),
@@ -256,7 +259,8 @@ fn the_tables_have_every_command() {
 
 #[test]
 fn another_port_of_the_server_is_named() {
-    let (admin, metrics) = (free_address(), free_address());
+    let admin = free_address();
+    let metrics = free_address();
     let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
     let settings = Settings::new()
         .admin_port(admin)
@@ -315,7 +319,9 @@ fn another_service_is_named() {
 #[test]
 fn a_missing_or_needless_tls_option_is_named() {
     let authority = tls::authority();
-    let ((settings, secure), https, http) = (tls::settings(&authority), free_address(), free_address());
+    let (settings, secure) = tls::settings(&authority);
+    let https = free_address();
+    let http = free_address();
     let settings = settings.admin_port(https).line("admin.forceHttps", true);
     let lines = authority.settings("ssl.quorum.", "server");
     let _with_tls = start(lines.fold(settings, |settings, (key, value)| settings.line(&key, value)));

@@ -77,7 +77,8 @@ fn zkcli_prints_the_same_as_against_zookeeper() {
     // zkCli reads commands from its standard input when that is not a terminal.
     let script = server.directory().join("script");
     fs::copy(testdata("zkcli.txt"), &script).expect("our own directory is writable");
-    let (out, err) = (server.directory().join("out"), server.directory().join("err"));
+    let out = server.directory().join("out");
+    let err = server.directory().join("err");
     let create = |path: &Path| File::create(path).expect("our own directory is writable");
     let mut child = zkcli(&server)
         .stdin(File::open(&script).expect("just copied"))

@@ -29,7 +29,8 @@ fn start(registry: Registry<'_>, machine: &Machine, layout: &str) -> (Vec<usize>
 
 #[test]
 fn servers_take_different_cores_until_too_few_remain() {
-    let (prefix, machine) = (prefix("in-turn"), Machine::uniform(10));
+    let prefix = prefix("in-turn");
+    let machine = Machine::uniform(10);
     let [first, second, third] = [(); 3].map(|()| start(registry(&prefix), &machine, "auto"));
     assert_eq!(
         [&first.0[..], &second.0, &third.0],
@@ -40,7 +41,8 @@ fn servers_take_different_cores_until_too_few_remain() {
 
 #[test]
 fn released_cores_are_used_again() {
-    let (prefix, machine) = (prefix("released"), Machine::uniform(4));
+    let prefix = prefix("released");
+    let machine = Machine::uniform(4);
     let (cpus, claims) = start(registry(&prefix), &machine, "auto");
     assert_eq!(claims.sockets.len(), 4);
     drop(claims);
@@ -54,7 +56,9 @@ fn released_cores_are_used_again() {
 
 #[test]
 fn servers_that_start_together_get_whole_disjoint_sets() {
-    let (prefix, machine, barrier) = (prefix("together"), Machine::uniform(16), Barrier::new(6));
+    let prefix = prefix("together");
+    let machine = Machine::uniform(16);
+    let barrier = Barrier::new(6);
     let started: Vec<_> = thread::scope(|scope| {
         let server = || {
             barrier.wait();
@@ -113,7 +117,8 @@ fn a_claim_covers_both_threads_of_a_core() {
 
 #[test]
 fn an_explicit_layout_claims_its_cores_and_keeps_contested_ones() {
-    let (prefix, machine) = (prefix("explicit"), Machine::uniform(8));
+    let prefix = prefix("explicit");
+    let machine = Machine::uniform(8);
     let explicit = start(registry(&prefix), &machine, "replica+link=1/log=1/serve=3");
     assert_eq!(
         explicit.1.contested_cpus(),
@@ -141,7 +146,8 @@ fn a_small_host_has_no_claims() {
 #[test]
 fn a_server_that_cannot_create_claims_starts_unpinned() {
     // A name that is too long for a socket address makes every bind fail.
-    let (prefix, machine) = ("x".repeat(200), Machine::uniform(64));
+    let prefix = "x".repeat(200);
+    let machine = Machine::uniform(64);
     assert_eq!(start(registry(&prefix), &machine, "auto").0, [] as [usize; 0]);
 }
 

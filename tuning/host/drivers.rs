@@ -115,7 +115,8 @@ fn kernel_version(release: &str) -> Option<(u32, u32)> {
 }
 
 fn check_memlock(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> {
-    let (allowed, executors) = (host.memlock_bytes?, executors_on(Driver::Glommio, needs) as u64);
+    let allowed = host.memlock_bytes?;
+    let executors = executors_on(Driver::Glommio, needs) as u64;
     let charged = kernel_version(&host.kernel).is_some_and(|version| version < KERNEL_RINGS_UNCHARGED);
     let needed = MEMLOCK_MIN_BYTES * if charged { executors } else { executors.min(1) };
     let wrong = format!(

@@ -305,7 +305,8 @@ fn directory(configured: impl Into<PathBuf>) -> Directory {
 #[test]
 fn missing_directories_are_checked_through_their_parent() {
     let root = tempfile::tempdir().unwrap();
-    let (file, link) = (root.path().join("file"), root.path().join("link"));
+    let file = root.path().join("file");
+    let link = root.path().join("link");
     fs::write(&file, "").unwrap();
     symlink("nowhere", &link).unwrap();
     assert_eq!(directory(root.path()).problem(true), None);

@@ -23,7 +23,8 @@ pub(super) fn evaluate(setup: &Setup, machine: &Machine, plan: &Plan) -> Vec<Kno
 }
 
 fn quota(machine: &Machine) -> Knob {
-    let (allowed, usable) = (machine.cpus().len(), machine.usable_cpus());
+    let allowed = machine.cpus().len();
+    let usable = machine.usable_cpus();
     if !machine.limited_by_quota() {
         return Knob::right("CPU quota", format!("none below the {allowed} CPUs allowed"));
     }

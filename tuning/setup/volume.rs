@@ -93,7 +93,9 @@ fn parse_mount(line: &str) -> Option<Mount> {
     let (before, after) = line.split_once(" - ")?;
     let before: Vec<&str> = before.split(' ').collect();
     let mut after = after.splitn(3, ' ');
-    let (kind, source, super_options) = (after.next()?, after.next()?, after.next()?);
+    let kind = after.next()?;
+    let source = after.next()?;
+    let super_options = after.next()?;
     let options = before.get(5)?.split(',').chain(super_options.split(','));
     Some(Mount {
         point: PathBuf::from(unescaped(before.get(4)?)),

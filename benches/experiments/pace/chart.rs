@@ -30,7 +30,8 @@ pub fn svg(results: &[Results]) -> Option<String> {
         .collect();
     let program = sizes.first()?.1.0.program.name();
     let height = HEADER_HEIGHT + sizes.len() * PANEL_HEIGHT + FOOTER_HEIGHT;
-    let ([ours, theirs], footer_y) = (COLOURS, height - 8);
+    let [ours, theirs] = COLOURS;
+    let footer_y = height - 8;
     let mut svg = format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}"
  role="img" font-family="Helvetica, Arial, sans-serif" font-size="14" fill="{TEXT_COLOUR}">
@@ -62,7 +63,8 @@ fn panel(title: &str, rows: [&Row; 2], quantile: Quantile) -> String {
     let highest_ms = (0..COLUMNS.len()).flat_map(pair).fold(0.0, f64::max);
     let mut svg = format!("<text y=\"16\" font-weight=\"bold\">{title}</text>\n");
     for (at, column) in COLUMNS.iter().enumerate() {
-        let (middle, y) = (at * GROUP_WIDTH + GROUP_WIDTH / 2, AXIS_Y + 19.0);
+        let middle = at * GROUP_WIDTH + GROUP_WIDTH / 2;
+        let y = AXIS_Y + 19.0;
         for ((ms, x), colour) in pair(at)
             .into_iter()
             .zip([middle - BAR_WIDTH - 1, middle + 1])
@@ -80,7 +82,9 @@ fn panel(title: &str, rows: [&Row; 2], quantile: Quantile) -> String {
 }
 
 fn bar(x: usize, height: f64, ms: f64, colour: &str) -> String {
-    let (top, label_x, label_y) = (AXIS_Y - height, x + BAR_WIDTH / 2, AXIS_Y - height - 5.0);
+    let top = AXIS_Y - height;
+    let label_x = x + BAR_WIDTH / 2;
+    let label_y = AXIS_Y - height - 5.0;
     // Three digits fit above a bar.
     let decimals = usize::from(ms < 10.0) + usize::from(ms < 100.0);
     format!(

@@ -147,7 +147,8 @@ impl Results {
 
 impl Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (floor, zookeeper) = (&self.rows[0], self.zookeeper());
+        let floor = &self.rows[0];
+        let zookeeper = self.zookeeper();
         header(f, "p50, µs (multiple of the floor)", Some("System calls per write"))?;
         for row in &self.rows {
             let calls = row.system_calls.map_or("-".to_owned(), |calls| format!("{calls:.1}"));
@@ -250,7 +251,9 @@ pub(super) mod tests {
             ),
             row(Program::ZooKeeper395, [220.0, 1_200.0, 960.0], 10.0, None),
         ];
-        rows[2].samples[4].iter_mut().for_each(|sample| sample.p50_us *= 2.0);
+        for sample in rows[2].samples[4].iter_mut() {
+            sample.p50_us *= 2.0;
+        }
         Results { members: 3, rows }
     }
 

@@ -44,7 +44,8 @@ impl<'a> WriteOp<'a> {
     /// # Errors
     /// If `op` is not a write, or `body` is not its record.
     pub fn decode_all(op: KeeperOp, body: &'a [u8]) -> Result<Vec<WriteOp<'a>>, DecodeError> {
-        let (mut reader, mut writes) = (Reader::new(body), Vec::new());
+        let mut reader = Reader::new(body);
+        let mut writes = Vec::new();
         if op != KeeperOp::Multi {
             return Ok(vec![WriteOp::decode(op.to_wire(), &mut reader)?]);
         }
@@ -96,7 +97,8 @@ impl<'a> WriteOp<'a> {
 /// Returns the record or the error code that answers the write in `body`. `record` is ZooKeeper's reply for its transaction.
 /// Returns `None` if the two do not belong together.
 pub fn translate_reply(op: KeeperOp, body: &[u8], record: &[u8]) -> Option<Result<Vec<u8>, i32>> {
-    let (writes, MultiResponse { results }) = (WriteOp::decode_all(op, body).ok()?, decode(record).ok()?);
+    let writes = WriteOp::decode_all(op, body).ok()?;
+    let MultiResponse { results } = decode(record).ok()?;
     let is_multi = op == KeeperOp::Multi;
     if let Some(MultiResult::Error(code)) = results.first() {
         return Some(if is_multi { Ok(record.to_vec()) } else { Err(*code) });

@@ -180,7 +180,9 @@ impl Decoder {
     }
 
     fn advance(&mut self, stage: Stage, at: usize, len: usize) {
-        (self.stage, self.at, self.needed_len) = (stage, at, at + len);
+        self.stage = stage;
+        self.at = at;
+        self.needed_len = at + len;
     }
 
     /// Validates a length. Returns `None` for null.
@@ -235,8 +237,10 @@ fn int_at(bytes: &[u8], at: usize) -> i32 {
 pub fn fuzz_quorum(bytes: &[u8]) {
     let limits = Limits::from_settings(4096, None);
     let whole = Bytes::copy_from_slice(bytes);
-    let (mut all, mut pieces) = (Decoder::new(limits), Decoder::new(limits));
-    let (mut start, mut end) = (0, 0);
+    let mut all = Decoder::new(limits);
+    let mut pieces = Decoder::new(limits);
+    let mut start = 0;
+    let mut end = 0;
     loop {
         let packet = all.decode_shared(&whole.slice(start..));
         let piecewise = loop {

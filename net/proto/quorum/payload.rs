@@ -268,7 +268,9 @@ impl RequestData {
     /// If the header is truncated.
     pub fn decode(data: &Bytes) -> Result<RequestData, DecodeError> {
         let mut reader = Reader::new(data);
-        let (session, cxid, opcode) = (reader.i64()?, reader.i32()?, reader.i32()?);
+        let session = reader.i64()?;
+        let cxid = reader.i32()?;
+        let opcode = reader.i32()?;
         Ok(RequestData {
             session,
             cxid,
@@ -330,9 +332,9 @@ pub(super) fn fuzz_payload(packet: &RawPacket) {
     }
     out.clear();
     if let Ok(touched) = decode_touched(data) {
-        touched
-            .iter()
-            .for_each(|(session, timeout_ms)| encode_touched(*session, *timeout_ms, &mut out));
+        for (session, timeout_ms) in touched.iter() {
+            encode_touched(*session, *timeout_ms, &mut out);
+        }
         assert_eq!(out, **data);
     }
     out.clear();

@@ -37,7 +37,9 @@ fn packets_are_reassembled_from_any_split() {
     let stream: Vec<u8> = packets().into_iter().flat_map(|(_, bytes)| bytes).collect();
     let expected: Vec<RawPacket> = packets().iter().map(|(_, bytes)| decoded(bytes)).collect();
     for step in [1, 3, 16, 17, 100, stream.len()] {
-        let (mut decoder, mut buffer, mut seen) = (Decoder::new(limits()), Vec::new(), Vec::new());
+        let mut decoder = Decoder::new(limits());
+        let mut buffer = Vec::new();
+        let mut seen = Vec::new();
         for piece in stream.chunks(step) {
             buffer.extend_from_slice(piece);
             while let Some((packet, len)) = decoder.decode(&buffer).unwrap() {
@@ -126,7 +128,8 @@ fn the_limit_applies_to_all_identities_together() {
 
 #[test]
 fn learner_info_has_a_sid_and_optional_capabilities() {
-    let (sid, protocol_version) = (2, PROTOCOL_VERSION);
+    let sid = 2;
+    let protocol_version = PROTOCOL_VERSION;
     let java = LearnerInfo {
         sid,
         protocol_version,
@@ -229,7 +232,9 @@ fn captured_requests_hold_the_clients_own_bytes() {
 #[test]
 fn corrupt_packets_do_not_panic() {
     for (_, bytes) in packets() {
-        (0..=bytes.len()).for_each(|len| fuzz_quorum(&bytes[..len]));
+        for len in 0..=bytes.len() {
+            fuzz_quorum(&bytes[..len]);
+        }
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);

@@ -48,7 +48,9 @@ impl<'a> Record<'a> for ConnectRequest<'a> {
         writer.i32(self.timeout_ms);
         writer.i64(self.session_id);
         writer.buffer(self.password);
-        self.read_only.into_iter().for_each(|read_only| writer.bool(read_only));
+        for read_only in self.read_only {
+            writer.bool(read_only);
+        }
     }
 }
 
@@ -98,7 +100,9 @@ impl<'a> Record<'a> for ConnectResponse<'a> {
         writer.i32(self.timeout_ms);
         writer.i64(self.session_id);
         writer.buffer(self.password);
-        self.read_only.into_iter().for_each(|read_only| writer.bool(read_only));
+        for read_only in self.read_only {
+            writer.bool(read_only);
+        }
     }
 }
 
@@ -145,7 +149,8 @@ mod tests {
 
     #[test]
     fn old_clients_frames_are_a_byte_shorter() {
-        let (new, old) = (encode(&request(Some(false))), encode(&request(None)));
+        let new = encode(&request(Some(false)));
+        let old = encode(&request(None));
         assert_eq!((new.len(), old.len()), (45, 44));
         assert_eq!(decode(&new), Ok(request(Some(false))));
         assert_eq!(decode(&old), Ok(request(None)));
@@ -169,7 +174,9 @@ mod tests {
         let requests = [None, Some(false), Some(true)].map(|read_only| encode(&request(read_only)));
         let responses = [None, Some(true)].map(|read_only| encode(&ConnectResponse::refused(read_only)));
         for whole in requests.into_iter().chain(responses) {
-            (0..whole.len()).for_each(|len| fuzz_connect(&whole[..len]));
+            for len in 0..whole.len() {
+                fuzz_connect(&whole[..len]);
+            }
             fuzz_connect(&[&whole[..], &[1, 2]].concat());
             for bit in 0..whole.len() * 8 {
                 let mut damaged = whole.clone();

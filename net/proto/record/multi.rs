@@ -120,7 +120,9 @@ impl<'a> Record<'a> for MultiRequest<'a> {
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
-        self.ops.iter().for_each(|op| op.encode(writer));
+        for op in self.ops.iter() {
+            op.encode(writer);
+        }
         MultiHeader::END.encode(writer);
     }
 }
@@ -183,7 +185,9 @@ impl<'a> Record<'a> for MultiReadRequest<'a> {
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
-        self.ops.iter().for_each(|op| op.encode(writer));
+        for op in self.ops.iter() {
+            op.encode(writer);
+        }
         MultiHeader::END.encode(writer);
     }
 }
@@ -281,7 +285,9 @@ impl<'a> Record<'a> for MultiResponse<'a> {
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
-        self.results.iter().for_each(|result| result.encode(writer));
+        for result in self.results.iter() {
+            result.encode(writer);
+        }
         encode_multi_end(writer);
     }
 }

@@ -158,7 +158,8 @@ pub fn fuzz_resume(bytes: &[u8]) {
     if let (Some(welcome), Ok(response)) = (ProxyWelcome::find(bytes), decode(bytes)) {
         assert_eq!(ProxyWelcome::find(&welcome.append_to(response)), Some(welcome));
         if let Some(ensemble) = ProxyEnsemble::find(bytes) {
-            let (mut frame, limit) = (ensemble.append_to(welcome.append_to(response)), ProxyLimit::find(bytes));
+            let mut frame = ensemble.append_to(welcome.append_to(response));
+            let limit = ProxyLimit::find(bytes);
             frame.extend(limit.iter().flat_map(encode));
             assert_eq!(
                 (ProxyEnsemble::find(&frame), ProxyLimit::find(&frame)),

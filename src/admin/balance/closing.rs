@@ -67,7 +67,8 @@ impl Closer<'_> {
     }
 
     async fn close(&self, order: ShedOrder) -> Result<ShedOutcome, Failure> {
-        let (frontends, mut sum) = (&self.shedding.orders, ShedOutcome::default());
+        let frontends = &self.shedding.orders;
+        let mut sum = ShedOutcome::default();
         for frontend in frontends
             .iter()
             .cycle()

@@ -126,7 +126,8 @@ async fn check_destination(admin: &AdminState) -> Result<(), Failure> {
     let Some(membership) = &admin.config.membership else {
         return refuse("this is a standalone server");
     };
-    let (mut members, id) = (Vec::new(), own_id(admin));
+    let mut members = Vec::new();
+    let id = own_id(admin);
     for _ in 0..POLLS_MAX {
         members = poll::members(admin).await?;
         if plan::has_destination(&members, id, mode == Mode::Leader && !membership.leader_serves) {
@@ -172,7 +173,8 @@ async fn close_group(closer: &mut Closer<'_>, group: Group, rate: Rate) -> Resul
 
 /// Hands over whenever this member leads and another can.
 async fn avoid_leading(admin: &AdminState) {
-    let (mut attempts, mut pause) = (0, LEADER_CHECK_INTERVAL);
+    let mut attempts = 0;
+    let mut pause = LEADER_CHECK_INTERVAL;
     while attempts < HANDOVERS_MAX {
         let successors = successors(admin, attempts).await.unwrap_or_default();
         if successors.is_empty() {
@@ -180,7 +182,8 @@ async fn avoid_leading(admin: &AdminState) {
             continue;
         }
         admin.shared.shedding.request_handover(successors);
-        (attempts, pause) = (attempts + 1, HANDOVER_PAUSE_MAX.min(2 * pause));
+        attempts = attempts + 1;
+        pause = HANDOVER_PAUSE_MAX.min(2 * pause);
         sleep(pause).await;
     }
     tracing::warn!("draining: no further handover is tried after {HANDOVERS_MAX}; run the drain again to continue");

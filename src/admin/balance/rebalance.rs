@@ -106,7 +106,8 @@ async fn close_excess(
     if wanted == 0 {
         return Ok(0);
     }
-    let (mut closer, mut closed) = (Closer::new(admin), 0);
+    let mut closer = Closer::new(admin);
+    let mut closed = 0;
     for _ in 0..STEPS_PER_SECOND {
         let count = closer.next_step(rate).await.min(wanted - closed);
         closed += closer.close_idle(Group::Movable, count).await?.closed;

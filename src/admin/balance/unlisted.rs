@@ -76,7 +76,9 @@ impl Trials {
 
     /// Records that connections were closed.
     pub(super) fn on_closed(&mut self, count: usize) {
-        self.by_member.values_mut().for_each(|trial| trial.closed += count);
+        for trial in self.by_member.values_mut() {
+            trial.closed += count;
+        }
     }
 
     /// Returns how many more connections may be closed. At 0, the next poll decides a trial.
@@ -126,7 +128,8 @@ impl Trial {
             None => {}
         }
         let was_used_up = self.closed >= self.closed_max;
-        (self.fewest, self.latest) = (self.fewest.min(connections), connections);
+        self.fewest = self.fewest.min(connections);
+        self.latest = connections;
         self.closed_max = first_step + step * (connections - self.fewest) as usize;
         self.unlisted_until = (was_used_up && self.closed >= self.closed_max).then(|| now.plus(self.pause_ms));
     }
@@ -167,7 +170,8 @@ mod tests {
     /// Rebalances clients that list the first `listed` members, until those are even. Returns the number of disconnects,
     /// and the first member's trials.
     fn rebalance(mut counts: [u32; 4], listed: usize, is_observer: bool) -> (usize, Trials) {
-        let (mut all, mut disconnects): ([Trials; 4], _) = (Default::default(), 0);
+        let mut all: [Trials; 4] = Default::default();
+        let mut disconnects = 0;
         for _round in 0..100 {
             let members = loads(counts);
             for (from, trials) in all.iter_mut().enumerate() {

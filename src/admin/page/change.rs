@@ -59,10 +59,8 @@ pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change
         change.user = caller.password.clone().unwrap_or_default();
     }
     let address = own_address(&admin.config.local);
-    let (path, user) = (
-        change.path.clone(),
-        change.user.split(':').next().unwrap_or_default().to_owned(),
-    );
+    let path = change.path.clone();
+    let user = change.user.split(':').next().unwrap_or_default().to_owned();
     let made = CHANGES.run(move || run(address, &change)).await;
     let problem = made.unwrap_or_else(|error| Some(error.to_string()));
     let caller = caller.names(true);

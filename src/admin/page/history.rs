@@ -347,10 +347,9 @@ pub async fn poll_server(admin: Arc<AdminState>) {
             match report {
                 Some(mut report) => {
                     let mut seen = TopSamples::default();
-                    report
-                        .frontends
-                        .iter_mut()
-                        .for_each(|frontend| seen.merge(mem::take(&mut frontend.seen)));
+                    for frontend in report.frontends.iter_mut() {
+                        seen.merge(mem::take(&mut frontend.seen));
+                    }
                     state.top.add(seen, now.instant);
                     readings.push(Reading::own(&admin.config, &report, now));
                     let was_handed_over = terms(&report)

@@ -97,10 +97,8 @@ impl Reading {
 
     /// Returns the member's lag in transactions: as the leader measures it, or else the difference of their zxids.
     fn lag(&self, leader: &Reading) -> Option<u64> {
-        let (own, leaders) = (
-            self.serving().filter(|stats| stats.mode != "leader")?,
-            leader.serving()?,
-        );
+        let own = self.serving().filter(|stats| stats.mode != "leader")?;
+        let leaders = leader.serving()?;
         let name = |what| format!("member_{}_{what}", self.sid.to_u64());
         if metric::<String>(leaders, &name("state")).is_some_and(|state| state != "down") {
             return metric(leaders, &name("lag_zxids"));
@@ -341,7 +339,8 @@ mod tests {
     /// Regression: `since_ms` was the time of the first poll.
     #[test]
     fn since_ms_is_reported_by_the_member_or_seen_between_two_rounds() {
-        let (mut heard, start) = (PolledMembers::default(), Now::read());
+        let mut heard = PolledMembers::default();
+        let start = Now::read();
         let ms = start.wall.to_i64();
         let first = round(
             &mut heard,

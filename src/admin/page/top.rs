@@ -63,7 +63,9 @@ impl TopWindow {
             return Value::Null;
         };
         let seconds = last.duration_since(*first).as_secs_f64().max(1.0);
-        let (mut paths, mut parents, mut clients) = (Sums::new(), Sums::new(), Sums::new());
+        let mut paths = Sums::new();
+        let mut parents = Sums::new();
+        let mut clients = Sums::new();
         let mut peers = HashMap::new();
         for (_, seen) in self.0.iter().skip(1) {
             sum(&mut paths, &seen.paths, |path| &**path);

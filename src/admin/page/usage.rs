@@ -49,7 +49,8 @@ impl UsageMeter {
         {
             return;
         }
-        let (paths, latest) = (DataPaths::new(config), Arc::clone(&self.latest));
+        let paths = DataPaths::new(config);
+        let latest = Arc::clone(&self.latest);
         drop(self.pool.spawn(move || {
             let usage = measure(&paths, now_ms);
             *latest.lock().unwrap_or_else(PoisonError::into_inner) = usage;

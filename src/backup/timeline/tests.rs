@@ -8,9 +8,9 @@ use super::*;
 /// Builds a log chunk as a server sends it, from the captured transactions with these indexes.
 fn part(places: std::ops::Range<usize>) -> Vec<u8> {
     let mut part = log_header().to_vec();
-    testdata::entries()[places]
-        .iter()
-        .for_each(|entry| push_log_entry(entry, &mut part));
+    for entry in testdata::entries()[places].iter() {
+        push_log_entry(entry, &mut part);
+    }
     part
 }
 

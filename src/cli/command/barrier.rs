@@ -87,7 +87,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             place: BarrierPath { path },
             timeout,
         } => Job::execute(client, *timeout, async |job| {
-            let (session, give_up) = (job.client, job.deadline());
+            let session = job.client;
+            let give_up = job.deadline();
             job.wait(barrier::wait(session, path, give_up), || {
                 format!("timed out: the barrier {path} is still closed")
             })

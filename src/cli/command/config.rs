@@ -137,10 +137,9 @@ impl SettingsPaths {
         if missing.len() == self.roots().count() {
             return Err(missing_root(&self.path).into());
         }
-        missing
-            .iter()
-            .filter(|root| **root != self.path)
-            .for_each(|root| errln!("warning: {root} does not exist"));
+        for root in missing.iter().filter(|root| **root != self.path) {
+            errln!("warning: {root} does not exist");
+        }
         Ok(settings)
     }
 }

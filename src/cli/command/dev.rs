@@ -71,10 +71,9 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
     let Some(mut ensemble) = start(arguments, &mut signals)? else {
         return Ok(());
     };
-    ensemble.members[0]
-        .define_warnings()
-        .iter()
-        .for_each(|warning| errln!("warning: {warning}"));
+    for warning in ensemble.members[0].define_warnings().iter() {
+        errln!("warning: {warning}");
+    }
     outln!("{}", ensemble.summary());
     loop {
         ensemble.report_exits();
@@ -143,7 +142,9 @@ impl Ensemble {
     fn summary(&self) -> String {
         let mut text = format!("{:<8}{:<17}{:<9}web page\n", "member", "clients", "pid");
         for member in &self.members {
-            let (id, clients, admin) = (member.id, member.ports.client_address(), member.ports.admin);
+            let id = member.id;
+            let clients = member.ports.client_address();
+            let admin = member.ports.admin;
             // Writing into a String cannot fail.
             let _ = writeln!(
                 text,

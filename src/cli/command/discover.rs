@@ -106,13 +106,14 @@ fn show(known: &ServiceListing, as_json: bool) {
         errln!("warning: {name} is not a valid instance: {problem}");
     }
     if as_json {
-        known
-            .instances
-            .values()
-            .for_each(|instance| outln!("{}", String::from_utf8_lossy(&instance.to_json())));
+        for instance in known.instances.values() {
+            outln!("{}", String::from_utf8_lossy(&instance.to_json()));
+        }
         return;
     }
-    known.services.iter().for_each(|service| outln!("{service}"));
+    for service in known.services.iter() {
+        outln!("{service}");
+    }
     let mut table = Table::new();
     table.load_style(NOTHING);
     table.add_rows(known.instances.iter().map(|(name, instance)| row(name, instance)));
@@ -146,5 +147,7 @@ fn show_changes(before: &ServiceListing, now: &ServiceListing, as_json: bool) {
         .instances
         .iter()
         .filter(|(name, _)| !now.instances.contains_key(*name));
-    gone.for_each(|(name, instance)| line("-", "removed", name, instance));
+    for (name, instance) in gone {
+        line("-", "removed", name, instance);
+    }
 }

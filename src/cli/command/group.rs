@@ -114,9 +114,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             if session.exists(path, false).await?.is_none() {
                 errln!("warning: {path} does not exist: the group has no members, or the path is wrong");
             }
-            members(&read(session, path, false).await?)
-                .iter()
-                .for_each(|member| show(None, member, *json));
+            for member in members(&read(session, path, false).await?).iter() {
+                show(None, member, *json);
+            }
             Ok(ExitCode::SUCCESS)
         }),
         Action::Watch(Listing {

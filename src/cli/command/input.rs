@@ -62,7 +62,10 @@ impl Input {
             };
         }
         Job::execute(arguments, None, async |job| {
-            let (client, mut state, mut sent, mut is_pending) = (job.client, open(job.client), 0, false);
+            let client = job.client;
+            let mut state = open(job.client);
+            let mut sent = 0;
+            let mut is_pending = false;
             let ended = self.each_batch(job, batch_len_max, async |batch| {
                 let sending = async {
                     client.connected().await?;

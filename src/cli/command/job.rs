@@ -171,7 +171,8 @@ impl Job<'_> {
         &mut self,
         wanted: impl Future<Output = Result<(), ClientError>>,
     ) -> Result<(), CommandError> {
-        let (client, wanted) = (self.client, async { wanted.await.map(Some) });
+        let client = self.client;
+        let wanted = async { wanted.await.map(Some) };
         self.wait_unless_unreachable(wanted, String::new, |limit_ms| client.disconnected_for(limit_ms))
             .await
     }
@@ -184,7 +185,9 @@ impl Job<'_> {
         taken: impl FnOnce() -> String,
         unreachable: impl FnOnce(i64) -> F,
     ) -> Result<T, CommandError> {
-        let (client, arguments, timeout_ms) = (self.client, self.arguments, self.timeout.map(duration::to_millis));
+        let client = self.client;
+        let arguments = self.arguments;
+        let timeout_ms = self.timeout.map(duration::to_millis);
         let wanted = async { WaitOutcome::Finished(wanted.await) };
         let warned = async {
             if timeout_ms.is_none_or(|timeout_ms| timeout_ms > RESPONSE_TIMEOUT_MS) {

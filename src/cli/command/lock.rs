@@ -90,7 +90,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         } else {
             Mode::Exclusive
         };
-        let (client, deadline) = (job.client, job.deadline());
+        let client = job.client;
+        let deadline = job.deadline();
         let acquired = async {
             let lock = Lock::new(client, &lock_path(arguments, client).await?, mode, &owner());
             let lock = if arguments.kazoo_readers {
@@ -141,9 +142,9 @@ async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, Comman
         );
     }
     if arguments.json {
-        participants
-            .iter()
-            .for_each(|participant| outln!("{}", as_json(participant)));
+        for participant in participants.iter() {
+            outln!("{}", as_json(participant));
+        }
     } else if !participants.is_empty() {
         outln!(
             "{}",

@@ -61,7 +61,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         errln!("error: nothing to change; specify --add, --remove or --members");
         return Exit::Configuration.into();
     }
-    let (add, remove) = (arguments.add.join(","), arguments.remove.join(","));
+    let add = arguments.add.join(",");
+    let remove = arguments.remove.join(",");
     let given = |text: &'_ str| !text.is_empty();
     let change = MembershipChange {
         joining: Some(&*add).filter(|text| given(text)),

@@ -81,7 +81,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
     let named = &arguments.client.server.servers;
-    let (mut servers, mut located) = (Vec::new(), roster.locate(named).await);
+    let mut servers = Vec::new();
+    let mut located = roster.locate(named).await;
     let ids: Vec<u64> = located.iter().map(|(id, _)| id.to_u64()).collect();
     if let Err(problem) = member_list::check_ids(arguments.member.iter().copied(), &ids) {
         errln!("error: {problem}");
@@ -164,10 +165,9 @@ fn print_status(
             .iter()
             .map(|answer| answer.as_ref().err().map(|error| format!(": {error}")));
         let errors = [None].into_iter().chain(errors).chain(iter::repeat(None));
-        table
-            .lines()
-            .zip(errors)
-            .for_each(|(line, error)| outln!("{line}{}", error.unwrap_or_default()));
+        for (line, error) in table.lines().zip(errors) {
+            outln!("{line}{}", error.unwrap_or_default());
+        }
     }
     for id in answers.iter().flatten().flat_map(unreachable_members) {
         errln!(

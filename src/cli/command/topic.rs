@@ -153,10 +153,8 @@ async fn subscribe(job: &mut Job<'_>, wish: &Subscribe) -> Result<u8, CommandErr
     let topic = Topic::new(job.client, &wish.place.path, Retention::default());
     let mut place = match &wish.name {
         Some(name) => {
-            let (taken, give_up) = (
-                || format!("timed out: another subscriber is using the name {name}"),
-                job.deadline(),
-            );
+            let taken = || format!("timed out: another subscriber is using the name {name}");
+            let give_up = job.deadline();
             Some(job.wait(topic.subscribe(name, give_up), taken).await?)
         }
         None => None,

@@ -94,7 +94,8 @@ async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, Control
             "the server is standalone, not part of an ensemble".to_owned(),
         ));
     }
-    let (mut draining, mut unchecked) = (Vec::new(), Vec::new());
+    let mut draining = Vec::new();
+    let mut unchecked = Vec::new();
     // Earlier releases do not report a drain to their leader.
     for id in members::current(client)
         .await?
@@ -110,7 +111,8 @@ async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, Control
             }
         }
     }
-    let (successor, is_dry_run) = (arguments.to.unwrap_or(NO_MEMBER), arguments.dry_run);
+    let successor = arguments.to.unwrap_or(NO_MEMBER);
+    let is_dry_run = arguments.dry_run;
     let request = ControlRequest::TransferLeader {
         successor,
         draining,

@@ -66,7 +66,8 @@ impl Editor {
     /// # Errors
     /// The thread cannot be spawned.
     pub fn start() -> io::Result<Editor> {
-        let ((prompts, wanted), (give, printer)) = (threads::channel(), threads::channel());
+        let (prompts, wanted) = threads::channel();
+        let (give, printer) = threads::channel();
         let (sender, typed) = mpsc::unbounded();
         thread::Builder::new().name("editor".to_owned()).spawn(move || {
             let end = sender.clone();

@@ -17,7 +17,8 @@ pub(super) type ScriptLine = Result<(u64, String), String>;
 /// Returns the lines of standard input. The stream ends after an error.
 pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<ScriptLine>> {
     // Lines can be large, so only one is buffered.
-    let ((mut sender, receiver), input) = (mpsc::channel(0), script_stdin());
+    let (mut sender, receiver) = mpsc::channel(0);
+    let input = script_stdin();
     let read = move || {
         for line in lines(input) {
             let is_last = line.is_err();

@@ -193,18 +193,17 @@ impl Balancer {
 
     /// Counts a request as open on a backend that the caller has chosen.
     pub fn acquire(&mut self, name: &str) {
-        self.backends
-            .iter_mut()
-            .filter(|backend| *backend.name == *name)
-            .for_each(|backend| backend.open += 1);
+        for backend in self.backends.iter_mut().filter(|backend| *backend.name == *name) {
+            backend.open += 1;
+        }
     }
 
     /// Records that a request to the named backend has ended.
     pub fn release(&mut self, name: &str) {
         let found = self.backends.iter_mut().find(|backend| *backend.name == *name);
-        found
-            .into_iter()
-            .for_each(|backend| backend.open = backend.open.saturating_sub(1));
+        for backend in found {
+            backend.open = backend.open.saturating_sub(1);
+        }
     }
 
     fn choose(&mut self, key: &[u8], now: Millis, random: &mut impl Rng) -> Option<usize> {
@@ -237,10 +236,9 @@ impl Balancer {
             backend.health = Health::Down;
         }
         let result = act(self);
-        self.backends
-            .iter_mut()
-            .zip(health)
-            .for_each(|(backend, health)| backend.health = health);
+        for (backend, health) in self.backends.iter_mut().zip(health) {
+            backend.health = health;
+        }
         result
     }
 
@@ -300,7 +298,8 @@ impl Balancer {
     /// Returns whether a backend takes a key that the ring assigns to it.
     fn may_take(&self, at: usize, key: &[u8], now: Millis) -> bool {
         let backend = &self.backends[at];
-        let (share, full) = (backend.share(now), u64::from(backend.weight) * 1000);
+        let share = backend.share(now);
+        let full = u64::from(backend.weight) * 1000;
         // A recovering backend regains its keys gradually, and keeps each key once it has it.
         let is_back = share > 0 && u64::from(crc32fast::hash(key).rotate_left(16)) * full < share << 32;
         let has_room = || {

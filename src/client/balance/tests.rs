@@ -53,7 +53,9 @@ impl Fixture {
 }
 
 fn every_policy(check: impl Fn(Policy)) {
-    POLICIES.iter().for_each(|(_, policy)| check(*policy));
+    for (_, policy) in POLICIES.iter() {
+        check(*policy);
+    }
 }
 
 fn is_near(found: u64, wanted: u64, percent: u64) -> bool {
@@ -94,9 +96,9 @@ fn a_down_backend_gets_no_requests_and_ramps_up_after_recovery() {
         }
         bench.now = bench.now.plus(RAMP_MS);
         assert!(is_near(bench.spread(false)["b:1"], before, 6), "{policy:?}");
-        NAMES
-            .iter()
-            .for_each(|name| bench.balancer.mark(name, false, bench.now));
+        for name in NAMES.iter() {
+            bench.balancer.mark(name, false, bench.now);
+        }
         assert_eq!(bench.pick(1), None);
     });
 }
@@ -111,8 +113,11 @@ fn only_the_keys_of_a_removed_backend_move() {
             .replace(&NAMES[..4].iter().map(|name| (*name, 1)).collect::<Vec<_>>());
         let after = bench.owners();
         let moved = before.iter().zip(&after).filter(|(before, after)| before != after);
-        let (mut others, mut own) = (0, 0);
-        moved.for_each(|(before, _)| if before == "e:1" { own += 1 } else { others += 1 });
+        let mut others = 0;
+        let mut own = 0;
+        for (before, _) in moved {
+            if before == "e:1" { own += 1 } else { others += 1 }
+        }
         assert!(own > 0 && others == 0, "{policy:?}: {own} and {others}");
         // Marking a backend down moves the same keys as removing it, and marking it up moves them back.
         let mut marked = Fixture::new(policy, &[1; 5]);
@@ -129,14 +134,17 @@ fn a_bounded_load_is_bounded() {
     let mut bench = Fixture::new(Policy::Bounded, &[1; 5]);
     // All requests use the same key and stay open.
     let mut picked: BTreeMap<String, u64> = BTreeMap::new();
-    (0..1000).for_each(|_| *picked.entry(bench.pick(1).unwrap()).or_default() += 1);
+    for _ in 0..1000 {
+        *picked.entry(bench.pick(1).unwrap()).or_default() += 1;
+    }
     assert!(picked.values().all(|count| *count <= 250), "{picked:?}");
 }
 
 #[test]
 fn two_choices_reduce_the_maximum_load() {
     let fullest = |policy| *Fixture::new(policy, &[1; 5]).spread(true).values().max().unwrap() - PICKS / 5;
-    let (two, one) = (fullest(Policy::TwoChoices), fullest(Policy::Random));
+    let two = fullest(Policy::TwoChoices);
+    let one = fullest(Policy::Random);
     assert!(two * 5 < one, "{two} above the average, {one} with one choice");
 }
 
@@ -156,7 +164,8 @@ fn moves_restore_the_shares_of_a_recovered_backend_and_then_end() {
             .map(|key| fixture.pick(key).expect("a backend is up"))
             .collect();
         fixture.balancer.mark(NAMES[2], true, fixture.now);
-        let (balancer, now) = (&mut fixture.balancer, fixture.now.plus(RAMP_MS));
+        let balancer = &mut fixture.balancer;
+        let now = fixture.now.plus(RAMP_MS);
         let mut move_all = || {
             let mut moves = 0;
             for (key, name) in placed.iter_mut().enumerate() {

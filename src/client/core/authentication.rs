@@ -38,7 +38,9 @@ impl Core {
         let answer = token
             .filter(|_| expected.is_none())
             .and_then(|token| self.answer_challenge(token));
-        let (server, until, is_read_only) = (server.clone(), *until, *is_read_only);
+        let server = server.clone();
+        let until = *until;
+        let is_read_only = *is_read_only;
         if is_proven {
             self.serve(server, is_read_only, now, out);
         } else if let Some((answer, proof)) = answer {

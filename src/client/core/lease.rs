@@ -95,7 +95,9 @@ impl Lease {
         } else {
             sent
         };
-        (self.timeout_ms, self.reported, self.until) = (timeout_ms, sent, until);
+        self.timeout_ms = timeout_ms;
+        self.reported = sent;
+        self.until = until;
     }
 
     pub fn give_up(&mut self) {
@@ -251,7 +253,8 @@ mod tests {
     fn a_holder_tries_each_other_member_briefly_once() {
         let mut lease = lease();
         assert_eq!(lease.attempt_limit_ms(3_333, 3), 3_333);
-        (lease.is_needed, lease.attempts) = (true, 0);
+        lease.is_needed = true;
+        lease.attempts = 0;
         assert_eq!([(); 3].map(|()| lease.attempt_limit_ms(3_333, 3)), [625, 625, 3_333]);
     }
 

@@ -30,7 +30,8 @@ const BACKOFF_MS: i64 = 200;
 impl SessionConfig {
     /// Returns a configuration with the given timeout and defaults for everything else.
     pub fn with_timeout(timeout_ms: i32) -> SessionConfig {
-        let (requests_max, rest_ms) = (REQUESTS_MAX, BACKOFF_MS);
+        let requests_max = REQUESTS_MAX;
+        let rest_ms = BACKOFF_MS;
         SessionConfig {
             timeout_ms,
             is_read_enough: false,

@@ -35,9 +35,9 @@ mod tests {
     #[test]
     fn only_a_late_page_raises_the_limit_and_only_for_pages() {
         let mut silence = SilenceLimit::default();
-        [false, true, true]
-            .into_iter()
-            .for_each(|awaits_page| silence.on_exceeded(awaits_page));
+        for awaits_page in [false, true, true] {
+            silence.on_exceeded(awaits_page);
+        }
         assert_eq!(
             [false, true].map(|awaits_page| silence.limit_ms(9000, awaits_page)),
             [6000, 24_000]

@@ -54,9 +54,13 @@ mod tests {
     #[test]
     fn only_repeated_losses_of_a_large_request_reject_it() {
         let mut limit = SizeLimit::default();
-        (0..10).for_each(|_| limit.on_loss(100));
+        for _ in 0..10 {
+            limit.on_loss(100);
+        }
         assert!(!limit.rejects(5_000), "short requests are not suspected");
-        (0..2).for_each(|_| limit.on_loss(5_000));
+        for _ in 0..2 {
+            limit.on_loss(5_000);
+        }
         limit.on_answer(5_000);
         for len in [5_050, 5_000, 5_050] {
             assert!(!limit.rejects(len));

@@ -136,7 +136,8 @@ fn requests_are_sent_and_answered_in_order() {
 #[test]
 fn the_reply_to_a_cancelled_request_is_discarded() {
     let mut bench = Fixture::connected(1);
-    let ((given_up, _), (wanted, _)) = (bench.submit(&sync()), bench.submit(&sync()));
+    let (given_up, _) = bench.submit(&sync());
+    let (wanted, _) = bench.submit(&sync());
     bench.core.forget(given_up);
     assert!(bench.receive(&reply(1, 0)).is_empty());
     assert!(matches!(bench.receive(&reply(2, 0))[..], [Action::Answer(answered, Ok(_))] if answered == wanted));

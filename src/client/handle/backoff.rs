@@ -101,7 +101,8 @@ impl Backoff {
 
     /// Ends the series after a success.
     pub fn reset(&mut self) {
-        (self.first_failure, self.retry_count) = (None, 0);
+        self.first_failure = None;
+        self.retry_count = 0;
     }
 
     fn next_pause_ms(&mut self) -> i64 {

@@ -159,7 +159,8 @@ impl Client {
     pub(crate) fn set_wrong_port(&self, text: String, is_misdirected: bool) {
         self.shared.update(|session| {
             if session.connection_count == 0 {
-                (session.wrong_port, session.is_misdirected) = (Some(text.into()), is_misdirected);
+                session.wrong_port = Some(text.into());
+                session.is_misdirected = is_misdirected;
                 session.wakes.waiters = true;
             }
         });

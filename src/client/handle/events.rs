@@ -116,7 +116,8 @@ impl Drop for Events {
                 .values()
                 .all(|other| other.watch_mode != Some(mode) || other.subtree != subtree)
             {
-                let (path, exact_type) = (subtree.absolute("/"), mode + WATCHER_TYPE_OFFSET);
+                let path = subtree.absolute("/");
+                let exact_type = mode + WATCHER_TYPE_OFFSET;
                 let is_shared = session.core.has_other_watch(WatchKind::of_type(exact_type), &path);
                 let watcher_type = if is_shared { exact_type } else { WATCHER_TYPE_ANY };
                 // It is submitted under the lock, so that it precedes the `addWatch` of any later watcher. If there is

@@ -144,15 +144,17 @@ impl Shared {
     pub fn update<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
         let mut session = self.lock();
         let result = change(&mut session);
-        let (wakes, has_room) = (take(&mut session.wakes), session.core.has_room());
+        let wakes = take(&mut session.wakes);
+        let has_room = session.core.has_room();
         let driver = session.sleeping_driver.take_if(|_| wakes.driver);
         drop(session);
-        wakes.states.into_iter().for_each(|(state, id)| log_state(state, id));
+        for (state, id) in wakes.states {
+            log_state(state, id);
+        }
         // A send fails if the caller has just been cancelled.
-        wakes
-            .answers
-            .into_iter()
-            .for_each(|(caller, answer)| drop(caller.send(answer)));
+        for (caller, answer) in wakes.answers {
+            drop(caller.send(answer));
+        }
         if wakes.waiters {
             self.changed.notify(usize::MAX);
         }
@@ -210,7 +212,8 @@ impl Session {
             return None;
         }
         let tampered = self.injected_bug.and_then(|bug| bug.tampered(request));
-        let (mut out, (caller, reply)) = (Vec::new(), oneshot::channel());
+        let mut out = Vec::new();
+        let (caller, reply) = oneshot::channel();
         let id = self
             .core
             .submit_with(tampered.as_ref().unwrap_or(request), suffix, self.now, &mut out);
@@ -228,7 +231,8 @@ impl Session {
         if !self.core.has_room() {
             return None;
         }
-        let (mut out, (caller, reply)) = (Vec::new(), oneshot::channel());
+        let mut out = Vec::new();
+        let (caller, reply) = oneshot::channel();
         let id = self.core.submit_control(request, self.now, &mut out);
         self.callers.insert(id, caller);
         self.dispatch(out);
@@ -252,7 +256,8 @@ impl Session {
     /// Returns whether `deadline` has passed. If not, the waiters are woken when it does.
     pub fn is_past(&mut self, deadline: Millis) -> bool {
         if self.now < deadline && self.alarm.is_none_or(|alarm| deadline < alarm) {
-            (self.alarm, self.wakes.driver) = (Some(deadline), true);
+            self.alarm = Some(deadline);
+            self.wakes.driver = true;
         }
         self.now >= deadline
     }
@@ -291,8 +296,11 @@ impl Session {
 
     fn on_state(&mut self, state: State) {
         if let State::Connected { .. } = state {
-            (self.disconnected_at, self.connection_count) = (None, self.connection_count + 1);
-            (self.wrong_port, self.refusal, self.is_misdirected) = (None, None, false);
+            self.disconnected_at = None;
+            self.connection_count = self.connection_count + 1;
+            self.wrong_port = None;
+            self.refusal = None;
+            self.is_misdirected = false;
         } else {
             self.disconnected_at.get_or_insert(self.now);
         }
@@ -304,7 +312,8 @@ impl Session {
     }
 
     fn note_change(&mut self) {
-        (self.change_count, self.wakes.waiters) = (self.change_count + 1, true);
+        self.change_count = self.change_count + 1;
+        self.wakes.waiters = true;
     }
 }
 

@@ -63,7 +63,9 @@ mod tests {
     fn a_reader_that_falls_behind_still_sees_the_expiry() {
         let mut log = StateLog::new(State::Suspended);
         log.push(State::Lost);
-        (0..=STATES_MAX).for_each(|_| log.push(State::Suspended));
+        for _ in 0..=STATES_MAX {
+            log.push(State::Suspended);
+        }
         assert_eq!(log.states.len(), STATES_MAX);
         assert_eq!(log.read(1), Some((State::Lost, 3)));
         assert_eq!(log.read(2), Some((State::Suspended, 4)));

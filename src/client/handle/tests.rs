@@ -62,7 +62,8 @@ fn after<T>(client: &Client, ms: i64, future: Pin<&mut impl Future<Output = T>>)
 fn an_operation_times_out_although_retrying_ones_fill_the_queue() {
     let client = disconnected();
     let retrying = client.retrying();
-    let (mut waiting, mut single) = (pin!(retrying.get("/a", false)), pin!(client.get("/a", false)));
+    let mut waiting = pin!(retrying.get("/a", false));
+    let mut single = pin!(client.get("/a", false));
     assert_eq!(after(&client, 0, waiting.as_mut()), None);
     assert_eq!(after(&client, CONNECT_TIMEOUT_MS - 1, single.as_mut()), None);
     assert_eq!(

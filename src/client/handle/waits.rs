@@ -134,7 +134,8 @@ impl Client {
     pub fn note_created(&self, path: &str) {
         self.shared.update(|session| {
             if session.created.is_none() {
-                (session.created, session.wakes.waiters) = (Some(path.into()), true);
+                session.created = Some(path.into());
+                session.wakes.waiters = true;
             }
         });
     }

@@ -95,10 +95,8 @@ impl Dial {
             && let Some(server) = self.untried.pop()
         {
             tracing::debug!(%server, "connecting");
-            let (service, tls) = (
-                client.with_core(|core, _, _| core.service().cloned()),
-                client.tls().cloned(),
-            );
+            let service = client.with_core(|core, _, _| core.service().cloned());
+            let tls = client.tls().cloned();
             self.connecting.push(spawn_blocking(waker, move || {
                 Some(connect(server, service.as_ref(), tls.as_ref()))
             }));
@@ -143,7 +141,9 @@ impl Dial {
     }
 
     fn on_failure(&mut self, client: &Client, cause: Option<String>) {
-        cause.into_iter().for_each(|cause| client.set_connect_error(cause));
+        for cause in cause {
+            client.set_connect_error(cause);
+        }
         self.next_start = client.now();
     }
 }
@@ -151,9 +151,9 @@ impl Dial {
 /// Closes the sessions that the losing servers may still open. If that fails, they expire.
 impl Drop for Dial {
     fn drop(&mut self) {
-        self.handshaking
-            .iter_mut()
-            .for_each(|link| drop(link.send(&framed(1, &Request::CloseSession))));
+        for link in self.handshaking.iter_mut() {
+            drop(link.send(&framed(1, &Request::CloseSession)));
+        }
     }
 }
 
@@ -178,10 +178,13 @@ pub(super) fn spawn_blocking<T: Send + 'static>(
     waker: &Waker,
     work: impl FnOnce() -> Option<T> + Send + 'static,
 ) -> Receiver<T> {
-    let ((sender, receiver), waker) = (mpsc::channel(), waker.clone());
+    let (sender, receiver) = mpsc::channel();
+    let waker = waker.clone();
     let work = move || {
         // The send fails if the caller has abandoned the result.
-        work().into_iter().for_each(|done| drop(sender.send(done)));
+        for done in work() {
+            drop(sender.send(done));
+        }
         drop(sender);
         waker.wake();
     };

@@ -164,7 +164,9 @@ fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
         return Ok(false);
     };
     let claimed = u64::from(u32::from_be_bytes([a, b, c, d]));
-    let (zeros, mut offset, mut last) = (vec![0; BUFFER_BYTES], 0, None);
+    let zeros = vec![0; BUFFER_BYTES];
+    let mut offset = 0;
+    let mut last = None;
     loop {
         let chunk = file.fill_buf()?;
         let len = chunk.len();

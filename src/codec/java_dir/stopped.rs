@@ -43,7 +43,8 @@ pub fn read_stopped(
     options: TreeOptions,
     allow_incomplete: bool,
 ) -> Result<ImportedState, UnreadableData> {
-    let (data_dir, log_dir) = (version_dir(data_dir), version_dir(log.path));
+    let data_dir = version_dir(data_dir);
+    let log_dir = version_dir(log.path);
     let snapshots = files(&data_dir, SNAPSHOT).map_err(|error| unreadable(&data_dir, error))?;
     let logs = files(&log_dir, LOG).map_err(|error| unreadable(&log_dir, error))?;
     let (state, warnings) = newest_state(&snapshots, options, Zxid::MAX);
@@ -80,7 +81,9 @@ pub fn read_stopped(
         doubts.push("the result does not have the digest that ZooKeeper recorded".to_owned());
     }
     if let (Some(doubt), false) = (doubts.first(), allow_incomplete) {
-        found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in found.warnings.iter() {
+            tracing::warn!("{warning}");
+        }
         let advice = "Acknowledged writes may be missing. Check that DIR is ZooKeeper's dataDir and that --log is its \
                       dataLogDir, or import another member's files. To import the data as it is, add --allow-incomplete";
         return Err(unreadable(&log_dir, io::Error::other(format!("{doubt}. {advice}"))));

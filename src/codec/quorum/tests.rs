@@ -149,7 +149,8 @@ fn ringkeeper_members_recognise_each_other() {
 
 #[test]
 fn extension_packets_round_trip() {
-    let (successor, session) = (Sid::new(3), SessionId::new(0x0200_001a_5be1_0000));
+    let successor = Sid::new(3);
+    let session = SessionId::new(0x0200_001a_5be1_0000);
     let from_leader = [
         PeerPacket::Zab(Packet::Pause),
         PeerPacket::Zab(Packet::HandOver { successor }),
@@ -326,7 +327,9 @@ fn a_large_payload_is_left_for_the_caller() {
 #[test]
 fn corrupt_packets_do_not_panic() {
     for (_, bytes) in testdata::from_leader().into_iter().chain(testdata::from_learner()) {
-        (0..=bytes.len()).for_each(|len| fuzz_peer_packet(&bytes[..len]));
+        for len in 0..=bytes.len() {
+            fuzz_peer_packet(&bytes[..len]);
+        }
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);

@@ -8,7 +8,8 @@ const FILE_HEADER_LEN: usize = 16;
 
 /// Decodes `bytes` in pieces and re-encodes the items. Also returns the bytes after the body.
 fn encode_again(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<u8>) {
-    let (mut decoder, mut rest) = (Decoder::new(), Vec::new());
+    let mut decoder = Decoder::new();
+    let mut rest = Vec::new();
     let mut encoder = Encoder::new(count(bytes));
     for piece in bytes.chunks(step) {
         if decoder.is_done() {
@@ -131,7 +132,9 @@ fn a_huge_length_is_rejected_before_its_bytes_arrive() {
 #[test]
 fn corrupt_bodies_do_not_panic() {
     let [body, _] = testdata::snapshots().map(|file| file[FILE_HEADER_LEN..].to_vec());
-    (0..body.len()).for_each(|len| fuzz_snapshot(&body[..len]));
+    for len in 0..body.len() {
+        fuzz_snapshot(&body[..len]);
+    }
     for bit in 0..body.len() * 8 {
         let mut damaged = body.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);

@@ -21,10 +21,8 @@ fn txn(op: TxnOp, digest: Option<u64>) -> Txn {
 }
 
 fn create(kind: CreateKind) -> CreateTxn {
-    let (ephemeral, ttl) = (
-        has_ephemeral_field(kind),
-        if kind == CreateKind::Ttl { 600_000 } else { 0 },
-    );
+    let ephemeral = has_ephemeral_field(kind);
+    let ttl = if kind == CreateKind::Ttl { 600_000 } else { 0 };
     let acl = AclList::open();
     CreateTxn {
         kind,
@@ -208,7 +206,9 @@ fn small_data_points_into_the_frame() {
 #[test]
 fn corrupt_entries_do_not_panic() {
     for entry in testdata::entries().iter().chain([&testdata::failed_multi_again()]) {
-        (0..entry.len()).for_each(|len| fuzz_txn(&entry[..len]));
+        for len in 0..entry.len() {
+            fuzz_txn(&entry[..len]);
+        }
         for bit in 0..entry.len() * 8 {
             let mut damaged = entry.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);

@@ -266,7 +266,8 @@ impl Options {
             return Err(format!("--nodes is {}, but the maximum is {NODES_MAX}", load.nodes));
         }
         if let Some(late) = load.faults.iter().find(|fault| fault.at >= load.time) {
-            let (at, end) = (late.at.as_secs_f64(), load.time.as_secs_f64());
+            let at = late.at.as_secs_f64();
+            let end = load.time.as_secs_f64();
             return Err(format!(
                 "--fault at {at} s is not within the measurement, which ends at {end} s"
             ));

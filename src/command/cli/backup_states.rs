@@ -26,7 +26,8 @@ pub(super) fn resolve(
         [one] => open(one)?,
         [one, other] if command.first().is_some_and(|word| word == "diff") && command.len() < 3 => {
             let path = command.get(1).cloned().unwrap_or_else(|| "/".to_owned());
-            let (one, other) = (open(one)?, open(other)?);
+            let one = open(one)?;
+            let other = open(other)?;
             command = vec!["diff".to_owned(), format!("{one}{path}"), format!("{other}{path}")];
             one
         }

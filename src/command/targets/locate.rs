@@ -110,7 +110,8 @@ struct Ensemble {
 
 impl Ensemble {
     fn ask(servers: &[Address]) -> Result<Ensemble, String> {
-        let (mut named, mut problems) = (Vec::new(), Vec::new());
+        let mut named = Vec::new();
+        let mut problems = Vec::new();
         for (server, response) in servers.iter().zip(future::block_on(survey(servers, identify))) {
             match response {
                 Ok(Identity { id: None, .. }) => {

@@ -87,7 +87,8 @@ fn needs_certificate(settings: &mut Settings) -> bool {
 }
 
 fn address(settings: &mut Settings, host_key: &str, port_key: &str) -> Option<SocketAddr> {
-    let (host, port) = (settings.text(host_key), settings.u32(port_key));
+    let host = settings.text(host_key);
+    let port = settings.u32(port_key);
     let port = u16::try_from(port).expect("the key's range is that of a port");
     let bare = bare_host(&host);
     let by_name = || (bare, port).to_socket_addrs().ok()?.next();

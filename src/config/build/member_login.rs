@@ -31,17 +31,16 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Opti
         }
         return None;
     };
-    let (own, others) = (
-        section(settings, logins, LEARNER_CONTEXT),
-        section(settings, logins, SERVER_CONTEXT),
-    );
+    let own = section(settings, logins, LEARNER_CONTEXT);
+    let others = section(settings, logins, SERVER_CONTEXT);
     if [&own, &others]
         .iter()
         .any(|section| matches!(section, Section::Options(_)))
     {
         check_passwords(settings);
     }
-    let (own, others) = (credentials(settings, logins, own), verifier(settings, logins, others));
+    let own = credentials(settings, logins, own);
+    let others = verifier(settings, logins, others);
     let proves = settings.bool("quorum.auth.learnerRequireSasl");
     let is_required = settings.bool("quorum.auth.serverRequireSasl");
     if !is_required {

@@ -169,7 +169,8 @@ fn reject_unsupported(settings: &mut Settings) {
 
 /// Reports invalid and conflicting lines as problems, and risky lists as warnings.
 fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
-    let (mut sids, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+    let mut sids = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     for line in listed {
         let member = &line.member;
         if line.has_more_addresses {
@@ -326,10 +327,8 @@ fn packet_data_max(settings: &Settings) -> usize {
 }
 
 fn suspect_after(settings: &mut Settings) -> u32 {
-    let (heartbeat_ms, suspect_ms) = (
-        settings.u32("ringkeeper.heartbeatMs"),
-        settings.u32("ringkeeper.suspectAfterMs"),
-    );
+    let heartbeat_ms = settings.u32("ringkeeper.heartbeatMs");
+    let suspect_ms = settings.u32("ringkeeper.suspectAfterMs");
     if suspect_ms < heartbeat_ms.saturating_mul(HEARTBEATS_MIN) {
         let text = format!("found {suspect_ms}; allowed: at least three times ringkeeper.heartbeatMs, {heartbeat_ms}");
         settings.problem("ringkeeper.suspectAfterMs", text);
@@ -381,9 +380,9 @@ fn quorum(settings: &mut Settings, listed: &[ServerLine], given: Groups) -> Quor
             .push(last.remark("no group in the server list has a weight above 0, so there can be no quorum"));
     }
     let mut groups: BTreeMap<u64, Vec<Sid>> = BTreeMap::new();
-    homes
-        .iter()
-        .for_each(|(sid, group)| groups.entry(*group).or_default().push(*sid));
+    for (sid, group) in homes.iter() {
+        groups.entry(*group).or_default().push(*sid);
+    }
     Quorum::Groups {
         groups: groups.into_iter().collect(),
         weights: weights.into_iter().collect(),

@@ -106,10 +106,9 @@ pub(super) fn clients(settings: &mut Settings, logins: Option<&LoginFile>) -> Sa
             PrincipalMapping::default()
         }
     };
-    names
-        .warnings()
-        .into_iter()
-        .for_each(|warning| settings.warning(RULES, warning));
+    for warning in names.warnings() {
+        settings.warning(RULES, warning);
+    }
     names.realm = logins.and_then(|_| default_realm(settings));
     names.removes_host = settings.bool("kerberos.removeHostFromPrincipal");
     names.removes_realm = settings.bool("kerberos.removeRealmFromPrincipal");

@@ -64,7 +64,8 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
 
 /// Builds the TLS settings for connections between members, if TLS is enabled.
 pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
-    let (dials, takes_plain) = (settings.bool("sslQuorum"), settings.bool("portUnification"));
+    let dials = settings.bool("sslQuorum");
+    let takes_plain = settings.bool("portUnification");
     if !dials && !takes_plain {
         return None;
     }
@@ -189,7 +190,8 @@ fn store_file(settings: &Settings, name: &str) -> Option<StoreFile> {
 }
 
 fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
-    let (listed, single) = (format!("{prefix}enabledProtocols"), format!("{prefix}protocol"));
+    let listed = format!("{prefix}enabledProtocols");
+    let single = format!("{prefix}protocol");
     let key = if settings.is_set(&listed) { listed } else { single };
     let names = comma_list(&settings.text_if_set(&key).unwrap_or_default());
     let is_allowed =
@@ -265,7 +267,8 @@ fn warn_about_certificates(settings: &mut Settings, prefix: &str, contents: &Sto
 
 fn expiry(certificate: &CertificateDer<'_>, now: i64) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let (end, who) = (parsed.validity().not_after.timestamp(), name::text(parsed.subject()));
+    let end = parsed.validity().not_after.timestamp();
+    let who = name::text(parsed.subject());
     let days = (end - now) / (24 * 3600);
     match end - now {
         ..0 => Some(format!("the certificate of {who} has expired")),
@@ -324,7 +327,8 @@ mod tests {
     fn a_tls_port_loads_its_stores() {
         let LoadedConfig { config, warnings, .. } = loaded(&format!("{STORES}secureClientPort=2281")).unwrap();
         assert!(warnings.is_empty(), "{warnings:?}");
-        let (local, tls) = (&config.local, config.local.tls.clone().unwrap());
+        let local = &config.local;
+        let tls = config.local.tls.clone().unwrap();
         assert_eq!(
             (local.client_port, &tls.port),
             (0, &Some((vec![], 2281))),

@@ -55,7 +55,9 @@ impl Replacement {
 
     /// Returns `None` if the pattern matches and the template is invalid.
     pub fn apply(&self, text: &str) -> Option<String> {
-        let (mut out, mut copied, mut from) = (String::new(), 0, Some(0));
+        let mut out = String::new();
+        let mut copied = 0;
+        let mut from = Some(0);
         // Unlike the `regex` crate, Java also replaces an empty match that directly follows another match.
         while let Some(groups) = from.and_then(|from| self.pattern.captures_at(text, from)) {
             let found = groups.get_match();
@@ -94,7 +96,8 @@ fn unsupported(what: &str) -> String {
 }
 
 fn translate(pattern: &str) -> Result<String, String> {
-    let (mut out, mut rest) = (String::new(), pattern);
+    let mut out = String::new();
+    let mut rest = pattern;
     // Character classes nest.
     let mut depth = 0usize;
     while let Some(next) = rest.chars().next() {
@@ -107,7 +110,8 @@ fn translate(pattern: &str) -> Result<String, String> {
                     .into_iter()
                     .find(|start| rest.starts_with(start))
                     .unwrap_or_default();
-                (depth, rest) = (depth + 1, &rest[start.len()..]);
+                depth = depth + 1;
+                rest = &rest[start.len()..];
                 out.extend(["[", start]);
             }
             ']' if depth > 0 => {
@@ -157,7 +161,8 @@ fn translate_escape<'p>(text: &'p str, out: &mut String) -> Result<&'p str, Stri
 
 /// In Java, `$1_x` is group 1 followed by `_x`, `${name}` is a named group, and a backslash makes the next character a literal.
 fn parse_template(template: &str, pattern: &Regex) -> Option<Vec<Piece>> {
-    let (mut pieces, mut chars) = (Vec::new(), template.chars());
+    let mut pieces = Vec::new();
+    let mut chars = template.chars();
     while let Some(next) = chars.next() {
         pieces.push(match next {
             '\\' => Piece::Literal(chars.next()?.into()),

@@ -84,7 +84,8 @@ impl PrincipalMapping {
     /// # Errors
     /// If a rule is invalid, or its regular expression is not supported.
     pub fn new(text: &str) -> Result<PrincipalMapping, RuleError> {
-        let (mut rules, mut rest) = (Vec::new(), text.trim());
+        let mut rules = Vec::new();
+        let mut rest = text.trim();
         while !rest.is_empty() {
             let (rule, after) = Rule::parse(rest).map_err(|problem| RuleError(format!("found {rest:?}; {problem}")))?;
             rules.push(rule);
@@ -149,7 +150,9 @@ pub fn fuzz_auth_to_local(bytes: &[u8]) {
         removes_realm: true,
         ..names
     };
-    lines.for_each(|name| assert_ne!(names.identity(name).as_deref(), Some("")));
+    for name in lines {
+        assert_ne!(names.identity(name).as_deref(), Some(""));
+    }
 }
 
 #[cfg(test)]

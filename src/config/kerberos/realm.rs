@@ -76,7 +76,9 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn directives(text: &str) -> Vec<Directive<'_>> {
-    let (mut found, mut is_defaults, mut depth) = (Vec::new(), false, 0usize);
+    let mut found = Vec::new();
+    let mut is_defaults = false;
+    let mut depth = 0usize;
     for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim) {
         let (key, value) = line
             .split_once('=')
@@ -88,7 +90,8 @@ fn directives(text: &str) -> Vec<Directive<'_>> {
         } else if let Some(dir) = line.strip_prefix("includedir ") {
             found.push(Directive::IncludeDir(dir.trim()));
         } else if let Some((section, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
-            (is_defaults, depth) = (section.trim().eq_ignore_ascii_case("libdefaults"), 0);
+            is_defaults = section.trim().eq_ignore_ascii_case("libdefaults");
+            depth = 0;
         } else if line.starts_with('{') || value.starts_with('{') {
             depth += usize::from(!line.ends_with('}'));
         } else if line.starts_with('}') {

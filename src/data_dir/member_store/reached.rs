@@ -46,7 +46,8 @@ where
         let Some(mut file) = self.identity.take() else {
             return Ok(());
         };
-        let (known, paths) = (file.identity.clone().unwrap_or_default(), self.paths());
+        let known = file.identity.clone().unwrap_or_default();
+        let paths = self.paths();
         // A generation that this process has not found at its start was created by it, with its own salt.
         let created = LogId {
             generation: paths.generation,

@@ -200,7 +200,8 @@ where
     /// Returns `None` if the log no longer reaches back that far, cannot be read there, or was truncated or replaced
     /// during the call.
     pub async fn read(&self, link: LinkId, after: Zxid, upto: Zxid) -> Option<Entries> {
-        let (log, log_version) = (self.log.log(), self.readers.log_version.get());
+        let log = self.log.log();
+        let log_version = self.readers.log_version.get();
         let reader = match self.readers.take(link, after) {
             Some(reader) => Ok(reader),
             None => Reader::new(&log, log_version, link, after).await,
@@ -228,7 +229,10 @@ where
     }
 
     async fn read_on(&self, mut reader: Reader<D>, upto: Zxid) -> Result<Entries, ReadError> {
-        let (mut entries, mut len, mut turn, mut is_behind) = (Vec::new(), 0, 0, false);
+        let mut entries = Vec::new();
+        let mut len = 0;
+        let mut turn = 0;
+        let mut is_behind = false;
         while reader.after < upto
             && let Some((zxid, entry)) = reader.next().await?
         {

@@ -518,7 +518,8 @@ fn a_log_is_long_when_a_snapshot_is_cheaper_to_send() {
 #[test]
 fn the_log_is_read_part_by_part() {
     let (_disk, store) = long();
-    let (mut after, mut reads) = (zxid(1, 10), 0);
+    let mut after = zxid(1, 10);
+    let mut reads = 0;
     while after < zxid(1, 590) {
         let entries = block_on(store.read(LinkId(1), after, zxid(1, 590))).unwrap();
         assert!(entries.iter().map(|(_, entry)| entry.len()).sum::<usize>() <= crate::host::READ_MAX_BYTES);
@@ -583,7 +584,8 @@ fn log_path(store: &MemberStore<MemDisk>) -> PathBuf {
 fn a_learner_that_reconnects_after_log_damage_is_sent_a_snapshot() {
     let (disk, store) = long();
     disk.lose_page(&log_path(&store), 3 << 20);
-    let (mut after, last) = (zxid(1, 10), zxid(1, 600));
+    let mut after = zxid(1, 10);
+    let last = zxid(1, 600);
     assert_eq!(block_on(store.locate(after)).floor, Some(after));
     while let Some(entries) = block_on(store.read(LinkId(1), after, last)) {
         after = entries.last().expect("the damage is before the end").0;

@@ -51,10 +51,8 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     check(&disk, config).await?;
     let _locks = lock(&DataPaths::new(config), config)?;
     let DirCheck { paths, kept, .. } = check(&disk, config).await?;
-    let (advice, known) = (
-        DirAdvice { config, paths: &paths },
-        kept.identity.clone().unwrap_or_default(),
-    );
+    let advice = DirAdvice { config, paths: &paths };
+    let known = kept.identity.clone().unwrap_or_default();
     if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
         // In a copy of a running member, the log can be older than the record of its end.
         if !copy::is_copied(&disk, &paths) {

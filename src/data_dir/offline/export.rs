@@ -83,7 +83,8 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
 /// used by ZooKeeper.
 pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<ImportedState> {
     let dir = version_dir(dir);
-    let (marker, expected) = (dir.join(MARKER), marker_text(&dir).ok()?);
+    let marker = dir.join(MARKER);
+    let expected = marker_text(&dir).ok()?;
     let has_len = marker
         .metadata()
         .is_ok_and(|file| file.is_file() && file.len() == expected.len() as u64);
@@ -107,7 +108,8 @@ fn write_marker(dir: &Path) -> io::Result<()> {
 
 fn marker_text(dir: &Path) -> io::Result<String> {
     let line = |path: PathBuf| {
-        let (name, file) = (path.file_name().unwrap_or_default().display(), path.metadata()?);
+        let name = path.file_name().unwrap_or_default().display();
+        let file = path.metadata()?;
         Ok(format!(
             "{name} {} {}.{:09}\n",
             file.len(),

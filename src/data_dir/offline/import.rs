@@ -40,7 +40,8 @@ pub async fn import(
     config: &Config,
     read: impl FnOnce(TreeOptions) -> Result<ImportedState, UnreadableData>,
 ) -> Result<ImportedState, RunError> {
-    let (disk, paths) = (OsDisk::new(), DataPaths::new(config));
+    let disk = OsDisk::new();
+    let paths = DataPaths::new(config);
     let _locks = lock(&paths, config)?;
     if !dir_check::check(&disk, config, &paths).await?.is_new {
         let text = format!(

@@ -38,7 +38,8 @@ impl<H: Host> Survivor<H> {
     /// # Errors
     /// The member is running, has no data, or could not start with its data.
     pub async fn open(config: &Config, membership: &Membership) -> Result<Self, RunError> {
-        let (disk, paths) = (H::disk(), DataPaths::new(config));
+        let disk = H::disk();
+        let paths = DataPaths::new(config);
         // Check before locking too, because locking creates files.
         if check_directories(&disk, config, &paths).await?.is_new {
             return Err(no_data(config));

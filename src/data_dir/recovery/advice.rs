@@ -24,7 +24,8 @@ impl DirAdvice<'_> {
     /// Returns the complete message for a mismatch.
     pub fn on(self, mismatch: &DirMismatch) -> String {
         let local = &self.config.local;
-        let (data, log) = (local.data_dir.display(), local.data_log_dir.display());
+        let data = local.data_dir.display();
+        let log = local.data_log_dir.display();
         let repair = self.repair_command();
         match mismatch {
             DirMismatch::Elsewhere { data_dir, log_dir } => self.on_elsewhere(data_dir, log_dir),
@@ -67,7 +68,9 @@ impl DirAdvice<'_> {
                 self.or_fetch()
             ),
             DirMismatch::OtherMember { member, me } => {
-                let (member, me, my_id) = (member.to_u64(), me.to_u64(), local.data_dir.join("myid"));
+                let member = member.to_u64();
+                let me = me.to_u64();
+                let my_id = local.data_dir.join("myid");
                 format!(
                     "{data} holds the data of member {member}, but {} contains {me}. If the file was changed by \
                          mistake, write it back: echo {member} > {}{}",
@@ -149,11 +152,9 @@ impl DirAdvice<'_> {
 
     fn on_shared_log(self, original: &Path) -> String {
         let local = &self.config.local;
-        let (data, log, other) = (
-            local.data_dir.display(),
-            local.data_log_dir.display(),
-            original.display(),
-        );
+        let data = local.data_dir.display();
+        let log = local.data_log_dir.display();
+        let other = original.display();
         let text = format!(
             "the log in {log} belongs to the server with dataDir={other}, not to the data in {data}. If {data} is a copy, \
              copy the log directory too, and set dataLogDir to that copy"
@@ -202,7 +203,8 @@ impl DirAdvice<'_> {
     /// also hold snapshots.
     fn move_log(self, from: &Path, to: &Path) -> String {
         let parent = to.parent().map_or(String::new(), quoted);
-        let (from, to) = (quoted(from), quoted(to));
+        let from = quoted(from);
+        let to = quoted(to);
         match self.paths.generation {
             0 => format!("mkdir -p {parent} && mv -T {from} {to}"),
             _ => format!("mkdir -p {to} && mv {from}/segment.* {to}"),
@@ -276,7 +278,8 @@ mod tests {
     #[test]
     fn the_repair_command_names_the_directories_if_there_is_no_config_file() {
         let mut config = config::load(None, &[]).unwrap().config;
-        (config.local.data_dir, config.local.data_log_dir) = ("/my data".into(), "/log".into());
+        config.local.data_dir = "/my data".into();
+        config.local.data_log_dir = "/log".into();
         let paths = DataPaths::new(&config);
         let advice = DirAdvice {
             config: &config,
@@ -292,7 +295,8 @@ mod tests {
     #[test]
     fn a_member_with_a_damaged_log_is_advised_to_resync_before_repairing() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, data_dir) = (dir.path().join("zoo.cfg"), dir.path().display());
+        let file = dir.path().join("zoo.cfg");
+        let data_dir = dir.path().display();
         std::fs::write(dir.path().join("myid"), "1").unwrap();
         for (members, is_sent_to_others) in [("", false), ("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n", true)] {
             std::fs::write(

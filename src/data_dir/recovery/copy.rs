@@ -45,7 +45,8 @@ pub fn is_in_use(data_dir: &Path) -> bool {
         return false;
     };
     // A line is `1: FLOCK  ADVISORY  WRITE <pid> <major>:<minor>:<inode> 0 EOF`.
-    let (holder, inode) = (format!(" {} ", pid.trim()), format!(":{} ", metadata.ino()));
+    let holder = format!(" {} ", pid.trim());
+    let inode = format!(":{} ", metadata.ino());
     let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
     locks
         .lines()
@@ -143,7 +144,8 @@ pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option
 }
 
 fn members_in_tree_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
-    let (membership, stored) = (config.membership.as_ref()?, config_in_tree(tree)?);
+    let membership = config.membership.as_ref()?;
+    let stored = config_in_tree(tree)?;
     let is_adopted = config.ensemble.reconfig_enabled && stored.version() > membership.version;
     let paths = DataPaths::new(config);
     let is_replaced = member_list::replaces(disk, membership, &paths, stored.version()) && !is_copied(disk, &paths);

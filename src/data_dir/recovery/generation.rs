@@ -118,7 +118,8 @@ where
         }
         None => Tree::new(seed, options),
     };
-    let (snapshot_took, started) = (runtime::since(began), runtime::now());
+    let snapshot_took = runtime::since(began);
+    let started = runtime::now();
     let (log, recovered, members) = open_log(disk, recipe.log_at(paths), threads, &mut tree).await?;
     if let Some(cut) = &recovered.cut {
         tracing::warn!(path = %cut.path.display(), offset = cut.offset, bytes = cut.len, "discarded a partial write at the end of the log; it was never acknowledged");

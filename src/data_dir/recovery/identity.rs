@@ -101,7 +101,9 @@ impl Identity {
             .iter()
             .map(|bytes| u64::from_le_bytes(*bytes));
         let mut next = || numbers.next();
-        let (member, generation, salt) = (next()?, next()?, next()?);
+        let member = next()?;
+        let generation = next()?;
+        let salt = next()?;
         Some(Identity {
             member: (member != NO_MEMBER).then(|| Sid::new(member)),
             log: (*has_log != 0).then_some(LogId { generation, salt }),

@@ -81,7 +81,8 @@ fn decode<M: DiskMap>(
     pass: &mut dyn FnMut(&mut Batch),
 ) -> Result<(), LoadError> {
     let total = reader.payload_len();
-    let (mut decoder, mut batch) = (Decoder::new(), Batch::default());
+    let mut decoder = Decoder::new();
+    let mut batch = Batch::default();
     while let Some(chunk) = reader.next_chunk()? {
         decoder.push(chunk);
         // The decoder has copied the chunk, so a page that is lost after this check no longer matters.
@@ -130,7 +131,8 @@ impl Batch {
                 self.paths.push_str(&path);
                 self.data.extend_from_slice(data.unwrap_or_default());
                 let hashes = hasher.node(&path, data, &stat);
-                let (path_len, data_len) = (path.len(), data.map(<[u8]>::len));
+                let path_len = path.len();
+                let data_len = data.map(<[u8]>::len);
                 BatchItem::Node(BatchNode {
                     path_len,
                     data_len,
@@ -152,7 +154,8 @@ impl Batch {
             BatchItem::Node(node) => Some(node.hashes),
             BatchItem::Session { .. } | BatchItem::Acl { .. } => None,
         }));
-        let (mut paths, mut data) = (self.paths.as_str(), self.data.as_slice());
+        let mut paths = self.paths.as_str();
+        let mut data = self.data.as_slice();
         for item in &self.items {
             match item {
                 BatchItem::Session { id, timeout_ms } => loader.session(*id, *timeout_ms),
@@ -160,7 +163,8 @@ impl Batch {
                 BatchItem::Node(node) => {
                     let (path, more_paths) = paths.split_at(node.path_len);
                     let (bytes, more_data) = data.split_at(node.data_len.unwrap_or(0));
-                    (paths, data) = (more_paths, more_data);
+                    paths = more_paths;
+                    data = more_data;
                     let bytes = node.data_len.map(|_| bytes);
                     loader.hashed_node(path, bytes, node.acl_key, node.stat, node.hashes)?;
                 }

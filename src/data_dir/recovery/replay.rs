@@ -52,7 +52,8 @@ impl Batch {
     }
 
     fn reuse(&mut self) {
-        (self.count, self.bytes) = (0, 0);
+        self.count = 0;
+        self.bytes = 0;
     }
 }
 

@@ -93,7 +93,8 @@ impl LineQueue {
 
     /// The main loop of the writer thread.
     fn write_all(&self) {
-        let (mut told, mut is_torn) = (0, false);
+        let mut told = 0;
+        let mut is_torn = false;
         loop {
             let lines = self.take();
             let mut lost = 0;

@@ -121,7 +121,9 @@ mod tests {
         let subscriber = tracing_subscriber::registry().with(RecentLayer);
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!("nothing to see");
-            (0..EVENTS_MAX).for_each(|number| tracing::warn!(number, "a warning"));
+            for number in 0..EVENTS_MAX {
+                tracing::warn!(number, "a warning");
+            }
             tracing::error!(path = "/ä", "{}", "ä".repeat(TEXT_LEN_MAX));
         });
         let kept = warnings();

@@ -195,7 +195,9 @@ mod tests {
 
     #[test]
     fn auto_is_suspended_only_by_the_first_tree_and_until_it_shrinks() {
-        let (limit, small, large) = (auto(LIMIT), tree_of(1), tree_of(20_000));
+        let limit = auto(LIMIT);
+        let small = tree_of(1);
+        let large = tree_of(20_000);
         assert_eq!((limit.enforced(&large), limit.is_near(&large)), (None, true));
         assert_eq!(
             limit.enforced(&tree_of(8_000)),
@@ -228,7 +230,8 @@ mod tests {
 
     #[test]
     fn an_explicit_limit_is_never_suspended_and_lets_the_data_outgrow_auto() {
-        let (limit, large) = (auto(LIMIT), tree_of(20_000));
+        let limit = auto(LIMIT);
+        let large = tree_of(20_000);
         limit.remember_under_auto();
         limit.set(Some(LIMIT));
         assert_eq!(limit.enforced(&large), Some(LIMIT));
@@ -240,7 +243,8 @@ mod tests {
 
     #[test]
     fn a_refusal_is_reported_until_the_data_or_the_limit_changes() {
-        let (tree, later) = (tree_of(200_000), Millis::new(REFUSAL_LASTS_MS));
+        let tree = tree_of(200_000);
+        let later = Millis::new(REFUSAL_LASTS_MS);
         let is_refused = |limit: &DataLimit, tree: &Tree, now| limit.refusal(tree, false, now).is_some();
         let limit = auto(tree.memory_bytes() + 5_000);
         assert!(!is_refused(&limit, &tree, later));

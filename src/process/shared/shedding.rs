@@ -183,7 +183,9 @@ mod tests {
 
     fn shed(count: usize) -> RecentlyShed {
         let mut recent = RecentlyShed::default();
-        (1..=count as i64).for_each(|id| recent.record(SessionId::new(id), START));
+        for id in 1..=count as i64 {
+            recent.record(SessionId::new(id), START);
+        }
         recent
     }
 

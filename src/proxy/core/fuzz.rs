@@ -32,11 +32,9 @@ impl Links for Sink {
 /// # Panics
 /// If the pool counts the session on a member to which it has no connection, which is a bug.
 pub fn fuzz_proxy_session(mut bytes: &[u8]) {
-    let (mut pool, mut now, mut sink) = (
-        Pool::new(Settings::default(), 0),
-        Millis::new(0),
-        Sink { is_connected: false },
-    );
+    let mut pool = Pool::new(Settings::default(), 0);
+    let mut now = Millis::new(0);
+    let mut sink = Sink { is_connected: false };
     pool.set_members(&MEMBERS.map(|name| (name, 1)), now);
     let mut session = Session::new(SessionKey(0), [127, 0, 0, 1].into(), &mut pool, now);
     while let [event, len, rest @ ..] = bytes
@@ -44,14 +42,12 @@ pub fn fuzz_proxy_session(mut bytes: &[u8]) {
     {
         bytes = rest;
         now = now.plus(if event % 8 == 5 { i64::from(*event) * 4 } else { 0 });
-        let (member, cx) = (
-            MEMBERS[usize::from(event >> 7)],
-            &mut Context {
-                pool: &mut pool,
-                links: &mut sink,
-                now,
-            },
-        );
+        let member = MEMBERS[usize::from(event >> 7)];
+        let cx = &mut Context {
+            pool: &mut pool,
+            links: &mut sink,
+            now,
+        };
         match event % 8 {
             0 => drop(session.on_client_frame(frame, cx)),
             1 => session.on_member_frame(frame, cx),

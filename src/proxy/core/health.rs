@@ -160,13 +160,14 @@ impl HealthCheck {
     }
 
     pub fn on_closed(&mut self, now: Millis) {
-        (self.status, self.link) = (
-            Status::Refusing,
-            Link::Closed {
-                until: now.plus(RETRY_PAUSE_MS),
-            },
-        );
-        (self.waiting_since, self.steady_since, self.requires_auth, self.zxid) = (None, None, false, 0);
+        self.status = Status::Refusing;
+        self.link = Link::Closed {
+            until: now.plus(RETRY_PAUSE_MS),
+        };
+        self.waiting_since = None;
+        self.steady_since = None;
+        self.requires_auth = false;
+        self.zxid = 0;
         self.server = None;
     }
 
@@ -208,8 +209,10 @@ impl HealthCheck {
             return has_expired.then(|| self.connect(now, out));
         };
         self.server = Some(credentials.session_id.to_be_bytes()[0]);
-        (self.credentials, self.link) = (credentials, Link::Open);
-        let (limit, extensions) = (ProxyLimit::find(frame), ProxyExtensions::of_member(frame));
+        self.credentials = credentials;
+        self.link = Link::Open;
+        let limit = ProxyLimit::find(frame);
+        let extensions = ProxyExtensions::of_member(frame);
         out.push(Output::Welcome(
             ProxyWelcome::find(frame),
             ProxyEnsemble::find(frame),
@@ -256,12 +259,10 @@ impl HealthCheck {
         } else {
             HANDSHAKE_INTERVAL_MS
         };
-        (self.requires_auth, self.link) = (
-            true,
-            Link::Closed {
-                until: now.plus(pause_ms),
-            },
-        );
+        self.requires_auth = true;
+        self.link = Link::Closed {
+            until: now.plus(pause_ms),
+        };
         out.push(Output::Disconnect);
     }
 
@@ -269,7 +270,9 @@ impl HealthCheck {
         if self.steady_since.is_none() || self.is_waiting_for(prompt_ms, now) {
             self.steady_since = Some(now);
         }
-        (self.status, self.answered, self.waiting_since) = (Status::InStep, self.started, None);
+        self.status = Status::InStep;
+        self.answered = self.started;
+        self.waiting_since = None;
     }
 
     /// Returns whether the answer that is due had been due for `duration_ms` at the time `now`.
@@ -294,7 +297,8 @@ impl HealthCheck {
     }
 
     fn start(&mut self, frame: Vec<u8>, now: Millis, out: &mut Vec<Output>) {
-        (self.started, self.started_at) = (self.started + 1, now);
+        self.started = self.started + 1;
+        self.started_at = now;
         self.waiting_since.get_or_insert(now);
         out.push(Output::Send(frame));
     }

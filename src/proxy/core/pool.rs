@@ -152,7 +152,9 @@ impl Pool {
     /// Replaces the list of members, given as client addresses with weights. The sessions of other members move away
     /// gradually.
     pub fn set_members(&mut self, list: &[(&str, u32)], now: Millis) {
-        self.members.iter_mut().for_each(|member| member.weight = 0);
+        for member in self.members.iter_mut() {
+            member.weight = 0;
+        }
         for &(name, weight) in list {
             match self.index_of(name) {
                 Some(at) => self.members[at].weight = weight,
@@ -165,10 +167,8 @@ impl Pool {
 
     /// Runs the health checks. The driver calls this every [`Settings::check_interval_ms`].
     pub fn on_tick(&mut self, now: Millis) {
-        let (rate, interval_ms) = (
-            u64::from(self.settings.moves_per_second),
-            self.settings.check_interval_ms,
-        );
+        let rate = u64::from(self.settings.moves_per_second);
+        let interval_ms = self.settings.check_interval_ms;
         self.move_credit = (self.move_credit + rate * interval_ms.unsigned_abs()).min(rate * 1000);
         self.drop_removed_members();
         let timeout_ms = self.settings.check_timeout_ms;
@@ -224,11 +224,9 @@ impl Pool {
         now: Millis,
         update: impl FnOnce(&mut HealthCheck, &mut Vec<Output>) -> T,
     ) -> T {
-        let (name, before, mut outputs) = (
-            Rc::clone(&self.members[at].name),
-            self.members[at].check.status,
-            Vec::new(),
-        );
+        let name = Rc::clone(&self.members[at].name);
+        let before = self.members[at].check.status;
+        let mut outputs = Vec::new();
         let result = update(&mut self.members[at].check, &mut outputs);
         for output in outputs {
             let name = Rc::clone(&name);
@@ -240,7 +238,8 @@ impl Pool {
                 Output::NotAMember => self.members[at].mark_as_proxy(),
                 Output::Welcome(welcome, ensemble, limit, extensions) => {
                     self.members[at].extensions = extensions;
-                    (self.members[at].limit, self.members[at].is_proxy) = (limit, false);
+                    self.members[at].limit = limit;
+                    self.members[at].is_proxy = false;
                     self.on_welcome(&name, welcome);
                     self.members[at].ensemble = ensemble.or(Some(ProxyEnsemble::UNKNOWN));
                 }
@@ -367,7 +366,8 @@ impl Member {
     }
 
     fn log_status(&self) {
-        let (member, sessions) = (&*self.name, self.sessions.len());
+        let member = &*self.name;
+        let sessions = self.sessions.len();
         match self.check.status {
             _ if self.is_foreign || self.is_proxy => {}
             Status::Unknown => {}

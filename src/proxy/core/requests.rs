@@ -122,7 +122,9 @@ impl Requests {
 
     /// Adds a request, whose frame starts with a complete header, and returns it as it is to be sent.
     pub fn push(&mut self, op: OpCode, client_xid: i32, frame: &[u8], sent_after_zxid: i64) -> &Request {
-        let (reply_xid, client_xid, earlier_xids) = (client_xid, Some(client_xid), Vec::new());
+        let reply_xid = client_xid;
+        let client_xid = Some(client_xid);
+        let earlier_xids = Vec::new();
         let mut request = Request {
             op,
             client_xid,

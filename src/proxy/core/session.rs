@@ -155,7 +155,8 @@ impl Session {
 
     /// Called when the driver has sent part of such a reply. The wait for a member that has failed its check starts again.
     pub(crate) fn on_streamed_part(&mut self, now: Millis) {
-        (self.is_streaming, self.waiting_since) = (true, now);
+        self.is_streaming = true;
+        self.waiting_since = now;
         self.deadline = self.deadline.map(|_| now.plus(self.hold_ms()));
     }
 
@@ -354,7 +355,8 @@ impl Session {
         Probe::ProxyClosesAfterTimeout.reach_if(reason == CloseReason::TimedOut);
         tracing::debug!(client = %self.client, reason = reason.name(), "closing a client's connection");
         *cx.pool.stats.closes.entry(reason).or_default() += 1;
-        (self.phase, self.deadline) = (Phase::Closed(reason), None);
+        self.phase = Phase::Closed(reason);
+        self.deadline = None;
         self.disconnect(cx);
     }
 

@@ -168,7 +168,8 @@ impl Watches {
     /// Returns the watches in batches that each fit into one request. There is at least one batch.
     pub fn batches(&self, relative_zxid: i64) -> Vec<SetWatches2<'_>> {
         let mut batches = Vec::new();
-        let (mut lists, mut batch_bytes) = (<[Vec<_>; 5]>::default(), 0);
+        let mut lists = <[Vec<_>; 5]>::default();
+        let mut batch_bytes = 0;
         for (path, kinds) in &self.by_path {
             for at in (0..LISTS.len()).filter(|at| kinds & LISTS[*at] != 0) {
                 if batch_bytes > 0 && batch_bytes + path.len() > BATCH_BYTES_MAX {

@@ -242,7 +242,8 @@ impl<'a> Reader<'a> {
                 _ => {}
             }
         }
-        let (mut znodes, mut level) = (BTreeMap::new(), vec![String::new()]);
+        let mut znodes = BTreeMap::new();
+        let mut level = vec![String::new()];
         while !level.is_empty() {
             let read = self.read_znodes(level).await?;
             let parents: Vec<&str> = read
@@ -266,10 +267,8 @@ impl<'a> Reader<'a> {
     }
 
     async fn read_znodes(&self, znodes: Vec<String>) -> Result<Vec<(String, ZnodeState)>, ClientError> {
-        let (paths, watch): (Vec<_>, _) = (
-            znodes.iter().map(|below| self.path(below)).collect(),
-            self.sets_watches(),
-        );
+        let paths: Vec<_> = znodes.iter().map(|below| self.path(below)).collect();
+        let watch = self.sets_watches();
         let reads: Vec<_> = paths
             .iter()
             .map(|path| {
@@ -303,10 +302,8 @@ impl<'a> Reader<'a> {
     }
 
     async fn list(&self, parents: &[&str]) -> Result<Listing, ClientError> {
-        let (paths, watch): (Vec<_>, _) = (
-            parents.iter().map(|below| self.path(below)).collect(),
-            self.sets_watches(),
-        );
+        let paths: Vec<_> = parents.iter().map(|below| self.path(below)).collect();
+        let watch = self.sets_watches();
         let lists: Vec<_> = paths
             .iter()
             .map(|path| {

@@ -52,7 +52,8 @@ impl Election {
     /// If `path` is invalid.
     pub fn join(client: &Client, path: &str, name: &str) -> Result<Election, ClientError> {
         validate(path)?;
-        let (background, path) = (client.for_background().retrying(), path.to_owned());
+        let background = client.for_background().retrying();
+        let path = path.to_owned();
         let lock = Lock::new(&background, &path, Mode::Leader, name);
         let task = |shared: Arc<Shared<Standing>>| async move {
             let campaign = recovering(&background, || campaign(&background, &lock, &shared));
@@ -106,7 +107,8 @@ impl Election {
     ) -> Result<F::Output, ClientError> {
         loop {
             let term = self.elected().await?;
-            let (mut lost, mut work) = (Box::pin(term.lost()), Box::pin(work(term.clone())));
+            let mut lost = Box::pin(term.lost());
+            let mut work = Box::pin(work(term.clone()));
             // After a pause of the process, the clock ends the term before the background task does.
             let finished =
                 future::poll_fn(
@@ -189,7 +191,8 @@ async fn campaign(client: &Client, lock: &Lock, shared: &Shared<Standing>) -> Re
     loop {
         let term = Leadership(Arc::new(lock.lock().await?));
         let _end = EndOnDrop(term.clone());
-        let (path, token) = (term.znode(), term.token());
+        let path = term.znode();
+        let token = term.token();
         let Some(znode) = client.get(path, false).await? else {
             continue;
         };

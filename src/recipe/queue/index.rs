@@ -62,7 +62,8 @@ impl EntryIndex {
                     names => break names.unwrap_or_default(),
                 }
             };
-            (self.entries, self.is_stale) = (names.iter().map(|name| entry(name, false)).collect(), false);
+            self.entries = names.iter().map(|name| entry(name, false)).collect();
+            self.is_stale = false;
         }
         let start = previous.map_or(Bound::Unbounded, Bound::Excluded);
         Ok(self.entries.range((start, Bound::Unbounded)).next().cloned())

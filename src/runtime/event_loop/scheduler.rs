@@ -144,7 +144,9 @@ impl Scheduler {
     pub fn drop_tasks(&self) {
         // Further rounds are needed if a destructor spawns a task, or another thread is in the middle of a wake-up.
         while !self.alive.borrow().is_empty() {
-            self.alive.borrow().iter().for_each(|(_, waker)| waker.wake_by_ref());
+            for (_, waker) in self.alive.borrow().iter() {
+                waker.wake_by_ref();
+            }
             self.collect_tasks();
             // Dropping a `Runnable` drops its future.
             drop(self.runnable.take());

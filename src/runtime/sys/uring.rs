@@ -59,7 +59,8 @@ enum Operation {
 
 /// Checks that io_uring is allowed, and has the operations of Linux 5.8.
 pub(crate) fn probe() -> io::Result<()> {
-    let (ring, mut probe) = (IoUring::new(1).map_err(explain)?, Probe::new());
+    let ring = IoUring::new(1).map_err(explain)?;
+    let mut probe = Probe::new();
     match ring.submitter().register_probe(&mut probe) {
         Ok(()) if probe.is_supported(opcode::Tee::CODE) => Ok(()),
         Err(error) if error.kind() != io::ErrorKind::InvalidInput => Err(explain(error)),
@@ -128,10 +129,8 @@ impl Ring {
         range: Range<usize>,
         offset: u64,
     ) -> oneshot::Receiver<Completion> {
-        let (bytes, len) = (
-            buffer[range.clone()].as_ptr(),
-            u32::try_from(range.len()).unwrap_or(u32::MAX),
-        );
+        let bytes = buffer[range.clone()].as_ptr();
+        let len = u32::try_from(range.len()).unwrap_or(u32::MAX);
         self.start_on_file(
             opcode::Write::new(Fd(file.as_raw_fd()), bytes, len)
                 .offset(offset)
@@ -258,7 +257,8 @@ impl Ring {
         if completion.user_data() == CANCELLATION {
             return;
         }
-        let (key, is_last) = (completion.user_data() as usize, !cqueue::more(completion.flags()));
+        let key = completion.user_data() as usize;
+        let is_last = !cqueue::more(completion.flags());
         let result = u32::try_from(completion.result()).map_err(|_| io::Error::from_raw_os_error(-completion.result()));
         match &self.operations[key] {
             Operation::Watch {
@@ -315,10 +315,8 @@ mod tests {
     /// the process ran out of descriptors.
     #[test]
     fn one_poll_releases_a_burst_of_closed_sockets() {
-        let (mut ring, source) = (
-            Ring::new().unwrap(),
-            Source::wake_up(eventfd(0, EventfdFlags::CLOEXEC).unwrap()),
-        );
+        let mut ring = Ring::new().unwrap();
+        let source = Source::wake_up(eventfd(0, EventfdFlags::CLOEXEC).unwrap());
         for _ in 0..COMPLETIONS_MAX {
             let key = ring.watch(Rc::clone(&source));
             ring.unwatch(key);
@@ -332,7 +330,8 @@ mod tests {
     #[test]
     fn a_poll_returns_although_the_flag_for_deferred_work_is_stale() {
         crate::tests::watched(|| {
-            let (mut ring, mut params) = (Ring::new().unwrap(), io_uring_params::default());
+            let mut ring = Ring::new().unwrap();
+            let mut params = io_uring_params::default();
             // SAFETY:
             // - the second ring only reports where the flags are, which is the same in every ring;
             // - `fd` is open, because `ring` outlives it;

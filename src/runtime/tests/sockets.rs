@@ -142,14 +142,18 @@ fn thousands_of_sockets_can_be_ready_at_once() {
     )
     .unwrap();
     on_event_loop(async || {
-        let (listening, mut readers, mut peers) = (listen(), Vec::new(), Vec::new());
+        let listening = listen();
+        let mut readers = Vec::new();
+        let mut peers = Vec::new();
         for _ in 0..COMPLETIONS_MAX + 500 {
             let (stream, peer) = accept(&listening).await;
             readers.push(spawn(async move { read_to_end(&stream, 8).await }));
             peers.push(peer);
         }
         for byte in 0..3 {
-            peers.iter_mut().for_each(|peer| peer.write_all(&[byte]).unwrap());
+            for peer in peers.iter_mut() {
+                peer.write_all(&[byte]).unwrap();
+            }
             yield_now().await;
         }
         drop(peers);

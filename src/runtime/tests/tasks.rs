@@ -45,7 +45,8 @@ proptest! {
         is_main in any::<bool>(),
         pauses_us in prop::collection::vec(0..30_u64, 1..200),
     ) {
-        let ((to_left, left), (to_right, right)) = (mpsc::unbounded(), mpsc::unbounded());
+        let (to_left, left) = mpsc::unbounded();
+        let (to_right, right) = mpsc::unbounded();
         to_left.unbounded_send(()).unwrap();
         let play = move |driver, mut inbox: mpsc::UnboundedReceiver<()>, other: mpsc::UnboundedSender<()>| {
             let pauses_us = pauses_us.clone();
@@ -78,7 +79,8 @@ proptest! {
         run_on(driver, async move || {
             let completed = Rc::new(Cell::new(0));
             let start = |&(yields, fate): &(usize, Fate)| {
-                let ((signal, signalled), completed) = (oneshot::channel::<()>(), Rc::clone(&completed));
+                let (signal, signalled) = oneshot::channel::<()>();
+                let completed = Rc::clone(&completed);
                 let task = spawn(async move {
                     for _ in 0..yields {
                         yield_now().await;
@@ -155,7 +157,8 @@ fn a_task_that_always_wakes_itself_does_not_starve_timers() {
 fn remaining_tasks_are_dropped_even_while_another_thread_wakes_them() {
     for driver in [Driver::Uring, Driver::Epoll].repeat(50) {
         watched(move || {
-            let (held, start) = (Rc::new(()), Barrier::new(2));
+            let held = Rc::new(());
+            let start = Barrier::new(2);
             let (signals, signalled): (Vec<_>, Vec<_>) = (0..100).map(|_| oneshot::channel::<()>()).unzip();
             thread::scope(|scope| {
                 scope.spawn(|| {

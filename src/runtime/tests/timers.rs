@@ -25,7 +25,8 @@ proptest! {
         timers in prop::collection::vec((0..3_000_u64, any::<bool>()), 0..40),
     ) {
         run_on(driver, async move || {
-            let (begin, fired) = (Instant::now(), Rc::new(RefCell::new(Vec::new())));
+            let begin = Instant::now();
+            let fired = Rc::new(RefCell::new(Vec::new()));
             let start = |&(delay_us, is_cancelled): &(u64, bool)| {
                 let deadline = begin + Duration::from_micros(delay_us);
                 let fired = Rc::clone(&fired);

@@ -135,7 +135,8 @@ impl Functions {
             return Ok(());
         }
         let explain = |code, whose| {
-            let (mut buffer, mut more) = (empty(), 0);
+            let mut buffer = empty();
+            let mut more = 0;
             // SAFETY: all pointers refer to locals, and a null mechanism selects the default one.
             unsafe { (self.display_status)(&mut 0, code, whose, ptr::null_mut(), &mut more, &mut buffer) };
             String::from_utf8_lossy(&self.take(buffer)).into_owned()
@@ -175,7 +176,8 @@ impl Name {
             len: PRINCIPAL.len() as u32,
             elements: PRINCIPAL.as_ptr(),
         };
-        let (mut minor, mut name) = (0, ptr::null_mut());
+        let mut minor = 0;
+        let mut name = ptr::null_mut();
         // SAFETY: the text and the name type outlive the call, which copies both.
         let major = unsafe { (library.import_name)(&mut minor, &input_buffer(principal.as_bytes()), &kind, &mut name) };
         library.check(major, minor).map(|()| Name(name))
@@ -238,12 +240,15 @@ impl Credentials {
         } else {
             &raw const store
         };
-        let (mut minor, mut credentials) = (0, ptr::null_mut());
+        let mut minor = 0;
+        let mut credentials = ptr::null_mut();
         let name = name.as_ref().map_or(ptr::null_mut(), |name| name.0);
         // SAFETY: the name, `store` and everything that it points to outlive the call. The name, the store, the
         // mechanism set and the optional outputs may be null.
         let major = unsafe {
-            let (mechanisms, held, time) = (ptr::null_mut(), ptr::null_mut(), ptr::null_mut());
+            let mechanisms = ptr::null_mut();
+            let held = ptr::null_mut();
+            let time = ptr::null_mut();
             (library.acquire_cred_from)(
                 &mut minor,
                 name,
@@ -297,13 +302,19 @@ impl Context {
     /// # Errors
     /// If no ticket can be obtained.
     pub fn initiate(&mut self, credentials: &Credentials, server: &str) -> Result<Vec<u8>, GssError> {
-        let (library, server) = (library()?, Name::of(server)?);
-        let (mut minor, mut token) = (0, empty());
+        let library = library()?;
+        let server = Name::of(server)?;
+        let mut minor = 0;
+        let mut token = empty();
         // SAFETY: `handle` is null or the value from the previous call, and the credentials and the name outlive the
         // call. A null argument selects the default or omits an output.
         let major = unsafe {
-            let (mechanism, time, bindings) = (ptr::null(), 0, ptr::null_mut());
-            let (used, flags, lifetime) = (ptr::null_mut(), ptr::null_mut(), ptr::null_mut());
+            let mechanism = ptr::null();
+            let time = 0;
+            let bindings = ptr::null_mut();
+            let used = ptr::null_mut();
+            let flags = ptr::null_mut();
+            let lifetime = ptr::null_mut();
             (library.init_sec_context)(
                 &mut minor,
                 credentials.0,
@@ -330,13 +341,17 @@ impl Context {
     /// If the token is not valid.
     pub fn accept(&mut self, credentials: &Credentials, token: &[u8]) -> Result<(Vec<u8>, bool), GssError> {
         let library = library()?;
-        let (mut minor, mut peer, mut answer) = (0, ptr::null_mut(), empty());
+        let mut minor = 0;
+        let mut peer = ptr::null_mut();
+        let mut answer = empty();
         let nothing = ptr::null_mut();
         // SAFETY: `handle` is null or the value from the previous call, and `credentials` outlives the call. The null
         // arguments are optional.
         let major = unsafe {
-            let (mechanism, flags, time, delegated) =
-                (ptr::null_mut(), ptr::null_mut(), ptr::null_mut(), ptr::null_mut());
+            let mechanism = ptr::null_mut();
+            let flags = ptr::null_mut();
+            let time = ptr::null_mut();
+            let delegated = ptr::null_mut();
             (library.accept_sec_context)(
                 &mut minor,
                 &mut self.handle,
@@ -405,7 +420,8 @@ impl Context {
             return Err(GssError("the security context is not established".to_owned()));
         }
         let library = library()?;
-        let (mut minor, mut turned) = (0, empty());
+        let mut minor = 0;
+        let mut turned = empty();
         let major = turn(library, &mut minor, &input_buffer(message), &mut turned);
         let turned = library.take(turned);
         library.check(major, minor).map(|()| turned)

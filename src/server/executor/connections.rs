@@ -80,7 +80,8 @@ impl Connections {
         pool: Rc<Pool>,
         acceptor: Option<ClientTlsAcceptor>,
     ) -> Connections {
-        let (handshaking, headers) = (Handshaking::default(), HeaderReader::default());
+        let handshaking = Handshaking::default();
+        let headers = HeaderReader::default();
         Connections {
             roles,
             shared,
@@ -146,7 +147,9 @@ impl Connections {
     /// Serves the connections that the accepting frontend hands to this one.
     pub async fn take_over(self: Rc<Self>, inlet: Inlet<IncomingConnection>) {
         while let Some(arrivals) = inlet.receive().await {
-            arrivals.into_iter().for_each(|arrival| self.start_serving(arrival));
+            for arrival in arrivals {
+                self.start_serving(arrival);
+            }
         }
     }
 
@@ -163,7 +166,8 @@ impl Connections {
 
     /// Registers a connection on the PROXY protocol port once its client is known.
     async fn read_header(self: Rc<Self>, mut link: Connection, tls_mode: Option<PortTlsMode>) {
-        let (sender, mut inbox) = (link.peer_addr(), ReceiveBuffer::new(&self.pool));
+        let sender = link.peer_addr();
+        let mut inbox = ReceiveBuffer::new(&self.pool);
         let settings = Rc::clone(&self.roles.frontend().context().settings);
         match self.headers.read(&link, &mut inbox, &settings.config.local).await {
             Ok(header) => {
@@ -172,8 +176,8 @@ impl Connections {
             }
             Err(rejection) => {
                 if let Some(counter) = rejection.counter() {
-                    let (mut frontend, what) =
-                        (self.roles.frontend(), "closing a connection on the PROXY protocol port");
+                    let mut frontend = self.roles.frontend();
+                    let what = "closing a connection on the PROXY protocol port";
                     frontend.metrics.count(counter, 1);
                     frontend
                         .authenticator()
@@ -192,7 +196,8 @@ impl Connections {
         inbox: ReceiveBuffer,
         forwarded: Option<(SocketAddr, &Header)>,
     ) {
-        let (link, now) = (Rc::new(link), Now::read());
+        let link = Rc::new(link);
+        let now = Now::read();
         let Some((id, resume)) = self.roles.serve(now, |frontend| frontend.connect(link.clone(), now)) else {
             link.close();
             return self.shared.unassign(self.number);

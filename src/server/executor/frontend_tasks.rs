@@ -69,7 +69,8 @@ pub async fn flush_rest(roles: Rc<Roles>) {
 /// Serves status queries from other threads.
 pub async fn serve_status_queries(roles: Rc<Roles>, channel: RequestChannel<FourLetterCommand, StatusReport>) {
     loop {
-        let (request, now) = (channel.next().await, Now::read());
+        let request = channel.next().await;
+        let now = Now::read();
         roles.serve(now, |frontend| {
             frontend.query_status(Requester::Thread(request.reply), request.body, now)
         });
@@ -124,13 +125,11 @@ pub(super) async fn serve_shed_orders(roles: Rc<Roles>, orders: RequestChannel<S
     loop {
         let order = orders.next().await;
         let (_, sessions) = roles.frontend().connections_and_sessions();
-        let (mut outcome, mut next_slot) = (
-            ShedOutcome {
-                sessions,
-                ..ShedOutcome::default()
-            },
-            Some(0),
-        );
+        let mut outcome = ShedOutcome {
+            sessions,
+            ..ShedOutcome::default()
+        };
+        let mut next_slot = Some(0);
         while let Some(slot) = next_slot.filter(|_| !order.reply.is_canceled()) {
             let now = Now::read();
             next_slot = roles.serve(now, |frontend| frontend.shed(order.body, slot, &mut outcome, now));

@@ -322,9 +322,9 @@ impl<H: Host> Housekeeping<H> {
         set_aside_damaged(&H::disk(), &self.shared.scrubbing).await;
         let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
         // The requester may have timed out.
-        wanted
-            .into_iter()
-            .for_each(|answer| drop(answer.send(Some(path.clone()))));
+        for answer in wanted {
+            drop(answer.send(Some(path.clone())));
+        }
         SnapshotAttempt::Finished
     }
 

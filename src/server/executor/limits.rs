@@ -52,7 +52,8 @@ impl<H: Host> LimitTracker<H> {
         if has_marker {
             context.shared.data_limit.remember_under_auto();
         }
-        let (config, added) = (Arc::new(context.config.clone()), context.added);
+        let config = Arc::new(context.config.clone());
+        let added = context.added;
         let tracker = LimitTracker::<H> {
             context: context.clone(),
             config,
@@ -65,7 +66,8 @@ impl<H: Host> LimitTracker<H> {
     }
 
     async fn run(mut self) {
-        let (pool, mut seen) = (ThreadPool::serial("limits"), 0);
+        let pool = ThreadPool::serial("limits");
+        let mut seen = 0;
         loop {
             self.update_marker().await;
             let timeout = async {
@@ -81,7 +83,8 @@ impl<H: Host> LimitTracker<H> {
                 self.added = added;
                 self.config = self.context.reloads.latest().unwrap_or(self.config);
             }
-            let (config, read) = (Arc::clone(&self.config), H::resources);
+            let config = Arc::clone(&self.config);
+            let read = H::resources;
             let resources = match pool.run(move || read(&config.local)).await {
                 Ok(resources) => resources,
                 // No thread can be started.
@@ -97,7 +100,8 @@ impl<H: Host> LimitTracker<H> {
         if is_wanted == self.has_marker {
             return;
         }
-        let (disk, path) = (H::disk(), self.paths.within_data_limit());
+        let disk = H::disk();
+        let path = self.paths.within_data_limit();
         let changed = if is_wanted {
             disk.write_text(&path, MARKER_TEXT).await
         } else {
@@ -111,7 +115,8 @@ impl<H: Host> LimitTracker<H> {
 }
 
 fn publish(context: &ExecutorContext, config: &Config, added: &AddedSettings, resources: Resources) {
-    let (shared, limits) = (&context.shared, Limits::new(config, added, context.copies, resources));
+    let shared = &context.shared;
+    let limits = Limits::new(config, added, context.copies, resources);
     let before = shared.client_limits.get();
     shared.client_limits.set(limits);
     shared

@@ -34,7 +34,8 @@ pub fn parts<H: Host>(
     stop: Stop,
 ) -> MemberParts {
     let limits = H::limits();
-    let (is_dynamic, serves_read_only) = (config.ensemble.reconfig_enabled, config.local.read_only_mode);
+    let is_dynamic = config.ensemble.reconfig_enabled;
+    let serves_read_only = config.local.read_only_mode;
     let members = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     MemberParts {

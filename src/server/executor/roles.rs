@@ -76,7 +76,8 @@ impl<H: Host> ExecutorState<H> {
             ..settings
         });
         let replica = replica.map(|ends| {
-            let (links, log) = (ends.to_link, self.log.as_ref().filter(|_| !self.context.has_peers));
+            let links = ends.to_link;
+            let log = self.log.as_ref().filter(|_| !self.context.has_peers);
             let mut prep = settings.prep();
             prep.txn_len_max = prep.txn_len_max.min(record_len_max);
             let log = LogPort::new(
@@ -108,7 +109,8 @@ impl<H: Host> ExecutorState<H> {
         let mut sockets = None;
         let frontend = frontend.map(|ends| {
             sockets = Some((ends.number, ends.hand_over, ends.take_over));
-            let (tree, settings) = (Rc::clone(&tree), Rc::clone(&settings));
+            let tree = Rc::clone(&tree);
+            let settings = Rc::clone(&settings);
             let context = Context::new((ends.number, frontend_count), settings, tree, ends.to_replica, shared);
             (
                 Frontend::new(Context {

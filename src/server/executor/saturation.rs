@@ -63,7 +63,8 @@ pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
 
 /// Returns the settings that limit the number of frontends.
 fn plan_options(config: &Config) -> PlanOptions {
-    let (layout, spin_us) = (config.local.layout.clone(), config.local.spin_us);
+    let layout = config.local.layout.clone();
+    let spin_us = config.local.spin_us;
     PlanOptions {
         has_peers: config.membership.is_some(),
         layout,
@@ -124,7 +125,8 @@ impl SaturationDetector {
         let last = std::mem::replace(&mut self.last, sample);
         let elapsed_ms = sample.at.to_i64() - last.at.to_i64();
         let is_busy = (sample.cpu_ms - last.cpu_ms) * 100 >= elapsed_ms * BUSY_PERCENT_MIN;
-        let (requests, writes) = (sample.requests - last.requests, sample.zxid.abs_diff(last.zxid));
+        let requests = sample.requests - last.requests;
+        let writes = sample.zxid.abs_diff(last.zxid);
         let is_reads = requests > 0 && requests / REQUESTS_PER_WRITE_MIN >= writes;
         let would_help = is_busy && is_reads && sample.connections > 1;
         self.saturated_ms = if would_help { self.saturated_ms + elapsed_ms } else { 0 };
@@ -169,7 +171,8 @@ mod tests {
 
     /// Returns the seconds at which the hint is logged.
     fn hints(loads: &[Load]) -> Vec<i64> {
-        let (mut detector, mut sample) = (SaturationDetector::new(1, 2, None, start()).unwrap(), start());
+        let mut detector = SaturationDetector::new(1, 2, None, start()).unwrap();
+        let mut sample = start();
         let step = |load: &Load| {
             sample = Sample {
                 at: sample.at.plus(5_000),

@@ -117,7 +117,8 @@ impl<H: Host> SpaceKeeper<H> {
     /// whether the log may take the reserve.
     async fn make_room(&self, request: &mut Option<QueuedRequest<u64, bool>>) -> bool {
         loop {
-            let (space, bytes) = (&self.control.space, request.as_ref().map(|request| request.body));
+            let space = &self.control.space;
+            let bytes = request.as_ref().map(|request| request.body);
             let is_check_due = space.is_check_due();
             let Some(survey) = self.survey(bytes).await else {
                 space.end_check();
@@ -155,7 +156,8 @@ impl<H: Host> SpaceKeeper<H> {
 
     /// Returns `None` if the space on the log's volume is unknown or unlimited.
     async fn survey(&self, next_segment_bytes: Option<u64>) -> Option<Survey> {
-        let (disk, space) = (H::disk(), &self.control.space);
+        let disk = H::disk();
+        let space = &self.control.space;
         // A figure that is read earlier than the free space can only make the reserve larger.
         let written_bytes = space.written_bytes.get();
         let log_volume = disk.free_async(&self.paths.log_base).await?;
@@ -209,7 +211,8 @@ impl<H: Host> SpaceKeeper<H> {
     }
 
     async fn free(&self, survey: &Survey, guard: &TrimGuard<'_>) -> std::io::Result<Step> {
-        let (disk, dir) = (H::disk(), guard.dir());
+        let disk = H::disk();
+        let dir = guard.dir();
         let snapshots = list(&disk, &dir).await?;
         let oldest = snapshots.last().filter(|_| survey.must_trim());
         if oldest.is_some() {
@@ -257,7 +260,8 @@ impl<H: Host> SpaceKeeper<H> {
         }
         let is_useful =
             survey.is_tight() && useless_upto.is_some_and(|zxid| self.tree.borrow().last_zxid().to_u64() > zxid);
-        let (fits, space) = (survey.free_for_snapshots() >= self.snapshot_len(), &self.control.space);
+        let fits = survey.free_for_snapshots() >= self.snapshot_len();
+        let space = &self.control.space;
         if !self.did_fit.replace(fits) && fits {
             space.failed_at.set(None);
         }

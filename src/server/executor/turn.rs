@@ -210,7 +210,9 @@ impl Roles {
             replica.dispatch(now);
             let has_room = self.has_room.borrow();
             if !has_room.is_empty() && !replica.is_congested() {
-                has_room.iter().for_each(|waiting| waiting.notify());
+                for waiting in has_room.iter() {
+                    waiting.notify();
+                }
             }
         }
         if let Some(links) = &self.links {
@@ -244,9 +246,9 @@ impl Roles {
         while let Some(reports) = inlet.receive().await {
             let now = Now::read();
             self.turn(Cause::Log, now, || {
-                reports
-                    .into_iter()
-                    .for_each(|report| self.replica().on_log(report, now))
+                for report in reports {
+                    self.replica().on_log(report, now);
+                }
             });
             self.announce(Replica::announce);
         }
@@ -314,7 +316,8 @@ impl Roles {
     async fn receive_from_far_frontend(self: Rc<Self>, inlet: Inlet<ToReplica>) {
         let has_room = Rc::new(Notify::default());
         self.has_room.borrow_mut().push(Rc::clone(&has_room));
-        let (mut yielded_at, mut taken) = (Duration::ZERO, 0);
+        let mut yielded_at = Duration::ZERO;
+        let mut taken = 0;
         loop {
             if self.replica().is_congested() {
                 has_room.wait().await;
@@ -357,7 +360,9 @@ impl Roles {
 }
 
 fn handle_all(replica: &mut Replica, messages: impl Iterator<Item = ToReplica>, now: Now) {
-    let (mut count, mut writes, mut waited) = (0, 0, Duration::ZERO);
+    let mut count = 0;
+    let mut writes = 0;
+    let mut waited = Duration::ZERO;
     let began = runtime::now();
     for message in messages {
         if let ToReplica::Write(write) = &message {

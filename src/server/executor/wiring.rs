@@ -126,8 +126,8 @@ pub struct LogEnds {
 /// looks like a replica. Returns `None` if the plan has no link role.
 pub fn wire_heartbeat(plan: &Plan, all: &mut [Wiring]) -> Option<Wiring> {
     let link = &mut all[plan.holders(Role::Link).next()?];
-    let ((to_thread, commands), (events, from_thread)) =
-        (MailboxEnds::between_executors(), MailboxEnds::between_executors());
+    let (to_thread, commands) = MailboxEnds::between_executors();
+    let (events, from_thread) = MailboxEnds::between_executors();
     link.to_heartbeat.push(to_thread);
     link.from_heartbeat.push(from_thread);
     Some(Wiring {
@@ -140,7 +140,8 @@ pub fn wire_heartbeat(plan: &Plan, all: &mut [Wiring]) -> Option<Wiring> {
 /// Returns the wiring for each executor of the plan.
 pub fn wire(plan: &Plan) -> Vec<Wiring> {
     let holder = |role| plan.holders(role).next().expect("the plan holds every role");
-    let (replica, log) = (holder(Role::Replica), holder(Role::Log));
+    let replica = holder(Role::Replica);
+    let log = holder(Role::Log);
     let frontends: Vec<usize> = plan.holders(Role::Serve).collect();
     let mut all: Vec<Wiring> = plan.executors.iter().map(|_| Wiring::default()).collect();
     for (number, &at) in frontends.iter().enumerate() {
@@ -183,7 +184,8 @@ async fn connect<T: Send + Weigh>(
     all: Vec<MailboxEnds<T>>,
     mailbox_room: &Rc<Notify>,
 ) -> (Vec<Outlet<T>>, Vec<Inlet<T>>) {
-    let (mut outlets, mut inlets) = (Vec::new(), Vec::new());
+    let mut outlets = Vec::new();
+    let mut inlets = Vec::new();
     for ends in all {
         let (outlet, inlet) = ends.connect(mailbox_room).await;
         outlets.extend(outlet);

@@ -58,10 +58,8 @@ impl Authenticator {
         let Ok(packet) = decode::<AuthPacket<'_>>(body) else {
             return Some(ReaderAction::Close);
         };
-        let (scheme, settings) = (
-            packet.scheme.as_deref().unwrap_or_default(),
-            &client.context.settings.auth,
-        );
+        let scheme = packet.scheme.as_deref().unwrap_or_default();
+        let settings = &client.context.settings.auth;
         let outcome = match scheme {
             // The certificate has already provided the identity.
             "x509" if client.conn.identities.iter().any(|it| &*it.scheme == "x509") => AuthOutcome::Added(Vec::new()),
@@ -108,7 +106,9 @@ impl Authenticator {
         let sasl = &client.context.settings.auth.sasl;
         match client.conn.login.step(sasl, token) {
             SaslStep::Verify(exchange, keytab) => {
-                let (conn, token, names) = (client.conn.id, token.to_vec(), sasl.names.clone());
+                let conn = client.conn.id;
+                let token = token.to_vec();
+                let names = sasl.names.clone();
                 self.kerberos.submit(VerifyRequest {
                     conn,
                     request,
@@ -219,9 +219,8 @@ pub(crate) fn add_certificate(
     certificate: &CertificateDer<'_>,
     checks_address: bool,
 ) -> Result<(), TlsRejection> {
-    let (is_senders, rejection) = (client.conn.has_forwarded_subject(), |it: &str| {
-        TlsRejection::Reported(it.into())
-    });
+    let is_senders = client.conn.has_forwarded_subject();
+    let rejection = |it: &str| TlsRejection::Reported(it.into());
     let address = if is_senders {
         client.conn.sender_address()
     } else {

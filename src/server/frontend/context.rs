@@ -63,7 +63,8 @@ impl Context {
         } else {
             Mode::Standalone
         };
-        let (mode_since, (is_suspended, backlog, requests, wakeups)) = (settings.started, Default::default());
+        let mode_since = settings.started;
+        let (is_suspended, backlog, requests, wakeups) = Default::default();
         Context {
             index,
             count,

@@ -41,15 +41,13 @@ pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: Req
     } else {
         perms::WRITE
     };
-    let (
-        conn,
-        Context {
-            settings,
-            tree,
-            to_replica,
-            ..
-        },
-    ) = (&client.conn, client.context);
+    let conn = &client.conn;
+    let Context {
+        settings,
+        tree,
+        to_replica,
+        ..
+    } = client.context;
     let identities = conn
         .identities
         .iter()
@@ -75,10 +73,8 @@ pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: Req
         );
         return client.refuse_in_turn(request, Code::NoAuth);
     }
-    let (reply_to, list_len_max) = (
-        client.submit(request, 0),
-        LIST_LEN_MAX.min(settings.frame_len_max_bytes) as i32,
-    );
+    let reply_to = client.submit(request, 0);
+    let list_len_max = LIST_LEN_MAX.min(settings.frame_len_max_bytes) as i32;
     to_replica.post(ToReplica::Control(Box::new(ControlCall {
         reply_to,
         caller,
@@ -195,14 +191,12 @@ pub fn status(
     if !report.is_complete {
         return overloaded();
     }
-    let (
-        StatusScope {
-            wanted,
-            has_session,
-            shows_ids,
-        },
-        now,
-    ) = (scope, options.now);
+    let StatusScope {
+        wanted,
+        has_session,
+        shows_ids,
+    } = scope;
+    let now = options.now;
     let is_listed = |conn: &&ConnStatus| {
         conn.session
             .as_ref()

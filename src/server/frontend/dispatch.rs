@@ -92,7 +92,8 @@ pub struct Dispatcher<'a> {
 
 impl Dispatcher<'_> {
     pub fn on_bytes(&mut self, inbox: &mut ReceiveBuffer) -> ReaderAction {
-        let (mut pass, slice) = (self.intake.backpressure.leave(self.client.conn), Slice::begin());
+        let mut pass = self.intake.backpressure.leave(self.client.conn);
+        let slice = Slice::begin();
         self.client.stats.immediate_reads = Some(0);
         let next = loop {
             match self.next_frame(inbox, &mut pass, slice) {
@@ -224,16 +225,14 @@ impl Dispatcher<'_> {
 
     #[inline]
     fn dispatch(&mut self, frame: Frame<'_>) -> Option<ReaderAction> {
-        let (
-            bytes,
-            Responder {
-                conn,
-                context,
-                metrics,
-                now,
-                ..
-            },
-        ) = (frame.bytes(), &mut self.client);
+        let bytes = frame.bytes();
+        let Responder {
+            conn,
+            context,
+            metrics,
+            now,
+            ..
+        } = &mut self.client;
         work::charge(1);
         metrics.count(Counter::BytesReceived, bytes.len() as u64 + 4);
         metrics.packets_received += 1;
@@ -275,7 +274,8 @@ impl Dispatcher<'_> {
             extension,
             received: conn.pause.held_since.unwrap_or(now.instant),
         };
-        let (body, enforced) = (&bytes[HEADER_LEN..], &context.settings.auth.enforced_schemes);
+        let body = &bytes[HEADER_LEN..];
+        let enforced = &context.settings.auth.enforced_schemes;
         match op {
             _ if throttle::refuses_large(bytes.len(), context, metrics) => Some(ReaderAction::Close),
             Some(OpCode::Auth) => self.intake.auth.on_auth(&mut self.client, request, body),
@@ -310,7 +310,8 @@ impl Dispatcher<'_> {
     /// Starts a request that keeps the session alive. `Err` holds an unknown opcode.
     #[inline]
     fn start(&mut self, request: RequestContext, op: Result<OpCode, i32>, frame: Frame<'_>) -> Option<ReaderAction> {
-        let (client, body) = (&mut self.client, &frame.bytes()[HEADER_LEN..]);
+        let client = &mut self.client;
+        let body = &frame.bytes()[HEADER_LEN..];
         assert_ne!(
             client.conn.session,
             SessionId::NONE,
@@ -336,7 +337,8 @@ impl Dispatcher<'_> {
         }
         match op {
             Ok(OpCode::CloseSession) => {
-                let (reply_to, session) = (client.submit(request, 0), client.conn.session);
+                let reply_to = client.submit(request, 0);
+                let session = client.conn.session;
                 client.context.to_replica.post(ToReplica::Close {
                     reply_to,
                     session,
@@ -405,12 +407,14 @@ impl Dispatcher<'_> {
 
     /// Sends a sync through the replica, so that later reads see every write that another frontend has acknowledged.
     fn sync(&mut self, request: RequestContext, frame: Frame<'_>) {
-        let (body, Responder { conn, context, .. }) = (self.intake.copier.body(frame, HEADER_LEN), &mut self.client);
+        let body = self.intake.copier.body(frame, HEADER_LEN);
+        let Responder { conn, context, .. } = &mut self.client;
         let reply_to = ReplyTo {
             origin: context.origin(conn.id),
             request_id: conn.pipeline.submit_sync(request, &body),
         };
-        let (cxid, identities) = (Xid::new(request.xid), Arc::clone(&conn.identities));
+        let cxid = Xid::new(request.xid);
+        let identities = Arc::clone(&conn.identities);
         context.to_replica.post(ToReplica::Sync {
             reply_to,
             session: conn.session,

@@ -33,7 +33,8 @@ pub fn grant(Responder { conn, context, now, .. }: &mut Responder<'_>, path: &st
             );
         }
     } else if let Some((extensions, _)) = offered(context).announcement(path) {
-        (conn.dialect.extensions, conn.is_pinned) = (Some(extensions), true);
+        conn.dialect.extensions = Some(extensions);
+        conn.is_pinned = true;
     }
 }
 

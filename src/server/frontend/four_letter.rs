@@ -219,9 +219,11 @@ impl<'a> Reporter<'a> {
         let mut out = String::new();
         line(&mut out, "", "version", VERSION_TEXT);
         let tree = self.context.tree.borrow();
-        let (metrics, replica) = (&query.metrics, &query.replica);
+        let metrics = &query.metrics;
+        let replica = &query.replica;
         mntr::states(&mut out, self.context.mode, replica.ensemble.as_ref());
-        let (requests, responses) = (&metrics.requests, metrics.responses);
+        let requests = &metrics.requests;
+        let responses = metrics.responses;
         let [plain_from_here, plain_from_afar] = self.context.shared.plain_connections();
         let limits = self.context.shared.client_limits.get();
         let configured_bytes = self.context.settings.connection_memory_bytes as u64;

@@ -28,8 +28,10 @@ use crate::monitor;
 impl Frontend {
     /// Handles messages. Returns the zxid of the last transaction applied, if any.
     pub fn take(&mut self, messages: impl Iterator<Item = ToFrontend>, now: Now) -> Option<Zxid> {
-        let (mut applied, mut commits) = (None, 0);
-        let (began, before) = (runtime::now(), self.context.backlog.get());
+        let mut applied = None;
+        let mut commits = 0;
+        let began = runtime::now();
+        let before = self.context.backlog.get();
         for message in messages {
             monitor::notify(|monitor| monitor.on_reply(self.context.index, &message));
             let ToFrontend::Committed(batch) = &message else {
@@ -44,7 +46,8 @@ impl Frontend {
             for committed in batch.iter() {
                 self.apply(committed, now);
                 monitor::notify(|monitor| monitor.on_applied(&committed.txn, &self.tree().borrow()));
-                (applied, commits) = (Some(committed.txn.zxid), commits + 1);
+                applied = Some(committed.txn.zxid);
+                commits = commits + 1;
             }
             self.limit_read_views(now);
         }
@@ -108,7 +111,8 @@ impl Frontend {
             results.record(txn, &result, effects);
         }
         if !watches.is_empty() {
-            let (schemes, limit_bytes) = (&context.settings.schemes, self.budget.limit_bytes());
+            let schemes = &context.settings.schemes;
+            let limit_bytes = self.budget.limit_bytes();
             Notifier {
                 watches,
                 conns,
@@ -177,7 +181,8 @@ impl Frontend {
             ToFrontend::SessionGranted(conn, session) => self.end_handshake(conn, session, true, None, now)?,
             ToFrontend::SessionRefused(conn, session) => self.end_handshake(conn, session, false, None, now)?,
             ToFrontend::Ahead(conn, seen) => {
-                let (conn, applied) = (self.conns.get(conn)?, self.context.tree.borrow().last_zxid());
+                let conn = self.conns.get(conn)?;
+                let applied = self.context.tree.borrow().last_zxid();
                 self.intake.refusals.on_client_ahead(conn.peer(), seen, applied);
                 conn.close();
             }
@@ -191,14 +196,15 @@ impl Frontend {
             // `end_turn` resumes the paused connections.
             ToFrontend::LogCaughtUp => {}
             ToFrontend::SetMode { mode, config } => {
-                config
-                    .iter()
-                    .for_each(|(version, text, time)| self.tree().borrow_mut().set_config(text, *version, *time));
+                for (version, text, time) in config.iter() {
+                    self.tree().borrow_mut().set_config(text, *version, *time);
+                }
                 self.set_mode(mode, now);
             }
             ToFrontend::Suspend => {
-                (self.context.mode, self.context.is_suspended, self.context.mode_since) =
-                    (Mode::Idle, true, now.monotonic);
+                self.context.mode = Mode::Idle;
+                self.context.is_suspended = true;
+                self.context.mode_since = now.monotonic;
             }
             ToFrontend::Discard => {
                 memory::discard_contents(&mut self.tree().borrow_mut());
@@ -217,7 +223,8 @@ impl Frontend {
             ToFrontend::ReadPage(request) => drop(request.reply.send(self.read_page(request.scan))),
             ToFrontend::Controlled(call, reply) => {
                 control::log_result(&call, &reply, &mut self.output.audit, &self.context.settings);
-                let (ReplyTo { origin, request_id }, record) = (call.reply_to, proto::jute::encode(&*reply).into());
+                let ReplyTo { origin, request_id } = call.reply_to;
+                let record = proto::jute::encode(&*reply).into();
                 self.respond(origin.conn, now, |client| {
                     client.on_result(request_id, Some(Answer::Record(record)))
                 })?;
@@ -255,9 +262,9 @@ impl Frontend {
             mut client, results, ..
         } = self.dispatcher(conn, now)?;
         let turn = client.conn.pipeline.on_handshake_result()?;
-        created
-            .iter()
-            .for_each(|committed| client.stats.slow.on_write(*turn, committed, client.context, now));
+        for committed in created.iter() {
+            client.stats.slow.on_write(*turn, committed, client.context, now);
+        }
         handshake::respond(&mut client, turn, session, is_granted, results);
         is_granted.then(|| self.conns.bind(session, conn))
     }

@@ -32,7 +32,8 @@ pub fn begin(
     frame: &[u8],
     bucket: &mut HandshakeBucket,
 ) -> ReaderAction {
-    let (settings, session) = (&client.context.settings, SessionId::new(record.session_id));
+    let settings = &client.context.settings;
+    let session = SessionId::new(record.session_id);
     let timeout_ms = record
         .timeout_ms
         .clamp(settings.session_timeout_min_ms, settings.session_timeout_max_ms);
@@ -41,8 +42,10 @@ pub fn begin(
         return ReaderAction::Close;
     }
     let conn = &mut *client.conn;
-    (conn.phase, conn.timeout_ms) = (Phase::Establishing, timeout_ms);
-    (conn.dialect.knows_read_only, conn.proxy) = (record.read_only.is_some(), ProxyHello::find(frame));
+    conn.phase = Phase::Establishing;
+    conn.timeout_ms = timeout_ms;
+    conn.dialect.knows_read_only = record.read_only.is_some();
+    conn.proxy = ProxyHello::find(frame);
     conn.dialect.extensions = conn
         .proxy
         .and_then(|_| ProxyExtensions::of_client(frame))
@@ -58,7 +61,8 @@ pub fn begin(
         received: client.now.instant,
     };
     // The replica checks whether the client has seen a later state, because this frontend may lag slightly behind it.
-    let (reply_to, seen) = (client.submit(request, 0), Zxid::from_wire(record.last_zxid_seen));
+    let reply_to = client.submit(request, 0);
+    let seen = Zxid::from_wire(record.last_zxid_seen);
     client.context.to_replica.post(if session == SessionId::NONE {
         ToReplica::Open {
             reply_to,
@@ -83,15 +87,18 @@ pub fn begin(
 
 /// Sends the ConnectResponse. If the session `is_granted`, the connection starts serving it.
 pub fn respond(client: &mut Responder<'_>, turn: Turn, session: SessionId, is_granted: bool, results: &mut ResultRing) {
-    let (conn, secret) = (&mut *client.conn, password(session));
+    let conn = &mut *client.conn;
+    let secret = password(session);
     let read_only = conn
         .dialect
         .knows_read_only
         .then_some(client.context.mode == Mode::ReadOnly);
     let response = if is_granted {
-        (conn.phase, conn.session) = (Phase::Serving, session);
+        conn.phase = Phase::Serving;
+        conn.session = session;
         conn.reader.notify();
-        let (timeout_ms, session_id) = (conn.timeout_ms, session.to_i64());
+        let timeout_ms = conn.timeout_ms;
+        let session_id = session.to_i64();
         ConnectResponse {
             protocol_version: 0,
             timeout_ms,
@@ -131,7 +138,9 @@ fn admits(
     timeout_ms: i32,
     bucket: &mut HandshakeBucket,
 ) -> bool {
-    let (context, peer, session) = (client.context, client.conn.peer(), SessionId::new(record.session_id));
+    let context = client.context;
+    let peer = client.conn.peer();
+    let session = SessionId::new(record.session_id);
     if !context.serves_clients() {
         let reason = if context.mode == Mode::Idle {
             "it has no leader"
@@ -152,7 +161,8 @@ fn admits(
         tracing::info!(%peer, "closing a connection: this member is read-only, and the client needs a read-write session");
         return false;
     }
-    let (shedding, now) = (&context.shared.shedding, client.now.monotonic);
+    let shedding = &context.shared.shedding;
+    let now = client.now.monotonic;
     if !bucket.admits(
         session != SessionId::NONE,
         &context.settings.config,

@@ -45,8 +45,10 @@ impl Frontend {
                 now.monotonic.to_i64() - at.to_i64()
             )
         });
-        let (mode, (conns, sessions)) = (self.context.mode.name(), self.connections_and_sessions());
-        let (queued, paused) = (self.context.backlog.get().requests, self.intake.backpressure.count());
+        let mode = self.context.mode.name();
+        let (conns, sessions) = self.connections_and_sessions();
+        let queued = self.context.backlog.get().requests;
+        let paused = self.intake.backpressure.count();
         format!(
             "mode {mode}, {conns} connections with {sessions} sessions, {queued} requests queued, {paused} connections paused, {last}"
         )
@@ -161,7 +163,8 @@ impl Frontend {
     }
 
     pub(super) fn read_page(&mut self, scan: Scan) -> Page {
-        let (conns, tree) = (&mut self.conns, self.context.tree.borrow());
+        let conns = &mut self.conns;
+        let tree = self.context.tree.borrow();
         let mut of_conns = |first, position: fn(u32) -> Scan, visit: fn(&mut Conn) -> Option<Row>| {
             let slots = first..conns.slot_count() as u32;
             Page::fill(slots.map(|slot| (position(slot), conns.in_slot(slot).and_then(visit))))

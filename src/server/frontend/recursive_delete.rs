@@ -76,7 +76,8 @@ impl<'a> KeeperWrite<'a> {
         let (root, check) = self.root_and_check()?;
         let checked = check.map_or(Some(""), |check| check.path.as_deref())?;
         let deletes_left = deletes_left.map_or(GROWTH_MAX * view.tree.get(root)?.descendant_count(), |it| it as usize);
-        let (mut bytes, paths) = (0, first_deletes(view, root, room_bytes)?);
+        let mut bytes = 0;
+        let paths = first_deletes(view, root, room_bytes)?;
         let fitting = paths
             .into_iter()
             .filter(|path| !is_within(checked, path))
@@ -152,7 +153,8 @@ fn first_deletes(view: TreeView<'_>, root: &str, room_bytes: usize) -> Option<Ve
     let allows = |node: &NodeRef<'_>| view.schemes.allow(node.acl(), perms::DELETE, view.identities);
     let children = |path: &str| view.tree.get(path).filter(allows).map(|node| node.children());
     children(path::split(root).0)?;
-    let (mut stack, mut paths) = (vec![(children(root)?, root.to_owned())], Vec::new());
+    let mut stack = vec![(children(root)?, root.to_owned())];
+    let mut paths = Vec::new();
     let mut bytes = LOGGED_DELETE_BYTES + root.len();
     let is_certain = view.tree.get(root)?.descendant_count() * bytes > room_bytes;
     while bytes <= room_bytes && !(is_certain && paths.len() == BATCH_DELETES_MAX) {

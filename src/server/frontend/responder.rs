@@ -77,11 +77,10 @@ impl Responder<'_> {
     /// Adds a write to the pipeline. The replica gets the write, or a batch that prunes its subtree.
     #[inline]
     pub fn submit_write(&mut self, request: RequestContext, body: Bytes, expansion_bytes: usize, batch: Option<Batch>) {
-        let (Context { settings, mode, .. }, identities) = (self.context, Arc::clone(&self.conn.identities));
-        let (reply_to, op) = (
-            self.submit(request, body.len() + expansion_bytes),
-            request.op.expect("it is a write"),
-        );
+        let Context { settings, mode, .. } = self.context;
+        let identities = Arc::clone(&self.conn.identities);
+        let reply_to = self.submit(request, body.len() + expansion_bytes);
+        let op = request.op.expect("it is a write");
         if request.extension.is_some() || (op == OpCode::Multi && *mode != Mode::Standalone) {
             self.conn.pipeline.keep_multi(KeptMulti {
                 body: body.clone(),
@@ -92,7 +91,8 @@ impl Responder<'_> {
             Some(batch) => (pruning_cxid(request.xid), None, batch.body),
             None => (Xid::new(request.xid), request.extension, body),
         };
-        let (session, received) = (self.conn.session, request.received);
+        let session = self.conn.session;
+        let received = request.received;
         let write = Write {
             reply_to,
             session,
@@ -213,7 +213,8 @@ impl Responder<'_> {
             metrics,
             ..
         } = self;
-        let (tree, traffic) = (context.tree.borrow(), &mut metrics.namespaces);
+        let tree = context.tree.borrow();
+        let traffic = &mut metrics.namespaces;
         let view = TreeView {
             tree: &tree,
             schemes: &context.settings.schemes,
@@ -230,10 +231,8 @@ impl Responder<'_> {
             is_pinned,
             traffic,
         };
-        let (op, zxid) = (
-            turn.op.expect("a read has a known operation"),
-            tree.last_zxid().to_wire(),
-        );
+        let op = turn.op.expect("a read has a known operation");
+        let zxid = tree.last_zxid().to_wire();
         let encoded = encode_reply(&**link, turn.xid, zxid, |frame| {
             reading.answer((op, turn.extension), body, frame)
         });
@@ -299,7 +298,8 @@ impl Responder<'_> {
         if let Some(turn) = self.conn.pipeline.on_committed(request_id) {
             self.conn.reader.notify();
             self.stats.slow.on_write(*turn, committed, self.context, self.now);
-            let (op, zxid) = (turn.op, self.context.zxid());
+            let op = turn.op;
+            let zxid = self.context.zxid();
             match result.header_code() {
                 0 if let (Some(op), Some(body)) = (turn.extension, &body) => match keeper_reply(op, body, result) {
                     Ok(record) => self.reply(turn, zxid, |frame| frame.writer().raw(&record)),
@@ -324,10 +324,8 @@ impl Responder<'_> {
 
     /// Handles the result of a request that got no zxid. Without an `answer`, the connection closes after the earlier replies.
     pub fn on_result(&mut self, request_id: u32, answer: Option<Answer>) {
-        let (is_dropped, is_disk_full) = (
-            answer.is_none(),
-            matches!(answer, Some(Answer::Refusal(Code::SystemError))),
-        );
+        let is_dropped = answer.is_none();
+        let is_disk_full = matches!(answer, Some(Answer::Refusal(Code::SystemError)));
         let Some(request) = self.conn.pipeline.resolve(request_id, answer) else {
             return;
         };
@@ -398,7 +396,8 @@ impl Responder<'_> {
     /// Submits the next batch of a recursive delete, or the request itself. `previous` has the result of the last batch, and the
     /// most deletes that may follow it.
     fn prune(&mut self, turn: Turn, body: &Bytes, previous: Option<(&OpResult<'_>, u32)>) {
-        let (request, Context { settings, tree, .. }) = (self.conn.pipeline.end(turn), self.context);
+        let request = self.conn.pipeline.end(turn);
+        let Context { settings, tree, .. } = self.context;
         // A client that has given up may be creating the subtree again.
         if self.conn.link.is_closed() || (previous.is_some() && self.conn.link.has_peer_closed()) {
             return self.conn.close();

@@ -78,7 +78,8 @@ pub(super) fn step(
     slice: Slice,
 ) -> Result<bool, Code> {
     pending.outcome?;
-    let (id, relative_zxid) = (watcher(client.conn.id), pending.relative_zxid);
+    let id = watcher(client.conn.id);
+    let relative_zxid = pending.relative_zxid;
     // The replay would fire the watches of earlier reads with changes that those reads have already seen.
     if !replay.has_watches() && client.watches.is_watching(id) {
         return Err(Code::BadArguments);
@@ -107,16 +108,14 @@ fn replay_slice(
     results: &ResultRing,
     slice: Slice,
 ) -> Result<bool, Code> {
-    let (
-        id,
-        Responder {
-            conn,
-            context,
-            watches,
-            metrics,
-            ..
-        },
-    ) = (watcher(client.conn.id), client);
+    let id = watcher(client.conn.id);
+    let Responder {
+        conn,
+        context,
+        watches,
+        metrics,
+        ..
+    } = client;
     let applied = context.tree.borrow().last_zxid();
     let Some(after) = replay.position().filter(|after| *after < applied) else {
         return Ok(true);

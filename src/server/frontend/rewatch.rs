@@ -53,7 +53,8 @@ pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[
 
 /// Decodes a proxy's resume request.
 pub fn begin_resume(conn: &mut Conn, request: RequestContext, body: &[u8]) {
-    let (replay, record) = (conn.replay.get_or_insert_default(), decoded::<ResumeRequest<'_>>(body));
+    let replay = conn.replay.get_or_insert_default();
+    let record = decoded::<ResumeRequest<'_>>(body);
     let watches = record.and_then(|record| replay.add_request(&record).map(|()| record.watches));
     queue(conn, request, watches, body.len());
 }
@@ -94,7 +95,8 @@ pub fn step(
         None => Ok(restore(client, &mut pending, slice)),
     };
     if is_done == Ok(false) {
-        (client.conn.rewatch, client.conn.replay) = (Some(pending), replay);
+        client.conn.rewatch = Some(pending);
+        client.conn.replay = replay;
         client.output.on_reply(client.conn.id);
         // The client's pings are not being read.
         client.conn.touch(client.context, client.now);
@@ -122,7 +124,8 @@ pub fn step(
 
 /// Stores the watches of a request of `body_len` bytes in its connection, until they are restored.
 fn queue(conn: &mut Conn, request: RequestContext, record: Result<SetWatches2<'_>, Code>, body_len: usize) {
-    let (mut watches, mut paths) = (VecDeque::new(), String::with_capacity(body_len));
+    let mut watches = VecDeque::new();
+    let mut paths = String::with_capacity(body_len);
     let relative_zxid = record.as_ref().map_or(0, |record| record.relative_zxid);
     let outcome = record.and_then(|record| {
         in_order(&record, |list, path| {
@@ -146,7 +149,8 @@ fn queue(conn: &mut Conn, request: RequestContext, record: Result<SetWatches2<'_
 
 /// Restores the next watches, or sends the events that they have missed. Returns true when none is left.
 fn restore(client: &mut Responder<'_>, pending: &mut PendingRewatch, slice: Slice) -> bool {
-    let (tree, relative_zxid) = (&*client.context.tree.borrow(), pending.relative_zxid);
+    let tree = &*client.context.tree.borrow();
+    let relative_zxid = pending.relative_zxid;
     while !slice.is_used_up()
         && let Some((list, path)) = pending.next_watch()
     {

@@ -50,7 +50,8 @@ fn session_count(context: &Context) -> u64 {
 impl SessionLimit {
     /// Returns whether the client at `address` may open a session.
     pub fn admits(&mut self, address: IpAddr, context: &Context, now: Millis) -> bool {
-        let (sessions, limit) = (session_count(context), context.shared.client_limits.sessions_max());
+        let sessions = session_count(context);
+        let limit = context.shared.client_limits.sessions_max();
         let percent = sessions.saturating_mul(100) / limit;
         if percent < WARN_PERCENT {
             return true;

@@ -63,7 +63,8 @@ impl FrontendSettings {
         log_dir: &Path,
         started: Millis,
     ) -> FrontendSettings {
-        let (ensemble, local) = (&config.ensemble, &config.local);
+        let ensemble = &config.ensemble;
+        let local = &config.local;
         let timeout = |ms: u32| i32::try_from(ms).unwrap_or(i32::MAX);
         FrontendSettings {
             frame_len_max_bytes: ensemble.jute_max_buffer_bytes as usize,

@@ -52,7 +52,8 @@ impl SizeWarnings {
         metrics: &mut Metrics,
         now: Millis,
     ) {
-        let (tree, limit) = (context.tree.borrow(), &context.shared.data_limit);
+        let tree = context.tree.borrow();
+        let limit = &context.shared.data_limit;
         let grown_bytes = tree.memory_bytes().cast_signed() - before_bytes.cast_signed();
         if grown_bytes != 0
             && let Some(path) = changed_path(&txn.op)
@@ -103,17 +104,16 @@ impl SizeWarnings {
     /// Handles a child list of `len` bytes that [`is_long_list`].
     pub fn on_long_list(&mut self, path: &str, len: usize, conn: &Conn, metrics: &mut Metrics, now: Millis) {
         metrics.count(Counter::LongChildLists, 1);
-        let (path, session) = (shortened(path), conn.session);
+        let path = shortened(path);
+        let session = conn.session;
         if self.throttle.on_failed("list", path, now) {
             tracing::warn!(path, %session, peer = %conn.peer(), "a child list has {len} bytes; {LIST_ADVICE}");
         }
     }
 
     fn check_ephemerals(&mut self, session: SessionId, path: &str, context: &Context, now: Millis) {
-        let (count, limit) = (
-            context.tree.borrow().weighted_ephemerals_of(session),
-            context.shared.client_limits.ephemerals_max(),
-        );
+        let count = context.tree.borrow().weighted_ephemerals_of(session);
+        let limit = context.shared.client_limits.ephemerals_max();
         if count * 100 / limit >= EPHEMERALS_WARN_PERCENT
             && self.throttle.on_failed("ephemerals", &session.to_string(), now)
         {
@@ -130,7 +130,8 @@ impl SizeWarnings {
         if !self.throttle.on_failed("tree", state, now) {
             return;
         }
-        let (limit, largest) = (&context.shared.data_limit, self.growth.largest());
+        let limit = &context.shared.data_limit;
+        let largest = self.growth.largest();
         let remedy = match limit.is_bound_by_volume() {
             true => "enlarge the volume, of which ringkeeper.dataMemoryMb=auto allows a third",
             false => "raise ringkeeper.dataMemoryMb",
@@ -207,9 +208,9 @@ impl RecentGrowth {
     fn add(&mut self, path: &str, session: SessionId, bytes: i64, now: Millis) {
         let period = now.to_i64() / HALF_LIFE_MS;
         if let passed @ 1.. = period - std::mem::replace(&mut self.period, period) {
-            self.by_top
-                .iter_mut()
-                .for_each(|subtree| subtree.grown_bytes >>= passed.min(63));
+            for subtree in self.by_top.iter_mut() {
+                subtree.grown_bytes >>= passed.min(63);
+            }
         }
         // The root's own children are counted together.
         let top = path
@@ -256,10 +257,13 @@ mod tests {
 
     #[test]
     fn a_slow_leak_stands_out_among_busy_znodes_and_old_growth() {
-        let (mut growth, leaker, other) = (RecentGrowth::default(), SessionId::new(1), SessionId::new(2));
+        let mut growth = RecentGrowth::default();
+        let leaker = SessionId::new(1);
+        let other = SessionId::new(2);
         growth.add("/old/data", other, 1_000_000, Millis::new(0));
         for minute in 200..270 {
-            let (busy, now) = (format!("/queue{minute}/item"), Millis::new(minute * 60_000));
+            let busy = format!("/queue{minute}/item");
+            let now = Millis::new(minute * 60_000);
             growth.add("/leak/a/b", leaker, 101, now);
             for (path, bytes) in [("/leak/a/c", -1), (&busy, 50_000), (&busy, -50_000)] {
                 growth.add(path, other, bytes, now);

@@ -223,7 +223,9 @@ impl Harness {
 
     /// Sends a create request. Returns the id that the replica's response must carry.
     fn send_create(&mut self, client: &mut Client, xid: i32, path: &str) -> ReplyTo {
-        let (path, data, acl) = (Some(path.into()), Some(&b"new"[..]), Some(vec![Acl::open()]));
+        let path = Some(path.into());
+        let data = Some(&b"new"[..]);
+        let acl = Some(vec![Acl::open()]);
         self.send(
             client,
             xid,
@@ -273,7 +275,9 @@ impl Harness {
 }
 
 fn create_txn(path: &str) -> TxnOp {
-    let (kind, data, acl) = (CreateKind::Create, Some(Bytes::from_static(b"new")), AclList::open());
+    let kind = CreateKind::Create;
+    let data = Some(Bytes::from_static(b"new"));
+    let acl = AclList::open();
     TxnOp::Create(CreateTxn {
         kind,
         path: path.into(),
@@ -315,7 +319,8 @@ fn answers_keep_the_order_of_requests_when_a_refusal_overtakes_a_commit() {
 #[test]
 fn a_read_after_a_write_waits_for_it_and_sees_it() {
     let mut harness = Harness::new();
-    let (mut writer, mut reader) = (harness.connect(), harness.connect());
+    let mut writer = harness.connect();
+    let mut reader = harness.connect();
     let reply_to = harness.send_create(&mut writer, 1, "/a");
     harness.send(&mut writer, 2, &get_data("/a"));
     assert!(writer.replies().is_empty(), "the write is not committed");
@@ -335,7 +340,8 @@ fn a_read_after_a_write_waits_for_it_and_sees_it() {
 #[test]
 fn a_notification_is_sent_before_the_reply_that_reflects_its_change() {
     let mut harness = Harness::new();
-    let (mut writer, mut watcher) = (harness.connect(), harness.connect());
+    let mut writer = harness.connect();
+    let mut watcher = harness.connect();
     harness.send(&mut writer, 1, &watch("/a"));
     harness.send(&mut watcher, 1, &watch("/a"));
     assert_eq!((writer.reply_xids(), watcher.reply_xids()), (vec![1], vec![1]));
@@ -349,7 +355,8 @@ fn a_notification_is_sent_before_the_reply_that_reflects_its_change() {
 #[test]
 fn a_closed_connection_detaches_its_session_and_gets_no_notifications() {
     let mut harness = Harness::new();
-    let (mut writer, mut watcher) = (harness.connect(), harness.connect());
+    let mut writer = harness.connect();
+    let mut watcher = harness.connect();
     harness.send(&mut watcher, 1, &watch("/a"));
     watcher.replies();
     let reply_to = harness.send_create(&mut writer, 1, "/a");
@@ -368,7 +375,8 @@ fn a_session_is_kept_alive_while_its_connection_is_paused() {
     let mut harness = Harness::new();
     let mut client = harness.connect();
     harness.frontend.context.shared.set_log_is_behind(true);
-    let (path, acl) = (Some("/a".into()), Some(vec![Acl::open()]));
+    let path = Some("/a".into());
+    let acl = Some(vec![Acl::open()]);
     harness.send(
         &mut client,
         1,
@@ -441,9 +449,9 @@ fn a_commit_sends_the_oldest_pending_notifications_but_not_all_of_them() {
     }
     while harness.to_replica.pop().is_some() {}
     let reply_to = [(1, "/a"), (2, "/b")].map(|(xid, path)| (harness.send_create(&mut writer, xid, path), path));
-    reply_to
-        .into_iter()
-        .for_each(|(reply_to, path)| harness.commit_create(&writer, reply_to, path));
+    for (reply_to, path) in reply_to {
+        harness.commit_create(&writer, reply_to, path);
+    }
     assert_eq!(writer.reply_xids(), [1, 2], "replies do not wait for the notifications");
     let notified: Vec<bool> = watchers.iter().map(|watcher| !watcher.replies().is_empty()).collect();
     assert!(
@@ -465,9 +473,9 @@ fn notifications_that_wait_for_a_flush_are_bounded() {
         path: Some("/".into()),
         mode: PERSISTENT_RECURSIVE,
     });
-    watchers
-        .iter_mut()
-        .for_each(|watcher| harness.send(watcher, 1, &request));
+    for watcher in watchers.iter_mut() {
+        harness.send(watcher, 1, &request);
+    }
     let one_commit_bytes = WATCHERS * (NAME_LEN + 64);
     for number in 0..COMMITS {
         harness.commit(watchers[0].session, None, create_txn(&format!("/{number:0NAME_LEN$}")));

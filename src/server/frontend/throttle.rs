@@ -152,10 +152,8 @@ pub(super) fn check_wait(client: &mut Responder<'_>, request: RequestContext) ->
 /// Returns whether a request is large and would exceed `largeRequestMaxBytes`. Its connection is then closed.
 #[inline]
 pub(super) fn refuses_large(frame_len: usize, context: &Context, metrics: &mut Metrics) -> bool {
-    let (in_process, limits) = (
-        context.backlog.get().large_bytes,
-        &context.settings.config.local.large_requests,
-    );
+    let in_process = context.backlog.get().large_bytes;
+    let limits = &context.settings.config.local.large_requests;
     let is_refused = context.settings.is_large(frame_len) && in_process + frame_len > limits.max_bytes as usize;
     if is_refused {
         metrics.count(Counter::LargeRequestsRejected, 1);

@@ -60,7 +60,8 @@ impl WatchBudget {
     /// Warns near the limit, and closes the connections with the most watches until the rest fit.
     pub fn check(&mut self, watches: &Watches, conns: &mut ConnTable, context: &Context, metrics: &mut Metrics) {
         let limit_bytes = self.limit.bytes(context.tree.borrow().memory_bytes());
-        let (own_bytes, share_bytes) = (watches.memory_bytes(), limit_bytes / context.count as u64);
+        let own_bytes = watches.memory_bytes();
+        let share_bytes = limit_bytes / context.count as u64;
         let total_bytes = context
             .shared
             .client_limits
@@ -107,7 +108,8 @@ impl WatchBudget {
 
 /// Returns the memory and the slot of each open connection, smallest first, and the memory of all closed ones.
 fn by_size(watches: &Watches, conns: &mut ConnTable) -> (Vec<(u64, u32)>, u64) {
-    let (mut open, mut leaving_bytes) = (Vec::new(), 0);
+    let mut open = Vec::new();
+    let mut leaving_bytes = 0;
     for slot in (0..).take(conns.slot_count()) {
         let bytes = watches.memory_bytes_of(WatcherId(slot));
         match conns.in_slot(slot) {

@@ -93,7 +93,8 @@ impl Notifier<'_> {
     #[inline]
     fn fire(&mut self, change: &NodeChange<'_>, zxid: Zxid, mut events: Option<&mut SharedEvents>) {
         let mut sender = Sender::new(self.output, self.limit_bytes);
-        let (visits_before, mut late_watchers) = (self.watches.visits(), Vec::new());
+        let visits_before = self.watches.visits();
+        let mut late_watchers = Vec::new();
         let is_late = sender.output.visits() > VISITS_MAX;
         self.watches.fire(change, |notification| {
             if is_late {
@@ -160,7 +161,8 @@ impl<'a> Sender<'a> {
 
     /// Appends encoded notifications to the outbox, or holds them until the long reply in progress ends.
     fn append(&mut self, conn: &mut Conn, frames: Bytes, is_shared: bool) {
-        let (len, is_held) = (frames.len(), conn.pipeline.long_reply().is_some());
+        let len = frames.len();
+        let is_held = conn.pipeline.long_reply().is_some();
         if len == 0 || conn.link.is_closed() {
             return;
         }

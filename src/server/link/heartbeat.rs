@@ -78,7 +78,9 @@ impl Links {
             if self.to_replica.is_full() {
                 self.relay_room.wait().await;
             }
-            messages.into_iter().for_each(|message| self.to_replica.post(message));
+            for message in messages {
+                self.to_replica.post(message);
+            }
             self.to_replica.dispatch();
         }
     }
@@ -121,7 +123,8 @@ impl Links {
         } = heartbeat.timing;
         let stall = series.begin(ticked_at, &heartbeat.timing);
         let noticed_at = clock::monotonic();
-        let (mut has_warned, mut has_given_up) = (false, false);
+        let mut has_warned = false;
+        let mut has_given_up = false;
         while heartbeat.pulse.get() == ticked_at {
             let now = clock::monotonic();
             let stalled_ms = now.to_i64() - ticked_at.to_i64();
@@ -166,9 +169,8 @@ impl Links {
         let mut bytes = Vec::new();
         encode_heartbeat((heartbeat.term.0, epoch), stall, &heartbeat.config, &mut bytes);
         let bytes = bytes.into();
-        heartbeat
-            .sockets
-            .iter()
-            .for_each(|socket| self.send_if_idle(*socket, &bytes));
+        for socket in heartbeat.sockets.iter() {
+            self.send_if_idle(*socket, &bytes);
+        }
     }
 }

@@ -376,7 +376,9 @@ impl Links {
         self.forward_received(&socket, received);
         let waiting = dialling.waiting.take();
         if !waiting.is_empty() {
-            waiting.into_iter().for_each(|bytes| socket.push(bytes));
+            for bytes in waiting {
+                socket.push(bytes);
+            }
             self.flush(&socket);
         }
         self.to_replica.dispatch();
@@ -441,7 +443,9 @@ impl Links {
         self.sockets
             .borrow_mut()
             .insert(id, SocketState::Open(Rc::clone(&socket)));
-        let (links, served, slot) = (Rc::clone(self), Rc::clone(&socket), self.counts.establish());
+        let links = Rc::clone(self);
+        let served = Rc::clone(&socket);
+        let slot = self.counts.establish();
         runtime::spawn(async move {
             links.serve(&served).await;
             drop((served, slot, incoming));
@@ -561,7 +565,9 @@ impl Links {
     /// Handles `End`: flushes and closes all connections, and closes the ports.
     fn end(self: &Rc<Self>) {
         let ids: Vec<SocketId> = self.sockets.borrow().keys().copied().collect();
-        ids.into_iter().for_each(|id| self.close(id, true));
+        for id in ids {
+            self.close(id, true);
+        }
         self.route_observers(ObserverRoute::PortClosed);
         self.ports.borrow_mut().iter_mut().for_each(Port::close);
         self.heartbeat.take();

@@ -58,7 +58,9 @@ impl Port {
     /// Spawns the port's task. It stops the server if the port cannot be bound within `patience`.
     fn open(&mut self, links: &Rc<Links>, patience: Option<Duration>) {
         let shut = Rc::clone(self.shut.insert(Rc::default()));
-        let (links, member_port, at) = (Rc::clone(links), self.member_port, self.at.clone());
+        let links = Rc::clone(links);
+        let member_port = self.member_port;
+        let at = self.at.clone();
         let listen = async move {
             let error = listen_with_retries(&links, member_port, &at, patience).await;
             let advice = port::advice(at.port, &error);
@@ -75,11 +77,9 @@ impl Links {
     /// Spawns a task that listens on each member port.
     pub(super) fn listen(self: &Rc<Self>) {
         let patience = self.settings.bind_retries.map(|retries| PAUSE_MAX * retries);
-        self.ports
-            .borrow_mut()
-            .iter_mut()
-            .filter(|port| port.shut.is_none())
-            .for_each(|port| port.open(self, patience));
+        for port in self.ports.borrow_mut().iter_mut().filter(|port| port.shut.is_none()) {
+            port.open(self, patience);
+        }
     }
 
     /// Sets the route of the observer master port, and opens or closes that port. A failed bind does not stop the server:

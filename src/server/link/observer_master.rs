@@ -54,11 +54,9 @@ impl ObserverMaster {
     /// Sets the route of new connections, and ends the relays unless this member still follows.
     pub(super) fn set_route(&self, route: ObserverRoute) {
         if !matches!(route, ObserverRoute::Relay(_)) {
-            self.hangups
-                .take()
-                .iter()
-                .filter_map(Weak::upgrade)
-                .for_each(|hangup| hangup.notify());
+            for hangup in self.hangups.take().iter().filter_map(Weak::upgrade) {
+                hangup.notify();
+            }
         }
         self.route.replace(route);
     }
@@ -102,7 +100,8 @@ impl ObserverMaster {
     }
 
     fn new_hangup(&self) -> Rc<Notify> {
-        let (hangup, mut hangups) = (Rc::default(), self.hangups.borrow_mut());
+        let hangup = Rc::default();
+        let mut hangups = self.hangups.borrow_mut();
         hangups.retain(|other| other.strong_count() > 0);
         hangups.push(Rc::downgrade(&hangup));
         hangup
@@ -110,7 +109,8 @@ impl ObserverMaster {
 
     /// Connects to the leader, and copies bytes until either connection ends.
     async fn relay(&self, observer: &Connection, from_observer: Bytes, address: &MemberAddress, blocks: &Blocks) {
-        let (from, MemberAddress { host, quorum_port, .. }) = (observer.peer_addr(), address);
+        let from = observer.peer_addr();
+        let MemberAddress { host, quorum_port, .. } = address;
         let (leader, from_leader) = match self.connect(address, blocks).await {
             Ok(connected) => connected,
             Err(reason) => {
@@ -133,7 +133,8 @@ impl ObserverMaster {
 
     /// Connects to the leader with this member's credentials. Also returns the bytes that have arrived after the login.
     async fn connect(&self, leader: &MemberAddress, blocks: &Blocks) -> Result<(Connection, Bytes), LinkError> {
-        let (peers, timeout) = (&self.peers, self.settings.connect_timeout);
+        let peers = &self.peers;
+        let timeout = self.settings.connect_timeout;
         let credentials = peers.credentials(&leader.host).await?;
         let target = DialTarget {
             host: leader.host.clone(),

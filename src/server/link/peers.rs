@@ -111,7 +111,8 @@ impl Peers {
     /// # Errors
     /// No ticket could be obtained in time.
     pub(super) async fn ticket(&self, ticket: &MemberTicket, host: &str) -> Result<GssContext, LinkError> {
-        let (ticket, host) = (ticket.clone(), host.to_owned());
+        let ticket = ticket.clone();
+        let host = host.to_owned();
         let begun = self.ticket_requests.run(move || {
             let begun = GssContext::begin(&ticket.client, &ticket.service, &host);
             begun.map_err(|error| error.to_string())

@@ -175,7 +175,9 @@ mod tests {
 
     /// Runs turns of the given lengths with one tick between them. Returns whether heartbeats lasted to the end of each.
     fn bridged(turns_ms: &[i64]) -> Vec<bool> {
-        let (timing, mut series, mut now) = (usual(), StallSeries::default(), at(0));
+        let timing = usual();
+        let mut series = StallSeries::default();
+        let mut now = at(0);
         let run = |turn_ms: &i64| {
             let stall = series.begin(now, &timing);
             now = now.plus(*turn_ms);
@@ -216,7 +218,8 @@ mod tests {
 
     #[test]
     fn only_the_stalls_of_a_series_share_an_id() {
-        let (timing, mut series) = (usual(), StallSeries::default());
+        let timing = usual();
+        let mut series = StallSeries::default();
         series.end(series.begin(at(0), &timing), at(200), &timing);
         series.end(series.begin(at(200), &timing), at(2000), &timing);
         assert_eq!(
@@ -241,7 +244,8 @@ mod tests {
 
     #[test]
     fn regular_ticks_do_not_postpone_expiry_with_a_short_suspicion_time() {
-        let (timing, mut delay) = (HeartbeatTiming::new(10, 30, 10_000), ExpiryDelay::default());
+        let timing = HeartbeatTiming::new(10, 30, 10_000);
+        let mut delay = ExpiryDelay::default();
         delay.observe(at(1000), at(1050), &timing);
         assert_eq!(delay.horizon(at(1050), 0, &timing), at(1050));
     }

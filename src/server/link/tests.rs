@@ -63,15 +63,14 @@ fn loopback() -> LinkSettings {
 
 impl Member {
     fn of(settings: LinkSettings) -> Member {
-        let ((_, from_replica), (to_replica, inlet)) = (near(Rc::default()), near(Rc::default()));
-        let (ends, stop) = (
-            LinkEnds {
-                from_replica,
-                to_replica,
-                mailbox_room: Rc::default(),
-            },
-            Stop::default(),
-        );
+        let (_, from_replica) = near(Rc::default());
+        let (to_replica, inlet) = near(Rc::default());
+        let ends = LinkEnds {
+            from_replica,
+            to_replica,
+            mailbox_room: Rc::default(),
+        };
+        let stop = Stop::default();
         let links = Rc::new(Links::new(settings, ends, stop.clone()));
         links.take([ToLink::Listen].into_iter());
         Member {
@@ -114,7 +113,8 @@ impl Member {
     }
 
     fn dial_for(&self, number: u64, to: SocketAddr, timeout: Duration) -> SocketId {
-        let (socket, timeout_ms) = (SocketId::dialled(number), timeout.as_millis() as u32);
+        let socket = SocketId::dialled(number);
+        let timeout_ms = timeout.as_millis() as u32;
         self.command([ToLink::Dial {
             socket,
             member_port: MemberPort::Quorum,
@@ -212,7 +212,8 @@ impl Member {
 
 /// Returns two connected members, each with its id for the connection. The first is the one that dialled.
 async fn pair() -> (Member, SocketId, Member, SocketId) {
-    let (mut left, mut right) = (Member::listening().await, Member::listening().await);
+    let mut left = Member::listening().await;
+    let mut right = Member::listening().await;
     let dialled = left.dial(1, right.address(MemberPort::Quorum));
     left.expect_opened(dialled).await;
     let accepted = right.expect_accepted().await;
@@ -236,7 +237,8 @@ fn pieces(seed: u32, total_bytes: usize) -> (Vec<Bytes>, Vec<u8>) {
         state ^= state << 5;
         state as usize
     };
-    let (mut pieces, mut all) = (Vec::new(), Vec::new());
+    let mut pieces = Vec::new();
+    let mut all = Vec::new();
     while all.len() < total_bytes {
         let len = match next() % 16 {
             0 => next() % 200_000,
@@ -278,21 +280,22 @@ fn unlistened_port() -> (SocketAddr, OwnedFd) {
 fn bytes_arrive_complete_and_in_order_in_both_directions_at_once() {
     run(|| async {
         let (mut left, dialled, mut right, accepted) = pair().await;
-        let ((there, there_all), (back, back_all)) = (pieces(1, 8 << 20), pieces(2, 8 << 20));
+        let (there, there_all) = pieces(1, 8 << 20);
+        let (back, back_all) = pieces(2, 8 << 20);
         let turns = there.chunks(20).zip(back.chunks(20)).count();
         assert!(turns > 10, "sent in many turns");
-        there.chunks(20).for_each(|turn| {
+        for turn in there.chunks(20) {
             left.command(turn.iter().map(|b| ToLink::Send {
                 socket: dialled,
                 bytes: b.clone(),
             }))
-        });
-        back.chunks(20).for_each(|turn| {
+        }
+        for turn in back.chunks(20) {
             right.command(turn.iter().map(|b| ToLink::Send {
                 socket: accepted,
                 bytes: b.clone(),
             }))
-        });
+        }
         let (at_right, at_left) = future::zip(
             right.expect_bytes(accepted, there_all.len()),
             left.expect_bytes(dialled, back_all.len()),
@@ -581,7 +584,8 @@ fn incoming_connections_are_limited() {
         let address = member.address(MemberPort::Election);
         let first = TcpStream::connect(address).unwrap();
         let _second = TcpStream::connect(address).unwrap();
-        let (first_wire, _) = (member.expect_accepted().await, member.expect_accepted().await);
+        let first_wire = member.expect_accepted().await;
+        let _ = member.expect_accepted().await;
         let mut third = TcpStream::connect(address).unwrap();
         member.expect_nothing().await;
         assert_eq!(third.read(&mut [0; 1]).unwrap(), 0, "it was closed");
@@ -630,10 +634,8 @@ fn end_flushes_and_closes_everything() {
 #[test]
 fn a_slow_replica_on_another_executor_loses_no_bytes() {
     const PEERS: usize = 40;
-    let ((to_link, from_replica), (to_replica, from_link)) = (
-        MailboxEnds::<ToLink>::between_executors(),
-        MailboxEnds::<FromLink>::between_executors(),
-    );
+    let (to_link, from_replica) = MailboxEnds::<ToLink>::between_executors();
+    let (to_replica, from_link) = MailboxEnds::<FromLink>::between_executors();
     let link = on_thread(move || async move {
         let mailbox_room = Rc::new(Notify::default());
         let from_replica = from_replica.connect(&mailbox_room).await.1.expect("it hears");
@@ -671,7 +673,8 @@ fn a_slow_replica_on_another_executor_loses_no_bytes() {
         to_link.post(ToLink::Listen);
         to_link.dispatch();
         sleep(SILENCE * 3).await;
-        let (mut by_socket, mut total) = (HashMap::new(), 0);
+        let mut by_socket = HashMap::new();
+        let mut total = 0;
         while total < PEERS * UNREAD_MAX_BYTES {
             for message in from_link.receive().await.unwrap() {
                 let FromLink::Bytes(socket, bytes) = message else {

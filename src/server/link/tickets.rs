@@ -40,7 +40,8 @@ impl SaslConnection<'_> {
         }
         let mut exchange = Exchange::default();
         loop {
-            let (reader, hosts) = (reader.clone(), self.peers.hosts.borrow().clone());
+            let reader = reader.clone();
+            let hosts = self.peers.hosts.borrow().clone();
             let verify = move || {
                 let answer = match exchange.step(&reader.keytab, &token) {
                     Ok(GssStep::Known(peer)) if !names_one_of(&peer, &hosts, reader.is_canonical) => {

@@ -89,12 +89,15 @@ mod tests {
 
     #[test]
     fn holds_are_bounded_in_number_and_time() {
-        let (mut requests, start) = (Requests::default(), Instant::now());
+        let mut requests = Requests::default();
+        let start = Instant::now();
         let position = |backup, after| BackupPosition {
             backup,
             after: Zxid::from_u64(after),
         };
-        (0..=BACKUPS_MAX as u32).for_each(|backup| requests.insert(position(backup, backup.into()), start));
+        for backup in 0..=BACKUPS_MAX as u32 {
+            requests.insert(position(backup, backup.into()), start);
+        }
         requests.insert(position(5, 99), start + CHECK_INTERVAL);
         let held = requests.holds(1, start + CHECK_INTERVAL).running;
         assert_eq!((held.len(), held[0]), (BACKUPS_MAX, Zxid::from_u64(1)));

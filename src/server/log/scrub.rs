@@ -139,9 +139,11 @@ impl<D: Disk> Scrubber<D> {
                 .borrow_mut()
                 .retain(|(id, _)| segments.iter().any(|segment| segment.id == *id));
         }
-        let (mut result, mut previous_end) = (Ok(()), None);
+        let mut result = Ok(());
+        let mut previous_end = None;
         for segment in segments {
-            let (id, previous) = (segment.id, previous_end.take());
+            let id = segment.id;
+            let previous = previous_end.take();
             // A read delays appends to the same file. A log that fills a segment within a pause soon closes this one too.
             let is_busy = segment.is_open() && was_open != Some(id);
             if is_busy || self.is_damaged(id) {
@@ -171,7 +173,8 @@ impl<D: Disk> Scrubber<D> {
         &self,
         verify: impl FnOnce(&mut dyn FnMut(u64)) -> T + Send + 'static,
     ) -> io::Result<T> {
-        let (shared, bytes_per_s) = (Arc::clone(&self.shared), u64::from(self.settings.rate_kib_per_s) * 1024);
+        let shared = Arc::clone(&self.shared);
+        let bytes_per_s = u64::from(self.settings.rate_kib_per_s) * 1024;
         let mut on_read = move |len: u64| {
             shared.scrubbing.bytes.fetch_add(len, Ordering::Relaxed);
             blocking::pause(Duration::from_nanos(len * 1_000_000_000 / bytes_per_s));

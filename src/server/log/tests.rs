@@ -46,7 +46,8 @@ impl Role {
         };
         let opened = MemberStore::open(OsDisk::new(), paths, recipe).await;
         let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
-        let ((orders, entries), (outlet, reports)) = (near(Rc::default()), near(Rc::default()));
+        let (orders, entries) = near(Rc::default());
+        let (outlet, reports) = near(Rc::default());
         let pipeline = LogTasks {
             log: Rc::clone(store.log()),
             store: Rc::new(store),
@@ -112,7 +113,9 @@ fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
             current: Epoch::new(1),
             ..Epochs::default()
         };
-        (1..=3).for_each(|counter| role.append(zxid(counter)));
+        for counter in 1..=3 {
+            role.append(zxid(counter));
+        }
         role.orders.post(ToLog::Save { epochs, adopt: false });
         let reports = role
             .until(|report| matches!(report, FromLog::Saved { snapshot_dir: None }))
@@ -121,7 +124,9 @@ fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
             matches!(reports[..], [FromLog::Durable { batch: 3, .. }, FromLog::Saved { .. }]),
             "{reports:?}"
         );
-        (4..=6).for_each(|counter| role.append(zxid(counter)));
+        for counter in 4..=6 {
+            role.append(zxid(counter));
+        }
         role.orders.post(ToLog::Truncate {
             last: zxid(5),
             reload: true,

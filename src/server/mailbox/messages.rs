@@ -413,10 +413,8 @@ impl Entries {
         if self.is_empty() {
             return None;
         }
-        let (bytes, ends) = (
-            Vec::with_capacity(self.bytes.len()),
-            Vec::with_capacity(self.ends.len()),
-        );
+        let bytes = Vec::with_capacity(self.bytes.len());
+        let ends = Vec::with_capacity(self.ends.len());
         Some(std::mem::replace(self, Entries { bytes, ends }))
     }
 

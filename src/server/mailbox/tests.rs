@@ -38,7 +38,9 @@ async fn until_drained(outlet: &Outlet<Weighed>) {
 #[test]
 fn a_near_mailbox_delivers_in_order_within_the_turn() {
     let (outlet, inlet) = near(Rc::default());
-    (0..5).for_each(|number| outlet.post(Weighed(number, 1 << 30)));
+    for number in 0..5 {
+        outlet.post(Weighed(number, 1 << 30));
+    }
     assert!(
         !outlet.is_full(),
         "a mailbox that is drained in the same turn is never full"
@@ -109,7 +111,9 @@ fn one_turn_of_any_size_leaves_in_bounded_batches() {
     on_two(
         move || async move {
             let outlet = outlet.connect(&Rc::default()).await.0.expect("it posts");
-            (0..1000).for_each(|number| outlet.post(Weighed(number, 1000)));
+            for number in 0..1000 {
+                outlet.post(Weighed(number, 1000));
+            }
             outlet.dispatch();
             until_drained(&outlet).await;
         },

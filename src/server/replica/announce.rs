@@ -79,7 +79,8 @@ impl Announcer {
             .prefetch_txns(due.map(|next| (&next.txn, &next.hashes)));
         // A learner that is catching up must apply transactions as fast as it receives them.
         let is_catching_up = requests.db.outstanding().len() > OUTSTANDING_KEPT_MAX;
-        let (mut count, mut units) = (0_usize, 0);
+        let mut count = 0_usize;
+        let mut units = 0;
         // Consecutive transactions with the same timing, which are recorded together.
         let mut run: Option<(CommitTiming, u64)> = None;
         while (count < ANNOUNCE_TURN_MAX || is_catching_up)
@@ -133,7 +134,8 @@ impl Announcer {
             at: now.instant,
             took: Duration::ZERO,
         });
-        (stages.synced, stages.committed) = (sync.at, now.instant);
+        stages.synced = sync.at;
+        stages.committed = now.instant;
         CommitTiming {
             prepared: stages.prepared,
             sync,
@@ -167,10 +169,8 @@ impl CommitTiming {
             return;
         }
         let ms_since = |then: Instant| now.instant.saturating_duration_since(then).as_millis() as u64;
-        let (here_ms, made_ms) = (
-            ms_since(prepared),
-            (now.wall.to_i64() - txn_time_ms).max(0).unsigned_abs(),
-        );
+        let here_ms = ms_since(prepared);
+        let made_ms = (now.wall.to_i64() - txn_time_ms).max(0).unsigned_abs();
         time(Latency::Propagation, made_ms);
         if has_local_client {
             time(Latency::WriteCommit, here_ms);

@@ -29,7 +29,8 @@ pub struct Clients {
 
 impl Clients {
     pub fn new(frontends: Frontends, first_session: SessionId, locals: LocalSessionSet) -> Clients {
-        let (frontends, (forwarded, syncs, held)) = (Rc::new(frontends), Default::default());
+        let frontends = Rc::new(frontends);
+        let (forwarded, syncs, held) = Default::default();
         let sessions = Sessions::new(Rc::clone(&frontends), first_session, locals);
         Clients {
             frontends,
@@ -44,9 +45,9 @@ impl Clients {
     /// of the session may have the same cxids.
     pub fn abandon(&mut self, session: SessionId) {
         self.sessions.evict(session);
-        self.forwarded
-            .discard(session)
-            .for_each(|reply_to| self.frontends.reject_former_owner(reply_to));
+        for reply_to in self.forwarded.discard(session) {
+            self.frontends.reject_former_owner(reply_to);
+        }
     }
 
     /// Closes all connections and discards their requests.

@@ -39,7 +39,9 @@ pub struct Controls {
 impl Controls {
     /// Handles the control request of a client of this server.
     pub fn start(&mut self, requests: &mut Requests<'_>, call: Box<ControlCall>) {
-        let (from, frontends, now) = (own_id(requests), &requests.clients.frontends, requests.now);
+        let from = own_id(requests);
+        let frontends = &requests.clients.frontends;
+        let now = requests.now;
         let to = match self.destination(requests, &call.request) {
             Ok(to) => to,
             Err(reason) => return reply_to_client(frontends, call, ControlReply::Refused { reason }),
@@ -214,11 +216,9 @@ fn check_permission(requests: &Requests<'_>, message: &ControlMessage) -> Result
     let ControlMessage::Request { request, caller } = message else {
         return Ok(());
     };
-    let (tree, schemes, id) = (
-        requests.db.tree().borrow(),
-        &requests.db.settings().schemes,
-        own_id(requests),
-    );
+    let tree = requests.db.tree().borrow();
+    let schemes = &requests.db.settings().schemes;
+    let id = own_id(requests);
     if matches!(request, ControlRequest::Status { .. }) || is_allowed(caller, perms::WRITE, &tree, schemes) {
         return Ok(());
     }
@@ -242,7 +242,8 @@ fn log_execution(requests: &Requests<'_>, envelope: &ControlEnvelope) {
 
 /// Sends an envelope towards another member.
 fn relay(member: &mut Member, envelope: &ControlEnvelope) -> Result<(), String> {
-    let (leader, id) = (leader_id(member)?, envelope.to.cast_unsigned());
+    let leader = leader_id(member)?;
+    let id = envelope.to.cast_unsigned();
     let learner = member.peer().handlers().find(|(_, learner)| learner.sid.to_u64() == id);
     let (link, is_ringkeeper) = match (member.leader_link(), learner) {
         (Some(link), _) => (link, member.is_leader_ringkeeper),
@@ -277,7 +278,8 @@ fn close_session(
     session: SessionId,
     is_dry_run: bool,
 ) -> Result<ControlReply, String> {
-    let (tree, role) = (requests.db.tree().borrow(), &requests.role);
+    let tree = requests.db.tree().borrow();
+    let role = &requests.role;
     if !requests.clients.sessions.is_local(session) {
         if !tree.has_session(session) {
             return Err("there is no such session; it may have expired".to_owned());

@@ -335,7 +335,10 @@ impl Database {
         self.is_tree_discarded = false;
         self.outstanding.clear();
         self.snapshots.set_durable(zxid);
-        (self.prepared, self.durable, self.committed, self.announced) = (zxid, zxid, zxid, zxid);
+        self.prepared = zxid;
+        self.durable = zxid;
+        self.committed = zxid;
+        self.announced = zxid;
         memory::discard(self.tree.replace(tree));
     }
 
@@ -349,7 +352,9 @@ impl Database {
     pub fn post_deferred(&mut self, more: impl IntoIterator<Item = ToLog>) {
         self.deferred.extend(more);
         if !self.snapshots.is_writing() {
-            self.deferred.drain(..).for_each(|command| self.log.post(command));
+            for command in self.deferred.drain(..) {
+                self.log.post(command);
+            }
         }
     }
 

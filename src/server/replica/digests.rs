@@ -90,9 +90,9 @@ impl DigestPoll {
         let learners: Vec<_> = learners.map(|(link, learner)| (learner.sid, link)).collect();
         if self.reports.is_empty() {
             self.ends_at = member.clock().plus(POLL_MS);
-            learners
-                .iter()
-                .for_each(|(_, link)| send(member, *link, &PeerPacket::DigestQuery));
+            for (_, link) in learners.iter() {
+                send(member, *link, &PeerPacket::DigestQuery);
+            }
         }
         self.reports.extend(report.into_iter().chain([(member.me(), own)]));
         let outliers = outliers(&self.reports, member.config().verifier()).unwrap_or_default();
@@ -137,7 +137,8 @@ pub fn send(member: &mut Member, link: LinkId, packet: &PeerPacket) {
 
 /// Returns how this member's trees compare. A frontend on another executor has its own tree, which can be the only wrong one.
 pub fn own_check(tree: &Tree, shared: &Shared) -> DigestCheck {
-    let (check, difference) = (tree.digest_check(), shared.digest_difference.load(Ordering::Relaxed));
+    let check = tree.digest_check();
+    let difference = shared.digest_difference.load(Ordering::Relaxed);
     if check.difference == 0 {
         DigestCheck { difference, ..check }
     } else {

@@ -254,7 +254,8 @@ impl Driver<'_> {
         self.member.advance_clock(self.now);
         if !std::mem::replace(&mut self.state.has_started, true) {
             let peer = self.member.peer();
-            let (committed, proposed) = (Arc::clone(peer.config()), peer.electorate().proposed().cloned());
+            let committed = Arc::clone(peer.config());
+            let proposed = peer.electorate().proposed().cloned();
             self.run_action(Action::Members { committed, proposed });
             self.run_actions();
         }
@@ -312,7 +313,8 @@ impl Driver<'_> {
     }
 
     fn run_action(&mut self, action: Action) {
-        let (state, member) = (&mut *self.state, &mut *self.member);
+        let state = &mut *self.state;
+        let member = &mut *self.member;
         match action {
             // A member that is stopping must not be elected.
             Action::Notify { .. } if state.is_stopping => {}
@@ -501,10 +503,8 @@ impl Driver<'_> {
 
     fn on_reloaded(&mut self, tree: Tree) {
         let superseded = self.state.shared.superseded_config.load(Ordering::Relaxed);
-        let (last, seen) = (
-            tree.last_zxid(),
-            config_in_tree(&tree).filter(|seen| seen.version() > superseded),
-        );
+        let last = tree.last_zxid();
+        let seen = config_in_tree(&tree).filter(|seen| seen.version() > superseded);
         tracing::info!(zxid = %last, "reloaded the state from disk");
         self.replace_tree(tree);
         self.db.allow_snapshots(None);

@@ -45,9 +45,9 @@ impl Frontends {
         let gathered = &mut *self.gathered.borrow_mut();
         if !gathered.is_empty() {
             let batch: Arc<[Committed]> = gathered.drain(..).collect();
-            self.outlets
-                .iter()
-                .for_each(|outlet| outlet.post(ToFrontend::Committed(Arc::clone(&batch))));
+            for outlet in self.outlets.iter() {
+                outlet.post(ToFrontend::Committed(Arc::clone(&batch)));
+            }
         }
     }
 
@@ -58,7 +58,9 @@ impl Frontends {
 
     pub fn post_to_all(&self, message: impl Fn() -> ToFrontend) {
         monitor::notify(|monitor| monitor.on_broadcast(&message()));
-        self.outlets().for_each(|outlet| outlet.post(message()));
+        for outlet in self.outlets() {
+            outlet.post(message());
+        }
     }
 
     pub fn refuse(&self, ReplyTo { origin, request_id }: ReplyTo, code: Code) {

@@ -63,11 +63,11 @@ pub struct Sequencer {
 impl Sequencer {
     /// Starts from the tree. Every session gets its full timeout again.
     pub fn new(db: &Database, tick_ms: i64, now: Millis) -> Sequencer {
-        let (mut tracker, settings) = (SessionTracker::new(tick_ms), db.settings().clone());
-        db.tree()
-            .borrow()
-            .sessions()
-            .for_each(|(session, timeout_ms)| tracker.track(session, timeout_ms, now));
+        let mut tracker = SessionTracker::new(tick_ms);
+        let settings = db.settings().clone();
+        for (session, timeout_ms) in db.tree().borrow().sessions() {
+            tracker.track(session, timeout_ms, now);
+        }
         Sequencer {
             prep: Prep::new(),
             unfinished: None,
@@ -261,7 +261,8 @@ impl Leading<'_> {
         } else {
             SessionState::Open
         };
-        let (Sequencer { prep, settings, .. }, time) = (&mut *self.sequencer, time.to_i64());
+        let Sequencer { prep, settings, .. } = &mut *self.sequencer;
+        let time = time.to_i64();
         settings.data_limit_bytes = self.db.data_limit_bytes();
         settings.ephemerals_max = self.db.ephemerals_max();
         let context = PrepContext {
@@ -274,10 +275,8 @@ impl Leading<'_> {
             frame,
             settings,
         };
-        let (closing, touched) = (
-            matches!(request, Request::CloseSession).then(runtime::now),
-            prep.touched(),
-        );
+        let closing = matches!(request, Request::CloseSession).then(runtime::now);
+        let touched = prep.touched();
         let txn = prep.prepare_slice(&self.db.tree().borrow(), &context, request, steps);
         self.metrics.count(Counter::ChangesQueued, prep.touched() - touched);
         let Some(mut txn) = txn else { return false };
@@ -412,7 +411,8 @@ impl Leading<'_> {
         body: &Bytes,
         source: &RequestSource<'_>,
     ) -> Result<(), Code> {
-        let (session, me) = (source.session, self.member().me());
+        let session = source.session;
+        let me = self.member().me();
         match OpCode::from_wire(opcode) {
             Some(OpCode::Sync) => self.member().input(|peer, _, out| peer.on_sync(link, out)),
             Some(OpCode::CreateSession) => {
@@ -495,14 +495,12 @@ impl Leading<'_> {
         let is_recursive = |op: &Request<'_>| matches!(op, Request::RemoveRecursive { .. });
         let is_misuse = misuses_quota_node(&self.db.tree().borrow(), request).is_some()
             || matches!(request, Request::Multi(ops) if ops.iter().any(is_recursive));
-        let (
-            Sequencer {
-                settings,
-                java_warning_at,
-                ..
-            },
-            now,
-        ) = (&mut *self.sequencer, self.now.monotonic);
+        let Sequencer {
+            settings,
+            java_warning_at,
+            ..
+        } = &mut *self.sequencer;
+        let now = self.now.monotonic;
         settings.spares_java = if is_misuse {
             member.may_have_java_members()
         } else {

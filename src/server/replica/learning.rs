@@ -43,7 +43,9 @@ impl Learning<'_> {
                 self.clients.frontends.drop_request(write.reply_to);
             }
             ToReplica::Write(write) => {
-                let (session, cxid, body) = (write.session, write.cxid, write.body.clone());
+                let session = write.session;
+                let cxid = write.cxid;
+                let body = write.body.clone();
                 let opcode = write.extension.map_or(write.op.to_wire(), KeeperOp::to_wire);
                 let request = ForwardedRequest {
                     session,

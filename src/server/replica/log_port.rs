@@ -183,7 +183,9 @@ mod tests {
             .map(|number| format!("/ephemeral-{number}").into_boxed_str())
             .collect();
         let op = TxnOp::CloseSession { paths: Some(paths) };
-        let (session, cxid, zxid) = (SessionId::new(1), Xid::new(0), Zxid::from_u64(1));
+        let session = SessionId::new(1);
+        let cxid = Xid::new(0);
+        let zxid = Zxid::from_u64(1);
         let mut txn = Txn {
             session,
             cxid,

@@ -145,11 +145,9 @@ impl Waiting<'_> {
         if self.looking.suspension.is_some() {
             return;
         }
-        self.clients
-            .forwarded
-            .opening()
-            .into_iter()
-            .for_each(|session| self.clients.abandon(session));
+        for session in self.clients.forwarded.opening() {
+            self.clients.abandon(session);
+        }
         // A request that was already unanswered counts towards the wait.
         let since = |session| self.clients.forwarded.waiting_since(session).unwrap_or(now);
         let deadline =
@@ -164,7 +162,9 @@ impl Waiting<'_> {
             sessions = deadlines.len(),
             "keeping the clients connected until there is a new leader"
         );
-        let (committed, logged_bytes, requests) = (self.db.committed(), self.db.logged_bytes(), Vec::new());
+        let committed = self.db.committed();
+        let logged_bytes = self.db.logged_bytes();
+        let requests = Vec::new();
         let mut suspension = Suspension {
             committed,
             withheld: committed,
@@ -172,9 +172,9 @@ impl Waiting<'_> {
             deadlines,
             requests,
         };
-        std::mem::take(&mut self.clients.held)
-            .into_iter()
-            .for_each(|message| suspension.hold(message, self.clients));
+        for message in std::mem::take(&mut self.clients.held) {
+            suspension.hold(message, self.clients);
+        }
         self.looking.suspension = Some(suspension);
         self.clients.frontends.post_to_all(|| ToFrontend::Suspend);
     }
@@ -210,10 +210,9 @@ impl Waiting<'_> {
     /// Called when this member has joined an active leader, which has committed everything up to `committed`.
     pub fn join(&mut self, committed: Zxid) {
         self.check_epoch();
-        self.looking
-            .suspension
-            .iter()
-            .for_each(|suspension| self.db.commit(suspension.withheld));
+        for suspension in self.looking.suspension.iter() {
+            self.db.commit(suspension.withheld);
+        }
         self.looking.joined = Some((committed, false));
     }
 
@@ -227,10 +226,9 @@ impl Waiting<'_> {
         Probe::SuspensionEndsForHandover.reach_if(self.looking.suspension.is_some());
         self.abandon("the new leader is already handing over");
         self.looking.is_paused = true;
-        self.looking
-            .joined
-            .iter_mut()
-            .for_each(|(_, is_paused)| *is_paused = true);
+        for (_, is_paused) in self.looking.joined.iter_mut() {
+            *is_paused = true;
+        }
     }
 
     /// Closes the connections that have waited too long, so that their clients can try another member in time.
@@ -276,11 +274,9 @@ impl Waiting<'_> {
     /// Closes all client connections and discards their requests.
     pub fn drop_clients(&mut self) {
         self.looking.is_paused = false;
-        self.looking
-            .suspension
-            .take()
-            .iter()
-            .for_each(|suspension| self.db.commit(suspension.withheld));
+        for suspension in self.looking.suspension.take().iter() {
+            self.db.commit(suspension.withheld);
+        }
         self.clients.disconnect_all();
     }
 

@@ -133,7 +133,8 @@ impl Member {
             .committed
             .filter(|committed| committed.version() > parts.config.version());
         let config = committed.unwrap_or_else(|| Arc::clone(&parts.config));
-        let (last, seen) = (tree.last_zxid(), config_in_tree(tree));
+        let last = tree.last_zxid();
+        let seen = config_in_tree(tree);
         let mut peer = Peer::new(PeerInit {
             me,
             config,
@@ -223,7 +224,8 @@ impl Member {
 
     pub(super) fn advance_clock(&mut self, now: Now) {
         let passed = now.monotonic.to_i64() - self.clock_read_at.monotonic.to_i64();
-        (self.clock, self.clock_read_at) = (self.clock.plus(passed.clamp(0, CLOCK_STEP_MAX_MS)), now);
+        self.clock = self.clock.plus(passed.clamp(0, CLOCK_STEP_MAX_MS));
+        self.clock_read_at = now;
     }
 
     pub(super) fn time_to_next_tick(&mut self, now: Now) -> Duration {

@@ -33,10 +33,8 @@ fn loaded(body: &[u8]) -> Tree {
 
 /// Loads a snapshot body as if received from a leader. Also returns the bytes after it.
 fn received(stream: &[u8]) -> (Tree, Vec<u8>) {
-    let (mut decoder, mut loader) = (
-        Decoder::new(),
-        TreeLoader::with_source(SnapshotSource::Leader, SEED, TreeOptions::default(), 0),
-    );
+    let mut decoder = Decoder::new();
+    let mut loader = TreeLoader::with_source(SnapshotSource::Leader, SEED, TreeOptions::default(), 0);
     decoder.push(stream);
     while let Some(item) = decoder.next_item().unwrap() {
         match item {

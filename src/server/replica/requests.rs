@@ -38,7 +38,8 @@ impl Requests<'_> {
     /// Returns the handler of a standalone server or a leader.
     #[inline]
     pub fn leading(&mut self) -> Option<Leading<'_>> {
-        let (is_paused, now) = (self.role.is_paused(), self.now);
+        let is_paused = self.role.is_paused();
+        let now = self.now;
         let Requests {
             role,
             clients: Clients {
@@ -311,7 +312,8 @@ impl Requests<'_> {
 
     /// Handles a write of a local session. Creating an ephemeral requires a global session, so an upgrade is ordered first.
     fn write_as_local(&mut self, write: Write) {
-        let (session, is_refused_anyway) = (write.session, self.role.leads() && self.db.refuses_writes());
+        let session = write.session;
+        let is_refused_anyway = self.role.leads() && self.db.refuses_writes();
         if self.clients.sessions.is_owner(session, write.reply_to.origin)
             && !is_refused_anyway
             && makes_ephemeral(&write)
@@ -340,9 +342,9 @@ impl Requests<'_> {
             Match::Oldest(request) if is_refused_as_moved(&txn.op) => {
                 Probe::ForwardedWriteRejectedAsMoved.reach();
                 self.clients.abandon(session);
-                request
-                    .into_iter()
-                    .for_each(|request| self.clients.frontends.reject_former_owner(request));
+                for request in request {
+                    self.clients.frontends.reject_former_owner(request);
+                }
             }
             Match::Oldest(request) => *reply_to = request,
             Match::None if txn.is_fence() => self.on_fence(txn),

@@ -169,7 +169,8 @@ impl SnapshotControl {
     /// Counts transactions and log bytes towards the next snapshot.
     #[inline]
     pub(crate) fn count(&self, txns: u64, bytes: u64) {
-        let (txns, bytes) = (self.counted.get().0 + txns, self.counted.get().1 + bytes);
+        let txns = self.counted.get().0 + txns;
+        let bytes = self.counted.get().1 + bytes;
         self.counted.set((txns, bytes));
         if self.thresholds.get().is_some_and(|at| txns >= at.0 || bytes >= at.1) {
             self.request();
@@ -356,7 +357,8 @@ async fn write_body<D: Disk>(
 ) -> Result<bool, WriteError> {
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
     let mut encoder = Encoder::new(head.sessions);
-    let (mut unrested, mut written) = (0, 0);
+    let mut unrested = 0;
+    let mut written = 0;
     loop {
         if work.is_abandoned() {
             writer.abandon().await;

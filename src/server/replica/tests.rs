@@ -32,8 +32,9 @@ async fn replica(dir: &std::path::Path) -> (Replica, Inlet<ToFrontend>) {
     let (log, _) = Log::open(OsDisk::new(), options, 0, |_, _| Ok(()), |_, _| ())
         .await
         .expect("a new log");
-    let ((serve, to_frontends), (to_log, _), shared) =
-        (near(Rc::default()), near(Rc::default()), Arc::new(Shared::new(1, 0)));
+    let (serve, to_frontends) = near(Rc::default());
+    let (to_log, _) = near(Rc::default());
+    let shared = Arc::new(Shared::new(1, 0));
     let parts = ReplicaParts {
         tree: Rc::new(RefCell::new(Tree::new(7, TreeOptions::default()))),
         applies: true,
@@ -97,7 +98,10 @@ fn a_session_is_resumed_only_after_the_writes_of_its_previous_connection() {
             frontend: 0,
             conn: ConnId { slot, generation: 0 },
         });
-        let (session, timeout_ms, seen, now) = (SessionId::new(1), 10_000, Zxid::ZERO, now(0, 0));
+        let session = SessionId::new(1);
+        let timeout_ms = 10_000;
+        let seen = Zxid::ZERO;
+        let now = now(0, 0);
         let commit = |replica: &mut Replica| {
             replica.db.commit(replica.db.prepared());
             replica.announce(now);
@@ -108,8 +112,11 @@ fn a_session_is_resumed_only_after_the_writes_of_its_previous_connection() {
             request_id: 1,
         };
         let delete = || {
-            let (body, identities) = (bytes::Bytes::from_static(b"\0\0\0\x02/a\0\0\0\0"), Arc::from([]));
-            let (cxid, op, received) = (Xid::new(1), OpCode::Delete, now.instant);
+            let body = bytes::Bytes::from_static(b"\0\0\0\x02/a\0\0\0\0");
+            let identities = Arc::from([]);
+            let cxid = Xid::new(1);
+            let op = OpCode::Delete;
+            let received = now.instant;
             ToReplica::Write(Write {
                 reply_to,
                 session,

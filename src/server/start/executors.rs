@@ -29,10 +29,13 @@ pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump:
     let heartbeat = heartbeat
         .map(|(wiring, link)| start_heartbeat(wiring, link, &context.stop, finished))
         .transpose()?;
-    let (mut threads, mut results) = (Vec::new(), Vec::new());
+    let mut threads = Vec::new();
+    let mut results = Vec::new();
     for (planned, wiring) in plan.executors.iter().zip(wirings) {
         let (planned, context, dump, roles) = (planned.clone(), context.clone(), dump.clone(), roles(planned));
-        let (stop, name, driver) = (context.stop.clone(), roles.clone(), context.config.local.driver);
+        let stop = context.stop.clone();
+        let name = roles.clone();
+        let driver = context.config.local.driver;
         let main = move || run_executor::<H>(context, wiring, dump.register(roles));
         match start(&name, &stop, move || create_executor(&planned, driver), main) {
             Ok(thread) => threads.push(thread),
@@ -79,7 +82,8 @@ fn start<F: Future<Output = Result<(), RunError>> + 'static>(
 ) -> Result<ExecutorThread<RunError>, RunError> {
     let stop = stop.clone();
     let stop_all = move |error: &RunError| stop.abort(with_cause(error));
-    let (on_create_error, on_start_error) = (stop_all.clone(), stop_all.clone());
+    let on_create_error = stop_all.clone();
+    let on_start_error = stop_all.clone();
     let create = move || create().inspect_err(on_create_error);
     let started = runtime::start_executor(name, create, move || async move { main().await.inspect_err(stop_all) });
     started

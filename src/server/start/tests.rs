@@ -86,7 +86,8 @@ fn a_link_beside_the_replica_starts_and_stops() {
 #[test]
 fn a_link_elsewhere_starts_and_stops() {
     let cpus = Machine::read();
-    let (one, other) = (cpus.cpus()[0].id, cpus.cpus()[cpus.cpus().len() - 1].id);
+    let one = cpus.cpus()[0].id;
+    let other = cpus.cpus()[cpus.cpus().len() - 1].id;
     starts_and_stops(&format!("replica+log+serve={one}/link={other}"));
     starts_and_stops(&format!("replica={one}/link+serve={other}/log={one}"));
     starts_and_stops(&format!("replica={one}/link+log={other}/serve={one},{other}"));

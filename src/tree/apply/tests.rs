@@ -102,11 +102,9 @@ impl<'a> Jute<'a> {
     }
 
     fn create(&mut self, kind: i32) -> TxnOp {
-        let (path, data, acl) = (
-            self.text().into(),
-            self.buffer().map(Bytes::copy_from_slice),
-            self.acl(),
-        );
+        let path = self.text().into();
+        let data = self.buffer().map(Bytes::copy_from_slice);
+        let acl = self.acl();
         let ephemeral = matches!(kind, 1 | 15) && self.take(1) == [1];
         let parent_cversion = self.int();
         let ttl = if kind == 21 { self.long() } else { -1 };
@@ -128,8 +126,11 @@ impl<'a> Jute<'a> {
     }
 
     fn txn(&mut self) -> Txn {
-        let (session, cxid) = (SessionId::new(self.long()), Xid::new(self.int()));
-        let (zxid, time, kind) = (Zxid::from_wire(self.long()), self.long(), self.int());
+        let session = SessionId::new(self.long());
+        let cxid = Xid::new(self.int());
+        let zxid = Zxid::from_wire(self.long());
+        let time = self.long();
+        let kind = self.int();
         let op = self.op(kind);
         let digest = (self.0.len() >= 12).then(|| {
             assert_eq!(self.int(), crate::digest::VERSION);
@@ -228,7 +229,8 @@ fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
         if path == "/" {
             break;
         }
-        let (data, acl) = (body.buffer(), body.long());
+        let data = body.buffer();
+        let acl = body.long();
         loader.node(path, data, acl, body.stat()).unwrap();
     }
     let loaded = loader.finish(Zxid::from_wire(0x1_0000_0010));

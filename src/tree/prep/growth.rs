@@ -80,7 +80,8 @@ impl Growth {
     }
 
     pub(crate) fn forget_request(&mut self) {
-        (self.request_bytes, self.ordinary_bytes) = (0, 0);
+        self.request_bytes = 0;
+        self.ordinary_bytes = 0;
     }
 
     /// Drops the transactions up to `applied`, which the tree now counts.
@@ -160,7 +161,9 @@ mod tests {
             txns.each_ref().map(|txn| txn.op == REJECTED),
             [false, false, true, false, false, true]
         );
-        txns.into_iter().for_each(|txn| _ = server.apply(txn));
+        for txn in txns {
+            _ = server.apply(txn);
+        }
         assert_eq!(Some(server.tree.memory_bytes()), server.settings.data_limit_bytes);
         server.ok(&delete("/c", -1));
         server.ok(&create("/e"));
@@ -193,7 +196,8 @@ mod tests {
     #[test]
     fn locks_and_acls_may_use_the_reserve() {
         let mut server = with_room(0);
-        let (limit, ordinary) = (server.tree.memory_bytes(), server.tree.memory_bytes_without_reserve());
+        let limit = server.tree.memory_bytes();
+        let ordinary = server.tree.memory_bytes_without_reserve();
         server.ok(&create_as(CreateKind::Container, "/lock", 4, -1));
         server.ok(&set_acl("/a", &[READ_ONLY, OPEN], -1));
         assert!((0..100).any(|_| server.code(&create_with("/lock/l", 3)) == -1));
@@ -223,10 +227,8 @@ mod tests {
     #[test]
     fn acl_lists_count_while_they_are_used() {
         let mut server = with_room(2_000);
-        let (before, ids) = (
-            server.tree.memory_bytes(),
-            ["a", "b"].map(|user| format!("{user}:{:01000}", 0)),
-        );
+        let before = server.tree.memory_bytes();
+        let ids = ["a", "b"].map(|user| format!("{user}:{:01000}", 0));
         let [first, second] = ids.each_ref().map(|id| {
             [AclEntry {
                 perms: 31,

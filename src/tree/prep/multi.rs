@@ -153,7 +153,8 @@ impl PartialMulti {
         if self.subtrees.is_empty() {
             return TxnOp::Multi(self.ops);
         }
-        let (mut ops, mut subtrees) = (Vec::new(), self.subtrees.into_iter().peekable());
+        let mut ops = Vec::new();
+        let mut subtrees = self.subtrees.into_iter().peekable();
         for (at, op) in self.ops.into_iter().enumerate() {
             if let Some((_, deletes)) = subtrees.next_if(|(request, _)| *request == at) {
                 ops.extend(deletes);

@@ -147,10 +147,8 @@ impl SubtreeDeletes {
         }
         self.check_room(&path, child_count as usize)?;
         self.found.push(path.clone());
-        let (names, before) = (
-            tree.get(&path).expect("its children are in the tree").children(),
-            self.nodes_left,
-        );
+        let names = tree.get(&path).expect("its children are in the tree").children();
+        let before = self.nodes_left;
         for child in names.map(|name| format!("{path}/{name}")) {
             if prep.overlay.exists(tree, &child, tree.hash_of(&child)) {
                 self.add(child.into(), steps)?;

@@ -96,7 +96,8 @@ fn inside_a_multi_the_flags_decide_the_kind() {
     ])));
     let OpResult::Multi(results) = result else { panic!() };
     let kinds: Vec<CreateKind> = results.into_iter().map(|result| created(result).0).collect();
-    let (plain, container) = (CreateKind::Create, CreateKind::Container);
+    let plain = CreateKind::Create;
+    let container = CreateKind::Container;
     assert_eq!(
         kinds,
         [

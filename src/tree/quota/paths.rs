@@ -47,7 +47,8 @@ impl QuotaPaths {
         if self.covered.is_empty() {
             return None;
         }
-        let (mut at, hashes) = (path, PrefixHashes::new(0, path.as_bytes()));
+        let mut at = path;
+        let hashes = PrefixHashes::new(0, path.as_bytes());
         while !at.is_empty() {
             if self
                 .covered

@@ -27,7 +27,8 @@ fn assert_same(tree: &Tree, view: ReadView, copy: &Tree, path: &str) {
         tree.get_in(view, path).map(content),
         copy.get_in(ReadView::CURRENT, path).map(content)
     );
-    let (then, now) = (children(copy, path), children(tree, path));
+    let then = children(copy, path);
+    let now = children(tree, path);
     assert_eq!(tree.deleted_children(view, path).collect::<BTreeSet<_>>(), &then - &now);
     assert!(then == now || tree.get_in(view, path).is_none_or(|node| node.unchanged.is_none()));
 }
@@ -47,7 +48,8 @@ fn a_narrowed_view_keeps_nothing_of_other_subtrees() {
 proptest! {
     #[test]
     fn overlapping_views_keep_their_states(events in proptest::collection::vec((0..10, "(/a-?){1,2}", 0..9_usize), 0..100)) {
-        let (mut server, mut views) = (Server::new(), Vec::new());
+        let mut server = Server::new();
+        let mut views = Vec::new();
         for (kind, path, choice) in &events as &[(i32, String, usize)] {
             match kind {
                 0 => views.push((server.tree.open_view(), server.tree.clone())),
@@ -60,11 +62,11 @@ proptest! {
                 _ => _ = server.run(&create(path)),
             }
             for (view, copy) in &views {
-                ["", "/", "/a", "/a/a", path].iter().for_each(|path| assert_same(&server.tree, *view, copy, path));
+                for path in ["", "/", "/a", "/a/a", path].iter() { assert_same(&server.tree, *view, copy, path); }
             }
         }
         server.tree.open_view();
-        views.into_iter().for_each(|(view, _)| server.tree.close_view(view));
+        for (view, _) in views { server.tree.close_view(view); }
         assert!(!server.tree.views_exceed(0));
     }
 }

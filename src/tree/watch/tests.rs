@@ -50,7 +50,9 @@ fn run_row(watches: &[Watch]) -> [Vec<(EventKind, String)>; 4] {
 fn each_kind_of_watch_receives_the_right_events() {
     let none = Vec::new;
     let one = |kind, path| Vec::from([event(kind, path)]);
-    let (children, data, gone) = (one(ChildrenChanged, "/w"), one(DataChanged, "/w"), one(Deleted, "/w"));
+    let children = one(ChildrenChanged, "/w");
+    let data = one(DataChanged, "/w");
+    let gone = one(Deleted, "/w");
     assert_eq!(run_row(&[Watch::Data]), [none(), none(), data.clone(), gone.clone()]);
     assert_eq!(
         run_row(&[Watch::Child]),
@@ -263,9 +265,12 @@ proptest::proptest! {
     fn firing_agrees_with_a_naive_manager(steps in proptest::collection::vec((0u8..8, 0u32..4, 0usize..7), 1..200)) {
         const PATHS: [&str; 7] = ["/", "/a", "/a/b", "/a/b/c", "/d", "/d/e", "/ab"];
         let acl = crate::acl::AclList::open();
-        let (mut watches, mut data, mut child) = (Watches::new(3), Table::new(), Table::new());
+        let mut watches = Watches::new(3);
+        let mut data = Table::new();
+        let mut child = Table::new();
         for (kind, watcher, path) in steps {
-            let (id, path) = (WatcherId(watcher), PATHS[path]);
+            let id = WatcherId(watcher);
+            let path = PATHS[path];
             let naive_add = |table: &mut Table, mode| {
                 table.entry(path.into()).or_default().entry(watcher).or_default().insert(mode);
             };
@@ -281,14 +286,15 @@ proptest::proptest! {
                 4 if watcher == 0 => {
                     watches.remove_watcher(id);
                     for table in [&mut data, &mut child] {
-                        table.values_mut().for_each(|watchers| _ = watchers.remove(&watcher));
+                        for watchers in table.values_mut() { _ = watchers.remove(&watcher); }
                     }
                 }
                 _ if path == "/" => {}
                 _ => {
                     use crate::effects::{NodeChange, ChangeKind};
                     let change = [ChangeKind::Created, ChangeKind::Deleted, ChangeKind::DataChanged][kind as usize % 3];
-                    let (mut first, mut second) = (BTreeSet::new(), BTreeSet::new());
+                    let mut first = BTreeSet::new();
+                    let mut second = BTreeSet::new();
                     naive_trigger(&mut data, path, &mut first);
                     if change == ChangeKind::Deleted {
                         naive_trigger(&mut child, path, &mut first);
@@ -296,7 +302,8 @@ proptest::proptest! {
                     if change != ChangeKind::DataChanged {
                         naive_trigger(&mut child, crate::path::split(path).0, &mut second);
                     }
-                    let (mut got_first, mut got_second) = (Vec::new(), Vec::new());
+                    let mut got_first = Vec::new();
+                    let mut got_second = Vec::new();
                     let change = NodeChange { kind: change, path, acl: &acl, parent_acl: &acl };
                     watches.fire(&change, |note| match note.kind {
                         ChildrenChanged => got_second.push(note.watcher.0),

@@ -147,7 +147,8 @@ impl Election {
 
     /// Returns our proposal as a counted vote.
     pub(super) fn own_vote(&self) -> CountedVote {
-        let (vote, round) = (self.proposal, self.round);
+        let vote = self.proposal;
+        let round = self.round;
         CountedVote {
             vote,
             round,

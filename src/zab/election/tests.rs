@@ -593,7 +593,8 @@ fn a_suspect_that_responds_is_waited_for_again() {
 /// Regression: such a server started a round every millisecond, and each restarted the final wait of the others.
 #[test]
 fn repeated_premature_decisions_bring_the_wait_back_until_the_server_serves() {
-    let (second, best) = (vote(2, 1, 5), vote(3, 1, 5));
+    let second = vote(2, 1, 5);
+    let best = vote(3, 1, 5);
     let cut_off_from_best = || {
         let mut probe = Probe::looking(1);
         probe.election.on_suspect(sid(3), probe.now, &mut probe.out);
@@ -646,10 +647,8 @@ fn with_config(notification: Notification, config: &EnsembleConfig) -> Notificat
 
 #[test]
 fn a_newer_configuration_is_reported_once_if_enabled() {
-    let (newer, notification) = (
-        config(5, 0, 7),
-        with_config(looking(vote(3, 9, 9), 1), &config(5, 0, 7)),
-    );
+    let newer = config(5, 0, 7);
+    let notification = with_config(looking(vote(3, 9, 9), 1), &config(5, 0, 7));
     let mut probe = Probe::looking(1);
     probe.receive(3, &notification);
     assert_eq!(

@@ -157,13 +157,15 @@ impl LearnerHandler {
 
     /// Records that the learner is not silent.
     pub(super) fn hear(&mut self, now: Millis) {
-        (self.heard, self.unanswered_since) = (now, None);
+        self.heard = now;
+        self.unanswered_since = None;
     }
 
     /// Starts streaming the history after `after`.
     pub fn stream_from(&mut self, after: Zxid) {
         self.stage = HandlerStage::Streaming;
-        (self.sent, self.sent_commit) = (after, after);
+        self.sent = after;
+        self.sent_commit = after;
     }
 
     /// Records that the range read from disk was sent up to `upto`. The learner may now acknowledge that part.
@@ -177,7 +179,8 @@ impl LearnerHandler {
             "sent up to {upto}, outside the range after {} up to {end}",
             self.sent
         );
-        (self.sent, self.sent_commit) = (upto, upto);
+        self.sent = upto;
+        self.sent_commit = upto;
         self.reading_upto = Some(end).filter(|end| upto < *end);
     }
 
@@ -255,7 +258,8 @@ impl LearnerHandler {
 
     /// Reopens the window after the link has drained.
     pub fn on_drained(&mut self) {
-        (self.in_window, self.is_window_full) = (0, false);
+        self.in_window = 0;
+        self.is_window_full = false;
     }
 
     /// Returns whether the window is full.
@@ -368,7 +372,8 @@ impl LearnerHandler {
                 return false;
             }
             self.fill_window(history, entry.len());
-            (self.sent, self.sent_commit) = (*zxid, *zxid);
+            self.sent = *zxid;
+            self.sent_commit = *zxid;
             out.push(Action::Send {
                 link,
                 packet: Packet::Inform {

@@ -218,9 +218,11 @@ impl Leader {
                 // A last zxid of -1 means that the learner cannot read its history, or has none and may not start
                 // empty.
                 let counts = last.to_wire() >= 0;
-                (handler.last, handler.current_epoch) = (last, current_epoch);
+                handler.last = last;
+                handler.current_epoch = current_epoch;
                 if !counts && handler.is_ringkeeper {
-                    (handler.last, handler.current_epoch) = (Zxid::ZERO, Some(Epoch::default()));
+                    handler.last = Zxid::ZERO;
+                    handler.current_epoch = Some(Epoch::default());
                 }
                 handler.stage = HandlerStage::Promised;
                 self.on_promise(history, link, counts, now, out);
@@ -320,7 +322,8 @@ impl Leader {
     fn send_leader_info(&mut self, link: LinkId, out: &mut Outbox) {
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.stage = HandlerStage::Promising;
-        let (sid, is_ringkeeper) = (handler.sid, handler.is_ringkeeper);
+        let sid = handler.sid;
+        let is_ringkeeper = handler.is_ringkeeper;
         self.send_ensemble_id(link, sid, out);
         let packet = Packet::LeaderInfo {
             epoch: self.epoch,
@@ -337,7 +340,9 @@ impl Leader {
                 self.deadline = now.plus(self.limits.init_ms);
                 self.promised.insert(self.me);
                 let links: Vec<LinkId> = self.handlers.keys().copied().collect();
-                links.into_iter().for_each(|link| self.send_leader_info(link, out));
+                for link in links {
+                    self.send_leader_info(link, out);
+                }
                 self.take_epoch(history, now, out);
             }
             Phase::SavingCurrent => {
@@ -508,7 +513,9 @@ impl Leader {
             .filter(|(_, handler)| needs(handler))
             .map(|(link, _)| *link)
             .collect();
-        links.into_iter().for_each(|link| self.pump(history, link, out));
+        for link in links {
+            self.pump(history, link, out);
+        }
         self.send_round(out);
     }
 
@@ -571,7 +578,9 @@ impl Leader {
             .filter(|(_, handler)| handler.has_taken)
             .map(|(link, _)| *link)
             .collect();
-        ready.into_iter().for_each(|link| self.send_up_to_date(link, out));
+        for link in ready {
+            self.send_up_to_date(link, out);
+        }
     }
 
     fn send_up_to_date(&mut self, link: LinkId, out: &mut Outbox) {

@@ -75,7 +75,8 @@ impl Leader {
             None => self.origins.remove(&hello.sid),
         };
         if self.origins.len() > 2 * LEARNERS_MAX {
-            let (me, handlers) = (self.me, &self.handlers);
+            let me = self.me;
+            let handlers = &self.handlers;
             self.origins
                 .retain(|sid, _| *sid == me || handlers.values().any(|handler| handler.sid == *sid));
         }
@@ -158,6 +159,8 @@ impl Leader {
         self.origin = DataOrigin::Decided(id);
         out.push(self.save_current_epoch());
         let serving = self.handlers.iter().filter(|(_, handler)| handler.is_serving);
-        serving.for_each(|(link, handler)| self.send_ensemble_id(*link, handler.sid, out));
+        for (link, handler) in serving {
+            self.send_ensemble_id(*link, handler.sid, out);
+        }
     }
 }

@@ -69,6 +69,8 @@ impl Leader {
             .iter()
             .filter(|(_, handler)| handler.stage == HandlerStage::Promised);
         let waiting: Vec<LinkId> = waiting.map(|(link, _)| *link).collect();
-        waiting.into_iter().for_each(|link| self.begin_sync(history, link, out));
+        for link in waiting {
+            self.begin_sync(history, link, out);
+        }
     }
 }

@@ -171,7 +171,8 @@ impl LearnerHandler {
             return false;
         };
         out.push(Action::Send { link, packet });
-        (self.sent, self.sent_commit) = (self.sent.max(at), at);
+        self.sent = self.sent.max(at);
+        self.sent_commit = at;
         self.answer_syncs(link, out);
         true
     }

@@ -108,7 +108,8 @@ impl Leader {
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.answers_pings = true;
         if echoed == round_on_wire(handler.round_sent) {
-            (handler.round_answered, handler.round_waiting_since) = (handler.round_sent, None);
+            handler.round_answered = handler.round_sent;
+            handler.round_waiting_since = None;
             self.confirm_answered(out);
         }
     }

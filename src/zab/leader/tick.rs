@@ -119,12 +119,13 @@ impl Leader {
     fn drop_silent(&mut self, now: Millis, out: &mut Outbox) {
         let limits = self.limits;
         // A learner that was waiting for the disk or its link had nothing to acknowledge.
-        self.handlers
+        for handler in self
+            .handlers
             .values_mut()
             .filter(|handler| handler.acked >= handler.sent)
-            .for_each(|handler| {
-                handler.progress_at = now;
-            });
+        {
+            handler.progress_at = now;
+        }
         let is_awaited = |handler: &&mut LearnerHandler| handler.round_answered < handler.round_sent;
         for handler in self
             .handlers
@@ -199,8 +200,9 @@ impl Leader {
             .collect();
         rest.insert(self.me);
         if self.electorate.is_quorum(|sid| rest.contains(&sid)) {
-            late.into_iter()
-                .for_each(|(link, for_ms)| self.close(link, CloseReason::Behind { for_ms }, out));
+            for (link, for_ms) in late {
+                self.close(link, CloseReason::Behind { for_ms }, out);
+            }
         }
     }
 

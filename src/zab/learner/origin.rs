@@ -56,7 +56,8 @@ impl Learner {
 
     /// Ends the process, and returns true, if only one of this member and its leader has restored data.
     pub(super) fn refuses_across_restore(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
-        let (leader, named) = (self.leader, self.named.unwrap_or_default());
+        let leader = self.leader;
+        let named = self.named.unwrap_or_default();
         let their_seed = named.id().and_then(EnsembleId::seed);
         let refusal = match epochs.seed() {
             Some(seed) if their_seed != Some(seed) => Action::KeepRestoredData { leader },

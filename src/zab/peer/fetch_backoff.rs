@@ -59,8 +59,10 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_a_limit_and_apply_to_one_leader() {
-        let (leader, other) = (Sid::new(1), Sid::new(2));
-        let (mut backoff, mut now) = (FetchBackoff::default(), Millis::new(0));
+        let leader = Sid::new(1);
+        let other = Sid::new(2);
+        let mut backoff = FetchBackoff::default();
+        let mut now = Millis::new(0);
         for expected_ms in [0, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000] {
             backoff.on_failure(leader, now);
             assert_eq!(

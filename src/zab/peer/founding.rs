@@ -53,9 +53,9 @@ impl Founding {
     /// Forgets which voters were empty, once in each `epoch` in which this member serves. A voter that gets data does not report that.
     pub fn on_serving(&mut self, epoch: Epoch) {
         if core::mem::replace(&mut self.served_in, epoch) != epoch {
-            self.answers
-                .values_mut()
-                .for_each(|answer| *answer = Answer::MayHaveData);
+            for answer in self.answers.values_mut() {
+                *answer = Answer::MayHaveData;
+            }
         }
     }
 }

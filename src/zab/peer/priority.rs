@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn the_wait_doubles_up_to_ten_minutes_and_is_reset_after_an_hour() {
-        let (mut backoff, mut now) = (HandoverBackoff::default(), Millis::new(0));
+        let mut backoff = HandoverBackoff::default();
+        let mut now = Millis::new(0);
         for seconds in [10, 20, 40, 80, 160, 320, 600, 600] {
             let wait_ms = backoff.wait_ms(Sid::new(1), 10_000, now);
             assert_eq!(wait_ms, seconds * 1000);

@@ -165,7 +165,8 @@ impl Peer {
         out: &mut Outbox,
     ) {
         let is_looking = notification.state == PeerState::Looking && notification.vote.zxid != ABSTAINING;
-        let (looking, suspect_ms) = (&mut self.support.looking, self.limits.suspect_ms);
+        let looking = &mut self.support.looking;
+        let suspect_ms = self.limits.suspect_ms;
         if !is_looking || !self.electorate.is_voter(from) {
             looking.remove(&from);
             return;

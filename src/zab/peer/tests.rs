@@ -259,12 +259,14 @@ impl World {
                 self.act(sid, |peer, _, out| peer.on_snapshot_sent(link, last, out));
             }
             Action::ReceiveSnapshot { last, .. } => {
-                (node.delivered, node.snapshot_log) = (last, Some(vec![last]));
+                node.delivered = last;
+                node.snapshot_log = Some(vec![last]);
                 self.act(sid, |peer, now, out| peer.on_snapshot(Some(last), now, out));
             }
             Action::Reload => {
                 let last = node.log.last().copied().unwrap_or_default();
-                (node.delivered, node.snapshot_log) = (last, None);
+                node.delivered = last;
+                node.snapshot_log = None;
                 self.act(sid, |peer, now, out| peer.on_reloaded(last, now, out));
             }
             _ => unreachable!(),
@@ -330,7 +332,9 @@ impl World {
             .flat_map(|(one, other)| [*one, *other])
             .filter(|end| end.0 == sid)
             .collect();
-        ends.into_iter().for_each(|end| self.close(end));
+        for end in ends {
+            self.close(end);
+        }
         let others: Vec<u64> = self
             .nodes
             .keys()
@@ -349,7 +353,8 @@ impl World {
         let node = self.nodes.remove(&sid).unwrap();
         self.down.remove(&sid);
         let electorate = node.peer.electorate();
-        let (config, seen) = (Arc::clone(electorate.committed()), electorate.proposed().cloned());
+        let config = Arc::clone(electorate.committed());
+        let seen = electorate.proposed().cloned();
         self.add(sid, config, seen, node.peer.epochs(), node.log);
         let greetings = self.said.iter().filter(|((_, to), _)| *to == sid);
         self.notes
@@ -400,7 +405,8 @@ fn the_highest_sid_wins_a_tie_and_all_members_serve() {
     assert_eq!(world.leader(), 3);
     for sid in [1, 2] {
         assert!(matches!(world.nodes[&sid].serving, ServingState::Learning { leader, .. } if leader == Sid::new(3)));
-        let (epoch, origin) = (Epoch::new(1), DataOrigin::Decided(EnsembleId::new(3)));
+        let epoch = Epoch::new(1);
+        let origin = DataOrigin::Decided(EnsembleId::new(3));
         assert_eq!(
             world.nodes[&sid].peer.epochs(),
             Epochs {
@@ -415,9 +421,9 @@ fn the_highest_sid_wins_a_tie_and_all_members_serve() {
 #[test]
 fn proposals_reach_all_members_in_order() {
     let mut world = started(5);
-    (1..=20).for_each(|counter| {
+    for counter in 1..=20 {
         world.propose(counter);
-    });
+    }
     world.settle();
     world.all_have(Zxid::new(Epoch::new(1), 20));
 }
@@ -521,9 +527,9 @@ fn catching_up() -> World {
     world.propose(1);
     world.settle();
     world.kill(1);
-    (2..=5).for_each(|counter| {
+    for counter in 2..=5 {
         world.propose(counter);
-    });
+    }
     world.settle();
     world.restart(1);
     world.nodes.get_mut(&1).unwrap().is_disk_running = false;
@@ -541,9 +547,9 @@ fn the_epoch_is_saved_only_after_the_log() {
         .map(|action| matches!(action, Action::SaveEpochs { .. }))
         .collect();
     assert_eq!(waiting, [false; 4]);
-    (0..4).for_each(|_| {
+    for _ in 0..4 {
         world.step_disk(1);
-    });
+    }
     world.settle();
     assert!(matches!(
         world.nodes[&1].disk_queue.front(),
@@ -574,7 +580,8 @@ fn a_silent_leader_is_replaced() {
 fn synced_members_sleep_between_pings() {
     let mut world = started(3);
     let mut due = BTreeMap::from([(1, world.now), (2, world.now), (3, world.now)]);
-    let (begin, mut ticks) = (world.now, 0);
+    let begin = world.now;
+    let mut ticks = 0;
     while world.now < begin + 3000 {
         world.now = *due.values().min().unwrap();
         let now = Millis::new(world.now);

@@ -76,9 +76,9 @@ impl Peer {
             self.mode = PeerMode::Leading(Box::new(leader));
             self.note_saves(out);
             for (link, (packets, _)) in core::mem::take(&mut self.early) {
-                packets
-                    .into_iter()
-                    .for_each(|packet| self.on_packet(link, packet, now, out));
+                for packet in packets {
+                    self.on_packet(link, packet, now, out);
+                }
             }
             return;
         }

@@ -199,7 +199,9 @@ mod tests {
 
     #[test]
     fn a_yield_ends_when_a_winner_has_failed_twice_and_not_at_once() {
-        let (mut yielding, limits, mut now) = (Yielding::default(), ZabLimits::default(), Millis::new(0));
+        let mut yielding = Yielding::default();
+        let limits = ZabLimits::default();
+        let mut now = Millis::new(0);
         yielding.on_failed_term(true);
         yielding.on_election(&limits, now);
         for (winner, took_ms, is_active) in [(1, 2000, true), (1, 10, true), (2, 2000, true), (1, 4000, false)] {

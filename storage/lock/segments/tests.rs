@@ -73,7 +73,8 @@ fn an_inherited_descriptor_does_not_keep_the_lock() {
 
 #[test]
 fn a_hard_link_in_another_directory_is_not_locked() {
-    let (base, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let base = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let (file, path) = create_segment(base.path(), "log");
     let _lock = SegmentLock::take(&file, &path).unwrap();
     let link = copy.path().join("log").join(segment::name(1));

@@ -111,7 +111,8 @@ impl<D: Disk> LogView<D> {
 impl<M: DiskMap> Scan<M> {
     /// Copies the next records of this segment that are above `after`, until they take `len_bytes` in the log.
     fn copy_after(&mut self, after: u64, len_bytes: usize) -> Result<Records, ReadError> {
-        let (mut records, mut len) = (Records::new(), 0);
+        let mut records = Records::new();
+        let mut len = 0;
         while records.is_empty() || len < len_bytes {
             let before = self.position;
             match self.copy_next() {

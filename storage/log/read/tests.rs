@@ -81,7 +81,8 @@ fn neighbours_of_any_seq_are_found() {
         }
     );
     for number in 1..300 {
-        let (at_or_below, above) = (number * 10, Some(number * 10 + 10));
+        let at_or_below = number * 10;
+        let above = Some(number * 10 + 10);
         assert_eq!(log.locate(number * 10).unwrap(), Located { at_or_below, above });
         assert_eq!(log.locate(number * 10 + 9).unwrap(), Located { at_or_below, above });
     }
@@ -318,7 +319,8 @@ fn truncated_log_is_read_after_a_restart() {
 #[test]
 fn segments_below_a_gap_are_not_offered() {
     let (disk, log) = written(500);
-    let (path, second) = (log.segment_path(2), log.state.borrow().segments[2].prev_seq);
+    let path = log.segment_path(2);
+    let second = log.state.borrow().segments[2].prev_seq;
     drop(log);
     disk.remove_unrecorded(&path);
     let (log, ..) = open_from(&disk, 5000).unwrap();
@@ -380,7 +382,8 @@ fn segment_of_another_history_is_damage() {
         }
         (disk, log)
     };
-    let ((disk, log), (foreign, _)) = (other(&[0, 0]), other(&[1, 0]));
+    let (disk, log) = other(&[0, 0]);
+    let (foreign, _) = other(&[1, 0]);
     let path = log.segment_path(2);
     disk.corrupt(&path, |bytes| *bytes = foreign.bytes(&path).unwrap());
     assert!(matches!(
@@ -513,7 +516,10 @@ impl World {
     }
 
     fn read(&mut self, count: u8) {
-        let (model, durable, purged, truncations) = (&self.model, self.durable, self.purged, self.truncations);
+        let model = &self.model;
+        let durable = self.durable;
+        let purged = self.purged;
+        let truncations = self.truncations;
         self.cursors.retain_mut(|(cursor, born)| {
             for _ in 0..count {
                 let after = cursor.after() as usize;
@@ -549,7 +555,8 @@ proptest! {
     fn cursors_match_the_model_under_random_operations(steps in proptest::collection::vec(step(), 1..150)) {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
-        let (model, cursors) = (Vec::new(), Vec::new());
+        let model = Vec::new();
+        let cursors = Vec::new();
         let mut world = World { disk, log, model, durable: 0, purged: 0, truncations: 0, cursors };
         for step in &steps {
             world.take(step);

@@ -171,7 +171,8 @@ fn below_the_oldest_record_nothing_is_changed() {
     let disk = written(400);
     let (log, ..) = open(&disk);
     block_on(log.purge_before(300)).unwrap();
-    let (oldest, before) = (log.oldest(), disk.recorded());
+    let oldest = log.oldest();
+    let before = disk.recorded();
     assert!(oldest > 100);
     let error = block_on(log.truncate_after(oldest - 1)).unwrap_err();
     assert!(
@@ -324,7 +325,8 @@ fn check_crashes(before: &MemDisk, last: u64, seq: u64, prepared: bool) -> usize
 
 #[test]
 fn every_crash_of_a_truncation_leaves_one_log_or_the_other() {
-    let (short, long) = (written(31), written(300));
+    let short = written(31);
+    let long = written(300);
     let mut images = 0;
     for seq in [0, 1, 3, 14, 30] {
         images += check_crashes(&short, 31, seq, false) + check_crashes(&short, 31, seq, true);

@@ -9,7 +9,8 @@ use crate::history::{Answer, Request};
 pub fn real_time(case: &HistoryIndex<'_>) -> Vec<String> {
     let seen = SeenZxids::new(case.history);
     let late = case.history.calls.iter().filter_map(|call| {
-        let (txn, before) = (call.txn()?, seen.before(call.invoked));
+        let txn = call.txn()?;
+        let before = seen.before(call.invoked);
         (txn <= before).then(|| {
             format!("real time order violated: zxid {before:#x} was seen before this write was sent: {call:?}")
         })

@@ -47,7 +47,8 @@ impl HistoryBuilder {
     }
 
     fn create(&mut self, session: i64, path: &str, data: &str, zxid: i64) {
-        let (is_ephemeral, is_sequential) = (path.starts_with("/ephemeral"), path.starts_with("/sequential"));
+        let is_ephemeral = path.starts_with("/ephemeral");
+        let is_sequential = path.starts_with("/sequential");
         let prefix = if is_sequential {
             path.trim_end_matches(|letter: char| letter.is_ascii_digit())
         } else {

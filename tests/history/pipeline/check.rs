@@ -60,7 +60,9 @@ pub fn assert_ordered(exchanges: &[Exchange]) {
 
 /// Returns the violations in an exchange, each with the index of its request.
 pub fn violations(exchange: &Exchange) -> Vec<(Violation, usize)> {
-    let (mut view, mut found, mut answered) = (View::default(), Vec::new(), 0);
+    let mut view = View::default();
+    let mut found = Vec::new();
+    let mut answered = 0;
     for frame in &exchange.frames {
         match *frame {
             Frame::Event(node) => _ = view.watches.remove(&node),

@@ -79,7 +79,8 @@ impl Load {
     /// # Panics
     /// If `fault` panics, or on timeout.
     pub fn run_around(&mut self, sessions: usize, fault: impl FnOnce()) {
-        let (is_over, completed) = (&AtomicBool::new(false), &AtomicUsize::new(0));
+        let is_over = &AtomicBool::new(false);
+        let completed = &AtomicUsize::new(0);
         let addresses = &self.addresses;
         thread::scope(|scope| {
             let clients = [(); CLIENTS].map(|()| {

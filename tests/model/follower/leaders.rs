@@ -45,7 +45,9 @@ impl Leaders {
     pub fn plan(&self, epoch: u8, base: usize, last: Zxid) -> SyncPlan {
         let log = self.log(epoch);
         let mut history = History::new(Zxid::ZERO);
-        log.iter().for_each(|zxid| history.append(*zxid, Vec::new().into()));
+        for zxid in log.iter() {
+            history.append(*zxid, Vec::new().into());
+        }
         sync::decide(last, log[..base].last().copied().unwrap_or(Zxid::ZERO), &history, true)
     }
 

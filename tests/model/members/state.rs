@@ -130,7 +130,8 @@ impl Member {
 
     /// Handles SNAP and NEWLEADER, which take effect together.
     pub fn adopt_snapshot(&mut self, leader: &Member) {
-        (self.log, self.data) = (leader.base(), Data::Intact);
+        self.log = leader.base();
+        self.data = Data::Intact;
         self.lists.apply(Change::Propose(None));
         self.take_epoch(leader);
         self.stored = self.lists.committed;
@@ -141,7 +142,8 @@ impl Member {
         let proposed = leader.lists.proposed.filter(|_| leader.role == Role::Elected);
         self.lists
             .apply(Change::OnNewLeader(proposed.unwrap_or(leader.lists.committed)));
-        (self.current_epoch, self.origin) = (leader.current_epoch, leader.origin);
+        self.current_epoch = leader.current_epoch;
+        self.origin = leader.origin;
     }
 
     /// Handles UPTODATE or COMMITANDACTIVATE from an active leader.

@@ -46,7 +46,8 @@ impl Contents {
         let zxid = self.zxid;
         let expected = Contents::of(&history.entry(zxid).state);
         if self.sessions != expected.sessions {
-            let (found, expected) = (&self.sessions, expected.sessions);
+            let found = &self.sessions;
+            let expected = expected.sessions;
             return Err(format!(
                 "ephemerals: n{member} has {found:x?} at {zxid:#x}, but the history has {expected:x?}"
             ));
@@ -57,7 +58,8 @@ impl Contents {
             .chain(expected.znodes.keys())
             .filter(|path| &***path != CONFIG)
         {
-            let (found, expected) = (self.znodes.get(path), expected.znodes.get(path));
+            let found = self.znodes.get(path);
+            let expected = expected.znodes.get(path);
             if found != expected {
                 return Err(format!(
                     "identical trees: n{member} has {found:x?} in {path} at {zxid:#x}, but the history has {expected:x?}"

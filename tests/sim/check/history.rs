@@ -162,7 +162,8 @@ impl History {
     /// # Errors
     /// If its zxid is taken, or if the model cannot apply it.
     pub fn propose(&mut self, txn: Rc<Txn>, prev: Zxid, proposal: Proposal, rules: &Rules) -> Result<(), String> {
-        let (zxid, leader) = (txn.stamp.zxid, proposal.leader);
+        let zxid = txn.stamp.zxid;
+        let leader = proposal.leader;
         if let Some(known) = self.get(zxid) {
             return Err(format!(
                 "identical history: n{leader} proposes {txn:x?}, but that zxid belongs to {:x?}",

@@ -110,7 +110,8 @@ impl Promises {
     /// If it has transactions that the log has lost in a truncation.
     pub fn check_snapshot(&mut self, member: NodeId, history: &History) -> Result<(), String> {
         let own = self.members.entry(member).or_default();
-        let (snapshot, last) = (own.disk.snapshot, own.disk.durable.last);
+        let snapshot = own.disk.snapshot;
+        let last = own.disk.durable.last;
         let are_known = history.get(snapshot).is_some() && history.get(last).is_some();
         if snapshot == own.checked_snapshot || epoch_of(snapshot) == epoch_of(last) || !are_known {
             return Ok(());
@@ -130,10 +131,8 @@ impl Promises {
     /// If it has not, although nothing has damaged it.
     pub fn check_kept(&self, member: NodeId, history: &History, rules: &Rules) -> Result<(), String> {
         let own = &self.members[&member];
-        let (kept, last) = (
-            history.last_upto(own.kept),
-            own.disk.durable.last.max(own.disk.registered.last),
-        );
+        let kept = history.last_upto(own.kept);
+        let last = own.disk.durable.last.max(own.disk.registered.last);
         if last < kept && !rules.is_scripted && !contains(rules.plan.damaged_disks(Micros::MAX), member) {
             return Err(format!(
                 "promises: the disk of n{member} is back at {last:#x}, but it has acknowledged {kept:#x}"

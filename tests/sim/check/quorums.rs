@@ -83,7 +83,8 @@ impl Quorums {
     pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, history: &History) -> Result<(), String> {
         let own = &mut self.members[member];
         let before = std::mem::replace(&mut own.stored, disk.durable);
-        let (old, new) = (before.epochs, disk.durable.epochs);
+        let old = before.epochs;
+        let new = disk.durable.epochs;
         own.has_forgotten &= new.generation <= old.generation && new.current <= old.current;
         if disk.durable.last >= before.last {
             return Ok(());

@@ -148,7 +148,8 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
     }
 
     fn are_members_in_sync(&self) -> bool {
-        let (history, roles) = (self.checks.history(), self.checks.roles());
+        let history = self.checks.history();
+        let roles = self.checks.roles();
         let members = || 0..self.servers;
         members().all(|member| roles.current(member).epoch().is_some() && history.applied_by(member) == history.last())
             && members().any(|member| roles.current(member).leads())

@@ -202,7 +202,8 @@ impl Client {
     }
 
     fn step_connected(&mut self, context: &mut Context<'_, Process>) {
-        let (now, workload) = (context.steady(), &self.setup.workload);
+        let now = context.steady();
+        let workload = &self.setup.workload;
         let link = self.link.as_ref().expect("the client is connected");
         let timeout = self.handshake.timeout_ms as Micros * MILLI;
         let patience = timeout * 2 / 3;

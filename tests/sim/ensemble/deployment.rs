@@ -115,10 +115,8 @@ impl Deployment {
             // At most, a slice has two units of work, or one child of a listing.
             slice_halvings: random.pick(&[0, 0, 5, 7, 9]),
         };
-        let (layout, send_buffer_len) = (
-            LAYOUTS[random.weighted(&LAYOUT_WEIGHTS)],
-            WINDOW * random.pick(&[1, 4, 16]),
-        );
+        let layout = LAYOUTS[random.weighted(&LAYOUT_WEIGHTS)];
+        let send_buffer_len = WINDOW * random.pick(&[1, 4, 16]);
         Deployment {
             is_standalone: false,
             layout,
@@ -220,7 +218,9 @@ impl Deployment {
             .iter()
             .map(String::as_str)
             .partition(|line| line.starts_with("-D"));
-        lines.chain(own).for_each(|line| text.extend([line, "\n"]));
+        for line in lines.chain(own) {
+            text.extend([line, "\n"]);
+        }
         let request_len_max = format!("-Djute.maxbuffer={}", self.request_len_max);
         let defines: Vec<_> = properties
             .into_iter()
@@ -234,10 +234,9 @@ impl Deployment {
         let mut added = AddedSettings::new(&effective);
         added.data_limit_bytes.get_or_insert(self.data_limit_bytes);
         // A real server takes the version from the name of its dynamic configuration file.
-        config
-            .membership
-            .iter_mut()
-            .for_each(|membership| membership.version = members.version());
+        for membership in config.membership.iter_mut() {
+            membership.version = members.version();
+        }
         config.local.storage.segment_size_kib = self.segment_kib;
         // A standalone server has no link role.
         let links: &[&str] = if self.is_standalone {

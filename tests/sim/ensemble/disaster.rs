@@ -38,8 +38,10 @@ pub struct DisasterTrial {
 impl DisasterTrial {
     fn draw(random: &mut Random) -> RunParams {
         let mut params = EnsembleTrial { profile: Profile::Calm }.draw(random);
-        let (servers, clients) = (random.pick(&[3, 3, 3, 4, 5]), params.nodes - params.setup.servers);
-        (params.setup.servers, params.setup.config) = (servers, Arc::new(voters(servers)));
+        let servers = random.pick(&[3, 3, 3, 4, 5]);
+        let clients = params.nodes - params.setup.servers;
+        params.setup.servers = servers;
+        params.setup.config = Arc::new(voters(servers));
         params.setup.deployment.is_standalone = false;
         // Without writes there would be nothing to recover.
         params.setup.workload.request_weights = Workload::default().request_weights;
@@ -67,7 +69,8 @@ impl Trial for DisasterTrial {
         };
         let mut plan = FaultPlan::default();
         plan.append(CALM, FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits));
-        let (survivor, end) = (random.below(servers), plan.quiet_from);
+        let survivor = random.below(servers);
+        let end = plan.quiet_from;
         let fault = Fault::Partition {
             one: 1 << survivor,
             other: ((1 << servers) - 1) & !(1 << survivor),

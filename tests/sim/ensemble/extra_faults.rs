@@ -215,7 +215,8 @@ pub fn replace_observers(random: &mut Random, plan: &mut FaultPlan, draw: &RunPa
         let mut begin = draw.span / 4 + random.bits() % (draw.span / 4);
         while begin + SECOND < draw.span {
             let mut crash = |after, len, how, when| {
-                let (begin, fault) = (begin + after, Fault::Crash { node, how, when });
+                let begin = begin + after;
+                let fault = Fault::Crash { node, how, when };
                 plan.faults.push(PlannedFault {
                     begin,
                     end: begin + len,

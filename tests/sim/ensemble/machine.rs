@@ -248,10 +248,9 @@ impl Host for SimHost {
     fn rewrite_config(file: &Path, list: &str, _client: ClientPort) -> io::Result<PathBuf> {
         let list = EnsembleConfig::parse(list).expect("the server writes a valid list");
         current(|machine| {
-            machine
-                .operator
-                .iter()
-                .for_each(|operator| operator.borrow_mut().on_saved(machine.node, &list))
+            for operator in machine.operator.iter() {
+                operator.borrow_mut().on_saved(machine.node, &list);
+            }
         });
         Ok(file.to_owned())
     }

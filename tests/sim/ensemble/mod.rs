@@ -277,7 +277,8 @@ pub fn line(node: NodeId, role: &str) -> String {
 
 /// Returns that line with `shift` added to the quorum port and the election port.
 pub fn shifted_line(node: NodeId, role: &str, shift: u16) -> String {
-    let (quorum_port, election_port) = (QUORUM_PORT + shift, ELECTION_PORT + shift);
+    let quorum_port = QUORUM_PORT + shift;
+    let election_port = ELECTION_PORT + shift;
     format!(
         "server.{}={}:{quorum_port}:{election_port}:{role};{CLIENT_PORT}",
         node + 1,

@@ -240,7 +240,8 @@ impl ServerMonitor {
 
     /// Reports what a learner takes for committed while it catches up. It applies that, but no client sees it yet.
     fn report_catching_up(&self, state: &mut State, member: &Member) {
-        let (peer, history) = (member.peer(), member.peer().history());
+        let peer = member.peer();
+        let history = member.peer().history();
         assert!(
             history.before() <= history.durable(),
             "durability: an entry is neither in memory nor on disk"
@@ -278,9 +279,9 @@ impl ServerMonitor {
             !takes_part || !state.is_tree_discarded,
             "a member votes or keeps clients without a tree"
         );
-        self.operator
-            .iter()
-            .for_each(|operator| operator.borrow_mut().on_turn(self.machine.node, member));
+        for operator in self.operator.iter() {
+            operator.borrow_mut().on_turn(self.machine.node, member);
+        }
         match state.divergence {
             Divergence::Planned if state.is_serving => {
                 state.divergence = Divergence::Happened;
@@ -339,7 +340,8 @@ impl State {
     }
 
     fn check_digest(&self, tree: &Tree) {
-        let (zxid, digest) = (tree.last_zxid().to_u64(), tree.digest());
+        let zxid = tree.last_zxid().to_u64();
+        let digest = tree.digest();
         // A frontend may not have received the tree that replaces a discarded one.
         if zxid == 0 && !self.digests.contains_key(&0) {
             return;
@@ -501,8 +503,11 @@ impl Monitor for ServerMonitor {
             mode != Mode::ReadOnly || state.divergence != Divergence::Happened,
             "read-only: a damaged member serves"
         );
-        (state.is_serving, state.is_suspended) = (!matches!(mode, Mode::Idle | Mode::ReadOnly), is_suspended);
-        let (position, epoch, leads) = (state.position, state.epoch, mode == Mode::Leader);
+        state.is_serving = !matches!(mode, Mode::Idle | Mode::ReadOnly);
+        state.is_suspended = is_suspended;
+        let position = state.position;
+        let epoch = state.epoch;
+        let leads = mode == Mode::Leader;
         if leads {
             state.led = Some((epoch, position.zxid));
         }

@@ -76,7 +76,8 @@ pub struct Start {
 impl Operator {
     /// Creates an operator for `servers` servers, with the initial configuration `first`.
     pub fn new(servers: usize, first: Arc<EnsembleConfig>) -> Operator {
-        let (replaced, learners) = (vec![0; servers], vec![Vec::new(); servers]);
+        let replaced = vec![0; servers];
+        let learners = vec![Vec::new(); servers];
         Operator {
             current: first,
             proposed: Vec::new(),

@@ -109,22 +109,20 @@ impl Program {
                     None => context.abort(conn),
                 }
             }
-            Event::Opened { conn } => self
-                .sockets
-                .get(&conn)
-                .into_iter()
-                .for_each(|id| sockets.on_opened(*id)),
+            Event::Opened { conn } => {
+                for id in self.sockets.get(&conn) {
+                    sockets.on_opened(*id);
+                }
+            }
             Event::Bytes { conn, bytes } => {
-                self.sockets
-                    .get(&conn)
-                    .into_iter()
-                    .for_each(|id| sockets.on_bytes(*id, &bytes));
+                for id in self.sockets.get(&conn) {
+                    sockets.on_bytes(*id, &bytes);
+                }
             }
             Event::Closed { conn, why } => {
-                self.sockets
-                    .get(&conn)
-                    .into_iter()
-                    .for_each(|id| sockets.on_closed(*id, why));
+                for id in self.sockets.get(&conn) {
+                    sockets.on_closed(*id, why);
+                }
             }
             Event::Datagram { .. } => unreachable!("datagrams are not used"),
             // The disk wakes its task itself.
@@ -145,9 +143,9 @@ impl Program {
         let mut next = None;
         let mut run = || next = self.machine.enter(|| self.threads.run(&self.machine, now));
         if context.wants_notes() {
-            log_capture::capture(run)
-                .into_iter()
-                .for_each(|line| context.note(|| line));
+            for line in log_capture::capture(run) {
+                context.note(|| line);
+            }
         } else {
             run();
         }
@@ -193,14 +191,16 @@ impl Program {
                 context.send(stream, bytes);
             }
             SocketOp::ShutDown(socket) => context.shut_down(self.streams[&socket]),
-            SocketOp::Close(socket) => self
-                .forget(socket, tap)
-                .into_iter()
-                .for_each(|stream| context.close(stream)),
-            SocketOp::Abort(socket) => self
-                .forget(socket, tap)
-                .into_iter()
-                .for_each(|stream| context.abort(stream)),
+            SocketOp::Close(socket) => {
+                for stream in self.forget(socket, tap) {
+                    context.close(stream);
+                }
+            }
+            SocketOp::Abort(socket) => {
+                for stream in self.forget(socket, tap) {
+                    context.abort(stream);
+                }
+            }
         }
     }
 

@@ -90,7 +90,9 @@ async fn restore(config: &Config, backup: &Backup) -> Result<ids::Zxid, RunError
         .expect("harness: the ensemble served before the disaster");
     // The member may have been writing a snapshot of its own.
     tree.cancel_snapshot();
-    let (disk, paths, last) = (SimHost::disk(), DataPaths::new(config), tree.last_zxid());
+    let disk = SimHost::disk();
+    let paths = DataPaths::new(config);
+    let last = tree.last_zxid();
     disk.create_dir(&paths.base).await.expect("the disk is new");
     import::write(&disk, &paths, config, &mut tree, [last.epoch(); 2], Some(last), None).await?;
     Ok(last)

@@ -79,12 +79,14 @@ impl Server {
             context.disk().mem().set_capacity(setup.deployment.volume_bytes);
         }
         context.disk().set_base_slowness(setup.deployment.disk_slowness);
-        let (stop, may_fail) = (Stop::default(), contains(setup.may_fail, context.id()));
+        let stop = Stop::default();
+        let may_fail = contains(setup.may_fail, context.id());
         let program = match context.take_remedy() {
             Some(remedy) => Program::new(setup, context, remedy::apply(remedy, config, setup.backup.clone())),
             None => {
                 let served = serve(config, added, plan, stop.clone());
-                let (node, operator) = (context.id(), setup.operator.clone());
+                let node = context.id();
+                let operator = setup.operator.clone();
                 let may_be_damaged = contains(setup.damaged, node);
                 Program::new(setup, context, async move {
                     let Err(error) = served.await else {
@@ -131,7 +133,8 @@ impl Server {
                 is_replaced: false,
             };
         };
-        let (member, disk) = (context.id(), context.disk().clone());
+        let member = context.id();
+        let disk = context.disk().clone();
         let start = operator.borrow_mut().start(member, &disk, context.random());
         if start.is_replaced {
             context.report(Report::Check(CheckEvent::Wiped));
@@ -298,9 +301,9 @@ impl Tap for Watch {
 
     fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
         if let Some(tap) = self.taps.get_mut(&stream) {
-            tap.on_learner_bytes(&bytes)
-                .into_iter()
-                .for_each(|promise| context.report(Report::Check(promise)));
+            for promise in tap.on_learner_bytes(&bytes) {
+                context.report(Report::Check(promise));
+            }
             let has_abstained = std::mem::take(&mut tap.has_abstained);
             assert!(
                 !has_abstained || !self.monitor.has_healed(),

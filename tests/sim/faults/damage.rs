@@ -61,7 +61,8 @@ impl Damage {
 
     /// Draws damage that the scrubber finds.
     pub fn draw_scrubbable(random: &mut Random) -> Damage {
-        let (choice, offset) = (random.bits() as u16, random.bits() as u32);
+        let choice = random.bits() as u16;
+        let offset = random.bits() as u32;
         match random.below(8) {
             0 | 1 => Damage::WrongByte(choice, offset),
             2 | 3 => Damage::WrongRecentByte(choice, offset),

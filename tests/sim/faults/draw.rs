@@ -92,9 +92,9 @@ fn weights(profile: Profile) -> [u32; 16] {
 pub fn some_of<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u32; N] {
     if random.chance(50) {
         let kept = random.weighted(&weights);
-        (0..N)
-            .filter(|&kind| kind != kept && random.chance(50))
-            .for_each(|kind| weights[kind] = 0);
+        for kind in (0..N).filter(|&kind| kind != kept && random.chance(50)) {
+            weights[kind] = 0;
+        }
     }
     weights
 }
@@ -373,14 +373,12 @@ fn fill_disks(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
 /// Plans a power failure for a server that may have restarted with unsynced data in the page cache.
 fn later_power_failure(random: &mut Random, shape: &PlanLimits, node: NodeId, from: Micros) -> Option<PlannedFault> {
     let begin = from + random.bits() % (shape.span / 3);
-    let (end, fault) = (
-        begin + 1 + shape.span / 50,
-        Fault::Crash {
-            node,
-            how: Crash::Power,
-            when: CrashPoint::Now,
-        },
-    );
+    let end = begin + 1 + shape.span / 50;
+    let fault = Fault::Crash {
+        node,
+        how: Crash::Power,
+        when: CrashPoint::Now,
+    };
     (node < shape.servers && end <= shape.span).then_some(PlannedFault { begin, end, fault })
 }
 

@@ -50,14 +50,20 @@ fn round(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros, fa
                 other: set(absent),
             },
         ),
-        2 => absent.iter().for_each(|&node| plan(begin, end, Fault::Pause { node })),
+        2 => {
+            for &node in absent.iter() {
+                plan(begin, end, Fault::Pause { node });
+            }
+        }
         _ => {
             let fault = |node| Fault::Crash {
                 node,
                 how: Crash::Power,
                 when: CrashPoint::Now,
             };
-            absent.iter().for_each(|&node| plan(begin, end, fault(node)));
+            for &node in absent.iter() {
+                plan(begin, end, fault(node));
+            }
         }
     }
     let len = end - begin;
@@ -77,7 +83,8 @@ fn round(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros, fa
             plan(from, (from + len / 4 + random.bits() % len).min(shape.span), fault);
         }
     }
-    let (one, other) = (random.below(shape.servers), random.below(shape.servers));
+    let one = random.below(shape.servers);
+    let other = random.below(shape.servers);
     if one != other && random.chance(40) {
         // Make one member learn of commits slightly later than the others, without noticing.
         plan(

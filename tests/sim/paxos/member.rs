@@ -102,7 +102,8 @@ impl Process {
             return;
         };
         self.is_writing = true;
-        let (file, number) = (Rc::clone(file), self.version_base + version);
+        let file = Rc::clone(file);
+        let number = self.version_base + version;
         self.tasks.spawn(async move {
             let mut block = file.buffer(BLOCK);
             register::encode(number, &record, &mut block);

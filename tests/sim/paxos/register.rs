@@ -103,7 +103,9 @@ fn decode(block: &[u8]) -> Option<(u64, Record)> {
 
 fn sum(words: &[u64; WORDS]) -> u64 {
     let mut sum = Fingerprint::default();
-    words[..WORDS - 1].iter().for_each(|&word| sum.write_u64(word));
+    for &word in words[..WORDS - 1].iter() {
+        sum.write_u64(word);
+    }
     sum.finish()
 }
 

@@ -26,7 +26,8 @@ fn a_run_is_the_same_every_time() {
         };
         for seed in 1..20 {
             let play = |detail| trial.play(seed, trial.plan(seed), detail).trace;
-            let (silent, told) = (play(Detail::Nothing), play(Detail::Messages));
+            let silent = play(Detail::Nothing);
+            let told = play(Detail::Messages);
             assert_eq!(silent.fingerprint(), told.fingerprint(), "{} {seed}", profile.name());
             assert_eq!(silent.events(), told.events());
         }

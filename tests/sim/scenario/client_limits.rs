@@ -40,7 +40,8 @@ fn create_list(session: &mut Session, path: &str, name_len: usize, kib: usize) {
 fn a_connection_that_leaks_watches_is_named_and_then_closed() {
     for_seeds(3, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.watchMemoryMb=1"]);
-        let (mut modest, mut leaking) = (ensemble.session(leader), ensemble.session(leader));
+        let mut modest = ensemble.session(leader);
+        let mut leaking = ensemble.session(leader);
         assert_eq!(modest.exists("/later", true), Err(code::NO_NODE));
         let name = "w".repeat(500);
         let is_answered = |number: &usize| {
@@ -130,14 +131,18 @@ fn a_list_that_exceeds_the_memory_of_connections_fails_with_its_cause() {
 fn a_connection_that_holds_the_memory_of_connections_is_closed() {
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, &["ringkeeper.connectionMemoryMb=1"]);
-        let (mut modest, mut greedy) = (ensemble.session(leader), ensemble.session(leader));
+        let mut modest = ensemble.session(leader);
+        let mut greedy = ensemble.session(leader);
         create_list(&mut modest, "/wide", 1000, 100);
-        let (before, set) = (ensemble.status(), Writer::new().string("/").buffer(None).int(-1).done());
+        let before = ensemble.status();
+        let set = Writer::new().string("/").buffer(None).int(-1).done();
         // The second write makes all replies due at once.
         let stall = ensemble.pause((leader + 1) % 3);
         let other_stall = ensemble.pause((leader + 2) % 3);
         greedy.send(opcode::SET_DATA, &set);
-        (0..40).for_each(|_| _ = greedy.send(opcode::GET_CHILDREN, &read("/wide", false)));
+        for _ in 0..40 {
+            _ = greedy.send(opcode::GET_CHILDREN, &read("/wide", false));
+        }
         greedy.send(opcode::SET_DATA, &set);
         ensemble.run_for(20 * MILLI);
         ensemble.lift(stall);
@@ -163,9 +168,9 @@ fn many_long_reads_stay_sliced_while_their_data_is_overwritten() {
         let mut writer = ensemble.session(leader);
         create_list(&mut writer, "/wide", 11, 16);
         let paths: Vec<String> = (0..VALUES).map(|number| format!("/v{number}")).collect();
-        paths
-            .iter()
-            .for_each(|path| _ = writer.create(path, &vec![1; 60_000], 0).expect("it is new"));
+        for path in paths.iter() {
+            _ = writer.create(path, &vec![1; 60_000], 0).expect("it is new");
+        }
         let mut readers: Vec<Session> = (0..READERS).map(|_| ensemble.session(leader)).collect();
         let before = ensemble.status();
         for (number, reader) in readers.iter_mut().enumerate() {

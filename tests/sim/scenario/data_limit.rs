@@ -21,7 +21,9 @@ fn leak(session: &mut Session, count: usize) -> i64 {
         .string("world")
         .string("anyone");
     let create = create.int(SEQUENTIAL).done();
-    (0..count).for_each(|_| _ = session.send(opcode::CREATE, &create));
+    for _ in 0..count {
+        _ = session.send(opcode::CREATE, &create);
+    }
     let errors = (0..count).map(|_| session.receive_reply().expect("it stays connected").err);
     errors
         .filter(|err| *err != code::OK)

@@ -33,10 +33,9 @@ async fn falsify_log(disk: &MemDisk, dir: &Path) {
             .await
             .expect("the log is intact"),
     );
-    disk.paths()
-        .iter()
-        .filter(|path| path.starts_with(dir))
-        .for_each(|path| disk.remove_unrecorded(path));
+    for path in disk.paths().iter().filter(|path| path.starts_with(dir)) {
+        disk.remove_unrecorded(path);
+    }
     let (log, _) = Log::open(disk.clone(), options, 0, |_, _| Ok(()), |_, _| ())
         .await
         .expect("the disk works");

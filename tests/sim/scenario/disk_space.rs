@@ -200,7 +200,8 @@ fn a_volume_recovers_when_another_programs_file_is_gone() {
         let mut session = session_with_data(&server, 0, 2 * ZNODES);
         assert_eq!(overwrite(&mut session), WRITES);
         // The other file is a little smaller than a snapshot.
-        let (other, text) = (Path::new("/data0/other"), "x".repeat(640 << 10));
+        let other = Path::new("/data0/other");
+        let text = "x".repeat(640 << 10);
         server.run_for(SECOND);
         while server.disk(0, used_bytes) + text.len() as u64 > VOLUME {
             session.set("/v", &[7; VALUE_LEN], -1).expect("it serves");

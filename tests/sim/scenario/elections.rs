@@ -139,7 +139,8 @@ fn reads_no_old_data_at_a_replaced_leader(pauses: bool) {
             node: leader,
             ppm: -900_000,
         });
-        let (pause, cut) = (pauses.then(|| ensemble.pause(leader)), ensemble.isolate(leader));
+        let pause = pauses.then(|| ensemble.pause(leader));
+        let cut = ensemble.isolate(leader);
         ensemble.wait_for("successor", |servers| servers[one].leads || servers[other].leads);
         ensemble
             .session(one)
@@ -152,7 +153,9 @@ fn reads_no_old_data_at_a_replaced_leader(pauses: bool) {
         session.send(opcode::SYNC, &at("/").done());
         session.send(opcode::GET_DATA, &at("/value").byte(0).done());
         ensemble.run_for(10 * MILLI);
-        pause.into_iter().for_each(|pause| ensemble.lift(pause));
+        for pause in pause {
+            ensemble.lift(pause);
+        }
         ensemble.run_for(200 * MILLI);
         ensemble.lift(cut);
         match session.receive_reply().and_then(|_| session.receive_reply()) {

@@ -92,7 +92,9 @@ impl SimEnsemble {
     pub fn prepare(seed: Seed, voters: usize, settings: Settings<'_>) -> SimEnsemble {
         log_capture::install();
         let setup = setup(&mut Random::new(seed.number), voters, settings);
-        let (servers, quality, plan) = (setup.servers, NetworkQuality::LOCAL, FaultPlan::default());
+        let servers = setup.servers;
+        let quality = NetworkQuality::LOCAL;
+        let plan = FaultPlan::default();
         let config = WorldConfig {
             seed: seed.number,
             setup,
@@ -190,7 +192,8 @@ impl SimEnsemble {
             .as_ref()
             .expect("there are joiners")
             .borrow_mut();
-        (operator.stale_percent, operator.replace_percent) = (0, 0);
+        operator.stale_percent = 0;
+        operator.replace_percent = 0;
     }
 
     /// Changes the size of log segments, for the servers that start from now on.
@@ -202,7 +205,8 @@ impl SimEnsemble {
     pub fn set_pace(&self, unit_cost: Micros, slice_halvings: u32) {
         let mut run = self.run.borrow_mut();
         let setup = run.world.setup_mut();
-        (setup.unit_cost, setup.deployment.limits.slice_halvings) = (unit_cost, slice_halvings);
+        setup.unit_cost = unit_cost;
+        setup.deployment.limits.slice_halvings = slice_halvings;
     }
 
     /// Switches the checks off, because the script is about to lose acknowledged writes or epochs.
@@ -378,7 +382,8 @@ impl SimEnsemble {
 
     /// Sends a four-letter command, and returns the response.
     pub fn ask(&self, node: NodeId, command: &str) -> String {
-        let (mut stream, mut answer) = (self.stream(node, CLIENT_PORT), String::new());
+        let mut stream = self.stream(node, CLIENT_PORT);
+        let mut answer = String::new();
         stream
             .write_all(command.as_bytes())
             .and_then(|()| stream.read_to_string(&mut answer))
@@ -394,7 +399,8 @@ impl SimEnsemble {
     /// Asserts that a server has logged `text`. The run must have been started [with its log](Seed::with_log).
     #[track_caller]
     pub fn assert_logged(&self, node: NodeId, text: &str) {
-        let (run, name) = (self.run.borrow(), format!(" n{node} "));
+        let run = self.run.borrow();
+        let name = format!(" n{node} ");
         let is_logged = run
             .world
             .trace()
@@ -429,13 +435,12 @@ fn setup(random: &mut Random, voters: usize, settings: Settings<'_>) -> Setup {
     deployment.is_standalone = members == 1 && !settings.lines.contains(&"standaloneEnabled=false");
     deployment.priorities = settings.priorities.to_vec();
     deployment.layout = settings.layout.unwrap_or(deployment.layout);
-    (deployment.segment_kib, deployment.limits.result_buffer_bytes_max) = (64, usize::MAX);
+    deployment.segment_kib = 64;
+    deployment.limits.result_buffer_bytes_max = usize::MAX;
     if let Some(len) = settings.request_len_max {
-        (
-            deployment.request_len_max,
-            deployment.segment_kib,
-            deployment.limits.slice_halvings,
-        ) = (len, (len >> 7) as u32, 0);
+        deployment.request_len_max = len;
+        deployment.segment_kib = (len >> 7) as u32;
+        deployment.limits.slice_halvings = 0;
     }
     let servers = members + settings.joiners;
     let operator = (settings.joiners > 0).then(|| {

@@ -29,15 +29,16 @@ fn stopped_with_one_behind(seed: Seed, lines: &[&str]) -> SimEnsemble {
     ensemble.kill(&[2]);
     ensemble.run_for(SECOND);
     ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
-    (0..2).for_each(|node| ensemble.terminate(node));
+    for node in 0..2 {
+        ensemble.terminate(node);
+    }
     ensemble
 }
 
 fn assert_all_have_kept(ensemble: &SimEnsemble) {
-    ensemble
-        .all()
-        .into_iter()
-        .for_each(|node| assert!(ensemble.session(node).exists("/kept", false).is_ok()));
+    for node in ensemble.all() {
+        assert!(ensemble.session(node).exists("/kept", false).is_ok());
+    }
 }
 
 /// The loss used to look like an empty log, with which the member voted.

@@ -40,9 +40,9 @@ fn survives_a_stall(ensemble: &SimEnsemble, node: NodeId, role: &'static str) {
     let stall = ensemble.stall(node, role);
     ensemble.run_for(STALL);
     ensemble.lift(stall);
-    sessions
-        .iter_mut()
-        .for_each(|session| assert!(session.set("/", b"", -1).is_ok()));
+    for session in sessions.iter_mut() {
+        assert!(session.set("/", b"", -1).is_ok());
+    }
     ensemble.run_for(STALL);
     assert_eq!(ensemble.status(), before);
 }

@@ -61,7 +61,9 @@ fn with_extensions(mut session: Session) -> Session {
 }
 
 fn request_handover(operator: &mut Session, to: NodeId) {
-    let (successor, draining, unchecked) = (to as i64 + 1, Vec::new(), Vec::new());
+    let successor = to as i64 + 1;
+    let draining = Vec::new();
+    let unchecked = Vec::new();
     operator.send(
         CONTROL_OP,
         &encode(&ControlRequest::TransferLeader {
@@ -109,7 +111,9 @@ fn requests_survive(replace: impl Fn(&mut SimEnsemble, &mut Session, [NodeId; 3]
             [one, other].map(|node| (round(&format!("/{node}")), with_extensions(ensemble.session(node))));
         for number in 0..20 {
             for (round, session) in &mut clients {
-                round.iter().for_each(|((op, body), ..)| _ = session.send(*op, body));
+                for ((op, body), ..) in round.iter() {
+                    _ = session.send(*op, body);
+                }
             }
             if number == 0 {
                 ensemble.run_for(seed.number % SEEDS * MILLI / 4);
@@ -235,7 +239,8 @@ fn every_recursive_watcher_gets_all_events_of_a_large_removal() {
         of_both
             .call(opcode::ADD_WATCH, &at("/t").int(RECURSIVE).done())
             .expect("it serves");
-        let (before, (op, body)) = (ensemble.status(), remove("/t"));
+        let before = ensemble.status();
+        let (op, body) = remove("/t");
         session.call(op, &body).expect("it exists");
         watchers.iter_mut().for_each(Session::sync);
         assert_eq!(watchers[0].events.len(), 1 + FAN_OUT + FAN_OUT * FAN_OUT);
@@ -346,7 +351,8 @@ fn a_removal_without_a_limit_continues_after_an_election() {
     for_seeds(2, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, settings());
         let [leader, follower, _] = ensemble.roles();
-        let (mut session, proposals) = (populate(&ensemble, follower), ensemble.proposals());
+        let mut session = populate(&ensemble, follower);
+        let proposals = ensemble.proposals();
         for (op, body) in [(REMOVE_RECURSIVE, at("/t").int(-1).done()), check_missing("/t")] {
             session.send(op, &body);
         }
@@ -395,7 +401,8 @@ fn a_streamed_multi_read_is_one_snapshot_and_keeps_its_place_in_the_session() {
     const READS: usize = 1000;
     for_seeds(SEEDS, |seed| {
         let ensemble = start_slow(seed, 3);
-        let (mut reader, mut writer) = (with_extensions(ensemble.session(0)), ensemble.session(0));
+        let mut reader = with_extensions(ensemble.session(0));
+        let mut writer = ensemble.session(0);
         reader.create("/value", &[7; 1000], 0).expect("it is new");
         let snapshot = reader
             .call(opcode::GET_DATA, &at("/value").byte(1).done())
@@ -407,7 +414,9 @@ fn a_streamed_multi_read_is_one_snapshot_and_keeps_its_place_in_the_session() {
         );
         reader.send(opcode::SET_DATA, &at("/value").buffer(None).int(-1).done());
         ensemble.run_for(10 * MILLI);
-        (0..30).for_each(|len| _ = writer.set("/value", &vec![8; len], -1).expect("it serves"));
+        for len in 0..30 {
+            _ = writer.set("/value", &vec![8; len], -1).expect("it serves");
+        }
         let reply = reader.receive_reply().expect("the connection stays open");
         assert_eq!((reply.zxid, reader.events.len()), (zxid, 0));
         assert!(

@@ -19,7 +19,8 @@ fn before_a_transfer(seed: Seed, learner: impl Fn(NodeId) -> NodeId) -> (SimEnse
     };
     let mut ensemble = SimEnsemble::start(seed, 3, settings);
     let leader = ensemble.wait_for_agreement();
-    let (learner, mut session) = (learner(leader), ensemble.session(leader));
+    let learner = learner(leader);
+    let mut session = ensemble.session(leader);
     ensemble.kill(&[learner]);
     for number in 0..NODES {
         session.create(&format!("/n{number}"), &VALUE, 0).expect("it serves");
@@ -72,13 +73,15 @@ fn is_writing_snapshot(ensemble: &SimEnsemble, node: NodeId) -> bool {
 fn a_learner_that_does_not_read_does_not_block_the_leader() {
     for_seeds(2, |seed| {
         let (ensemble, leader, observer) = during_a_transfer(seed, 512, |_| 3);
-        let (before, pause) = (ensemble.status(), ensemble.pause(observer));
-        let (mut session, began) = (ensemble.session(leader), ensemble.now());
-        (0..50).for_each(|_| {
+        let before = ensemble.status();
+        let pause = ensemble.pause(observer);
+        let mut session = ensemble.session(leader);
+        let began = ensemble.now();
+        for _ in 0..50 {
             _ = session
                 .set("/n0", &VALUE[..10_000], -1)
                 .expect("the leader accepts writes")
-        });
+        }
         assert!(ensemble.now() - began < SECOND, "the writes have waited");
         assert_eq!(ensemble.status(), before);
         ensemble.lift(pause);

@@ -45,11 +45,15 @@ fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
         let mut ensemble = with_two_wiped(seed.with_log());
         ensemble.spawn(&[0, 1, 2]);
         assert_none_serves(&ensemble, 2 * INIT_LIMIT);
-        (1..3).for_each(|node| ensemble.assert_logged(node, "has no data but another member does"));
+        for node in 1..3 {
+            ensemble.assert_logged(node, "has no data but another member does");
+        }
         ensemble.kill(&[2]);
         create_initialize_file(&ensemble, 2);
         ensemble.spawn(&[2]);
-        (0..3).for_each(|node| assert!(ensemble.session(node).exists("/kept", false).is_ok()));
+        for node in 0..3 {
+            assert!(ensemble.session(node).exists("/kept", false).is_ok());
+        }
         assert!(
             !ensemble.disk(2, |disk| disk.exists(MARKER.as_ref())),
             "the file must be used only once"
@@ -75,9 +79,13 @@ fn without_autocreate_an_ensemble_starts_only_with_an_initialize_file() {
         let mut ensemble = SimEnsemble::prepare(seed.with_log(), 3, Settings::with(&["db.autocreate=false"]));
         ensemble.spawn(&[0, 1, 2]);
         assert_none_serves(&ensemble, 2 * INIT_LIMIT);
-        (0..3).for_each(|node| ensemble.assert_logged(node, "does not vote (db.autocreate=false)"));
+        for node in 0..3 {
+            ensemble.assert_logged(node, "does not vote (db.autocreate=false)");
+        }
         ensemble.kill(&[0, 1]);
-        (0..2).for_each(|node| create_initialize_file(&ensemble, node));
+        for node in 0..2 {
+            create_initialize_file(&ensemble, node);
+        }
         ensemble.spawn(&[0, 1]);
         ensemble.wait_for_agreement();
     });

@@ -68,9 +68,9 @@ fn for_seeds(count: u64, scenario: impl Fn(Seed)) {
                 fails(Detail::Notes),
                 "seed {number} passed when it ran again, so the run is not deterministic"
             );
-            Trace::of_panicked_run()
-                .tail(TAIL_LINES)
-                .for_each(|line| println!("{line}"));
+            for line in Trace::of_panicked_run().tail(TAIL_LINES) {
+                println!("{line}");
+            }
             panic!("seed {number} has failed");
         }
     }

@@ -92,7 +92,9 @@ fn of_two_changes_that_arrive_together_the_second_is_refused() {
             ));
         }
         ensemble.run_for(50 * MILLI);
-        pauses.into_iter().for_each(|pause| ensemble.lift(pause));
+        for pause in pauses {
+            ensemble.lift(pause);
+        }
         assert_eq!(
             [(); 2].map(|()| session.receive_reply().expect("it answers").err),
             [0, RECONFIG_IN_PROGRESS]
@@ -105,7 +107,8 @@ fn a_minority_with_stale_files_elects_no_leader() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = grown(seed);
         let [leader, follower, third] = ensemble.roles();
-        let (minority, majority) = ([leader, follower], [third, 3, 4]);
+        let minority = [leader, follower];
+        let majority = [third, 3, 4];
         // The minority logs the removal of the new members, which cannot commit.
         let mut session = ensemble.session(leader);
         ensemble.run_for(10 * MILLI);
@@ -119,7 +122,9 @@ fn a_minority_with_stale_files_elects_no_leader() {
                 .all(|node| ensemble.find_in_log(*node, &end_of_removal).is_some())
         );
         ensemble.kill(&ALL);
-        pauses.into_iter().for_each(|pause| ensemble.lift(pause));
+        for pause in pauses {
+            ensemble.lift(pause);
+        }
         assert_no_leader(&mut ensemble, &minority);
         ensemble.kill(&ALL);
 
@@ -256,7 +261,8 @@ fn stopped_with_joiners_ahead(seed: Seed, joiners: &[NodeId]) -> SimEnsemble {
     );
     ensemble.restart(&[0]);
     ensemble.restart(joiners);
-    let (mut operator, mut writer) = (ensemble.session(0), ensemble.session(0));
+    let mut operator = ensemble.session(0);
+    let mut writer = ensemble.session(0);
     let pauses: Vec<_> = joiners.iter().map(|node| ensemble.pause(*node)).collect();
     let joining: Vec<_> = joiners.iter().map(|node| line(*node, "participant")).collect();
     operator.send(opcode::RECONFIG, &change(Some(&joining.join(",")), None));
@@ -266,10 +272,14 @@ fn stopped_with_joiners_ahead(seed: Seed, joiners: &[NodeId]) -> SimEnsemble {
     ensemble.run_for(20 * MILLI);
     // The leader never reads the acknowledgements.
     let leader = ensemble.pause(0);
-    pauses.into_iter().for_each(|pause| ensemble.lift(pause));
+    for pause in pauses {
+        ensemble.lift(pause);
+    }
     ensemble.run_for(20 * MILLI);
     ensemble.kill(&ensemble.all());
-    [log, leader].into_iter().for_each(|fault| ensemble.lift(fault));
+    for fault in [log, leader] {
+        ensemble.lift(fault);
+    }
     ensemble
 }
 

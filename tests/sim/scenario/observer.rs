@@ -49,7 +49,8 @@ impl Observer {
 impl Status {
     fn set_role(&mut self, is_serving: bool, leads: bool) {
         self.role_changes += usize::from(is_serving || self.is_serving);
-        (self.is_serving, self.leads) = (is_serving, leads);
+        self.is_serving = is_serving;
+        self.leads = leads;
     }
 }
 
@@ -75,9 +76,9 @@ impl Checker<Process> for Observer {
 
     fn on_crash(&mut self, at: Micros, node: NodeId, how: Crash) {
         self.servers[node].set_role(false, false);
-        self.checker
-            .iter_mut()
-            .for_each(|checker| checker.on_crash(at, node, how));
+        for checker in self.checker.iter_mut() {
+            checker.on_crash(at, node, how);
+        }
     }
 
     fn is_done(&self) -> bool {

@@ -91,9 +91,9 @@ fn clients_that_restore_their_watches_together_take_turns_with_the_heartbeats() 
             .int(0)
             .int(0)
             .done();
-        sessions
-            .iter_mut()
-            .for_each(|session| _ = session.send(opcode::SET_WATCHES2, &request));
+        for session in sessions.iter_mut() {
+            _ = session.send(opcode::SET_WATCHES2, &request);
+        }
         for session in &mut sessions {
             assert_eq!(session.receive_reply().expect("the connection stays open").err, 0);
         }
@@ -207,7 +207,9 @@ fn clients_that_pipeline_beyond_the_limit_advance_together() {
         let leader = ensemble.wait_for_agreement();
         let mut sessions: Vec<Session> = (0..CLIENTS).map(|_| ensemble.session(leader)).collect();
         let set = Writer::new().string("/").buffer(None).int(-1).done();
-        (0..CLIENTS * WRITES).for_each(|at| _ = sessions[at % CLIENTS].send(opcode::SET_DATA, &set));
+        for at in 0..CLIENTS * WRITES {
+            _ = sessions[at % CLIENTS].send(opcode::SET_DATA, &set);
+        }
         let zxids = |session: &mut Session| Vec::from_iter((0..WRITES).map(|_| session.receive_reply().unwrap().zxid));
         let zxids: Vec<_> = sessions.iter_mut().map(zxids).collect();
         let first_end = zxids.iter().map(|own| own[WRITES - 1]).min().unwrap();
@@ -223,7 +225,8 @@ fn clients_that_pipeline_beyond_the_limit_advance_together() {
         let waits = zxids
             .iter()
             .flat_map(|own| own.windows(2).map(|pair| pair[1] - pair[0]));
-        let (longest, round) = (waits.max().unwrap(), 26 * CLIENTS as i64);
+        let longest = waits.max().unwrap();
+        let round = 26 * CLIENTS as i64;
         assert!(longest <= 2 * round, "a client waited for {longest} writes of others");
     });
 }
@@ -236,10 +239,12 @@ fn withheld_events_are_sent_in_slices_when_the_client_authenticates() {
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, None);
         let log_in = Writer::new().int(0).string("digest").string("owner:secret").done();
-        let (mut owner, mut session) = (ensemble.session(leader), ensemble.session(leader));
+        let mut owner = ensemble.session(leader);
+        let mut session = ensemble.session(leader);
         owner.call(opcode::AUTH, &log_in).expect("any digest is accepted");
         for batch in 0..BATCHES {
-            let (mut multi, mut paths) = (Writer::new(), Writer::new().int(length(ZNODES)));
+            let mut multi = Writer::new();
+            let mut paths = Writer::new().int(length(ZNODES));
             for path in (0..ZNODES).map(|number| format!("/{batch}-{number}")) {
                 let create = multi.int(opcode::CREATE).byte(0).int(-1).string(&path).buffer(None);
                 multi = create.int(1).int(31).string("auth").string("").int(0);

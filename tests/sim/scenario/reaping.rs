@@ -38,12 +38,12 @@ fn the_next_leader_deletes_emptied_containers_and_expired_ttl_nodes() {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&EVERY_SECOND));
         let [leader, follower, _] = ensemble.roles();
         let mut session = ensemble.session(follower);
-        ["/full", "/never-used", "/used"]
-            .into_iter()
-            .for_each(|path| create_container(&mut session, path));
-        [("/long", 1_000_000), ("/parent", 3000), ("/short", 3000)]
-            .into_iter()
-            .for_each(|(path, ttl)| create_ttl(&mut session, path, ttl));
+        for path in ["/full", "/never-used", "/used"] {
+            create_container(&mut session, path);
+        }
+        for (path, ttl) in [("/long", 1_000_000), ("/parent", 3000), ("/short", 3000)] {
+            create_ttl(&mut session, path, ttl);
+        }
         for path in ["/full/child", "/parent/child", "/used/child"] {
             session.create(path, b"", 0).expect("they may have children");
         }
@@ -59,9 +59,9 @@ fn set_data_renews_a_ttl() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 1, Settings::with(&EVERY_SECOND));
         let mut session = ensemble.session(0);
-        ["/kept", "/left"]
-            .into_iter()
-            .for_each(|path| create_ttl(&mut session, path, 5000));
+        for path in ["/kept", "/left"] {
+            create_ttl(&mut session, path, 5000);
+        }
         ensemble.run_for(4 * SECOND);
         assert_eq!(top_level(&mut session), "kept left zookeeper");
         session.set("/kept", b"", -1).expect("it exists");
@@ -120,7 +120,9 @@ fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
                 &Writer::new().string("/replaced").buffer(None).open_acl().int(0).done(),
             );
             server.run_for(3 * SECOND);
-            stall.into_iter().for_each(|stall| server.lift(stall));
+            for stall in stall {
+                server.lift(stall);
+            }
             assert_eq!(
                 [(); 3].map(|()| session.receive_reply().expect("it serves").err),
                 [0; 3]

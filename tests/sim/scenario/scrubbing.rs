@@ -24,11 +24,11 @@ const HEALING_TIME: Micros = 3 * SECOND;
 const DAMAGED_FILES: &str = "zk_scrub_damaged_files_count";
 
 fn fill(session: &mut Session) {
-    (0..NODES).for_each(|number| {
+    for number in 0..NODES {
         _ = session
             .create(&format!("/node{number:02}"), &VALUE, 0)
             .expect("it serves")
-    });
+    }
 }
 
 fn start_filled(seed: Seed, lines: &[&str]) -> (SimEnsemble, Session) {
@@ -139,15 +139,13 @@ fn a_purge_never_leaves_only_damaged_snapshots() {
         server.kill(&[0]);
         let snapshots = server.files(0, "snapshot.");
         server.damage(0, |disk| {
-            snapshots
-                .iter()
-                .rev()
-                .take(3)
-                .for_each(|path| overwrite(disk, path, 5000))
+            for path in snapshots.iter().rev().take(3) {
+                overwrite(disk, path, 5000);
+            }
         });
-        ["snapCount=100000", "autopurge.purgeInterval=1"]
-            .into_iter()
-            .for_each(|line| server.set(line));
+        for line in ["snapCount=100000", "autopurge.purgeInterval=1"] {
+            server.set(line);
+        }
         server.restart(&[0]);
         server.run_for(HEALING_TIME);
         server.assert_logged(0, "nothing is purged until the next snapshot");
@@ -218,7 +216,9 @@ fn healing_waits_until_the_damaged_segment_is_committed() {
             ),
             (1, 0)
         );
-        stalls.into_iter().for_each(|stall| ensemble.lift(stall));
+        for stall in stalls {
+            ensemble.lift(stall);
+        }
         assert_eq!(session.receive_reply().expect("there is a quorum").err, 0);
         ensemble.run_for(HEALING_TIME);
 

@@ -21,14 +21,14 @@ fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_m
         // Like the proxy's health checks, these connections start the rings.
         let _checks = [0, 1, 2].map(|node| Proxied::open_on(ensemble.connection(node)));
         let mut session = Proxied::open_on(ensemble.connection(0));
-        let (watches, set) = (
-            Watches {
-                persistent: &["/count"],
-                ..Watches::default()
-            },
-            Writer::new().string("/count"),
-        );
-        let (mut after, mut recovered, set) = (session.watch(watches), 0, set.buffer(None).int(-1).done());
+        let watches = Watches {
+            persistent: &["/count"],
+            ..Watches::default()
+        };
+        let set = Writer::new().string("/count");
+        let mut after = session.watch(watches);
+        let mut recovered = 0;
+        let set = set.buffer(None).int(-1).done();
         // Every ordered pair of members, including each member with itself.
         for member in [0, 1, 1, 2, 2, 0, 2, 1, 0] {
             let xids: Vec<i32> = (0..200).map(|_| session.send(opcode::SET_DATA, &set)).collect();
@@ -199,7 +199,8 @@ fn a_deposed_leader_does_not_report_a_session_of_its_successor_as_expired() {
 fn silent_connections_are_closed_on_every_port() {
     for_seeds(2, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        let (leader, before) = (ensemble.wait_for_agreement(), ensemble.status());
+        let leader = ensemble.wait_for_agreement();
+        let before = ensemble.status();
         for port in [CLIENT_PORT, QUORUM_PORT, ELECTION_PORT] {
             assert_eq!(
                 ensemble.stream(leader, port).read(&mut [0]).ok(),
@@ -222,7 +223,8 @@ fn another_protocol_on_the_client_port_is_refused_at_once() {
             &[0xff; 8],
             &[0; 4],
         ] {
-            let (mut stream, began) = (server.stream(0, CLIENT_PORT), server.now());
+            let mut stream = server.stream(0, CLIENT_PORT);
+            let began = server.now();
             stream
                 .write_all(greeting)
                 .and_then(|()| stream.read_to_end(&mut Vec::new()))
@@ -283,7 +285,9 @@ fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write(
             let mut session = server.session(0);
             server.inject(Fault::SlowDisk { node: 0, times: 20 });
             let set = Writer::new().string("/").buffer(Some(&[7; 2000])).int(-1).done();
-            (0..300).for_each(|_| _ = session.send(opcode::SET_DATA, &set));
+            for _ in 0..300 {
+                _ = session.send(opcode::SET_DATA, &set);
+            }
             session.receive_reply().expect("it serves");
             let began = server.now();
             server.terminate(0);

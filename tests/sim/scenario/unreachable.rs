@@ -17,7 +17,8 @@ fn a_successor_with_a_stale_address_is_replaced() {
         }
         ensemble.restart(&[2]);
         ensemble.session(2).create("/before", b"", 0).expect("it is new");
-        let (leader, began) = (ensemble.wait_for_agreement(), ensemble.now());
+        let leader = ensemble.wait_for_agreement();
+        let began = ensemble.now();
         ensemble.terminate(leader);
         ensemble.spawn(&[leader]);
         assert_ne!(ensemble.wait_for_agreement(), 2);

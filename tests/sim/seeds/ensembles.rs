@@ -79,7 +79,8 @@ fn a_seed_determines_the_run() {
     };
     for seed in 1..4 {
         let play = |detail| trial.play(seed, trial.plan(seed), detail).trace;
-        let (one, other) = (play(Detail::Nothing), play(Detail::Messages));
+        let one = play(Detail::Nothing);
+        let other = play(Detail::Messages);
         assert_eq!((one.events(), one.fingerprint()), (other.events(), other.fingerprint()));
     }
 }

@@ -40,10 +40,9 @@ impl Pair {
     fn run(&mut self, until: Micros) {
         loop {
             let outcome = std::mem::take(self.streams.outcome());
-            outcome
-                .later
-                .into_iter()
-                .for_each(|(delay, event)| self.schedule.after(delay, event));
+            for (delay, event) in outcome.later {
+                self.schedule.after(delay, event);
+            }
             self.notices
                 .extend(outcome.notices.into_iter().map(|(node, _, told)| (node, told)));
             let Some(event) = self.schedule.pop(until) else { return };
@@ -84,7 +83,9 @@ fn bytes_arrive_in_order_and_in_any_pieces() {
     for seed in 0..50 {
         let (mut pair, conn) = Pair::opened(seed);
         let sent: Vec<u8> = (0..100).collect();
-        sent.chunks(10).for_each(|chunk| pair.send(0, conn, chunk));
+        for chunk in sent.chunks(10) {
+            pair.send(0, conn, chunk);
+        }
         let now = pair.schedule.now();
         pair.streams.close(&mut pair.network, now, 0, conn);
         pair.run(2 * SECOND);
@@ -144,7 +145,8 @@ fn a_cut_wire_stalls_one_direction_until_it_is_healed() {
 
 #[test]
 fn a_broken_connection_ends_in_mid_frame() {
-    let (mut short, mut apart) = (0, 0);
+    let mut short = 0;
+    let mut apart = 0;
     for seed in 0..50 {
         let (mut pair, conn) = Pair::opened(seed);
         pair.send(0, conn, &[7; 1000]);

@@ -49,7 +49,8 @@ impl<N: Node> World<N> {
                 .push_back((leader, CheckerInput::Aimed(index, fault.aim(leader, servers))));
         }
         let planned = &self.plan.faults[index];
-        let (now, fault) = (self.schedule.now(), planned.fault.clone());
+        let now = self.schedule.now();
+        let fault = planned.fault.clone();
         self.trace.mark(now, &fault);
         self.trace.note(Detail::Notes, now, None, || format!("FAULT {fault}"));
         match fault {
@@ -70,7 +71,11 @@ impl<N: Node> World<N> {
                     .note(Detail::Notes, now, Some(node), || format!("damaged {files:?}"));
                 self.tell_process(node, &fault, true);
             }
-            Fault::Disaster { servers, remedy } => (0..servers).for_each(|node| self.strike(node, remedy)),
+            Fault::Disaster { servers, remedy } => {
+                for node in 0..servers {
+                    self.strike(node, remedy);
+                }
+            }
             Fault::OneWay { from, to } => self.network.cut(from, to),
             Fault::Partition { one, other } => {
                 self.network.cut(one, other);
@@ -111,7 +116,8 @@ impl<N: Node> World<N> {
 
     pub(super) fn fault_ends(&mut self, index: usize) {
         let planned = &self.plan.faults[index];
-        let (now, fault) = (self.schedule.now(), planned.fault.clone());
+        let now = self.schedule.now();
+        let fault = planned.fault.clone();
         self.trace.mark(now, &(index, &fault));
         self.trace.note(Detail::Notes, now, None, || format!("over  {fault}"));
         match fault {
@@ -169,7 +175,9 @@ impl<N: Node> World<N> {
 
     pub(super) fn tell_process(&mut self, node: NodeId, fault: &Fault, begins: bool) {
         self.in_context(node, |process, _, context| {
-            process.iter_mut().for_each(|it| it.on_fault(fault, begins, context))
+            for it in process.iter_mut() {
+                it.on_fault(fault, begins, context);
+            }
         });
     }
 
@@ -256,7 +264,9 @@ impl<N: Node> World<N> {
         let slot = &mut self.machines[node];
         let ran = slot.node.take().is_some();
         slot.held.clear();
-        (slot.mid_turn, slot.at_operation, slot.aimed) = (None, None, None);
+        slot.mid_turn = None;
+        slot.at_operation = None;
+        slot.aimed = None;
         let is_changed = std::mem::take(&mut slot.are_files_changed);
         match how {
             // Damage bypasses the record of operations, so a power failure would undo it after a server has found it.

@@ -22,7 +22,8 @@ struct Counter {
 
 impl Counter {
     fn write(&mut self, context: &mut Context<'_, Self>) {
-        let (disk, count) = (context.disk().clone(), self.count + 1);
+        let disk = context.disk().clone();
+        let count = self.count + 1;
         self.tasks.spawn(async move {
             disk.create_dir(Path::new("/disk")).await?;
             let file = match disk.open(Path::new(FILE), OpenMode::Existing, Strategy::Buffered).await {

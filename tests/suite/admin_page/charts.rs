@@ -19,7 +19,8 @@ pub(super) fn status(page: SocketAddr) -> Value {
 
 /// Writes and reads a znode until an expression is true in the page.
 fn load_until(browser: &mut Browser, server: SocketAddr, expression: &str) {
-    let (mut session, began) = (Session::open(server), Instant::now());
+    let mut session = Session::open(server);
+    let began = Instant::now();
     while browser.value(expression) != true {
         assert!(
             began.elapsed() < LIMIT,
@@ -48,7 +49,9 @@ fn member_cell(browser: &mut Browser, member: usize, column: usize) -> Value {
 fn every_member_is_charted_or_has_a_note() {
     let mut ensemble = prepare_three();
     ensemble.change_settings(2, |settings| settings.line("4lw.commands.whitelist", "srvr"));
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     let leader = ensemble.wait_for_agreement();
     let (here, other) = if leader == 0 { (1, 0) } else { (0, 1) };
     // The margin covers the rounding to ms.

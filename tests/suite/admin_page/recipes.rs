@@ -48,7 +48,8 @@ fn a_znode_is_displayed_after_a_pause_of_the_server() {
 #[test]
 fn json_is_indented_without_changing_its_values() {
     let (server, page) = start_one(Settings::new());
-    let (mut session, mut browser) = (Session::open(server.address()), open(&server, page, ""));
+    let mut session = Session::open(server.address());
+    let mut browser = open(&server, page, "");
     let deep = "[".repeat(30_000) + &"]".repeat(30_000);
     let indented = "{\n  \"id\": 9007199254740993,\n  \"1\": [\n    1.0,\n    {}\n  ],\n  \"id\": \"a\\\",[\"\n}";
     let valid = r#"{"id":9007199254740993,"1":[1.0, {}],"id":"a\",["}"#;
@@ -72,7 +73,8 @@ fn json_is_indented_without_changing_its_values() {
 #[test]
 fn a_lock_is_displayed_as_its_holders_and_waiters() {
     let (server, page) = start_one(Settings::new());
-    let (mut session, mut browser) = (Session::open(server.address()), open(&server, page, ""));
+    let mut session = Session::open(server.address());
+    let mut browser = open(&server, page, "");
     for path in ["/long", "/shared", "/election", "/queue"] {
         session.create(path, b"", 0).expect("the path is free");
     }

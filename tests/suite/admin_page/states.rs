@@ -30,13 +30,15 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
         ensemble.spawn(index);
     }
     let leader = ensemble.wait_for_agreement();
-    let (here, next) = ((leader + 1) % 3, (leader + 2) % 3);
+    let here = (leader + 1) % 3;
+    let next = (leader + 2) % 3;
     let page = ensemble.admin_address(here);
     let mut browser = open(ensemble.member(here), page, "");
     wait_for_headline(&mut browser, &["All 3 members are serving."]);
 
     let before_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
-    let (server, id) = (ensemble.address(here).to_string(), (next + 1).to_string());
+    let server = ensemble.address(here).to_string();
+    let id = (next + 1).to_string();
     ringkeeper(
         &[
             "transfer-leader",
@@ -97,10 +99,14 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
 #[test]
 fn a_damaged_member_is_reported_until_it_has_healed() {
     let mut ensemble = prepare_three();
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_for_agreement();
     ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
-    (0..3).for_each(|index| ensemble.terminate(index));
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
     let log = ensemble
         .member(0)
         .data_dir_from_here()
@@ -114,7 +120,9 @@ fn a_damaged_member_is_reported_until_it_has_healed() {
     let mut browser = open(ensemble.member(0), page, "");
     wait_for_headline(&mut browser, &["This server's data is damaged."]);
     wait_for_text(&mut browser, "#members", r"1\thealing");
-    (1..3).for_each(|index| ensemble.spawn(index));
+    for index in 1..3 {
+        ensemble.spawn(index);
+    }
     wait_for_headline(&mut browser, &["All 3 members are serving."]);
     wait_for_text(&mut browser, "#usage tbody", r"^1\t.*\t1\n2\t.*B of .*\t0\n");
 }

@@ -129,8 +129,10 @@ fn rm_deletes_every_path_and_create_makes_parents() {
 #[test]
 fn values_pass_through_files_and_pipes_unchanged() {
     let server = start(Settings::new());
-    let (mut session, file) = (Session::open(server.address()), server.directory().join("value"));
-    let (bytes, name) = (b"\xef\xbb\xbf\0\xff\r\n", file.display().to_string());
+    let mut session = Session::open(server.address());
+    let file = server.directory().join("value");
+    let bytes = b"\xef\xbb\xbf\0\xff\r\n";
+    let name = file.display().to_string();
     fs::write(&file, bytes).expect("it is ours");
     stdout_of(&server, &["create", "/a", "--file", &name, "world:anyone:rw"]);
     assert_eq!(
@@ -227,7 +229,8 @@ fn no_stored_escape_sequence_reaches_a_terminal() {
     )
     .expect("it is ours");
     for option in ["", "--json"] {
-        let (program, here) = (binary(), server.connect_string());
+        let program = binary();
+        let here = server.connect_string();
         let line = format!(
             "{} cli --server {here} {option} < {}",
             program.display(),

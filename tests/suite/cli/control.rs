@@ -96,7 +96,8 @@ fn assert_expired(ensemble: &Ensemble, index: usize, mut session: Session) {
 #[test]
 fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings());
-    let (ours, java) = (ensemble.address(0), ensemble.address(2));
+    let ours = ensemble.address(0);
+    let java = ensemble.address(2);
     let unsupported = "the server runs ZooKeeper or an older version of Ringkeeper";
     for leader in [2, 0] {
         ensemble.make_leader(leader);

@@ -55,7 +55,8 @@ fn an_x509_id_keeps_its_commas_in_an_argument_and_in_a_file() {
 #[test]
 fn queues_and_topics_work_after_a_copy_an_import_and_a_move() {
     let server = start(Settings::new());
-    let (here, mut session) = (server.connect_string(), Session::open(server.address()));
+    let here = server.connect_string();
+    let mut session = Session::open(server.address());
     let output = |line: &str| {
         let words: Vec<&str> = line.split(' ').chain(["--server", &here]).collect();
         ringkeeper(&words, None).expect_success(line).stdout
@@ -147,10 +148,8 @@ fn a_counter_is_restored_in_a_copy_that_fills_its_quota() {
 fn an_export_resumes_within_a_character_and_other_encodings_are_refused() {
     let server = start(Settings::new());
     stdout_of(&server, &["create", "-p", "/a/b", "é"]);
-    let (whole, file) = (
-        run_cli(&server, &["export", "/a"]).stdout,
-        server.directory().join("a.jsonl"),
-    );
+    let whole = run_cli(&server, &["export", "/a"]).stdout;
+    let file = server.directory().join("a.jsonl");
     std::fs::write(&file, &whole.as_bytes()[..=whole.find('é').expect("it is the value")]).expect("it is ours");
     stdout_of(&server, &["export", "-c", "/a", &file.display().to_string()]);
     assert_eq!(std::fs::read_to_string(&file).expect("it was written"), whole);

@@ -116,7 +116,8 @@ fn start_slow_import(server: &Server, target: &str) -> Child {
 #[test]
 fn an_interrupted_copy_grants_nothing_and_its_entries_do_not_spread() {
     let server = start(Settings::new());
-    let (child, signalled) = (start_slow_import(&server, "/terminated"), Instant::now());
+    let child = start_slow_import(&server, "/terminated");
+    let signalled = Instant::now();
     let printed = terminate(child);
     // On a stalled machine, the command reaches its time limits first.
     if signalled.elapsed() < Duration::from_millis(1_500) {

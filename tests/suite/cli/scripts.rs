@@ -177,7 +177,8 @@ fn sigterm_ends_a_script_and_a_blocked_command() {
 #[test]
 fn watch_follows_the_root_by_default_and_starts_quietly() {
     let server = start(Settings::new());
-    let (mut session, printed) = (Session::open(server.address()), server.directory().join("printed"));
+    let mut session = Session::open(server.address());
+    let printed = server.directory().join("printed");
     let mut command = cli(&server);
     command
         .args(["watch", "--session-timeout", "40000"])
@@ -189,7 +190,8 @@ fn watch_follows_the_root_by_default_and_starts_quietly() {
         fs::read_to_string(&printed).expect("it is ours").contains("set      /")
     });
     assert!(!terminate(child).contains("connection lost"));
-    let (mut child, mut note) = (spawn(cli(&server).args(["watch", "/none"])), String::new());
+    let mut child = spawn(cli(&server).args(["watch", "/none"]));
+    let mut note = String::new();
     let mut notes = BufReader::new(child.stderr.take().expect("a pipe"));
     while !note.contains("/none does not exist yet") {
         assert!(notes.read_line(&mut note).expect("it is text") > 0, "{note}");

@@ -54,12 +54,11 @@ fn mount_image(container: &Container, access: &str) -> Namespace {
 #[test]
 fn the_server_starts_with_a_read_only_root_and_under_any_user_id() {
     for (uid, access) in [("0", "ro"), ("1000680000", "rw"), ("1000680000", "ro")] {
-        let (container, address) = (Container::new(), free_address());
+        let container = Container::new();
+        let address = free_address();
         install(&binary(), &container.path("bin/ringkeeper"));
-        let (image, servers) = (
-            mount_image(&container, access),
-            format!("server.1=localhost:2888:3888;{address}"),
-        );
+        let image = mount_image(&container, access);
+        let servers = format!("server.1=localhost:2888:3888;{address}");
         let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
         let command = |words: &[&str]| image.inside(&as_user(&container, uid, &variables, words));
         let _running = Running(command(&SERVER).stdin(Stdio::null()).spawn().unwrap());
@@ -160,7 +159,8 @@ fn links_in_the_data_do_not_change_the_owner_of_their_targets() {
 
 #[test]
 fn backslashes_reach_zoo_cfg_unchanged() {
-    let (container, line) = (Container::new(), r"ssl.keyStore.password=a\\b\nc\cd");
+    let container = Container::new();
+    let line = r"ssl.keyStore.password=a\\b\nc\cd";
     container.run_with_stub(&[("ZOO_CFG_EXTRA", line)], &SERVER);
     assert!(container.text("conf/zoo.cfg").ends_with(&format!("\n{line}\n")));
 }
@@ -190,7 +190,8 @@ fn bash_runs_each_environment_file_once_as_the_service_user() {
 /// Regression: the file was ignored, so anonymous clients were served.
 #[test]
 fn authentication_that_java_env_requires_is_enforced() {
-    let (container, address) = (Container::new(), free_address());
+    let container = Container::new();
+    let address = free_address();
     install(&binary(), &container.path("bin/ringkeeper"));
     let data = container.path("data");
     provide(

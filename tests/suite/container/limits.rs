@@ -27,7 +27,8 @@ const V1_HIDDEN: &str = "printf '2:memory:/a/b/c\n1:cpu:/a/b/c\n' >groups && mkd
 #[test]
 fn the_cpu_quota_and_memory_limit_of_a_parent_cgroup_apply() {
     let container = Container::new();
-    let (zoo_cfg, data) = (container.path("zoo.cfg"), container.path("data"));
+    let zoo_cfg = container.path("zoo.cfg");
+    let data = container.path("data");
     fs::write(
         &zoo_cfg,
         format!("dataDir={}\nclientPort={}\n", data.display(), free_address().port()),
@@ -47,7 +48,8 @@ fn the_cpu_quota_and_memory_limit_of_a_parent_cgroup_apply() {
                 LIMIT,
             )
         };
-        let (settings, plan) = (output("check-config"), output("tune"));
+        let settings = output("check-config");
+        let plan = output("tune");
         assert!(
             settings.stdout.contains("\nringkeeper.connectionMemoryMb=100 "),
             "{settings:?}"

@@ -47,7 +47,8 @@ fn assert_fails(finished: &Finished, reason: &str) {
 #[test]
 fn one_connect_string_and_an_id_select_a_member() {
     let dev = Dev::start(&["--port", "0"]);
-    let (rows, connect) = (dev.rows(), &dev.rows()[1].clients);
+    let rows = dev.rows();
+    let connect = &dev.rows()[1].clients;
     let output = |connect: &str, words: &str| command(&dev, connect, words).expect_success(words).stdout;
     let status = output(connect, "status --member 3 --json");
     assert!(
@@ -117,7 +118,8 @@ fn a_member_of_another_ensemble_is_not_drained() {
 /// By default, the servers on all hosts have the same admin address.
 #[test]
 fn another_server_at_the_admin_address_is_not_used() {
-    let (admin, folder) = (free_address(), tempfile::tempdir().unwrap());
+    let admin = free_address();
+    let folder = tempfile::tempdir().unwrap();
     let [owner, other] = [(); 2].map(|()| start(Settings::new().admin_port(admin)));
     let back_up = |server: &str| ringkeeper(&["backup", "--server", server], Some(folder.path()));
     assert_fails(&back_up(&other.connect_string()), "another server responds there");

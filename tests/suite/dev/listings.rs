@@ -20,7 +20,8 @@ fn parse(text: &str) -> Vec<Value> {
 #[test]
 fn listings_are_printed_as_json() {
     let dev = Dev::start(&["--members", "1", "--port", "0"]);
-    let (server, folder) = (&dev.rows()[0].clients, dev.folder.path());
+    let server = &dev.rows()[0].clients;
+    let folder = dev.folder.path();
     let output = |words: &str| command(&dev, server, words).expect_success(words).stdout;
     let list = |words: &str| parse(&output(&format!("{words} --json")));
     for words in [
@@ -47,7 +48,8 @@ fn listings_are_printed_as_json() {
         list("check-config zoo.cfg").contains(&json!({ "key": "tickTime", "value": "700", "origin": "zoo.cfg:1" }))
     );
 
-    let (mut watch, changes) = (Command::new(binary()), folder.join("changes"));
+    let mut watch = Command::new(binary());
+    let changes = folder.join("changes");
     watch
         .args(["group", "watch", "/g", "--json", "--server", server])
         .stdout(fs::File::create(&changes).unwrap());

@@ -139,7 +139,8 @@ fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
         .line("localSessionsEnabled", true)
         .line("localSessionsUpgradingEnabled", true);
     let ensemble = three(local);
-    let (servers, address) = (admin_addresses(&ensemble), ensemble.address(0));
+    let servers = admin_addresses(&ensemble);
+    let address = ensemble.address(0);
     // An ephemeral makes a session global.
     let global = |keeps_ephemeral: bool| {
         let mut session = ensemble.session(0);
@@ -176,8 +177,10 @@ fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
 fn busy_and_proxied_connections_are_spared_and_a_hanging_member_stops_all_moves() {
     let mut ensemble = three(Settings::new());
     let leader = ensemble.wait_for_agreement();
-    let (crowded, hanging) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (address, admin) = (ensemble.address(crowded), ensemble.admin_address(crowded).to_string());
+    let crowded = (leader + 1) % 3;
+    let hanging = (leader + 2) % 3;
+    let address = ensemble.address(crowded);
+    let admin = ensemble.admin_address(crowded).to_string();
     let _busy: Vec<Session> = (0..6).map(|_| busy_session(address)).collect();
     let _proxied: Vec<_> = (0..6).map(|_| proxy_connection(address, false)).collect();
     assert_fails(&rebalance(&admin, &["--timeout", "0"]), "error");

@@ -14,7 +14,9 @@ use crate::{tls, under_test};
 #[test]
 fn voters_migrate_before_their_observers() {
     let mut run = Run::new(&vec![Kind::ZooKeeper395; 5], 1);
-    (run.observers, run.observer_master_port, run.other) = (2, Some(free_address().port()), under_test());
+    run.observers = 2;
+    run.observer_master_port = Some(free_address().port());
+    run.other = under_test();
     scenario::named("rolling").expect("it exists")(&run);
 }
 
@@ -44,7 +46,8 @@ fn secured(authority: &Authority) -> Settings {
 /// An observer picks a voter at random, so only member 0 gets the port here. Member 3 is an observer that migrated first.
 #[test]
 fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
-    let (authority, port) = (Authority::new(), free_address().port());
+    let authority = Authority::new();
+    let port = free_address().port();
     let kinds = [
         under_test(),
         under_test(),
@@ -56,7 +59,9 @@ fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
     for voter in [1, 2] {
         ensemble.change_settings(voter, |settings| settings.line("observerMasterPort", 0));
     }
-    (0..kinds.len()).for_each(|member| ensemble.spawn(member));
+    for member in 0..kinds.len() {
+        ensemble.spawn(member);
+    }
     let mut session = ensemble.session(4);
     session.create("/held", b"", 1).expect("it does not exist yet");
     for leader in [2, 1, 0] {

@@ -50,7 +50,8 @@ enum Host {
 /// Adds the layout that `auto` chooses on `host`. A large host's executors share the CPUs of this machine.
 fn configure(settings: server::Settings, host: Host, is_member: bool) -> server::Settings {
     let cpus: Vec<usize> = tuning::Machine::read().cpus().iter().map(|cpu| cpu.id).collect();
-    let (first, last) = (cpus[0], cpus[cpus.len() - 1]);
+    let first = cpus[0];
+    let last = cpus[cpus.len() - 1];
     let layout = match (host, is_member) {
         (Host::Small, _) => "single".to_owned(),
         (Host::Large, false) => format!("replica={first}/log={first}/serve={last}"),
@@ -132,7 +133,9 @@ fn an_ensemble_survives_its_leader_after_a_recovery(host: Host) {
     // The survivor must have the znodes that the clients need.
     ensemble.check_equal();
     load.run_around(SESSIONS_AROUND_FAULT, || {
-        (0..3).for_each(|index| ensemble.kill(index));
+        for index in 0..3 {
+            ensemble.kill(index);
+        }
         ringkeeper(&["recover", "--yes"], Some(&ensemble.member(0).config_path())).expect_success("recover");
         crate::recover::spawn_until_looking(&mut ensemble, 0);
         for index in [1, 2] {

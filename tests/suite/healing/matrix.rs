@@ -21,9 +21,9 @@ const WRITES: usize = 220;
 type Counts = BTreeMap<(String, &'static str), usize>;
 
 fn print(counts: &Counts) {
-    counts
-        .iter()
-        .for_each(|((kind, outcome), count)| println!("{count:6} {kind}: {outcome}"));
+    for ((kind, outcome), count) in counts.iter() {
+        println!("{count:6} {kind}: {outcome}");
+    }
 }
 
 fn value(write: usize) -> Vec<u8> {
@@ -60,18 +60,24 @@ fn assert_has_all_writes(ensemble: &Ensemble, index: usize, case: &str) {
 fn filled() -> Ensemble {
     let mut ensemble = Ensemble::start(&three(), settings().line("snapCount", 40));
     write(&ensemble, 0..WRITES / 3);
-    (0..3).for_each(|index| drop(ensemble.member(index).wait_for_log("snapshot written")));
+    for index in 0..3 {
+        drop(ensemble.member(index).wait_for_log("snapshot written"));
+    }
     for index in 0..3 {
         ensemble.kill(index);
         ensemble.change_settings(index, |settings| settings.line("snapCount", 1_000_000));
     }
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_until_all_serve();
     write(&ensemble, WRITES / 3..WRITES - 1);
     ensemble.kill(2);
     ensemble.wait_for_leader();
     write(&ensemble, WRITES - 1..WRITES);
-    [0, 1].into_iter().for_each(|index| ensemble.terminate(index));
+    for index in [0, 1] {
+        ensemble.terminate(index);
+    }
     ensemble
 }
 
@@ -137,9 +143,14 @@ fn damage_one_member(ensemble: &mut Ensemble, counts: &mut Counts) {
 
 #[test]
 fn damage_to_any_block_of_one_member_heals_without_loss() {
-    let (mut ensemble, mut counts) = (filled(), Counts::new());
-    [1, 2].into_iter().for_each(|index| ensemble.spawn(index));
-    [1, 2].into_iter().for_each(|index| ensemble.wait_until_serving(index));
+    let mut ensemble = filled();
+    let mut counts = Counts::new();
+    for index in [1, 2] {
+        ensemble.spawn(index);
+    }
+    for index in [1, 2] {
+        ensemble.wait_until_serving(index);
+    }
     damage_one_member(&mut ensemble, &mut counts);
 
     // A member that has fetched the state has other files, and no second snapshot to fall back to.
@@ -164,7 +175,8 @@ fn damage_to_any_block_of_one_member_heals_without_loss() {
 /// The only intact member lacks an acknowledged write.
 #[test]
 fn damage_to_a_majority_never_loses_data_silently() {
-    let (mut ensemble, mut counts) = (filled(), Counts::new());
+    let mut ensemble = filled();
+    let mut counts = Counts::new();
     let images = [0, 1, 2].map(|index| Image::of(base(&ensemble, index)));
     for (block, fault) in cases(&images[0]) {
         images.iter().for_each(Image::restore);
@@ -177,7 +189,9 @@ fn damage_to_a_majority_never_loses_data_silently() {
             .filter(|index| start(&mut ensemble, *index).is_some())
             .count();
         let outcome = if voters < 2 {
-            (0..3).for_each(|index| assert_not_serving(&ensemble, index));
+            for index in 0..3 {
+                assert_not_serving(&ensemble, index);
+            }
             "reported the damage and did not serve"
         } else {
             ensemble.wait_until_all_serve();
@@ -185,7 +199,9 @@ fn damage_to_a_majority_never_loses_data_silently() {
             "served all data"
         };
         *counts.entry((block.kind.to_owned(), outcome)).or_default() += 1;
-        (0..3).for_each(|index| ensemble.kill(index));
+        for index in 0..3 {
+            ensemble.kill(index);
+        }
     }
     print(&counts);
     assert!(

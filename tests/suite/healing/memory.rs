@@ -67,9 +67,13 @@ fn a_leader_reloads_a_corrupt_tree_instead_of_sending_it() {
     create_node(&mut ensemble.session(0));
     ensemble.check_equal();
     // After a restart, the leader has the transaction only on disk.
-    (0..3).for_each(|index| ensemble.terminate(index));
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
     damage_log(&ensemble, 0);
-    [1, 2].into_iter().for_each(|index| ensemble.spawn(index));
+    for index in [1, 2] {
+        ensemble.spawn(index);
+    }
     let leader = ensemble.wait_for_leader();
     flip_bit(ensemble.member(leader));
 

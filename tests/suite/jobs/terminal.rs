@@ -25,7 +25,8 @@ impl Terminal {
 
     fn run(program: &str) -> Terminal {
         needs::programs(&["script"]);
-        let (server, place) = (start(Settings::new()), JobDir::new());
+        let server = start(Settings::new());
+        let place = JobDir::new();
         let mut script = Command::new("env");
         script
             .args(["--default-signal", "script", "-qec", program, "/dev/null"])

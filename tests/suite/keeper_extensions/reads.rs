@@ -122,7 +122,8 @@ fn a_reply_above_all_memory_limits_has_one_state_and_keeps_its_place() {
     let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32));
     let proxy = Proxy::start(binary(), &[server.address()], &["--max-buffer-bytes", "16MiB"]);
     for address in [server.address(), proxy.address()] {
-        let (mut session, mut writer) = (open(address), open(server.address()));
+        let mut session = open(address);
+        let mut writer = open(server.address());
         add_children(&mut session, "/p", 1);
         session.set("/p", &vec![7; VALUE_LEN], -1).unwrap();
         session.exists("/p", true).unwrap();
@@ -146,7 +147,8 @@ fn a_reply_above_all_memory_limits_has_one_state_and_keeps_its_place() {
 #[test]
 fn a_client_that_stops_reading_cannot_keep_old_values_in_memory() {
     let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32).logged());
-    let (mut session, mut writer) = (open(server.address()), open(server.address()));
+    let mut session = open(server.address());
+    let mut writer = open(server.address());
     let paths: Vec<String> = (0..10)
         .map(|_| writer.create("/v", &vec![7; VALUE_LEN], 2).unwrap())
         .collect();
@@ -163,7 +165,9 @@ fn a_client_that_stops_reading_cannot_keep_old_values_in_memory() {
         .map(|path| read(opcode::GET_DATA, path))
         .collect();
     let mut rest = begin_streaming(&mut session, &reads);
-    paths.iter().for_each(|path| writer.delete(path, -1).unwrap());
+    for path in paths.iter() {
+        writer.delete(path, -1).unwrap();
+    }
     server.wait_for_log("too much data has changed");
     assert!(session.connection().stream().read_exact(&mut rest).is_err());
 }
@@ -172,12 +176,15 @@ fn a_client_that_stops_reading_cannot_keep_old_values_in_memory() {
 #[test]
 fn writes_to_other_subtrees_do_not_end_a_streamed_reply() {
     let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32));
-    let (mut session, mut writer) = (open(server.address()), open(server.address()));
+    let mut session = open(server.address());
+    let mut writer = open(server.address());
     let paths: Vec<String> = (0..11)
         .map(|_| writer.create("/v", &vec![7; VALUE_LEN], 2).unwrap())
         .collect();
     let mut rest = begin_streaming(&mut session, &vec![read(opcode::GET_DATA, &paths[0]); 60]);
-    paths.iter().for_each(|path| writer.delete(path, -1).unwrap());
+    for path in paths.iter() {
+        writer.delete(path, -1).unwrap();
+    }
     session.connection().stream().read_exact(&mut rest).unwrap();
 }
 

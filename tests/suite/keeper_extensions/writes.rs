@@ -98,9 +98,9 @@ fn an_existing_ancestor_in_a_multi_needs_no_permission() {
     let server = start(Settings::new());
     let mut session = open(server.address());
     add_children(&mut session, "/a", 1);
-    ["/", "/a"]
-        .into_iter()
-        .for_each(|path| set_permissions(&mut session, path, 0));
+    for path in ["/", "/a"] {
+        set_permissions(&mut session, path, 0);
+    }
     let mut create_all = |paths: [&str; 3]| {
         session.call(
             opcode::MULTI,
@@ -128,7 +128,9 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
     let server = start(Settings::new().property("jute.maxbuffer", 8192));
     let mut session = open(server.address());
     add_children(&mut session, "/q", 0);
-    (0..20).for_each(|number| add_children(&mut session, &format!("/q/{number}"), 100));
+    for number in 0..20 {
+        add_children(&mut session, &format!("/q/{number}"), 100);
+    }
     let drop_if = |path, version| {
         batch([
             numbered(opcode::CHECK, path, version),
@@ -213,7 +215,9 @@ fn pruning_ends_with_its_connection() {
     let server = start(Settings::new().property("jute.maxbuffer", 8192));
     let mut session = open(server.address());
     add_children(&mut session, "/q", 0);
-    (0..20).for_each(|number| add_children(&mut session, &format!("/q/{number}"), 100));
+    for number in 0..20 {
+        add_children(&mut session, &format!("/q/{number}"), 100);
+    }
     server.send_signal("STOP");
     session.send(REMOVE_RECURSIVE, &numbered(REMOVE_RECURSIVE, "/q", -1).1);
     drop(session);

@@ -72,7 +72,8 @@ impl Libraries {
             .create("/kept-", b"", SEQUENTIAL)
             .expect("a sequential znode can be created");
         session.close();
-        let (mut curator, mut kazoo) = (peers::java(128, Some(&programs.classes)), peers::python());
+        let mut curator = peers::java(128, Some(&programs.classes));
+        let mut kazoo = peers::python();
         curator.arg("CuratorKept");
         kazoo.arg(peers::sources().join("kazoo_kept.py"));
         let start = |(name, mut command): (&'static str, Command)| {
@@ -113,7 +114,9 @@ impl Libraries {
 
     /// Checks that every program sees `marker` after a sync, and completes new rounds.
     pub fn expect_progress(&mut self, ensemble: &Ensemble, marker: &str) {
-        self.clients.iter_mut().for_each(|client| client.send(marker));
+        for client in self.clients.iter_mut() {
+            client.send(marker);
+        }
         for client in &self.clients {
             client.expect_line(ensemble, "ok");
         }

@@ -64,7 +64,8 @@ impl Relay {
     fn connect(self: &Arc<Relay>, server: &Server) -> Client {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
-        let (relay, upstream) = (self.clone(), server.address());
+        let relay = self.clone();
+        let upstream = server.address();
         thread::spawn(move || {
             for near in listener.incoming().map_while(Result::ok) {
                 let _ = TcpStream::connect(upstream).and_then(|far| relay.join(near, far));
@@ -75,7 +76,9 @@ impl Relay {
 
     fn join(self: &Arc<Relay>, near: TcpStream, far: TcpStream) -> io::Result<()> {
         self.connections.fetch_add(1, Ordering::SeqCst);
-        let (relay, from, to) = (self.clone(), near.try_clone()?, far.try_clone()?);
+        let relay = self.clone();
+        let from = near.try_clone()?;
+        let to = far.try_clone()?;
         thread::spawn(move || pass_frames(from, to, |request| relay.on_request(request)));
         let relay = self.clone();
         thread::spawn(move || pass_frames(far, near, |reply| relay.on_reply(reply)));
@@ -119,7 +122,8 @@ fn pass_frames(mut from: TcpStream, mut to: TcpStream, change: impl Fn(&mut Vec<
 #[test]
 fn a_transaction_is_reported_as_a_whole_and_within_the_depth() {
     let server = start(Settings::new());
-    let (client, mode) = (connect(&server), CreateMode::Persistent);
+    let client = connect(&server);
+    let mode = CreateMode::Persistent;
     for path in ["/c", "/c/set", "/c/gone", "/c/set/old"] {
         create(&client, path, mode).unwrap();
     }
@@ -216,7 +220,9 @@ fn sync_notices_that_an_unreadable_znode_was_deleted() {
 #[test]
 fn a_znode_that_is_created_unreadable_is_noticed() {
     let server = start(Settings::new());
-    let (client, writer, mode) = (connect(&server), connect(&server), CreateMode::Persistent);
+    let client = connect(&server);
+    let writer = connect(&server);
+    let mode = CreateMode::Persistent;
     block_on(client.ensure("/c/leaf", mode)).unwrap();
     writer.set_default_acl(vec![Acl::new(perms::ADMIN, "world", "anyone")]);
     let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
@@ -268,7 +274,8 @@ fn a_cache_is_empty_while_its_root_is_unreadable_and_then_recovers() {
 fn changes_below_an_unreadable_znode_do_not_each_cause_a_full_read() {
     let server = start(Settings::new());
     let relay = Arc::new(Relay::default());
-    let (client, writer) = (relay.connect(&server), connect(&server));
+    let client = relay.connect(&server);
+    let writer = connect(&server);
     block_on(writer.ensure("/c/secret", CreateMode::Persistent)).unwrap();
     set_readable(&writer, "/c/secret", false);
     let _cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();

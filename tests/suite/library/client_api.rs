@@ -136,7 +136,8 @@ fn a_recursive_delete_removes_exactly_its_subtree() {
 #[test]
 fn a_recursive_delete_handles_concurrent_changes_but_not_forever() {
     let server = start(Settings::new());
-    let (client, other) = (connect(&server), connect(&server));
+    let client = connect(&server);
+    let other = connect(&server);
     let add = || with_parents(&other, "/t/", CreateMode::PersistentSequential).unwrap();
     let mut second = [add(), add()].into_iter().nth(1);
     let replace_once = |_| {

@@ -53,11 +53,13 @@ fn the_futures_of_all_recipes_can_be_sent_to_other_threads(
 #[test]
 fn a_guard_excludes_others_until_it_is_dropped_and_tokens_grow() {
     let server = start(Settings::new());
-    let (one, other) = (connect(&server), connect(&server));
+    let one = connect(&server);
+    let other = connect(&server);
     let first = block_on(lock(&one).lock()).unwrap();
     assert!(first.is_held() && block_on(poll_once(first.lost())).is_none());
     assert!(block_on(lock(&other).try_lock_for(Duration::ZERO)).unwrap().is_none());
-    let (token, znode) = (first.token(), first.znode().to_owned());
+    let token = first.token();
+    let znode = first.znode().to_owned();
     drop(first);
     let second = block_on(lock(&other).lock()).unwrap();
     assert!(second.token() > token);
@@ -135,7 +137,8 @@ fn cancel_at_each_step<F: Future>(client: &Client, acquire: impl Fn() -> F, znod
 #[test]
 fn a_cancelled_acquire_removes_its_znodes() {
     let server = start(Settings::new());
-    let (holder, client) = (connect(&server), connect(&server));
+    let holder = connect(&server);
+    let client = connect(&server);
     let count = |paths: &[&str]| -> usize {
         paths
             .iter()
@@ -143,7 +146,8 @@ fn a_cancelled_acquire_removes_its_znodes() {
             .sum()
     };
     let semaphore = |client| Semaphore::new(client, "/semaphore", 1, Layout::Curator, "test");
-    let (waiting_lock, waiting_semaphore) = (lock(&client), semaphore(&client));
+    let waiting_lock = lock(&client);
+    let waiting_semaphore = semaphore(&client);
     let check = || {
         cancel_at_each_step(&client, || waiting_lock.lock(), || count(&["/lock"]));
         cancel_at_each_step(
@@ -157,6 +161,8 @@ fn a_cancelled_acquire_removes_its_znodes() {
         block_on(semaphore(&holder).lock()).unwrap(),
     ];
     check();
-    guards.into_iter().for_each(|guard| block_on(guard.release()).unwrap());
+    for guard in guards {
+        block_on(guard.release()).unwrap();
+    }
     check();
 }

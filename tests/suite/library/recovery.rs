@@ -53,7 +53,8 @@ fn a_deposed_leader_rejoins_and_all_candidates_report_the_leader() {
 #[test]
 fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
     let server = start(Settings::new());
-    let (client, other) = (connect(&server), connect(&server));
+    let client = connect(&server);
+    let other = connect(&server);
     let register = |client| finishes(Registration::start(client, "/s/one", b"")).unwrap();
     let owner = || {
         block_on(other.exists("/s/one", false))
@@ -66,7 +67,8 @@ fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
     drop(registration);
     until("it has ended", || owner().is_none());
 
-    let (old, new) = (register(&client), register(&other));
+    let old = register(&client);
+    let new = register(&other);
     let before = block_on(other.exists("/s/one", false));
     finishes(old.deregister());
     assert_eq!(block_on(other.exists("/s/one", false)), before);
@@ -126,10 +128,8 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
 fn waits_without_a_deadline_outlast_the_connect_timeout() {
     let mut server = start(Settings::new());
     let config = || config(&server.connect_string()).connect_timeout(Duration::from_millis(500));
-    let (client, other) = (
-        &value("a connection", || block_on(Client::connect(config())).ok()),
-        connect(&server),
-    );
+    let client = &value("a connection", || block_on(Client::connect(config())).ok());
+    let other = connect(&server);
     let topic = |client: &Client| Topic::new(client, "/topic", Retention::default());
     block_on(Queue::new(&other, "/queue", "").push(&[b""], 0)).unwrap();
     block_on(topic(&other).publish(b"")).unwrap();
@@ -191,12 +191,15 @@ fn background_recipes_end_with_the_cause_when_the_retry_policy_gives_up() {
 #[test]
 fn a_release_that_the_server_throttles_is_repeated() {
     let server = start(Settings::new());
-    let (listener, upstream) = (TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(), server.address());
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let upstream = server.address();
     let address = listener.local_addr().unwrap().to_string();
     // The relay turns each refusal by an ACL into one for overload.
     thread::spawn(move || -> io::Result<()> {
-        let (mut near, mut far) = (listener.accept()?.0, TcpStream::connect(upstream)?);
-        let (mut from, mut to) = (near.try_clone()?, far.try_clone()?);
+        let mut near = listener.accept()?.0;
+        let mut far = TcpStream::connect(upstream)?;
+        let mut from = near.try_clone()?;
+        let mut to = far.try_clone()?;
         thread::spawn(move || io::copy(&mut from, &mut to));
         loop {
             let mut len = [0; 4];
@@ -209,7 +212,8 @@ fn a_release_that_the_server_throttles_is_repeated() {
             near.write_all(&frame(&reply))?;
         }
     });
-    let (client, other) = (block_on(Client::connect(config(&address))).unwrap(), connect(&server));
+    let client = block_on(Client::connect(config(&address))).unwrap();
+    let other = connect(&server);
     let allow = |perms| block_on(other.set_acl("/lock", &[Acl::new(perms, "world", "anyone")], None)).unwrap();
     let lock = Lock::new(&client, "/lock", Mode::Exclusive, "");
     let guard = finishes(lock.lock()).unwrap();

@@ -31,10 +31,9 @@ impl Link {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();
         thread::spawn(move || {
-            listener
-                .incoming()
-                .map_while(Result::ok)
-                .for_each(|near| drop(self.join(near, server)))
+            for near in listener.incoming().map_while(Result::ok) {
+                drop(self.join(near, server));
+            }
         });
         address
     }
@@ -53,9 +52,9 @@ impl Link {
 
     fn set_up(&self, is_up: bool) {
         let open = std::mem::replace(&mut *self.0.lock().expect("no thread panics"), is_up.then(Vec::new));
-        open.into_iter()
-            .flatten()
-            .for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
+        for stream in open.into_iter().flatten() {
+            drop(stream.shutdown(Shutdown::Both));
+        }
     }
 }
 
@@ -101,10 +100,8 @@ fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outag
     );
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
     let servers: Vec<_> = ensemble.addresses().iter().map(ToString::to_string).collect();
-    let (operator, database) = (
-        block_on(Client::connect(config(&servers.join(",")))).unwrap(),
-        Database::default(),
-    );
+    let operator = block_on(Client::connect(config(&servers.join(",")))).unwrap();
+    let database = Database::default();
     let services = [0, 1].map(|index| start_service(index, &ensemble, database.clone()));
     // Returns the instance that publishes the new price.
     let set_price = |price: &str| {
@@ -149,9 +146,13 @@ fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outag
     services[deposed].link.set_up(true);
     all_take_part();
 
-    (0..3).for_each(|member| ensemble.kill(member));
+    for member in 0..3 {
+        ensemble.kill(member);
+    }
     thread::sleep(OUTAGE);
-    (0..3).for_each(|member| ensemble.spawn(member));
+    for member in 0..3 {
+        ensemble.spawn(member);
+    }
     ensemble.wait_until_all_serve();
     let leader = set_price("after the outage");
     all_take_part();

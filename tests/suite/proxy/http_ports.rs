@@ -73,7 +73,8 @@ fn assert_ready(mut stream: impl Read + Write) {
 
 #[test]
 fn a_proxy_protocol_header_reaches_the_probes_and_no_commands() {
-    let (admin, metrics) = (free_address(), free_address());
+    let admin = free_address();
+    let metrics = free_address();
     let server = start(with_ports(admin, metrics));
     let proxy = Proxy::start(BINARY, &[server.address()], &[]);
     for address in [admin, metrics, proxy.metrics_address()] {
@@ -107,7 +108,8 @@ fn a_proxy_protocol_header_reaches_the_probes_and_no_commands() {
 
 #[test]
 fn tls_follows_the_header() {
-    let (authority, admin) = (tls::authority(), free_address());
+    let authority = tls::authority();
+    let admin = free_address();
     let settings = Settings::new().admin_port(admin).line("admin.portUnification", true);
     let lines = authority.settings("ssl.quorum.", "server");
     let _server = start(lines.fold(settings, |settings, (key, value)| settings.line(&key, value)));
@@ -142,7 +144,8 @@ fn the_wildcard_address_includes_ipv6() {
             &["--server", &server.connect_string()],
         );
         let at = |ip, address: SocketAddr| SocketAddr::new(ip, address.port());
-        let (v4, v6) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
+        let v4 = IpAddr::from(Ipv4Addr::LOCALHOST);
+        let v6 = IpAddr::from(Ipv6Addr::LOCALHOST);
         for address in [admin, metrics, probes] {
             wait_until_ready(at(v4, address));
             assert_eq!(get(at(v6, address), "/ready").0, 200);

@@ -137,7 +137,8 @@ fn a_client_has_the_rights_of_its_own_address_or_none() {
 /// The proxy presents bob's certificate to the member.
 #[test]
 fn a_client_has_the_rights_of_its_own_certificate_and_never_the_proxys() {
-    let (authority, front) = (tls::authority(), free_address());
+    let authority = tls::authority();
+    let front = free_address();
     let (settings, secure) = tls::settings(&authority);
     let _server = start(settings.proxy_protocol_port());
     let both_ways =
@@ -193,7 +194,9 @@ fn zookeeper_is_used_with_the_proxys_certificate_only_if_that_is_allowed() {
 
 #[test]
 fn clients_need_a_trusted_certificate_and_a_reload_replaces_the_proxys() {
-    let (authority, other, front) = (tls::authority(), Authority::new(), free_address());
+    let authority = tls::authority();
+    let other = Authority::new();
+    let front = free_address();
     other.issue("server", "/CN=localhost", LOOPBACK);
     authority.openssl("req -x509 -newkey ed25519 -nodes -keyout stranger.key -out stranger.crt -subj /CN=stranger");
     authority.store("stranger");
@@ -206,13 +209,13 @@ fn clients_need_a_trusted_certificate_and_a_reload_replaces_the_proxys() {
     assert!(Client::open(connect_tls(front, &authority, None)).is_none());
     assert!(Client::open(connect_tls(front, &authority, Some("stranger.pem"))).is_none());
     assert!(Client::open(connect_from(OTHER_ADDRESS, front)).is_none());
-    [
+    for why in [
         "it sent no certificate",
         "no authority in --secure-trust",
         "it sent plaintext",
-    ]
-    .into_iter()
-    .for_each(|why| proxy.wait_for_log(why));
+    ] {
+        proxy.wait_for_log(why);
+    }
     let mut early = Client::open(connect_tls(front, &authority, Some("alice.pem"))).expect("a session");
 
     fs::copy(other.path("server.p12"), authority.path("server.p12")).expect("the file exists");

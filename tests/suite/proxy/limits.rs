@@ -26,7 +26,9 @@ fn is_refused(proxy: &Proxy) -> bool {
 fn slow_reader(proxy: &Proxy, count: usize) -> Session {
     let mut session = Session::open(proxy.address());
     let _ = session.create("/large", &vec![7; MEGABYTE], 0);
-    (0..count).for_each(|_| _ = session.send(opcode::GET_DATA, &get_request("/large")));
+    for _ in 0..count {
+        _ = session.send(opcode::GET_DATA, &get_request("/large"));
+    }
     session
 }
 
@@ -59,7 +61,8 @@ fn longest_send_queue(proxy: &Proxy) -> usize {
 #[test]
 fn connections_are_limited_in_total_and_per_address() {
     let (_server, proxy) = behind_proxy(&["--max-connections=3", "--max-connections-per-address=2", "--threads=2"]);
-    let (first, _second) = (Session::open(proxy.address()), Session::open(proxy.address()));
+    let first = Session::open(proxy.address());
+    let _second = Session::open(proxy.address());
     assert!(is_refused(&proxy));
     proxy.wait_for("two connections", |proxy| proxy.metric("connections") == 2);
     let _third = Client::open(connect_from(OTHER_ADDRESS, proxy.address())).expect("another address is admitted");
@@ -215,7 +218,9 @@ fn a_client_is_not_read_while_its_member_hangs() {
         server.send_signal("CONT");
         assert!(held_bytes < 8 * MEGABYTE as u64, "{held_bytes}");
     });
-    (0..30).for_each(|_| assert_eq!(session.receive_reply().expect("a reply").err, 0));
+    for _ in 0..30 {
+        assert_eq!(session.receive_reply().expect("a reply").err, 0);
+    }
 }
 
 #[test]
@@ -224,9 +229,9 @@ fn at_the_memory_limit_the_largest_holders_are_dropped() {
     let mut bystander = Session::open(proxy.address());
     let incomplete = &frame(&vec![0; MEGABYTE])[..MEGABYTE];
     let mut hoarders: Vec<_> = (0..8).map(|_| Session::open(proxy.address())).collect();
-    hoarders
-        .iter_mut()
-        .for_each(|session| session.connection().send(incomplete));
+    for session in hoarders.iter_mut() {
+        session.connection().send(incomplete);
+    }
     proxy.wait_for("the drops", |proxy| proxy.sum("rejections_total", "memory") >= 4);
     bystander
         .create("/a", &vec![0; 200_000], 0)
@@ -249,7 +254,9 @@ fn slow_readers_of_long_replies_keep_the_process_within_the_limit() {
     let mut readers: Vec<_> = (0..40).map(|_| Session::open(proxy.address())).collect();
     let before_kib = memory_kib(&proxy, "VmHWM:");
     for session in &mut readers {
-        (0..4).for_each(|_| _ = session.send(opcode::MULTI_READ, &four_megabytes));
+        for _ in 0..4 {
+            _ = session.send(opcode::MULTI_READ, &four_megabytes);
+        }
     }
     proxy.wait_for("the drops", |proxy| {
         bystander.sync();
@@ -272,7 +279,9 @@ fn slow_senders_of_long_requests_keep_the_process_within_the_limit() {
     let mut senders: Vec<_> = (0..100).map(|_| Session::open(proxy.address())).collect();
     let before_kib = memory_kib(&proxy, "VmHWM:");
     for part in frame(&vec![0; MEGABYTE])[..MEGABYTE].chunks(50_000) {
-        senders.iter_mut().for_each(|session| session.connection().send(part));
+        for session in senders.iter_mut() {
+            session.connection().send(part);
+        }
     }
     proxy.wait_for("the drops", |proxy| proxy.metric("connections") <= 33);
     let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
@@ -283,7 +292,8 @@ fn slow_senders_of_long_requests_keep_the_process_within_the_limit() {
 fn the_default_memory_limit_is_a_quarter_of_the_containers() {
     let script = "mount -t tmpfs limits /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && \
                   echo 268435456 | tee memory.max >memory/memory.limit_in_bytes";
-    let (container, server) = (Namespace::hold(Kind::Mount, script, &[]), start(Settings::new()));
+    let container = Namespace::hold(Kind::Mount, script, &[]);
+    let server = start(Settings::new());
     let proxy = Proxy::spawn(
         container.inside(&Command::new(BINARY)),
         &["--threads=2", "--server", &server.connect_string()],
@@ -297,7 +307,9 @@ fn a_session_moves_in_the_middle_of_a_long_reply() {
     let mut session = slow_reader(&proxy, 60);
     let first = session.receive_reply().expect("a reply");
     ensemble.kill(follower);
-    (1..60).for_each(|_| assert!(session.receive_reply().expect("a reply").body == first.body));
+    for _ in 1..60 {
+        assert!(session.receive_reply().expect("a reply").body == first.body);
+    }
     assert_eq!(proxy.metric("moves_total"), 1);
 }
 

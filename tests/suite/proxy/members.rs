@@ -89,7 +89,8 @@ fn imitate_member(mut stream: TcpStream, has_header: bool, configs: &[String], s
 /// Checks the list that results from `arguments` and the configurations, whose members are separated by spaces. `P` is the
 /// port of a member on 127.0.0.1 that reports them, and `Q` is a port without a listener. `A` to `C` are 127.0.0.1 to 3.
 fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
-    let (member, unused) = (free_address(), free_address().port().to_string());
+    let member = free_address();
+    let unused = free_address().port().to_string();
     let listener = TcpListener::bind(member).expect("the port is free");
     let fill = |text: &str| {
         let hosts = text
@@ -105,15 +106,14 @@ fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
             .map(|(member, id)| format!("server.{id}={}\n", fill(member)));
         format!("{}version={version:x}", lines.collect::<String>())
     });
-    let (texts, syncs, has_header): (Vec<_>, _, _) = (
-        texts.collect(),
-        Arc::new(AtomicUsize::new(0)),
-        arguments.contains("always"),
-    );
+    let texts: Vec<_> = texts.collect();
+    let syncs = Arc::new(AtomicUsize::new(0));
+    let has_header = arguments.contains("always");
     let counter = Arc::clone(&syncs);
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let (texts, counter) = (texts.clone(), Arc::clone(&counter));
+            let texts = texts.clone();
+            let counter = Arc::clone(&counter);
             thread::spawn(move || imitate_member(stream, has_header, &texts, &counter));
         }
     });

@@ -15,7 +15,8 @@ use crate::start;
 
 #[test]
 fn a_reload_applies_valid_files_and_keeps_the_clients() {
-    let (server, added) = (start(Settings::new()), free_address());
+    let server = start(Settings::new());
+    let added = free_address();
     let file = server.directory().join("proxy.toml");
     let write =
         |text: &str| fs::write(&file, text.replace("MEMBER", &server.connect_string())).expect("it is writable");

@@ -42,7 +42,8 @@ fn assert_sessions_find(proxy: &Proxy, path: &str) {
 /// Regression: new sessions reached the other ensemble, which reported the existing ones as expired.
 #[test]
 fn a_member_of_another_ensemble_that_takes_an_address_gets_no_session() {
-    let (mut ours, theirs) = (start_with("/ours", 3), start_with("/theirs", 2));
+    let mut ours = start_with("/ours", 3);
+    let theirs = start_with("/theirs", 2);
     let options = ["--threads=2", "--policy=round-robin"];
     let proxy = Proxy::start(binary(), &ours.addresses(), &options);
     let mut session = Session::open(proxy.address());
@@ -65,7 +66,8 @@ fn a_member_of_another_ensemble_that_takes_an_address_gets_no_session() {
 
 #[test]
 fn a_reload_changes_the_ensemble_only_if_it_replaces_all_servers() {
-    let (old, new) = (start_with("/old", 2), start_with("/new", 3));
+    let old = start_with("/old", 2);
+    let new = start_with("/new", 3);
     let file = old.member(0).directory().join("proxy.toml");
     let write = |servers: &[SocketAddr]| {
         let names: Vec<_> = servers.iter().map(SocketAddr::to_string).collect();

@@ -165,13 +165,15 @@ fn a_write_in_flight_or_a_persistent_watch_closes_the_connection_if_all_members_
         .unwrap();
 
     // With all members frozen, the session cannot move before its write is in flight.
-    (0..3).for_each(|member| cluster.ensemble.stop(member));
+    for member in 0..3 {
+        cluster.ensemble.stop(member);
+    }
     send_large_set(&mut writing, "/node");
     wait_for_unread_value(cluster.ensemble.address(follower));
     cluster.ensemble.kill(follower);
-    (0..3)
-        .filter(|member| *member != follower)
-        .for_each(|member| cluster.ensemble.cont(member));
+    for member in (0..3).filter(|member| *member != follower) {
+        cluster.ensemble.cont(member);
+    }
 
     for session in [&mut writing, &mut watching] {
         assert_eq!(session.connection().receive(), Received::Closed);
@@ -189,10 +191,12 @@ fn a_write_in_flight_or_a_persistent_watch_closes_the_connection_if_all_members_
 #[test]
 fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
     // The member with the lowest id does not win the first election.
-    let (mut cluster, java) = (start(&[Kind::ZooKeeper395, under_test(), under_test()]), 0);
+    let mut cluster = start(&[Kind::ZooKeeper395, under_test(), under_test()]);
+    let java = 0;
     let leader = cluster.ensemble.wait_for_agreement();
     assert_ne!(leader, java);
-    let (mut session, mut observer) = (cluster.session_on(java), cluster.ensemble.session(leader));
+    let mut session = cluster.session_on(java);
+    let mut observer = cluster.ensemble.session(leader);
     session.create("/node", b"", 0).unwrap();
     session.get("/node", true).unwrap();
 
@@ -227,7 +231,8 @@ fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
 /// Regression: the follower kept the old connection through the election, and forwarded its write to the next leader.
 #[test]
 fn a_write_that_was_repeated_under_a_java_leader_is_applied_once() {
-    let (mut cluster, route) = (start_with_java_leader(), free_address());
+    let mut cluster = start_with_java_leader();
+    let route = free_address();
     forward(route, cluster.ensemble.address(FROZEN));
     cluster.proxy = Proxy::start(binary(), &[route, cluster.ensemble.address(0)], &["--fixed-members"]);
     let mut session = cluster.session_on(FROZEN);

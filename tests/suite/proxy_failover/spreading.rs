@@ -64,10 +64,8 @@ fn run_group(address: SocketAddr, progress: &Progress) {
 }
 
 fn is_even(shares: [usize; 3]) -> bool {
-    let (least, most) = (
-        shares[0].min(shares[1]).min(shares[2]),
-        shares[0].max(shares[1]).max(shares[2]),
-    );
+    let least = shares[0].min(shares[1]).min(shares[2]);
+    let most = shares[0].max(shares[1]).max(shares[2]);
     shares.iter().sum::<usize>() >= SESSIONS && most * 10 <= least * 11
 }
 
@@ -83,7 +81,8 @@ fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
     )
     .unwrap();
     let mut cluster = start(Settings::new());
-    let (address, progress) = (cluster.address(), Arc::new(Progress::default()));
+    let address = cluster.address();
+    let progress = Arc::new(Progress::default());
     let spawn = |progress: Arc<Progress>| thread::spawn(move || run_group(address, &progress));
     let groups: Vec<_> = (0..GROUPS).map(|_| spawn(Arc::clone(&progress))).collect();
     cluster.ensemble.wait_for("sessions", |_| {
@@ -111,8 +110,8 @@ fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
     );
 
     progress.is_over.store(true, Relaxed);
-    groups
-        .into_iter()
-        .for_each(|group| group.join().expect("every session is still connected"));
+    for group in groups {
+        group.join().expect("every session is still connected");
+    }
     cluster.assert_no_closes();
 }

@@ -25,10 +25,8 @@ fn configuration(listen: SocketAddr, ensemble: &Ensemble) -> String {
     };
     replace("bind :2181", &format!("bind {listen}"));
     for index in 0..ensemble.size() {
-        let (port, admin) = (
-            ensemble.member(index).proxy_protocol_address(),
-            ensemble.admin_address(index),
-        );
+        let port = ensemble.member(index).proxy_protocol_address();
+        let admin = ensemble.admin_address(index);
         replace(
             &format!("10.0.0.1{}:2183 check port 8080", index + 1),
             &format!("{port} check port {}", admin.port()),

@@ -18,15 +18,16 @@ use crate::jobs::LIMIT;
 /// Starts a relay to the server. `edit` gets each request with its opcode, and returns whether to forward it.
 fn relay(scripts: &Scripts, edit: impl Fn(i32, &mut [u8]) -> bool + Send + Sync + 'static) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-    let (address, target, edit) = (
-        listener.local_addr().expect("it is bound"),
-        scripts.server.address(),
-        Arc::new(edit),
-    );
+    let address = listener.local_addr().expect("it is bound");
+    let target = scripts.server.address();
+    let edit = Arc::new(edit);
     thread::spawn(move || -> io::Result<()> {
         loop {
-            let (mut client, mut server, edit) = (listener.accept()?.0, TcpStream::connect(target)?, Arc::clone(&edit));
-            let (mut replies, mut to_client) = (server.try_clone()?, client.try_clone()?);
+            let mut client = listener.accept()?.0;
+            let mut server = TcpStream::connect(target)?;
+            let edit = Arc::clone(&edit);
+            let mut replies = server.try_clone()?;
+            let mut to_client = client.try_clone()?;
             thread::spawn(move || {
                 (
                     io::copy(&mut replies, &mut to_client),
@@ -74,7 +75,8 @@ fn a_reader_catches_up_with_the_leader_before_it_times_out() {
     let scripts = Scripts::new();
     let topic = ("topic subscribe /t --count 1", "/t/messages/msg-0000000000");
     for (words, path) in [topic, ("queue pop /q", "/q/entries/entry-100-0000000000")] {
-        let (server, once) = (scripts.server.address(), Once::new());
+        let server = scripts.server.address();
+        let once = Once::new();
         let address = relay(&scripts, move |opcode, _| {
             if opcode == SYNC {
                 once.call_once(|| drop(Session::open(server).create(path, b"late", 0).unwrap()));

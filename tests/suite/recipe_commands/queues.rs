@@ -30,10 +30,12 @@ impl Meter {
             received: Arc::default(),
             connections: Arc::default(),
         };
-        let (received, connections) = (Arc::clone(&meter.received), Arc::clone(&meter.connections));
+        let received = Arc::clone(&meter.received);
+        let connections = Arc::clone(&meter.connections);
         thread::spawn(move || -> io::Result<()> {
             loop {
-                let (client, server) = (listener.accept()?.0, TcpStream::connect(target)?);
+                let client = listener.accept()?.0;
+                let server = TcpStream::connect(target)?;
                 connections.lock().expect("no thread panics").push(client.try_clone()?);
                 forward(client.try_clone()?, server.try_clone()?, Arc::default());
                 forward(server, client, Arc::clone(&received));
@@ -84,7 +86,8 @@ fn a_worker_lists_a_long_queue_once_and_still_takes_urgent_items_first() {
     let meter = Meter::start(scripts.server.address());
     let _worker = start_worker(&scripts, &meter);
     scripts.wait_for_text("worker.out", "<1>");
-    let (first_item_len, mut current) = (meter.received(), "1".to_owned());
+    let first_item_len = meter.received();
+    let mut current = "1".to_owned();
     assert!(first_item_len > ITEMS * "entry-100-0000000000".len());
     // Another consumer takes item 2.
     assert_eq!(scripts.stdout("$RK queue pop /q"), "2\n");
@@ -114,9 +117,9 @@ fn a_worker_finds_the_items_that_were_pushed_while_it_was_disconnected() {
     scripts.wait_for_text("worker.out", "<a>");
     // The meter forwards no new connection while the list is locked.
     let connections = meter.connections.lock().unwrap();
-    connections
-        .iter()
-        .for_each(|connection| drop(connection.shutdown(Shutdown::Both)));
+    for connection in connections.iter() {
+        drop(connection.shutdown(Shutdown::Both));
+    }
     scripts.stdout("$RK queue push /q b --priority 1");
     drop(connections);
     scripts.stdout("touch a.done b.done");

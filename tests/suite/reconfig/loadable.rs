@@ -184,7 +184,8 @@ fn random_line(random: &mut Random, sid: u64) -> String {
 
 /// Returns the lines for some servers, and in a whole list sometimes groups and weights.
 fn random_lines(random: &mut Random, is_whole: bool) -> String {
-    let (mut lines, mut groups) = (Vec::new(), [Vec::new(), Vec::new()]);
+    let mut lines = Vec::new();
+    let mut groups = [Vec::new(), Vec::new()];
     let has_groups = is_whole && random.chance(50);
     for sid in 1..=SERVERS {
         if random.chance(if is_whole { 80 } else { 25 }) {
@@ -207,7 +208,8 @@ fn random_lines(random: &mut Random, is_whole: bool) -> String {
 
 /// Saves `list` as member `sid` does, and checks that its configuration then has that list.
 fn save_and_load(dir: &Path, sid: Sid, list: &EnsembleConfig) {
-    let (file, text) = (dir.join("zoo.cfg"), list.to_text());
+    let file = dir.join("zoo.cfg");
+    let text = list.to_text();
     fs::write(dir.join("myid"), sid.to_u64().to_string()).expect("it is ours");
     let is_listed = list.member(sid).is_some_and(|member| member.client.is_some());
     let client = if is_listed {
@@ -229,10 +231,8 @@ fn every_accepted_change_loads_again() {
     let mut accepted = 0;
     for seed in 0..40 {
         // Each save syncs four times, which takes no time in memory.
-        let (mut random, dir) = (
-            Random::new(seed),
-            tempfile::tempdir_in("/dev/shm").expect("there is room"),
-        );
+        let mut random = Random::new(seed);
+        let dir = tempfile::tempdir_in("/dev/shm").expect("there is room");
         let is_standalone_enabled = random.chance(50);
         let settings =
             format!("initLimit=5\nsyncLimit=2\nreconfigEnabled=true\nstandaloneEnabled={is_standalone_enabled}");
@@ -241,7 +241,8 @@ fn every_accepted_change_loads_again() {
         let mut list = EnsembleConfig::parse("server.1=h1:1:2\nserver.2=h2:1:2").expect("it is valid");
         for version in 1..100 {
             let is_whole = random.chance(50);
-            let (lines, leaving) = (random_lines(&mut random, is_whole), random.below(9).to_string());
+            let lines = random_lines(&mut random, is_whole);
+            let leaving = random.below(9).to_string();
             let change = MembershipChange {
                 joining: Some(&lines),
                 leaving: Some(&leaving),
@@ -261,7 +262,8 @@ fn every_accepted_change_loads_again() {
 
 #[test]
 fn every_list_that_starts_is_accepted_as_a_change() {
-    let (current, mut started) = (EnsembleConfig::parse("").expect("it is valid"), 0);
+    let current = EnsembleConfig::parse("").expect("it is valid");
+    let mut started = 0;
     for seed in 0..600 {
         let lines = random_lines(&mut Random::new(seed), true).replace(',', "\n");
         let load = |own_port| {

@@ -68,9 +68,15 @@ fn grown(stale: Stale) -> Ensemble {
             fs::create_dir(ensemble.member(index).config_path().with_extension("cfg.tmp")).expect("it is ours");
         }
     }
-    (0..3).for_each(|index| ensemble.spawn(index));
-    (0..3).for_each(|index| ensemble.wait_until_serving(index));
-    (3..5).for_each(|index| ensemble.restart(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    for index in 0..3 {
+        ensemble.wait_until_serving(index);
+    }
+    for index in 3..5 {
+        ensemble.restart(index);
+    }
     let joining = format!("{},{}", ensemble.line(3), ensemble.line(4));
     ensemble
         .session(0)
@@ -87,7 +93,9 @@ fn grown(stale: Stale) -> Ensemble {
 }
 
 fn kill_all(ensemble: &mut Ensemble) {
-    (0..ensemble.size()).for_each(|index| ensemble.kill(index));
+    for index in 0..ensemble.size() {
+        ensemble.kill(index);
+    }
 }
 
 /// Starts members with their first zoo.cfg.
@@ -105,16 +113,21 @@ fn spawn(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
 /// Starts members with their first zoo.cfg, and waits until they serve.
 fn restart(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
     spawn(ensemble, stale, members);
-    members.iter().for_each(|index| ensemble.wait_until_serving(*index));
+    for index in members.iter() {
+        ensemble.wait_until_serving(*index);
+    }
 }
 
 /// Lets the leader and one more of the first three log the removal of the new members, which cannot commit. Kills all
 /// members, and returns those two and the other three.
 fn log_a_removal_on_a_minority(ensemble: &mut Ensemble) -> ([usize; 2], [usize; 3]) {
     let leader = ensemble.wait_for_leader();
-    let (minority, majority) = ([leader, (leader + 1) % 3], [(leader + 2) % 3, 3, 4]);
+    let minority = [leader, (leader + 1) % 3];
+    let majority = [(leader + 2) % 3, 3, 4];
     let mut session = ensemble.session(leader);
-    majority.into_iter().for_each(|index| ensemble.stop(index));
+    for index in majority {
+        ensemble.stop(index);
+    }
     session.send(opcode::RECONFIG, &change(None, Some("4,5"), None));
     let end = format!("{}:participant\nversion=", ensemble.election_address(2).port());
     for index in minority {

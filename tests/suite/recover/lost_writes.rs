@@ -42,7 +42,9 @@ fn pairs<const COUNT: usize>(address: SocketAddr) -> [Pair; COUNT] {
         holder: open(),
         bystander: open(),
     });
-    pairs.iter_mut().for_each(|pair| pair.bystander.sync());
+    for pair in pairs.iter_mut() {
+        pair.bystander.sync();
+    }
     pairs
 }
 
@@ -64,7 +66,8 @@ impl Pair {
     }
 
     fn assert_only_the_holder_expires(&self, address: SocketAddr) {
-        let (lost, kept) = (self.holder.resume_handshake(), self.bystander.resume_handshake());
+        let lost = self.holder.resume_handshake();
+        let kept = self.bystander.resume_handshake();
         let wrong_password = Handshake {
             last_zxid_seen: lost.last_zxid_seen,
             password: Some(vec![1; 16]),
@@ -101,9 +104,15 @@ fn wait_for_snapshot(server: &Server) {
 
 /// Lets the holders take their locks through `address`, and then wipes members 1 and 2.
 fn lose_majority(ensemble: &mut Ensemble, pairs: &mut [Pair], address: SocketAddr) {
-    pairs.iter_mut().for_each(|pair| pair.lock(address));
-    [1, 2].into_iter().for_each(|index| ensemble.kill(index));
-    [1, 2].into_iter().for_each(|index| ensemble.wipe(index));
+    for pair in pairs.iter_mut() {
+        pair.lock(address);
+    }
+    for index in [1, 2] {
+        ensemble.kill(index);
+    }
+    for index in [1, 2] {
+        ensemble.wipe(index);
+    }
 }
 
 #[test]
@@ -114,27 +123,33 @@ fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost
     let address = ensemble.address(1);
     lose_majority(&mut ensemble, &mut pairs, address);
     recover(&ensemble, 0, &["--yes"]).expect_success("recover");
-    (0..3).for_each(|index| spawn_until_looking(&mut ensemble, index));
+    for index in 0..3 {
+        spawn_until_looking(&mut ensemble, index);
+    }
     ensemble.wait_for_agreement();
     // The first client arrives before the first write of the new ensemble.
-    (0..3)
-        .rev()
-        .for_each(|index| pairs[index].assert_only_the_holder_expires(ensemble.address(index)));
+    for index in (0..3).rev() {
+        pairs[index].assert_only_the_holder_expires(ensemble.address(index));
+    }
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
     pairs[3].assert_only_the_holder_expires(proxy.address());
     drop(proxy);
 
     // Two members restart from their own snapshots, and the survivor gets one of theirs.
-    [1, 2]
-        .into_iter()
-        .for_each(|index| wait_for_snapshot(ensemble.member(index)));
-    (0..3).for_each(|index| ensemble.kill(index));
+    for index in [1, 2] {
+        wait_for_snapshot(ensemble.member(index));
+    }
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
     ensemble.wipe(0);
-    [1, 2, 0]
-        .into_iter()
-        .for_each(|index| spawn_until_looking(&mut ensemble, index));
+    for index in [1, 2, 0] {
+        spawn_until_looking(&mut ensemble, index);
+    }
     ensemble.wait_for_agreement();
-    (0..3).for_each(|index| pairs[4 + index].assert_only_the_holder_expires(ensemble.address(index)));
+    for index in 0..3 {
+        pairs[4 + index].assert_only_the_holder_expires(ensemble.address(index));
+    }
 }
 
 #[test]
@@ -170,15 +185,26 @@ fn restore_to(data_dir: &Path, config: &Path, backups: &Path) {
 
 #[test]
 fn a_restored_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
-    let (mut ensemble, backups) = (start(3, settings().admin_port()), TempDir::new().unwrap());
+    let mut ensemble = start(3, settings().admin_port());
+    let backups = TempDir::new().unwrap();
     let mut pairs = pairs::<3>(ensemble.address(0));
     backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
-    pairs.iter_mut().for_each(|pair| pair.lock(ensemble.address(0)));
-    (0..3).for_each(|index| ensemble.kill(index));
-    (0..3).for_each(|index| restore(ensemble.member(index), &backups));
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for pair in pairs.iter_mut() {
+        pair.lock(ensemble.address(0));
+    }
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    for index in 0..3 {
+        restore(ensemble.member(index), &backups);
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_for_agreement();
-    (0..3).for_each(|index| pairs[index].assert_only_the_holder_expires(ensemble.address(index)));
+    for index in 0..3 {
+        pairs[index].assert_only_the_holder_expires(ensemble.address(index));
+    }
 }
 
 /// Takes a lock that is free, and returns its holder and its fencing token.
@@ -220,21 +246,25 @@ fn a_second_restore_of_an_ensemble_ends_the_locks_of_the_first() {
     let mut ensemble = start(3, settings().admin_port());
     let address = ensemble.address(0);
     for _ in 0..2 {
-        let (session, backups) = (
-            resume(address, &Handshake::default()).resume_handshake(),
-            TempDir::new().unwrap(),
-        );
+        let session = resume(address, &Handshake::default()).resume_handshake();
+        let backups = TempDir::new().unwrap();
         backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
         let mut restore_all = || {
-            (0..3).for_each(|index| ensemble.kill(index));
+            for index in 0..3 {
+                ensemble.kill(index);
+            }
             thread::scope(|scope| {
                 for index in 0..3 {
-                    let (server, backups) = (ensemble.member(index), backups.path());
-                    let (data_dir, config) = (server.data_dir(), server.config_path());
+                    let server = ensemble.member(index);
+                    let backups = backups.path();
+                    let data_dir = server.data_dir();
+                    let config = server.config_path();
                     scope.spawn(move || restore_to(&data_dir, &config, backups));
                 }
             });
-            (0..3).for_each(|index| ensemble.spawn(index));
+            for index in 0..3 {
+                ensemble.spawn(index);
+            }
             ensemble.wait_for_agreement();
         };
         restore_all();
@@ -248,10 +278,8 @@ fn a_second_restore_of_a_server_ends_the_locks_of_the_first() {
     let mut server = crate::start(server::Settings::new().admin_port(admin));
     let address = server.address();
     for _ in 0..2 {
-        let (session, backups) = (
-            resume(address, &Handshake::default()).resume_handshake(),
-            TempDir::new().unwrap(),
-        );
+        let session = resume(address, &Handshake::default()).resume_handshake();
+        let backups = TempDir::new().unwrap();
         backup(admin, backups.path()).expect_success("backup");
         let mut restore_server = || {
             server.kill();
@@ -266,7 +294,8 @@ fn a_second_restore_of_a_server_ends_the_locks_of_the_first() {
 /// The restore of one timeline ignored the zxids of the others.
 #[test]
 fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup() {
-    let (admin, backups) = (free_address(), TempDir::new().unwrap());
+    let admin = free_address();
+    let backups = TempDir::new().unwrap();
     let mut server = crate::start(server::Settings::new().admin_port(admin));
     let address = server.address();
     let session = resume(address, &Handshake::default()).resume_handshake();
@@ -293,8 +322,11 @@ fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup(
 /// The timeline of the first restore spans the later zxid, so the backup denied that it existed.
 #[test]
 fn a_restore_to_the_wrong_zxid_can_be_corrected() {
-    let (mut ensemble, backups) = (start(3, settings().admin_port()), TempDir::new().unwrap());
-    let (address, admin, backups) = (ensemble.address(0), ensemble.admin_address(0), backups.path());
+    let mut ensemble = start(3, settings().admin_port());
+    let backups = TempDir::new().unwrap();
+    let address = ensemble.address(0);
+    let admin = ensemble.admin_address(0);
+    let backups = backups.path();
     let has = |path: &str| cli_on_backup(backups, &format!("ls {path}")).status.success();
     let mut session = resume(address, &Handshake::default());
     backup(admin, backups).expect_success("backup");
@@ -304,13 +336,17 @@ fn a_restore_to_the_wrong_zxid_can_be_corrected() {
     });
     backup(admin, backups).expect_success("backup");
 
-    (0..3).for_each(|index| ensemble.kill(index));
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
     for server in (0..3).map(|index| ensemble.member(index)) {
         fs::remove_dir_all(server.data_dir().join("version-2")).expect("the directory is ours");
         let words = ["restore", "--at", &wrong, &backups.display().to_string()];
         ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
     }
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_for_agreement();
     let following = Following::start(admin, backups);
     until("a new timeline begins with the restored state", || {
@@ -338,7 +374,9 @@ fn the_recovery_of_a_second_survivor_ends_the_locks_of_the_first() {
     let session = resume(address, &Handshake::default()).resume_handshake();
     ensemble.check_equal();
     let mut recover_on = |survivor| {
-        (0..3).for_each(|index| ensemble.kill(index));
+        for index in 0..3 {
+            ensemble.kill(index);
+        }
         ensemble.wipe(0);
         recover(&ensemble, survivor, &["--yes"]).expect_success("recover");
         spawn_until_looking(&mut ensemble, survivor);
@@ -351,13 +389,20 @@ fn the_recovery_of_a_second_survivor_ends_the_locks_of_the_first() {
 /// The proxy refused the restored members until it was restarted.
 #[test]
 fn a_proxy_follows_its_addresses_to_the_restored_ensemble() {
-    let (mut ensemble, backups) = (start(3, settings().admin_port()), TempDir::new().unwrap());
+    let mut ensemble = start(3, settings().admin_port());
+    let backups = TempDir::new().unwrap();
     let proxy = Proxy::start(binary(), &ensemble.addresses(), &["--threads=2"]);
     backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
-    (0..3).for_each(|index| ensemble.kill(index));
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
     proxy.wait_for("the outage", |proxy| proxy.sum("member_status", "in_step") == 0);
-    (0..2).for_each(|index| restore(ensemble.member(index), &backups));
-    (0..2).for_each(|index| ensemble.spawn(index));
+    for index in 0..2 {
+        restore(ensemble.member(index), &backups);
+    }
+    for index in 0..2 {
+        ensemble.spawn(index);
+    }
     proxy.wait_until_ready();
     assert!(
         resume(proxy.address(), &Handshake::default())
@@ -386,13 +431,23 @@ fn damage_and_repair(server: &Server) {
 fn a_repaired_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
     let mut ensemble = start(3, settings());
     let mut pairs = pairs::<3>(ensemble.address(0));
-    pairs.iter_mut().for_each(|pair| pair.lock(ensemble.address(0)));
+    for pair in pairs.iter_mut() {
+        pair.lock(ensemble.address(0));
+    }
     ensemble.check_equal();
-    (0..3).for_each(|index| ensemble.terminate(index));
-    (0..3).for_each(|index| damage_and_repair(ensemble.member(index)));
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
+    for index in 0..3 {
+        damage_and_repair(ensemble.member(index));
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     ensemble.wait_for_agreement();
-    (0..3).for_each(|index| pairs[index].assert_only_the_holder_expires(ensemble.address(index)));
+    for index in 0..3 {
+        pairs[index].assert_only_the_holder_expires(ensemble.address(index));
+    }
 }
 
 /// Checks a standalone server after `lose`, and after a restart from a snapshot. `lose` gets the server, its admin address,
@@ -403,7 +458,9 @@ fn check_standalone(lose: impl FnOnce(&mut Server, SocketAddr, &mut dyn FnMut())
     let address = server.address();
     let mut pairs = pairs::<2>(address);
     lose(&mut server, admin, &mut || {
-        pairs.iter_mut().for_each(|pair| pair.lock(address))
+        for pair in pairs.iter_mut() {
+            pair.lock(address);
+        }
     });
     pairs[0].assert_only_the_holder_expires(address);
     server.kill();

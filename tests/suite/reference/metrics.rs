@@ -81,7 +81,8 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
     session
         .create("/zookeeper/quota/shop/zookeeper_limits", b"count=5,bytes=-1", 0)
         .expect("a fresh ensemble");
-    let (mut in_mntr, mut exported) = (BTreeSet::new(), BTreeSet::new());
+    let mut in_mntr = BTreeSet::new();
+    let mut exported = BTreeSet::new();
     for index in 0..ensemble.size() {
         let mntr = ensemble.wait_for("mntr", |ensemble| {
             ask(ensemble.address(index), "mntr")

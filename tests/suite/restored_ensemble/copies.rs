@@ -189,7 +189,8 @@ fn a_log_that_ends_before_the_snapshot_is_accepted_in_a_copy_only() {
         for _ in 0..50 {
             session.set("/before", &[2; 50_000], -1).expect("it serves");
         }
-        let (mut copy, old_log) = (original.copy(), original.server.directory().join("old log"));
+        let mut copy = original.copy();
+        let old_log = original.server.directory().join("old log");
         let log = original.log_dir.join(BASE).join("log");
         copy_files(&log, &old_log);
         original.put("/after");
@@ -256,8 +257,11 @@ fn a_copy_of_a_member_becomes_a_new_ensemble_with_detach() {
 #[test]
 fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     let mut ensemble = reconfigurable(&ours());
-    let (data, dir) = (ensemble.member(0).data_dir(), ensemble.member(0).directory().to_owned());
-    let (log, early_log, moved) = (data.join(BASE).join("log"), dir.join("early log"), dir.join("moved"));
+    let data = ensemble.member(0).data_dir();
+    let dir = ensemble.member(0).directory().to_owned();
+    let log = data.join(BASE).join("log");
+    let early_log = dir.join("early log");
+    let moved = dir.join("moved");
     // With a later `identity`, the member would notice the shorter log and heal.
     let identity = data.join(BASE).join("identity");
     let early_identity = fs::read(&identity).expect("it is ours");
@@ -275,14 +279,18 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     ensemble.kill(2);
     ensemble.wait_for_leader();
     ensemble.session(0).create("/acknowledged", b"", 0).expect("it serves");
-    (0..2).for_each(|index| ensemble.kill(index));
+    for index in 0..2 {
+        ensemble.kill(index);
+    }
     fs::rename(&data, &moved).expect("it is ours");
     copy_files(&moved, &data);
     fs::remove_dir_all(&log).expect("it is ours");
     fs::rename(&early_log, &log).expect("it is ours");
     fs::write(&identity, early_identity).expect("it is ours");
 
-    [0, 2].into_iter().for_each(|index| ensemble.spawn(index));
+    for index in [0, 2] {
+        ensemble.spawn(index);
+    }
     expect_exit(&mut ensemble, 0, "may lack writes that the member has acknowledged", 1);
     let message = ensemble.member(0).log_tail(1);
     assert!(
@@ -301,7 +309,9 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     assert!(copy.has("/before"));
 
     remove_data(ensemble.member(0));
-    (0..2).for_each(|index| ensemble.spawn(index));
+    for index in 0..2 {
+        ensemble.spawn(index);
+    }
     assert!((0..3).all(|index| has(&ensemble, index, "/acknowledged")));
 }
 
@@ -311,10 +321,8 @@ fn a_moved_member_starts_while_another_server_runs_at_its_old_path() {
     let mut ensemble = Ensemble::start(&ours(), settings());
     ensemble.session(0).create("/before", b"", 0).expect("it serves");
     ensemble.kill(0);
-    let (old, new) = (
-        ensemble.member(0).data_dir(),
-        ensemble.member(0).directory().join("moved"),
-    );
+    let old = ensemble.member(0).data_dir();
+    let new = ensemble.member(0).directory().join("moved");
     fs::rename(&old, &new).expect("it is ours");
     let _other = crate::start(Settings::new().line("dataDir", old.display()));
     ensemble.change_settings(0, |settings| settings.line("dataDir", new.display()));
@@ -325,10 +333,8 @@ fn a_moved_member_starts_while_another_server_runs_at_its_old_path() {
 #[test]
 fn a_copy_of_a_running_member_is_refused_even_if_that_has_a_new_log() {
     let mut ensemble = Ensemble::start(&ours(), settings());
-    let (data, copy) = (
-        ensemble.member(0).data_dir(),
-        ensemble.member(0).directory().join("copy"),
-    );
+    let data = ensemble.member(0).data_dir();
+    let copy = ensemble.member(0).directory().join("copy");
     ensemble.session(0).create("/before", b"", 0).expect("it serves");
     copy_files(&data, &copy);
     let config = fs::read_to_string(ensemble.member(0).config_path()).expect("it is ours");

@@ -14,8 +14,12 @@ const ELECTIONS_MAX: usize = 5;
 /// Restores all members, and writes `/restored` on the first two. The third has not started.
 fn running_without_the_third() -> Ensemble {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
-    (0..3).for_each(|index| restore(ensemble.member(index), backup.path()));
-    (0..2).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in 0..2 {
+        ensemble.spawn(index);
+    }
     ensemble.session(0).create("/restored", b"", 0).expect("it serves");
     ensemble
 }
@@ -57,9 +61,13 @@ fn a_late_member_does_not_complete_a_quorum_and_the_log_has_the_next_step() {
 #[test]
 fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
     let (mut ensemble, backup) = stopped_with_backup(&[under_test(), under_test(), Kind::ZooKeeper395]);
-    (0..2).for_each(|index| restore(ensemble.member(index), backup.path()));
+    for index in 0..2 {
+        restore(ensemble.member(index), backup.path());
+    }
     ensemble.wipe(2);
-    [0, 2].into_iter().for_each(|index| ensemble.spawn(index));
+    for index in [0, 2] {
+        ensemble.spawn(index);
+    }
     ensemble.session(0).create("/restored", b"", 0).expect("it serves");
     // The higher server id wins an election, unless the end of a session has reached only the other member.
     for _ in 0..ELECTIONS_MAX {

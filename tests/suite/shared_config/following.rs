@@ -72,10 +72,8 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
         }
         let writer = block_on(Client::connect(Config::new(&place.server.connect_string()).unwrap())).unwrap();
         writer.set_default_acl(vec![Acl::new(perms::WRITE, "world", "anyone")]);
-        let (path, change) = (
-            format!("{root}/db/b"),
-            writer.transaction().set_data(&format!("{root}/a"), b"2", None),
-        );
+        let path = format!("{root}/db/b");
+        let change = writer.transaction().set_data(&format!("{root}/a"), b"2", None);
         let change = if is_new {
             change.create(&path, b"2", CreateMode::Persistent)
         } else {

@@ -81,7 +81,8 @@ fn dependencies(folder: &str) -> Vec<String> {
 
 /// Returns everything that can be reached from `start`, including itself.
 fn reachable(start: &str, next: impl Fn(&str) -> Vec<String>) -> BTreeSet<String> {
-    let (mut found, mut pending) = (BTreeSet::new(), vec![start.to_owned()]);
+    let mut found = BTreeSet::new();
+    let mut pending = vec![start.to_owned()];
     while let Some(name) = pending.pop() {
         if found.insert(name.clone()) {
             pending.extend(next(&name));

@@ -170,9 +170,9 @@ fn in_cycles(mut arrows: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     loop {
         let left: BTreeSet<String> = arrows.keys().cloned().collect();
         let aims: BTreeSet<String> = arrows.values().flatten().cloned().collect();
-        arrows
-            .values_mut()
-            .for_each(|others| others.retain(|other| left.contains(other)));
+        for others in arrows.values_mut() {
+            others.retain(|other| left.contains(other));
+        }
         arrows.retain(|path, others| !others.is_empty() && aims.contains(path));
         if arrows.len() == left.len() {
             break;

@@ -23,7 +23,9 @@ fn types_have_few_fields_and_few_files() {
     let structs = Regex::new(r"(?m)^(?:pub\S* )?struct (\w+).*\{\n((?: .*\n|\n)*)\}").unwrap();
     let fields = Regex::new(r"(?m)^    (?:pub\S* )?\w+:").unwrap();
     let impls = Regex::new(r"(?m)^impl(?:<.*?>)? (?:.* for )?(?:\w+::)*(\w+)").unwrap();
-    let (mut problems, mut files, mut field_count) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new(), 0);
+    let mut problems = Vec::new();
+    let mut files = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut field_count = 0;
     for (path, text) in server_sources().filter(|(path, _)| !path.ends_with("aliases.rs")) {
         for found in structs.captures_iter(&text) {
             let count = fields.find_iter(&found[2]).count();

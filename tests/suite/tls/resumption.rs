@@ -146,7 +146,8 @@ fn check_ports(authority: &Authority, clock: &Clock, ports: &[(&str, SocketAddr)
 
 #[test]
 fn no_port_of_a_member_resumes_with_an_expired_certificate() {
-    let (authority, secure) = (authority(), free_address());
+    let authority = authority();
+    let secure = free_address();
     let clock = Clock::new(&authority);
     let lines = member_lines(&authority)
         .into_iter()
@@ -171,7 +172,9 @@ fn no_port_of_a_member_resumes_with_an_expired_certificate() {
             .into_iter()
             .fold(settings, |settings, (key, value)| settings.environment(key, value))
     });
-    (0..2).for_each(|index| ensemble.spawn(index));
+    for index in 0..2 {
+        ensemble.spawn(index);
+    }
     assert_eq!(ensemble.wait_for_leader(), 1, "only a leader needs its quorum port");
     let ports = [
         ("client", secure),
@@ -184,8 +187,10 @@ fn no_port_of_a_member_resumes_with_an_expired_certificate() {
 
 #[test]
 fn the_proxy_does_not_resume_with_an_expired_client_certificate() {
-    let (authority, front) = (authority(), free_address());
-    let (clock, server) = (Clock::new(&authority), start(support::server::Settings::new()));
+    let authority = authority();
+    let front = free_address();
+    let clock = Clock::new(&authority);
+    let server = start(support::server::Settings::new());
     let secure = format!("--secure-listen {front} --secure-key server.pem --secure-trust ca.pem");
     let proxy = clock.proxy(&authority, &format!("--server {} {secure}", server.address()));
     proxy.wait_until_ready();

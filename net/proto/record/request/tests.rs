@@ -20,7 +20,8 @@ fn create(path: &str) -> CreateRequest<'_> {
 
 /// Returns one request of each type, plus variants in which null has a meaning.
 fn samples() -> Vec<Request<'static>> {
-    let (path, watch) = (text("/a"), true);
+    let path = text("/a");
+    let watch = true;
     let watches = || Some(vec![Some(text("/a")), None]);
     let none = || Some(vec![]);
     vec![

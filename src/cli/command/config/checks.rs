@@ -69,7 +69,8 @@ pub fn insert(source: &str, template: &Stmt<'_>) -> Checked {
     walk.statement(template);
     // The sort is stable, so the end of an inner expression stays before the end of an outer one.
     walk.edits.sort_by_key(|(range, _)| range.start);
-    let (mut checked, mut copied) = (String::new(), 0);
+    let mut checked = String::new();
+    let mut copied = 0;
     for (range, text) in walk.edits {
         write!(checked, "{}{text}", &source[copied..range.start]).expect("writing to a String cannot fail");
         copied = range.end;
@@ -108,9 +109,9 @@ impl Walk<'_> {
                 self.body(branch.true_body.iter().chain(&branch.false_body));
             }
             Stmt::WithBlock(with) => {
-                with.assignments
-                    .iter()
-                    .for_each(|(target, value)| self.assignment(target, value));
+                for (target, value) in with.assignments.iter() {
+                    self.assignment(target, value);
+                }
                 self.body(&with.body);
             }
             Stmt::Set(set) => self.assignment(&set.target, &set.expr),
@@ -136,7 +137,9 @@ impl Walk<'_> {
     }
 
     fn body<'s>(&mut self, statements: impl IntoIterator<Item = &'s Stmt<'s>>) {
-        statements.into_iter().for_each(|statement| self.statement(statement));
+        for statement in statements {
+            self.statement(statement);
+        }
     }
 
     fn declaration(&mut self, declaration: &Macro<'_>) {
@@ -251,9 +254,9 @@ impl Walk<'_> {
     }
 
     fn expressions<'e>(&mut self, expressions: impl IntoIterator<Item = &'e Expr<'e>>, presence: Presence) {
-        expressions
-            .into_iter()
-            .for_each(|expression| self.expression(expression, presence));
+        for expression in expressions {
+            self.expression(expression, presence);
+        }
     }
 
     fn arguments(&mut self, arguments: &[CallArg<'_>], presence: Presence) {

@@ -58,7 +58,8 @@ impl<'a> Reload<'a> {
         let is_marked_here = File::create_new(&self.marker).is_ok();
         let changed = change();
         if changed.is_ok() {
-            (self.failures, self.due) = (0, Some(Millis::default()));
+            self.failures = 0;
+            self.due = Some(Millis::default());
         } else if is_marked_here {
             self.unmark();
         }
@@ -101,7 +102,8 @@ impl<'a> Reload<'a> {
         if self.due.take_if(|due| *due <= job.client.now()).is_none() {
             return Ok(());
         }
-        let (name, limit) = (format!("{:?}", self.command[0]), ("--reload-timeout", self.timeout));
+        let name = format!("{:?}", self.command[0]);
+        let limit = ("--reload-timeout", self.timeout);
         let code = job
             .command_within(self.command, CommandInput::default(), &name, limit)
             .await?;

@@ -167,7 +167,8 @@ impl Render {
             let _ = lookup_sender.unbounded_send((path.to_owned(), answer));
             future::block_on(answered).unwrap_or_else(|canceled| Err(canceled.to_string()))
         };
-        let (path, (finish, finished)) = (self.template.clone(), oneshot::channel());
+        let path = self.template.clone();
+        let (finish, finished) = oneshot::channel();
         let thread = thread::Builder::new()
             .name("template".to_owned())
             .stack_size(template::STACK_LEN);

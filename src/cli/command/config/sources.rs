@@ -42,7 +42,8 @@ impl Sources {
         if self.roots.len() > 1 {
             self.align_roots().await?;
         }
-        let (mut settings, mut missing) = (RawSettings::new(), Vec::new());
+        let mut settings = RawSettings::new();
+        let mut missing = Vec::new();
         for (path, cache) in &self.roots {
             let snapshot = cache.snapshot();
             settings.extend(from_snapshot(&snapshot)?);

@@ -167,7 +167,8 @@ fn check_reachable(settings: &RawSettings, key: &str, line: usize) -> Result<(),
 
 /// Rejects the constructs that the parser would recurse over without a limit. It leaves syntax errors to the parser.
 fn check_depth(source: &str, syntax: &SyntaxConfig) -> Result<(), Error> {
-    let (mut tokens, mut branches) = (0, 0);
+    let mut tokens = 0;
+    let mut branches = 0;
     for (token, span) in tokenize(source, false, syntax.clone()).map_while(Result::ok) {
         tokens = if matches!(token, Token::VariableStart | Token::BlockStart) {
             0

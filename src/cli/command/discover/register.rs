@@ -97,7 +97,8 @@ async fn register(
     wish: &Register,
     payload: Value,
 ) -> Result<u8, CommandError> {
-    let (name, session) = (wish.path.rsplit_once('/').map_or("", |(_, name)| name), job.client);
+    let name = wish.path.rsplit_once('/').map_or("", |(_, name)| name);
+    let session = job.client;
     let id = wish
         .id
         .clone()

@@ -54,7 +54,8 @@ pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i3
 }
 
 fn run_in_group(script: &str, limit: Duration) -> io::Result<Option<i32>> {
-    let (begun, mut command) = (Instant::now(), Command::new("sh"));
+    let begun = Instant::now();
+    let mut command = Command::new("sh");
     without_credentials(&mut command)
         .args(["-c", script])
         .stdin(Stdio::null())

@@ -33,9 +33,12 @@ impl Process {
         // The name may contain any character, including parentheses.
         let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
         let mut numbers = fields.split(' ').skip(1).map(|field| field.parse::<i32>().ok());
-        let (parent, group, terminal) = (numbers.next()??, numbers.next()??, numbers.nth(1)??);
+        let parent = numbers.next()??;
+        let group = numbers.next()??;
+        let terminal = numbers.nth(1)??;
         // A process that is being removed has the group -1.
-        let (parent, group) = (Pid::from_raw(parent.max(0)), Pid::from_raw(group.max(0)));
+        let parent = Pid::from_raw(parent.max(0));
+        let group = Pid::from_raw(group.max(0));
         Some(Process {
             pid,
             name: name.to_owned(),

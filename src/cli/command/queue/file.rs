@@ -71,14 +71,12 @@ impl Lines {
                 .map(|line| line.len() + path.len() + ITEM_OVERHEAD)
                 .sum::<usize>()
         };
-        let (mut lines, mut len) = (
-            Lines {
-                count: 0,
-                all: Some(Vec::new()),
-                largest: Vec::new(),
-            },
-            0,
-        );
+        let mut lines = Lines {
+            count: 0,
+            all: Some(Vec::new()),
+            largest: Vec::new(),
+        };
+        let mut len = 0;
         for batch in Batches::new(file, BATCH_LEN_MAX) {
             let batch = batch?;
             lines.count += batch.len();

@@ -237,10 +237,8 @@ fn member_authentication_comes_from_the_login_file() {
             .load(&[&define])
             .map(|loaded| loaded.config.membership.unwrap().login)
     };
-    let (server, learner) = (
-        "QuorumServer { a.B required user_me=\"x\"; };",
-        "QuorumLearner { a.B required username=\"me\" password=\"x\"; };",
-    );
+    let server = "QuorumServer { a.B required user_me=\"x\"; };";
+    let learner = "QuorumLearner { a.B required username=\"me\" password=\"x\"; };";
     let lines = "quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\nfips-mode=false\n";
     let login = with(&format!("{server}{learner}"), lines).unwrap().unwrap();
     let password = Secret::new("x");

@@ -58,7 +58,8 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
         block_on(store.remove_stale());
         append_synced(&store, [zxid(2, 2)]);
         disk.note(3);
-        let (mut images, mut adopted) = (0, 0);
+        let mut images = 0;
+        let mut adopted = 0;
         disk.images(|image| {
             images += 1;
             let found = start(&image.disk, is_one_disk);
@@ -103,7 +104,8 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
     disk.note(1);
     append_synced(&store, [zxid(2, 1)]);
     disk.note(2);
-    let (mut whole, mut cut) = (0, 0);
+    let mut whole = 0;
+    let mut cut = 0;
     disk.images(|image| {
         let found = start(&image.disk, false).sessions;
         let at = format!("{} operations, {}: {found:?}", image.ops, image.choice);

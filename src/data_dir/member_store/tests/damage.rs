@@ -40,7 +40,8 @@ fn state_on(disk: &MemDisk) -> Option<(Epochs, Zxid)> {
 #[test]
 fn an_unreadable_block_is_harmless_or_reported_as_damage() {
     let disk = filled_disk();
-    let (mut harmless, mut reported) = (0, 0);
+    let mut harmless = 0;
+    let mut reported = 0;
     for path in disk.paths() {
         for offset in (0..disk.bytes(&path).unwrap().len()).step_by(BLOCK) {
             let damaged = disk.copy();
@@ -69,7 +70,8 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
         .find(|path| path.ends_with(storage::segment::name(2)))
         .unwrap();
     disk.corrupt(&segment, |bytes| bytes[BLOCK + 100] ^= 1);
-    let (damaged, disk) = (disk.bytes(&segment), crash::recorded(&disk));
+    let damaged = disk.bytes(&segment);
+    let disk = crash::recorded(&disk);
     let (store, tree, _) = block_on(MemberStore::open_damaged(
         disk.clone(),
         paths(false),

@@ -65,9 +65,9 @@ impl Pool {
 
     /// Marks the members for which `is_fallback` holds. They are used only if they name the chosen ensemble.
     pub(crate) fn mark_fallbacks(&mut self, is_fallback: impl Fn(&str) -> bool) {
-        self.members
-            .iter_mut()
-            .for_each(|member| member.is_fallback = is_fallback(&member.name));
+        for member in self.members.iter_mut() {
+            member.is_fallback = is_fallback(&member.name);
+        }
     }
 
     /// Returns whether a new session must wait for the initial check. It is then woken at its end.
@@ -201,10 +201,8 @@ impl Member {
     }
 
     fn log_foreign(&self, chosen: Option<EnsembleId>) {
-        let (member, theirs) = (
-            &*self.name,
-            self.id().map_or_else(|| "none".to_owned(), |id| id.to_string()),
-        );
+        let member = &*self.name;
+        let theirs = self.id().map_or_else(|| "none".to_owned(), |id| id.to_string());
         match chosen {
             Some(ours) => tracing::error!(
                 member,

@@ -85,7 +85,8 @@ impl Pool {
     /// Returns whether the servers of this ensemble answer at enough addresses.
     fn has_taken_over(&self, id: EnsembleId) -> bool {
         let given = &self.succession.given;
-        let (mut servers, mut agreeing) = (BTreeSet::new(), 0);
+        let mut servers = BTreeSet::new();
+        let mut agreeing = 0;
         for member in self.listed().filter(|member| member.id() == Some(id)) {
             let Some(server) = member.check.answering_server() else {
                 continue;

@@ -158,7 +158,8 @@ pub(super) fn suitable(
     requests: &Requests,
     extensions: Extensions,
 ) -> impl Fn(&Member) -> bool + use<> {
-    let (needs_history, needs_address) = (needs_history(portable, requests), portable.has_client_address);
+    let needs_history = needs_history(portable, requests);
+    let needs_address = portable.has_client_address;
     move |member| {
         (member.replays || !needs_history)
             && (member.proxy_protocol_port.is_some() || !needs_address)

@@ -107,7 +107,9 @@ impl Session {
     }
 
     pub(super) fn on_attempt_closed(&mut self, cx: &mut Context<'_>) {
-        self.member.iter().for_each(|name| cx.pool.avoid(name, cx.now));
+        for name in self.member.iter() {
+            cx.pool.avoid(name, cx.now);
+        }
         self.attach_to_next_member(cx);
     }
 
@@ -122,10 +124,8 @@ impl Session {
         if let Some(reason) = self.obstacle(cx) {
             return self.close(reason, cx);
         }
-        let (is_suitable, preferred) = (
-            suitable(portable, &self.requests, self.extensions()),
-            attempt.preferred.take(),
-        );
+        let is_suitable = suitable(portable, &self.requests, self.extensions());
+        let preferred = attempt.preferred.take();
         let is_able = |member: &Member| is_suitable(member) && !attempt.unable.contains(&member.name);
         if !attempt.unable.is_empty() && !cx.pool.has_member(|member| member.is_in_step() && is_able(member)) {
             return self.close(CloseReason::NoHistory, cx);
@@ -142,7 +142,8 @@ impl Session {
                 && preferred.as_ref().is_none_or(|name| *name == member.name)
         };
         if let Some(target) = self.connect(&handshake, cx, is_allowed) {
-            (attempt.step, attempt.connected_at) = (Step::Attaching, cx.now);
+            attempt.step = Step::Attaching;
+            attempt.connected_at = cx.now;
             attempt.has_client_address = target.proxy_protocol_port.is_some();
             attempt.tried.push(target.name);
         } else {
@@ -167,16 +168,19 @@ impl Session {
         } else {
             self.step(&mut attempt.step, frame, cx)
         };
-        let (cause, has_client_address) = (attempt.cause, attempt.has_client_address);
+        let cause = attempt.cause;
+        let has_client_address = attempt.has_client_address;
         // A local session, for example, can only return to its own member.
         if let (Progress::GiveUp(CloseReason::Rejected), MoveCause::Rebalance) = (&progress, cause) {
-            (progress, self.reconsider_at) = (Progress::Unable, Millis::new(i64::MAX));
+            progress = Progress::Unable;
+            self.reconsider_at = Millis::new(i64::MAX);
         }
         match progress {
-            Progress::Waiting | Progress::Done => self
-                .member
-                .iter()
-                .for_each(|name| cx.pool.on_move_answered(name, attempt.connected_at, cx.now)),
+            Progress::Waiting | Progress::Done => {
+                for name in self.member.iter() {
+                    cx.pool.on_move_answered(name, attempt.connected_at, cx.now);
+                }
+            }
             Progress::Unable => attempt.unable.extend(self.member.clone()),
             Progress::NextMember | Progress::GiveUp(_) => {}
         }
@@ -186,15 +190,16 @@ impl Session {
             Progress::NextMember | Progress::Unable => self.attach_to_next_member(cx),
             Progress::GiveUp(reason) => self.close(reason, cx),
             Progress::Done => {
-                self.portable
-                    .iter_mut()
-                    .for_each(|portable| portable.has_client_address = has_client_address);
+                for portable in self.portable.iter_mut() {
+                    portable.has_client_address = has_client_address;
+                }
                 self.requests.renumber_writes();
-                self.requests
-                    .iter()
-                    .for_each(|request| cx.links.send_to_member(&[&request.frame]));
+                for request in self.requests.iter() {
+                    cx.links.send_to_member(&[&request.frame]);
+                }
                 cx.pool.stats.resent_requests += self.requests.iter().len() as u64;
-                (self.phase, self.deadline) = (Phase::Forwarding, None);
+                self.phase = Phase::Forwarding;
+                self.deadline = None;
                 self.count_move(cause, cx);
             }
         }
@@ -293,10 +298,9 @@ fn on_attached(
     if (needs_history && replays_after == i64::MAX) || (welcome.is_none() && cx.pool.settings.requires_extension) {
         return Progress::Unable;
     }
-    portable
-        .auth_frames
-        .iter()
-        .for_each(|frame| cx.links.send_to_member(&[frame]));
+    for frame in portable.auth_frames.iter() {
+        cx.links.send_to_member(&[frame]);
+    }
     cx.links.send_to_member(&[&frames::sync()]);
     *step = Step::Syncing {
         replays: needs_history || replays_after <= portable.events_zxid(),

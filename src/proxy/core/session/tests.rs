@@ -52,7 +52,8 @@ impl Links for Wires {
     }
 
     fn disconnect(&mut self) {
-        (self.target, self.to_member) = (None, Vec::new());
+        self.target = None;
+        self.to_member = Vec::new();
     }
 }
 
@@ -143,7 +144,8 @@ impl Rig {
 
     /// Returns a rig whose session is established.
     fn with(welcome: Option<ProxyWelcome>, settings: Settings) -> Rig {
-        let (mut pool, now) = (Pool::new(settings, 1), Millis::new(0));
+        let mut pool = Pool::new(settings, 1);
+        let now = Millis::new(0);
         pool.set_members(&MEMBERS.map(|name| (name, 1)), now);
         let session = Session::new(SessionKey(0), [127, 0, 0, 1].into(), &mut pool, now);
         let mut rig = Rig {
@@ -318,7 +320,9 @@ fn a_partly_delivered_transaction_is_completed_without_repeats() {
             .relative_zxid,
         29
     );
-    events.iter().for_each(|event| rig.receive(event));
+    for event in events.iter() {
+        rig.receive(event);
+    }
     assert_eq!(rig.wires.to_client, events);
 }
 
@@ -339,7 +343,9 @@ fn zookeeper_gets_the_one_shot_watches_and_a_deletion_is_reported_once() {
     rig.kill_member();
 
     let list = |path: &'static str| Some(vec![Some(path.into())]);
-    let (data_watches, exist_watches, child_watches) = (list("/found"), list("/missing"), list("/found"));
+    let data_watches = list("/found");
+    let exist_watches = list("/missing");
+    let child_watches = list("/found");
     let expected = SetWatches {
         relative_zxid: 21,
         data_watches,
@@ -354,13 +360,16 @@ fn zookeeper_gets_the_one_shot_watches_and_a_deletion_is_reported_once() {
             &expected
         )]
     );
-    (0..2).for_each(|_| rig.receive(&event(-1, DELETED, "/found")));
+    for _ in 0..2 {
+        rig.receive(&event(-1, DELETED, "/found"));
+    }
     assert_eq!(rig.wires.to_client, [event(-1, DELETED, "/found")]);
 }
 
 #[test]
 fn zookeeper_cannot_take_a_write_in_flight_or_a_persistent_watch() {
-    let (mut writer, mut watcher) = (Rig::new(ZOOKEEPER), Rig::new(ZOOKEEPER));
+    let mut writer = Rig::new(ZOOKEEPER);
+    let mut watcher = Rig::new(ZOOKEEPER);
     writer.send(&write(1, "/a"));
     watcher.call(&watch_recursively(), 20);
     for mut rig in [writer, watcher] {
@@ -405,7 +414,9 @@ fn a_session_is_not_taken_back_from_a_member_that_still_serves() {
 #[test]
 fn a_refusal_from_before_a_session_was_accepted_does_not_explain_its_close() {
     let mut rig = Rig::new(RINGKEEPER);
-    MEMBERS.iter().for_each(|name| rig.pool.on_check_closed(name, rig.now));
+    for name in MEMBERS.iter() {
+        rig.pool.on_check_closed(name, rig.now);
+    }
     rig.session = Session::new(SessionKey(1), [127, 0, 0, 1].into(), &mut rig.pool, rig.now);
     rig.open();
     rig.run(Session::on_member_closed);
@@ -514,9 +525,9 @@ fn a_planned_move_waits_for_the_outstanding_replies() {
 #[test]
 fn auth_packets_are_repeated_once_each_before_the_sync() {
     let mut rig = Rig::new(RINGKEEPER);
-    [b"a", b"b", b"a"]
-        .into_iter()
-        .for_each(|secret| rig.call(&auth(secret), 0));
+    for secret in [b"a", b"b", b"a"] {
+        rig.call(&auth(secret), 0);
+    }
     rig.kill_member();
     rig.receive(&granted(RINGKEEPER));
     assert_eq!(rig.wires.to_member[1..], [auth(b"b"), auth(b"a"), frames::sync()]);
@@ -525,7 +536,9 @@ fn auth_packets_are_repeated_once_each_before_the_sync() {
 #[test]
 fn many_watches_are_restored_in_batches() {
     let mut rig = Rig::new(RINGKEEPER);
-    (0..300).for_each(|number| rig.call(&read(1, OpCode::GetData, &format!("/{number:0999}")), 20));
+    for number in 0..300 {
+        rig.call(&read(1, OpCode::GetData, &format!("/{number:0999}")), 20);
+    }
     rig.kill_member();
     let sent = rig.attach();
     assert!(sent.iter().all(|frame| frame.len() < BATCH_BYTES_MAX + 100));
@@ -557,7 +570,8 @@ fn a_session_beyond_a_memory_limit_is_served_but_does_not_move() {
 #[test]
 fn unanswered_requests_are_bounded_in_number_and_size() {
     for (path_len, expected) in [(1, REQUESTS_MAX), (BYTES_MAX / 2, 2)] {
-        let (mut rig, request) = (Rig::new(RINGKEEPER), write(1, &"/".repeat(path_len)));
+        let mut rig = Rig::new(RINGKEEPER);
+        let request = write(1, &"/".repeat(path_len));
         assert_eq!(
             (0..2 * REQUESTS_MAX)
                 .take_while(|_| rig.offer(&request) == Offer::Taken)
@@ -598,7 +612,8 @@ fn a_quiet_client_needs_history_only_from_the_last_health_check() {
 fn a_session_whose_planned_move_is_rejected_returns_and_stays() {
     let mut rig = Rig::new(RINGKEEPER);
     let first = rig.member().unwrap();
-    let (mut wires, mut others) = (Wires::default(), Vec::new());
+    let mut wires = Wires::default();
+    let mut others = Vec::new();
     for key in 1..4 {
         let mut other = Session::new(SessionKey(key), [127, 0, 0, 1].into(), &mut rig.pool, rig.now);
         other.connect(

@@ -64,10 +64,8 @@ async fn answer(
         collector.set_incomplete();
     }
     let format = roles.frontend().formatter(requester, command, Now::read());
-    let (answer, now) = (
-        off_executor(pool, move || format(collector.finish())).await,
-        Now::read(),
-    );
+    let answer = off_executor(pool, move || format(collector.finish())).await;
+    let now = Now::read();
     roles.serve(now, |frontend| frontend.send_answer(answer, now));
 }
 
@@ -87,7 +85,9 @@ async fn collect(
         scans.extend(next.map(|scan| (frontend, scan)));
         if !rows.is_empty() {
             let add = move || {
-                rows.into_iter().for_each(|row| collector.add(frontend, row));
+                for row in rows {
+                    collector.add(frontend, row);
+                }
                 collector
             };
             collector = off_executor(pool, add).await;

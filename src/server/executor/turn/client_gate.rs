@@ -57,7 +57,8 @@ pub struct ClientGate {
 impl ClientGate {
     /// Runs the future that `make` returns as a client task. Passing the future itself would double the task's size.
     pub async fn run<F: Future>(self: Rc<Self>, make: impl FnOnce() -> F) -> F::Output {
-        let (mut task, mut position) = (pin!(make()), None);
+        let mut task = pin!(make());
+        let mut position = None;
         poll_fn(|cx| {
             if !self.admits(&mut position, cx.waker()) {
                 return Poll::Pending;
@@ -144,7 +145,8 @@ mod tests {
     /// Lets every client make two turns. Returns the clients in the order of their turns, with `None` for each time that
     /// a timer fired.
     async fn history() -> Vec<Option<usize>> {
-        let (gate, history) = (Rc::new(ClientGate::default()), Rc::new(RefCell::new(Vec::new())));
+        let gate = Rc::new(ClientGate::default());
+        let history = Rc::new(RefCell::new(Vec::new()));
         let _rounds = runtime::spawn(Rc::clone(&gate).start_rounds());
         let ticks = Rc::clone(&history);
         let _timer = runtime::spawn(async move {
@@ -154,7 +156,8 @@ mod tests {
             }
         });
         let start = |client| {
-            let (inner, history) = (Rc::clone(&gate), Rc::clone(&history));
+            let inner = Rc::clone(&gate);
+            let history = Rc::clone(&history);
             runtime::spawn(Rc::clone(&gate).run(async move || {
                 for _ in 0..2 {
                     history.borrow_mut().push(Some(client));

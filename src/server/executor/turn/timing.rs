@@ -134,9 +134,11 @@ mod tests {
 
     #[test]
     fn a_long_turn_is_logged_once_a_minute_unless_it_is_twice_as_long() {
-        let (times, start) = (TurnTimes::default(), Instant::now());
+        let times = TurnTimes::default();
+        let start = Instant::now();
         let logged = [(0, 99), (1, 100), (2, 199), (3, 200), (62, 100), (63, 100)].map(|(second, ms)| {
-            let (began, took) = (start + Duration::from_secs(second), Duration::from_millis(ms));
+            let began = start + Duration::from_secs(second);
+            let took = Duration::from_millis(ms);
             times.should_log(Turn {
                 cause: Cause::Client,
                 began,

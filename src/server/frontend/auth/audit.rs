@@ -61,7 +61,9 @@ impl Auditor {
 
     /// Remembers a write that is forwarded to the replica.
     pub(crate) fn remember(&mut self, write: &Write, ip: IpAddr) {
-        let (identities, ip, body) = (Arc::clone(&write.identities), java_address(ip), write.body.clone());
+        let identities = Arc::clone(&write.identities);
+        let ip = java_address(ip);
+        let body = write.body.clone();
         let pending = PendingWrite {
             session: write.session,
             identities,
@@ -227,10 +229,11 @@ fn emit_request(request: &Request<'_>, done: Option<&TxnOp>, emit: &mut dyn FnMu
                     TxnOp::Delete { path } => {
                         emit(("delete", Some(path.to_string()), None, None), AuditOutcome::Success)
                     }
-                    _ => others
-                        .next()
-                        .into_iter()
-                        .for_each(|part| emit_request(part, Some(op), emit)),
+                    _ => {
+                        for part in others.next() {
+                            emit_request(part, Some(op), emit);
+                        }
+                    }
                 }
             }
         }

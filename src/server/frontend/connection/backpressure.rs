@@ -126,7 +126,8 @@ pub struct ReadPass {
 impl ReadPass {
     /// Records that a frame was handled. If the connection has to wait again, it starts at the back of the queue.
     pub fn on_frame_handled(&mut self) {
-        (self.place, self.is_served) = (self.place.filter(|_| self.keeps_place), true);
+        self.place = self.place.filter(|_| self.keeps_place);
+        self.is_served = true;
     }
 }
 
@@ -175,9 +176,11 @@ impl Backpressure {
 
     /// Stores what the connection's next pass needs to know.
     pub(crate) fn end_pass(&mut self, pass: ReadPass, conn: &mut Conn, inbox: &ReceiveBuffer, context: &Context) {
-        let (pause, outstanding) = (&mut conn.pause, conn.pipeline.backlog().requests);
+        let pause = &mut conn.pause;
+        let outstanding = conn.pipeline.backlog().requests;
         if pass.admission == Admission::Admitted && outstanding > 0 {
-            (pause.admission, pause.burst) = (Admission::Admitted, outstanding);
+            pause.admission = Admission::Admitted;
+            pause.burst = outstanding;
         }
         self.overtaken += usize::from(pass.admission == Admission::Spared && pass.is_served && outstanding > 0);
         if let Some((PauseCause::Limit, _)) = pause.place {
@@ -268,13 +271,13 @@ impl Backpressure {
         }
         if !context.is_suspended {
             let woken = std::mem::take(&mut self.queues[PauseCause::Election as usize]).into_values();
-            woken.for_each(|id| {
+            for id in woken {
                 conns
                     .get(id)
                     .expect("a removed connection has left its queue")
                     .reader
                     .notify()
-            });
+            }
         }
         let first = [
             (PauseCause::Log, are_writes_paused(context)),

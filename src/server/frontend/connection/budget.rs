@@ -165,13 +165,16 @@ impl MemoryBudget {
         is_served: bool,
         has_to_queue: bool,
     ) -> bool {
-        let (claimed, arrived, memory) = (inbox.claimed_bytes(), inbox.bytes().len(), &mut conn.memory);
+        let claimed = inbox.claimed_bytes();
+        let arrived = inbox.bytes().len();
+        let memory = &mut conn.memory;
         if claimed | memory.received_bytes | memory.weight | conn.pipeline.backlog().held_bytes == 0 {
             return true;
         }
         let was_admitted = !is_served && claimed <= memory.received_bytes;
         let is_admitted = claimed <= BLOCK_BYTES || was_admitted || !(self.is_short() || has_to_queue);
-        (memory.received_bytes, memory.arrived_bytes) = (if is_admitted { claimed } else { arrived }, arrived);
+        memory.received_bytes = if is_admitted { claimed } else { arrived };
+        memory.arrived_bytes = arrived;
         self.update(conn);
         is_admitted
     }
@@ -192,7 +195,8 @@ impl MemoryBudget {
         if self.held_bytes <= self.share_bytes || self.held_by_all() <= self.limit_bytes {
             return;
         }
-        let (mut seen, mut conns) = (HashSet::new(), Vec::from_iter(conns.iter_mut()));
+        let mut seen = HashSet::new();
+        let mut conns = Vec::from_iter(conns.iter_mut());
         for conn in &mut conns {
             let shared = conn
                 .link

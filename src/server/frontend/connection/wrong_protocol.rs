@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn each_protocol_is_throttled_separately() {
-        let (mut strangers, now) = (WrongProtocolLog::default(), Instant::now());
+        let mut strangers = WrongProtocolLog::default();
+        let now = Instant::now();
         assert_eq!(strangers.should_warn(WrongProtocol::Http, now), Some(0));
         assert!((0..100).all(|_| strangers.should_warn(WrongProtocol::Http, now).is_none()));
         assert_eq!(strangers.should_warn(WrongProtocol::Tls, now), Some(0));

@@ -12,7 +12,8 @@ use super::Reporter;
 
 impl Reporter<'_> {
     pub(crate) fn conf(&self) -> String {
-        let (local, (data_size, log_size)) = (&self.context.settings.config.local, self.directory_sizes());
+        let local = &self.context.settings.config.local;
+        let (data_size, log_size) = self.directory_sizes();
         let membership = self.context.settings.config.membership.as_ref();
         let dir = |dir: &Path| dir.join("version-2").display().to_string();
         let backlog = local

@@ -75,7 +75,8 @@ impl<'q> Browsing<'q> {
     /// Reads the node and starts listing its children.
     pub fn begin(query: &'q NodeQuery, context: &Context) -> Result<Browsing<'q>, Code> {
         tree::path::validate(&query.path).map_err(|_| Code::BadArguments)?;
-        let (mut tree, schemes) = (context.tree.borrow_mut(), &context.settings.schemes);
+        let mut tree = context.tree.borrow_mut();
+        let schemes = &context.settings.schemes;
         let node = tree.readable(&query.path, &query.identities, schemes)?;
         let data = node
             .data()
@@ -114,8 +115,10 @@ impl<'q> Browsing<'q> {
     }
 
     pub fn end(self, context: &Context) -> NodeView {
-        let (tree, FirstNames { query, names }) = (context.tree.borrow(), self.first);
-        let (parent, schemes) = (query.path.trim_end_matches('/'), &context.settings.schemes);
+        let tree = context.tree.borrow();
+        let FirstNames { query, names } = self.first;
+        let parent = query.path.trim_end_matches('/');
+        let schemes = &context.settings.schemes;
         let stat = |name| {
             tree.exists(&format!("{parent}/{name}"), &query.identities, schemes)
                 .ok()
@@ -172,7 +175,9 @@ mod tests {
             query: &query,
             names: BTreeSet::new(),
         };
-        (0..5000).rev().for_each(|number| first.offer(&format!("n{number:04}")));
+        for number in (0..5000).rev() {
+            first.offer(&format!("n{number:04}"));
+        }
         assert_eq!(first.names.len(), CHILDREN_MAX + 1);
         assert_eq!(first.names.first().map(|name| &**name), Some("n0100"));
         assert!(first.names.iter().all(|name| name.contains('1')));

@@ -38,7 +38,8 @@ impl SlowLog {
     /// If a request is slow and may be logged, returns its duration and the number of suppressed lines.
     #[inline]
     fn is_slow(&mut self, received: Instant, context: &Context, now: Now) -> Option<(u64, u64)> {
-        let (took_ms, limit_ms) = (ms_between(received, now.instant), context.settings.slow_request_ms);
+        let took_ms = ms_between(received, now.instant);
+        let limit_ms = context.settings.slow_request_ms;
         if limit_ms == 0 || took_ms < limit_ms {
             return None;
         }
@@ -98,7 +99,8 @@ impl SlowLog {
             .since
             .is_none_or(|since| now.saturating_duration_since(since) >= SECOND)
         {
-            (self.since, self.lines) = (Some(now), 0);
+            self.since = Some(now);
+            self.lines = 0;
         }
         if self.lines == LINES_MAX {
             self.suppressed += 1;
@@ -123,7 +125,8 @@ mod tests {
 
     #[test]
     fn lines_are_rate_limited_and_suppressed_ones_are_counted() {
-        let (mut log, start) = (SlowLog::default(), Instant::now());
+        let mut log = SlowLog::default();
+        let start = Instant::now();
         let told = (0..10).filter(|_| log.take(start).is_some()).count();
         assert_eq!(told, 5);
         assert_eq!(log.take(start + SECOND), Some(5));

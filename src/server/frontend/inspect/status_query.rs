@@ -128,8 +128,11 @@ impl StatusQueries {
 
     pub fn begin(&mut self, requester: Requester, command: FourLetterCommand, context: &Context, now: Now) {
         self.last = self.last.wrapping_add(1);
-        let (number, missing, metrics) = (self.last, context.count + 1, context.shared.admin_metrics());
-        let (began, (frontends, replica)) = (now.instant, Default::default());
+        let number = self.last;
+        let missing = context.count + 1;
+        let metrics = context.shared.admin_metrics();
+        let began = now.instant;
+        let (frontends, replica) = Default::default();
         self.open.push((
             requester,
             StatusQuery {
@@ -159,7 +162,9 @@ impl StatusQueries {
         let (RoleStatus::Frontend(FrontendStatus { metrics, .. }) | RoleStatus::Replica(ReplicaStatus { metrics, .. })) =
             &mut part;
         // Most commands need no metrics, and merging even empty ones is slow.
-        metrics.take().iter().for_each(|metrics| query.metrics.merge(metrics));
+        for metrics in metrics.take().iter() {
+            query.metrics.merge(metrics);
+        }
         match part {
             RoleStatus::Frontend(status) => query.frontends.push(status),
             RoleStatus::Replica(status) => query.replica = status,

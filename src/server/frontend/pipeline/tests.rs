@@ -76,7 +76,8 @@ impl Pair {
     }
 
     fn start(&mut self, op: Option<OpCode>) {
-        let (request, is_write) = (request(self.model.len() + 1, op), op == Some(OpCode::SetData));
+        let request = request(self.model.len() + 1, op);
+        let is_write = op == Some(OpCode::SetData);
         let after_control = matches!(self.model.last(), Some(State::Control(_)));
         let must_wait = after_control || (is_write && self.model.contains(&State::LongRead));
         assert_eq!(self.pipeline.may_start(|| is_write), !must_wait);
@@ -192,7 +193,8 @@ fn no_reply_follows_a_turn_that_was_dropped() {
 #[test]
 fn totals_cover_exactly_the_live_pipelines() {
     let totals = Rc::default();
-    let (mut full, mut other) = (Pipeline::new(&totals), Pipeline::new(&totals));
+    let mut full = Pipeline::new(&totals);
+    let mut other = Pipeline::new(&totals);
     while full.may_start(|| true) {
         full.submit(request(1, Some(OpCode::SetData)), 10, true);
     }

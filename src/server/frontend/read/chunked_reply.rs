@@ -67,11 +67,15 @@ impl ChunkedReply {
 
     /// Appends all chunks to `frame`.
     pub fn append_to(self, frame: &mut ReplyFrame<'_>) {
-        self.into_chunks().for_each(|chunk| frame.shared_raw(&chunk));
+        for chunk in self.into_chunks() {
+            frame.shared_raw(&chunk);
+        }
     }
 
     pub(crate) fn append(&mut self, other: ChunkedReply) {
-        other.into_chunks().for_each(|chunk| self.shared_raw(&chunk));
+        for chunk in other.into_chunks() {
+            self.shared_raw(&chunk);
+        }
     }
 
     pub(crate) fn into_chunks(mut self) -> impl Iterator<Item = Bytes> {

@@ -53,15 +53,14 @@ impl PendingListing {
     /// Begins listing a node that exists at `point`.
     pub(crate) fn new(tree: &mut Tree, path: &str, kind: ReadKind, point: ReadPoint) -> PendingListing {
         let node = tree.get_in(point.view, path).expect("the node was just found");
-        let (stat, filter) = (
-            (kind != ReadKind::Children).then_some(node.stat),
-            kind.filter().expect("it is a list"),
-        );
+        let stat = (kind != ReadKind::Children).then_some(node.stat);
+        let filter = kind.filter().expect("it is a list");
         let candidates = match node.unchanged {
             Some(_) => (filter != ListFilter::All).then(Vec::new),
             None => Some(tree.deleted_children(point.view, path).collect()),
         };
-        let (current, names) = (tree.listing_begin(path).map(|(id, _)| id), ChunkedReply::default());
+        let current = tree.listing_begin(path).map(|(id, _)| id);
+        let names = ChunkedReply::default();
         PendingListing {
             point,
             path: path.into(),
@@ -134,9 +133,9 @@ impl PendingListing {
         let mut record = ChunkedReply::default();
         record.writer().count(Some(self.count));
         record.append(self.names);
-        self.stat
-            .iter()
-            .for_each(|stat| codec::reply::encode_stat(stat, &mut record.writer()));
+        for stat in self.stat.iter() {
+            codec::reply::encode_stat(stat, &mut record.writer());
+        }
         if let Some(page) = &self.page {
             record.writer().bool(page.has_more());
         }
@@ -144,7 +143,9 @@ impl PendingListing {
     }
 
     pub(super) fn cancel(&self, tree: &mut Tree) {
-        self.current.into_iter().for_each(|id| tree.listing_cancel(id));
+        for id in self.current {
+            tree.listing_cancel(id);
+        }
     }
 
     /// Takes a name that was found earlier, and can be written now.

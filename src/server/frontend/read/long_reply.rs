@@ -44,7 +44,11 @@ impl LongReply {
     pub fn release(&self, tree: &mut Tree) {
         match self {
             LongReply::Listing(listing) => listing.cancel(tree),
-            LongReply::MultiRead(reads) => reads.listing.iter().for_each(|listing| listing.cancel(tree)),
+            LongReply::MultiRead(reads) => {
+                for listing in reads.listing.iter() {
+                    listing.cancel(tree);
+                }
+            }
         }
         tree.close_view(self.point().view);
     }

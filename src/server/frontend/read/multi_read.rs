@@ -47,7 +47,8 @@ const NAME_BYTES: usize = 32;
 
 /// Estimates whether the reply to the multiRead in `body` needs more than one slice.
 pub(super) fn is_long(tree: &Tree, body: &[u8]) -> bool {
-    let (mut reader, mut reply_bytes) = (Reader::new(body), 0);
+    let mut reader = Reader::new(body);
+    let mut reply_bytes = 0;
     for _ in 0..slice_len(SLICE_READS) {
         let Ok(Some(op)) = ReadOp::next(&mut reader, Extensions::Reads) else {
             return false;
@@ -199,11 +200,9 @@ impl PendingMultiRead {
         recorded: usize,
         xid: Option<i32>,
     ) -> PendingMultiRead {
-        let (body, pass, answer) = (
-            Bytes::copy_from_slice(body),
-            Pass::Buffering { xid },
-            ChunkedReply::default(),
-        );
+        let body = Bytes::copy_from_slice(body);
+        let pass = Pass::Buffering { xid };
+        let answer = ChunkedReply::default();
         PendingMultiRead {
             point,
             listing: None,
@@ -324,7 +323,8 @@ impl PendingMultiRead {
                 len,
                 written: ReplyHeader::LEN_MIN,
             };
-            (self.read_bytes, self.recorded) = (0, usize::MAX);
+            self.read_bytes = 0;
+            self.recorded = usize::MAX;
             self.left = MultiReadLimits::default();
         }
         Ok(true)
@@ -332,7 +332,8 @@ impl PendingMultiRead {
 
     /// Adds the next results to the answer. Returns false after the end marker.
     fn read_slice(&mut self, tree: &mut Tree, schemes: &Schemes, traffic: &mut Namespaces) -> Result<bool, Code> {
-        let (body, end) = (self.body.clone(), self.answer.len_bytes() + SLICE_BYTES);
+        let body = self.body.clone();
+        let end = self.answer.len_bytes() + SLICE_BYTES;
         let mut reader = Reader::new(&body[self.read_bytes..]);
         for _ in 0..slice_len(SLICE_READS) {
             let Some(op) = ReadOp::next(&mut reader, self.extensions).map_err(|_| Code::MarshallingError)? else {

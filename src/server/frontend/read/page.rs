@@ -69,11 +69,14 @@ mod tests {
         let name = |number: usize| format!("{:03}{}", number * 37 % 200, "x".repeat(number * 7 % 300));
         let names: Vec<String> = (0..200).map(name).collect();
         for len_max in [0, 200, 1000, u32::MAX] {
-            let (mut found, mut has_more) = (Vec::<String>::new(), true);
+            let mut found = Vec::<String>::new();
+            let mut has_more = true;
             while has_more {
                 let after = found.last().map_or("", String::as_str).into();
                 let mut selection = PageSelection::new(&ChildPage { after, len_max }, 5000);
-                names.iter().for_each(|name| selection.offer(name));
+                for name in names.iter() {
+                    selection.offer(name);
+                }
                 assert!(selection.bytes <= 5000);
                 let page: Vec<String> = std::iter::from_fn(|| selection.pop()).map(String::from).collect();
                 found.extend(page.into_iter().rev());

@@ -47,7 +47,8 @@ impl DeferredReads {
 
     #[inline]
     pub fn end_turn(&mut self) {
-        (self.spent_units, self.overdue_bytes) = (0, 0);
+        self.spent_units = 0;
+        self.overdue_bytes = 0;
     }
 
     /// Returns whether this turn has answered a slice of queued reads.

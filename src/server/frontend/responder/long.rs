@@ -151,7 +151,8 @@ impl Responder<'_> {
     pub(super) fn begin_multi_read(&mut self, turn: Turn, body: &[u8], identities: &[Identity], recorded: usize) {
         // Nothing else may enter the outbox in the middle of a streamed reply, and no write may have to wait for its end.
         let is_alone = !self.conn.pipeline.has_queued() && !matches!(self.conn.login, SaslState::Verifying);
-        let (extensions, point) = (self.conn.extensions(), self.read_point(identities, true));
+        let extensions = self.conn.extensions();
+        let point = self.read_point(identities, true);
         let stream_xid = (extensions != Extensions::Off && is_alone).then_some(turn.xid);
         let limits = config::multi_read_limits(&self.context.settings.added);
         let mut reads = PendingMultiRead::new(body, extensions, limits, point, recorded, stream_xid);
@@ -203,7 +204,9 @@ impl Responder<'_> {
     fn advance(&mut self) -> Result<bool, Code> {
         let has_more = self.write_slice();
         self.budget.update(self.conn);
-        let (peer, session, is_streaming) = (self.conn.peer(), self.conn.session, self.is_streaming());
+        let peer = self.conn.peer();
+        let session = self.conn.session;
+        let is_streaming = self.is_streaming();
         let reply = self
             .conn
             .pipeline
@@ -224,7 +227,8 @@ impl Responder<'_> {
     /// Returns false if the reply is complete or its connection is closed.
     fn write_slice(&mut self) -> Result<bool, Code> {
         work::charge(STEP_UNITS);
-        let (tree, schemes) = (&mut *self.context.tree.borrow_mut(), &self.context.settings.schemes);
+        let tree = &mut *self.context.tree.borrow_mut();
+        let schemes = &self.context.settings.schemes;
         match self
             .conn
             .pipeline
@@ -246,8 +250,9 @@ impl Responder<'_> {
                     &mut self.metrics.namespaces,
                 )?;
                 if let Some(part) = reads.take_streamed() {
-                    part.into_chunks()
-                        .for_each(|chunk| self.conn.link.outbox().raw_shared(chunk));
+                    for chunk in part.into_chunks() {
+                        self.conn.link.outbox().raw_shared(chunk);
+                    }
                     self.output.flush(self.conn, self.budget);
                     self.conn.touch(self.context, self.now);
                 }
@@ -258,11 +263,9 @@ impl Responder<'_> {
 
     fn end_long_reply(&mut self, refusal: Option<Code>) {
         self.long_replies.remove(self.conn.id);
-        self.conn
-            .pipeline
-            .long_reply()
-            .iter()
-            .for_each(|reply| reply.release(&mut self.context.tree.borrow_mut()));
+        for reply in self.conn.pipeline.long_reply().iter() {
+            reply.release(&mut self.context.tree.borrow_mut());
+        }
         self.conn.reader.notify();
         // The reply of a closed connection is incomplete. It is dropped together with the connection.
         if self.conn.link.is_closed() {

@@ -68,8 +68,10 @@ impl Responder<'_> {
         self.stats.last = Some((request.op, self.now.monotonic));
         let stats = &mut self.conn.stats;
         stats.sent += 1;
-        (stats.last_op, stats.last_zxid) = (op_letters(request.op), zxid);
-        (stats.last_response, stats.last_latency_ms) = (self.now.monotonic, took.as_millis() as u64);
+        stats.last_op = op_letters(request.op);
+        stats.last_zxid = zxid;
+        stats.last_response = self.now.monotonic;
+        stats.last_latency_ms = took.as_millis() as u64;
         stats.latency.add(stats.last_latency_ms, 1);
         if request.xid >= 0 {
             stats.last_cxid = Some(request.xid);

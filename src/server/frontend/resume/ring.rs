@@ -60,7 +60,8 @@ pub struct Reply<'r> {
 impl ResultRing {
     /// Creates a ring that does not record yet. With a limit of 0 it never does.
     pub fn new(limit_bytes: usize, is_tree_exact: bool) -> ResultRing {
-        let (closed, open) = (VecDeque::new(), Chunk::default());
+        let closed = VecDeque::new();
+        let open = Chunk::default();
         ResultRing {
             limit_bytes,
             is_tree_exact,
@@ -211,12 +212,14 @@ struct Change {
 
 impl Chunk {
     fn push(&mut self, txn: &Txn, result: &OpResult<'_>, effects: &Effects) {
-        let (record_start, changes_start) = (self.records.len(), self.changes.len());
+        let record_start = self.records.len();
+        let changes_start = self.changes.len();
         encode_result(result, &mut Writer::new(&mut self.records));
         for change in effects.changes() {
             let path = self.paths.len()..self.paths.len() + change.path.len();
             self.paths.push_str(change.path);
-            let (acl, parent_acl) = (self.index_of(change.acl), self.index_of(change.parent_acl));
+            let acl = self.index_of(change.acl);
+            let parent_acl = self.index_of(change.parent_acl);
             self.changes.push(Change {
                 kind: change.kind,
                 path,
@@ -224,7 +227,8 @@ impl Chunk {
                 parent_acl,
             });
         }
-        let (record, changes) = (record_start..self.records.len(), changes_start..self.changes.len());
+        let record = record_start..self.records.len();
+        let changes = changes_start..self.changes.len();
         let Txn {
             zxid, session, cxid, ..
         } = *txn;

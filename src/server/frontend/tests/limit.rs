@@ -23,7 +23,9 @@ impl Crowd {
             clients,
             admitted: VecDeque::new(),
         };
-        (0..4 * count).for_each(|at| crowd.send(at / 4));
+        for at in 0..4 * count {
+            crowd.send(at / 4);
+        }
         crowd
     }
 
@@ -82,7 +84,8 @@ impl Crowd {
 /// Regression: a connection that was just answered took the free places, ahead of those that had waited.
 #[test]
 fn clients_at_the_limit_get_equal_shares() {
-    let (mut crowd, mut replies) = (Crowd::new(4), [0; 4]);
+    let mut crowd = Crowd::new(4);
+    let mut replies = [0; 4];
     crowd.run(400, &mut replies);
     assert!(replies.iter().all(|count| (85..=115).contains(count)), "{replies:?}");
 }
@@ -104,10 +107,13 @@ fn clients_at_the_throttle_get_equal_shares() {
 /// Regression: their requests kept the backlog above the limit, so the queue never advanced.
 #[test]
 fn clients_that_do_not_pipeline_cannot_starve_one_that_does() {
-    let (mut crowd, mut replies) = (Crowd::new(1), [0; 20]);
+    let mut crowd = Crowd::new(1);
+    let mut replies = [0; 20];
     let others = Vec::from_iter((1..replies.len()).map(|_| crowd.harness.connect()));
     crowd.clients.extend(others);
-    (1..replies.len()).for_each(|client| crowd.send(client));
+    for client in 1..replies.len() {
+        crowd.send(client);
+    }
     crowd.run(2000, &mut replies);
     assert!(replies[0] > replies[1] / 2, "{replies:?}");
 }
@@ -128,9 +134,9 @@ fn a_client_in_a_long_queue_sends_one_request_per_check() {
 #[test]
 fn a_connection_that_closes_gives_its_reserved_places_to_the_next() {
     let mut crowd = Crowd::new(8);
-    std::mem::take(&mut crowd.admitted)
-        .into_iter()
-        .for_each(|reply_to| _ = crowd.answer(reply_to));
+    for reply_to in std::mem::take(&mut crowd.admitted) {
+        _ = crowd.answer(reply_to);
+    }
     for client in &crowd.clients[..7] {
         assert!(!crowd.harness.frontend.disconnect(client.id));
         crowd.harness.frontend.end_turn();

@@ -9,7 +9,9 @@ const CHILDREN: usize = 2000;
 
 fn add_children(harness: &mut Harness, client: &Client) {
     harness.commit(client.session, None, create_txn("/list"));
-    (0..CHILDREN).for_each(|number| harness.commit(client.session, None, create_txn(&format!("/list/{number}"))));
+    for number in 0..CHILDREN {
+        harness.commit(client.session, None, create_txn(&format!("/list/{number}")));
+    }
 }
 
 fn list() -> Request<'static> {
@@ -71,7 +73,8 @@ fn replies_in_order() -> [(i32, i32); 5] {
 fn a_write_waits_for_an_earlier_long_read_but_other_clients_do_not() {
     for long_read in [list(), multi_read("/list", 300)] {
         let mut harness = Harness::new();
-        let (mut client, mut other) = (harness.connect(), harness.connect());
+        let mut client = harness.connect();
+        let mut other = harness.connect();
         add_children(&mut harness, &client);
         let first = harness.send_create(&mut client, 1, "/other");
         for (xid, request) in [(2, &long_read), (3, &watch("/value")), (4, &create("/value"))] {

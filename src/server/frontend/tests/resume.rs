@@ -153,7 +153,9 @@ fn the_ring_skips_the_catch_up_after_a_snapshot_but_not_one_from_the_log() {
             mode: Mode::Idle,
             config: None,
         });
-        first.into_iter().for_each(|message| harness.deliver(message));
+        for message in first {
+            harness.deliver(message);
+        }
         harness.create_nodes(3, 8);
         harness.deliver(ToFrontend::SetMode {
             mode: Mode::Follower,

@@ -12,7 +12,8 @@ const ENTRIES: usize = 2 * work::SLICE_UNITS as usize + 1;
 
 /// Reads all pages from `first` on, and checks that each counts its work and takes at most one slice.
 fn read_all(first: Scan, mut read: impl FnMut(Scan) -> Page) -> Vec<Row> {
-    let (mut rows, mut next) = (Vec::new(), Some(first));
+    let mut rows = Vec::new();
+    let mut next = Some(first);
     while let Some(scan) = next {
         let slice = Slice::begin();
         let page = read(scan);
@@ -29,7 +30,8 @@ fn read_all(first: Scan, mut read: impl FnMut(Scan) -> Page) -> Vec<Row> {
 
 #[test]
 fn every_table_is_read_in_pages_of_one_slice() {
-    let (mut harness, mut tracker) = (Harness::with(&["maxClientCnxns=0"]), SessionTracker::new(2000));
+    let mut harness = Harness::with(&["maxClientCnxns=0"]);
+    let mut tracker = SessionTracker::new(2000);
     let mut clients: Vec<Client> = (0..ENTRIES).map(|_| harness.connect()).collect();
     for (number, client) in clients.iter_mut().enumerate() {
         harness.send(client, 1, &watch("/a"));
@@ -63,7 +65,8 @@ fn every_table_is_read_in_pages_of_one_slice() {
 #[test]
 fn a_scan_finds_the_watches_that_stay_while_others_are_removed() {
     let mut harness = Harness::new();
-    let (mut leaving, mut staying) = (harness.connect(), harness.connect());
+    let mut leaving = harness.connect();
+    let mut staying = harness.connect();
     for path in (0..ENTRIES).map(|number| format!("/{number}")) {
         harness.send(&mut leaving, 1, &watch(&path));
         harness.send(&mut staying, 1, &watch(&path));

@@ -51,9 +51,12 @@ impl Stream {
         zxid: Zxid,
         items: impl Iterator<Item = Option<(EventKind, &'a str, impl PartialEq + Copy)>>,
     ) -> Stream {
-        let (mut frames, mut events, mut previous_acl) = (Vec::new(), Vec::new(), None);
+        let mut frames = Vec::new();
+        let mut events = Vec::new();
+        let mut previous_acl = None;
         for item in items {
-            let (from, mut repeats_acl) = (start + frames.len(), false);
+            let from = start + frames.len();
+            let mut repeats_acl = false;
             if let Some((kind, path, acl)) = item {
                 encode_frame(&mut frames, zxid, kind, path);
                 repeats_acl = previous_acl.replace(acl) == Some(acl);

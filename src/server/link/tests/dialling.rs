@@ -42,8 +42,10 @@ fn a_failed_dial_reports_the_reason() {
 #[test]
 fn a_host_name_is_dialled_and_queued_bytes_are_sent() {
     run(|| async {
-        let (mut left, mut right) = (Member::listening().await, Member::listening().await);
-        let (socket, port) = (SocketId::dialled(1), right.address(MemberPort::Election).port());
+        let mut left = Member::listening().await;
+        let mut right = Member::listening().await;
+        let socket = SocketId::dialled(1);
+        let port = right.address(MemberPort::Election).port();
         left.command([
             ToLink::Dial {
                 socket,

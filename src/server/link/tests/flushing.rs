@@ -5,26 +5,23 @@ use super::*;
 #[test]
 fn turns_that_are_ready_together_share_one_flush() {
     run(|| async {
-        let ((to_link, from_replica), (to_replica, inlet)) = (near(Rc::default()), near(Rc::default()));
-        let (ends, stop) = (
-            LinkEnds {
-                from_replica,
-                to_replica,
-                mailbox_room: Rc::default(),
-            },
-            Stop::default(),
-        );
+        let (to_link, from_replica) = near(Rc::default());
+        let (to_replica, inlet) = near(Rc::default());
+        let ends = LinkEnds {
+            from_replica,
+            to_replica,
+            mailbox_room: Rc::default(),
+        };
+        let stop = Stop::default();
         let links = Rc::new(Links::new(loopback(), ends, stop.clone()));
         links.spawn();
-        let (mut left, mut right) = (
-            Member {
-                links,
-                inlet,
-                heard: VecDeque::new(),
-                stop,
-            },
-            Member::listening().await,
-        );
+        let mut left = Member {
+            links,
+            inlet,
+            heard: VecDeque::new(),
+            stop,
+        };
+        let mut right = Member::listening().await;
         let socket = left.dial(1, right.address(MemberPort::Quorum));
         left.expect_opened(socket).await;
         let accepted = right.expect_accepted().await;

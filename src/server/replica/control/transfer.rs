@@ -24,7 +24,8 @@ pub fn plan(
     draining: &[i64],
     unchecked: &[i64],
 ) -> Result<ControlReply, String> {
-    let (leader, epoch) = (leader_id(member)?, member.peer().epochs().current.to_u32().into());
+    let leader = leader_id(member)?;
+    let epoch = member.peer().epochs().current.to_u32().into();
     if role.is_paused() {
         return Err("a handover is in progress; try again".to_owned());
     }

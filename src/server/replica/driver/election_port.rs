@@ -59,7 +59,8 @@ struct ElectionConnection {
 
 impl ElectionPort {
     pub fn new(parts: &MemberParts, now: Millis) -> ElectionPort {
-        let (mut manager, mut out) = (ElectionConnManager::new(parts.me, DialTiming::default()), Vec::new());
+        let mut manager = ElectionConnManager::new(parts.me, DialTiming::default());
+        let mut out = Vec::new();
         manager.on_config(&parts.config, None, now, &mut out);
         assert!(out.is_empty(), "the initial configuration causes no actions");
         ElectionPort {
@@ -83,7 +84,8 @@ impl ElectionPort {
     pub fn on_link(&mut self, member: &mut Member, message: FromLink) -> Option<SocketId> {
         match message {
             FromLink::Accepted { socket, from, .. } => {
-                let (name, waiting_since) = (from.to_string().into(), Some(member.clock()));
+                let name = from.to_string().into();
+                let waiting_since = Some(member.clock());
                 self.connections.insert(
                     socket,
                     ElectionConnection {
@@ -158,7 +160,8 @@ impl ElectionPort {
 
     /// Closes the connections whose peers did not complete a message in time, and runs the manager's timers.
     pub fn on_tick(&mut self, member: &mut Member) {
-        let (now, hello_ms) = (member.clock(), self.hello_ms);
+        let now = member.clock();
+        let hello_ms = self.hello_ms;
         let is_late = |connection: &ElectionConnection| {
             let timeout_ms = if connection.is_introduced {
                 IDENTIFY_TIMEOUT_MS
@@ -191,7 +194,9 @@ impl ElectionPort {
     ) -> R {
         let mut out = Vec::new();
         let result = input(&mut self.manager, member.clock(), &mut out);
-        out.into_iter().for_each(|action| self.run_action(member, action));
+        for action in out {
+            self.run_action(member, action);
+        }
         result
     }
 
@@ -203,7 +208,9 @@ impl ElectionPort {
                     .connections
                     .dial(MemberPort::Election, address.host, address.port);
                 let connection = self.connections.entry(socket).or_default();
-                (connection.is_introduced, connection.name, connection.dialled) = (true, name, Some(sid));
+                connection.is_introduced = true;
+                connection.name = name;
+                connection.dialled = Some(sid);
                 member.link().post(dial);
             }
             ElectionConnAction::Introduce { conn } => self.send(member, conn, |out| member.introduce(out)),
@@ -227,7 +234,8 @@ impl ElectionPort {
     }
 
     fn send(&self, member: &Member, conn: ElectionConnId, encode: impl FnOnce(&mut Vec<u8>)) {
-        let (socket, mut bytes) = (SocketId::from_u64(conn.0), Vec::new());
+        let socket = SocketId::from_u64(conn.0);
+        let mut bytes = Vec::new();
         if self.connections.contains_key(&socket) {
             encode(&mut bytes);
             member.link().post(ToLink::Send {
@@ -259,7 +267,8 @@ impl ElectionPort {
             let Initial::Whole { message, len } = split_initial(&connection.received)? else {
                 return Ok(None);
             };
-            (connection.is_introduced, connection.waiting_since) = (true, None);
+            connection.is_introduced = true;
+            connection.waiting_since = None;
             drop(connection.received.split_to(len));
             let id = message.sid;
             let (sid, advertised) = to_introduction(message).ok_or_else(|| format!("{id} is not a valid server id"))?;

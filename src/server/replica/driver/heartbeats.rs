@@ -33,7 +33,8 @@ pub struct Heartbeats {
 impl Heartbeats {
     pub fn new(limits: &ZabLimits, now: Millis) -> Heartbeats {
         let timing = HeartbeatTiming::new(limits.heartbeat_ms, limits.suspect_ms, limits.sync_ms);
-        let (term, pulse) = ((Sid::new(0), Epoch::new(0)), Pulse::default());
+        let term = (Sid::new(0), Epoch::new(0));
+        let pulse = Pulse::default();
         pulse.set(now);
         let prepared = Heartbeat {
             sockets: Vec::new(),
@@ -62,16 +63,18 @@ impl Heartbeats {
     /// Reports a tick to the link role, and keeps the heartbeat current. Call this before the peer's tick.
     pub fn on_tick(&mut self, member: &mut Member, election: &mut ElectionPort, now: Millis) {
         self.observe_stall(member, now);
-        let (partners, handled_at, timing) = (partners(member), self.prepared.pulse.get(), self.prepared.timing);
+        let partners = partners(member);
+        let handled_at = self.prepared.pulse.get();
+        let timing = self.prepared.timing;
         let lag_ms = std::mem::replace(&mut self.ticked_at, now).to_i64() - handled_at.to_i64();
         member.link().post(ToLink::Tick(self.prepared.pulse.clone(), now));
         // The learners only seem silent, because the link's executor is not reading. A learner must not excuse its leader
         // in this way: it would keep serving clients whose sessions the leader expires.
         let is_link_stalled = !member.link().is_near() && (timing.after_ms..timing.until_ms).contains(&lag_ms);
         if is_link_stalled && member.leader_link().is_none() {
-            partners
-                .iter()
-                .for_each(|(_, link)| self.postpone_suspicion(member, *link, Stalled::OwnLink, handled_at));
+            for (_, link) in partners.iter() {
+                self.postpone_suspicion(member, *link, Stalled::OwnLink, handled_at);
+            }
         }
         let connect = |(sid, _)| election.drive(member, |manager, clock, out| manager.keep_connected(sid, clock, out));
         let sockets = partners
@@ -79,10 +82,13 @@ impl Heartbeats {
             .filter_map(connect)
             .map(|conn| SocketId::from_u64(conn.0))
             .collect();
-        let (prepared, config) = (&mut self.prepared, member.config_text());
+        let prepared = &mut self.prepared;
+        let config = member.config_text();
         let (term, sockets) = current_term(member).map_or((prepared.term, Vec::new()), |term| (term, sockets));
         if prepared.sockets != sockets || prepared.term != term || !Arc::ptr_eq(&prepared.config, config) {
-            (prepared.sockets, prepared.term, prepared.config) = (sockets, term, Arc::clone(config));
+            prepared.sockets = sockets;
+            prepared.term = term;
+            prepared.config = Arc::clone(config);
             member.link().post(ToLink::Heartbeat(Box::new(prepared.clone())));
         }
     }
@@ -97,7 +103,8 @@ impl Heartbeats {
     }
 
     fn postpone_suspicion(&self, member: &mut Member, link: LinkId, stalled: Stalled, stall: Millis) {
-        let (clock, timing) = (member.clock(), &self.prepared.timing);
+        let clock = member.clock();
+        let timing = &self.prepared.timing;
         if member
             .connections
             .on_link(link)

@@ -43,7 +43,8 @@ impl Driver<'_> {
                     self.member
                         .connections
                         .add(socket, link, Direction::FromLearner, from.to_string().into());
-                (connection.was_established, connection.unidentified_since) = (true, Some(clock));
+                connection.was_established = true;
+                connection.unidentified_since = Some(clock);
                 self.close_unidentified();
             }
             FromLink::Opened(socket) => {
@@ -51,7 +52,8 @@ impl Driver<'_> {
                     return;
                 };
                 connection.was_established = true;
-                let (link, name) = (connection.link, connection.name.clone());
+                let link = connection.link;
+                let name = connection.name.clone();
                 if !self.state.redial.has_hung_up() {
                     self.member.connections.unreached.on_reached(&name);
                 }
@@ -83,7 +85,9 @@ impl Driver<'_> {
         if self.member.connections.has_deferred() {
             let ends = self.member.connections.take_deferred(&mut self.state.blocked);
             self.resume_learners();
-            ends.into_iter().for_each(|end| self.on_link(end));
+            for end in ends {
+                self.on_link(end);
+            }
         }
     }
 
@@ -195,7 +199,8 @@ impl Driver<'_> {
         let Some(connection) = self.member.connections.on_closed(socket, error) else {
             return;
         };
-        let (address, reason) = (&*connection.name, &*error.to_string());
+        let address = &*connection.name;
+        let reason = &*error.to_string();
         let is_hangup = connection.was_established && self.state.redial.on_closed(socket, self.member.clock());
         match connection.sid {
             Some(sid) if is_hangup => self.member.log_unreachable(sid, "quorum", address, HANGS_UP),
@@ -285,7 +290,8 @@ impl Driver<'_> {
     /// leader, it gets a pong.
     fn keep_alive(&mut self, link: LinkId) {
         self.drive(|peer, clock, _| peer.on_read_paused(link, clock));
-        let (clock, last) = (self.member.clock(), self.member.peer().history().last());
+        let clock = self.member.clock();
+        let last = self.member.peer().history().last();
         if self.member.leader_link() == Some(link)
             && let Some(connection) = self.member.connections.on_link(link)
             && clock >= connection.kept_alive_at.plus(KEEPALIVE_INTERVAL_MS)
@@ -388,7 +394,8 @@ impl Driver<'_> {
         if let Packet::Hello(hello) = &packet
             && let Some(connection) = self.member.connections.on_link(link)
         {
-            (connection.sid, connection.unidentified_since) = (Some(hello.sid), None);
+            connection.sid = Some(hello.sid);
+            connection.unidentified_since = None;
         }
         if let Packet::LeaderInfo { is_ringkeeper, .. } = packet {
             self.member.is_leader_ringkeeper = is_ringkeeper;

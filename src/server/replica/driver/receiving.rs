@@ -41,13 +41,12 @@ impl IncomingSnapshot {
     /// Starts receiving a snapshot on `link`.
     pub fn begin(link: LinkId, zxid: Zxid, member: &mut Member, db: &mut Database) -> IncomingSnapshot {
         tracing::info!(%zxid, "receiving a snapshot from the leader");
-        member
-            .connections
-            .on_link(link)
-            .iter_mut()
-            .for_each(|connection| connection.is_raw = true);
+        for connection in member.connections.on_link(link).iter_mut() {
+            connection.is_raw = true;
+        }
         db.replace_on_disk(ToLog::BeginState { zxid });
-        let (tree, heard_at) = (db.tree().borrow(), member.clock());
+        let tree = db.tree().borrow();
+        let heard_at = member.clock();
         let loader = Some(TreeLoader::with_source(
             SnapshotSource::Leader,
             tree.seed(),
@@ -121,10 +120,9 @@ impl IncomingSnapshot {
 
     /// Returns the connection to packets, and returns the tree if it is complete.
     pub fn end(self, connections: &mut QuorumConnections) -> Option<Tree> {
-        connections
-            .on_link(self.link)
-            .iter_mut()
-            .for_each(|connection| connection.is_raw = false);
+        for connection in connections.on_link(self.link).iter_mut() {
+            connection.is_raw = false;
+        }
         self.tree
     }
 
@@ -159,7 +157,9 @@ impl IncomingSnapshot {
             .take()
             .expect("a snapshot is finished only once")
             .finish(self.zxid);
-        let (digest, nodes, sessions) = (tree.digest(), tree.node_count(), tree.sessions().len());
+        let digest = tree.digest();
+        let nodes = tree.node_count();
+        let sessions = tree.sessions().len();
         let metadata = snapshot::metadata(&SnapshotHead {
             zxid: self.zxid,
             digest,

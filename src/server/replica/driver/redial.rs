@@ -33,7 +33,8 @@ impl Redial {
                 ..Redial::default()
             };
         }
-        (self.unanswered, self.delayed) = (Some(socket), Some(command));
+        self.unanswered = Some(socket);
+        self.delayed = Some(command);
     }
 
     /// Returns the queued command and its socket, once the backoff has ended.

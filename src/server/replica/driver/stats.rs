@@ -137,13 +137,16 @@ impl MemberStats {
 
     /// Records the durations that end when the member starts serving clients.
     pub fn on_serving(&mut self, mode: Mode, member: &Member, metrics: &mut Metrics) {
-        let (now, wall) = (member.clock_read_at().monotonic, member.clock_read_at().wall);
+        let now = member.clock_read_at().monotonic;
+        let wall = member.clock_read_at().wall;
         self.record_term(member.peer().leader(), member.peer().epochs().current, now, wall);
-        let (idle_since, syncing_since) = (self.idle_since.take(), self.syncing_since.take());
+        let idle_since = self.idle_since.take();
+        let syncing_since = self.syncing_since.take();
         record_duration(metrics, Summary::Unavailable, idle_since, now);
         match mode {
             Mode::Leader => {
-                (self.leading_since, metrics.proposals) = (Some(now), Sizes::default());
+                self.leading_since = Some(now);
+                metrics.proposals = Sizes::default();
                 record_duration(metrics, Summary::LeaderUnavailable, idle_since, now);
             }
             Mode::Observer => record_duration(metrics, Summary::ObserverSync, syncing_since, now),
@@ -167,9 +170,9 @@ impl MemberStats {
                 .all(|it| it.sid != sid || it.is_serving || it.state == MemberState::Down)
         };
         let synced: Vec<_> = self.syncing.extract_if(.., |sid, _| is_synced(*sid)).collect();
-        synced
-            .into_iter()
-            .for_each(|(_, is_snap)| self.record_in_flight(is_snap, metrics));
+        for (_, is_snap) in synced {
+            self.record_in_flight(is_snap, metrics);
+        }
         record_lag(&members, metrics);
         let are_joining =
             self.was_handed_over && self.leading_since.is_none_or(|since| now < since.plus(JOIN_GRACE_MS));
@@ -235,9 +238,9 @@ pub fn record_lag(members: &[LearnerStatus], metrics: &mut Metrics) {
 }
 
 fn record_duration(metrics: &mut Metrics, summary: Summary, since: Option<Millis>, now: Millis) {
-    since
-        .iter()
-        .for_each(|since| metrics.record(summary, (now.to_i64() - since.to_i64()).max(0).unsigned_abs()));
+    for since in since.iter() {
+        metrics.record(summary, (now.to_i64() - since.to_i64()).max(0).unsigned_abs());
+    }
 }
 
 #[cfg(test)]
@@ -248,9 +251,12 @@ mod tests {
 
     #[test]
     fn only_a_handover_that_succeeds_is_reported_as_one() {
-        let (mut stats, now) = (MemberStats::default(), Millis::new(0));
+        let mut stats = MemberStats::default();
+        let now = Millis::new(0);
         let mut cause = |standings: &[ServingState], epoch| {
-            standings.iter().for_each(|standing| stats.on_standing(*standing, now));
+            for standing in standings.iter() {
+                stats.on_standing(*standing, now);
+            }
             stats.record_term(None, Epoch::new(epoch), now, now);
             stats.idle_since = None;
             stats.terms.back().unwrap().cause
@@ -259,7 +265,9 @@ mod tests {
         assert_eq!(cause(&[HandingOver], 2), TermCause::Handover);
         assert_eq!(cause(&[HandingOver, Idle], 3), TermCause::Election);
         assert_eq!(cause(&[Idle, HandingOver], 5), TermCause::Election);
-        (0..TERMS_MAX).for_each(|_| assert_eq!(cause(&[Idle], 5), TermCause::Rejoin));
+        for _ in 0..TERMS_MAX {
+            assert_eq!(cause(&[Idle], 5), TermCause::Rejoin);
+        }
         assert_eq!(stats.terms.len(), TERMS_MAX);
     }
 }

@@ -110,7 +110,8 @@ impl Driver<'_> {
         self.state
             .stats
             .on_standing(standing, self.member.clock_read_at().monotonic);
-        let (before, ended) = (self.member.replace_standing(standing), self.role.end_term());
+        let before = self.member.replace_standing(standing);
+        let ended = self.role.end_term();
         self.while_looking(|waiting| waiting.leave());
         // The next leader may know these sessions.
         for origin in self.clients.syncs.take_refusals() {
@@ -166,7 +167,8 @@ impl Driver<'_> {
         if (has_led && !is_suspended) || leaves || self.member.peer().is_damaged() {
             return self.while_looking(|waiting| waiting.drop_clients());
         }
-        let (sessions, now) = (self.clients.sessions.len(), self.now.monotonic);
+        let sessions = self.clients.sessions.len();
+        let now = self.now.monotonic;
         if let Some(Role::Learner(_, revalidations)) = ended {
             // Without fences, any connection may have been abandoned, even one whose write is still in the network.
             if revalidations.is_unfenced() {
@@ -210,7 +212,8 @@ impl Driver<'_> {
     /// Tells the frontends to accept clients in `mode`.
     fn serve_as(&self, mode: Mode) {
         self.db.snapshots().space.incoming_bytes.set(0);
-        let (member, origin) = (&self.member, self.member.peer().epochs().origin);
+        let member = &self.member;
+        let origin = self.member.peer().epochs().origin;
         // Proxies get the ensemble id. Only a leader that stores ids makes its members agree on a tentative one. A leader
         // does not announce that it stores ids, but every build with this capability does.
         let stores_ids = |link| member.connections.supports(link, Capabilities::RELAYS_CONTROL);
@@ -243,11 +246,9 @@ impl Driver<'_> {
 /// Sends the requests that the previous leader did not execute to the new one, and then those that were `suspended`. Syncs
 /// go first, because a later write must not overtake one.
 fn repeat_unanswered(requests: &mut Requests<'_>, suspended: Option<Vec<ToReplica>>) {
-    requests
-        .clients
-        .syncs
-        .take_all()
-        .for_each(|waiter| requests.sync(waiter));
+    for waiter in requests.clients.syncs.take_all() {
+        requests.sync(waiter);
+    }
     let Some(suspended) = suspended else { return };
     for (session, op) in requests.clients.forwarded.take_unanswered() {
         Probe::SuspendedRequestRepeated.reach();

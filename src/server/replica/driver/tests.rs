@@ -71,8 +71,9 @@ impl Harness {
     }
 
     fn with(config: &str, adjust: impl FnOnce(&mut MemberParts)) -> Harness {
-        let ((serve, to_frontends), (log, to_log), (link, to_link)) =
-            (near(Rc::default()), near(Rc::default()), near(Rc::default()));
+        let (serve, to_frontends) = near(Rc::default());
+        let (log, to_log) = near(Rc::default());
+        let (link, to_link) = near(Rc::default());
         let shared = Arc::new(Shared::new(1, 0));
         let limits = ZabLimits {
             tick_ms: TICK_MS,
@@ -223,7 +224,8 @@ impl Harness {
                 ToLog::Save { .. } => FromLog::Saved { snapshot_dir: None },
                 ToLog::Entry { zxid, bytes } => {
                     self.synced_bytes += bytes.len() as u64;
-                    let (synced_bytes, took) = (self.synced_bytes, Duration::ZERO);
+                    let synced_bytes = self.synced_bytes;
+                    let took = Duration::ZERO;
                     FromLog::Durable {
                         upto: zxid,
                         synced_bytes,
@@ -274,7 +276,9 @@ impl Harness {
 }
 
 fn create_message(reply_to: ReplyTo, session: SessionId, path: &str, flags: i32) -> ToReplica {
-    let (cxid, body, identities) = (Xid::new(1), create(path, flags).into(), Arc::from([]));
+    let cxid = Xid::new(1);
+    let body = create(path, flags).into();
+    let identities = Arc::from([]);
     ToReplica::Write(Write {
         reply_to,
         session,
@@ -375,12 +379,15 @@ fn the_first_ephemeral_upgrades_a_local_session() {
 #[test]
 fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
     let mut bench = leader(LocalSessions::Always);
-    let (session, now) = (bench.open(), bench.now());
+    let session = bench.open();
+    let now = bench.now();
     let reply_to = |request_id| ReplyTo {
         origin: ORIGIN,
         request_id,
     };
-    let (cxid, body, identities) = (Xid::new(1), Bytes::new(), Arc::from([]));
+    let cxid = Xid::new(1);
+    let body = Bytes::new();
+    let identities = Arc::from([]);
     bench
         .replica
         .handle(create_message(reply_to(10), session, "/a", 0), now);
@@ -415,7 +422,8 @@ fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
         panic!("{sent:?}")
     };
     assert_eq!((before.len(), after.len()), (2, 1));
-    let (mut metrics, mut text) = (Metrics::new(), String::new());
+    let mut metrics = Metrics::new();
+    let mut text = String::new();
     metrics.merge(&bench.replica.metrics);
     families::write_mntr(&metrics, &mut text);
     assert!(
@@ -428,7 +436,9 @@ fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
 #[test]
 fn a_sync_from_before_the_first_write_of_an_epoch_is_answered_before_it() {
     let mut bench = leader(LocalSessions::Always);
-    let (session, now, upto) = (bench.open(), bench.now(), bench.replica.db.prepared());
+    let session = bench.open();
+    let now = bench.now();
+    let upto = bench.replica.db.prepared();
     let reply_to = |request_id| ReplyTo {
         origin: ORIGIN,
         request_id,
@@ -474,7 +484,8 @@ fn a_new_leader_answers_the_syncs_that_it_had_forwarded() {
 #[test]
 fn a_former_leader_forwards_its_confirmed_and_unconfirmed_syncs() {
     let mut bench = leader(LocalSessions::Always);
-    let (session, now) = (bench.open(), bench.now());
+    let session = bench.open();
+    let now = bench.now();
     let reply_to = |request_id| ReplyTo {
         origin: ORIGIN,
         request_id,
@@ -510,7 +521,8 @@ fn a_former_leader_forwards_its_confirmed_and_unconfirmed_syncs() {
 #[test]
 fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() {
     let mut bench = leader(LocalSessions::Always);
-    let (session, now) = (bench.open(), bench.now());
+    let session = bench.open();
+    let now = bench.now();
     for request_id in 0..5000 {
         bench.replica.handle(
             create_message(
@@ -555,7 +567,8 @@ fn without_a_leader_the_last_state_is_served_read_only() {
     bench.ask(|_| ToReplica::Touch(session));
     assert!(bench.pass(900).is_empty(), "the session has not timed out yet");
     let attach = |origin, is_password_right| {
-        let (timeout_ms, seen) = (1000, Zxid::ZERO);
+        let timeout_ms = 1000;
+        let seen = Zxid::ZERO;
         move |_| {
             ToReplica::Resume(Resume {
                 origin,
@@ -613,8 +626,11 @@ fn conn(slot: u32) -> ClientConn {
 
 impl Harness {
     fn attach(&mut self, slot: u32) -> Vec<ToFrontend> {
-        let (origin, session, seen) = (conn(slot), SESSION, Zxid::ZERO);
-        let (timeout_ms, is_password_right) = (TIMEOUT_MS, true);
+        let origin = conn(slot);
+        let session = SESSION;
+        let seen = Zxid::ZERO;
+        let timeout_ms = TIMEOUT_MS;
+        let is_password_right = true;
         self.ask(|_| {
             ToReplica::Resume(Resume {
                 origin,
@@ -629,14 +645,12 @@ impl Harness {
 
     fn write(&mut self, slot: u32, cxid: i32) {
         self.ask(|reply_to| {
-            let (cxid, identities, reply_to) = (
-                Xid::new(cxid),
-                Arc::from([]),
-                ReplyTo {
-                    origin: conn(slot),
-                    ..reply_to
-                },
-            );
+            let cxid = Xid::new(cxid);
+            let identities = Arc::from([]);
+            let reply_to = ReplyTo {
+                origin: conn(slot),
+                ..reply_to
+            };
             ToReplica::Write(Write {
                 extension: None,
                 reply_to,
@@ -658,7 +672,9 @@ impl Harness {
     /// Passes this leader a request forwarded by a learner.
     fn request(&mut self, link: LinkId, op: OpCode) -> Vec<ToFrontend> {
         let body = Bytes::copy_from_slice(&TIMEOUT_MS.to_be_bytes());
-        let (session, cxid, opcode) = (SESSION, Xid::new(1), op.to_wire());
+        let session = SESSION;
+        let cxid = Xid::new(1);
+        let opcode = op.to_wire();
         let request = ForwardedRequest {
             session,
             cxid,
@@ -716,7 +732,8 @@ fn a_late_detach_does_not_stop_session_heartbeats() {
 /// but a close was accepted and ended a session that was still in use.
 #[test]
 fn a_late_close_does_not_end_a_session_that_has_moved() {
-    let (before, after) = (LinkId(7), LinkId(8));
+    let before = LinkId(7);
+    let after = LinkId(8);
     let mut bench = leader(LocalSessions::Never);
     let sent = bench.request(before, OpCode::CreateSession);
     assert!(matches!(ops(&sent)[..], [TxnOp::CreateSession { .. }]), "{sent:?}");
@@ -739,7 +756,8 @@ fn a_late_close_does_not_end_a_session_that_has_moved() {
 #[test]
 fn silent_connections_time_out_on_both_ports() {
     let mut bench = Harness::new(THREE, LocalSessions::Never, None);
-    let (connection, learner) = (SocketId::accepted(1), SocketId::accepted(2));
+    let connection = SocketId::accepted(1);
+    let learner = SocketId::accepted(2);
     let from = ([127, 0, 0, 1], 9).into();
     let accepted = [(connection, MemberPort::Election), (learner, MemberPort::Quorum)].map(|(socket, member_port)| {
         FromLink::Accepted {

@@ -64,16 +64,14 @@ impl Leading<'_> {
             .member
             .as_ref()
             .is_some_and(|member| member.may_have_java_members());
-        let (
-            &RequestSource {
-                reply_to,
-                session,
-                cxid,
-                identities,
-                ..
-            },
-            time,
-        ) = (source, self.now.wall);
+        let &RequestSource {
+            reply_to,
+            session,
+            cxid,
+            identities,
+            ..
+        } = source;
+        let time = self.now.wall;
         if !self.step(op, body, source, time) {
             let write = SlicedWrite {
                 op,

@@ -94,7 +94,9 @@ pub struct QuorumConnections {
 impl QuorumConnections {
     /// Creates an empty set of connections.
     pub fn new(limits: Limits, link: Outlet<ToLink>, dial_timeout_ms: u32) -> QuorumConnections {
-        let (by_socket, by_link, unreached) = (BTreeMap::new(), BTreeMap::new(), LogThrottle::of_members());
+        let by_socket = BTreeMap::new();
+        let by_link = BTreeMap::new();
+        let unreached = LogThrottle::of_members();
         QuorumConnections {
             link,
             dial_timeout_ms,
@@ -114,7 +116,8 @@ impl QuorumConnections {
     /// Returns the id and the name of a new outgoing connection to either port, and the command that opens it.
     pub fn dial(&mut self, member_port: MemberPort, host: Box<str>, port: u16) -> (SocketId, Box<str>, ToLink) {
         self.dials += 1;
-        let (socket, timeout_ms) = (SocketId::dialled(self.dials), self.dial_timeout_ms);
+        let socket = SocketId::dialled(self.dials);
+        let timeout_ms = self.dial_timeout_ms;
         (
             socket,
             format!("{host}:{port}").into(),
@@ -266,9 +269,9 @@ impl QuorumConnections {
 
     /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices.
     pub fn flush(&mut self) {
-        self.by_socket
-            .values_mut()
-            .for_each(|connection| connection.slice = None);
+        for connection in self.by_socket.values_mut() {
+            connection.slice = None;
+        }
         for id in self.dirty.drain(..) {
             let Some(socket) = self.by_socket.get_mut(&id) else {
                 continue;

@@ -98,7 +98,8 @@ impl Member {
     pub(crate) fn set_config(&mut self, committed: &Arc<EnsembleConfig>) {
         if committed.version() != self.config.version() {
             self.log_config_change(committed);
-            (self.config, self.config_text) = (Arc::clone(committed), committed.to_text().into());
+            self.config = Arc::clone(committed);
+            self.config_text = committed.to_text().into();
             self.send_hosts_to_link();
             self.rebind_if_moved();
             self.route_observers();

@@ -231,7 +231,8 @@ impl Requests<'_> {
     /// its previous connection must be finished first. A leader that refuses writes orders a fence only if another member may
     /// still have the old connection.
     fn change_owner(&mut self, resumption: Resumption, owner: Owner) -> bool {
-        let (session, is_by_client) = (resumption.session, resumption.moved_after.is_none());
+        let session = resumption.session;
+        let is_by_client = resumption.moved_after.is_none();
         let Some(mut leading) = self.leading() else {
             return false;
         };
@@ -257,7 +258,8 @@ impl Requests<'_> {
                 ..RequestSource::by_server(session)
             };
             leading.order(&Request::Refused(Code::SessionMoved), &source);
-            let (fence, applied) = (self.db.prepared(), self.db.tree().borrow().last_zxid());
+            let fence = self.db.prepared();
+            let applied = self.db.tree().borrow().last_zxid();
             self.fences()
                 .expect("a member that orders writes is the leader")
                 .push(fence, resumption, applied);

@@ -33,7 +33,8 @@ pub struct LocalSessionSet {
 impl LocalSessionSet {
     /// Creates an empty set.
     pub fn new(rule: LocalSessions, tick_ms: i64) -> LocalSessionSet {
-        let (ended, is_ended) = (VecDeque::new(), HashSet::new());
+        let ended = VecDeque::new();
+        let is_ended = HashSet::new();
         LocalSessionSet {
             rule,
             tick_ms,
@@ -107,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_closed_session_is_not_mistaken_for_a_local_one() {
-        let (me, now) = (Sid::new(1), Millis::new(0));
+        let me = Sid::new(1);
+        let now = Millis::new(0);
         let mut locals = LocalSessionSet::new(LocalSessions::Always, 500);
         let [mine, anothers] = [
             SessionId::new(0x0100_0000_0000_0007),

@@ -157,6 +157,8 @@ impl Revalidations {
     pub fn disconnect_all(self, frontends: &Frontends) {
         let mut origins: Vec<_> = self.waiting.into_values().flatten().map(|(origin, _)| origin).collect();
         origins.sort_unstable_by_key(|origin| (origin.frontend, origin.conn.slot));
-        origins.into_iter().for_each(|origin| frontends.disconnect(origin));
+        for origin in origins {
+            frontends.disconnect(origin);
+        }
     }
 }

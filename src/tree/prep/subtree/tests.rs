@@ -17,7 +17,9 @@ fn remove(path: &str, limit: u32) -> Request<'_> {
 
 fn with_nodes(paths: &[&str]) -> Server {
     let mut server = Server::new();
-    paths.iter().for_each(|path| _ = server.ok(&create(path)));
+    for path in paths.iter() {
+        _ = server.ok(&create(path));
+    }
     server
 }
 
@@ -95,14 +97,16 @@ proptest! {
         (applied, per_slice) in (0..120_usize, 0..30_usize),
         (limit, fails_later) in (0..20_u32, any::<bool>()),
     ) {
-        let (mut server, mut serial, mut pending) = (Server::new(), Server::new(), VecDeque::new());
+        let mut server = Server::new();
+        let mut serial = Server::new();
+        let mut pending = VecDeque::new();
         for (kind, path) in &writes as &[(i32, String)] {
             let request = match kind { 0 => delete(path, -1), 1 => set(path, "x", -1), _ => create(path) };
             pending.push_back(server.prepare(&request));
             serial.run(&request);
         }
         let mut apply = |server: &mut Server, count: usize| {
-            pending.drain(..count.min(pending.len())).for_each(|txn| _ = server.apply(txn));
+            for txn in pending.drain(..count.min(pending.len())) { _ = server.apply(txn); }
         };
         apply(&mut server, applied);
         let multi = Request::Multi([remove("/a", limit), check("/", fails_later.into())].into());

@@ -83,8 +83,11 @@ struct Network {
 
 impl Network {
     fn new(seed: u64, config: Arc<EnsembleConfig>, weather: NetworkConditions) -> Network {
-        let (chance, now) = (Rng(seed), Millis::new(0));
-        let (nodes, flying, last_arrival) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let chance = Rng(seed);
+        let now = Millis::new(0);
+        let nodes = BTreeMap::new();
+        let flying = BTreeMap::new();
+        let last_arrival = BTreeMap::new();
         Network {
             config,
             chance,
@@ -220,11 +223,9 @@ impl Network {
         for me in self.nodes.keys().copied().collect::<Vec<_>>() {
             let node = &self.nodes[&me];
             let is_due = |at: Option<Millis>| at.is_some_and(|at| at <= self.now);
-            let (starts, checks, ticks) = (
-                is_due(node.start_at),
-                is_due(node.discovery_at),
-                is_due(node.election.next_deadline()),
-            );
+            let starts = is_due(node.start_at);
+            let checks = is_due(node.discovery_at);
+            let ticks = is_due(node.election.next_deadline());
             if ticks {
                 self.act(me, |node, now, out| node.election.on_tick(now, out));
             }
@@ -247,7 +248,9 @@ impl Network {
 
     fn restart(&mut self, me: Sid) {
         self.act(me, |node, now, out| {
-            (node.start_at, node.elected, node.discovery_at) = (None, None, None);
+            node.start_at = None;
+            node.elected = None;
+            node.discovery_at = None;
             node.is_established = false;
             node.election.start(node.candidacy, now, out);
         });
@@ -325,7 +328,8 @@ fn ensemble(seed: u64, weather: NetworkConditions, java_percent: u64) -> Network
     let voters = [3, 4, 5, 7][chance.below(4) as usize];
     let mut network = Network::new(seed, config(voters, 1, 0), weather);
     for raw in 1..=voters + 1 {
-        let (candidacy, is_java) = (some_candidacy(&mut chance), chance.percent(java_percent));
+        let candidacy = some_candidacy(&mut chance);
+        let is_java = chance.percent(java_percent);
         network.add(raw, candidacy, is_java, 100);
     }
     for _ in 0..chance.below(voters.div_ceil(2)) {
@@ -454,7 +458,8 @@ fn only_with_a_java_voter_there_is_a_wait() {
             }
             network.run_until(Millis::new(1000));
             assert_eq!(network.leader(), Some(sid(3)));
-            let (at, fast) = (network.elected_at(), Millis::new(3 * 5));
+            let at = network.elected_at();
+            let fast = Millis::new(3 * 5);
             if javas == 0 {
                 assert!(at <= fast, "seed {seed}: {at:?}");
             } else {

@@ -47,8 +47,12 @@ impl Wires {
         let boards = (1..=count)
             .map(|raw| (sid(raw), ElectionConnManager::new(sid(raw), DialTiming::default())))
             .collect();
-        let (now, down, events, under_way) = (Millis::new(0), None, BTreeMap::new(), BTreeMap::new());
-        let (owners, heard) = (BTreeMap::new(), BTreeMap::new());
+        let now = Millis::new(0);
+        let down = None;
+        let events = BTreeMap::new();
+        let under_way = BTreeMap::new();
+        let owners = BTreeMap::new();
+        let heard = BTreeMap::new();
         let mut wires = Wires {
             seed,
             now,
@@ -232,7 +236,8 @@ impl Wires {
         let link = |me: &Sid, of: &Sid| self.boards[me].peers[of].link.as_ref().map(|link| link.conn);
         for larger in &up {
             for smaller in up.iter().filter(|smaller| *smaller < larger) {
-                let (ours, theirs) = (link(larger, smaller), link(smaller, larger));
+                let ours = link(larger, smaller);
+                let theirs = link(smaller, larger);
                 assert!(
                     ours.is_some_and(|conn| conn.0 % 2 == 0),
                     "seed {seed}: the larger sid dials"

@@ -20,7 +20,8 @@ fn elected() -> (Leader, History) {
         epoch_ms: 500,
         ..ZabLimits::default()
     };
-    let (electorate, now) = (Electorate::new(config, None), Millis::new(0));
+    let electorate = Electorate::new(config, None);
+    let now = Millis::new(0);
     let leader = Leader::new(
         Sid::new(5),
         limits,

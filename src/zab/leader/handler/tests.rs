@@ -28,7 +28,9 @@ impl Term {
     fn new() -> Term {
         let config = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
         let electorate = Electorate::new(Arc::new(EnsembleConfig::parse(config).unwrap()), None);
-        let (mut history, now, mut out) = (History::new(Zxid::ZERO), Millis::new(0), Outbox::new());
+        let mut history = History::new(Zxid::ZERO);
+        let now = Millis::new(0);
+        let mut out = Outbox::new();
         let epochs = Epochs::default();
         let leader = Leader::new(
             Sid::new(3),
@@ -115,7 +117,8 @@ impl Term {
 
     /// Reports that the disk range was sent to the slow follower up to `upto`.
     fn sent(&mut self, upto: u32) -> Option<(u32, u32)> {
-        let (mut out, upto) = (Outbox::new(), self.zxid(upto));
+        let mut out = Outbox::new();
+        let upto = self.zxid(upto);
         self.leader.on_history_sent(&mut self.history, SLOW, upto, &mut out);
         requested_range(&out)
     }

@@ -26,7 +26,8 @@ impl Term {
         let config = Arc::new(EnsembleConfig::parse("server.9=a:1:2\nversion=0").unwrap());
         // The history is not cached, so an empty learner needs a snapshot.
         let last = Zxid::new(Epoch::new(1), 5);
-        let (mut history, mut out) = (History::new(last), Outbox::new());
+        let mut history = History::new(last);
+        let mut out = Outbox::new();
         let epochs = Epochs {
             accepted: Epoch::new(1),
             current: Epoch::new(1),
@@ -49,7 +50,8 @@ impl Term {
 
     /// Connects an up-to-date or empty learner on a new link. Returns the close reason if it is rejected.
     fn connect(&mut self, link: u64, is_observer: bool, has_all: bool) -> Option<CloseReason> {
-        let (sid, accepted_epoch) = (Sid::new(100 + link), Epoch::new(1));
+        let sid = Sid::new(100 + link);
+        let accepted_epoch = Epoch::new(1);
         let hello = Hello {
             sid,
             is_observer,

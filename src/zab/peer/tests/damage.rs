@@ -78,7 +78,9 @@ fn a_member_that_pauses_between_fetches_joins_an_election() {
     world.kill(1);
     world.restart(1);
     let backoff = &mut world.nodes.get_mut(&1).unwrap().peer.fetch_backoff;
-    (0..8).for_each(|_| backoff.on_failure(Sid::new(3), Millis::new(world.now)));
+    for _ in 0..8 {
+        backoff.on_failure(Sid::new(3), Millis::new(world.now));
+    }
     world.run(1000);
     assert_eq!(world.nodes[&1].serving, ServingState::Idle);
     world.kill(3);

@@ -85,7 +85,9 @@ fn a_commit_between_newleader_and_uptodate_finds_its_proposal() {
     let last = world.propose(6);
     world.settle();
     // Once log and epoch are on disk, the ACK is sent. The queued packets arrive before UPTODATE.
-    (0..5).for_each(|_| assert!(world.step_disk(1)));
+    for _ in 0..5 {
+        assert!(world.step_disk(1));
+    }
     world.settle();
     assert_eq!(world.nodes[&1].delivered, last);
     assert!(matches!(world.nodes[&1].serving, ServingState::Learning { .. }));
@@ -96,7 +98,8 @@ fn a_commit_between_newleader_and_uptodate_finds_its_proposal() {
 fn a_proposal_ack_before_the_newleader_ack_is_counted_later() {
     let mut world = catching_up();
     world.stall_disk(2);
-    let (last, link) = (world.propose(6), world.link_to(1));
+    let last = world.propose(6);
+    let link = world.link_to(1);
     world.settle();
     world.act(3, |peer, now, out| {
         peer.on_packet(link, Packet::Ack { zxid: last }, now, out)
@@ -317,15 +320,14 @@ fn all_members_report_the_current_epoch() {
 /// A leader of an earlier epoch truncated the log of a follower that was ahead of it.
 #[test]
 fn a_leader_of_an_earlier_epoch_is_rejected() {
-    let (now, promised) = (
-        Millis::new(0),
-        Epochs {
-            accepted: Epoch::new(7),
-            current: Epoch::new(1),
-            ..Epochs::default()
-        },
-    );
-    let (mut learner, mut history) = (learner(config(3), now), History::new(zxid(1, 1)));
+    let now = Millis::new(0);
+    let promised = Epochs {
+        accepted: Epoch::new(7),
+        current: Epoch::new(1),
+        ..Epochs::default()
+    };
+    let mut learner = learner(config(3), now);
+    let mut history = History::new(zxid(1, 1));
     let mut out = Outbox::new();
     learner.on_connected(promised, now, &mut out);
     let packet = Packet::LeaderInfo {
@@ -369,15 +371,14 @@ fn a_leader_of_an_earlier_epoch_is_rejected() {
 /// After a snapshot, a Java leader may resend transactions that the snapshot contains.
 #[test]
 fn proposals_already_in_the_snapshot_are_ignored() {
-    let (now, promised) = (
-        Millis::new(0),
-        Epochs {
-            accepted: Epoch::new(1),
-            current: Epoch::new(0),
-            ..Epochs::default()
-        },
-    );
-    let (mut learner, mut history) = (learner(config(3), now), History::new(Zxid::ZERO));
+    let now = Millis::new(0);
+    let promised = Epochs {
+        accepted: Epoch::new(1),
+        current: Epoch::new(0),
+        ..Epochs::default()
+    };
+    let mut learner = learner(config(3), now);
+    let mut history = History::new(Zxid::ZERO);
     let mut out = Outbox::new();
     learner.on_connected(promised, now, &mut out);
     let proposal = |counter| Packet::Proposal {
@@ -412,17 +413,16 @@ fn proposals_already_in_the_snapshot_are_ignored() {
 /// accepted only INFORM, missed the earlier transactions and diverged.
 #[test]
 fn an_observer_takes_the_history_as_proposals_and_their_commits() {
-    let (now, promised) = (
-        Millis::new(0),
-        Epochs {
-            accepted: Epoch::new(1),
-            current: Epoch::new(1),
-            ..Epochs::default()
-        },
-    );
+    let now = Millis::new(0);
+    let promised = Epochs {
+        accepted: Epoch::new(1),
+        current: Epoch::new(1),
+        ..Epochs::default()
+    };
     let observed = "server.1=h1:2888:3888:observer\nserver.3=h3:2888:3888:participant\nversion=0";
     let observed = Arc::new(EnsembleConfig::parse(observed).unwrap());
-    let (mut learner, mut history) = (learner(observed, now), History::new(zxid(1, 5)));
+    let mut learner = learner(observed, now);
+    let mut history = History::new(zxid(1, 5));
     let mut out = Outbox::new();
     learner.on_connected(promised, now, &mut out);
     let proposal = |counter| Packet::Proposal {

@@ -156,14 +156,17 @@ fn a_learner_that_does_not_pause_times_out() {
 /// A leader without a quorum sends its history with commits, although that history may still be lost.
 #[test]
 fn clients_kept_across_a_handover_see_only_committed_data() {
-    let (own, more) = (Zxid::new(Epoch::new(1), 5), Zxid::new(Epoch::new(1), 6));
+    let own = Zxid::new(Epoch::new(1), 5);
+    let more = Zxid::new(Epoch::new(1), 6);
     let closes_clients = |last: Zxid| {
         let epochs = Epochs {
             accepted: Epoch::new(1),
             current: Epoch::new(1),
             ..Epochs::default()
         };
-        let (mut history, mut out, now) = (History::new(own), Outbox::new(), Millis::new(0));
+        let mut history = History::new(own);
+        let mut out = Outbox::new();
+        let now = Millis::new(0);
         let mut learner = Learner::new(parts(config(3), 2), ZabLimits::default(), now, &mut out);
         learner.on_connected(epochs, now, &mut out);
         let info = Packet::LeaderInfo {

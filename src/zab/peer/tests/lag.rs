@@ -12,9 +12,9 @@ fn fall_behind(world: &mut World, slow: &[u64], for_ms: u32) -> Zxid {
         last = world.propose(step);
         world.run(10);
         if step % 10 == 0 {
-            slow.iter().for_each(|sid| {
+            for sid in slow.iter() {
                 world.step_disk(*sid);
-            });
+            }
         }
     }
     last
@@ -58,12 +58,16 @@ fn a_follower_that_has_every_committed_transaction_is_kept() {
     let mut world = started(3);
     for (sid, counters) in [(2, 1..=10), (1, 11..=20)] {
         world.nodes.get_mut(&sid).unwrap().is_disk_running = false;
-        counters.for_each(|counter| _ = world.propose(counter));
+        for counter in counters {
+            _ = world.propose(counter);
+        }
         world.run(100);
     }
     world.run(3000);
     // Both then have eleven proposals. Member 1 has lacked the last one since it was sampled, and member 2 is sampled again.
-    (0..11).for_each(|_| _ = world.step_disk(2));
+    for _ in 0..11 {
+        _ = world.step_disk(2);
+    }
     world.step_disk(1);
     world.run(8000);
     assert_eq!([1, 2, 3].map(|sid| world.nodes[&sid].idled), [0; 3]);

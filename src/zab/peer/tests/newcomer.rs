@@ -207,7 +207,9 @@ fn founders_do_not_wait_for_absent_voters() {
         origin: DataOrigin::Founder,
         ..Epochs::default()
     };
-    (1..=2).for_each(|sid| world.add(sid, config(3), None, founder, Vec::new()));
+    for sid in 1..=2 {
+        world.add(sid, config(3), None, founder, Vec::new());
+    }
     world.kill(3);
     world.run(10);
     assert_eq!(
@@ -282,7 +284,9 @@ fn a_leader_with_data_does_not_yield_to_empty_voters() {
         origin: DataOrigin::Founder,
         ..Epochs::default()
     };
-    (2..=3).for_each(|sid| world.add(sid, config(3), None, founder, Vec::new()));
+    for sid in 2..=3 {
+        world.add(sid, config(3), None, founder, Vec::new());
+    }
     world.blocked.insert(1);
     world.run(5000);
     assert!((1..=3).all(|sid| !is_serving(&world, sid)));
@@ -305,7 +309,9 @@ fn a_leader_that_members_with_data_elected_skips_no_epochs() {
         },
         Vec::new(),
     );
-    (2..=3).for_each(|sid| world.add(sid, config(3), None, epochs_of(7, 4), [zxid(4, 1)].into()));
+    for sid in 2..=3 {
+        world.add(sid, config(3), None, epochs_of(7, 4), [zxid(4, 1)].into());
+    }
     world.blocked.insert(3);
     world.run(10);
     // The founder's hello arrives first.

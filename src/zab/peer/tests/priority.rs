@@ -91,7 +91,9 @@ fn draining_lagging_or_silence_restarts_the_wait() {
 fn leadership_stays_while_a_zookeeper_member_is_connected() {
     let mut world = started(3);
     world.report_priority(1, 2);
-    let (link, sid, accepted_epoch) = (LinkId(99), Sid::new(4), Epoch::new(0));
+    let link = LinkId(99);
+    let sid = Sid::new(4);
+    let accepted_epoch = Epoch::new(0);
     let hello = Hello {
         sid,
         is_observer: true,

@@ -63,7 +63,9 @@ fn a_round_needs_old_and_new_members_until_the_change_is_committed() {
         let mut world = dynamic();
         world.join(4);
         world.join(5);
-        world.nodes.values_mut().for_each(|node| node.is_disk_running = false);
+        for node in world.nodes.values_mut() {
+            node.is_disk_running = false;
+        }
         world.change(1, "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181", "1,2");
         let round = world.sync(3);
         world.settle_without(&then);
@@ -206,7 +208,9 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
     world.nodes.get_mut(&2).unwrap().is_disk_running = false;
     let change = world.change(1, "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181", "1,2");
     world.settle();
-    (1..=5).for_each(|sid| world.kill(sid));
+    for sid in 1..=5 {
+        world.kill(sid);
+    }
     for sid in [3, 4, 5] {
         world.restart(sid);
     }

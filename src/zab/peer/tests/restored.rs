@@ -40,7 +40,9 @@ fn old_origins() -> [DataOrigin; 3] {
 fn an_old_member_stops_next_to_a_restored_majority() {
     for origin in old_origins() {
         let mut world = World::new(3);
-        [1, 2].into_iter().for_each(|sid| restore(&mut world, sid, 1));
+        for sid in [1, 2] {
+            restore(&mut world, sid, 1);
+        }
         let before = keep_old(&mut world, 3, origin);
         world.run(3000);
         assert_eq!((world.leader(), &world.refused), (2, &[3].into()), "{origin:?}");
@@ -69,7 +71,9 @@ fn a_restored_member_stops_next_to_an_old_majority_and_leaves_its_epochs_alone()
 #[test]
 fn members_restored_to_three_different_states_elect_no_leader() {
     let mut world = World::new(3);
-    (1..=3).for_each(|sid| restore(&mut world, sid, sid as u32));
+    for sid in 1..=3 {
+        restore(&mut world, sid, sid as u32);
+    }
     world.run(5000);
     for node in world.nodes.values() {
         assert_eq!(node.serving, ServingState::Idle);
@@ -81,7 +85,9 @@ fn members_restored_to_three_different_states_elect_no_leader() {
 fn a_member_that_is_restored_late_joins_without_an_election() {
     let mut world = World::new(3);
     world.down.insert(3);
-    [1, 2].into_iter().for_each(|sid| restore(&mut world, sid, 1));
+    for sid in [1, 2] {
+        restore(&mut world, sid, 1);
+    }
     world.run(3000);
     world.propose(1);
     world.settle();
@@ -120,9 +126,13 @@ fn only_the_first_leader_skips_to_the_epoch_of_its_restore() {
         };
         world.down.extend(1..=count);
         let quorum = count / 2 + 1;
-        (1..=quorum).for_each(|sid| restore_at(&mut world, sid, 1_000_000));
+        for sid in 1..=quorum {
+            restore_at(&mut world, sid, 1_000_000);
+        }
         world.run(3000);
-        (quorum + 1..=count).for_each(|sid| restore_at(&mut world, sid, 2_000_000));
+        for sid in quorum + 1..=count {
+            restore_at(&mut world, sid, 2_000_000);
+        }
         world.run(3000);
         for node in world.nodes.values() {
             assert_eq!((node.peer.epochs().current, node.idled), (Epoch::new(1_000_000), 0));
@@ -157,7 +167,8 @@ fn a_first_term_that_failed_is_continued() {
 #[test]
 fn a_foreign_server_does_not_replace_the_follower_with_its_number() {
     let mut world = started(3);
-    let (leader, sid) = (world.leader(), Sid::new(1));
+    let leader = world.leader();
+    let sid = Sid::new(1);
     let origin = Some(DataOrigin::Decided(EnsembleId::new(99)));
     let accepted_epoch = Epoch::new(50);
     let hello = crate::message::Hello {
@@ -224,7 +235,9 @@ fn empty_members_that_have_heard_a_recovered_survivor_elect_no_other_member() {
     world.down.extend([3, 4, 5]);
     world.run(1000);
     world.kill(1);
-    [3, 4].iter().for_each(|sid| assert!(world.down.remove(sid)));
+    for sid in [3, 4].iter() {
+        assert!(world.down.remove(sid));
+    }
     world.run(20_000);
     assert!((2..=4).all(|sid| world.nodes[&sid].serving == ServingState::Idle));
 }

@@ -51,7 +51,9 @@ fn started_with(members: &str) -> World {
 #[test]
 fn a_quorum_confirms_a_round_without_a_tick_or_a_disk() {
     let mut world = started(5);
-    world.nodes.values_mut().for_each(|node| node.is_disk_running = false);
+    for node in world.nodes.values_mut() {
+        node.is_disk_running = false;
+    }
     let round = world.sync(5);
     world.settle_without(&[1, 2, 3]);
     assert_eq!(world.nodes[&5].confirmed, 0);
@@ -89,7 +91,8 @@ fn only_the_echo_of_a_round_is_a_confirmation() {
     let mut world = started(3);
     let last = world.propose(1);
     world.settle();
-    let (round, link) = (world.sync(3), world.link_to(1));
+    let round = world.sync(3);
+    let link = world.link_to(1);
     for last in [
         last,
         Zxid::from_u64(round),
@@ -229,7 +232,9 @@ fn followers_that_are_not_read_from_are_not_silent() {
     for _ in 0..30 {
         world.run(100);
         world.act(3, |peer, now, _| {
-            links.into_iter().for_each(|link| peer.on_read_paused(link, now))
+            for link in links {
+                peer.on_read_paused(link, now);
+            }
         });
     }
     assert_eq!(world.nodes[&3].idled, 0);

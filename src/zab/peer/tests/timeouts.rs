@@ -29,7 +29,8 @@ fn tries(limits: ZabLimits, rest_ms: i64) -> (Vec<i64>, i64) {
     };
     let mut out = Outbox::new();
     let mut learner = Learner::new(parts, limits, Millis::new(0), &mut out);
-    let (mut tries, mut now) = (Vec::new(), 0);
+    let mut tries = Vec::new();
+    let mut now = 0;
     while learner.failure().is_none() {
         if out.drain(..).any(|action| matches!(action, Action::Connect { .. })) {
             tries.push(now);
@@ -150,7 +151,9 @@ fn a_leader_resigns_when_its_voters_start_a_new_election() {
     for epoch_ms in [600, 20_000] {
         let mut world = World::new(0);
         world.limits.epoch_ms = epoch_ms;
-        (1..=3).for_each(|sid| world.add(sid, config(3), None, Epochs::default(), Vec::new()));
+        for sid in 1..=3 {
+            world.add(sid, config(3), None, Epochs::default(), Vec::new());
+        }
         world.blocked.insert(3);
         world.run(1500);
         let news = &world.nodes[&3].events;
@@ -167,7 +170,9 @@ fn a_leader_waits_only_for_the_epoch_limit_while_a_voter_is_looking() {
     for (epoch_ms, gives_up) in [(600, true), (20_000, false)] {
         let mut world = World::new(0);
         world.limits.epoch_ms = epoch_ms;
-        (1..=3).for_each(|sid| world.add(sid, config(3), None, Epochs::default(), Vec::new()));
+        for sid in 1..=3 {
+            world.add(sid, config(3), None, Epochs::default(), Vec::new());
+        }
         world.blocked.insert(3);
         world.run(10);
         world.down.extend([1, 2]);

@@ -144,7 +144,8 @@ impl Pipeline {
     fn decode_version(&self, request: Request, reader: &mut Reader<'_>) -> Option<i32> {
         match request {
             Request::Read { node: Node::List, .. } => {
-                let (names, prefix) = (reader.vector(Reader::string)??, self.marker_prefix());
+                let names = reader.vector(Reader::string)??;
+                let prefix = self.marker_prefix();
                 let mut markers = names.iter().filter_map(|name| name.strip_prefix(&prefix));
                 let marker = markers
                     .next()
@@ -193,7 +194,9 @@ fn error_code(request: Option<&Request>, reply: &Reply) -> i32 {
 
 /// Reads the opcode and the error code that precede a result.
 fn multi_header(reader: &mut Reader<'_>) -> Option<(i32, i32)> {
-    let (op, _is_done, code) = (reader.int()?, reader.byte()?, reader.int()?);
+    let op = reader.int()?;
+    let _is_done = reader.byte()?;
+    let code = reader.int()?;
     Some((op, code))
 }
 

@@ -147,7 +147,8 @@ fn is_contested(attempt: &Attempt, at: Micros, Facts { history, .. }: Facts<'_>)
 /// Returns a time shortly before an attempt, if the ensemble was healthy from then until shortly after its end `at`.
 fn healthy_since(route: Route, at: Micros, Facts { now, rules, roles, .. }: Facts<'_>) -> Option<Micros> {
     let margin = CLOSE_TIME + 4 * rules.latency_max;
-    let (from, to) = (route.dialed_at.saturating_sub(margin), at + margin);
+    let from = route.dialed_at.saturating_sub(margin);
+    let to = at + margin;
     let is_steady = (0..rules.servers).all(|member| roles.steady_epoch(member, from, to).is_some());
     let is_undisturbed = rules.plan.is_undisturbed(NodeSet::MAX, from, to) && !rules.may_fill_disk;
     (to <= now && is_steady && is_undisturbed).then_some(from)

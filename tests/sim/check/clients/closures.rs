@@ -91,7 +91,8 @@ impl Summary {
         Facts { now, rules, roles, .. }: Facts<'_>,
     ) -> bool {
         let margin = CLOSE_TIME + 2 * rules.latency_max;
-        let (from, to) = (at.saturating_sub(margin), at + margin);
+        let from = at.saturating_sub(margin);
+        let to = at + margin;
         if to > now
             || !rules
                 .plan

@@ -163,7 +163,8 @@ impl Lifetime {
         let renewal = if self.is_proxied { timeout * 2 / 3 } else { 0 };
         let lifetime = renewal + timeout + self.clock_error(facts) + rules.timing.tick;
         if now > silent_since + lifetime + report_time(facts) + PROCESSING_TIME + 2 * rules.latency_max {
-            let (silence, timeout) = (ms(now - silent_since), ms(timeout));
+            let silence = ms(now - silent_since);
+            let timeout = ms(timeout);
             return Err(format!(
                 "is open after {silence} of silence, but its timeout is {timeout}"
             ));
@@ -235,7 +236,8 @@ impl Lifetime {
         let silent_since = known_at.max(self.last_reported(at, facts).map_or(0, |contact| contact.sent_at));
         let (timeout, _) = self.timeouts_since(term_began, was_known);
         if at + self.tolerance(facts) < silent_since + timeout {
-            let (silence, timeout) = (ms(at - silent_since), ms(timeout));
+            let silence = ms(at - silent_since);
+            let timeout = ms(timeout);
             return Err(format!(
                 "expires at {} after {silence} of silence, but its timeout is {timeout}",
                 ms(at)
@@ -291,7 +293,8 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
         return true;
     }
     let Facts { rules, roles, .. } = facts;
-    let (from, to) = (contact.sent_at, contact.answered_at + report_time(facts));
+    let from = contact.sent_at;
+    let to = contact.answered_at + report_time(facts);
     let is_in_term =
         |member| rules.is_standalone || roles.steady_epoch(member, from, to) == Some(epoch_of(entry.zxid()));
     let (members, is_steady) = match contact.server {

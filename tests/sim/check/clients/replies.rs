@@ -260,7 +260,8 @@ impl Reply<'_> {
             .zip(predicted)
             .take_while(|(found, predicted)| is_right(found, predicted))
             .count();
-        let (found, predicted) = (self.results.get(right), predicted.get(right));
+        let found = self.results.get(right);
+        let predicted = predicted.get(right);
         if found.is_none() && predicted.is_none() {
             return Ok(());
         }

@@ -242,10 +242,8 @@ impl Requests {
 
     /// Does what `setquota`, `delquota` and `listquota` do.
     fn quota(&mut self) -> Request {
-        let (bytes, count) = (
-            self.random.pick(&[-1, 300, 1000, 6000]),
-            self.random.pick(&[-1, 2, 3, 5]),
-        );
+        let bytes = self.random.pick(&[-1, 300, 1000, 6000]);
+        let count = self.random.pick(&[-1, 2, 3, 5]);
         // A soft quota only causes a warning.
         let soft = self.random.pick(&[-1, 1]);
         let limits = format!("count={soft},bytes={soft}=;byteHardLimit={bytes};countHardLimit={count}");

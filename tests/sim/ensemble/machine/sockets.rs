@@ -113,10 +113,9 @@ impl Sockets {
 
     /// Handles an outgoing connection that has been established.
     pub fn on_opened(&mut self, id: SocketId) {
-        self.streams
-            .get_mut(&id)
-            .into_iter()
-            .for_each(|socket| socket.set_state(State::Open));
+        for socket in self.streams.get_mut(&id) {
+            socket.set_state(State::Open);
+        }
     }
 
     /// Buffers bytes that have arrived.
@@ -322,10 +321,11 @@ impl SimulatedStream for Stream {
                 Poll::Pending
             }
             State::Open => {
-                let (mut bytes, room) = (Vec::new(), send_buffer_len - socket.unsent_len);
-                slices
-                    .iter()
-                    .for_each(|slice| bytes.extend_from_slice(&slice[..slice.len().min(room - bytes.len())]));
+                let mut bytes = Vec::new();
+                let room = send_buffer_len - socket.unsent_len;
+                for slice in slices.iter() {
+                    bytes.extend_from_slice(&slice[..slice.len().min(room - bytes.len())]);
+                }
                 let len = bytes.len();
                 socket.unsent_len += len;
                 machine.output(Output::Socket(SocketOp::Send(self.0, bytes)));

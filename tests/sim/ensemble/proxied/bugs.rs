@@ -83,7 +83,9 @@ impl Tamperer {
 
     /// Returns what the member receives instead of a handshake.
     pub fn on_handshake(&mut self, frame: Vec<u8>) -> Vec<u8> {
-        self.unanswered.iter_mut().for_each(|request| request.is_sent = false);
+        for request in self.unanswered.iter_mut() {
+            request.is_sent = false;
+        }
         match (self.bug, ProxyHello::find(&frame), decode(&frame)) {
             // Without the record that declares a move, the leader cannot refuse it.
             (Some(ProxyBug::TakesSessionBack), Some(hello), Ok(request)) => hello.append_to(request),
@@ -149,7 +151,8 @@ impl Tamperer {
             });
             return false;
         };
-        (request.xid, request.is_sent) = (xid, true);
+        request.xid = xid;
+        request.is_sent = true;
         request.withheld.is_some()
     }
 

@@ -67,7 +67,9 @@ impl ProxyTrial {
             is_seamless: self.is_seamless(),
             bug: self.bug,
         };
-        let (setup, flags, mut ring_bytes) = (&mut params.setup, &mut proxies.flags, RING_BYTES_MAX);
+        let setup = &mut params.setup;
+        let flags = &mut proxies.flags;
+        let mut ring_bytes = RING_BYTES_MAX;
         if proxies.has_header_port {
             setup
                 .deployment

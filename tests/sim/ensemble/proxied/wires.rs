@@ -112,7 +112,8 @@ impl Wires {
     /// Returns what the proxy receives for the next complete frame.
     pub fn next_frame(&mut self, conn: StreamId, context: &mut Context<'_, Process>) -> Option<(Vec<u8>, FrameKind)> {
         let link = self.links.get_mut(&conn)?;
-        let (received, conn) = (next_frame(&mut link.received)?, link.client?);
+        let received = next_frame(&mut link.received)?;
+        let conn = link.client?;
         let header = decode::<ReplyHeader>(&received).ok();
         if let Some(ReplyHeader {
             xid: xid::SET_WATCHES,
@@ -194,7 +195,8 @@ impl Tap for Wires {
             let Some((header, len)) = Header::decode(&link.sent).expect("the header is valid") else {
                 return passed;
             };
-            (link.awaits_header, link.client) = (false, header.addresses.map(|(client, _)| stream_from(client)));
+            link.awaits_header = false;
+            link.client = header.addresses.map(|(client, _)| stream_from(client));
             passed.extend(link.sent.drain(..len).filter(|_| self.has_header_port));
         }
         while let Some(request) = next_frame(&mut link.sent) {

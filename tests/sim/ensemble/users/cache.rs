@@ -14,18 +14,19 @@ pub const ZNODES: usize = 3;
 
 /// Tries to write the next generation. Returns the number of a generation that was certainly written, or 0.
 pub async fn advance(client: &Client, may_hide: bool) -> Result<i64, ClientError> {
-    let (set, replaced) = (format!("{ROOT}/set"), format!("{ROOT}/replaced"));
+    let set = format!("{ROOT}/set");
+    let replaced = format!("{ROOT}/replaced");
     let current = client.get(&set, false).await?;
     let old = current.as_ref().map_or(0, generation);
-    let (from, to, new) = (
-        format!("{set}/{old}"),
-        format!("{set}/{}", old + 1),
-        (old + 1).to_string(),
-    );
+    let from = format!("{set}/{old}");
+    let to = format!("{set}/{}", old + 1);
+    let new = (old + 1).to_string();
     if may_hide && client.random().is_multiple_of(4) {
         hide(client, &from).await?;
     }
-    let (transaction, data, mode) = (client.transaction(), new.as_bytes(), CreateMode::Persistent);
+    let transaction = client.transaction();
+    let data = new.as_bytes();
+    let mode = CreateMode::Persistent;
     let transaction = match current {
         None => transaction.create(ROOT, b"", mode).create(&set, data, mode),
         Some(_) => transaction

@@ -125,7 +125,8 @@ impl RecipeChecker {
             }
             RecipeEvent::SeesLeader { of } => self.fence = self.fence.max(of),
             RecipeEvent::Cached { ref generations } => {
-                let (last, new) = (self.cached[user], generations.first().copied().unwrap_or(0));
+                let last = self.cached[user];
+                let new = generations.first().copied().unwrap_or(0);
                 if new < last || new > 0 && *generations != [new; cache::ZNODES] {
                     return Err(format!(
                         "cache: n{node} has the generations {generations:?} after {last}"
@@ -224,7 +225,8 @@ impl RecipeChecker {
             steps.push((thing, (2 * last).max(2 * first + 1), -1, of, node));
         }
         steps.sort_unstable();
-        let (mut now, mut active) = (None, BTreeSet::new());
+        let mut now = None;
+        let mut active = BTreeSet::new();
         for (thing, at, step, of, node) in steps {
             if now.replace(thing) != Some(thing) {
                 active.clear();

@@ -90,16 +90,16 @@ impl User {
         loop {
             self.client.on_time(now(context));
             self.tasks.run();
-            self.sink
-                .events
-                .take()
-                .into_iter()
-                .for_each(|used| context.report(Report::Recipe(used)));
+            for used in self.sink.events.take() {
+                context.report(Report::Recipe(used));
+            }
             let actions = self.client.take_actions();
             if actions.is_empty() && !self.tasks.is_woken() {
                 break;
             }
-            actions.into_iter().for_each(|action| self.carry_out(action, context));
+            for action in actions {
+                self.carry_out(action, context);
+            }
         }
         let Some(next) = self.client.next_time() else { return };
         if self.alarm.is_none_or(|alarm| next < alarm) {

@@ -209,7 +209,8 @@ async fn read(client: &Client, told: &EventSink) -> Outcome {
 /// Keeps one cache until the faults have ended. After each write, waits until the cache has it.
 async fn follow_cache(usage: RecipeSetup, client: &Client, sink: &EventSink) -> Outcome {
     let cached = Cache::start(client, ROOT, Depth::All).await?;
-    let (mut copy, mut is_last) = (cached.snapshot().view().clone(), false);
+    let mut copy = cached.snapshot().view().clone();
+    let mut is_last = false;
     while !is_last {
         is_last = sink.is_quiet.get();
         // A plain read fails at an unreadable znode.
@@ -258,9 +259,9 @@ async fn run_for_election(election: &Election, client: &Client, sink: &EventSink
         let mut leader = None;
         loop {
             leader = election.leader_changed(leader.as_ref()).await?;
-            leader
-                .iter()
-                .for_each(|leader| sink.record(RecipeEvent::SeesLeader { of: leader.token }));
+            for leader in leader.iter() {
+                sink.record(RecipeEvent::SeesLeader { of: leader.token });
+            }
         }
     };
     future::or(election.while_leader(lead), observe)

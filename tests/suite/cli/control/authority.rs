@@ -10,7 +10,9 @@ use crate::under_test;
 fn a_follower_that_skips_acls_cannot_grant_a_change() {
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());
     ensemble.change_settings(0, |own| own.property("zookeeper.skipACL", "yes"));
-    (0..3).for_each(|index| ensemble.spawn(index));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
     transfer(&ensemble, 1, 2);
     ensemble.wait_for_agreement();
     let mut session = ensemble.session(1);
@@ -33,7 +35,8 @@ fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_execute
     let mut ensemble = three(settings().property("zookeeper.skipACL", "yes"));
     let leader = ensemble.wait_for_agreement();
     let via = (leader + 1) % 3;
-    let (victim, mut operator) = (ensemble.session(via), ensemble.session(via));
+    let victim = ensemble.session(via);
+    let mut operator = ensemble.session(via);
     let target = format!("operation=closeSession\ttarget={:#x}", victim.id());
     ensemble.stop(leader);
     let reply = operator

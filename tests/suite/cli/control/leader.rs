@@ -127,10 +127,8 @@ fn priorities_are_shown_and_decide_transfers_and_drains() {
     }
     transfer(&ensemble, 1, 2);
     ensemble.wait_for_agreement();
-    let (via, all) = (
-        ensemble.address(1),
-        [0, 1, 2].map(|index| ensemble.address(index).to_string()).join(","),
-    );
+    let via = ensemble.address(1);
+    let all = [0, 1, 2].map(|index| ensemble.address(index).to_string()).join(",");
     let table = anonymous(&all, "status --all").expect_success("status").stdout;
     let column: Vec<&str> = table
         .lines()

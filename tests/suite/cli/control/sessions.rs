@@ -19,7 +19,9 @@ use crate::{start, under_test};
 /// Opens a session that sends more requests than any command does.
 fn noisy_session(ensemble: &Ensemble, index: usize) -> Session {
     let mut session = ensemble.session(index);
-    (0..100).for_each(|_| assert!(session.exists("/", false).is_ok()));
+    for _ in 0..100 {
+        assert!(session.exists("/", false).is_ok());
+    }
     session
 }
 
@@ -74,11 +76,11 @@ fn closing_a_session_needs_write_permission_on_the_configuration_and_is_audited(
     ));
     let cli = |line: &str| anonymous(server.address(), line);
     let mut session = Session::open(server.address());
-    (0..10).for_each(|at| drop(session.create(&format!("/{at}{}", "x".repeat(1000)), b"", 1).unwrap()));
-    let (line, target) = (
-        close_line(&session),
-        format!("operation=closeSession\ttarget={:#x}", session.id()),
-    );
+    for at in 0..10 {
+        drop(session.create(&format!("/{at}{}", "x".repeat(1000)), b"", 1).unwrap());
+    }
+    let line = close_line(&session);
+    let target = format!("operation=closeSession\ttarget={:#x}", session.id());
     let as_bob = format!("{line} --auth digest:bob:secret");
     for line in [&line, &as_bob, &format!("{line} --dry-run")] {
         assert_fails(&cli(line), "no permission to write /zookeeper/config");
@@ -111,7 +113,8 @@ fn top_lists_the_clients_of_all_members_and_names_those_that_it_cannot_ask() {
             .line("enforce.auth.schemes", "digest"),
     );
     let leader = ensemble.wait_for_agreement();
-    let (via, other) = (ensemble.address((leader + 1) % 3), (leader + 2) % 3);
+    let via = ensemble.address((leader + 1) % 3);
+    let other = (leader + 2) % 3;
     let sessions = [0, 1, 2].map(|index| ensemble.session(index));
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
     for server in [via, ensemble.address(leader), proxy.address()] {
@@ -144,15 +147,14 @@ fn top_lists_the_clients_of_all_members_and_names_those_that_it_cannot_ask() {
 fn control_requests_keep_their_order_and_are_limited() {
     let mut ensemble = three(settings());
     let leader = ensemble.wait_for_agreement();
-    let (other, mut session) = ((leader + 1) % 3, ensemble.session(leader));
+    let other = (leader + 1) % 3;
+    let mut session = ensemble.session(leader);
     for malformed in [&[][..], &[0, 0, 0, 9], &[0, 0, 0, 1, 0]] {
         assert_eq!(session.call(CONTROL_OP, malformed), Err(code::MARSHALLING_ERROR));
     }
     ensemble.stop(other);
-    let (frozen, create) = (
-        status_request(other as i64 + 1),
-        Writer::new().string("/a").buffer(None).open_acl().int(0),
-    );
+    let frozen = status_request(other as i64 + 1);
+    let create = Writer::new().string("/a").buffer(None).open_acl().int(0);
     let exists = Writer::new().string("/a").byte(0).done();
     session.send(CONTROL_OP, &frozen);
     session.send(opcode::EXISTS, &exists);
@@ -164,9 +166,9 @@ fn control_requests_keep_their_order_and_are_limited() {
 
     let mut sessions: Vec<Session> = (0..17).map(|_| ensemble.session(leader)).collect();
     ensemble.wait_for("a refusal", |_| {
-        sessions
-            .iter_mut()
-            .for_each(|session| _ = session.send(CONTROL_OP, &frozen));
+        for session in sessions.iter_mut() {
+            _ = session.send(CONTROL_OP, &frozen);
+        }
         let replies: Vec<Vec<u8>> = sessions
             .iter_mut()
             .map(|session| session.receive_reply().unwrap().body)
@@ -207,7 +209,8 @@ fn the_documented_search_for_a_noisy_client_works() {
 
 #[test]
 fn a_sasl_user_or_a_certificate_can_have_the_permission() {
-    let (authority, secure) = (Authority::new(), free_address());
+    let authority = Authority::new();
+    let secure = free_address();
     authority.issue("server", "/CN=server", LOOPBACK);
     let path = |name: &str| authority.path(name).display().to_string();
     fs::write(

@@ -52,7 +52,9 @@ fn a_new_busy_client_is_listed_although_the_list_is_cut() {
     );
     let busy = |count: usize| {
         let mut session = Session::open(server.address());
-        (0..count).for_each(|_| assert!(session.exists("/", false).is_ok()));
+        for _ in 0..count {
+            assert!(session.exists("/", false).is_ok());
+        }
         session
     };
     let mut old: Vec<Session> = (0..20).map(|_| busy(100)).collect();
@@ -79,7 +81,8 @@ fn each_server_is_listed_once_with_its_true_mode() {
             .line("readonlymode.enabled", true),
     );
     let leader = ensemble.wait_for_agreement();
-    let (removed, kept) = ((leader + 1) % 3, (leader + 2) % 3);
+    let removed = (leader + 1) % 3;
+    let kept = (leader + 2) % 3;
     let server = ensemble.address(removed);
     let top = json(&anonymous(
         format!("{server},localhost:{}", server.port()),

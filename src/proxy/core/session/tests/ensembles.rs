@@ -24,9 +24,11 @@ fn new_pool(choice: &EnsembleChoice) -> Pool {
 fn answer(pool: &mut Pool, ids: &[Option<i64>], now: Millis) {
     for (name, id) in NAMES.into_iter().zip(ids) {
         match id {
-            Some(id) => [granted_by(*id), reply(SYNC_XID, 0)]
-                .iter()
-                .for_each(|it| pool.on_check_frame(name, it, now)),
+            Some(id) => {
+                for it in [granted_by(*id), reply(SYNC_XID, 0)].iter() {
+                    pool.on_check_frame(name, it, now);
+                }
+            }
             None => pool.on_check_closed(name, now),
         }
     }
@@ -68,7 +70,8 @@ fn a_fallback_address_is_used_only_if_it_names_the_ensemble() {
 
 #[test]
 fn a_third_member_ends_a_tie() {
-    let (mut pool, later) = (new_pool(&EnsembleChoice::default()), Millis::new(1_000));
+    let mut pool = new_pool(&EnsembleChoice::default());
+    let later = Millis::new(1_000);
     answer(&mut pool, &[Some(1), Some(2), None], Millis::new(0));
     for now in [later, later.plus(1_000)] {
         pool.on_tick(now);
@@ -80,7 +83,8 @@ fn a_third_member_ends_a_tie() {
 #[test]
 fn all_pools_use_the_first_choice() {
     let choice = EnsembleChoice::default();
-    let (mut first, mut second) = (new_pool(&choice), new_pool(&choice));
+    let mut first = new_pool(&choice);
+    let mut second = new_pool(&choice);
     answer(&mut first, &[Some(1), Some(1)], Millis::new(0));
     answer(&mut second, &[Some(2), Some(2), Some(1)], Millis::new(0));
     assert_eq!(usable(&second), [false, false, true]);
@@ -165,7 +169,8 @@ impl Threads {
     }
 
     fn tick(&mut self, index: usize, servers: &[Server; 3]) {
-        let (pool, now) = (&mut self.pools[index], self.now);
+        let pool = &mut self.pools[index];
+        let now = self.now;
         pool.on_tick(now);
         while let Some(action) = pool.next_action() {
             self.forgotten_configs += usize::from(action == Action::ForgetConfig);
@@ -196,7 +201,8 @@ fn granted_by_server(id: i64, sid: i64) -> Vec<u8> {
 #[test]
 fn the_proxy_follows_most_of_its_addresses_once_its_ensemble_has_been_absent_for_some_time() {
     for given in [&NAMES[..], &NAMES[..2], &NAMES[..1]] {
-        let (mut threads, restored) = (Threads::new(given), [Some((2, 1)), Some((2, 2)), None]);
+        let mut threads = Threads::new(given);
+        let restored = [Some((2, 1)), Some((2, 2)), None];
         assert_eq!(threads.run(&restored, 9), [false; 3]);
         assert_eq!(threads.run(&restored, 3), [true, true, false]);
         assert_eq!(threads.forgotten_configs, threads.pools.len());

@@ -42,7 +42,8 @@ impl Member {
     }
 
     fn create(&mut self, path: &str, acl: AclList) -> Zxid {
-        let (kind, path) = (CreateKind::Create, path.into());
+        let kind = CreateKind::Create;
+        let path = path.into();
         self.apply(TxnOp::Create(CreateTxn {
             kind,
             path,
@@ -71,7 +72,9 @@ impl Member {
 #[test]
 fn a_full_ring_has_every_outcome_after_its_floor() {
     let mut member = Member::new();
-    (1..=20_000).for_each(|number| _ = member.create(&format!("/{number}"), AclList::open()));
+    for number in 1..=20_000 {
+        _ = member.create(&format!("/{number}"), AclList::open());
+    }
     let floor = member.floor();
     assert!(floor > 0 && member.ring.held_bytes() > LIMIT_BYTES - 2 * CHUNK_BYTES);
     assert_eq!(member.zxids_after(floor - 1), None);

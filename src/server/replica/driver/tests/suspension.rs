@@ -37,7 +37,8 @@ impl Harness {
     }
 
     fn lose_leader(&mut self) {
-        let (socket, now) = (self.leader_socket(), self.now());
+        let socket = self.leader_socket();
+        let now = self.now();
         self.replica.on_link(
             [FromLink::Closed {
                 socket,
@@ -334,7 +335,10 @@ fn handshakes_do_not_wait_for_the_next_leader() {
 fn a_leader_resumes_a_session_only_after_its_fence_has_committed() {
     let mut bench = leader(LocalSessions::Never);
     bench.request(LinkId(7), OpCode::CreateSession);
-    let (timeout_ms, seen, is_password_right, now) = (TIMEOUT_MS, Zxid::ZERO, true, bench.now());
+    let timeout_ms = TIMEOUT_MS;
+    let seen = Zxid::ZERO;
+    let is_password_right = true;
+    let now = bench.now();
     bench.replica.handle(
         ToReplica::Resume(Resume {
             origin: conn(1),
@@ -406,7 +410,8 @@ fn nothing_beyond_a_truncation_is_applied_when_the_clients_give_up() {
     bench.diff(&[second(1, Code::NoNode)]);
     bench.lose_leader();
     bench.elect(2, EPOCH + 2);
-    let (last, now) = (Zxid::new(Epoch::new(EPOCH), 1), bench.now());
+    let last = Zxid::new(Epoch::new(EPOCH), 1);
+    let now = bench.now();
     bench.driver().run_action(Action::Truncate { last });
     bench.driver().while_looking(|waiting| waiting.abandon("the test"));
     bench.replica.announce(now);
@@ -437,7 +442,10 @@ fn a_move_is_refused_once_the_client_has_resumed_its_session() {
     bench.attach(1);
     let after = bench.replica.db.prepared();
     let mut moves = |moved_after| {
-        let (origin, session, timeout_ms, seen) = (conn(2), SESSION, TIMEOUT_MS, Zxid::ZERO);
+        let origin = conn(2);
+        let session = SESSION;
+        let timeout_ms = TIMEOUT_MS;
+        let seen = Zxid::ZERO;
         bench.ask(|_| {
             ToReplica::Resume(Resume {
                 origin,
@@ -471,7 +479,10 @@ fn no_connection_outlives_a_zookeeper_leader() {
 #[test]
 fn a_move_does_not_overtake_the_writes_that_a_zookeeper_leader_has_queued() {
     let mut bench = Harness::with_two_writes_under(false);
-    let (origin, session, timeout_ms, seen) = (conn(2), SESSION, TIMEOUT_MS, Zxid::ZERO);
+    let origin = conn(2);
+    let session = SESSION;
+    let timeout_ms = TIMEOUT_MS;
+    let seen = Zxid::ZERO;
     let moved_after = Some(Zxid::new(Epoch::new(EPOCH), 1));
     let sent = bench.ask(|_| {
         ToReplica::Resume(Resume {
@@ -519,9 +530,9 @@ fn a_revalidation_waits_for_the_requests_that_a_zookeeper_leader_has_queued() {
     let discard = |bench: &mut Harness| bench.replica.clients.abandon(SESSION);
     // The client has used the same cxids on another member.
     let mismatch = |bench: &mut Harness| {
-        [1, 2]
-            .into_iter()
-            .for_each(|cxid| _ = bench.replica.clients.forwarded.take_match(SESSION, Xid::new(cxid)));
+        for cxid in [1, 2] {
+            _ = bench.replica.clients.forwarded.take_match(SESSION, Xid::new(cxid));
+        }
     };
     for forget in [|_: &mut Harness| {}, discard, mismatch] {
         let mut bench = Harness::with_two_writes_under(false);
@@ -549,7 +560,8 @@ fn a_session_that_ends_before_the_leaders_reply_is_not_granted() {
 /// Regression: the client started its xids again, and its first write got the reply of one from its previous connection.
 #[test]
 fn a_handshake_waits_for_the_writes_that_a_zookeeper_leader_has_accepted() {
-    let (mut bench, (zxid, cxid, op)) = (Harness::with_two_writes_under(false), second(1, Code::NoNode));
+    let mut bench = Harness::with_two_writes_under(false);
+    let (zxid, cxid, op) = second(1, Code::NoNode);
     bench.replica.clients.abandon(SESSION);
     bench.attach(2);
     bench.handler().on_synced();
@@ -564,7 +576,9 @@ fn a_handshake_waits_for_the_writes_that_a_zookeeper_leader_has_accepted() {
 /// Regression: the reply was valid, and if the dismissal after it was lost, the proxy wrote under the next leader.
 #[test]
 fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
-    let (mut bench, socket, link) = (leader(LocalSessions::Never), SocketId::accepted(9), LinkId(8));
+    let mut bench = leader(LocalSessions::Never);
+    let socket = SocketId::accepted(9);
+    let link = LinkId(8);
     admit_learner(&mut bench, socket, link);
     bench.request(LinkId(7), OpCode::CreateSession);
     let resumption = Resumption {

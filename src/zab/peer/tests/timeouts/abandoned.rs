@@ -82,7 +82,9 @@ fn a_leader_joins_the_better_leader_that_its_voter_changed_to() {
         current: Epoch::new(1),
         origin: DataOrigin::Unknown,
     };
-    (1..=3).for_each(|sid| world.add(sid, config(3), None, epochs, Vec::new()));
+    for sid in 1..=3 {
+        world.add(sid, config(3), None, epochs, Vec::new());
+    }
     world.down.insert(3);
     world.act(2, |peer, now, out| peer.on_reachable(Sid::new(3), false, now, out));
     world.run(10);
@@ -130,7 +132,9 @@ fn a_leader_keeps_its_term_if_a_voter_that_it_does_not_need_restarts() {
 fn a_failover_takes_one_election_and_one_epoch_and_no_timer() {
     for count in [3, 5] {
         let mut world = started(count);
-        world.nodes.values_mut().for_each(|node| node.events.clear());
+        for node in world.nodes.values_mut() {
+            node.events.clear();
+        }
         world.kill(count);
         assert_eq!(
             (world.leader(), world.nodes[&1].peer.epochs().current),

@@ -9,11 +9,9 @@ fn dial_ms(world: &mut World, is_ringkeeper: bool, looks_at: &[i64]) -> i64 {
         is_ringkeeper,
         ..world.said[&(3, 1)].clone()
     };
-    let (peer, began, out) = (
-        &mut world.nodes.get_mut(&1).unwrap().peer,
-        Millis::new(world.now),
-        &mut Outbox::new(),
-    );
+    let peer = &mut world.nodes.get_mut(&1).unwrap().peer;
+    let began = Millis::new(world.now);
+    let out = &mut Outbox::new();
     peer.on_tick(began, out);
     peer.on_notification(Sid::new(3), &vote(PeerState::Leading), began, out);
     peer.on_notification(Sid::new(2), &vote(PeerState::Following), began, out);
