@@ -230,7 +230,7 @@ fn emit_request(request: &Request<'_>, done: Option<&TxnOp>, emit: &mut dyn FnMu
                         emit(("delete", Some(path.to_string()), None, None), AuditOutcome::Success)
                     }
                     _ => {
-                        for part in others.next() {
+                        if let Some(part) = others.next() {
                             emit_request(part, Some(op), emit);
                         }
                     }
