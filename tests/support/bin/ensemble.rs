@@ -22,7 +22,7 @@ fn main() -> ExitCode {
     match parse(env::args().skip(1)) {
         Ok(plan) => plan.run(),
         Err(problem) => {
-            eprintln!("{problem}; the options are documented in tests/bin/ensemble.rs");
+            eprintln!("{problem}; the options are documented in tests/support/bin/ensemble.rs");
             ExitCode::from(2)
         }
     }

@@ -37,7 +37,7 @@ pub fn directory() -> PathBuf {
 
 /// Returns the directory with the sources of the Java, Python and C test clients.
 pub fn sources() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients")
 }
 
 /// Returns the class path of ZooKeeper, its client and Curator with service discovery, preceded by `first`.
@@ -211,7 +211,7 @@ pub fn system_python() -> Command {
 /// Returns the command for a tool that checks the admin page's script. It runs in that script's directory.
 pub fn web_tool(name: &str) -> Command {
     let mut command = Command::new(installed(directory().join("web/node_modules/.bin").join(name)));
-    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/admin/page"));
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src/admin/page"));
     command
 }
 

@@ -250,6 +250,6 @@ impl Transcript {
 }
 
 fn read(page: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
     fs::read_to_string(path).expect("the page is in the repository")
 }

@@ -89,7 +89,7 @@ impl Sandbox {
             .arg(peers::sources().join("confined.py"))
             .args(["--open-first", "--io-uring", io_uring]);
         inside.args(["--memlock-kib", &self.memlock_kib.to_string(), "/", &uid]);
-        inside.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tuning/package/seccomp.json"));
+        inside.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tuning/package/seccomp.json"));
         inside.arg(command.get_program()).args(command.get_args());
         inside
     }

@@ -69,7 +69,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(problem) => {
-            eprintln!("{problem}; the options are documented in tests/bin/failover.rs");
+            eprintln!("{problem}; the options are documented in tests/support/bin/failover.rs");
             ExitCode::from(2)
         }
     }
