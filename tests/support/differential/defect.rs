@@ -1,6 +1,6 @@
 //! Known ZooKeeper bugs that plans must avoid, because ZooKeeper never recovers from them.
 //!
-//! The numbers refer to the list in `tests/suite/defects.rs`, which sends each of these requests to Ringkeeper. The
+//! The numbers refer to the list in `tests/suite/requests/defects.rs`, which sends each of these requests to Ringkeeper. The
 //! other bugs need not be avoided: either the responses agree (a container flag in create), or the decoder ignores the
 //! difference (the stray body of a rejected multiRead).
 

@@ -1,0 +1,10 @@
+//! Copies of a server's data: backups, restores, and imports from and exports to ZooKeeper.
+
+pub mod backup;
+mod backup_damage;
+mod backup_source;
+mod import;
+mod interrupted;
+mod java_data;
+mod ownership;
+mod restored_ensemble;

@@ -1,0 +1,112 @@
+//! ZooKeeper's data directories are imported, served and exported again, with every field of every znode unchanged.
+
+use support::client::Session;
+use support::ensemble::dump::Dump;
+use support::ensemble::{self, Ensemble};
+use support::server::{Kind, Server, Settings};
+
+use crate::command_line::commands::ringkeeper;
+use crate::durability::saved::{fill, long_session};
+use crate::under_test;
+
+const EXTENDED_TYPES: &str = "zookeeper.extendedTypesEnabled";
+
+fn dump(server: &Server) -> Dump {
+    Dump::of(&mut Session::open(server.address())).expect("the tree is readable")
+}
+
+/// Imports the server's own data directory, and checks what the command reports about the digest.
+fn import(server: &Server, has_digest: bool) {
+    let data_dir = server.data_dir().display().to_string();
+    let define = format!("-D{EXTENDED_TYPES}=true");
+    let done = ringkeeper(&["import", &define, &data_dir], Some(&server.config_path()));
+    let digest = if has_digest {
+        "matches the recorded digest"
+    } else {
+        "none was recorded"
+    };
+    assert!(done.stdout.contains(digest), "{}{}", done.stdout, done.stderr);
+    assert!(done.status.success(), "{}", done.stderr);
+}
+
+/// With these settings off, the files look like those of ZooKeeper 3.4: no digests, and no list of deleted znodes in a
+/// closeSession.
+const AS_3_4: [&str; 3] = [
+    "digest.enabled",
+    "serializeLastProcessedZxid.enabled",
+    "closeSessionTxn.enabled",
+];
+
+fn round_trip(java: &Kind, compression: &str, absent: &[&str]) {
+    let settings = Settings::new().property(EXTENDED_TYPES, true).line("snapCount", 100);
+    let settings = settings.property("zookeeper.snapshot.compression.method", compression);
+    let off = |settings: Settings, name: &&str| settings.property(&format!("zookeeper.{name}"), false);
+    let mut server = Server::start(java, absent.iter().fold(settings, off));
+    fill(&mut long_session(server.address()));
+    // ZooKeeper takes a snapshot when it starts.
+    server.kill();
+    server.restart();
+    Session::open(server.address())
+        .create("/behind-the-snapshot", b"", 0)
+        .expect("it serves");
+    let before = dump(&server);
+    server.kill();
+
+    server.set_kind(&under_test());
+    let refused = server.try_restart().expect_err("it must not start with an empty tree");
+    let command = format!("ringkeeper import {} ", server.data_dir().display());
+    assert!(server.log().contains(&command), "{refused}\n{}", server.log());
+    import(&server, absent.is_empty());
+    server.restart();
+    assert_eq!(dump(&server).difference(&before), None, "{java}, {compression}");
+    Session::open(server.address())
+        .create("/ours", b"", 0)
+        .expect("the server accepts writes");
+    let before = dump(&server);
+    server.kill();
+
+    let zoo_cfg = server.config_path().display().to_string();
+    let target = server.directory().join("back");
+    let define = format!("-D{EXTENDED_TYPES}=true");
+    let done = ringkeeper(&["export", &define, &zoo_cfg], Some(&target));
+    assert!(done.status.success(), "{}", done.stderr);
+    std::fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
+    std::fs::rename(target.join("version-2"), server.data_dir().join("version-2")).expect("on one file system");
+    server.set_kind(java);
+    server.restart();
+    assert_eq!(dump(&server).difference(&before), None, "{java}, after the export");
+    Session::open(server.address())
+        .create("/java-again", b"", 0)
+        .expect("the server accepts writes");
+}
+
+#[test]
+fn zookeeper_data_survives_import_and_export() {
+    round_trip(&Kind::ZooKeeper395, "gz", &[]);
+    round_trip(&Kind::ZooKeeper395, "snappy", &AS_3_4);
+    round_trip(&Kind::ZooKeeper380, "", &[]);
+}
+
+#[test]
+fn each_member_imports_its_own_data() {
+    let settings = ensemble::Settings::new()
+        .property(EXTENDED_TYPES, true)
+        .line("snapCount", 100);
+    let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper395, Kind::ZooKeeper395], settings);
+    fill(&mut long_session(ensemble.address(0)));
+    let before = ensemble.check_equal();
+    for index in 0..ensemble.size() {
+        ensemble.kill(index);
+    }
+    for index in 0..ensemble.size() {
+        import(ensemble.member(index), true);
+        ensemble.set_kind(index, &under_test());
+        ensemble.spawn(index);
+    }
+    ensemble.wait_until_all_serve();
+    assert_eq!(ensemble.check_equal().difference(&before), None);
+    ensemble
+        .session(0)
+        .create("/ours", b"", 0)
+        .expect("the ensemble accepts writes");
+}

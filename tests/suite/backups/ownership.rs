@@ -1,0 +1,163 @@
+//! Commands that root runs on the data of a server that has its own user, as with `sudo ringkeeper restore`.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use support::client::Session;
+use support::command::{Finished, run};
+use support::ensemble::{self, Ensemble};
+use support::needs;
+use support::sandbox::{IoUring, Sandbox};
+use support::server::{Kind, Server, Settings, free_address};
+use tempfile::TempDir;
+
+use crate::command_line::commands::{binary, damage_log};
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+fn settings() -> Settings {
+    Settings::new()
+        .property(support::driver::SETTING, "auto")
+        .sandbox(Sandbox::new(IoUring::NotPermitted))
+}
+
+/// Runs the binary as root. In `words`, `CFG` is the server's zoo.cfg.
+fn sudo(server: &Server, words: &str) -> Finished {
+    let words = words.replace("CFG", &server.config_path().to_string_lossy());
+    run(Command::new(binary()).args(words.split(' ')), LIMIT)
+}
+
+/// Runs the binary as root, and checks that nothing in the server's directory belongs to root afterwards.
+#[track_caller]
+fn assert_keeps_the_owner(server: &Server, words: &str) {
+    sudo(server, words).expect_success(words);
+    let found = run(
+        Command::new("find").arg(server.data_dir()).args(["-user", "root"]),
+        LIMIT,
+    );
+    assert_eq!(found.expect_success("find").stdout, "", "after {words}");
+}
+
+/// Returns a directory that only root can enter.
+fn private_dir() -> TempDir {
+    let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
+    run(Command::new("chmod").arg("700").arg(folder.path()), LIMIT).expect_success("chmod");
+    folder
+}
+
+fn remove(dir: &Path) {
+    fs::remove_dir_all(dir).expect("the directory is ours");
+}
+
+#[test]
+fn files_written_by_root_belong_to_the_owner_of_the_data() {
+    let admin = free_address();
+    let folder = private_dir();
+    let mut server = Server::start(&Kind::Ringkeeper(binary()), settings().admin_port(admin));
+    let private = folder.path().display();
+    let version_dir = server.data_dir().join("version-2");
+    let mut session = Session::open(server.address());
+    for number in 0..100 {
+        drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves"));
+    }
+    sudo(&server, &format!("backup --server {admin} {private}/backup")).expect_success("backup");
+    server.kill();
+
+    damage_log(&server);
+    assert_keeps_the_owner(&server, "repair CFG");
+    assert_keeps_the_owner(&server, "detach CFG");
+    assert_keeps_the_owner(&server, &format!("export CFG {private}/export"));
+    remove(&version_dir);
+    assert_keeps_the_owner(&server, &format!("import --allow-incomplete {private}/export CFG"));
+
+    // `install -d -o USER` gives only the last directory of a path to that user.
+    let restore = format!("restore {private}/backup CFG");
+    let uid = version_dir.metadata().expect("it exists").uid();
+    remove(&version_dir);
+    let mut install = Command::new("install");
+    run(
+        install
+            .args(["-d", "-o", &uid.to_string()])
+            .arg(version_dir.join("ringkeeper")),
+        LIMIT,
+    )
+    .expect_success("install");
+    let assert_refused = || {
+        let refused = sudo(&server, &restore);
+        assert_eq!(refused.status.code(), Some(3), "{refused:?}");
+        assert!(
+            refused
+                .stderr
+                .contains(&format!("sudo chown {uid} {}\n", version_dir.display())),
+            "{refused:?}"
+        );
+    };
+    assert_refused();
+    // Only the owner of dataDir reveals the server's user.
+    remove(&version_dir.join("ringkeeper"));
+    assert_refused();
+    chown(&version_dir, Some(uid), None).expect("the tests run as root");
+    assert_keeps_the_owner(&server, &restore);
+    server.restart();
+    assert!(Session::open(server.address()).exists("/99", false).is_ok());
+
+    // Nothing reveals the server's user.
+    let zoo_cfg = folder.path().join("zoo.cfg");
+    fs::write(
+        &zoo_cfg,
+        format!("dataDir={private}/new\nclientPort={}\n", free_address().port()),
+    )
+    .unwrap();
+    let restored = sudo(&server, &format!("restore {private}/backup {private}/zoo.cfg")).expect_success("restore");
+    assert!(
+        restored.stderr.contains(&format!("sudo chown -R USER {private}/new\n")),
+        "{restored:?}"
+    );
+}
+
+#[test]
+fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
+    needs::root();
+    let slow = ensemble::Settings::new().line("ringkeeper.suspectAfterMs", 60_000);
+    let mut ensemble = Ensemble::start(&vec![Kind::Ringkeeper(binary()); 3], slow);
+    // A survivor needs data, and opening a session is a write.
+    let _session = ensemble.session(0);
+    // A member can reply before its own log has the write, so it must not be killed.
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
+    run(
+        Command::new("chown")
+            .args(["-R", "65534"])
+            .arg(ensemble.member(0).directory()),
+        LIMIT,
+    )
+    .expect_success("chown");
+    assert_keeps_the_owner(ensemble.member(0), "recover --yes CFG");
+
+    ensemble.spawn(0);
+    let version_dir = ensemble.member(0).data_dir().join("version-2");
+    ensemble
+        .member(0)
+        .wait_for_log(&format!("sudo chown -R 65534 {}", version_dir.display()));
+}
+
+#[test]
+fn root_can_work_on_a_copy_that_its_owner_cannot_reach() {
+    let mut server = Server::start(&Kind::Ringkeeper(binary()), settings());
+    let folder = private_dir();
+    server.terminate();
+    let copy = folder.path().join("copy");
+    let zoo_cfg = folder.path().join("zoo.cfg");
+    run(Command::new("cp").arg("-a").arg(server.data_dir()).arg(&copy), LIMIT).expect_success("cp");
+    let text = format!("dataDir={}\nclientPort={}\n", copy.display(), free_address().port());
+    fs::write(&zoo_cfg, text).expect("the folder is ours");
+    let detached = sudo(&server, &format!("detach {}", zoo_cfg.display())).expect_success("detach");
+    assert!(
+        detached.stderr.contains("new files will belong to root"),
+        "{detached:?}"
+    );
+}

@@ -1,0 +1,413 @@
+//! Restored ensembles: a restore is never undone silently, and never disturbs the ensemble that was backed up.
+
+mod copies;
+mod late;
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+
+use support::client::Session;
+use support::ensemble::{Ensemble, Settings};
+use support::server::{Kind, Server};
+use tempfile::TempDir;
+
+use crate::command_line::commands::ringkeeper;
+use crate::under_test;
+
+const EXIT_DATA_DIRECTORY: i32 = 3;
+
+fn ours() -> [Kind; 3] {
+    [under_test(), under_test(), under_test()]
+}
+
+/// Small log segments keep copies quick.
+fn settings() -> Settings {
+    Settings::new()
+        .admin_port()
+        .property("jute.maxbuffer", 65_536)
+        .line("ringkeeper.log.segmentSizeKb", 2048)
+}
+
+fn backup(ensemble: &Ensemble) -> TempDir {
+    let dir = TempDir::new().expect("a temporary directory can be made");
+    ensemble.session(0).sync();
+    let words = ["backup", "--server", &ensemble.admin_address(0).to_string()];
+    ringkeeper(&words, Some(dir.path())).expect_success("backup");
+    dir
+}
+
+/// Returns a stopped ensemble that has `/before` and `/after`, and a backup that has only the first.
+fn stopped_with_backup(kinds: &[Kind]) -> (Ensemble, TempDir) {
+    let mut ensemble = Ensemble::start(kinds, settings());
+    ensemble.session(0).create("/before", b"", 0).expect("it serves");
+    let backup = backup(&ensemble);
+    write_and_stop(&mut ensemble, "/after");
+    (ensemble, backup)
+}
+
+fn write_and_stop(ensemble: &mut Ensemble, path: &str) {
+    ensemble.session(0).create(path, b"", 0).expect("it serves");
+    assert!((0..3).all(|index| has(ensemble, index, path)));
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
+}
+
+fn remove_data(server: &Server) {
+    let dir = server.data_dir().join("version-2");
+    if dir.exists() {
+        fs::remove_dir_all(dir).expect("it is ours");
+    }
+}
+
+fn restore(server: &Server, backup: &Path) {
+    remove_data(server);
+    let words = ["restore", "-Djute.maxbuffer=65536", &backup.display().to_string()];
+    ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
+}
+
+fn has(ensemble: &Ensemble, index: usize, path: &str) -> bool {
+    let mut session = ensemble.session(index);
+    session.sync();
+    session.exists(path, false).is_ok()
+}
+
+fn members(session: &mut Session) -> String {
+    let (data, _) = session.get("/zookeeper/config", false).expect("every tree has it");
+    String::from_utf8(data.unwrap_or_default()).expect("it is text")
+}
+
+/// Waits until a member stops with `message`. Fails at once if it serves instead.
+fn expect_stop(ensemble: &mut Ensemble, index: usize, message: &str) {
+    expect_exit(ensemble, index, message, EXIT_DATA_DIRECTORY);
+}
+
+fn expect_exit(ensemble: &mut Ensemble, index: usize, message: &str, code: i32) {
+    ensemble.wait_for(message, |ensemble| {
+        assert_eq!(ensemble.mode(index), None, "member {index} serves\n{}", ensemble.logs());
+        ensemble.member(index).log().contains(message).then_some(())
+    });
+    assert_eq!(ensemble.wait_for_exit(index), Some(code));
+}
+
+/// Returns three members that have a configuration and no data.
+fn configured(settings: Settings) -> Ensemble {
+    let mut ensemble = Ensemble::prepare(&ours(), settings);
+    for index in 0..3 {
+        ensemble.spawn(index);
+        ensemble.kill(index);
+        remove_data(ensemble.member(index));
+    }
+    ensemble
+}
+
+/// The third member used to win the election with its old data, and the restored members adopted that data.
+#[test]
+fn an_old_member_does_not_undo_a_restore() {
+    let (mut ensemble, backup) = stopped_with_backup(&ours());
+    for index in 0..2 {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in (0..3).rev() {
+        ensemble.spawn(index);
+    }
+    expect_stop(&mut ensemble, 2, "the data of this member is not from that restore");
+    assert!((0..2).all(|index| has(&ensemble, index, "/before") && !has(&ensemble, index, "/after")));
+
+    // The third member joins once it is restored too, although the others have written since.
+    ensemble.session(0).create("/restored", b"", 0).expect("it serves");
+    restore(ensemble.member(2), backup.path());
+    ensemble.restart(2);
+    assert!(has(&ensemble, 2, "/restored") && !has(&ensemble, 2, "/after"));
+}
+
+#[test]
+fn a_second_restore_of_one_state_is_another_ensemble() {
+    let (mut ensemble, backup) = stopped_with_backup(&ours());
+    for index in 0..3 {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    write_and_stop(&mut ensemble, "/first-restore");
+    for index in 0..2 {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in (0..3).rev() {
+        ensemble.spawn(index);
+    }
+    expect_stop(&mut ensemble, 2, "the data of this member is not from that restore");
+    assert!(!has(&ensemble, 0, "/first-restore"));
+}
+
+#[test]
+fn one_restored_member_stops_next_to_two_old_ones() {
+    for others in [under_test(), Kind::ZooKeeper395] {
+        let (mut ensemble, backup) = stopped_with_backup(&[under_test(), others.clone(), others]);
+        restore(ensemble.member(0), backup.path());
+        for index in 0..3 {
+            ensemble.spawn(index);
+        }
+        expect_stop(&mut ensemble, 0, "Joining it could undo the restore");
+        assert!(has(&ensemble, 1, "/after"));
+        remove_data(ensemble.member(0));
+        ensemble.restart(0);
+        assert!(has(&ensemble, 0, "/after"));
+    }
+}
+
+#[test]
+fn a_member_restored_to_another_state_stops() {
+    let (mut ensemble, older) = stopped_with_backup(&ours());
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    let newer = backup(&ensemble);
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    for (index, backup) in [&older, &older, &newer].into_iter().enumerate() {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in (0..3).rev() {
+        ensemble.spawn(index);
+    }
+    expect_stop(&mut ensemble, 2, "restore each to the same zxid");
+    assert!(!has(&ensemble, 0, "/after"));
+}
+
+#[test]
+fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
+    let (mut ensemble, backup) = stopped_with_backup(&[under_test(), under_test(), Kind::ZooKeeper395]);
+    for index in 0..2 {
+        restore(ensemble.member(index), backup.path());
+    }
+    // The first round is the restored members' first election, and the second a later one.
+    for round in 1..=2 {
+        let exclusions = |ensemble: &Ensemble| -> usize {
+            (0..2)
+                .map(|index| ensemble.member(index).log().matches("is not admitted").count())
+                .sum()
+        };
+        let before = exclusions(&ensemble);
+        for index in [2, 0] {
+            ensemble.spawn(index);
+        }
+        ensemble.wait_for("ZooKeeper's start", |ensemble| {
+            std::net::TcpStream::connect(ensemble.election_address(2))
+                .ok()
+                .map(drop)
+        });
+        ensemble.spawn(1);
+        ensemble.wait_for("an exclusion", |ensemble| {
+            assert_eq!(ensemble.mode(2), None, "round {round}\n{}", ensemble.logs());
+            (exclusions(ensemble) > before).then_some(())
+        });
+        assert!(has(&ensemble, 0, "/before") && !has(&ensemble, 0, "/after"));
+        for index in 0..3 {
+            ensemble.kill(index);
+        }
+    }
+    ensemble.wipe(2);
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    assert!(has(&ensemble, 2, "/before") && !has(&ensemble, 2, "/after"));
+}
+
+/// Listens on the ports of a stopped ensemble, to detect whether a copy connects to them.
+struct Tripwire(Vec<TcpListener>);
+
+impl Tripwire {
+    fn replace(original: &mut Ensemble) -> Tripwire {
+        for index in 0..3 {
+            original.kill(index);
+        }
+        let addresses = (0..3).flat_map(|index| [original.election_address(index), original.quorum_address(index)]);
+        let listen = |address| {
+            // The kernel may keep the port of a killed server for a moment.
+            let listener = original.wait_for("a free port", |_| TcpListener::bind(address).ok());
+            listener.set_nonblocking(true).expect("it is a socket");
+            listener
+        };
+        Tripwire(addresses.map(listen).collect())
+    }
+
+    fn check(&self) {
+        assert!(
+            self.0.iter().all(|listener| listener.accept().is_err()),
+            "the copy connected to the original"
+        );
+    }
+
+    /// Starts the copy twice, and checks that it has the data and only its own members.
+    fn check_independent(&self, copy: &mut Ensemble) {
+        for _ in 0..2 {
+            for index in 0..3 {
+                copy.spawn(index);
+            }
+            copy.wait_for("three serving members", |copy| {
+                self.check();
+                (0..3).all(|index| copy.mode(index).is_some()).then_some(())
+            });
+            for index in 0..3 {
+                assert!(has(copy, index, "/before"));
+                let text = members(&mut copy.session(index));
+                assert!(
+                    (0..3).all(|other| text.contains(&copy.quorum_address(other).to_string())),
+                    "{text}"
+                );
+            }
+            for index in 0..3 {
+                copy.kill(index);
+            }
+        }
+        self.check();
+    }
+}
+
+/// Returns a running ensemble whose snapshots hold a member list with a version.
+fn reconfigurable(kinds: &[Kind]) -> Ensemble {
+    let ensemble = Ensemble::start(kinds, settings().line("reconfigEnabled", true).line("snapCount", 100));
+    let mut session = ensemble.session(0);
+    session.create("/before", b"", 0).expect("it serves");
+    ensemble.wait_for("a snapshot", |ensemble| {
+        session.set("/before", &[0; 1000], -1).expect("it serves");
+        (copies::newest_snapshot(&ensemble.member(0).data_dir()) > 0x1_0000_0010).then_some(())
+    });
+    ensemble
+}
+
+/// The restored members used to adopt the backup's member list and connect to the original ensemble.
+#[test]
+fn a_restored_ensemble_knows_only_its_own_members() {
+    let mut original = reconfigurable(&ours());
+    let backup = backup(&original);
+    let tripwire = Tripwire::replace(&mut original);
+    let mut copy = configured(settings().line("reconfigEnabled", true));
+    for index in 0..3 {
+        restore(copy.member(index), backup.path());
+    }
+    tripwire.check_independent(&mut copy);
+}
+
+/// Clients that follow `/zookeeper/config` used to be directed to the original ensemble.
+#[test]
+fn a_standalone_server_restored_from_an_ensemble_lists_no_members() {
+    let (_ensemble, backup) = stopped_with_backup(&ours());
+    let mut server = crate::start(support::server::Settings::new());
+    server.kill();
+    restore(&server, backup.path());
+    server.restart();
+    let mut session = Session::open(server.address());
+    assert!(session.exists("/before", false).is_ok());
+    assert_eq!(members(&mut session), "");
+}
+
+/// The server used to skip only one epoch, and refused clients that had seen two more elections. It also warned of lost
+/// transactions.
+#[test]
+fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections() {
+    let (mut ensemble, backup) = stopped_with_backup(&ours());
+    for round in 0..2 {
+        for index in 0..3 {
+            ensemble.spawn(index);
+        }
+        write_and_stop(&mut ensemble, &format!("/round-{round}"));
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    let seen = ensemble.session(0).set("/before", b"", -1).expect("it serves").mzxid;
+    let mut server = crate::start(support::server::Settings::new().logged());
+    server.kill();
+    restore(&server, backup.path());
+    server.restart();
+    let zxid = Session::open(server.address())
+        .set("/before", b"", -1)
+        .expect("it serves")
+        .mzxid;
+    assert!(zxid > seen, "{zxid:#x} after {seen:#x}");
+    let log = server.wait_for_log("unused range");
+    assert!(
+        log.lines()
+            .any(|line| line.contains("INFO") && line.contains("unused range")),
+        "{log}"
+    );
+}
+
+#[test]
+fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
+    let (mut ensemble, backup) = stopped_with_backup(&ours());
+    for index in 0..3 {
+        restore(ensemble.member(index), backup.path());
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    let verified = ringkeeper(&["verify"], Some(backup.path()))
+        .expect_success("verify")
+        .stdout;
+    let at = verified
+        .split_whitespace()
+        .rfind(|word| word.starts_with("0x"))
+        .expect("it names the last zxid");
+    let seen = ensemble.session(0).set("/before", b"", -1).expect("it serves").mzxid;
+    let words = ["backup", "--server", &ensemble.admin_address(0).to_string()];
+    ringkeeper(&words, Some(backup.path())).expect_success("backup");
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    for server in (0..3).map(|index| ensemble.member(index)) {
+        remove_data(server);
+        let words = [
+            "restore",
+            "-Djute.maxbuffer=65536",
+            "--at",
+            at,
+            &backup.path().display().to_string(),
+        ];
+        ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    let stat = ensemble
+        .session(0)
+        .set("/before", b"", 0)
+        .expect("it has its first version again");
+    assert!(stat.mzxid >> 32 > seen >> 32, "{:#x} after {seen:#x}", stat.mzxid);
+}
+
+#[test]
+fn a_zookeeper_directory_imported_at_other_addresses_stays_away_from_its_ensemble() {
+    let mut original = reconfigurable(&[Kind::ZooKeeper395, under_test(), under_test()]);
+    let tripwire = Tripwire::replace(&mut original);
+    let mut copy = configured(settings().line("reconfigEnabled", true));
+    for index in 0..3 {
+        let words = [
+            "import",
+            "-Djute.maxbuffer=65536",
+            &original.member(0).data_dir().display().to_string(),
+        ];
+        ringkeeper(&words, Some(&copy.member(index).config_path())).expect_success("import");
+    }
+    tripwire.check_independent(&mut copy);
+}
+
+#[test]
+fn an_imported_member_joins_its_running_ensemble() {
+    let mut ensemble = reconfigurable(&[Kind::ZooKeeper395, under_test(), under_test()]);
+    ensemble.terminate(0);
+    let words = [
+        "import",
+        "-Djute.maxbuffer=65536",
+        &ensemble.member(0).data_dir().display().to_string(),
+    ];
+    ringkeeper(&words, Some(&ensemble.member(0).config_path())).expect_success("import");
+    ensemble.set_kind(0, &under_test());
+    ensemble.restart(0);
+    assert!(has(&ensemble, 0, "/before"));
+}

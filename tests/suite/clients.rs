@@ -1,0 +1,10 @@
+//! Real clients against our servers: ZooKeeper's own, Curator, kazoo, ClickHouse, and Ringkeeper's Rust library.
+
+mod c_client;
+mod clickhouse;
+mod curator;
+mod ensemble_clients;
+mod kazoo;
+pub mod kept_clients;
+mod library;
+pub mod zkcli;

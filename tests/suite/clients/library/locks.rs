@@ -1,0 +1,168 @@
+//! The library's lock guards: renewal, loss, release and cancellation.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use client::{Client, ClientError, Code};
+use futures_lite::future::{block_on, poll_once};
+use recipe::semaphore::Layout;
+use recipe::{Lock, Mode, Semaphore};
+use support::client::Session;
+use support::server::Settings;
+use support::wait::until;
+
+use super::{config, connect, finishes};
+use crate::backups::backup::zxid;
+use crate::start;
+
+fn lock(client: &Client) -> Lock {
+    Lock::new(client, "/lock", Mode::Exclusive, "test")
+}
+
+/// It only has to compile.
+#[expect(dead_code)]
+fn the_futures_of_all_recipes_can_be_sent_to_other_threads(
+    client: Client,
+    (mut queue, mut topic, mut counter): (recipe::queue::Queue, recipe::topic::Topic, recipe::counter::Counter),
+    (semaphore, barrier): (Semaphore, recipe::barrier::DoubleBarrier),
+) {
+    tokio::spawn(async move {
+        let guard = lock(&client).lock().await?;
+        guard.at_risk(Duration::ZERO).await;
+        semaphore.lock().await?.release().await?;
+        queue.push(&[b"item"], 0).await?;
+        queue.take(None).await?.expect("there is no deadline").done().await?;
+        topic.publish(b"message").await?;
+        topic.subscribe("name", None).await?;
+        counter.change(|value| value.checked_add(1)).await?;
+        barrier.enter(None).await?;
+        recipe::config::read(&client, "/config", true).await?;
+        recipe::services::list(&client, "/services", true).await?;
+        let cache = recipe::Cache::start(&client, "/config", recipe::view::Depth::All).await?;
+        recipe::Election::join(&client, "/leader", "name")?
+            .while_leader(|_| cache.changed())
+            .await??;
+        recipe::Registration::start(&client, "/member", b"")
+            .await?
+            .deregister()
+            .await;
+        recipe::group::keep_registered(&client, "/group/member", b"", |_| {}).await
+    });
+}
+
+#[test]
+fn a_guard_excludes_others_until_it_is_dropped_and_tokens_grow() {
+    let server = start(Settings::new());
+    let one = connect(&server);
+    let other = connect(&server);
+    let first = block_on(lock(&one).lock()).unwrap();
+    assert!(first.is_held() && block_on(poll_once(first.lost())).is_none());
+    assert!(block_on(lock(&other).try_lock_for(Duration::ZERO)).unwrap().is_none());
+    let token = first.token();
+    let znode = first.znode().to_owned();
+    drop(first);
+    let second = block_on(lock(&other).lock()).unwrap();
+    assert!(second.token() > token);
+    assert!(
+        block_on(one.transaction().check(&znode, None).commit())
+            .unwrap_err()
+            .is(Code::NoNode)
+    );
+    block_on(second.release()).unwrap();
+    assert_eq!(block_on(other.children("/lock", false)), Ok(Some(Vec::new())));
+}
+
+#[test]
+fn a_lock_is_lost_with_its_znode_or_its_client() {
+    let server = start(Settings::new());
+    let client = connect(&server);
+    let guard = block_on(lock(&client).lock()).unwrap();
+    Session::open(server.address()).delete(guard.znode(), -1).unwrap();
+    finishes(guard.lost());
+    assert!(!guard.is_held());
+    assert_eq!(
+        block_on(guard.release()),
+        Err(ClientError::LockLost { path: "/lock".into() })
+    );
+
+    let guard = block_on(lock(&client).lock()).unwrap();
+    // The server may pass the lock on before its reply arrives, so a frozen server must not keep the guard valid.
+    server.send_signal("STOP");
+    let mut closing = pin!(client.close());
+    assert!(block_on(poll_once(&mut closing)).is_none() && !guard.is_held());
+    server.send_signal("CONT");
+    block_on(closing);
+    finishes(guard.lost());
+    assert!(block_on(guard.release()).is_err());
+}
+
+#[test]
+fn a_lock_is_renewed_without_its_holders_help_until_the_server_is_gone() {
+    let mut server = start(Settings::new());
+    let client = block_on(Client::connect(
+        config(&server.connect_string()).session_timeout(Duration::from_secs(8)),
+    ));
+    let guard = block_on(lock(&client.unwrap()).lock()).unwrap();
+    // Only a renewal is a transaction here, and this thread polls no future.
+    let acquired = zxid(&server);
+    until("the lock is renewed", || zxid(&server) != acquired);
+    server.kill();
+    finishes(guard.at_risk(Duration::from_secs(1)));
+    finishes(guard.lost());
+    assert!(!guard.is_held());
+}
+
+/// Drops `acquire` after each number of steps in turn, so that it is cancelled during each of its requests.
+fn cancel_at_each_step<F: Future>(client: &Client, acquire: impl Fn() -> F, znode_count: impl Fn() -> usize) {
+    let before = znode_count();
+    for steps in 1..=12 {
+        {
+            let mut acquiring = pin!(acquire());
+            for step in 1..=steps {
+                // The reply to a later request proves that the future's request was answered.
+                if step > 1 {
+                    block_on(client.sync("/")).expect("the server runs");
+                }
+                if block_on(poll_once(&mut acquiring)).is_some() {
+                    break;
+                }
+            }
+        }
+        until(&format!("the znodes are gone after {steps} steps"), || {
+            znode_count() == before
+        });
+    }
+}
+
+#[test]
+fn a_cancelled_acquire_removes_its_znodes() {
+    let server = start(Settings::new());
+    let holder = connect(&server);
+    let client = connect(&server);
+    let count = |paths: &[&str]| -> usize {
+        paths
+            .iter()
+            .map(|path| block_on(client.children(path, false)).unwrap().unwrap().len())
+            .sum()
+    };
+    let semaphore = |client| Semaphore::new(client, "/semaphore", 1, Layout::Curator, "test");
+    let waiting_lock = lock(&client);
+    let waiting_semaphore = semaphore(&client);
+    let check = || {
+        cancel_at_each_step(&client, || waiting_lock.lock(), || count(&["/lock"]));
+        cancel_at_each_step(
+            &client,
+            || waiting_semaphore.lock(),
+            || count(&["/semaphore/locks", "/semaphore/leases"]),
+        );
+    };
+    let guards = [
+        block_on(lock(&holder).lock()).unwrap(),
+        block_on(semaphore(&holder).lock()).unwrap(),
+    ];
+    check();
+    for guard in guards {
+        block_on(guard.release()).unwrap();
+    }
+    check();
+}

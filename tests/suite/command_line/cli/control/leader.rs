@@ -1,0 +1,179 @@
+//! `ringkeeper transfer-leader`.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+
+use support::client::Session;
+use support::ensemble::Ensemble;
+use support::four_letter::ask;
+use support::proxy::Proxy;
+use support::server;
+use support::transcript::Transcript;
+
+use super::{BINARY, anonymous, assert_fails, json, operate, settings, three, transfer};
+use crate::command_line::commands::ringkeeper;
+use crate::{start, under_test};
+
+/// Writes and reads one znode on one connection, and checks that each write takes effect exactly once.
+fn write_and_read(mut session: Session, rounds: &AtomicU64, is_done: impl Fn() -> bool) {
+    let path = session
+        .create("/client-", b"", 3)
+        .expect("an ephemeral sequential znode");
+    for version in (0..).take_while(|_| !is_done()) {
+        session.set(&path, b"x", version).expect("no write fails");
+        session.sync();
+        assert_eq!(session.get(&path, false).expect("no read fails").1.version, version + 1);
+        rounds.fetch_add(1, Relaxed);
+    }
+}
+
+#[test]
+fn leadership_moves_through_any_member_without_a_failed_request() {
+    let ensemble = three(settings());
+    let rounds: [AtomicU64; 6] = Default::default();
+    let sessions: Vec<Session> = (0..rounds.len()).map(|client| ensemble.session(client % 3)).collect();
+    thread::scope(|scope| {
+        let operator = Arc::new(scope.spawn(|| {
+            // The command is sent to the old leader, the new one and the third member in turn.
+            for offset in [0, 1, 2, 0, 1, 2] {
+                for count in &rounds {
+                    let before = count.load(Relaxed);
+                    ensemble.wait_for("progress", |_| (count.load(Relaxed) > before).then_some(()));
+                }
+                let old = ensemble.wait_for_agreement();
+                let new = (old + 1) % 3;
+                transfer(&ensemble, (old + offset) % 3, new);
+                assert_eq!(ensemble.wait_for_agreement(), new);
+            }
+        }));
+        for (session, count) in sessions.into_iter().zip(&rounds) {
+            let operator = Arc::clone(&operator);
+            scope.spawn(move || write_and_read(session, count, || operator.is_finished()));
+        }
+    });
+
+    let old = ensemble.wait_for_agreement();
+    let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
+    operate(&ensemble, proxy.address(), "transfer-leader").expect_success("a transfer through the proxy");
+    assert_ne!(ensemble.wait_for_agreement(), old);
+}
+
+#[test]
+fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
+    let kinds = [under_test(), under_test(), under_test(), under_test()];
+    let mut ensemble = Ensemble::start(&kinds, settings().observers(1).admin_port());
+    transfer(&ensemble, 0, 0);
+    ensemble.wait_for_agreement();
+    let observer = ensemble.address(3);
+    let refused = |ensemble: &Ensemble, options: &str, reason: &str| {
+        for dry_run in ["", " --dry-run"] {
+            assert_fails(
+                &operate(ensemble, observer, &format!("transfer-leader{options}{dry_run}")),
+                reason,
+            );
+        }
+    };
+    assert_fails(
+        &anonymous(observer, "transfer-leader --to 2"),
+        "no permission to write /zookeeper/config",
+    );
+    ensemble
+        .member(3)
+        .wait_for_log("operation=transferLeader\ttarget=2\tresult=failure");
+    refused(&ensemble, " --to 9", "there is no member 9; the members are 1, 2, 3, 4");
+    ensemble
+        .member(3)
+        .wait_for_log("operation=transferLeader\ttarget=9\tresult=failure");
+    refused(&ensemble, " --to 4", "member 4 is an observer");
+    transfer(&ensemble, 3, 1);
+    let line = "user=127.0.0.1,super\tip=127.0.0.1\toperation=transferLeader\ttarget=2\tresult=success";
+    for index in [0, 3] {
+        ensemble.member(index).wait_for_log(line);
+    }
+    transfer(&ensemble, 3, 0);
+    ensemble.wait_for_agreement();
+
+    ringkeeper(&["drain", "--force", &ensemble.admin_address(1).to_string()], None).expect_success("drain");
+    refused(&ensemble, " --to 2", "member 2 is draining");
+    ensemble.stop(2);
+    let frozen = anonymous(observer, "transfer-leader --to 3 --auth digest:super:secret");
+    assert_fails(&frozen, "member 3 is lagging");
+    ensemble.kill(2);
+    refused(&ensemble, " --to 3", "member 3 is down");
+    refused(&ensemble, "", "no other member can lead (member 2 is draining");
+    assert_eq!(ensemble.wait_for_leader(), 0);
+
+    ensemble.kill(1);
+    ensemble.wait_for("the loss of the quorum", |ensemble| {
+        ensemble.mode(0).is_none().then_some(())
+    });
+    assert_fails(&anonymous(ensemble.address(0), "transfer-leader"), "has no leader");
+    let standalone = start(server::Settings::new());
+    assert_fails(
+        &anonymous(standalone.address(), "transfer-leader"),
+        "the server is standalone",
+    );
+}
+
+#[test]
+fn priorities_are_shown_and_decide_transfers_and_drains() {
+    let settings = settings().line("4lw.commands.whitelist", "srvr,mntr").admin_port();
+    let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
+    for (index, priority) in [10, 0, 20].into_iter().enumerate() {
+        ensemble.change_settings(index, |own| own.line("ringkeeper.leaderPriority", priority));
+        ensemble.spawn(index);
+    }
+    transfer(&ensemble, 1, 2);
+    ensemble.wait_for_agreement();
+    let via = ensemble.address(1);
+    let all = [0, 1, 2].map(|index| ensemble.address(index).to_string()).join(",");
+    let table = anonymous(&all, "status --all").expect_success("status").stdout;
+    let column: Vec<&str> = table
+        .lines()
+        .filter_map(|line| line.split_whitespace().last())
+        .collect();
+    assert_eq!(column, ["priority", "10", "0", "20"]);
+    assert_eq!(json(&anonymous(via, "status --json"))["leader_priority"], 0);
+
+    let refused = operate(&ensemble, via, "transfer-leader");
+    for part in [
+        "member 1 would hand over to member 3",
+        "`ringkeeper drain`",
+        "ringkeeper.leaderPriority",
+    ] {
+        assert_fails(&refused, part);
+    }
+    ringkeeper(&["drain", "--force", &ensemble.admin_address(2).to_string()], None).expect_success("drain");
+    let report = "zk_member_3_leader_priority\t-1\n";
+    ensemble.wait_for(report, |_| {
+        ask(ensemble.address(0), "mntr")
+            .ok()
+            .filter(|text| text.contains(report))
+    });
+    ensemble.wait_for_agreement();
+    assert_fails(
+        &operate(&ensemble, via, "transfer-leader --to 2"),
+        "member 2 would hand over to member 1",
+    );
+}
+
+#[test]
+fn a_transfer_needs_no_connection_to_a_leader_that_serves_no_clients() {
+    let ensemble = three(settings().line("leaderServes", "no"));
+    let follower = (ensemble.wait_for_agreement() + 1) % 3;
+    transfer(&ensemble, follower, follower);
+    assert_eq!(ensemble.wait_for_agreement(), follower);
+}
+
+#[test]
+fn the_documented_transfer_works() {
+    let ensemble = three(settings());
+    transfer(&ensemble, 0, 2);
+    let mut transcript = Transcript::section(BINARY, "operating/ensembles.md", "Moving leadership").on(&ensemble);
+    transcript.repeat_next();
+    transcript.repeat_next();
+    transcript.repeat_next();
+    transcript.finish();
+}

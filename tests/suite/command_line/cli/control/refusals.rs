@@ -1,0 +1,59 @@
+//! What commands report when a running member refuses them.
+
+use std::thread;
+
+use support::ensemble::Ensemble;
+use support::server::{self, free_address};
+
+use super::{anonymous, assert_fails, settings, three};
+use crate::command_line::commands::ringkeeper;
+use crate::{start, under_test};
+
+/// Regression: commands reported that no server responds.
+#[test]
+fn a_member_that_is_draining_or_has_no_leader_is_reported_as_such() {
+    let mut alone = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());
+    alone.spawn(0);
+    let admin = free_address();
+    let drained = start(server::Settings::new().admin_port(admin));
+    ringkeeper(&["drain", &admin.to_string(), "--force"], None).expect_success("drain");
+    alone.wait_for("the client port", |alone| {
+        std::net::TcpStream::connect(alone.address(0)).ok()
+    });
+    thread::scope(|scope| {
+        for (address, reason) in [
+            (alone.address(0), "it has no leader"),
+            (drained.address(), "it is draining"),
+        ] {
+            for line in ["cli ls /", "counter get /n"] {
+                scope.spawn(move || {
+                    let finished = anonymous(address, line);
+                    assert_fails(&finished, &format!("{address} refuses clients because {reason}"));
+                    assert!(!finished.stderr.contains("no server responds"), "{finished:?}");
+                });
+            }
+        }
+    });
+}
+
+/// Regression: the advice was to give credentials. A server accepts any digest password, as another identity.
+#[test]
+fn a_wrong_password_is_named_as_a_cause() {
+    let ensemble = three(settings().line("reconfigEnabled", true));
+    for line in ["transfer-leader", "cli close-session 0x1", "reconfig --remove 3"] {
+        let finished = anonymous(ensemble.address(0), &format!("{line} --auth digest:super:mistyped"));
+        assert_fails(&finished, "the credentials are missing, wrong or insufficient");
+    }
+}
+
+/// Regression: a write reported an expired session.
+#[test]
+fn rejected_credentials_are_reported_by_reads_and_writes() {
+    let server = start(server::Settings::new());
+    for line in ["cli ls /", "cli create /a", "cli set /a b", "cli delete /a"] {
+        assert_fails(
+            &anonymous(server.address(), &format!("{line} --auth unknown:a:b")),
+            "rejected the credentials",
+        );
+    }
+}

@@ -1,0 +1,248 @@
+//! `ringkeeper dev`: the tutorial, how it stops, and how it fails. No test uses the default ports.
+
+mod addressing;
+mod listings;
+mod tutorial;
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use support::command::{kill, run, without_host_env};
+use support::ensemble::LIMIT;
+use support::four_letter::ask;
+use support::wait::until;
+use tempfile::TempDir;
+
+use crate::command_line::commands::{binary, ringkeeper};
+
+/// A `dev` process with a temporary directory of its own.
+struct Dev {
+    process: Child,
+    folder: TempDir,
+}
+
+/// A row of the table that `dev` prints.
+struct Row {
+    clients: String,
+    pid: String,
+    page: String,
+}
+
+impl Dev {
+    fn spawn(words: &[&str]) -> Dev {
+        // The tests themselves may run under nohup.
+        Dev::spawn_under(&["env", "--default-signal=HUP"], words)
+    }
+
+    fn spawn_under(wrapper: &[&str], words: &[&str]) -> Dev {
+        let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
+        let temporary = folder.path().join("tmp \\ é");
+        fs::create_dir(&temporary).expect("the folder is ours");
+        let output = File::create(folder.path().join("output")).expect("the folder is ours");
+        let mut command = Command::new(wrapper[0]);
+        command.args(&wrapper[1..]).arg(binary());
+        command
+            .args(["dev", "-Dringkeeper.suspectAfterMs=8000"])
+            .args(words)
+            .env("TMPDIR", temporary);
+        command
+            .stdin(Stdio::null())
+            .stdout(output.try_clone().expect("it can be duplicated"))
+            .stderr(output);
+        Dev {
+            process: without_host_env(&mut command).spawn().expect("it starts"),
+            folder,
+        }
+    }
+
+    fn start(words: &[&str]) -> Dev {
+        let mut dev = Dev::spawn(words);
+        dev.wait_for("RINGKEEPER_CONNECT=");
+        dev
+    }
+
+    fn output(&self) -> String {
+        fs::read_to_string(self.folder.path().join("output")).expect("it is there")
+    }
+
+    fn wait_for(&mut self, text: &str) {
+        until(text, || {
+            assert_eq!(self.process.try_wait().expect("it is ours"), None, "{}", self.output());
+            let output = self.output();
+            output.contains(text) && output.ends_with('\n')
+        });
+    }
+
+    fn rows(&self) -> Vec<Row> {
+        let row = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [_, clients, pid, page] if page.starts_with("http://") => Some(Row {
+                clients: clients.into(),
+                pid: pid.into(),
+                page: page.into(),
+            }),
+            _ => None,
+        };
+        self.output().lines().filter_map(row).collect()
+    }
+
+    fn signal(&self, name: &str) {
+        signal(name, &self.process.id().to_string());
+    }
+
+    fn wait(&mut self) -> ExitStatus {
+        until("dev exits", || self.process.try_wait().expect("it is ours").is_some());
+        self.process.wait().expect("it is ours")
+    }
+
+    /// Returns whether a process was started with a file in our directory. A zombie has no command line.
+    fn has_members(&self) -> bool {
+        let name = self.folder.path().file_name().expect("it has one").to_string_lossy();
+        let mut processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
+        processes.any(|entry| fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.contains(&*name)))
+    }
+
+    fn assert_nothing_is_left(&self) {
+        assert!(!self.has_members());
+        assert_eq!(
+            fs::read_dir(self.folder.path().join("tmp \\ é"))
+                .expect("it is there")
+                .count(),
+            0
+        );
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}
+
+fn signal(name: &str, pid: &str) {
+    run(kill().args([&format!("-{name}"), pid]), LIMIT).expect_success("kill");
+}
+
+#[test]
+fn operator_commands_need_no_credentials() {
+    let dev = Dev::start(&["--port", "0"]);
+    let server = &dev.rows()[0].clients;
+    for words in [&["transfer-leader"][..], &["cli", "top"]] {
+        // A member may still be catching up.
+        until(words[0], || {
+            ringkeeper(&[words, &["--server", server]].concat(), None)
+                .status
+                .success()
+        });
+    }
+    until("all serve", || {
+        ringkeeper(&["status", "--all", "--server", server], None)
+            .status
+            .success()
+    });
+    let list = ringkeeper(&["reconfig", "--remove", "3", "--server", server], None)
+        .expect_success("reconfig")
+        .stdout;
+    assert_eq!(list.matches("server.").count(), 2, "{list}");
+}
+
+#[test]
+fn one_member_serves_next_to_a_taken_port_and_every_signal_cleans_up() {
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let port = taken.local_addr().expect("it is bound").port().to_string();
+    for name in ["TERM", "HUP"] {
+        let mut dev = Dev::start(&["--members", "1", "--port", &port]);
+        assert!(
+            dev.output().contains(&format!("port {port} is not available")),
+            "{}",
+            dev.output()
+        );
+        let address = dev.rows()[0].clients.parse().expect("it is an address");
+        assert!(
+            ask(address, "mntr")
+                .expect("it serves")
+                .contains("zk_server_state\tleader")
+        );
+        dev.signal(name);
+        assert!(dev.wait().success(), "{}", dev.output());
+        dev.assert_nothing_is_left();
+    }
+}
+
+#[test]
+fn a_property_takes_effect_or_causes_a_warning() {
+    let words =
+        "--members 1 --port 0 -DtickTime=500 -Dzookeeper.4lw.commands.whitelist=ruok -Dzookeeper.admin.serverPort=1";
+    let dev = Dev::start(&words.split(' ').collect::<Vec<_>>());
+    let address = dev.rows()[0].clients.parse().unwrap();
+    assert!(ask(address, "conf").unwrap().contains("tickTime=500\n"));
+    assert!(ask(address, "mntr").unwrap().contains("not in the whitelist"));
+    assert!(
+        dev.output()
+            .contains("warning: -Dzookeeper.admin.serverPort: has no effect"),
+        "{}",
+        dev.output()
+    );
+}
+
+#[test]
+fn sighup_is_ignored_under_nohup() {
+    let mut dev = Dev::spawn_under(&["nohup"], &["--members", "1", "--port", "0"]);
+    dev.wait_for("RINGKEEPER_CONNECT=");
+    dev.signal("HUP");
+    signal("KILL", &dev.rows()[0].pid);
+    dev.wait_for("member 1 has exited");
+    dev.signal("USR1");
+    dev.wait_for("member 1 is restarted");
+}
+
+#[test]
+fn no_member_survives_sigkill() {
+    let dev = Dev::start(&["--members", "2", "--port", "0"]);
+    assert!(dev.has_members());
+    dev.signal("KILL");
+    until("the members are gone", || !dev.has_members());
+}
+
+#[test]
+fn a_failed_start_reports_the_log_and_cleans_up() {
+    let mut dev = Dev::spawn(&["--port", "0", "-Dringkeeper.runtime=none"]);
+    assert_eq!(dev.wait().code(), Some(1));
+    let output = dev.output();
+    assert!(
+        output.contains("did not start") && output.contains("ringkeeper.runtime"),
+        "{output}"
+    );
+    dev.assert_nothing_is_left();
+}
+
+#[test]
+fn a_port_that_stays_taken_ends_the_attempts() {
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let port = format!(
+        "-Dringkeeper.proxyProtocolPort={}",
+        taken.local_addr().expect("it is bound").port()
+    );
+    let mut dev = Dev::spawn(&[
+        "--members",
+        "1",
+        "--port",
+        "0",
+        &port,
+        "-Dringkeeper.proxyProtocolSenders=127.0.0.1",
+    ]);
+    assert_eq!(dev.wait().code(), Some(1));
+    assert!(dev.output().contains("Address already in use"), "{}", dev.output());
+    dev.assert_nothing_is_left();
+}
+
+#[test]
+fn a_bad_count_is_a_usage_error() {
+    for count in ["0", "10", "-1", "three", "999"] {
+        let finished = ringkeeper(&["dev", "--port", "0", &format!("--members={count}")], None);
+        assert!(
+            finished.status.code() == Some(2) && finished.stderr.contains("--members"),
+            "{finished:?}"
+        );
+    }
+}

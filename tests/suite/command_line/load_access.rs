@@ -1,0 +1,94 @@
+//! How `ringkeeper bench` finds its servers and authenticates.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use support::client::Session;
+use support::command::{Finished, run};
+use support::server::{Server, Settings, free_address};
+
+use crate::command_line::commands::binary;
+use crate::start;
+
+const LIMIT: Duration = Duration::from_secs(120);
+const PASSWORD: &str = "opensesame";
+
+/// Runs a short benchmark in the server's directory, with `connect` as `RINGKEEPER_CONNECT`.
+fn bench(server: &Server, connect: &str, words: &str) -> Finished {
+    let words = format!("bench --time=100ms --warm-up=0 --sessions=2 --nodes=2 {words}");
+    let mut command = Command::new(binary());
+    run(
+        command
+            .args(words.split_whitespace())
+            .env("RINGKEEPER_CONNECT", connect)
+            .current_dir(server.directory()),
+        LIMIT,
+    )
+}
+
+#[test]
+fn sessions_authenticate_and_reports_omit_the_credentials() {
+    let logins = tempfile::NamedTempFile::new().unwrap();
+    fs::write(
+        &logins,
+        format!("Server {{ a.DigestLoginModule required user_bob=\"{PASSWORD}\"; }};"),
+    )
+    .unwrap();
+    let settings = Settings::new().line("ringkeeper.loginFile", logins.path().display());
+    let server = start(
+        settings
+            .line("enforce.auth.enabled", true)
+            .line("enforce.auth.schemes", "sasl,digest"),
+    );
+    let connect = server.connect_string();
+    fs::write(server.directory().join("auth"), format!("sasl:bob:{PASSWORD}\n")).unwrap();
+
+    for auth in [
+        &format!("--auth digest:bob:{PASSWORD}"),
+        &format!("--auth=sasl:bob:{PASSWORD}"),
+        "--auth-file auth",
+    ] {
+        let words = format!("{auth} --mix=set,session --json=json --html=html --hdr=hdr");
+        let ended = bench(&server, &connect, &words).expect_success(auth);
+        let saved = ["json", "html", "hdr"].map(|name| fs::read_to_string(server.directory().join(name)).unwrap());
+        assert!(saved[0].contains("--auth"), "{}", saved[0]);
+        assert!(!format!("{ended:?}{saved:?}").contains(PASSWORD), "{auth}");
+    }
+    for (auth, code, cause) in [
+        ("", 1, "requires authentication"),
+        ("--auth sasl:bob:wrong", 1, "authentication failed"),
+        ("--auth unknown:x", 1, "authentication failed"),
+        ("--auth kerberos:", 2, "does not support Kerberos"),
+    ] {
+        let ended = bench(&server, &connect, auth);
+        assert!(
+            ended.status.code() == Some(code) && ended.stderr.contains(cause),
+            "{auth}: {ended:?}"
+        );
+    }
+}
+
+#[test]
+fn the_connect_string_may_have_a_chroot_and_come_from_a_file_or_the_environment() {
+    let server = start(Settings::new());
+    let chrooted = format!("{}/team", server.address());
+    let nowhere = free_address().to_string();
+    let missing = bench(&server, &chrooted, "");
+    assert!(
+        missing.status.code() == Some(1) && missing.stderr.contains("/team: the chroot does not"),
+        "{missing:?}"
+    );
+
+    let mut session = Session::open(server.address());
+    session.create("/team", b"", 0).unwrap();
+    bench(&server, &chrooted, "--keep").expect_success("the environment");
+    bench(&server, &nowhere, &format!("--keep --server {chrooted}")).expect_success("the command line");
+    let file = format!(
+        "server = '{},{chrooted}'\nkeep = true\nrate = '100'\nfault = '0s=true'",
+        server.address()
+    );
+    fs::write(server.directory().join("load.toml"), file).unwrap();
+    bench(&server, &nowhere, "--file load.toml").expect_success("the file");
+    assert_eq!(session.children("/team", false).unwrap().len(), 3);
+}

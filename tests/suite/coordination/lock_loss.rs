@@ -1,0 +1,160 @@
+//! Lock holders whose member is silently partitioned from the quorum but still answers them.
+//!
+//! Regression: a holder treated ping replies as proof that its session was alive, and kept running alongside the next
+//! holder.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use support::ensemble::{Ensemble, Settings};
+use support::network::{self, Network};
+use support::server::{self, Kind};
+
+use crate::coordination::jobs::{Holder, JobDir, state};
+use crate::{start, under_test};
+
+const LEADER: usize = 2;
+/// Five minutes, so that no member closes a silent link during a test.
+const SYNC_LIMIT_TICKS: u32 = 600;
+const RECIPES: [&str; 3] = ["lock /l", "elect /e", "semaphore /s --leases 1"];
+/// The session timeout of the holder that must keep its lock. It has a quarter of this time to move to another member.
+const MOVER_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// Starts two followers of the given kind, and a Java leader.
+fn ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> Ensemble {
+    let kinds = [followers.clone(), followers.clone(), Kind::ZooKeeper395];
+    let mut ensemble = Ensemble::prepare(&kinds, Settings::new().on(network));
+    for index in [LEADER, 0, 1] {
+        let limit = if index == LEADER {
+            SYNC_LIMIT_TICKS
+        } else {
+            followers_sync_limit
+        };
+        ensemble.change_settings(index, |settings| settings.line("syncLimit", limit));
+        ensemble.spawn(index);
+        // Of two empty members, the one with the higher id wins.
+        if index != LEADER {
+            ensemble.wait_until_serving(index);
+        }
+    }
+    assert_eq!(ensemble.wait_for_agreement(), LEADER);
+    ensemble
+}
+
+/// Starts a holder of each recipe on `member` and partitions that member. Checks that each job has ended when its
+/// successor starts on `other`, and returns the time of the partition.
+fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, other: usize) -> Instant {
+    let places = RECIPES.map(|recipe| (recipe, JobDir::new()));
+    let start = |index: usize, script: &str| -> Vec<Holder> {
+        let address = ensemble.address(index).to_string();
+        let spawn = |(recipe, place): &(&str, JobDir)| {
+            place.spawn(&address, &format!("{recipe} --session-timeout 6000"), script)
+        };
+        places.iter().map(spawn).collect()
+    };
+    let holders = start(member, "trap '' TERM; sh work first");
+    for (_, place) in places.iter() {
+        assert!(state(place.pid("first")).is_some());
+    }
+    for peer in (0..3).filter(|peer| *peer != member) {
+        network.cut(member, peer);
+        network.cut(peer, member);
+    }
+    let cut_at = Instant::now();
+    let _successors = start(other, "[ -e /proc/$(cat first.pid) ] && touch overlap; sh work next");
+    for ((recipe, place), mut holder) in places.iter().zip(holders) {
+        place.pid("next");
+        assert!(!place.file("overlap").exists(), "{recipe}: two holders ran at once");
+        assert_eq!(holder.code(), Some(128 + 9), "{recipe}");
+    }
+    cut_at
+}
+
+fn cut_off_a_follower(kind: &Kind) {
+    network::within(3, |network| {
+        let ensemble = ensemble(network, kind, SYNC_LIMIT_TICKS);
+        let place = JobDir::new();
+        let both = format!("{},{}", ensemble.address(0), ensemble.address(1));
+        let _mover = place.spawn(
+            &both,
+            &format!("lock /m --session-timeout {}", MOVER_TIMEOUT.as_millis()),
+            "sh work job",
+        );
+        let job = place.pid("job");
+        let mut session = ensemble.session(LEADER);
+        let name = session.children("/m", false).expect("it is held").remove(0);
+        // A session's id starts with the id of the member that created it.
+        let owner = session
+            .exists(&format!("/m/{name}"), false)
+            .expect("it is held")
+            .ephemeral_owner;
+        let member = usize::try_from(owner >> 56).expect("a small id") - 1;
+        let cut_at = assert_one_holder(&ensemble, network, member, LEADER);
+        thread::sleep((MOVER_TIMEOUT * 5 / 4).saturating_sub(cut_at.elapsed()));
+        assert!(state(job).is_some(), "a holder that knows another member moves there");
+        assert_eq!(
+            ensemble.session(LEADER).children("/m", false).expect("it exists").len(),
+            3
+        );
+    });
+}
+
+#[test]
+fn a_holder_at_a_java_follower_without_its_leader_stops_or_moves() {
+    cut_off_a_follower(&Kind::ZooKeeper395);
+}
+
+#[test]
+fn a_holder_at_our_follower_without_its_java_leader_stops_or_moves() {
+    cut_off_a_follower(&under_test());
+}
+
+/// A deposed leader answers `sync` too.
+#[test]
+fn a_holder_at_a_deposed_java_leader_stops() {
+    network::within(3, |network| {
+        assert_one_holder(&ensemble(network, &under_test(), 10), network, LEADER, 0);
+    });
+}
+
+/// Copies bytes from one stream to another with a constant delay.
+fn delay(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
+    let (sender, receiver) = mpsc::channel();
+    to.set_nodelay(true).expect("it is a socket");
+    thread::spawn(move || {
+        let mut bytes = [0; 4096];
+        while let Ok(len @ 1..) = from.read(&mut bytes) {
+            let _ = sender.send((Instant::now() + latency, bytes[..len].to_vec()));
+        }
+    });
+    thread::spawn(move || {
+        for (due, bytes) in receiver {
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+            let _ = to.write_all(&bytes);
+        }
+        to.shutdown(Shutdown::Both)
+    });
+}
+
+/// Regression: the pause between two renewals started only after the reply, so the lease expired.
+#[test]
+fn a_holder_on_a_slow_link_keeps_its_lock() {
+    let server = start(server::Settings::new());
+    let place = JobDir::new();
+    let relay = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = relay.local_addr().expect("it is bound").to_string();
+    let mut holder = place.spawn(&address, "lock /l --session-timeout 8000", "sleep 9");
+    let near = relay.accept().expect("it connects").0;
+    let far = TcpStream::connect(server.address()).expect("it serves");
+    let latency = Duration::from_millis(250);
+    delay(
+        near.try_clone().expect("it is open"),
+        far.try_clone().expect("it is open"),
+        latency,
+    );
+    delay(far, near, latency);
+    assert_eq!(holder.code(), Some(0));
+}

@@ -1,0 +1,225 @@
+//! The commands for queues, topics, counters, groups and services, as scripts use them: with slow or endless input,
+//! with copied or foreign data, and on a terminal.
+
+mod faults;
+mod input;
+mod queues;
+mod services;
+mod topics;
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::process::{Child, Command, Stdio};
+
+use support::client::Session;
+use support::command::{Finished, kill, run, without_host_env};
+use support::needs;
+use support::server::{Server, Settings};
+use support::wait::until;
+use tempfile::TempDir;
+
+use crate::coordination::jobs::LIMIT;
+use crate::start;
+
+/// A server, and a working directory for shell scripts that call `$RK`.
+struct Scripts {
+    server: Server,
+    directory: TempDir,
+}
+
+/// A script that runs in the background, and is killed on drop.
+struct Background(Child);
+
+impl Scripts {
+    fn new() -> Scripts {
+        Scripts::with(Settings::new())
+    }
+
+    fn with(settings: Settings) -> Scripts {
+        Scripts {
+            server: start(settings),
+            directory: tempfile::tempdir().expect("there is room"),
+        }
+    }
+
+    fn command(&self, words: &[&str]) -> Command {
+        let mut command = Command::new(words[0]);
+        without_host_env(&mut command)
+            .args(&words[1..])
+            .current_dir(&self.directory);
+        command
+            .env("RK", env!("CARGO_BIN_EXE_ringkeeper"))
+            .env("RINGKEEPER_CONNECT", self.server.connect_string());
+        command
+    }
+
+    /// Runs a script. If it hangs, timeout(1) also kills the shell's children, which would keep its output open.
+    fn run(&self, script: &str) -> Finished {
+        run(
+            &mut self.command(&[
+                "timeout",
+                "-s",
+                "KILL",
+                &LIMIT.as_secs().to_string(),
+                "sh",
+                "-ec",
+                script,
+            ]),
+            LIMIT * 2,
+        )
+    }
+
+    fn stdout(&self, script: &str) -> String {
+        self.run(script).expect_success(script).stdout
+    }
+
+    /// Runs a script that must exit with `code` and report `text`.
+    fn expect(&self, script: &str, code: i32, text: &str) -> String {
+        let finished = self.run(script);
+        assert!(
+            finished.status.code() == Some(code) && finished.stderr.contains(text),
+            "{script}: {finished:?}"
+        );
+        finished.stdout
+    }
+
+    /// Starts `ringkeeper WORDS` with a pipe as its input. Its output goes to the files `NAME.out` and `NAME.err`.
+    fn spawn(&self, name: &str, words: &str) -> Background {
+        let file = |ending| File::create(self.directory.path().join(format!("{name}.{ending}"))).expect("it is ours");
+        let mut command = self.command(&["sh", "-c", &format!("exec \"$RK\" {words}")]);
+        Background(
+            command
+                .stdin(Stdio::piped())
+                .stdout(file("out"))
+                .stderr(file("err"))
+                .spawn()
+                .expect("sh runs"),
+        )
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()
+    }
+
+    fn wait_for_text(&self, name: &str, text: &str) {
+        until(&format!("{text:?} in {name}"), || self.read(name).contains(text));
+    }
+
+    /// Creates znodes, each with its own name as its data. The session is not kept, because nothing would ping for it.
+    fn create(&self, paths: &[&str]) {
+        let mut session = Session::open(self.server.address());
+        for path in paths {
+            let name = path.rsplit('/').next().expect("a path has a name");
+            session.create(path, name.as_bytes(), 0).expect("it is new");
+        }
+    }
+}
+
+impl Background {
+    fn write(&mut self, text: &str) {
+        self.0
+            .stdin
+            .as_mut()
+            .expect("it is a pipe")
+            .write_all(text.as_bytes())
+            .expect("the command reads");
+    }
+
+    fn terminate(&self) {
+        run(kill().arg(self.0.id().to_string()), LIMIT).expect_success("kill");
+    }
+
+    fn code(&mut self) -> Option<i32> {
+        until("the command's exit", || {
+            self.0.try_wait().expect("it is ours").is_some()
+        });
+        self.0.wait().expect("it is ours").code()
+    }
+
+    fn close_input(&mut self) {
+        drop(self.0.stdin.take());
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        // Ignore errors: the process may already have exited.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Regression: `counter add` read any 4 or 8 bytes as a number, and turned `true` into `truf`.
+#[test]
+fn text_is_a_binary_counter_only_if_the_form_is_given() {
+    let scripts = Scripts::new();
+    scripts.create(&["/true", "/disabled"]);
+    for words in ["add /true", "get /true", "set /true 1", "add /disabled"] {
+        scripts.expect(&format!("$RK counter {words}"), 1, "choose its encoding with --form");
+    }
+    assert_eq!(
+        scripts.stdout("$RK counter add /true --form int"),
+        format!("{}\n", i32::from_be_bytes(*b"truf"))
+    );
+    scripts.expect(
+        "$RK cli create /k 999; $RK counter add /k; $RK counter add /k",
+        1,
+        "--form text",
+    );
+    assert_eq!(scripts.stdout("$RK counter add /k --form text"), "1001\n");
+    for (form, number) in [
+        ("int", 65),
+        ("int", -1),
+        ("int", 150_000_000),
+        ("long", 1_800_000_000_000_i64),
+    ] {
+        let script = format!("$RK counter set /{form} {number} --form {form} > /dev/null; $RK counter add /{form}");
+        assert_eq!(scripts.stdout(&script), format!("{}\n", number + 1));
+    }
+}
+
+#[test]
+fn listing_a_missing_path_is_reported() {
+    let scripts = Scripts::new();
+    scripts.expect("$RK queue list /typo", 0, "warning: there is no queue at /typo");
+    scripts.expect("$RK group list /typo", 0, "warning: /typo does not exist");
+    scripts.expect("$RK discover list /typo", 0, "warning: /typo does not exist");
+}
+
+/// Regression: a slash in a name created a nested znode, which no client saw as a member or an instance.
+#[test]
+fn names_with_a_slash_are_rejected() {
+    let scripts = Scripts::new();
+    scripts.expect("$RK group join /g --as a/b -- true", 125, "without a slash");
+    scripts.expect("$RK discover register /s --id a/b -- true", 2, "without a slash");
+}
+
+#[test]
+fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
+    needs::programs(&["script"]);
+    let scripts = Scripts::new();
+    let prepare = r#"text=$(printf 'a\033[2Jb'); $RK queue push /q "$text" "$text"; $RK topic publish /t "$text"
+        $RK cli create /g; $RK cli create /g/member "$text"; $RK cli create /e; $RK cli create -s /e/x-lock- "$text""#;
+    scripts.stdout(prepare);
+    let mut session = Session::open(scripts.server.address());
+    session.create("/s", b"", 0).expect("it is new");
+    session
+        .create("/s/i", br#"{"address":"a\u001b[2Jb"}"#, 0)
+        .expect("it is new");
+    let subscribe = "topic subscribe /t --from first --count 1";
+    for words in [
+        "queue pop /q",
+        subscribe,
+        "group list /g",
+        "discover list /s",
+        "discover pick /s",
+        "elect /e --show",
+    ] {
+        let screen = scripts.stdout(&format!("SHELL=/bin/sh script -qec '$RK {words}' /dev/null"));
+        assert!(
+            screen.contains(r"a\x1b[2Jb") && !screen.contains("\x1b[2J"),
+            "{words}: {screen:?}"
+        );
+        assert!(scripts.stdout(&format!("$RK {words}")).contains("a\x1b[2Jb"), "{words}");
+    }
+}

@@ -1,0 +1,11 @@
+//! The server on a host: its configuration files, packages, containers and service unit, and its start and signals.
+
+mod config_files;
+pub mod container;
+mod kubernetes;
+mod package;
+mod sandboxed;
+mod service;
+mod signals;
+mod starts;
+mod tune;

@@ -1,0 +1,277 @@
+//! The configurations shipped with ZooKeeper's images, charts, Kubernetes operators and packages. Each one either
+//! serves or is rejected with its cause, and `check-config`, `tune` and `server` agree.
+//!
+//! A file from testdata/config becomes a zoo.cfg for each member, with the test's own directories, ports and addresses.
+//! Other tests check what the settings do.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::iter;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use support::certificates::{Authority, LOOPBACK, PASSWORD};
+use support::four_letter::ask;
+use support::namespace::{Kind as Separate, Namespace};
+use support::server::free_address;
+use support::wait::until;
+use tempfile::TempDir;
+
+use crate::command_line::commands::ringkeeper;
+use crate::under_test;
+
+/// One member's client, quorum and election ports.
+type Ports = [u16; 3];
+
+/// A server's configuration file and client address.
+struct Member {
+    config: PathBuf,
+    client: SocketAddr,
+}
+
+/// A child process that is killed on drop.
+struct Running(Child);
+
+impl Running {
+    fn start(command: &mut Command) -> Running {
+        Running(
+            command
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .expect("it starts"),
+        )
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // Ignore errors: the process may already have exited.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn folder() -> TempDir {
+    TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made")
+}
+
+/// Writes a distribution's configuration for every member that it lists, each in its own directory.
+fn write_configs(name: &str, folder: &Path) -> Vec<Member> {
+    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/config");
+    let text = fs::read_to_string(files.join(format!("{name}.cfg"))).expect("each name has its file");
+    let list = fs::read_to_string(files.join(format!("{name}.cfg.dynamic"))).unwrap_or_default();
+    let listed = text
+        .lines()
+        .chain(list.lines())
+        .filter_map(|line| line.strip_prefix("server.")?.split_once('='));
+    let mut ids: Vec<&str> = listed.map(|(id, _)| id).collect();
+    if ids.is_empty() {
+        ids.push("1");
+    }
+    let ports: BTreeMap<&str, Ports> = ids
+        .iter()
+        .map(|id| (*id, [(); 3].map(|()| free_address().port())))
+        .collect();
+    let member = |id: &&str| {
+        let home = folder.join(id);
+        let adapt = |text: &str| {
+            text.lines()
+                .map(|line| adapted(line, id, &ports, &home) + "\n")
+                .collect::<String>()
+        };
+        let config = home.join("zoo.cfg");
+        let text = adapt(&text);
+        let data = text
+            .lines()
+            .find_map(|line| line.strip_prefix("dataDir="))
+            .expect("every server has one");
+        fs::create_dir_all(data).expect("our own directory is writable");
+        fs::write(Path::new(data).join("myid"), id).expect("our own directory is writable");
+        fs::write(home.join("zoo.cfg.dynamic"), adapt(&list)).expect("our own directory is writable");
+        fs::write(&config, &text).expect("our own directory is writable");
+        Member {
+            config,
+            client: (Ipv4Addr::LOCALHOST, ports[id][0]).into(),
+        }
+    };
+    ids.iter().map(member).collect()
+}
+
+/// Adapts one line of a distribution's file to this test's member `id`.
+fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> String {
+    let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with('#')) else {
+        return line.to_owned();
+    };
+    let value = match key {
+        "dataDir" | "dataLogDir" | "dynamicConfigFile" => {
+            let name = Path::new(value).file_name().expect("a path with a name");
+            home.join(name).display().to_string()
+        }
+        "clientPort" => ports[id][0].to_string(),
+        _ if key.ends_with("Store.location") => {
+            let name = Path::new(value).file_name().expect("a path with a name");
+            home.with_file_name(name).display().to_string()
+        }
+        _ if key.ends_with("Store.password") => PASSWORD.to_owned(),
+        _ if key.ends_with("Port") => free_address().port().to_string(),
+        _ => match key.strip_prefix("server.") {
+            Some(of) => listed(value, &ports[of]),
+            None => value.to_owned(),
+        },
+    };
+    format!("{key}={value}")
+}
+
+/// Rewrites `host:port:port[:role][;[address:]port]` to use this host and the given ports.
+fn listed(value: &str, [client, quorum, election]: &Ports) -> String {
+    let (servers, clients) = value
+        .split_once(';')
+        .map_or((value, None), |(servers, clients)| (servers, Some(clients)));
+    let role = servers
+        .splitn(4, ':')
+        .nth(3)
+        .map_or_else(String::new, |role| format!(":{role}"));
+    let clients = clients.map_or_else(String::new, |clients| match clients.rsplit_once(':') {
+        Some((address, _)) => format!(";{address}:{client}"),
+        None => format!(";{client}"),
+    });
+    format!("127.0.0.1:{quorum}:{election}{role}{clients}")
+}
+
+/// The login file as the `charm` distribution writes it.
+const LOGINS: &str = r#"QuorumServer {
+    org.apache.zookeeper.server.auth.DigestLoginModule required
+    user_sync="password";
+};
+QuorumLearner {
+    org.apache.zookeeper.server.auth.DigestLoginModule required
+    username="sync"
+    password="password";
+};
+"#;
+
+fn serves(address: SocketAddr) -> bool {
+    ask(address, "srvr").is_ok_and(|answer| answer.contains("Mode: "))
+}
+
+#[test]
+fn configurations_from_distributions_serve() {
+    let names = [
+        "ambari",
+        "ansible",
+        "bitnami",
+        "bitnami-chart",
+        "charm",
+        "clickhouse",
+        "cloudera",
+        "confluent",
+        "debian",
+        "docker-official",
+        "kafka",
+        "pravega",
+        "pulsar",
+        "solr",
+        "strimzi",
+        "zookeeper-sample",
+    ];
+    let authority = Authority::new();
+    authority.issue("server", "/CN=localhost", LOOPBACK);
+    authority.trust("trust.p12", "PKCS12", &["ca.pem"]);
+    for name in names {
+        let folder = folder();
+        let members = write_configs(name, folder.path());
+        // Only one distribution uses TLS.
+        for (store, used) in [
+            ("server.p12", "cluster.keystore.p12"),
+            ("trust.p12", "cluster.truststore.p12"),
+        ] {
+            fs::copy(authority.path(store), folder.path().join(used)).expect("our own directory is writable");
+        }
+        // Only one distribution uses SASL between members.
+        let logins = folder.path().join("jaas.conf");
+        fs::write(&logins, LOGINS).expect("our own directory is writable");
+        let define = format!("-Djava.security.auth.login.config={}", logins.display());
+        let defines: &[&str] = if name == "charm" { &[&define] } else { &[] };
+        for member in &members {
+            ringkeeper(&[&["check-config"], defines].concat(), Some(&member.config)).expect_success(name);
+        }
+        let tuned = ringkeeper(&[&["tune"], defines].concat(), Some(&members[0].config));
+        assert!(matches!(tuned.status.code(), Some(0 | 1)), "{name}: {}", tuned.stderr);
+        let start = |member: &Member| {
+            Running::start(
+                under_test()
+                    .command(iter::empty(), false)
+                    .args(defines)
+                    .arg(&member.config),
+            )
+        };
+        let mut running: Vec<Running> = members.iter().map(start).collect();
+        until(&format!("{name} serves"), || {
+            let ended = running.iter_mut().find_map(|one| one.0.try_wait().expect("it is ours"));
+            assert_eq!(ended, None, "a server of {name} ended");
+            members.iter().all(|member| serves(member.client))
+        });
+    }
+}
+
+#[test]
+fn every_command_reports_the_files_that_a_configuration_lacks() {
+    let cases: [(&str, &[&str]); 2] = [
+        // Its key stores are created by its Kubernetes operator.
+        (
+            "strimzi",
+            &[
+                "ssl.keyStore.location: /",
+                "cluster.keystore.p12: No such file",
+                "ssl.quorum.keyStore.location: /",
+            ],
+        ),
+        // Its login file is set by a JVM option.
+        (
+            "charm",
+            &["quorum.auth.enableSasl: needs a login file, as in ringkeeper.loginFile="],
+        ),
+    ];
+    for (name, causes) in cases {
+        let folder = folder();
+        let members = write_configs(name, folder.path());
+        for command in ["check-config", "tune", "server"] {
+            let said = ringkeeper(&[command], Some(&members[0].config));
+            assert_eq!(said.status.code(), Some(2), "{name}, {command}: {}", said.stderr);
+            for cause in causes {
+                assert!(
+                    said.stderr.contains(cause),
+                    "{name}, {command}: {cause} in\n{}",
+                    said.stderr
+                );
+            }
+        }
+    }
+}
+
+/// `localhost` has two addresses on most hosts. Clients that tried the second one used to be refused.
+#[test]
+fn a_server_listens_on_every_address_of_a_name() {
+    let folder = folder();
+    let hosts = folder.path().join("hosts");
+    fs::write(&hosts, "127.0.0.1 twofold\n::1 twofold\n").expect("our own directory is writable");
+    let namespace = Namespace::hold(Separate::Mount, r#"mount --bind "$1" /etc/hosts"#, &[hosts.as_os_str()]);
+    let port = free_address().port();
+    let config = folder.path().join("zoo.cfg");
+    let data = folder.path().join("data");
+    let text = format!(
+        "dataDir={}\nclientPort={port}\nclientPortAddress=twofold\n",
+        data.display()
+    );
+    fs::write(&config, text).expect("our own directory is writable");
+    let mut command = under_test().command(iter::empty(), false);
+    let _running = Running::start(&mut namespace.inside(command.arg(&config)));
+    until("it serves", || serves((Ipv4Addr::LOCALHOST, port).into()));
+    // Without IPv6 in the kernel, only the IPv4 address is available.
+    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
+        assert!(serves((Ipv6Addr::LOCALHOST, port).into()));
+    }
+}

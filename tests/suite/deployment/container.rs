@@ -1,0 +1,589 @@
+//! The container's entry point, tested without a container engine.
+//!
+//! Given the variables of ZooKeeper's official image, it writes the same zoo.cfg. The server runs as the configured
+//! user, under the seccomp profile that we ship or under the engines' default one. The image itself is not built here,
+//! because that needs an engine.
+
+mod files;
+mod limits;
+
+use std::fs;
+use std::net::TcpStream;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use support::certificates::Authority;
+use support::client::Session;
+use support::command::{Finished, run, without_host_env};
+use support::namespace::{Kind, Namespace};
+use support::needs;
+use support::peers;
+use support::server::free_address;
+use support::wait::until;
+use tempfile::TempDir;
+
+use crate::command_line::suggested_commands::{install, install_script};
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// A user that exists on every Linux system.
+const USER: &str = "nobody";
+
+/// Returns the path of a file in `tuning/package`.
+pub fn package_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning/package").join(name)
+}
+
+/// A temporary directory with the directories that a container has.
+struct Container {
+    folder: TempDir,
+}
+
+impl Container {
+    fn new() -> Container {
+        needs::root();
+        let container = Container {
+            folder: TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made"),
+        };
+        run(Command::new("chmod").arg("755").arg(container.folder.path()), LIMIT).expect_success("chmod");
+        fs::create_dir(container.path("bin")).expect("the folder is ours");
+        let entry_point = container.path("docker-entrypoint.sh");
+        install(&package_file("docker-entrypoint.sh"), &entry_point);
+        for name in ["zkServer.sh", "zkCli.sh"] {
+            symlink(&entry_point, container.path("bin").join(name)).expect("the folder is ours");
+        }
+        container
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Returns the entry point with only these environment variables, and `words` as the container's command.
+    fn command(&self, variables: &[(&str, &str)], words: &[&str]) -> Command {
+        self.exec(&self.path("docker-entrypoint.sh"), variables, words)
+    }
+
+    /// Returns a command that bypasses the entry point, as `docker exec` and health checks do.
+    fn exec(&self, program: &Path, variables: &[(&str, &str)], words: &[&str]) -> Command {
+        let mut command = Command::new(program);
+        command.args(words).env_clear().env(
+            "PATH",
+            format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("bin").display()),
+        );
+        for (variable, place) in [
+            ("ZOO_CONF_DIR", "conf"),
+            ("ZOO_DATA_DIR", "data"),
+            ("ZOO_DATA_LOG_DIR", "datalog"),
+        ] {
+            command.env(variable, self.path(place));
+        }
+        command.env("ZOO_USER", USER).envs(variables.iter().copied());
+        command
+    }
+
+    /// Runs the entry point with a stub server that prints its user and its arguments.
+    fn run_with_stub(&self, variables: &[(&str, &str)], words: &[&str]) -> Finished {
+        install_script(&self.path("bin/ringkeeper"), "id -un; echo \"$@\"");
+        run(&mut self.command(variables, words), LIMIT).expect_success("the entry point")
+    }
+
+    fn text(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+    }
+}
+
+#[test]
+fn without_variables_the_server_is_standalone() {
+    let container = Container::new();
+    let said = container.run_with_stub(&[], &["ringkeeper", "server"]);
+    assert_eq!(
+        said.stdout,
+        format!("{USER}\nserver {}\n", container.path("conf/zoo.cfg").display())
+    );
+    assert_eq!(container.text("data/myid"), "1\n");
+    let data = container.path("data");
+    let log = container.path("datalog");
+    let expected = format!(
+        "dataDir={}\ndataLogDir={}\ntickTime=2000\ninitLimit=5\nsyncLimit=2\nautopurge.snapRetainCount=3\n\
+         maxClientCnxns=60\nstandaloneEnabled=true\nadmin.enableServer=true\n\
+         admin.serverAddress=0.0.0.0\nserver.1=localhost:2888:3888;2181\n",
+        data.display(),
+        log.display()
+    );
+    assert_eq!(container.text("conf/zoo.cfg"), expected);
+}
+
+#[test]
+fn every_variable_becomes_a_setting_and_jvm_flags_reach_the_server() {
+    let container = Container::new();
+    let variables = [
+        ("ZOO_MY_ID", "2"),
+        ("ZOO_SERVERS", "server.1=a:2888:3888;2181 server.2=b:2888:3888;2181"),
+        ("ZOO_TICK_TIME", "1000"),
+        ("ZOO_INIT_LIMIT", "6"),
+        ("ZOO_SYNC_LIMIT", "3"),
+        ("ZOO_AUTOPURGE_PURGEINTERVAL", "1"),
+        ("ZOO_AUTOPURGE_SNAPRETAINCOUNT", "4"),
+        ("ZOO_MAX_CLIENT_CNXNS", "0"),
+        ("ZOO_STANDALONE_ENABLED", "false"),
+        ("ZOO_ADMINSERVER_ENABLED", "false"),
+        ("ZOO_4LW_COMMANDS_WHITELIST", "*"),
+        ("ZOO_CFG_EXTRA", "snapCount=5 metricsProvider.httpPort=7070"),
+        ("JVMFLAGS", "-Xmx1g -server -Dzookeeper.forceSync=no"),
+    ];
+    let said = container.run_with_stub(&variables, &["zkServer.sh", "start-foreground"]);
+    let called = format!(
+        "server -Xmx1g -Dzookeeper.forceSync=no {}\n",
+        container.path("conf/zoo.cfg").display()
+    );
+    assert!(
+        said.stdout.ends_with(&called) && said.stderr.contains("-server has no effect"),
+        "{said:?}"
+    );
+    assert_eq!(container.text("data/myid"), "2\n");
+    let written = container.text("conf/zoo.cfg");
+    for line in [
+        "tickTime=1000",
+        "initLimit=6",
+        "syncLimit=3",
+        "autopurge.purgeInterval=1",
+        "autopurge.snapRetainCount=4",
+        "maxClientCnxns=0",
+        "standaloneEnabled=false",
+        "admin.enableServer=false",
+        "4lw.commands.whitelist=*",
+        "server.1=a:2888:3888;2181",
+        "server.2=b:2888:3888;2181",
+        "snapCount=5",
+        "metricsProvider.httpPort=7070",
+    ] {
+        assert!(written.lines().any(|found| found == line), "{line} in\n{written}");
+    }
+    assert!(
+        !written.contains("clientPort="),
+        "the server list already has the client port:\n{written}"
+    );
+}
+
+#[test]
+fn servers_without_a_client_port_get_the_default() {
+    let container = Container::new();
+    container.run_with_stub(
+        &[("ZOO_SERVERS", "server.1=a:2888:3888 server.2=b:2888:3888")],
+        &["ringkeeper", "server"],
+    );
+    assert!(container.text("conf/zoo.cfg").starts_with("clientPort=2181\n"));
+}
+
+#[test]
+fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
+    let extra = "ZOO_CFG_EXTRA";
+    let servers = "ZOO_SERVERS";
+    let tls = (extra, "secureClientPort=2281");
+    for (variables, is_open) in [
+        (&[tls][..], false),
+        (&[tls, (servers, "server.1=a:2888:3888 server.2=b:2888:3888")], false),
+        (&[("JVMFLAGS", "-DsecureClientPort=2281")], false),
+        (&[tls, (servers, "server.1=a:2888:3888;2181")], true),
+        (&[(extra, "secureClientPort=2281 clientPort=2181")], true),
+        (&[(extra, "secureClientPort=0")], true),
+    ] {
+        let container = Container::new();
+        container.run_with_stub(variables, &["ringkeeper", "server"]);
+        let written = container.text("conf/zoo.cfg");
+        assert_eq!(
+            written.contains(";2181") || written.contains("clientPort=2181"),
+            is_open,
+            "{written}"
+        );
+    }
+}
+
+#[test]
+fn import_gets_both_volumes_and_runs_as_the_user() {
+    let container = Container::new();
+    let said = container.run_with_stub(&[("JVMFLAGS", "-Da=b")], &["ringkeeper", "import"]);
+    let data = container.path("data");
+    let zoo_cfg = container.path("conf/zoo.cfg");
+    assert_eq!(
+        said.stdout,
+        format!("{USER}\nimport -Da=b {} {}\n", data.display(), zoo_cfg.display())
+    );
+    let said = container.run_with_stub(&[], &["ringkeeper", "import", "--log", "/old"]);
+    assert_eq!(
+        said.stdout,
+        format!("{USER}\nimport --log /old {} {}\n", data.display(), zoo_cfg.display())
+    );
+    assert_eq!(
+        container
+            .run_with_stub(&[], &["ringkeeper", "import", "/a", "b.cfg"])
+            .stdout,
+        "root\nimport /a b.cfg\n"
+    );
+    assert!(
+        container
+            .text("conf/zoo.cfg")
+            .contains(&format!("dataLogDir={}\n", container.path("datalog").display()))
+    );
+}
+
+#[test]
+fn an_existing_zoo_cfg_and_myid_are_kept() {
+    let container = Container::new();
+    for (name, text) in [("conf/zoo.cfg", "dataDir=/mine\n"), ("data/myid", "3\n")] {
+        fs::create_dir(container.path(name).parent().expect("it has one")).expect("the folder is ours");
+        fs::write(container.path(name), text).expect("the folder is ours");
+    }
+    container.run_with_stub(
+        &[("ZOO_MY_ID", "1"), ("ZOO_TICK_TIME", "1000")],
+        &["ringkeeper", "server"],
+    );
+    assert_eq!(
+        (container.text("conf/zoo.cfg"), container.text("data/myid")),
+        ("dataDir=/mine\n".into(), "3\n".into())
+    );
+}
+
+#[test]
+fn other_commands_are_just_run() {
+    let container = Container::new();
+    assert_eq!(container.run_with_stub(&[], &["echo", "a  b"]).stdout, "a  b\n");
+    assert_eq!(
+        container.run_with_stub(&[], &["zkCli.sh", "-server", "a"]).stdout,
+        "root\ncli -server a\n"
+    );
+    assert!(!container.path("conf").exists());
+}
+
+#[test]
+fn the_configuration_file_may_be_named() {
+    let container = Container::new();
+    let zoo_cfg = container.path("conf/zoo.cfg");
+    let other = container.path("conf/other.cfg");
+    let zoo_cfg = zoo_cfg.to_str().unwrap();
+    let other = other.to_str().unwrap();
+    let started = |words: &[&str]| {
+        container
+            .run_with_stub(&[], words)
+            .stdout
+            .replace(&format!("{USER}\nserver "), "")
+    };
+    assert_eq!(started(&["ringkeeper", "server", zoo_cfg]), format!("{zoo_cfg}\n"));
+    assert_eq!(
+        started(&["ringkeeper", "server", "--log-level", "warn"]),
+        format!("--log-level warn {zoo_cfg}\n")
+    );
+    let admin = "-Dzookeeper.admin.serverAddress";
+    assert_eq!(
+        started(&["zkServer.sh", "start-foreground", "other.cfg"]),
+        format!("{admin}=0.0.0.0 -Dringkeeper.admin.loopbackOnly=true {other}\n")
+    );
+    let chosen = format!("{admin}=127.0.0.1");
+    assert_eq!(
+        started(&["ringkeeper", "server", &chosen, other]),
+        format!("{chosen} {other}\n")
+    );
+    assert!(!Path::new(other).exists(), "only the default file is generated");
+}
+
+#[test]
+fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
+    let container = Container::new();
+    let address = free_address();
+    let admin = free_address();
+    install(
+        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+        &container.path("bin/ringkeeper"),
+    );
+    let zoo_cfg = container.path("conf/zoo.cfg");
+    let data = container.path("data");
+    fs::create_dir(container.path("conf")).unwrap();
+    let text = format!(
+        "dataDir={}\nclientPort={}\nadmin.serverPort={}\n",
+        data.display(),
+        address.port(),
+        admin.port()
+    );
+    fs::write(&zoo_cfg, text).unwrap();
+    let mut entry = container.command(&[], &["ringkeeper", "server", zoo_cfg.to_str().unwrap()]);
+    let running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
+    // A port that listens only on 127.0.0.1 refuses this address, like that of a pod.
+    let probed = ([127, 0, 0, 2], admin.port()).into();
+    until("it is ready", || {
+        TcpStream::connect(probed).is_ok() && support::http::get(probed, "/ready").0 == 200
+    });
+
+    let exec = |name: &str, words: &[&str]| run(&mut container.exec(&container.path(name), &[], words), LIMIT);
+    let list = |path| exec("bin/zkCli.sh", &["-server", &address.to_string(), "ls", path]);
+    let found = format!(
+        "Client port found: {}. Client address: 127.0.0.1. Client SSL: false.\n",
+        address.port()
+    );
+    assert_eq!(
+        exec("bin/zkServer.sh", &["status"]).expect_success("status").stdout,
+        format!("{found}Mode: standalone\n")
+    );
+    assert_eq!(list("/").expect_success("ls").stdout, "[zookeeper]\n");
+    assert_eq!(list("/missing").status.code(), Some(1));
+    assert_eq!(exec("bin/zkServer.sh", &["restart"]).status.code(), Some(2));
+
+    drop(running);
+    let down = exec("bin/zkServer.sh", &["status"]);
+    assert_eq!(
+        down.stdout,
+        format!("{found}Error contacting service. It is probably not running.\n")
+    );
+    assert_eq!(down.status.code(), Some(1));
+}
+
+/// Regression: any host could download or replace the data.
+#[test]
+fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
+    needs::root();
+    needs::programs(&["ip"]);
+    // The network namespace has only its loopback interface. A caller with the second address counts as another host.
+    let network = Namespace::hold(
+        Kind::Net,
+        "ip link set lo up && ip address add 192.0.2.1/32 dev lo",
+        &[],
+    );
+    let container = Container::new();
+    let port = free_address().port();
+    install(
+        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+        &container.path("bin/ringkeeper"),
+    );
+    fs::create_dir(container.path("conf")).unwrap();
+    let text = format!(
+        "dataDir={}\nclientPort=2181\nadmin.serverPort={port}\n",
+        container.path("data").display()
+    );
+    fs::write(container.path("conf/zoo.cfg"), text).unwrap();
+    let mut entry = network.inside(&container.command(&[], &["ringkeeper", "server"]));
+    let _running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
+    let request = |source: &str, route: &str| {
+        let (method, path) = route.split_once(' ').unwrap();
+        let mut curl = needs::program("curl");
+        curl.args([
+            "-s",
+            "--noproxy",
+            "*",
+            "-w",
+            "%{stderr}%{http_code}",
+            "-H",
+            "Authorization: ip",
+            "-X",
+            method,
+        ]);
+        curl.args(["--interface", source, &format!("http://127.0.0.1:{port}{path}")]);
+        run(&mut network.inside(&curl), LIMIT)
+    };
+    until("it is ready", || request("192.0.2.1", "GET /ready").stderr == "200");
+    for route in admin::routes("/commands") {
+        let response = request("192.0.2.1", &route);
+        let is_public = ["GET /live", "GET /ready", "GET /metrics", "GET /commands/ruok"].contains(&&*route);
+        assert_eq!(response.stderr, if is_public { "200" } else { "403" }, "{route}");
+        assert!(
+            is_public || response.stdout.contains("ringkeeper.admin.loopbackOnly"),
+            "{response:?}"
+        );
+    }
+    for route in ["GET /", "GET /commands/dump", "POST /commands/undrain"] {
+        assert_eq!(request("127.0.0.1", route).stderr, "200", "{route}");
+    }
+}
+
+#[test]
+fn the_generated_file_does_not_override_an_admin_address_in_jvm_flags() {
+    let container = Container::new();
+    let flag = "-Dzookeeper.admin.serverAddress=127.0.0.1";
+    let said = container.run_with_stub(&[("JVMFLAGS", flag)], &["ringkeeper", "server"]);
+    assert_eq!(
+        said.stdout,
+        format!("{USER}\nserver {flag} {}\n", container.path("conf/zoo.cfg").display())
+    );
+    assert!(!container.text("conf/zoo.cfg").contains("admin.serverAddress"));
+}
+
+#[test]
+fn the_image_has_the_scripts_and_the_kerberos_library() {
+    let text = fs::read_to_string(package_file("Containerfile")).unwrap();
+    for part in [
+        "/docker-entrypoint.sh /usr/bin/zkServer.sh",
+        "/docker-entrypoint.sh /usr/bin/zkCli.sh",
+        "libgssapi-krb5-2",
+    ] {
+        assert!(text.contains(part), "{part}");
+    }
+}
+
+/// Returns the arguments of each instruction of this kind in the Containerfile.
+fn instructions(kind: &str) -> Vec<String> {
+    let text = fs::read_to_string(package_file("Containerfile"))
+        .expect("it exists")
+        .replace("\\\n", "");
+    text.lines()
+        .filter_map(|line| Some(line.strip_prefix(kind)?.trim().to_owned()))
+        .collect()
+}
+
+#[test]
+fn the_images_variables_equal_the_entry_points_defaults() {
+    let container = Container::new();
+    let text = instructions("ENV").join(" ");
+    let (paths, values): (Vec<_>, Vec<_>) = text
+        .split(' ')
+        .filter_map(|word| word.split_once('='))
+        .partition(|(name, _)| name.ends_with("DIR"));
+    assert_eq!(
+        (paths.len(), values.len()),
+        (5, 7),
+        "the official image's variables, except the purge interval"
+    );
+    container.run_with_stub(&[], &["ringkeeper", "server"]);
+    let by_default = container.text("conf/zoo.cfg");
+    fs::remove_file(container.path("conf/zoo.cfg")).unwrap();
+    container.run_with_stub(&values, &["ringkeeper", "server"]);
+    assert_eq!(container.text("conf/zoo.cfg"), by_default);
+}
+
+/// Regression: Swarm publishes only the names of healthy containers, and the check needed a quorum, which needs the names.
+#[test]
+fn the_images_health_check_passes_before_any_name_resolves() {
+    let container = Container::new();
+    install(
+        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+        &container.path("bin/ringkeeper"),
+    );
+    let script = r#"echo hosts: files >"$1" && chmod 644 "$1" && mount --bind "$1" /etc/nsswitch.conf"#;
+    let dns = Namespace::hold(Kind::Mount, script, &[container.path("nsswitch.conf").as_os_str()]);
+    let port = || free_address().port();
+    let servers = [1, 2, 3]
+        .map(|id| format!("server.{id}=zoo{id}.invalid:{}:{};{}", port(), port(), free_address()))
+        .join(" ");
+    let variables = [
+        ("ZOO_SERVERS", &*servers),
+        ("ZOO_CFG_EXTRA", "admin.enableServer=false quorumListenOnAllIPs=true"),
+    ];
+    let command = |words: &[&str]| dns.inside(&container.command(&variables, words));
+    let exit_code = |words: &[&str]| run(&mut command(words), LIMIT).status.code();
+    let instruction = instructions("HEALTHCHECK").remove(0);
+    let check: Vec<&str> = serde_json::from_str(instruction.split_once("CMD").unwrap().1).unwrap();
+
+    let running = Running(command(&["ringkeeper", "server"]).stdin(Stdio::null()).spawn().unwrap());
+    until("it is healthy", || {
+        container.path("data/version-2").exists() && exit_code(&check[1..]) == Some(0)
+    });
+    assert_eq!(
+        (exit_code(&["healthcheck"]), exit_code(&["zkServer.sh", "status"])),
+        (Some(1), Some(1))
+    );
+    assert_eq!(exit_code(&check[1..]), Some(0));
+    drop(running);
+    assert_eq!(exit_code(&check[1..]), Some(1));
+}
+
+/// A server process that is killed on drop.
+pub struct Running(pub Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn a_server_starts_from_the_variables_under_the_seccomp_profile() {
+    start_confined(&[]);
+}
+
+#[test]
+fn a_server_starts_from_the_variables_under_the_engines_defaults() {
+    start_confined(&["--io-uring", "EPERM", "--memlock-kib", "64"]);
+}
+
+/// Starts the entry point with these options of confined.py, and checks the server's health.
+fn start_confined(options: &[&str]) {
+    let container = Container::new();
+    install(
+        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+        &container.path("bin/ringkeeper"),
+    );
+    let address = free_address();
+    let servers = format!("server.1=localhost:2888:3888;{}", address.port());
+    let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
+    let entry = container.command(&variables, &["ringkeeper", "server"]);
+    let mut confined = Command::new(peers::python().get_program());
+    // Start as root, which changes the directories' owner and then switches user. The profile must allow that too.
+    confined
+        .arg(peers::sources().join("confined.py"))
+        .args(options)
+        .args(["/", "root"]);
+    confined.arg(package_file("seccomp.json"));
+    confined.arg(entry.get_program()).args(entry.get_args()).env_clear();
+    confined
+        .envs(entry.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .stdin(Stdio::null());
+    let _running = Running(without_host_env(&mut confined).spawn().expect("python is there"));
+    until("it serves", || {
+        Session::handshake(address, &support::client::Handshake::default()).is_ok()
+    });
+    run(&mut container.command(&variables, &["healthcheck"]), LIMIT).expect_success("the health check");
+}
+
+#[test]
+fn the_health_check_follows_a_tls_only_server() {
+    let authority = Authority::new();
+    authority.issue("server", "/CN=localhost", "subjectAltName=DNS:localhost");
+    run(
+        Command::new("chmod").args(["-R", "a+rX"]).arg(authority.path("")),
+        LIMIT,
+    )
+    .expect_success("chmod");
+    for has_admin_port in [true, false] {
+        let container = Container::new();
+        let secure = free_address();
+        let admin = free_address();
+        install(
+            Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+            &container.path("bin/ringkeeper"),
+        );
+        let mut extra = format!(
+            "secureClientPort={} secureClientPortAddress={} admin.enableServer={has_admin_port} admin.serverPort={} \
+             admin.serverAddress={}",
+            secure.port(),
+            secure.ip(),
+            admin.port(),
+            admin.ip()
+        );
+        for (key, value) in authority.settings("ssl.", "server") {
+            extra += &format!(" {key}={value}");
+        }
+        let variables = [("ZOO_CFG_EXTRA", &*extra)];
+        let mut entry = container.command(&variables, &["ringkeeper", "server"]);
+        let running = Running(entry.stdin(Stdio::null()).spawn().expect("the script is executable"));
+        until("it listens", || TcpStream::connect(secure).is_ok());
+        let check = || run(&mut container.command(&variables, &["healthcheck"]), LIMIT);
+        until("it is healthy", || check().status.success());
+        assert_eq!(check().stdout.contains("/ready: 200"), has_admin_port);
+        let live = run(&mut container.command(&variables, &["healthcheck", "live"]), LIMIT).expect_success("the check");
+        assert_eq!(live.stdout.contains("/live: 200"), has_admin_port);
+        let status = run(&mut container.command(&variables, &["zkServer.sh", "status"]), LIMIT);
+        assert_eq!(status.stdout == "Mode: standalone\n", has_admin_port, "{status:?}");
+        drop(running);
+        until("it is unhealthy", || !check().status.success());
+    }
+}
+
+/// Sets the memory limit that a server with a private disk finds in its cgroup, in both versions. The kernel does not enforce it.
+pub(crate) fn limit_memory(server: &support::server::Server, mib: u64) {
+    server.disk().expect("the server has a mount namespace").run(&format!(
+        "{{ [ -e /sys/fs/cgroup/private ] || mount -t tmpfs none /sys/fs/cgroup; }} && cd /sys/fs/cgroup && \
+         mkdir -p private memory && for file in memory.max memory/memory.limit_in_bytes; do \
+         echo {} >new && mv new $file; done",
+        mib << 20
+    ));
+}

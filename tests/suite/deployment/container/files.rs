@@ -1,0 +1,256 @@
+//! The entry point and the container's files: read-only mounts, owners, and ZooKeeper's environment files.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use support::client::{Handshake, Session};
+use support::command::run;
+use support::namespace::{Kind, Namespace};
+use support::server::free_address;
+use support::wait::until;
+
+use super::{Container, LIMIT, Running, USER, instructions};
+use crate::command_line::commands::binary;
+use crate::command_line::suggested_commands::{install, install_script};
+
+const SERVER: [&str; 2] = ["ringkeeper", "server"];
+
+/// Creates a file that belongs to root in the configuration directory.
+fn provide(container: &Container, name: &str, mode: u32, text: &str) {
+    let path = container.path("conf").join(name);
+    fs::create_dir_all(path.parent().expect("it has one")).expect("the folder is ours");
+    fs::write(&path, text).expect("the folder is ours");
+    fs::set_permissions(path, Permissions::from_mode(mode)).expect("the file is ours");
+}
+
+/// Returns the entry point under this user id, with group 0.
+fn as_user(container: &Container, uid: &str, variables: &[(&str, &str)], words: &[&str]) -> Command {
+    let mut command = container.exec(
+        Path::new("setpriv"),
+        variables,
+        &["--reuid", uid, "--regid=0", "--clear-groups"],
+    );
+    command.arg(container.path("docker-entrypoint.sh")).args(words);
+    command
+}
+
+/// Creates the directories with the Containerfile's command, and mounts all but the two volumes with `access`.
+fn mount_image(container: &Container, access: &str) -> Namespace {
+    let commands = instructions("RUN").join("&&");
+    let create = commands
+        .split("&&")
+        .find(|command| command.contains("install -d"))
+        .expect("the image has directories");
+    let create = create.replace("zookeeper", "1000").replace(" /", " ");
+    let script = format!(
+        r#"mount --bind "$1" "$1" && cd "$1" && {create} && mount --bind data data && mount --bind datalog datalog &&
+        mount -o remount,bind,{access} "$1" && mount -o remount,bind,{access} /"#
+    );
+    Namespace::hold(Kind::Mount, &script, &[container.folder.path().as_os_str()])
+}
+
+#[test]
+fn the_server_starts_with_a_read_only_root_and_under_any_user_id() {
+    for (uid, access) in [("0", "ro"), ("1000680000", "rw"), ("1000680000", "ro")] {
+        let container = Container::new();
+        let address = free_address();
+        install(&binary(), &container.path("bin/ringkeeper"));
+        let image = mount_image(&container, access);
+        let servers = format!("server.1=localhost:2888:3888;{address}");
+        let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
+        let command = |words: &[&str]| image.inside(&as_user(&container, uid, &variables, words));
+        let _running = Running(command(&SERVER).stdin(Stdio::null()).spawn().unwrap());
+        until("it serves", || {
+            Session::handshake(address, &Handshake::default()).is_ok()
+        });
+        run(&mut command(&["healthcheck"]), LIMIT).expect_success("the health check");
+        assert_eq!(container.path("conf/zoo.cfg").exists(), access == "rw");
+    }
+}
+
+#[test]
+fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
+    let container = Container::new();
+    install_script(
+        &container.path("bin/ringkeeper"),
+        r#"for last; do :; done; cat "$last""#,
+    );
+    let image = mount_image(&container, "ro");
+    let configuration = |tick: &str, words: &[&str]| {
+        let mut command = image.inside(&container.command(&[("ZOO_TICK_TIME", tick)], words));
+        run(&mut command, LIMIT).expect_success("the entry point").stdout
+    };
+    assert!(configuration("100", &["ringkeeper", "import"]).contains("tickTime=100\n"));
+    assert!(configuration("200", &SERVER).contains("tickTime=200\n"));
+    assert!(configuration("300", &["zkServer.sh", "start-foreground", "zoo.cfg"]).contains("tickTime=300\n"));
+    let inode = || container.path("data/generated-conf/zoo.cfg").metadata().unwrap().ino();
+    let before = inode();
+    configuration("300", &SERVER);
+    assert_eq!(inode(), before, "a start on a full volume must need no write");
+    provide(&container, "misnamed.cfg", 0o644, "dataDir=/data");
+    let refused = run(&mut image.inside(&container.command(&[], &SERVER)), LIMIT);
+    assert!(
+        refused.status.code() == Some(2) && refused.stderr.contains("misnamed.cfg"),
+        "{refused:?}"
+    );
+    provide(&container, "zoo.cfg", 0o644, "mounted");
+    assert_eq!(configuration("400", &SERVER), "mounted");
+}
+
+#[test]
+fn mounted_files_keep_their_owner_and_the_server_can_read_them() {
+    let container = Container::new();
+    provide(&container, "zoo.cfg", 0o644, "public ");
+    provide(&container, "tls/key", 0o600, "secret");
+    fs::set_permissions(container.path("conf/tls"), Permissions::from_mode(0o744)).unwrap();
+    provide(&container, "shared", 0o640, "");
+    chown(container.path("conf/shared"), None, Some(7)).unwrap();
+    install_script(
+        &container.path("bin/ringkeeper"),
+        r#"cd "$ZOO_CONF_DIR" && cat zoo.cfg tls/key"#,
+    );
+    assert_eq!(
+        run(&mut container.command(&[], &SERVER), LIMIT)
+            .expect_success("the stub")
+            .stdout,
+        "public secret"
+    );
+    let [conf, zoo_cfg, key] =
+        ["conf", "conf/zoo.cfg", "conf/tls/key"].map(|name| container.path(name).metadata().unwrap());
+    assert_eq!([conf.uid(), zoo_cfg.uid(), zoo_cfg.gid(), key.uid()], [0; 4]);
+    assert_eq!((zoo_cfg.mode() & 0o777, key.mode() & 0o777), (0o644, 0o640));
+    assert_eq!(container.path("conf/shared").metadata().unwrap().gid(), 7);
+}
+
+/// Regression: root gave the target of each link to the service user, who can write the volume.
+#[test]
+fn links_in_the_data_do_not_change_the_owner_of_their_targets() {
+    let container = Container::new();
+    for directory in ["data/version-2", "outside", "disk"] {
+        fs::create_dir_all(container.path(directory)).unwrap();
+    }
+    for file in ["data/version-2/log", "outside/file", "disk/log"] {
+        fs::write(container.path(file), "").unwrap();
+    }
+    symlink("../outside/file", container.path("data/file")).unwrap();
+    symlink("../outside", container.path("data/directory")).unwrap();
+    symlink("disk", container.path("datalog")).unwrap();
+    let is_roots = |name: &str| container.path(name).metadata().unwrap().uid() == 0;
+    container.run_with_stub(&[], &SERVER);
+    assert_eq!(["outside", "outside/file"].map(is_roots), [true; 2]);
+    assert_eq!(
+        ["data", "data/version-2/log", "disk", "disk/log"].map(is_roots),
+        [false; 4]
+    );
+
+    // The service user can also replace a log directory that is inside the data directory.
+    let link = container.path("data/directory");
+    lchown(&link, Some(container.path("data").metadata().unwrap().uid()), None).unwrap();
+    symlink("data/directory", container.path("chain")).unwrap();
+    for name in ["data/directory", "data/directory/", "chain"] {
+        let directory = container.path(name).display().to_string();
+        let started = container.run_with_stub(&[("ZOO_DATA_LOG_DIR", &directory)], &SERVER);
+        assert_eq!(["outside", "outside/file"].map(is_roots), [true; 2], "{name}");
+        assert!(started.stderr.contains("belongs to another user"), "{started:?}");
+    }
+}
+
+#[test]
+fn backslashes_reach_zoo_cfg_unchanged() {
+    let container = Container::new();
+    let line = r"ssl.keyStore.password=a\\b\nc\cd";
+    container.run_with_stub(&[("ZOO_CFG_EXTRA", line)], &SERVER);
+    assert!(container.text("conf/zoo.cfg").ends_with(&format!("\n{line}\n")));
+}
+
+#[test]
+fn bash_runs_each_environment_file_once_as_the_service_user() {
+    let container = Container::new();
+    let first = "[[ -z $UNSET ]] && SERVER_JVMFLAGS=-Duser=$(id -un)\nJVMFLAGS+=' -Db'\nZOOCFG=other.cfg\nfalse";
+    provide(&container, "zookeeper-env.sh", 0o644, first);
+    provide(
+        &container,
+        "java.env",
+        0o644,
+        "JVMFLAGS+=' -Dc'\nexport KRB5_CONFIG=krb ZOO_MY_ID=9 PATH=/jdk\nset -- x",
+    );
+    provide(&container, "other.cfg", 0o644, "admin.serverAddress=127.0.0.1");
+    install_script(&container.path("bin/ringkeeper"), r#"echo "$KRB5_CONFIG $*""#);
+    let started = run(&mut container.command(&[("JVMFLAGS", "-Da")], &SERVER), LIMIT).expect_success("the stub");
+    let other = container.path("conf/other.cfg");
+    assert_eq!(
+        started.stdout,
+        format!("krb server -Duser={USER} -Da -Db -Dc {}\n", other.display())
+    );
+    assert_eq!(container.text("data/myid"), "1\n");
+}
+
+/// Regression: the file was ignored, so anonymous clients were served.
+#[test]
+fn authentication_that_java_env_requires_is_enforced() {
+    let container = Container::new();
+    let address = free_address();
+    install(&binary(), &container.path("bin/ringkeeper"));
+    let data = container.path("data");
+    provide(
+        &container,
+        "zoo.cfg",
+        0o644,
+        &format!("dataDir={}\nadmin.enableServer=false\n", data.display()),
+    );
+    let flags = format!(
+        "SERVER_JVMFLAGS='-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest \
+         -DclientPortAddress={} -DclientPort={}'\nid -un",
+        address.ip(),
+        address.port()
+    );
+    provide(&container, "java.env", 0o644, &flags);
+    let _running = Running(container.command(&[], &SERVER).stdin(Stdio::null()).spawn().unwrap());
+    until("it serves", || {
+        Session::handshake(address, &Handshake::default()).is_ok()
+    });
+    let health = run(&mut container.command(&[], &["healthcheck"]), LIMIT).expect_success("the health check");
+    assert_eq!(health.stderr, format!("{USER}\n"));
+    let words = ["zkCli.sh", "-server", &address.to_string(), "ls", "/"];
+    run(
+        &mut container.command(&[("RINGKEEPER_AUTH", "digest:a:b")], &words),
+        LIMIT,
+    )
+    .expect_success("ls");
+    assert_eq!(run(&mut container.command(&[], &words), LIMIT).stdout, "");
+}
+
+#[test]
+fn settings_that_cannot_be_read_keep_the_server_from_starting() {
+    let container = Container::new();
+    let assert_refused = |cause: &str| {
+        let refused = run(&mut as_user(&container, "1000680000", &[], &SERVER), LIMIT);
+        assert!(
+            refused.status.code() == Some(2) && refused.stderr.contains(cause),
+            "{refused:?}"
+        );
+    };
+    install_script(&container.path("bin/ringkeeper"), "true");
+    for (mode, text, cause) in [
+        (0o600, "JVMFLAGS=-Da", "make it readable"),
+        (0o644, "JVMFLAGS='-Da", "not a valid bash script"),
+        (0o644, "JVMFLAGS=-Da\r\n", "Unix line endings"),
+        (0o644, "JVMFLAGS=-Xmx1g\u{a0}-Da", "no-break space"),
+        (
+            0o644,
+            "SERVER_JVMFLAGS=$SERVER_JVMFLAGS' -Da=b,c' -Db",
+            "put the value in quotes",
+        ),
+        (0o644, "exit 0", "must run to its end"),
+        (0o644, "\u{feff}JVMFLAGS=-Da", "byte order mark"),
+    ] {
+        provide(&container, "java.env", mode, text);
+        assert_refused(cause);
+    }
+    symlink("missing", container.path("conf/zookeeper-env.sh")).unwrap();
+    assert_refused("zookeeper-env.sh; make it readable");
+    fs::set_permissions(container.path("conf"), Permissions::from_mode(0o700)).unwrap();
+    assert_refused("make it accessible");
+}

@@ -1,0 +1,257 @@
+//! The Kubernetes manifest, tested without a cluster: against the API's schemas, and by running its container three times.
+//!
+//! The pods share the loopback interface, so each gets its own ports. Their DNS is an /etc/hosts in a mount namespace.
+
+use std::fs;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use serde_json::Value;
+use support::command::{Finished, kill, run};
+use support::four_letter;
+use support::namespace::{Kind, Namespace};
+use support::server::free_address;
+use support::wait::until;
+use support::{needs, peers};
+use tempfile::TempDir;
+
+use crate::command_line::commands::binary;
+use crate::command_line::suggested_commands::install;
+use crate::deployment::container::{Running, package_file};
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+fn validate(manifest: &Path) -> Finished {
+    let mut python = Command::new(needs::installed(peers::directory().join("kubernetes/bin/python")));
+    run(python.arg(peers::sources().join("manifest.py")).arg(manifest), LIMIT)
+}
+
+/// Returns the manifest's headless service, client service, disruption budget and StatefulSet.
+fn resources() -> [Value; 4] {
+    let json = validate(&package_file("kubernetes.yaml"))
+        .expect_success("validation")
+        .stdout;
+    serde_json::from_str(&json).expect("there are four resources")
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().unwrap_or_else(|| panic!("{value} is not a list"))
+}
+
+#[test]
+fn the_manifest_is_valid_and_its_parts_fit_together() {
+    let [headless, clients, budget, set] = resources();
+    let spec = &set["spec"];
+    let labels = &set["spec"]["template"]["metadata"]["labels"];
+    let apart =
+        &spec["template"]["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    for selector in [
+        &spec["selector"],
+        &budget["spec"]["selector"],
+        &apart[0]["labelSelector"],
+    ] {
+        assert_eq!(&selector["matchLabels"], labels);
+    }
+    assert_eq!(
+        [&headless["spec"]["selector"], &clients["spec"]["selector"]],
+        [labels; 2]
+    );
+    assert_eq!(spec["serviceName"], headless["metadata"]["name"]);
+    // Without either of these, no pod ever becomes ready.
+    assert_eq!(spec["podManagementPolicy"], "Parallel");
+    assert_eq!(headless["spec"]["publishNotReadyAddresses"], true);
+    // Regression: an update stopped the next pod while DNS still had the previous address of the last one.
+    let pod = &spec["template"]["spec"];
+    let hook = &pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"];
+    let delay_s: u64 = text(&hook[1]).parse().unwrap();
+    assert!(hook[0] == "sleep" && delay_s > 30, "CoreDNS caches an address for 30 s");
+    assert!(pod["terminationGracePeriodSeconds"].as_u64() >= Some(delay_s + 90));
+}
+
+#[test]
+fn the_validation_rejects_a_broken_manifest() {
+    let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
+    let manifest = fs::read_to_string(package_file("kubernetes.yaml")).unwrap();
+    let broken = folder.path().join("broken");
+    for (right, wrong, named) in [
+        ("readinessProbe", "readynessProbe", "readynessProbe"),
+        ("replicas: 3", "replicas: three", "three"),
+        ("policy/v1", "policy/v1beta1", "v1beta1"),
+    ] {
+        fs::write(&broken, manifest.replace(right, wrong)).unwrap();
+        let refused = validate(&broken);
+        assert!(
+            refused.stderr.contains("is invalid") && refused.stderr.contains(named),
+            "{refused:?}"
+        );
+        assert_eq!(refused.status.code(), Some(1));
+    }
+}
+
+/// The pods of the StatefulSet.
+struct Cluster {
+    set: Value,
+    folder: TempDir,
+    dns: Namespace,
+    /// The quorum, election, client and admin address of each pod.
+    addresses: [[SocketAddr; 4]; 3],
+}
+
+impl Cluster {
+    fn new() -> Cluster {
+        needs::root();
+        let [.., set] = resources();
+        assert_eq!(set["spec"]["replicas"], 3);
+        let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
+        install(&binary(), &folder.path().join("ringkeeper"));
+        install(
+            &package_file("docker-entrypoint.sh"),
+            &folder.path().join("docker-entrypoint.sh"),
+        );
+        let script = r#"cd "$1" && echo 127.0.0.1 localhost > hosts && echo hosts: files > nsswitch.conf && chmod 644 hosts *.conf &&
+            mount --bind hosts /etc/hosts && mount --bind nsswitch.conf /etc/nsswitch.conf &&
+            for pod in 0 1 2; do mkdir -p $pod/conf $pod/data; done && chown -R "$2" ."#;
+        let user = set["spec"]["template"]["spec"]["securityContext"]["runAsUser"].to_string();
+        let dns = Namespace::hold(Kind::Mount, script, &[folder.path().as_os_str(), user.as_ref()]);
+        Cluster {
+            set,
+            folder,
+            dns,
+            addresses: [(); 3].map(|()| [(); 4].map(|()| free_address())),
+        }
+    }
+
+    fn container(&self) -> &Value {
+        &self.set["spec"]["template"]["spec"]["containers"][0]
+    }
+
+    fn pod_name(&self, pod: usize) -> String {
+        format!("{}-{pod}", text(&self.set["metadata"]["name"]))
+    }
+
+    fn host_name(&self, pod: usize) -> String {
+        format!("{}.{}", self.pod_name(pod), text(&self.set["spec"]["serviceName"]))
+    }
+
+    fn publish_names(&self) {
+        let mut hosts = fs::File::options()
+            .append(true)
+            .open(self.folder.path().join("hosts"))
+            .expect("it exists");
+        for pod in 0..3 {
+            writeln!(hosts, "127.0.0.1 {}", self.host_name(pod)).expect("there is room");
+        }
+    }
+
+    /// Returns the value of one of the container's variables, with the pod's own ports and directories.
+    fn value(&self, pod: usize, variable: &Value) -> String {
+        if variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name" {
+            return self.pod_name(pod);
+        }
+        let value = text(&variable["value"]);
+        match text(&variable["name"]) {
+            "ZOO_SERVERS" => (0..3).fold(value.to_owned(), |servers, pod| {
+                let host = self.host_name(pod);
+                let [quorum, election, client, _] = self.addresses[pod].map(|at| at.port());
+                servers.replace(
+                    &format!("={host}:2888:3888;2181"),
+                    &format!("={host}:{quorum}:{election};{client}"),
+                )
+            }),
+            "ZOO_CFG_EXTRA" => format!("{value} admin.serverPort={}", self.addresses[pod][3].port()),
+            "ZOO_DATA_LOG_DIR" => format!("{}/{pod}{value}", self.folder.path().display()),
+            _ => value.to_owned(),
+        }
+    }
+
+    /// Returns a command with the pod's user and environment.
+    fn exec<'w>(&self, pod: usize, words: impl IntoIterator<Item = &'w str>) -> Command {
+        let root = self.folder.path().display();
+        let user = self.set["spec"]["template"]["spec"]["securityContext"]["runAsUser"].to_string();
+        let mut command = Command::new("setpriv");
+        command.args(["--reuid", &user, "--regid", &user, "--clear-groups", "env", "-i"]);
+        command.arg(format!("PATH={root}:/usr/bin:/bin"));
+        command.args([
+            format!("ZOO_CONF_DIR={root}/{pod}/conf"),
+            format!("ZOO_DATA_DIR={root}/{pod}/data"),
+        ]);
+        for variable in list(&self.container()["env"]) {
+            command.arg(format!("{}={}", text(&variable["name"]), self.value(pod, variable)));
+        }
+        command.args(
+            words
+                .into_iter()
+                .map(|word| word.replace("/docker-entry", &format!("{root}/docker-entry"))),
+        );
+        self.dns.inside(&command)
+    }
+
+    fn start(&self, pod: usize) -> Running {
+        let mut command = self.exec(pod, list(&self.container()["command"]).iter().map(text));
+        Running(command.stdin(Stdio::null()).spawn().expect("nsenter is in util-linux"))
+    }
+
+    fn passes(&self, pod: usize, probe: &str) -> bool {
+        let admin = self.addresses[pod][3];
+        let path = text(&self.container()[probe]["httpGet"]["path"]);
+        TcpStream::connect(admin).is_ok() && support::http::get(admin, path).0 == 200
+    }
+
+    fn wait_until_ready(&self) {
+        for pod in 0..3 {
+            until("the pod is ready", || self.passes(pod, "readinessProbe"));
+        }
+    }
+
+    fn status(&self, pod: usize) -> Finished {
+        run(
+            &mut self.exec(pod, ["/docker-entrypoint.sh", "zkServer.sh", "status"]),
+            LIMIT,
+        )
+    }
+}
+
+#[test]
+fn the_pods_start_before_dns_knows_them_and_survive_a_rolling_update() {
+    let cluster = Cluster::new();
+    let mut pods = [0, 1, 2].map(|pod| cluster.start(pod));
+    for pod in 0..3 {
+        until("the pod is live", || {
+            cluster.passes(pod, "startupProbe") && cluster.passes(pod, "livenessProbe")
+        });
+        assert!(!cluster.passes(pod, "readinessProbe"));
+    }
+    assert_eq!(cluster.status(0).status.code(), Some(1));
+    cluster.publish_names();
+    cluster.wait_until_ready();
+    let settings = run(
+        &mut cluster.exec(0, ["sh", "-c", "ringkeeper check-config $ZOO_CONF_DIR/zoo.cfg"]),
+        LIMIT,
+    )
+    .stdout;
+    assert!(settings.contains("\nringkeeper.admin.loopbackOnly=true "), "{settings}");
+    assert!(four_letter::ask(cluster.addresses[0][2], "mntr").is_ok_and(|text| !text.contains("whitelist")));
+    until("a pod leads", || {
+        (0..3).any(|pod| cluster.status(pod).stdout.ends_with("\nMode: leader\n"))
+    });
+
+    for (pod, running) in pods.iter_mut().enumerate().rev() {
+        run(kill().arg(running.0.id().to_string()), LIMIT).expect_success("kill");
+        assert_eq!(
+            running.0.wait().unwrap().code(),
+            Some(0),
+            "the server must be the container's main process"
+        );
+        // A new pod has an empty /conf.
+        fs::remove_file(cluster.folder.path().join(format!("{pod}/conf/zoo.cfg"))).unwrap();
+        *running = cluster.start(pod);
+        cluster.wait_until_ready();
+    }
+}

@@ -1,0 +1,329 @@
+//! The binary under the restrictions of a default container: no root, no io_uring, and 64 KiB of locked memory.
+//!
+//! The tests also cover a container that allows io_uring, and a filter that kills a process that uses it. Each sets
+//! `ringkeeper.runtime`, so `RINGKEEPER_DRIVER` has no effect here.
+
+use std::fs;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use support::client::Session;
+use support::command::{Finished, run};
+use support::driver::{Driver, SETTING};
+use support::ensemble::{self, Ensemble};
+use support::sandbox::{IoUring, Sandbox};
+use support::server::{Kind, Server, Settings, free_address};
+use support::wait::until;
+
+use crate::command_line::commands::{binary, damage_log};
+
+/// How long a command may take. Only a hang comes close to it.
+const LIMIT: Duration = Duration::from_secs(120);
+/// The two ways in which the engines' default profiles block io_uring.
+const BLOCKED: [IoUring; 2] = [IoUring::NotPermitted, IoUring::NotImplemented];
+/// The start of the advice that a blocked io_uring causes.
+const ADVICE: &str = "io_uring is blocked by a seccomp filter (";
+
+fn ours() -> Kind {
+    Kind::Ringkeeper(binary())
+}
+
+fn auto(sandbox: Sandbox) -> Settings {
+    Settings::new().property(SETTING, "auto").sandbox(sandbox)
+}
+
+/// Returns a layout in which one pinned executor has all roles, and polls.
+fn polling_layout() -> String {
+    format!("replica+log+serve={}", tuning::Machine::read().cpus()[0].id)
+}
+
+/// Runs the binary in the sandbox. In `words`, `CFG` is the server's zoo.cfg and `DIR` is its temporary directory.
+fn ringkeeper(sandbox: Sandbox, server: &Server, words: &str) -> Finished {
+    let directory = server.directory().display().to_string();
+    let words = words
+        .split(' ')
+        .map(|word| word.replace("CFG", "DIR/zoo.cfg").replace("DIR", &directory));
+    run(
+        &mut sandbox.inside(Command::new(binary()).args(words), server.directory()),
+        LIMIT,
+    )
+}
+
+/// Returns a server that has not run, with a zoo.cfg that has this value for `ringkeeper.runtime`.
+fn configured(sandbox: Sandbox, runtime: &str) -> Server {
+    let server = Server::prepare(&ours(), auto(sandbox));
+    let data_dir = server.data_dir();
+    let address = server.address();
+    let text = format!(
+        "dataDir={}\nclientPort={}\nclientPortAddress={}\nadmin.enableServer=false\n{SETTING}={runtime}\n",
+        data_dir.display(),
+        address.port(),
+        address.ip()
+    );
+    fs::write(server.config_path(), text).expect("the directory is ours");
+    server
+}
+
+/// Checks that the server runs only on `driver`, and that its log gives this reason.
+#[track_caller]
+fn assert_chosen(server: &Server, driver: Driver, reason: &str) {
+    assert!(
+        server.drivers().iter().all(|found| *found == driver),
+        "{}",
+        server.log()
+    );
+    let log = server.log();
+    let chosen = format!("driver={driver} reason=");
+    assert!(
+        log.lines().any(|line| line.contains(&chosen) && line.contains(reason)),
+        "{chosen}{reason} in\n{log}"
+    );
+}
+
+fn assert_survives_a_kill(server: &mut Server) {
+    Session::open(server.address())
+        .create("/kept", b"", 0)
+        .expect("it serves");
+    server.kill();
+    server.restart();
+    assert!(Session::open(server.address()).exists("/kept", false).is_ok());
+    assert_eq!(server.terminate().code(), Some(0), "{}", server.log());
+}
+
+#[test]
+fn a_server_runs_on_epoll_where_io_uring_is_blocked() {
+    for (io_uring, errno) in BLOCKED.into_iter().zip(["(os error 1)", "(os error 38)"]) {
+        for layout in ["auto".to_owned(), polling_layout()] {
+            let settings = auto(Sandbox::new(io_uring)).property("ringkeeper.layout", layout);
+            let mut server = Server::start(&ours(), settings);
+            assert_chosen(
+                &server,
+                Driver::Epoll,
+                "the uring driver is unavailable: io_uring is blocked",
+            );
+            let log = server.wait_for_log(ADVICE);
+            let advice = log
+                .lines()
+                .find(|line| line.contains(ADVICE))
+                .unwrap_or_else(|| panic!("{log}"));
+            assert!(advice.contains(errno) && advice.contains("seccomp.json"), "{advice}");
+            assert!(!log.contains(" ERROR "), "{log}");
+            assert_survives_a_kill(&mut server);
+        }
+    }
+}
+
+#[test]
+fn three_members_run_where_io_uring_is_blocked() {
+    for io_uring in BLOCKED {
+        let settings = ensemble::Settings::new().property(SETTING, "auto");
+        let settings = settings.each(|each| each.sandbox(Sandbox::new(io_uring)));
+        let mut ensemble = Ensemble::start(&[ours(), ours(), ours()], settings);
+        let leader = ensemble.wait_for_agreement();
+        ensemble.session(leader).create("/first", b"", 0).expect("it serves");
+        ensemble.kill(leader);
+        ensemble
+            .session(ensemble.wait_for_leader())
+            .create("/second", b"", 0)
+            .expect("two members are a quorum");
+        ensemble.restart(leader);
+        let nodes = ensemble.check_equal().nodes;
+        assert!(nodes.contains_key("/first") && nodes.contains_key("/second"));
+        for index in 0..3 {
+            assert_chosen(ensemble.member(index), Driver::Epoll, "the uring driver is unavailable");
+        }
+    }
+}
+
+/// Offline commands never use io_uring, whichever driver the server is configured with.
+#[test]
+fn import_needs_no_io_uring() {
+    let log = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/zookeeper-3.4.14/log.1");
+    for (io_uring, runtime) in [(BLOCKED[0], "auto"), (BLOCKED[1], "glommio"), (IoUring::Kills, "uring")] {
+        let sandbox = Sandbox::new(io_uring);
+        let mut server = configured(sandbox, runtime);
+        fs::create_dir(server.directory().join("old")).expect("the directory is ours");
+        fs::copy(&log, server.directory().join("old/log.1")).expect("the directory is ours");
+        let imported = ringkeeper(sandbox, &server, "import DIR/old CFG").expect_success("import");
+        assert!(!imported.stderr.contains("io_uring"), "{}", imported.stderr);
+        server.change_settings(|_| auto(Sandbox::new(BLOCKED[0])));
+        server.restart();
+        assert!(Session::open(server.address()).exists("/app", false).is_ok());
+    }
+}
+
+#[test]
+fn backup_restore_and_repair_work_where_io_uring_is_blocked() {
+    for io_uring in BLOCKED {
+        let sandbox = Sandbox::new(io_uring);
+        let admin = free_address();
+        let mut server = Server::start(&ours(), auto(sandbox).admin_port(admin));
+        let mut session = Session::open(server.address());
+        for number in 0..100 {
+            drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves"));
+        }
+        ringkeeper(sandbox, &server, &format!("backup --server {admin} DIR/backups")).expect_success("backup");
+        server.kill();
+
+        damage_log(&server);
+        let repaired = ringkeeper(sandbox, &server, "repair CFG").expect_success("repair");
+        assert!(repaired.stdout.contains("saved "), "{}", repaired.stdout);
+        server.restart();
+        assert!(Session::open(server.address()).exists("/0", false).is_ok());
+        server.kill();
+
+        fs::remove_dir_all(server.data_dir().join("version-2")).expect("the directory is ours");
+        ringkeeper(sandbox, &server, "restore --at newest DIR/backups CFG").expect_success("restore");
+        server.restart();
+        assert!(Session::open(server.address()).exists("/99", false).is_ok());
+    }
+}
+
+#[test]
+fn bench_works_where_io_uring_is_blocked() {
+    for io_uring in BLOCKED {
+        let sandbox = Sandbox::new(io_uring);
+        let server = Server::start(&ours(), auto(sandbox));
+        let words = format!(
+            "bench --server {} --mix=set --rate=200 --time=1 --warm-up=0 --nodes=10",
+            server.address()
+        );
+        let report = ringkeeper(sandbox, &server, &words).expect_success("bench").stdout;
+        assert!(
+            report.lines().any(|line| line.split_whitespace().next() == Some("set")),
+            "{report}"
+        );
+    }
+}
+
+#[test]
+fn the_host_checks_only_advise_where_io_uring_is_blocked() {
+    for io_uring in BLOCKED {
+        let sandbox = Sandbox::new(io_uring);
+        let server = configured(sandbox, "auto");
+        let checked = ringkeeper(sandbox, &server, "check-config CFG").expect_success("check-config");
+        assert!(checked.stderr.contains(ADVICE), "{}", checked.stderr);
+        ringkeeper(sandbox, &server, "tune --write DIR/profile CFG").expect_success("tune --write");
+        let tuned = ringkeeper(sandbox, &server, "tune -Dringkeeper.layout=single CFG");
+        assert_eq!(tuned.status.code(), Some(1), "advice counts as a problem: {tuned:?}");
+        let doctor = ringkeeper(sandbox, &server, "doctor -Dringkeeper.layout=single --output - CFG");
+        let doctor = doctor.expect_success("doctor").stdout;
+        assert!(
+            doctor.contains("==== data directories\n\nno problems found"),
+            "{doctor}"
+        );
+        for report in [tuned.stdout, doctor] {
+            assert!(
+                report.contains(ADVICE) && report.contains("cost  the server starts"),
+                "{report}"
+            );
+            assert!(
+                !report.contains("does not start") && !report.contains("locked memory is limited"),
+                "{report}"
+            );
+        }
+    }
+}
+
+#[test]
+fn little_locked_memory_only_keeps_polling_executors_from_glommio() {
+    let start = |sandbox, layout: &str| Server::start(&ours(), auto(sandbox).property("ringkeeper.layout", layout));
+    let mut server = start(Sandbox::new(IoUring::Allowed), &polling_layout());
+    assert_chosen(
+        &server,
+        Driver::Uring,
+        "the glommio driver is unavailable: locked memory is limited to 64 KiB",
+    );
+    server.wait_for_log("--ulimit memlock");
+    assert_survives_a_kill(&mut server);
+
+    let server = start(Sandbox::new(IoUring::Allowed), "single");
+    assert_chosen(&server, Driver::Uring, "the executor sleeps when idle");
+    assert!(!server.log().contains("locked memory"), "{}", server.log());
+
+    let server = start(Sandbox::new(IoUring::Allowed).memlock_kib(1024), &polling_layout());
+    assert_chosen(&server, Driver::Glommio, "the executor polls");
+    assert!(!server.log().contains("locked memory"), "{}", server.log());
+}
+
+/// Some kernels charge rings to the limit on locked memory. Executors whose rings do not fit use another driver.
+#[test]
+fn many_executors_start_with_any_limit_on_locked_memory() {
+    let cpus: Vec<usize> = tuning::Machine::read().cpus().iter().map(|cpu| cpu.id).collect();
+    let first = cpus[0];
+    let last = cpus[cpus.len() - 1];
+    let layouts = [
+        (format!("replica+serve={first}/log={last}"), 2),
+        (format!("replica={first}/log={last}/serve={first}/serve={last}"), 4),
+    ];
+    for (layout, executors) in layouts {
+        for memlock_kib in [0, 64, 512] {
+            println!("{layout} with {memlock_kib} KiB");
+            let sandbox = Sandbox::new(IoUring::Allowed).memlock_kib(memlock_kib);
+            let mut server = Server::start(&ours(), auto(sandbox).property("ringkeeper.layout", &layout));
+            until("every executor logs its driver", || server.drivers().len() == executors);
+            assert_survives_a_kill(&mut server);
+        }
+    }
+}
+
+#[test]
+fn a_configured_driver_that_cannot_work_is_an_error() {
+    for (io_uring, driver, cause) in [
+        (IoUring::NotPermitted, Driver::Uring, ADVICE),
+        (IoUring::NotImplemented, Driver::Uring, ADVICE),
+        (IoUring::NotPermitted, Driver::Glommio, ADVICE),
+        (IoUring::Allowed, Driver::Glommio, "locked memory is limited to 64 KiB"),
+    ] {
+        let sandbox = Sandbox::new(io_uring);
+        let server = configured(sandbox, &driver.to_string());
+        for words in ["server CFG", "check-config CFG"] {
+            let refused = ringkeeper(sandbox, &server, words);
+            assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+            for part in [
+                format!("{SETTING}={driver} cannot be used: {cause}").as_str(),
+                "set ringkeeper.runtime=auto",
+            ] {
+                assert!(refused.stderr.contains(part), "{part} in\n{}", refused.stderr);
+            }
+        }
+        assert!(!server.data_dir().exists(), "a refused start must not create files");
+    }
+}
+
+#[test]
+fn epoll_makes_no_io_uring_call() {
+    let sandbox = Sandbox::new(IoUring::Kills);
+    let killed = ringkeeper(sandbox, &configured(sandbox, "auto"), "check-config CFG");
+    assert_eq!(
+        killed.status.signal(),
+        Some(Signal::SYS.as_raw()),
+        "the filter must kill a probe: {killed:?}"
+    );
+
+    let server = configured(sandbox, "epoll");
+    ringkeeper(sandbox, &server, "check-config CFG").expect_success("check-config");
+    ringkeeper(sandbox, &server, "doctor --output - CFG").expect_success("doctor");
+    let tuned = ringkeeper(sandbox, &server, "tune CFG");
+    assert!(
+        matches!(tuned.status.code(), Some(0 | 1)) && !tuned.stdout.contains("seccomp"),
+        "{tuned:?}"
+    );
+    for layout in ["auto".to_owned(), polling_layout()] {
+        let settings = Settings::new()
+            .driver(Driver::Epoll)
+            .sandbox(sandbox)
+            .property("ringkeeper.layout", layout);
+        let mut server = Server::start(&ours(), settings);
+        assert_chosen(&server, Driver::Epoll, "as configured");
+        assert_survives_a_kill(&mut server);
+        assert!(
+            !server.log().contains("io_uring") && !server.log().contains("locked memory"),
+            "{}",
+            server.log()
+        );
+    }
+}

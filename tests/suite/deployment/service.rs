@@ -1,0 +1,236 @@
+//! The server as a service: the commands of its systemd unit, its lines in the journal, and a host that hides /sys and /proc.
+//!
+//! systemd does not run as init here, so the tests run the unit's commands themselves.
+
+use std::fs::{self, File};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::MetadataExt;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use support::client::{Handshake, Session};
+use support::command::{Finished, run, without_host_env};
+use support::four_letter;
+use support::namespace::{self, Namespace};
+use support::sandbox::{IoUring, Sandbox};
+use support::server::{Kind, Server, Settings, free_address};
+use support::wait::until;
+use tempfile::TempDir;
+
+use crate::command_line::commands::{binary, damage_log, ringkeeper};
+use crate::deployment::container::Running;
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// The unit that `tune --write` generates for a server.
+struct Unit(String);
+
+impl Unit {
+    fn of(server: &Server) -> Unit {
+        let profile = server.directory().join("profile");
+        ringkeeper(
+            &["tune", "--write", &profile.to_string_lossy()],
+            Some(&server.config_path()),
+        )
+        .expect_success("tune");
+        Unit(fs::read_to_string(profile.join("ringkeeper.service")).expect("it was written"))
+    }
+
+    fn values(&self, key: &str) -> impl Iterator<Item = &str> {
+        self.0
+            .lines()
+            .filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    /// Runs the command in the setting `key`, with the unit's environment.
+    fn run(&self, key: &str, main_pid: Option<u32>) -> Finished {
+        let line = self.values(key).next().expect("the unit has it");
+        let line = line.replace("$MAINPID", &main_pid.map(|pid| pid.to_string()).unwrap_or_default());
+        run(
+            Command::new("env")
+                .args(self.values("Environment"))
+                .args(line.split(' ')),
+            LIMIT,
+        )
+    }
+
+    /// Starts a server that fails with `error`, and returns whether systemd would restart it.
+    #[track_caller]
+    fn restarts_after(&self, error: &str) -> bool {
+        let failed = self.run("ExecStart", None);
+        assert!(!failed.status.success() && failed.stderr.contains(error), "{failed:?}");
+        let mut final_codes = self
+            .values("RestartPreventExitStatus")
+            .flat_map(|codes| codes.split(' '));
+        !final_codes.any(|code| code.parse().ok() == failed.status.code())
+    }
+}
+
+fn start() -> Server {
+    Server::start(&Kind::Ringkeeper(binary()), Settings::new())
+}
+
+fn append(server: &Server, lines: &str) {
+    let text = fs::read_to_string(server.config_path()).expect("it was written");
+    fs::write(server.config_path(), format!("{text}\n{lines}\n")).expect("the directory is ours");
+}
+
+#[test]
+fn the_unit_restarts_the_server_only_if_that_can_help() {
+    let mut server = start();
+    let mut session = Session::open(server.address());
+    for number in 0..100 {
+        drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves"));
+    }
+    server.kill();
+    let unit = Unit::of(&server);
+
+    let taken = TcpListener::bind(free_address()).unwrap();
+    append(&server, &format!("clientPort={}", taken.local_addr().unwrap().port()));
+    assert!(unit.restarts_after("cannot listen"));
+
+    append(&server, &format!("clientPort={}", free_address().port()));
+    damage_log(&server);
+    assert!(!unit.restarts_after("the log is damaged"));
+
+    append(
+        &server,
+        &format!(
+            "audit.enable=true\nringkeeper.audit.file={}/none/audit",
+            server.directory().display()
+        ),
+    );
+    assert!(!unit.restarts_after("cannot open the audit log"));
+}
+
+#[test]
+fn a_reload_fails_if_the_file_is_invalid() {
+    let server = start();
+    let unit = Unit::of(&server);
+    append(&server, "maxClientCnxns=77");
+    let reloaded = unit.run("ExecReload", server.process_id()).expect_success("reload");
+    assert_eq!((reloaded.stdout.as_str(), reloaded.stderr.as_str()), ("", ""));
+    server.wait_for_log("maxClientCnxns: 77");
+
+    // The server ignores these settings until its next start, which would fail.
+    let valid = fs::read(server.config_path()).unwrap();
+    let missing = server.directory().join("none/audit");
+    for (lines, code, error) in [
+        ("ringkeeper.layout=serve=999".to_owned(), 2, "ringkeeper.layout"),
+        (
+            format!("audit.enable=true\nringkeeper.audit.file={}", missing.display()),
+            1,
+            "cannot open the audit log",
+        ),
+        (
+            format!("dataLogDir={}", server.config_path().display()),
+            3,
+            "is not a directory",
+        ),
+    ] {
+        append(&server, &lines);
+        for refused in [
+            unit.run("ExecReload", server.process_id()),
+            ringkeeper(&["check-config"], Some(&server.config_path())),
+        ] {
+            assert!(
+                refused.status.code() == Some(code) && refused.stderr.contains(error),
+                "{refused:?}"
+            );
+        }
+        fs::write(server.config_path(), &valid).unwrap();
+    }
+    let audit = server.directory().join("audit");
+    append(
+        &server,
+        &format!("audit.enable=true\nringkeeper.audit.file={}", audit.display()),
+    );
+    unit.run("ExecReload", server.process_id()).expect_success("reload");
+    assert!(!audit.exists());
+
+    append(&server, "tickTime=soon");
+    let refused = unit.run("ExecReload", server.process_id());
+    assert!(
+        refused.status.code() == Some(2) && refused.stderr.contains("tickTime"),
+        "{refused:?}"
+    );
+    server.wait_for_log("keeping the current settings");
+}
+
+#[test]
+fn lines_in_the_journal_have_a_priority_and_no_timestamp() {
+    let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
+    let journal = folder.path().join("journal");
+    let missing = folder.path().join("missing.cfg");
+    // A file stands for the connection to the journal. Each command warns about -Xmx, and then fails.
+    let starts = |words: &[&str], inode_offset: u64| {
+        let file = File::create(&journal).unwrap();
+        let metadata = file.metadata().unwrap();
+        let mut command = Command::new(binary());
+        command.args(words).arg("-Xmx1g").arg(&missing).stderr(file);
+        command.env(
+            "JOURNAL_STREAM",
+            format!("{}:{}", metadata.dev(), metadata.ino() + inode_offset),
+        );
+        without_host_env(&mut command).status().unwrap();
+        fs::read_to_string(&journal)
+            .unwrap()
+            .lines()
+            .map(|line| line[..8].to_owned())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(starts(&["server"], 0), ["<4> WARN", "<3>ERROR"]);
+    assert_eq!(starts(&["server", "--log-format=json"], 0), ["<4>{\"tim", "<3>{\"tim"]);
+    assert_eq!(starts(&["check-config"], 0), ["<4>warni", "<3>error"]);
+    let redirected = starts(&["server"], 1);
+    assert!(
+        redirected.len() == 2 && redirected.iter().all(|start| start.starts_with('2')),
+        "{redirected:?}"
+    );
+}
+
+/// glommio panicked if it could not read the CPUs' topology, and `bench` failed without /proc.
+#[test]
+fn the_server_and_its_tools_work_where_sys_and_proc_are_unreadable() {
+    let layout = format!("replica+log+serve={}", tuning::Machine::read().cpus()[0].id);
+    for (hidden, driver) in [("/sys/dev", "glommio"), ("/sys /proc", "uring")] {
+        let script = format!("for dir in {hidden}; do mount -t tmpfs -o mode=000 none $dir || exit; done");
+        let host = Namespace::hold(namespace::Kind::Mount, &script, &[]);
+        let sandbox = Sandbox::new(IoUring::Allowed).memlock_kib(1024);
+        let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
+        let address = free_address();
+        let admin = free_address();
+        let zoo_cfg = folder.path().join("zoo.cfg");
+        let log = folder.path().join("log");
+        let text = format!(
+            "dataDir={}/data\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.serverPort={}\n\
+             4lw.commands.whitelist=*\nringkeeper.layout={layout}\n",
+            folder.path().display(),
+            address.port(),
+            admin.port()
+        );
+        fs::write(&zoo_cfg, text).unwrap();
+        // The sandbox gives a directory to its user each time, which must not be one in which the server renames files.
+        let command = |words: &str, dir| {
+            let words = words.replace("CFG", zoo_cfg.to_str().unwrap());
+            host.inside(&sandbox.inside(Command::new(binary()).args(words.split(' ')), dir))
+        };
+        let mut server = command("server CFG", folder.path());
+        server.stdin(Stdio::null()).stderr(File::create(&log).unwrap());
+        let _running = Running(without_host_env(&mut server).spawn().unwrap());
+        let logged = || fs::read_to_string(&log).unwrap();
+        until("it serves", || {
+            assert!(!logged().contains("panicked"), "{}", logged());
+            Session::handshake(address, &Handshake::default()).is_ok() && TcpStream::connect(admin).is_ok()
+        });
+        until("it logs its driver", || logged().contains(&format!("driver={driver}")));
+        for word in ["mntr", "envi", "srvr"] {
+            assert_ne!(four_letter::ask(address, word).unwrap(), "");
+        }
+        assert_eq!(support::http::get(admin, "/metrics").0, 200);
+        let bench = format!("bench --server {address} --mix=set --rate=50 --time=1 --warm-up=0 --nodes=10");
+        for words in ["check-config CFG", "doctor --output - CFG", &bench] {
+            run(&mut command(words, &zoo_cfg), LIMIT).expect_success(words);
+        }
+    }
+}

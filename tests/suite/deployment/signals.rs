@@ -1,0 +1,128 @@
+//! Signals that do not stop the server: what it logs for them, and that it keeps serving.
+//!
+//! Like ZooKeeper's JVM, the server prints the state of its threads on SIGQUIT, and keeps ignoring a SIGHUP that was
+//! ignored when it started. SIGTERM and SIGINT are tested in `commands`.
+
+use std::path::PathBuf;
+
+use support::client::Session;
+use support::four_letter::ask;
+use support::server::{Kind, Server, Settings};
+use support::wait::until;
+use support::wire::{Writer, opcode};
+use tempfile::TempDir;
+
+use crate::command_line::suggested_commands::install_script;
+
+fn start() -> Server {
+    Server::start(
+        &Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()),
+        Settings::new(),
+    )
+}
+
+/// Installs a wrapper script that runs one line of shell and then executes the server.
+fn script(folder: &TempDir, line: &str) -> PathBuf {
+    let path = folder.path().join("ringkeeper");
+    install_script(
+        &path,
+        &format!("{line}\nexec {} \"$@\"", env!("CARGO_BIN_EXE_ringkeeper")),
+    );
+    path
+}
+
+/// SIGQUIT used to stop the server, just when an operator was investigating a problem.
+#[test]
+fn sigquit_reports_each_executors_state_and_the_server_keeps_serving() {
+    // The report is printed regardless of the log level.
+    let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
+    let quiet = script(&folder, "export RINGKEEPER_LOG=error");
+    let server = Server::start(&Kind::Ringkeeper(quiet), Settings::new());
+    let mut session = Session::open(server.address());
+    session.create("/before", b"", 0).expect("it serves");
+    // Send the signal repeatedly, because a stalled host may keep a role from reporting in time.
+    until("every role has answered", || {
+        server.send_signal("QUIT");
+        let log = server.log();
+        [
+            "serve: mode standalone, ",
+            " 1 sessions, ",
+            "last answered CREA",
+            "replica: alone, ",
+            "log: ",
+        ]
+        .iter()
+        .all(|said| log.contains(said))
+    });
+    session.create("/after", b"", 0).expect("the server still serves");
+}
+
+#[test]
+fn unused_signals_do_not_stop_the_server() {
+    let server = start();
+    for signal in ["USR1", "USR2", "PIPE"] {
+        server.send_signal(signal);
+    }
+    until("the server logs that it ignores the signals", || {
+        ["ignoring SIGUSR1", "ignoring SIGUSR2"]
+            .iter()
+            .all(|said| server.log().contains(said))
+    });
+    Session::open(server.address())
+        .create("/after", b"", 0)
+        .expect("the server still serves");
+}
+
+#[test]
+fn a_server_under_nohup_survives_a_hangup() {
+    let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
+    // The wrapper makes the server inherit an ignored SIGHUP, as `nohup` does.
+    let deaf = script(&folder, "trap '' HUP");
+    let mut server = Server::start(&Kind::Ringkeeper(deaf), Settings::new());
+    server.send_signal("HUP");
+    // Signals are not ordered, but the log line for this one shows that the earlier one was handled.
+    server.send_signal("USR1");
+    until("the later signal is logged", || {
+        server.log().contains("ignoring SIGUSR1")
+    });
+    assert_eq!(server.ended(), None, "{}", server.log_tail(20));
+    assert!(!server.log().contains("stopping"), "{}", server.log_tail(20));
+}
+
+#[test]
+fn sighup_applies_reloadable_settings_and_logs_the_others() {
+    let server = start();
+    let path = server.config_path();
+    let text = std::fs::read_to_string(&path).expect("it was started with it");
+    let reload = |more: &str, told: &str| {
+        std::fs::write(&path, format!("{text}\n{more}\n")).expect("it is ours");
+        server.send_signal("HUP");
+        until(told, || server.log().contains(told));
+    };
+    reload("maxClientCnxns=7\ntickTime=2345", "tickTime: 2345, was ");
+    until("the new limit takes effect", || {
+        ask(server.address(), "conf").is_ok_and(|conf| conf.contains("maxClientCnxns=7\n"))
+    });
+    reload("maxClientCnxns=many", "keeping the current settings");
+    let conf = ask(server.address(), "conf").expect("the server still serves");
+    assert!(conf.contains("maxClientCnxns=7\n") && !conf.contains("2345"), "{conf}");
+
+    let logins = server.directory().join("logins");
+    std::fs::write(&logins, "Server { a.DigestLoginModule required user_bob=\"pw\"; };").expect("it is ours");
+    let lines = format!(
+        "ringkeeper.loginFile={}\nsessionRequireClientSASLAuth=true",
+        logins.display()
+    );
+    reload(&lines, "sessionRequireClientSASLAuth: true, was false");
+    assert!(
+        !server.log().contains("was false: takes effect only after a restart"),
+        "{}",
+        server.log()
+    );
+    until("anonymous clients are rejected", || {
+        let exists = Writer::new().string("/").byte(0).done();
+        !Session::open(server.address())
+            .try_call(opcode::EXISTS, &exists)
+            .is_ok_and(|reply| reply.err == 0)
+    });
+}

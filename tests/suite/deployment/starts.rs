@@ -1,0 +1,163 @@
+//! What the log reports about a successful or failed start: the version and configuration, the serving mode, the
+//! process that holds the port, and clients that use the wrong protocol.
+//!
+//! ZooKeeper is not tested, because it logs differently.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use support::command::run;
+use support::ensemble::{self, Ensemble};
+use support::needs;
+use support::server::{Kind, Server, Settings};
+use support::wait::until;
+
+use crate::command_line::commands::ringkeeper;
+
+/// How long a command may take. Only a hang comes close to it.
+const LIMIT: Duration = Duration::from_secs(60);
+
+fn ours() -> Kind {
+    Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into())
+}
+
+/// With a zoo.cfg, the log used to name neither the version, nor a port, nor a directory.
+#[test]
+fn a_start_logs_the_version_the_configuration_and_readiness() {
+    let server = Server::start(&ours(), Settings::new());
+    let log = server.wait_for_log("serving clients mode=\"standalone\"\n");
+    let first = log
+        .lines()
+        .find(|line| line.contains(" starts"))
+        .expect("the log has a start line");
+    for said in [
+        format!("ringkeeper {} starts", env!("CARGO_PKG_VERSION")),
+        server.config_path().display().to_string(),
+        server.address().to_string(),
+        server.data_dir().display().to_string(),
+    ] {
+        assert!(first.contains(&said), "{said} in\n{first}");
+    }
+    assert!(log.contains("layout: "), "{log}");
+    // This message would mean that the binary sets up its io_urings without the flag that the runtime lacks.
+    assert!(!log.contains("linked without"), "{log}");
+}
+
+/// A core dump would contain the server's private keys and passwords, and its clients' data.
+#[test]
+fn a_server_leaves_no_core_dump() {
+    let limit = getrlimit(Resource::Core);
+    setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: limit.maximum,
+            ..limit
+        },
+    )
+    .expect("up to the hard limit");
+    let server = Server::start(&ours(), Settings::new());
+    let limits = format!("/proc/{}/limits", server.process_id().expect("it runs"));
+    let limits = fs::read_to_string(limits).expect("Linux");
+    let core = limits
+        .lines()
+        .find_map(|line| line.strip_prefix("Max core file size"))
+        .expect("a limit");
+    assert_eq!(core.split_whitespace().next(), Some("0"), "{core}");
+}
+
+#[test]
+fn members_log_their_serving_mode() {
+    let ensemble = Ensemble::start(&[ours(), ours(), ours()], ensemble::Settings::new());
+    let leader = ensemble.wait_for_leader();
+    for index in 0..ensemble.size() {
+        let said = if index == leader {
+            "serving clients mode=\"leader\""
+        } else {
+            "serving clients mode=\"follower\""
+        };
+        until(said, || ensemble.member(index).log().contains(said));
+    }
+}
+
+#[test]
+fn a_port_in_use_is_reported_with_its_process() {
+    let server = Server::start(&ours(), Settings::new());
+    let folder = server.directory().join("second");
+    fs::create_dir(&folder).expect("ours");
+    let zoo_cfg = folder.join("zoo.cfg");
+    let port = server.address().port();
+    let text = format!(
+        "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n",
+        folder.join("data").display()
+    );
+    fs::write(&zoo_cfg, text).expect("ours");
+    let refused = ringkeeper(&["server", "-Dringkeeper.log.segmentSizeKb=17408"], Some(&zoo_cfg));
+    assert_eq!(refused.status.code(), Some(1), "{}", refused.stderr);
+    let owner = format!(
+        "Process {} (ringkeeper) is using it",
+        server.process_id().expect("it runs")
+    );
+    assert!(refused.stderr.contains(&owner), "{owner} in\n{}", refused.stderr);
+}
+
+/// Each such connection used to log a line about frame lengths, so a health check logged one every second.
+#[test]
+fn a_client_with_the_wrong_protocol_is_logged_once() {
+    // Use one executor, because each executor throttles its messages separately.
+    let server = Server::start(&ours(), Settings::new().property("ringkeeper.layout", "single"));
+    let hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
+    let mut peers = Vec::new();
+    for greeting in [
+        &hello[..],
+        b"GET /metrics HTTP/1.1\r\n\r\n",
+        b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n",
+    ] {
+        for _ in 0..5 {
+            let mut stream = TcpStream::connect(server.address()).expect("it listens");
+            peers.push(stream.local_addr().expect("connected"));
+            stream.write_all(greeting).expect("it listens");
+            // The server closes the connection, with or without a reset for the unread bytes.
+            let _ = stream.read(&mut [0; 16]);
+        }
+    }
+    server.send_signal("USR1");
+    until("all earlier log lines are written", || server.log().contains("SIGUSR1"));
+    let log = server.log();
+    for (said, peer) in [("used TLS", 0), ("an HTTP request", 5), ("PROXY header", 10)] {
+        let lines: Vec<&str> = log.lines().filter(|line| line.contains(said)).collect();
+        assert_eq!(lines.len(), 1, "{said} in\n{log}");
+        assert!(lines[0].contains(&format!("peer={}", peers[peer])), "{}", lines[0]);
+    }
+}
+
+/// Returns a command's output on a pseudo-terminal.
+fn on_a_terminal(words: &str, variables: &[(&str, &str)]) -> String {
+    let program = PathBuf::from(env!("CARGO_BIN_EXE_ringkeeper"));
+    let mut script = needs::program("script");
+    script.args([
+        "--quiet",
+        "--command",
+        &format!("{} {words}", program.display()),
+        "/dev/null",
+    ]);
+    run(script.env("TERM", "xterm").envs(variables.iter().copied()), LIMIT).stdout
+}
+
+#[test]
+fn terminal_colours_respect_the_environment() {
+    // The first command prints its error through the log, and the second through the argument parser.
+    for words in ["repair /nowhere/zoo.cfg", "serve"] {
+        assert!(on_a_terminal(words, &[]).contains("\x1b["), "{words}");
+        for variable in [("NO_COLOR", "1"), ("CLICOLOR", "0"), ("TERM", "dumb")] {
+            let said = on_a_terminal(words, &[variable]);
+            assert!(
+                said.contains("ringkeeper") && !said.contains("\x1b["),
+                "{words} with {variable:?}: {said:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! A sync of the log fails in a running server. The write must not be acknowledged, and the server must exit with code 1.
+//!
+//! A disk that fails is tested on each driver. On epoll, syncs are ordinary system calls, so strace can also make a
+//! single one fail, which shows that it is not retried. An interrupted write, in contrast, is retried.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Stdio};
+
+use support::client::Session;
+use support::disk::FileSystem;
+use support::driver::Driver;
+use support::needs;
+use support::on_each_driver;
+use support::server::{Kind, Server, Settings};
+use support::wait::until;
+use support::wire::{Writer, opcode};
+
+use crate::command_line::commands::binary;
+
+/// The strategies that sync in the background and on the executor's own thread.
+const STRATEGIES: [&str; 2] = ["buffered", "blocking"];
+
+/// Starts a server, and returns it with a session that has created `/kept`.
+fn start(settings: Settings, strategy: &str) -> (Server, Session) {
+    println!("strategy {strategy}");
+    let server = Server::start(
+        &Kind::Ringkeeper(binary()),
+        settings.property("ringkeeper.log.strategy", strategy),
+    );
+    let mut session = Session::open(server.address());
+    session.create("/kept", b"before", 0).expect("the disk works");
+    (server, session)
+}
+
+/// Sends a write, and checks that the server exits without acknowledging it.
+fn write_and_expect_exit(server: &mut Server, session: &mut Session) {
+    let reply = session.try_call(
+        opcode::SET_DATA,
+        &Writer::new().string("/kept").buffer(Some(b"after")).int(-1).done(),
+    );
+    assert!(
+        !reply.is_ok_and(|reply| reply.err == 0),
+        "the write was acknowledged\n{}",
+        server.log()
+    );
+    let mut status = None;
+    until("the server exits", || {
+        status = server.ended();
+        status.is_some()
+    });
+    let log = server.log();
+    assert_eq!(status.and_then(|status| status.code()), Some(1), "{log}");
+    assert!(log.contains("a failed sync cannot be retried safely"), "{log}");
+}
+
+on_each_driver!(a_disk_that_fails_stops_the_server);
+
+fn a_disk_that_fails_stops_the_server(driver: Driver) {
+    for strategy in STRATEGIES.into_iter().chain(["direct-dsync"]) {
+        let (mut server, mut session) = start(
+            Settings::new().driver(driver).file_system(FileSystem::Ext4, 512),
+            strategy,
+        );
+        server.disk().expect("it has its own").fail();
+        write_and_expect_exit(&mut server, &mut session);
+    }
+}
+
+/// Attaches strace, which injects `fault` into the calls of `system_call` on the server's first segment. It ends with the
+/// server, and records the calls in the file `trace` in the server's directory.
+fn inject(server: &Server, system_call: &str, fault: &str) -> Child {
+    let log_dir = fs::canonicalize(server.data_dir().join("version-2/ringkeeper/log")).expect("it has a log");
+    let segments = fs::read_dir(log_dir)
+        .expect("it is readable")
+        .map(|entry| entry.expect("listed").path());
+    let first = segments
+        .filter(|path| path.to_string_lossy().contains("/segment."))
+        .min()
+        .expect("it has one");
+    let mut strace = needs::program("strace");
+    strace.args([
+        "-f",
+        "-e",
+        &format!("trace={system_call}"),
+        "-e",
+        &format!("inject={system_call}:{fault}"),
+    ]);
+    strace
+        .arg("-o")
+        .arg(server.directory().join("trace"))
+        .arg("-P")
+        .arg(first);
+    strace.args(["-p", &server.process_id().expect("it runs").to_string()]);
+    let mut strace = strace
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("tests/setup installs strace");
+    // The pipe stays open, because strace also reports each new thread.
+    let mut message = String::new();
+    BufReader::new(strace.stderr.as_mut().expect("it is piped"))
+        .read_line(&mut message)
+        .expect("it is text");
+    assert!(message.contains("attached"), "{message}");
+    strace
+}
+
+#[test]
+fn one_failed_fdatasync_stops_a_server_on_epoll() {
+    needs::ptrace();
+    for strategy in STRATEGIES {
+        let (mut server, mut session) = start(Settings::new().driver(Driver::Epoll), strategy);
+        let mut strace = inject(&server, "fdatasync", "error=EIO:when=1");
+        write_and_expect_exit(&mut server, &mut session);
+        strace.wait().expect("strace ends with the server");
+        server.restart();
+        assert!(Session::open(server.address()).exists("/kept", false).is_ok());
+    }
+}
+
+/// Regression: these results of a write were treated as a failed sync.
+#[test]
+fn an_interrupted_write_is_retried() {
+    needs::ptrace();
+    let cpu = tuning::Machine::read().cpus()[0].id;
+    for (strategy, fault) in [
+        ("buffered", "error=EAGAIN"),
+        ("blocking", "error=EINTR"),
+        ("direct-dsync", "error=EAGAIN"),
+        ("direct-dsync", "retval=512"),
+    ] {
+        let settings = Settings::new().driver(Driver::Epoll);
+        // strace counts the calls of each thread, and this layout makes all direct writes on one.
+        let settings = settings.property("ringkeeper.layout", format!("serve+replica={cpu}/log={cpu}"));
+        let (mut server, mut session) = start(settings, strategy);
+        let mut strace = inject(&server, "pwrite64", &format!("{fault}:when=1"));
+        session.create("/retried", b"", 0).expect(fault);
+        server.kill();
+        strace.wait().expect("strace ends with the server");
+        let trace = fs::read_to_string(server.directory().join("trace")).expect("strace has written it");
+        assert!(trace.contains("INJECTED"), "{trace}");
+        server.restart();
+        assert!(
+            Session::open(server.address()).exists("/retried", false).is_ok(),
+            "{fault}"
+        );
+    }
+}
+
+#[test]
+fn a_write_that_is_always_interrupted_stops_the_server() {
+    needs::ptrace();
+    let (mut server, mut session) = start(Settings::new().driver(Driver::Epoll), "buffered");
+    let mut strace = inject(&server, "pwrite64", "error=EAGAIN");
+    write_and_expect_exit(&mut server, &mut session);
+    strace.wait().expect("strace ends with the server");
+}

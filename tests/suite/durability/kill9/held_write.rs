@@ -1,0 +1,166 @@
+//! The server is killed while the disk holds back one of its writes, and completes that write only after the restart.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Stdio};
+
+use support::client::Session;
+use support::driver::Driver;
+use support::server::{Kind, Server, Settings};
+use support::wait::until;
+use support::wire::{Writer, opcode};
+use support::{needs, peers};
+
+use crate::command_line::commands::binary;
+
+const WAITING: &str = "waiting for the disk to complete the previous process's writes";
+const SERVING: &str = "serving clients";
+
+/// The process that serves the disk. See `held_write.py`.
+struct HoldingDisk {
+    process: Child,
+    answers: BufReader<ChildStdout>,
+}
+
+impl HoldingDisk {
+    /// Mounts the disk over the private disk of `server`.
+    fn mount(server: &Server) -> HoldingDisk {
+        needs::programs(&["mkfs.ext4", "losetup"]);
+        let mut python = needs::program("python3");
+        python.arg(peers::sources().join("held_write.py")).arg("ext4");
+        python.arg(server.directory().join("disk.image")).arg(server.data_dir());
+        let mut command = server.disk().expect("it has its own").inside(&python);
+        let mut process = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it is installed");
+        let answers = BufReader::new(process.stdout.take().expect("it is piped"));
+        let mut disk = HoldingDisk { process, answers };
+        disk.expect("mounted");
+        disk
+    }
+
+    fn command(&mut self, command: &str, answer: &str) {
+        writeln!(self.process.stdin.as_mut().expect("it is piped"), "{command}").expect("it runs");
+        self.expect(answer);
+    }
+
+    fn expect(&mut self, answer: &str) {
+        let mut line = String::new();
+        self.answers.read_line(&mut line).expect("it is text");
+        assert_eq!(line.trim_end(), answer);
+    }
+}
+
+impl Drop for HoldingDisk {
+    fn drop(&mut self) {
+        // This closes its standard input first.
+        let _ = self.process.wait();
+    }
+}
+
+/// Returns whether one of the server's file threads is in a call, which would keep the process from exiting.
+fn has_busy_file_thread(server: &Server) -> bool {
+    let threads = fs::read_dir(format!("/proc/{}/task", server.process_id().expect("it runs"))).expect("it runs");
+    let mut states = threads
+        .flatten()
+        .filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    states.any(|state| state.contains("(files)") && !state.contains("(files) S"))
+}
+
+/// Makes the disk hold back a write that the server has submitted to io_uring.
+fn hold_a_write(server: &Server, disk: &mut HoldingDisk) {
+    let mut session = Session::open(server.address());
+    session.create("/before", b"", 0).expect("it serves");
+    let mut attempt = 0;
+    // The server uses io_uring only after a fast sync.
+    until("a write goes through io_uring", || {
+        attempt += 1;
+        let marker = format!("<marker-{attempt}>");
+        disk.command(&format!("hold {marker}"), "armed");
+        let request = Writer::new()
+            .string("/before")
+            .buffer(Some(marker.as_bytes()))
+            .int(-1)
+            .done();
+        session.send(opcode::SET_DATA, &request);
+        disk.expect("held");
+        if !has_busy_file_thread(server) {
+            return true;
+        }
+        disk.command("release", "released");
+        session.receive_reply().expect("it serves");
+        session.set("/before", b"", -1).expect("it serves");
+        false
+    });
+}
+
+/// Regression: the directory's lock ended with the process, but its write did not. The restarted server acknowledged a
+/// record in the same block, and the old write then erased it.
+#[test]
+fn a_write_of_the_killed_process_cannot_overwrite_acknowledged_data() {
+    assert_acknowledged_write_survives(|_| {});
+}
+
+/// Version 0.2.0 locks no segments. Moving them to another directory hides the locks of this version.
+#[test]
+fn a_write_without_a_lock_cannot_overwrite_acknowledged_data() {
+    assert_acknowledged_write_survives(|log| {
+        let old = log.with_extension("old");
+        fs::rename(log, &old).expect("it has a log");
+        fs::create_dir(log).expect("the name is free");
+        for entry in fs::read_dir(&old)
+            .expect("it is readable")
+            .map(|entry| entry.expect("listed"))
+        {
+            fs::rename(entry.path(), log.join(entry.file_name())).expect("it is on the same disk");
+        }
+    });
+}
+
+/// Runs the test. `after_kill` gets the log's directory.
+fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
+    needs::namespaces();
+    needs::fuse();
+    let settings = Settings::new().driver(Driver::Uring).disk_mib(1);
+    let settings = settings
+        .property("ringkeeper.layout", "single")
+        .property("ringkeeper.log.segmentSizeKb", 2048);
+    let settings = settings
+        .property("ringkeeper.log.strategy", "direct-dsync")
+        .property("jute.maxbuffer", 4096);
+    let mut server = Server::prepare(&Kind::Ringkeeper(binary()), settings);
+    let mut disk = HoldingDisk::mount(&server);
+    server.restart();
+    hold_a_write(&server, &mut disk);
+    server.kill();
+    after_kill(&server.data_dir_from_here().join("version-2/ringkeeper/log"));
+
+    server.spawn().expect("it ran before");
+    let is_waiting = |server: &Server| server.log().contains(WAITING);
+    // A connection proves nothing: the killed server's ring keeps its listener open for some milliseconds.
+    let is_serving = |server: &Server| server.log().matches(SERVING).count() == 2;
+    until("the server waits or serves", || {
+        is_waiting(&server) || is_serving(&server)
+    });
+    let has_waited = is_waiting(&server);
+    if has_waited {
+        disk.command("release", "released");
+    }
+    server.wait_until_serving().expect("it starts");
+    Session::open(server.address())
+        .create("/acknowledged", b"", 0)
+        .expect("it serves");
+    server.kill();
+    if !has_waited {
+        disk.command("release", "released");
+    }
+
+    server.restart();
+    let found = Session::open(server.address()).exists("/acknowledged", false);
+    assert!(found.is_ok(), "an acknowledged znode is lost\n{}", server.log());
+    assert!(has_waited, "{}", server.log());
+    server.kill();
+}

@@ -1,0 +1,13 @@
+//! Observing and managing a running server: the admin port, four-letter commands, metrics, logs and draining.
+
+mod admin;
+mod admin_page;
+mod doctor;
+mod draining;
+mod four_letter;
+mod log_output;
+mod monitoring;
+mod monitoring_agents;
+mod namespaces;
+mod slow_requests;
+mod status_all;

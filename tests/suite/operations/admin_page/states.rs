@@ -1,0 +1,211 @@
+//! What the admin web page reports about transfers, draining, healing, scrubbing, memory and disk.
+
+use std::fs;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+use support::browser::Browser;
+use support::client::Session;
+use support::http::get;
+use support::server::Settings;
+
+use super::charts::status;
+use super::{SUPER_DIGEST, open, prepare_three, start_one, wait_for_headline};
+use crate::command_line::commands::ringkeeper;
+
+/// Waits until the text of an element matches a regular expression.
+pub(super) fn wait_for_text(browser: &mut Browser, selector: &str, pattern: &str) {
+    browser.wait_for(&format!(
+        "/{pattern}/.test(document.querySelector({selector:?}).innerText)"
+    ));
+}
+
+/// Regressions: a follower that kept its role dated a transfer at the previous election, drew it as an outage and logged
+/// a warning. A drained member counted as serving.
+#[test]
+fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
+    let mut ensemble = prepare_three();
+    for index in 0..3 {
+        ensemble.change_settings(index, |it| it.line("superDigest", SUPER_DIGEST));
+        ensemble.spawn(index);
+    }
+    let leader = ensemble.wait_for_agreement();
+    let here = (leader + 1) % 3;
+    let next = (leader + 2) % 3;
+    let page = ensemble.admin_address(here);
+    let mut browser = open(ensemble.member(here), page, "");
+    wait_for_headline(&mut browser, &["All 3 members are serving."]);
+
+    let before_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
+    let server = ensemble.address(here).to_string();
+    let id = (next + 1).to_string();
+    ringkeeper(
+        &[
+            "transfer-leader",
+            "--to",
+            &id,
+            "--server",
+            &server,
+            "--auth",
+            "digest:super:secret",
+        ],
+        None,
+    )
+    .expect_success("a transfer");
+    wait_for_text(&mut browser, "#remarks", "^Leadership was transferred");
+    let at_ms = status(page)["server"]["terms"].as_array().unwrap().last().unwrap()["at_ms"]
+        .as_u64()
+        .unwrap();
+    assert!(at_ms >= before_ms);
+    let time = browser.value(&format!("new Date({at_ms}).toLocaleTimeString('en-GB')"));
+    wait_for_text(
+        &mut browser,
+        "#remarks",
+        &format!("to server {id} at {}", time.as_str().unwrap()),
+    );
+    browser.wait_for(&format!(
+        "document.querySelector('#requests svg').textContent.includes('transfer to {id}')"
+    ));
+    assert_eq!(
+        browser.value("document.querySelector('#requests .outage').getAttribute('d')"),
+        ""
+    );
+    for index in 0..3 {
+        let all: Vec<Value> = serde_json::from_str(&get(ensemble.admin_address(index), "/page/warnings").1).unwrap();
+        // A busy host causes other warnings.
+        let is_about_it = |text: &str| text.contains("leaving the leader") || text.contains("a member is down");
+        let mut recent = all
+            .iter()
+            .filter(|warning| warning["at_ms"].as_u64() >= Some(before_ms));
+        assert_eq!(
+            recent.find(|warning| warning["text"].as_str().is_some_and(is_about_it)),
+            None
+        );
+    }
+
+    for (drained, text) in [(here, "is draining."), (leader, "are draining.")] {
+        let admin = ensemble.admin_address(drained).to_string();
+        ringkeeper(&["drain", "--force", &admin], None).expect_success("a drain");
+        wait_for_headline(&mut browser, &[&format!("erver {} ", drained + 1), text]);
+        wait_for_text(
+            &mut browser,
+            "#members",
+            &format!(r"{}\tfollower, draining", drained + 1),
+        );
+    }
+    assert_eq!(browser.take_errors(), [""; 0]);
+}
+
+#[test]
+fn a_damaged_member_is_reported_until_it_has_healed() {
+    let mut ensemble = prepare_three();
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    ensemble.wait_for_agreement();
+    ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
+    let log = ensemble
+        .member(0)
+        .data_dir_from_here()
+        .join("version-2/ringkeeper/log/segment.0000000000000001");
+    let mut bytes = fs::read(&log).expect("the member has a log");
+    bytes[4096..8192].fill(0);
+    fs::write(&log, bytes).expect("the file is ours");
+    ensemble.spawn(0);
+    let page = ensemble.admin_address(0);
+    ensemble.wait_for("the admin port", |_| std::net::TcpStream::connect(page).ok());
+    let mut browser = open(ensemble.member(0), page, "");
+    wait_for_headline(&mut browser, &["This server's data is damaged."]);
+    wait_for_text(&mut browser, "#members", r"1\thealing");
+    for index in 1..3 {
+        ensemble.spawn(index);
+    }
+    wait_for_headline(&mut browser, &["All 3 members are serving."]);
+    wait_for_text(&mut browser, "#usage tbody", r"^1\t.*\t1\n2\t.*B of .*\t0\n");
+}
+
+#[test]
+fn memory_disk_and_scrubbing_are_displayed() {
+    let settings = Settings::new()
+        .line("ringkeeper.scrub.rateKb", 32_768)
+        .line("ringkeeper.scrub.pauseMs", 20);
+    let (server, page) = start_one(settings.line("ringkeeper.dataMemoryMb", 1));
+    Session::open(server.address())
+        .create("/large", &vec![0; 900_000], 0)
+        .expect("it fits");
+    let mut browser = open(&server, page, "");
+    wait_for_text(
+        &mut browser,
+        "#usage p",
+        r"uses [1-9].*iB of memory.*dataDir take [1-9].*iB free.*scrubber is (check|wait)",
+    );
+    wait_for_text(&mut browser, "#usage tbody", r"\d KiB of 1.00 MiB\t.*\d\d:\d\d\t0\t0");
+    wait_for_text(&mut browser, "#remarks", "80% of ringkeeper.dataMemoryMb");
+    assert_eq!(browser.take_errors(), [""; 0]);
+}
+
+/// Calls the page's function with states that are slow or brief in a real ensemble. Each had a false headline.
+#[test]
+fn the_headline_claims_only_what_is_known() {
+    let script = [
+        include_str!("../../../../src/admin/page/words.js"),
+        include_str!("../../../../src/admin/page/verdict.js"),
+    ]
+    .concat();
+    let (server, page) = start_one(Settings::new());
+    let mut browser = open(&server, page, "");
+    let mut check = |server: Value, first: Value, end: &str| {
+        let text = browser.value(&format!(
+            "(() => {{ {script}
+                const server = {{ mode: 'leader', leader: 2, has_room: true, leader_serves: true, leaderless_since_ms: null, ...{server} }};
+                const members = [{{ id: 1, ...{first} }}, {{ id: 2, is_here: true, mode: server.mode }}];
+                return headline({{ server, members, silent_since_ms: null }}).text;
+            }})()"
+        ));
+        assert!(text.as_str().unwrap().ends_with(end), "{server} and {first}: {text}");
+    };
+    check(
+        json!({}),
+        json!({ "mode": "read-only" }),
+        "Server 1 is not connected to the leader.",
+    );
+    check(
+        json!({}),
+        json!({ "mode": "", "state": "down" }),
+        "Server 1 is not connected to the leader.",
+    );
+    check(
+        json!({}),
+        json!({ "mode": "follower", "metrics": { "log_has_room": 0 } }),
+        "Server 1 is out of disk space.",
+    );
+    check(
+        json!({}),
+        json!({ "mode": "follower", "write_refusal": "a; b" }),
+        "Server 1 refuses writes: a; b.",
+    );
+    check(json!({}), json!({ "mode": "leader" }), "Server 2 is the leader.");
+    check(
+        json!({ "leader_serves": false }),
+        json!({ "mode": "follower" }),
+        "All 2 members are up.",
+    );
+    check(
+        json!({ "mode": "follower", "leader": null }),
+        json!({ "mode": "follower" }),
+        "is being transferred.",
+    );
+    check(
+        json!({ "mode": "leaderelection" }),
+        json!({ "cannot_be_asked": true }),
+        "no leader. It serves no clients.",
+    );
+    check(
+        json!({ "mode": "read-only" }),
+        json!({ "mode": "leader" }),
+        "only reads. Server 1 reports that it is the leader.",
+    );
+}

@@ -1,0 +1,62 @@
+//! `ringkeeper doctor` writes one file with all diagnostic information and no secrets.
+
+use std::fs;
+
+use support::client::Session;
+use support::server::{Server, Settings, free_address};
+use support::wait::until;
+
+use crate::command_line::commands::ringkeeper;
+use crate::under_test;
+
+fn doctor_report(server: &Server) -> String {
+    let output = server.directory().join("told.txt");
+    ringkeeper(
+        &["doctor", "--output", &output.display().to_string()],
+        Some(&server.config_path()),
+    )
+    .expect_success("doctor");
+    fs::read_to_string(&output).expect("it was written")
+}
+
+#[test]
+fn doctor_reports_on_running_and_stopped_servers() {
+    let settings = Settings::new()
+        .admin_port(free_address())
+        .property("zookeeper.no.such.key", 1);
+    let mut server = Server::start(
+        &under_test(),
+        settings.line("DigestAuthenticationProvider.superDigest", "super:nobodys-business"),
+    );
+    Session::open(server.address())
+        .create("/a", b"of-a-customer", 0)
+        .expect("it serves");
+    server.send_signal("USR1");
+    until("the signal is handled", || server.log().contains("ignoring SIGUSR1"));
+    let text = doctor_report(&server);
+    for part in [
+        "==== host\n",
+        "clientPort=",
+        "DigestAuthenticationProvider.superDigest=<hidden>",
+        "\"znode_count\": 6",
+        "ignoring SIGUSR1",
+        "Mode: standalone",
+        "version-2/ringkeeper/log/segment.",
+        "==== host check (ringkeeper tune)\n",
+    ] {
+        assert!(text.contains(part), "{part} is missing in\n{text}");
+    }
+    assert!(
+        !text.contains("nobodys-business") && !text.contains("of-a-customer"),
+        "{text}"
+    );
+
+    server.kill();
+    let text = doctor_report(&server);
+    assert!(
+        text.contains("request failed: ") && text.contains("clientPort="),
+        "{text}"
+    );
+    fs::write(server.config_path(), "clientPort=many\n").expect("ours");
+    assert!(doctor_report(&server).contains("==== configuration errors\n"));
+}

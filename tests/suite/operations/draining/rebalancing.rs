@@ -1,0 +1,205 @@
+//! `ringkeeper rebalance` and `ringkeeper.rebalanceRate`.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use support::client::Session;
+use support::command::Finished;
+use support::ensemble::{Ensemble, Settings};
+use support::random::Random;
+use support::server::Kind;
+use support::wait::until;
+
+use super::{assert_fails, busy_session, count_open, ensemble_of, gauge, is_open, proxy_connection, three};
+use crate::command_line::commands::ringkeeper;
+use crate::under_test;
+
+/// Sessions whose clients reconnect to a random member, which may be the one that they came from.
+struct Clients {
+    /// Each session, with the index of its member.
+    sessions: Vec<(Session, usize)>,
+    random: Random,
+}
+
+impl Clients {
+    fn open(ensemble: &Ensemble, members: impl Iterator<Item = usize>) -> Clients {
+        Clients {
+            sessions: members.map(|member| (ensemble.session(member), member)).collect(),
+            random: Random::new(1),
+        }
+    }
+
+    /// Pings every session, and resumes those that were disconnected. None may have expired.
+    fn reconnect(&mut self, ensemble: &Ensemble) {
+        for (session, member) in &mut self.sessions {
+            while !is_open(session.connection()) {
+                until("a member resumes the session", || {
+                    *member = self.random.below(3);
+                    let Ok(resumed) = session.reattach(ensemble.address(*member)) else {
+                        return false;
+                    };
+                    assert_eq!(resumed.id(), session.id(), "the session has expired");
+                    *session = resumed;
+                    true
+                });
+            }
+        }
+    }
+
+    fn reconnect_during(&mut self, ensemble: &Ensemble, command: impl FnOnce() -> Finished + Send) -> Finished {
+        thread::scope(|scope| {
+            let command = scope.spawn(command);
+            until("the command ends", || {
+                let has_ended = command.is_finished();
+                self.reconnect(ensemble);
+                has_ended
+            });
+            command.join().expect("the command runs")
+        })
+    }
+
+    /// Returns the number of sessions on each member, smallest first.
+    fn shares(&self) -> [usize; 3] {
+        let mut shares = [0, 1, 2].map(|index| self.sessions.iter().filter(|(_, member)| *member == index).count());
+        shares.sort_unstable();
+        shares
+    }
+}
+
+fn admin_addresses(ensemble: &Ensemble) -> String {
+    [0, 1, 2]
+        .map(|index| ensemble.admin_address(index).to_string())
+        .join(",")
+}
+
+fn rebalance(servers: &str, options: &[&str]) -> Finished {
+    ringkeeper(&[&["rebalance", "--server", servers], options].concat(), None)
+}
+
+#[test]
+fn sessions_that_a_restart_left_uneven_end_within_ten_percent() {
+    let mut ensemble = three(Settings::new());
+    let servers = admin_addresses(&ensemble);
+    let restarted = (ensemble.wait_for_agreement() + 1) % 3;
+    let mut clients = Clients::open(&ensemble, (0..3).cycle().take(300));
+    ensemble.terminate(restarted);
+    clients.reconnect(&ensemble);
+    ensemble.restart(restarted);
+
+    until("a dry run prints its plan", || {
+        rebalance(&servers, &["--dry-run"])
+            .stdout
+            .contains("more than the mean")
+    });
+    clients.reconnect(&ensemble);
+    assert_eq!(clients.shares()[0], 0);
+    assert_fails(&rebalance(&servers, &["--rate", "3", "--timeout", "0"]), "error");
+    assert!((0..3).all(|index| gauge(ensemble.address(index), "connections_shed") <= 3));
+
+    clients
+        .reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]))
+        .expect_success("rebalance");
+    let [fewest, _, most] = clients.shares();
+    // The members' queries to each other add up to two connections to their counts.
+    assert!(most - fewest <= fewest / 10 + 2, "{:?}", clients.shares());
+}
+
+/// Regression: the members tried to fill the observer with 400 disconnects, and the command failed.
+#[test]
+fn an_observer_that_no_client_lists_is_left_out() {
+    let ensemble = ensemble_of(&[(); 4].map(|()| under_test()), Settings::new().observers(1));
+    let servers = format!("{},{}", admin_addresses(&ensemble), ensemble.admin_address(3));
+    let mut clients = Clients::open(&ensemble, (0..3).cycle().take(300));
+    let finished = clients.reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]));
+    assert!(
+        finished.status.success() && finished.stderr.contains("member 4 is left out"),
+        "{finished:?}"
+    );
+    let shed = [0, 1, 2].map(|index| gauge(ensemble.address(index), "connections_shed"));
+    // The trials take 48. Evening out the voters adds some, as does each query that counts as the observer's client.
+    assert!(shed[0] + shed[1] + shed[2] <= 200, "{shed:?}");
+}
+
+#[test]
+fn the_setting_rebalances_without_an_admin_port() {
+    let mut ensemble = three(Settings::new().line("ringkeeper.rebalanceRate", 100));
+    ensemble.terminate(0);
+    ensemble.change_settings(0, |own| own.line("admin.enableServer", false));
+    ensemble.restart(0);
+    let mut clients = Clients::open(&ensemble, [0; 24].into_iter());
+    until("the first member has shed", || {
+        clients.reconnect(&ensemble);
+        clients.shares()[2] <= 14
+    });
+}
+
+#[test]
+fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
+    let local = Settings::new()
+        .line("localSessionsEnabled", true)
+        .line("localSessionsUpgradingEnabled", true);
+    let ensemble = three(local);
+    let servers = admin_addresses(&ensemble);
+    let address = ensemble.address(0);
+    // An ephemeral makes a session global.
+    let global = |keeps_ephemeral: bool| {
+        let mut session = ensemble.session(0);
+        let path = session.create("/ephemeral", b"", 3).unwrap();
+        if !keeps_ephemeral {
+            session.delete(&path, -1).unwrap();
+        }
+        session
+    };
+    let mut clickhouse = global(false);
+    clickhouse.get("/chroot/keeper/feature_flags", false).unwrap_err();
+    let mut spared = vec![clickhouse, global(true)];
+    spared.extend((0..8).map(|_| ensemble.session(0)));
+    let mut proxied = proxy_connection(address, false);
+    let mut movable = global(false);
+
+    let began = Instant::now();
+    thread::scope(|scope| {
+        let command = scope.spawn(|| rebalance(&servers, &[]));
+        assert!(movable.connection().closes());
+        let first = movable.reattach(address);
+        assert!(
+            first.is_err() || began.elapsed() >= Duration::from_secs(3),
+            "a prompt first return is refused"
+        );
+        movable = first.or_else(|_| movable.reattach(address)).unwrap();
+        assert_fails(&command.join().unwrap(), "its clients are spared");
+    });
+    assert!(is_open(movable.connection()) && is_open(&mut proxied));
+    assert_eq!((count_open(&mut spared), gauge(address, "connections_shed")), (10, 1));
+}
+
+#[test]
+fn busy_and_proxied_connections_are_spared_and_a_hanging_member_stops_all_moves() {
+    let mut ensemble = three(Settings::new());
+    let leader = ensemble.wait_for_agreement();
+    let crowded = (leader + 1) % 3;
+    let hanging = (leader + 2) % 3;
+    let address = ensemble.address(crowded);
+    let admin = ensemble.admin_address(crowded).to_string();
+    let _busy: Vec<Session> = (0..6).map(|_| busy_session(address)).collect();
+    let _proxied: Vec<_> = (0..6).map(|_| proxy_connection(address, false)).collect();
+    assert_fails(&rebalance(&admin, &["--timeout", "0"]), "error");
+
+    let _movable = ensemble.session(crowded);
+    ensemble.stop(hanging);
+    assert_fails(&rebalance(&admin, &["--timeout", "0"]), "does not respond");
+    assert_eq!(gauge(address, "connections_shed"), 0);
+}
+
+#[test]
+fn a_zookeeper_member_takes_clients_and_is_not_asked_to_shed() {
+    let ensemble = ensemble_of(&[Kind::ZooKeeper395, under_test(), under_test()], Settings::new());
+    let servers = admin_addresses(&ensemble);
+    let mut clients = Clients::open(&ensemble, (1..3).cycle().take(60));
+    let finished = clients.reconnect_during(&ensemble, || rebalance(&servers, &[]));
+    assert!(
+        finished.stderr.contains("That server closes no connections"),
+        "{finished:?}"
+    );
+    assert!(clients.shares()[0] >= 10, "{:?}: {finished:?}", clients.shares());
+}

@@ -1,0 +1,270 @@
+//! Monitoring agents written for ZooKeeper find the fields that they read, in the format that they expect.
+//!
+//! `testdata/monitoring/reads.toml` lists the tools, their sources and their fields. The test starts an ensemble and a
+//! standalone server, sends each tool's requests to each role, and collects the fields that are missing or have the
+//! wrong format.
+//!
+//! The metrics listed under `lacks` must really be missing, so remove a metric from that list when you add it. The
+//! tools themselves are not run. The `monitoring` tests compare values with ZooKeeper's.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+
+use regex::Regex;
+use serde::Deserialize;
+use serde_json::Value;
+use support::client::Session;
+use support::ensemble::{Ensemble, Mode, Settings};
+use support::four_letter::ask;
+use support::server::{self, Server, free_address};
+
+use crate::under_test;
+
+/// The prefixes that `mntr` puts before a summary's name.
+const STATISTICS: [&str; 9] = ["avg_", "min_", "max_", "cnt_", "sum_", "p50_", "p95_", "p99_", "p999_"];
+
+static READS: LazyLock<Reads> = LazyLock::new(|| {
+    toml::from_str(include_str!("../../testdata/monitoring/reads.toml")).expect("reads.toml is valid")
+});
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reads {
+    reader: Vec<Reader>,
+    lacks: BTreeMap<String, String>,
+}
+
+/// One tool's request, and the fields that it reads from the response. Each list of names is one space-separated
+/// string.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reader {
+    tool: String,
+    source: String,
+    asks: String,
+    #[serde(default)]
+    number: String,
+    #[serde(default)]
+    whole: String,
+    #[serde(default)]
+    text: String,
+    #[serde(default)]
+    leader: String,
+    each_line: Option<String>,
+    form: Option<String>,
+    first_bytes: Option<usize>,
+    #[serde(default)]
+    by_prefix: bool,
+}
+
+/// Returns whether `names` contains this metric, or the summary that it belongs to in `mntr`.
+fn is_among(name: &str, names: &str) -> bool {
+    let summary = STATISTICS.iter().find_map(|statistic| name.strip_prefix(statistic));
+    names
+        .split_whitespace()
+        .any(|other| other == name || Some(other) == summary)
+}
+
+fn is_lacking(name: &str) -> bool {
+    READS.lacks.values().any(|names| is_among(name, names))
+}
+
+/// Returns whether any tool reads this `mntr` metric, unless it is listed as lacking.
+pub fn is_read(name: &str) -> bool {
+    let reads = |reader: &Reader| {
+        [&reader.number, &reader.whole, &reader.leader]
+            .iter()
+            .any(|names| is_among(name, names))
+    };
+    !is_lacking(name) && READS.reader.iter().any(reads)
+}
+
+/// A server's role and addresses.
+struct MonitoredServer {
+    role: &'static str,
+    clients: SocketAddr,
+    admin: SocketAddr,
+}
+
+impl MonitoredServer {
+    fn answer(&self, question: &str) -> String {
+        if question.starts_with('/') {
+            let (status, body) = support::http::get(self.admin, question);
+            assert_eq!(status, 200, "{question}: {body}");
+            return body;
+        }
+        ask(self.clients, question).unwrap_or_else(|error| panic!("{question} at a {}: {error}", self.role))
+    }
+}
+
+type Fields = BTreeMap<String, String>;
+
+fn fields(question: &str, answer: &str) -> Fields {
+    let mut found = Fields::new();
+    match question {
+        "mntr" => {
+            let fields = answer
+                .lines()
+                .filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
+            found.extend(fields.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        }
+        "/metrics" => samples(answer, &mut found),
+        _ if question.starts_with('/') => {
+            flatten(
+                "",
+                &serde_json::from_str(answer).expect("it answers in JSON"),
+                &mut found,
+            );
+        }
+        _ => {}
+    }
+    found
+}
+
+/// Collects the Prometheus samples. A summary counts as present only if its quantiles, sum and count all are.
+fn samples(answer: &str, found: &mut Fields) {
+    for (sample, value) in answer
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.rsplit_once(' '))
+    {
+        let name = sample.split('{').next().unwrap_or(sample);
+        found.insert(name.to_owned(), value.to_owned());
+    }
+    for name in answer
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" summary"))
+    {
+        if !["sum", "count"]
+            .iter()
+            .all(|part| found.contains_key(&format!("{name}_{part}")))
+        {
+            found.remove(name);
+        }
+    }
+}
+
+/// Collects the JSON leaves under dotted names. Only the first element of a list is used.
+fn flatten(name: &str, value: &Value, found: &mut Fields) {
+    match value {
+        Value::Object(object) => {
+            for (key, value) in object {
+                let name = if name.is_empty() {
+                    key.clone()
+                } else {
+                    format!("{name}.{key}")
+                };
+                flatten(&name, value, found);
+            }
+        }
+        Value::Array(list) => {
+            for value in list.iter().take(1) {
+                flatten(name, value, found);
+            }
+        }
+        value => {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            found.insert(name.to_owned(), text);
+        }
+    }
+}
+
+fn pattern(text: &str) -> Regex {
+    Regex::new(text).unwrap_or_else(|error| panic!("reads.toml: {error}"))
+}
+
+impl Reader {
+    /// Returns the problems that this tool would have with the server's response.
+    fn problems(&self, asked: &MonitoredServer) -> Vec<String> {
+        let answer = asked.answer(&self.asks);
+        let mut complaints = Vec::new();
+        if self.form.as_ref().is_some_and(|form| !pattern(form).is_match(&answer)) {
+            complaints.push(format!("unexpected response format: {answer}"));
+        }
+        if let Some(each_line) = self.each_line.as_deref().map(pattern) {
+            let others = answer.lines().filter(|line| !each_line.is_match(line));
+            complaints.extend(others.map(|line| format!("unexpected line format: {line}")));
+        }
+        // The last line that the tool reads may be truncated.
+        let read = self.first_bytes.and_then(|len| answer.get(..len)?.rsplit_once('\n'));
+        let fields = fields(&self.asks, read.map_or(&*answer, |(lines, _)| lines));
+        self.check_fields(&fields, asked.role == "leader", &mut complaints);
+        let of_whom = format!("{} ({}), {} at a {}", self.tool, self.source, self.asks, asked.role);
+        complaints
+            .iter()
+            .map(|complaint| format!("{of_whom}: {complaint}"))
+            .collect()
+    }
+
+    fn check_fields(&self, fields: &Fields, is_leader: bool, complaints: &mut Vec<String>) {
+        let mut check = |names: &str, is_right: fn(&str) -> bool| {
+            for name in names.split_whitespace() {
+                match fields.get(name) {
+                    Some(value) if !is_right(value) => complaints.push(format!("{name} is {value:?}")),
+                    None if !is_lacking(name) => complaints.push(format!("{name} is missing")),
+                    _ => {}
+                }
+                let mut longer = fields.keys().filter(|other| *other != name && other.starts_with(name));
+                if let Some(other) = longer.next().filter(|_| self.by_prefix) {
+                    complaints.push(format!("{other} would be mistaken for {name}"));
+                }
+            }
+        };
+        check(&self.number, |value| value.parse::<f64>().is_ok());
+        check(&self.whole, |value| value.parse::<i64>().is_ok());
+        check(&self.text, |value| !value.is_empty());
+        if is_leader {
+            // Prometheus has no integer type.
+            check(&self.leader, |value| {
+                value.trim_end_matches(".0").parse::<i64>().is_ok()
+            });
+        }
+    }
+}
+
+#[test]
+fn monitoring_made_for_zookeeper_finds_what_it_reads() {
+    let kind = under_test();
+    let operators = free_address();
+    let alone = Server::start(&kind, server::Settings::new().admin_port(operators));
+    let ensemble = Ensemble::start(
+        &[kind.clone(), kind.clone(), kind],
+        Settings::new().observers(1).admin_port(),
+    );
+    let mut servers = vec![MonitoredServer {
+        role: "standalone",
+        clients: alone.address(),
+        admin: operators,
+    }];
+    for (mode, role) in [
+        (Mode::Leader, "leader"),
+        (Mode::Follower, "follower"),
+        (Mode::Observer, "observer"),
+    ] {
+        let member = |ensemble: &Ensemble| (0..ensemble.size()).find(|index| ensemble.mode(*index) == Some(mode));
+        let index = ensemble.wait_for(role, member);
+        servers.push(MonitoredServer {
+            role,
+            clients: ensemble.address(index),
+            admin: ensemble.admin_address(index),
+        });
+    }
+    // Some tools read the servers' per-client statistics.
+    let mut sessions: Vec<Session> = servers.iter().map(|asked| Session::open(asked.clients)).collect();
+    // The metrics of a namespace exist only after a read or a write in it.
+    for (index, session) in sessions.iter_mut().enumerate() {
+        let path = session.create(&format!("/app{index}"), b"", 0).expect("it is new");
+        session.exists(&path, false).expect("it was just created");
+    }
+    let complaints_at = |asked| READS.reader.iter().flat_map(move |reader| reader.problems(asked));
+    let complaints: Vec<String> = servers.iter().flat_map(complaints_at).collect();
+    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+
+    let mut metrics = fields("/metrics", &servers[1].answer("/metrics"));
+    metrics.retain(|name, _| is_lacking(name));
+    assert!(
+        metrics.is_empty(),
+        "no longer lacking, so take them out of reads.toml: {metrics:?}"
+    );
+}

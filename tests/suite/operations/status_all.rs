@@ -1,0 +1,136 @@
+//! `status --all` with member lines that have no client ports, without a leader, and after a member was removed.
+
+use std::net::SocketAddr;
+
+use serde_json::Value;
+use support::command::Finished;
+use support::ensemble::{Ensemble, Settings};
+use support::four_letter::ask;
+
+use crate::command_line::commands::ringkeeper;
+use crate::under_test;
+
+const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+const SUPER_AUTH: &str = "digest:super:secret";
+
+fn settings() -> Settings {
+    Settings::new()
+        .line("4lw.commands.whitelist", "srvr")
+        .line("ringkeeper.suspectAfterMs", 8000)
+        .line("syncLimit", 20)
+}
+
+/// Runs `status --json`, and also returns the address and mode of each row.
+fn status(servers: &[SocketAddr], more: &[&str]) -> (Finished, Vec<(SocketAddr, Value)>) {
+    let servers = servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let finished = ringkeeper(&[&["status", "--json", "--server", &servers], more].concat(), None);
+    let row = |line: &str| {
+        let row: Value = serde_json::from_str(line).expect("each line is JSON");
+        (
+            row["server"]
+                .as_str()
+                .and_then(|server| server.parse().ok())
+                .expect("it has an address"),
+            row["mode"].clone(),
+        )
+    };
+    let rows = finished.stdout.lines().map(row).collect();
+    (finished, rows)
+}
+
+fn addresses(rows: &[(SocketAddr, Value)]) -> Vec<SocketAddr> {
+    rows.iter().map(|(address, _)| *address).collect()
+}
+
+/// As in docs/operating/ensembles.md, the members have different hosts and the same `clientPort`.
+#[test]
+fn one_member_is_enough_to_find_all_even_without_a_leader() {
+    let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());
+    let port = ensemble.address(0).port();
+    let all: Vec<SocketAddr> = (1..=3)
+        .map(|host| SocketAddr::from(([127, 0, 0, host], port)))
+        .collect();
+    let line = |index: usize| {
+        let quorum = ensemble.quorum_address(index).port();
+        let election = ensemble.election_address(index).port();
+        format!("{}:{quorum}:{election}", all[index].ip())
+    };
+    let lines = [0, 1, 2].map(line);
+    for (index, address) in all.iter().enumerate() {
+        ensemble.change_settings(index, |own| {
+            let own = own.line("clientPort", port).line("clientPortAddress", address.ip());
+            lines
+                .iter()
+                .zip(1..)
+                .fold(own, |own, (line, id)| own.line(&format!("server.{id}"), line))
+        });
+    }
+    let check_without_leader = |ensemble: &Ensemble| {
+        ensemble.wait_for("idle member", |_| {
+            ask(all[0], "srvr").ok().filter(|text| text.contains("not currently"))
+        });
+        let (finished, rows) = status(&all[..1], &["--all"]);
+        assert_eq!(
+            (finished.status.code(), addresses(&rows)),
+            (Some(1), all.clone()),
+            "{finished:?}"
+        );
+    };
+    ensemble.spawn(0);
+    check_without_leader(&ensemble);
+    for index in 1..3 {
+        ensemble.spawn(index);
+    }
+    let rows = ensemble.wait_for("success", |_| {
+        let (finished, rows) = status(&all[1..2], &["--all"]);
+        finished.status.success().then_some(rows)
+    });
+    assert_eq!(addresses(&rows), all);
+    for index in 1..3 {
+        ensemble.kill(index);
+    }
+    check_without_leader(&ensemble);
+}
+
+#[test]
+fn a_removed_member_is_not_a_follower_and_a_protected_list_needs_credentials() {
+    let settings = settings()
+        .line("reconfigEnabled", true)
+        .line("superDigest", SUPER_DIGEST);
+    let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
+    let all = ensemble.addresses();
+    // The members differ only in their client ports, so all have to be named.
+    assert_eq!(addresses(&status(&all, &["--all"]).1), all);
+
+    let removed = (ensemble.wait_for_leader() + 1) % 3;
+    let server = all[removed].to_string();
+    let id = (removed + 1).to_string();
+    let as_super = |words: &[&str]| {
+        ringkeeper(
+            &[&words[..1], &["--server", &server, "--auth", SUPER_AUTH], &words[1..]].concat(),
+            None,
+        )
+    };
+    as_super(&["reconfig", "--remove", &id]).expect_success("reconfig");
+    ensemble.wait_for("non-member", |_| {
+        (status(&[all[removed]], &[]).1[0].1 == "non-member").then_some(())
+    });
+    let (finished, rows) = status(&all, &["--all"]);
+    assert_eq!(
+        addresses(&rows),
+        all.iter()
+            .copied()
+            .filter(|address| *address != all[removed])
+            .collect::<Vec<_>>()
+    );
+    assert!(
+        finished.stderr.contains(&format!("{server} is not a member")),
+        "{finished:?}"
+    );
+
+    assert!(ask(all[removed], "srvr members").expect("it runs").contains("server."));
+    as_super(&["cli", "setAcl", "/zookeeper/config", "auth::r"]).expect_success("setAcl");
+    assert!(!ask(all[removed], "srvr members").expect("it runs").contains("server."));
+    let (finished, _) = status(&[all[removed]], &["--all"]);
+    assert!(finished.stderr.contains("permission denied"), "{finished:?}");
+}

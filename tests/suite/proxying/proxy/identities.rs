@@ -1,0 +1,256 @@
+//! Which `ip` and `x509` identities a client has behind the proxy, with and without TLS on each side.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::process::Command;
+use std::sync::Arc;
+
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use rustls::{ClientConnection, StreamOwned};
+use support::certificates::{Authority, LOOPBACK, PASSWORD};
+use support::client::{FRAME_LIMIT, Handshake, Reply};
+use support::proxy::Proxy;
+use support::server::{Kind, Server, Settings, free_address};
+use support::wire::{Reader, Writer, code, frame, opcode};
+
+use super::BINARY;
+use crate::security::tls;
+use crate::start;
+
+/// A client address that differs from the proxy's.
+pub const OTHER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+const IP: &str = "ip:127.0.0.2";
+const ALICE: &str = "x509:CN=alice,O=Example";
+
+pub fn connect_from(source: Ipv4Addr, address: SocketAddr) -> TcpStream {
+    let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
+    let stream = TcpStream::from(socket.expect("a socket can be made"));
+    rustix::net::bind(&stream, &SocketAddr::from((source, 0))).expect("it is a local address");
+    rustix::net::connect(&stream, &address).expect("it listens");
+    stream
+        .set_read_timeout(Some(FRAME_LIMIT))
+        .expect("the timeout is not zero");
+    stream
+}
+
+/// Connects with the key in the file `key`, if one is given, and trusts `authority`.
+fn connect_tls(address: SocketAddr, authority: &Authority, key: Option<&str>) -> impl Read + Write + use<> {
+    let key = key.map(|key| authority.path(key));
+    let config = ::tls::files::client(&authority.path("ca.pem"), key.as_deref(), None).expect("the files were made");
+    let session = ClientConnection::new(Arc::new(config), address.ip().into()).expect("the settings fit");
+    StreamOwned::new(session, connect_from(OTHER_ADDRESS, address))
+}
+
+/// A session on any stream.
+pub struct Client<S>(S);
+
+impl<S: Read + Write> Client<S> {
+    /// Returns `None` if the connection is closed instead.
+    pub fn open(stream: S) -> Option<Self> {
+        let mut client = Client(stream);
+        client.exchange(&Handshake::default().encode()).map(|_| client)
+    }
+
+    fn exchange(&mut self, message: &[u8]) -> Option<Vec<u8>> {
+        let mut len = [0; 4];
+        self.0
+            .write_all(&frame(message))
+            .and_then(|()| self.0.read_exact(&mut len))
+            .ok()?;
+        let mut reply = vec![0; u32::from_be_bytes(len) as usize];
+        self.0.read_exact(&mut reply).ok().map(|()| reply)
+    }
+
+    fn call(&mut self, op: i32, body: Writer) -> Reply {
+        let reply = self.exchange(&Writer::new().int(1).int(op).raw(&body.done()).done());
+        Reply::decode(&reply.expect("a reply")).expect("a reply header")
+    }
+
+    fn identities(&mut self) -> String {
+        let body = self.call(opcode::WHO_AM_I, Writer::new()).body;
+        let found = Reader::new(&body).vector(|reader| Some(format!("{}:{}", reader.string()?, reader.string()?)));
+        let mut all = found.flatten().expect("a list of identities");
+        all.sort();
+        all.join(" ")
+    }
+
+    /// Returns whether the client may read a znode that only `identity` may read.
+    fn has_rights_of(&mut self, identity: &str) -> bool {
+        let (scheme, id) = identity.split_once(':').expect("scheme:id");
+        let create = Writer::new()
+            .string("/n")
+            .buffer(None)
+            .int(1)
+            .int(31)
+            .string(scheme)
+            .string(id)
+            .int(2);
+        let path = Reader::new(&self.call(opcode::CREATE, create).body)
+            .string()
+            .expect("it was created");
+        self.call(opcode::GET_DATA, Writer::new().string(&path).byte(0)).err == code::OK
+    }
+}
+
+fn identities(stream: impl Read + Write) -> Option<String> {
+    Client::open(stream).map(|mut client| client.identities())
+}
+
+/// Starts a proxy in the authority's directory, so that `arguments` can name its files.
+fn proxy_in(authority: &Authority, member: impl ToString, arguments: &str) -> Proxy {
+    let mut command = Command::new(BINARY);
+    command.current_dir(authority.path(""));
+    let member = member.to_string();
+    Proxy::spawn(
+        command,
+        &["--server", &member]
+            .into_iter()
+            .chain(arguments.split(' '))
+            .collect::<Vec<_>>(),
+    )
+}
+
+#[test]
+fn a_client_has_the_rights_of_its_own_address_or_none() {
+    let server = start(Settings::new().proxy_protocol_port());
+    let modes = [
+        ("auto", server.address(), IP),
+        ("always", server.proxy_protocol_address(), IP),
+        ("never", server.address(), ""),
+    ];
+    for (mode, member, expected) in modes {
+        let proxy = Proxy::start(BINARY, &[member], &["--proxy-protocol", mode]);
+        let mut client = Client::open(connect_from(OTHER_ADDRESS, proxy.address())).expect("a session");
+        assert_eq!(client.identities(), expected, "{mode}");
+        assert_eq!(
+            [client.has_rights_of(IP), client.has_rights_of("ip:127.0.0.1")],
+            [mode != "never", false],
+            "{mode}"
+        );
+        assert_eq!(
+            support::four_letter::ask(proxy.address(), "ruok").expect("an answer"),
+            "imok"
+        );
+    }
+}
+
+/// The proxy presents bob's certificate to the member.
+#[test]
+fn a_client_has_the_rights_of_its_own_certificate_and_never_the_proxys() {
+    let authority = tls::authority();
+    let front = free_address();
+    let (settings, secure) = tls::settings(&authority);
+    let _server = start(settings.proxy_protocol_port());
+    let both_ways =
+        format!("--tls ca.pem --tls-key bob.pem --secure-listen {front} --secure-key server.pem --secure-trust ca.pem");
+
+    let proxy = proxy_in(
+        &authority,
+        secure,
+        &format!("{both_ways} --optional-client-certificate"),
+    );
+    proxy.wait_until_ready();
+    let mut alice = Client::open(connect_tls(front, &authority, Some("alice.pem"))).expect("a session");
+    assert_eq!(alice.identities(), format!("{IP} {ALICE}"));
+    assert_eq!(
+        [ALICE, "x509:CN=bob,O=Example"].map(|identity| alice.has_rights_of(identity)),
+        [true, false]
+    );
+    assert_eq!(identities(connect_tls(front, &authority, None)).as_deref(), Some(IP));
+    assert_eq!(
+        identities(connect_from(OTHER_ADDRESS, proxy.address())).as_deref(),
+        Some(IP)
+    );
+
+    let proxy = proxy_in(
+        &authority,
+        secure,
+        "--tls ca.pem --tls-key bob.pem --proxy-protocol never",
+    );
+    assert_eq!(
+        identities(connect_from(OTHER_ADDRESS, proxy.address())).as_deref(),
+        Some("")
+    );
+}
+
+#[test]
+fn zookeeper_is_used_with_the_proxys_certificate_only_if_that_is_allowed() {
+    let authority = tls::authority();
+    let (settings, secure) = tls::settings(&authority);
+    let _server = Server::start(&Kind::ZooKeeper395, settings);
+    let sharing = proxy_in(&authority, secure, "--tls ca.pem --tls-key alice.pem --share-identity");
+    sharing.wait_until_ready();
+    assert!(
+        identities(connect_from(OTHER_ADDRESS, sharing.address()))
+            .expect("a session")
+            .contains(ALICE)
+    );
+
+    let strict = proxy_in(&authority, secure, "--tls ca.pem --tls-key alice.pem");
+    assert_eq!(identities(connect_from(OTHER_ADDRESS, strict.address())), None);
+    strict.wait_for_log("would give clients the proxy's certificate");
+    assert_eq!(strict.get("/ready").0, 503);
+}
+
+#[test]
+fn clients_need_a_trusted_certificate_and_a_reload_replaces_the_proxys() {
+    let authority = tls::authority();
+    let other = Authority::new();
+    let front = free_address();
+    other.issue("server", "/CN=localhost", LOOPBACK);
+    authority.openssl("req -x509 -newkey ed25519 -nodes -keyout stranger.key -out stranger.crt -subj /CN=stranger");
+    authority.store("stranger");
+    fs::write(authority.path("password"), format!("{PASSWORD}\n")).expect("the directory is writable");
+    let server = start(Settings::new());
+    let arguments = format!(
+        "--secure-listen {front} --secure-key server.p12 --secure-trust trust.jks --secure-password-file password"
+    );
+    let proxy = proxy_in(&authority, server.address(), &arguments);
+    assert!(Client::open(connect_tls(front, &authority, None)).is_none());
+    assert!(Client::open(connect_tls(front, &authority, Some("stranger.pem"))).is_none());
+    assert!(Client::open(connect_from(OTHER_ADDRESS, front)).is_none());
+    for why in [
+        "it sent no certificate",
+        "no authority in --secure-trust",
+        "it sent plaintext",
+    ] {
+        proxy.wait_for_log(why);
+    }
+    let mut early = Client::open(connect_tls(front, &authority, Some("alice.pem"))).expect("a session");
+
+    fs::copy(other.path("server.p12"), authority.path("server.p12")).expect("the file exists");
+    fs::copy(authority.path("alice.pem"), other.path("alice.pem")).expect("the file exists");
+    proxy.send_signal("HUP");
+    proxy.wait_for("the reload", |proxy| proxy.sum("reloads_total", "ok") == 1);
+    assert!(Client::open(connect_tls(front, &other, Some("alice.pem"))).is_some());
+    assert_eq!(early.identities(), "");
+    assert!(!proxy.log().contains(PASSWORD));
+}
+
+#[test]
+fn a_member_is_used_only_if_its_certificate_is_trusted_and_names_it() {
+    let authority = tls::authority();
+    authority.issue("server", "/CN=other", "subjectAltName=DNS:localhost");
+    let (settings, secure) = tls::settings(&authority);
+    let _server = start(settings);
+    let by_name = format!("localhost:{}", secure.port());
+    proxy_in(&authority, &by_name, "--tls ca.pem --tls-key bob.pem").wait_until_ready();
+    for (member, arguments, reason) in [
+        (
+            secure.to_string(),
+            "--tls ca.pem --tls-key bob.pem",
+            "its certificate names another host",
+        ),
+        (
+            by_name.clone(),
+            "--tls alice.crt --tls-key bob.pem",
+            "has signed its certificate",
+        ),
+        (by_name, "--tls ca.pem", "give one with --tls-key"),
+    ] {
+        let proxy = proxy_in(&authority, member, arguments);
+        proxy.wait_for_log(reason);
+        assert_eq!(identities(connect_from(OTHER_ADDRESS, proxy.address())), None);
+    }
+}

@@ -1,0 +1,280 @@
+//! Clients behind `ringkeeper proxy` stay connected while members fail, and their sessions end only when they should.
+//!
+//! The real client libraries run the programs of `kept_clients`, which check their own histories. The submodules cover
+//! ZooKeeper members, members of another ensemble, and thousands of sessions.
+
+mod cluster;
+mod foreign;
+mod java;
+mod spreading;
+
+use std::time::Duration;
+
+use support::client::{FRAME_LIMIT, Handshake, Received, Session};
+use support::ensemble::Settings;
+use support::proxy::Proxy;
+use support::wait::until;
+use support::wire::{Writer, opcode};
+
+use self::cluster::Cluster;
+use crate::clients::kept_clients::libraries::{Libraries, Programs};
+use crate::command_line::commands::{binary, ringkeeper};
+use crate::under_test;
+
+/// The number of programs that `Libraries` runs, each with one session.
+const LIBRARIES: u64 = 3;
+const EPHEMERAL: i32 = 1;
+const SEQUENTIAL: i32 = 2;
+const SESSION_MOVED: i32 = -118;
+const PING_XID: i32 = -2;
+const AUTH_XID: i32 = -4;
+const ALL_PERMISSIONS: i32 = 31;
+const PERSISTENT_RECURSIVE: i32 = 1;
+
+/// Starts three members and a proxy. The members replace a frozen leader, but not one that a busy host delays.
+fn start(settings: Settings) -> Cluster {
+    Cluster::start(
+        &vec![under_test(); 3],
+        settings.property("ringkeeper.suspectAfterMs", 3_000),
+    )
+}
+
+/// Takes each member out of service and brings it back, in turn. The clients must make progress after both steps.
+fn interrupt_each_member(
+    cluster: &mut Cluster,
+    clients: &mut Libraries,
+    interrupt: impl Fn(&mut Cluster, usize),
+    restore: impl Fn(&mut Cluster, usize),
+) {
+    let moves_before = cluster.moves();
+    for member in 0..cluster.ensemble.size() {
+        interrupt(cluster, member);
+        let marker = clients.write_marker(&cluster.ensemble, cluster.ensemble.wait_for_leader());
+        clients.expect_progress(&cluster.ensemble, &marker);
+        restore(cluster, member);
+        cluster.wait_until_all_are_in_step();
+        clients.expect_progress(&cluster.ensemble, &marker);
+    }
+    until("every session has moved", || {
+        cluster.moves() >= moves_before + LIBRARIES
+    });
+}
+
+fn authenticate(session: &mut Session) {
+    let auth = Writer::new()
+        .int(AUTH_XID)
+        .int(opcode::AUTH)
+        .int(0)
+        .string("digest")
+        .string("amy:secret");
+    session.connection().send_frame(&auth.done());
+    assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
+}
+
+/// Creates a znode that only the session's identities may read.
+fn create_private(session: &mut Session, path: &str) {
+    let own_acl = Writer::new()
+        .int(1)
+        .int(ALL_PERMISSIONS)
+        .string("auth")
+        .string("")
+        .done();
+    session
+        .call(
+            opcode::CREATE,
+            &Writer::new().string(path).string("").raw(&own_acl).int(0).done(),
+        )
+        .expect("it serves");
+}
+
+fn send_ping(session: &mut Session) {
+    session
+        .connection()
+        .send_frame(&Writer::new().int(PING_XID).int(opcode::PING).done());
+}
+
+#[test]
+fn real_clients_stay_connected_while_each_member_is_killed_frozen_and_restarted() {
+    let mut cluster = start(Settings::new().proxy_protocol_port());
+    let programs = Programs::compile();
+    let mut clients = Libraries::start(&programs, &cluster.ensemble, cluster.address());
+    let restart = |cluster: &mut Cluster, member| cluster.ensemble.restart(member);
+
+    interrupt_each_member(
+        &mut cluster,
+        &mut clients,
+        |cluster, member| cluster.ensemble.kill(member),
+        restart,
+    );
+    assert!(cluster.proxy.sum("moves_total", "member_closed") > 0);
+
+    let freeze = |c: &mut Cluster, m| c.ensemble.stop(m);
+    let thaw = |c: &mut Cluster, m| c.ensemble.cont(m);
+    interrupt_each_member(&mut cluster, &mut clients, freeze, thaw);
+    assert!(cluster.proxy.sum("moves_total", "member_silent") > 0);
+
+    interrupt_each_member(
+        &mut cluster,
+        &mut clients,
+        |cluster, member| cluster.ensemble.terminate(member),
+        restart,
+    );
+    cluster.assert_no_closes();
+    clients.finish(&cluster.ensemble);
+}
+
+#[test]
+fn real_clients_stay_connected_while_each_member_is_drained() {
+    let mut cluster = start(Settings::new().admin_port());
+    let programs = Programs::compile();
+    let mut clients = Libraries::start(&programs, &cluster.ensemble, cluster.address());
+    let run = |cluster: &Cluster, member, options: &[&str]| {
+        let admin = cluster.ensemble.admin_address(member).to_string();
+        ringkeeper(&[&["drain", &admin], options].concat(), None).expect_success("drain");
+    };
+    let drain = |cluster: &mut Cluster, member| {
+        run(cluster, member, &["--force"]);
+        cluster
+            .ensemble
+            .wait_for("empty member", |_| cluster.sessions_on(member).is_empty().then_some(()));
+    };
+    interrupt_each_member(&mut cluster, &mut clients, drain, |cluster, member| {
+        run(cluster, member, &["--undo"])
+    });
+    cluster.assert_no_closes();
+    clients.finish(&cluster.ensemble);
+}
+
+/// The member that a client has left closes the old connection. The first proxy must not mistake that for a failure.
+#[test]
+fn a_proxy_does_not_take_back_a_session_whose_client_has_reconnected() {
+    let mut cluster = start(Settings::new());
+    let (first_member, other_member) = cluster.follower_and_leader();
+    let second = Proxy::start(
+        binary(),
+        &[cluster.ensemble.address(other_member)],
+        &["--fixed-members"],
+    );
+    let routes = [
+        cluster.ensemble.address(first_member),
+        cluster.ensemble.address(other_member),
+        second.address(),
+    ];
+    let reconnect = |address| {
+        let mut old = cluster.session_on(first_member);
+        let path = old.create("/owned-", b"", EPHEMERAL | SEQUENTIAL).unwrap();
+        let mut new = old.reattach(address).unwrap();
+        assert_eq!(new.id(), old.id());
+        let late_write = old.try_call(opcode::DELETE, &Writer::new().string(&path).int(-1).done());
+        assert!(matches!(
+            late_write.map(|reply| reply.err),
+            Ok(SESSION_MOVED) | Err(Received::Closed)
+        ));
+        assert_eq!(new.set(&path, b"", 0).unwrap().ephemeral_owner, old.id());
+        (old, new, path)
+    };
+    let mut sessions = routes.map(reconnect);
+
+    // A failure of the old connection's member must not revive that connection either.
+    cluster.ensemble.kill(first_member);
+    for (old, ..) in &mut sessions {
+        assert!(old.connection().closes());
+    }
+    for (_, new, path) in &mut sessions[1..] {
+        assert_eq!(new.set(path, b"", 1).map(|stat| stat.version), Ok(2));
+    }
+}
+
+/// Without a request on the old connection, no reply reveals that the client has left it.
+#[test]
+fn a_proxy_does_not_revive_an_idle_connection_that_its_client_has_left() {
+    let mut cluster = start(Settings::new());
+    let (first_member, leader) = cluster.follower_and_leader();
+    let mut old = cluster.session_on(first_member);
+    let mut new = cluster.ensemble.moved(&old, leader);
+    new.create("/owned", b"", EPHEMERAL).unwrap();
+    cluster.ensemble.session(first_member).sync();
+
+    cluster.ensemble.kill(first_member);
+    assert_eq!(old.connection().receive(), Received::Closed);
+    assert_eq!(new.set("/owned", b"", 0).map(|stat| stat.version), Ok(1));
+}
+
+#[test]
+fn the_session_of_a_dead_client_expires() {
+    let mut cluster = start(Settings::new());
+    let (follower, leader) = cluster.follower_and_leader();
+    let mut observer = cluster.ensemble.session(leader);
+    let short = Handshake {
+        timeout_ms: 10_000,
+        ..Handshake::default()
+    };
+    let [mut silent, crashed] = ["/silent", "/crashed"].map(|path| {
+        let mut session = cluster.session_with(&short, follower);
+        session.create(path, b"", EPHEMERAL).unwrap();
+        session
+    });
+    drop(crashed);
+    // The silent client's session moves, and must expire on its new member.
+    cluster.ensemble.kill(follower);
+    until("both sessions have expired", || {
+        observer.children("/", false).unwrap() == ["zookeeper"]
+    });
+    assert!(silent.connection().closes());
+    assert_eq!(silent.reattach(cluster.address()).unwrap().granted.timeout_ms, 0);
+}
+
+#[test]
+fn a_ping_is_not_answered_while_all_members_are_frozen() {
+    let mut cluster = start(Settings::new());
+    let mut session = Session::open(cluster.address());
+    for member in 0..3 {
+        cluster.ensemble.stop(member);
+    }
+    send_ping(&mut session);
+    cluster.proxy.wait_for("no member is in step", |proxy| {
+        proxy.sum("member_status", "in_step") == 0
+    });
+    session.connection().set_limit(Duration::from_secs(2));
+    assert_eq!(session.receive_reply(), Err(Received::Silent));
+
+    for member in 0..3 {
+        cluster.ensemble.cont(member);
+    }
+    session.connection().set_limit(FRAME_LIMIT);
+    assert_eq!(
+        session.receive_reply().map(|reply| (reply.xid, reply.err)),
+        Ok((PING_XID, 0))
+    );
+    // This fails if the ping is answered twice.
+    session.sync();
+}
+
+/// Regression: the new member replayed the earlier change too, because the session could read it by then.
+#[test]
+fn a_move_reports_no_change_from_before_the_client_authenticated() {
+    let mut cluster = start(Settings::new());
+    let (follower, leader) = cluster.follower_and_leader();
+    let mut owner = cluster.ensemble.session(leader);
+    let mut watcher = cluster.session_on(follower);
+    watcher
+        .call(
+            opcode::ADD_WATCH,
+            &Writer::new().string("/").int(PERSISTENT_RECURSIVE).done(),
+        )
+        .unwrap();
+    authenticate(&mut owner);
+    create_private(&mut owner, "/before");
+    cluster.ensemble.session(follower).sync();
+    authenticate(&mut watcher);
+    // The proxy's probe arrived with the auth packet, so the member answers it before this later sync.
+    cluster.ensemble.session(follower).sync();
+
+    cluster.ensemble.kill(follower);
+    create_private(&mut owner, "/after");
+    watcher.sync();
+    assert_eq!(
+        watcher.events.iter().map(|event| &event.path).collect::<Vec<_>>(),
+        ["/after"]
+    );
+}

@@ -1,0 +1,128 @@
+//! An ensemble with a proxy in front of it, which has its default settings.
+
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::{io, thread};
+
+use support::client::{Handshake, Session};
+use support::ensemble::{Ensemble, Settings};
+use support::four_letter;
+use support::proxy::Proxy;
+use support::server::Kind;
+
+use crate::command_line::commands::binary;
+
+/// The members and their proxy.
+pub struct Cluster {
+    pub proxy: Proxy,
+    pub ensemble: Ensemble,
+}
+
+impl Cluster {
+    /// Starts the members and the proxy, and waits until the proxy uses all members.
+    pub fn start(kinds: &[Kind], settings: Settings) -> Self {
+        let ensemble = Ensemble::start(kinds, settings.line("syncLimit", 120));
+        let cluster = Self {
+            proxy: Proxy::start(binary(), &ensemble.addresses(), &[]),
+            ensemble,
+        };
+        cluster.wait_until_all_are_in_step();
+        cluster
+    }
+
+    /// Waits until all members serve, and the proxy knows it.
+    pub fn wait_until_all_are_in_step(&self) {
+        self.ensemble.wait_for_agreement();
+        let size = self.ensemble.size() as u64;
+        self.proxy.wait_for("all members are in step", |proxy| {
+            proxy.sum("member_status", "in_step") == size
+        });
+    }
+
+    /// Returns the index of a follower and of the leader.
+    pub fn follower_and_leader(&self) -> (usize, usize) {
+        let leader = self.ensemble.wait_for_agreement();
+        (usize::from(leader == 0), leader)
+    }
+
+    /// Returns the number of sessions that the proxy has moved.
+    pub fn moves(&self) -> u64 {
+        self.proxy.metric("moves_total")
+    }
+
+    /// Checks that the proxy has not closed any client's connection.
+    #[track_caller]
+    pub fn assert_no_closes(&self) {
+        let mut closes = [
+            self.proxy.samples("closes_total"),
+            self.proxy.samples("rejections_total"),
+        ]
+        .concat();
+        closes.retain(|(_, count)| *count > 0);
+        assert!(
+            closes.is_empty(),
+            "the proxy closed connections: {closes:?}\n{}\n{}",
+            self.proxy.log(),
+            self.ensemble.logs()
+        );
+    }
+
+    /// Returns the ids of the sessions that are connected to a member, including the proxy's health checks.
+    pub fn sessions_on(&self, member: usize) -> Vec<i64> {
+        let listed = four_letter::ask(self.ensemble.address(member), "cons").expect("the member serves");
+        let id = |line: &str| u64::from_str_radix(line.split_once("sid=0x")?.1.split_once(',')?.0, 16).ok();
+        listed.lines().filter_map(id).map(u64::cast_signed).collect()
+    }
+
+    /// Opens a session that the proxy places on `member`.
+    pub fn session_on(&self, member: usize) -> Session {
+        self.session_with(&Handshake::default(), member)
+    }
+
+    /// Like `session_on`, with a given handshake.
+    pub fn session_with(&self, handshake: &Handshake, member: usize) -> Session {
+        // The sessions on other members stay open until then, because the proxy chooses the member with the fewest.
+        let mut others = Vec::new();
+        let session = self.ensemble.wait_for("session on the member", |_| {
+            let mut session = Session::handshake(self.address(), handshake).expect("the proxy grants a session");
+            session.sync();
+            if self.sessions_on(member).contains(&session.id()) {
+                return Some(session);
+            }
+            others.push(session);
+            None
+        });
+        others.into_iter().for_each(Session::close);
+        session
+    }
+
+    /// Returns the address for clients.
+    pub fn address(&self) -> SocketAddr {
+        self.proxy.address()
+    }
+
+    /// Calls `act` while the proxy is suspended, so that no session moves before `act` is done.
+    pub fn while_the_proxy_is_frozen<T>(&mut self, act: impl FnOnce(&mut Ensemble) -> T) -> T {
+        self.proxy.send_signal("STOP");
+        let result = act(&mut self.ensemble);
+        self.proxy.send_signal("CONT");
+        result
+    }
+}
+
+/// Makes the server at `to` answer at the free address `from` too. It does not learn that a client has closed its
+/// connection, as if that packet were lost.
+pub fn forward(from: SocketAddr, to: SocketAddr) {
+    let listener = TcpListener::bind(from).expect("the address is free");
+    let relay = |client: TcpStream, server: TcpStream| {
+        thread::scope(|scope| {
+            scope.spawn(|| io::copy(&mut &client, &mut &server));
+            let _ = (io::copy(&mut &server, &mut &client), client.shutdown(Shutdown::Both));
+        });
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(to) else { return };
+            thread::spawn(move || relay(client, server));
+        }
+    });
+}

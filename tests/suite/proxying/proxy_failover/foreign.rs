@@ -1,0 +1,95 @@
+//! The proxy stays with its ensemble when a member's address leads to another.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::process::Command;
+
+use support::client::Session;
+use support::ensemble::{Ensemble, Settings};
+use support::proxy::Proxy;
+
+use super::cluster::forward;
+use crate::command_line::commands::binary;
+use crate::under_test;
+
+const REFUSAL: &str = "not using a server that belongs to another ensemble";
+
+/// Starts an ensemble that has a znode with this path.
+fn start_with(path: &str, size: usize) -> Ensemble {
+    let settings = Settings::new()
+        .line("syncLimit", 120)
+        .property("ringkeeper.suspectAfterMs", 60_000);
+    let ensemble = Ensemble::start(&vec![under_test(); size], settings);
+    ensemble
+        .session(ensemble.wait_for_agreement())
+        .create(path, b"", 0)
+        .expect("it serves");
+    ensemble
+}
+
+/// Opens enough sessions to reach every member that the proxy uses, and checks that each finds the znode.
+fn assert_sessions_find(proxy: &Proxy, path: &str) {
+    let mut sessions: Vec<_> = (0..12).map(|_| Session::open(proxy.address())).collect();
+    for session in &mut sessions {
+        session.sync();
+        assert!(
+            session.exists(path, false).is_ok(),
+            "a session has reached the wrong ensemble"
+        );
+    }
+}
+
+/// Regression: new sessions reached the other ensemble, which reported the existing ones as expired.
+#[test]
+fn a_member_of_another_ensemble_that_takes_an_address_gets_no_session() {
+    let mut ours = start_with("/ours", 3);
+    let theirs = start_with("/theirs", 2);
+    let options = ["--threads=2", "--policy=round-robin"];
+    let proxy = Proxy::start(binary(), &ours.addresses(), &options);
+    let mut session = Session::open(proxy.address());
+    let gone = (ours.wait_for_agreement() + 1) % 3;
+    ours.kill(gone);
+    proxy.wait_for("the failure", |proxy| proxy.sum("member_status", "in_step") == 2);
+    forward(ours.address(gone), theirs.address(0));
+    proxy.wait_for("the other server", |proxy| {
+        proxy.log().contains(REFUSAL) || proxy.sum("member_status", "in_step") == 3
+    });
+    assert_sessions_find(&proxy, "/ours");
+    for _ in 0..6 {
+        session = session.reattach(proxy.address()).unwrap();
+        assert_ne!(session.granted.timeout_ms, 0, "the session has not expired");
+    }
+
+    // A new proxy finds the same addresses, and follows their majority.
+    assert_sessions_find(&Proxy::start(binary(), &ours.addresses(), &options), "/ours");
+}
+
+#[test]
+fn a_reload_changes_the_ensemble_only_if_it_replaces_all_servers() {
+    let old = start_with("/old", 2);
+    let new = start_with("/new", 3);
+    let file = old.member(0).directory().join("proxy.toml");
+    let write = |servers: &[SocketAddr]| {
+        let names: Vec<_> = servers.iter().map(SocketAddr::to_string).collect();
+        fs::write(
+            &file,
+            format!("threads = 2\nfixed-members = true\nserver = '{}'", names.join(",")),
+        )
+        .unwrap();
+    };
+    write(&old.addresses());
+    let proxy = Proxy::spawn(Command::new(binary()), &["--config", &file.to_string_lossy()]);
+    assert_sessions_find(&proxy, "/old");
+
+    write(&[old.address(0), new.address(0), new.address(1)]);
+    proxy.send_signal("HUP");
+    proxy.wait_for_log(REFUSAL);
+    assert_sessions_find(&proxy, "/old");
+
+    write(&[new.address(2)]);
+    proxy.send_signal("HUP");
+    proxy.wait_for("the new list alone", |proxy| {
+        proxy.samples("member_sessions").len() == 1
+    });
+    assert_sessions_find(&proxy, "/new");
+}

@@ -1,0 +1,256 @@
+//! The proxy in front of ZooKeeper members, which keep no history of results and events.
+//!
+//! The tests suspend processes and inspect socket queues to put each fault at an exact point of a request.
+
+use std::fs;
+use std::net::SocketAddr;
+
+use support::client::{Received, Session};
+use support::ensemble::{Ensemble, Settings};
+use support::proxy::Proxy;
+use support::server::{Kind, free_address};
+use support::wait::until;
+use support::wire::{Reader, Stat, Writer, code, opcode};
+
+use super::cluster::{Cluster, forward};
+use super::{ALL_PERMISSIONS, PERSISTENT_RECURSIVE, SEQUENTIAL, authenticate, create_private};
+use crate::command_line::commands::binary;
+use crate::under_test;
+
+/// The length of a value that stands out in a socket's queue, and still fits into its buffer.
+const LARGE_LEN: usize = 20_000;
+/// The follower with the higher id. If it wins the election, no other member can claim a session before it.
+const FROZEN: usize = 1;
+const CREATED: i32 = 1;
+const DELETED: i32 = 2;
+const DATA_CHANGED: i32 = 3;
+const CHILDREN_CHANGED: i32 = 4;
+
+/// Starts an ensemble in which a frozen member causes no election.
+fn start(kinds: &[Kind]) -> Cluster {
+    Cluster::start(kinds, Settings::new().property("ringkeeper.suspectAfterMs", 60_000))
+}
+
+/// Starts two Ringkeeper followers and a ZooKeeper leader, which is the last member.
+fn start_with_java_leader() -> Cluster {
+    let mut cluster = start(&[under_test(), under_test(), Kind::ZooKeeper395]);
+    while let leader @ (0 | 1) = cluster.ensemble.wait_for_agreement() {
+        cluster.ensemble.kill(leader);
+        cluster.ensemble.wait_for_leader();
+        cluster.ensemble.restart(leader);
+    }
+    cluster.wait_until_all_are_in_step();
+    cluster
+}
+
+/// Suspends [`FROZEN`], which has this session, and sends it a sequential create.
+fn create_on_frozen_member(ensemble: &mut Ensemble, session: &mut Session) {
+    ensemble.stop(FROZEN);
+    let acl = Writer::new()
+        .int(1)
+        .int(ALL_PERMISSIONS)
+        .string("world")
+        .string("anyone")
+        .done();
+    session.send(
+        opcode::CREATE,
+        &Writer::new()
+            .string("/job-")
+            .string("")
+            .raw(&acl)
+            .int(SEQUENTIAL)
+            .done(),
+    );
+}
+
+/// Kills the ZooKeeper leader and resumes [`FROZEN`]. Returns the number of sequential znodes after the election.
+fn count_after_election(ensemble: &mut Ensemble) -> usize {
+    ensemble.kill(2);
+    ensemble.cont(FROZEN);
+    ensemble.wait_for_leader();
+    // This write follows all that the member has kept.
+    let mut session = ensemble.session(FROZEN);
+    session.set("/", b"", -1).expect("it serves");
+    session
+        .children("/", false)
+        .expect("it serves")
+        .iter()
+        .filter(|name| name.starts_with("job-"))
+        .count()
+}
+
+fn send_large_set(session: &mut Session, path: &str) -> i32 {
+    session.send(
+        opcode::SET_DATA,
+        &Writer::new().string(path).buffer(Some(&[0; LARGE_LEN])).int(-1).done(),
+    )
+}
+
+/// Waits until a large value has arrived on a connection to this address, whose process is suspended.
+fn wait_for_unread_value(address: SocketAddr) {
+    let local_port = format!(":{:04X}", address.port());
+    let holds_value = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let unread = fields.get(4)?.split_once(':')?.1;
+        Some(fields[1].ends_with(&local_port) && usize::from_str_radix(unread, 16).ok()? >= LARGE_LEN)
+    };
+    until("the value has arrived", || {
+        // Java uses IPv6 sockets for IPv4 too.
+        let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
+        tables.concat().lines().any(|line| holds_value(line) == Some(true))
+    });
+}
+
+/// Removes the events that the session has received, and returns them in sorted order.
+fn take_events(session: &mut Session) -> Vec<(String, i32)> {
+    session.sync();
+    let mut events: Vec<_> = session.events.drain(..).map(|event| (event.path, event.kind)).collect();
+    events.sort();
+    events
+}
+
+#[test]
+fn one_shot_watches_and_digest_identities_move_between_java_members() {
+    let mut cluster = start(&vec![Kind::ZooKeeper395; 3]);
+    let (follower, leader) = cluster.follower_and_leader();
+    let mut writer = cluster.ensemble.session(leader);
+    let mut session = cluster.session_on(follower);
+    authenticate(&mut session);
+    create_private(&mut session, "/private");
+    for path in ["/changed", "/deleted", "/parent", "/unchanged"] {
+        session.create(path, b"", 0).unwrap();
+        session.exists(path, true).unwrap();
+        session.children(path, true).unwrap();
+    }
+    assert_eq!(session.exists("/created", true), Err(code::NO_NODE));
+
+    cluster.while_the_proxy_is_frozen(|ensemble| {
+        ensemble.kill(follower);
+        writer.set("/changed", b"", 0).unwrap();
+        writer.create("/created", b"", 0).unwrap();
+        writer.delete("/deleted", 0).unwrap();
+        writer.create("/parent/child", b"", 0).unwrap();
+    });
+    until("the session has moved", || cluster.moves() > 0);
+    let missed = [
+        ("/changed", DATA_CHANGED),
+        ("/created", CREATED),
+        ("/deleted", DELETED),
+        ("/parent", CHILDREN_CHANGED),
+    ];
+    assert_eq!(
+        take_events(&mut session),
+        missed.map(|(path, kind)| (path.to_owned(), kind))
+    );
+
+    for path in ["/changed", "/created", "/unchanged"] {
+        session.set(path, b"", -1).unwrap();
+    }
+    assert_eq!(take_events(&mut session), [("/unchanged".to_owned(), DATA_CHANGED)]);
+    assert!(session.get("/private", false).is_ok());
+    assert_eq!(writer.get("/private", false), Err(code::NO_AUTH));
+}
+
+#[test]
+fn a_write_in_flight_or_a_persistent_watch_closes_the_connection_if_all_members_are_java() {
+    let mut cluster = start(&vec![Kind::ZooKeeper395; 3]);
+    let (follower, _) = cluster.follower_and_leader();
+    let [mut writing, mut watching] = [(); 2].map(|()| cluster.session_on(follower));
+    writing.create("/node", b"", 0).unwrap();
+    watching
+        .call(
+            opcode::ADD_WATCH,
+            &Writer::new().string("/").int(PERSISTENT_RECURSIVE).done(),
+        )
+        .unwrap();
+
+    // With all members frozen, the session cannot move before its write is in flight.
+    for member in 0..3 {
+        cluster.ensemble.stop(member);
+    }
+    send_large_set(&mut writing, "/node");
+    wait_for_unread_value(cluster.ensemble.address(follower));
+    cluster.ensemble.kill(follower);
+    for member in (0..3).filter(|member| *member != follower) {
+        cluster.ensemble.cont(member);
+    }
+
+    for session in [&mut writing, &mut watching] {
+        assert_eq!(session.connection().receive(), Received::Closed);
+    }
+    until("both closes are counted", || {
+        cluster.proxy.sum("closes_total", "no_history") == 2
+    });
+    let mut resumed = writing.reattach(cluster.address()).unwrap();
+    assert_eq!(
+        (resumed.id(), resumed.exists("/node", false).unwrap().version),
+        (writing.id(), 0)
+    );
+}
+
+#[test]
+fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
+    // The member with the lowest id does not win the first election.
+    let mut cluster = start(&[Kind::ZooKeeper395, under_test(), under_test()]);
+    let java = 0;
+    let leader = cluster.ensemble.wait_for_agreement();
+    assert_ne!(leader, java);
+    let mut session = cluster.session_on(java);
+    let mut observer = cluster.ensemble.session(leader);
+    session.create("/node", b"", 0).unwrap();
+    session.get("/node", true).unwrap();
+
+    cluster.ensemble.stop(leader);
+    let applied_xid = send_large_set(&mut session, "/node");
+    wait_for_unread_value(cluster.ensemble.quorum_address(leader));
+    cluster.ensemble.stop(java);
+    let lost_xid = send_large_set(&mut session, "/node");
+    wait_for_unread_value(cluster.ensemble.address(java));
+    let applied = cluster.while_the_proxy_is_frozen(|ensemble| {
+        ensemble.cont(leader);
+        let stat = ensemble.wait_for("write", |_| {
+            observer.exists("/node", false).ok().filter(|stat| stat.version == 1)
+        });
+        ensemble.kill(java);
+        stat
+    });
+
+    let [first, second] = [applied_xid, lost_xid].map(|xid| {
+        let reply = session.receive_reply().unwrap();
+        assert_eq!((reply.xid, reply.err, session.events.len()), (xid, 0, 1));
+        Stat::read(&mut Reader::new(&reply.body)).unwrap()
+    });
+    assert_eq!((first, second.version), (applied, 2));
+    assert_eq!(take_events(&mut session), [("/node".to_owned(), DATA_CHANGED)]);
+    assert_eq!(session.exists("/node", false), Ok(second));
+    until("the recovered write is counted", || {
+        cluster.proxy.metric("recovered_writes_total") == 1
+    });
+}
+
+/// Regression: the follower kept the old connection through the election, and forwarded its write to the next leader.
+#[test]
+fn a_write_that_was_repeated_under_a_java_leader_is_applied_once() {
+    let mut cluster = start_with_java_leader();
+    let route = free_address();
+    forward(route, cluster.ensemble.address(FROZEN));
+    cluster.proxy = Proxy::start(binary(), &[route, cluster.ensemble.address(0)], &["--fixed-members"]);
+    let mut session = cluster.session_on(FROZEN);
+    create_on_frozen_member(&mut cluster.ensemble, &mut session);
+    assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
+    assert_eq!(count_after_election(&mut cluster.ensemble), 1);
+    // The members have closed their connections, which the proxy hides.
+    assert!(session.set("/", b"", -1).is_ok());
+}
+
+/// Regression: the same, without a proxy. The client had already seen that its write was not applied.
+#[test]
+fn a_write_that_its_client_abandoned_under_a_java_leader_is_not_applied_later() {
+    let mut ensemble = start_with_java_leader().ensemble;
+    let mut old = ensemble.session(FROZEN);
+    create_on_frozen_member(&mut ensemble, &mut old);
+    let mut new = ensemble.moved(&old, 2);
+    new.sync();
+    assert_eq!(new.children("/", false).unwrap(), ["zookeeper"]);
+    assert_eq!(count_after_election(&mut ensemble), 0);
+}

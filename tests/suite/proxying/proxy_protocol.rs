@@ -1,0 +1,379 @@
+//! The members' PROXY protocol port: which senders and headers it accepts, which identities a connection gets, and the
+//! documented HAProxy configuration.
+
+mod haproxy;
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+
+use ::tls::settings::{ClientAuth, StoreContents, TlsRules, client, identities};
+use ::tls::store;
+use proto::proxy_protocol::Header;
+use proto::record::{ConnectRequest, ProxyHello, ProxyWelcome};
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use rustls::{ClientConnection, StreamOwned};
+use support::certificates::Authority;
+use support::client::{FRAME_LIMIT, Handshake};
+use support::driver::Driver;
+use support::ensemble::{self, Ensemble};
+use support::server::{Kind, Server, Settings};
+use support::wait::until;
+use support::wire::{Reader, Writer, code, frame, opcode};
+use support::{four_letter, on_each_driver};
+
+use crate::security::tls;
+use crate::{start, under_test};
+
+/// The sender that the harness trusts, and one that it does not.
+const TRUSTED: &str = "127.0.0.1";
+const UNTRUSTED: &str = "127.0.0.2";
+/// The client that headers name. No traffic goes to this address.
+const CLIENT: &str = "192.0.2.7:4711";
+const CLIENT_ID: &str = "ip:192.0.2.7";
+const HELLO: Option<ProxyHello> = Some(ProxyHello { is_health_check: false });
+
+fn header(client: &str, subject: Option<&str>) -> Vec<u8> {
+    let client: SocketAddr = client.parse().expect("an address");
+    Header {
+        addresses: Some((client, client)),
+        subject: subject.map(str::to_owned),
+    }
+    .encode()
+}
+
+fn header_without_client() -> Vec<u8> {
+    Header {
+        addresses: None,
+        subject: None,
+    }
+    .encode()
+}
+
+/// Connects from the loopback address `source`, and sends `first`.
+fn connect(source: &str, address: SocketAddr, first: &[u8]) -> TcpStream {
+    let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
+    let socket = socket.expect("a socket can be made");
+    rustix::net::bind(&socket, &SocketAddr::new(source.parse().expect("an address"), 0))
+        .expect("it is a local address");
+    rustix::net::connect(&socket, &address).expect("it listens");
+    let mut stream = TcpStream::from(socket);
+    stream
+        .set_read_timeout(Some(FRAME_LIMIT))
+        .expect("the timeout is not zero");
+    // The server may have closed the connection already, which the next read reports.
+    let _ = stream.write_all(first);
+    stream
+}
+
+/// Connects with the certificate `name`. The header and the first TLS message are sent in one segment.
+fn connect_tls(address: SocketAddr, header: &[u8], authority: &Authority, name: &str) -> impl Read + Write + use<> {
+    let open = |file: &str| store::open(&fs::read(authority.path(file)).expect("it was made"), "").expect("it is PEM");
+    let own = open(&format!("{name}.pem"));
+    let roots = open("ca.pem");
+    let trusted = [roots.trusted, roots.certificates].concat();
+    let contents = StoreContents {
+        identities: identities(own).expect("it has a key"),
+        trusted,
+    };
+    let rules = TlsRules {
+        versions: [false, true],
+        ciphers: Vec::new(),
+        client_auth: ClientAuth::Need,
+    };
+    let config = Arc::new(client(&contents, &rules, false).expect("the defaults are valid"));
+    let mut session = ClientConnection::new(config, address.ip().into()).expect("the settings fit");
+    let mut first = header.to_vec();
+    session.write_tls(&mut first).expect("a vector takes all bytes");
+    StreamOwned::new(session, connect(TRUSTED, address, &first))
+}
+
+/// Sends a four-letter command after `header`. Returns an empty text if the server closes the connection.
+fn ask(source: &str, address: SocketAddr, header: &[u8], command: &str) -> String {
+    let mut answer = String::new();
+    let _ = connect(source, address, &[header, command.as_bytes()].concat()).read_to_string(&mut answer);
+    answer
+}
+
+/// A session on any stream.
+struct Client<S> {
+    stream: S,
+    welcome: Option<ProxyWelcome>,
+}
+
+impl<S: Read + Write> Client<S> {
+    /// Returns `None` if the server closes the connection.
+    fn open(stream: S, hello: Option<ProxyHello>) -> Option<Self> {
+        let plain = Handshake::default().encode();
+        let request: ConnectRequest<'_> = proto::jute::decode(&plain).expect("it is valid");
+        let mut client = Client { stream, welcome: None };
+        let response = client.exchange(&hello.map_or(plain.clone(), |hello| hello.append_to(request)))?;
+        client.welcome = ProxyWelcome::find(&response);
+        Some(client)
+    }
+
+    fn exchange(&mut self, message: &[u8]) -> Option<Vec<u8>> {
+        self.stream.write_all(&frame(message)).ok()?;
+        let mut len = [0; 4];
+        self.stream.read_exact(&mut len).ok()?;
+        let mut reply = vec![0; u32::from_be_bytes(len) as usize];
+        self.stream.read_exact(&mut reply).ok().map(|()| reply)
+    }
+
+    fn call(&mut self, op: i32, body: Writer) -> support::client::Reply {
+        let reply = self
+            .exchange(&Writer::new().int(1).int(op).raw(&body.done()).done())
+            .expect("a reply");
+        support::client::Reply::decode(&reply).expect("a reply header")
+    }
+
+    /// Creates a znode whose ACL grants everything to one identity, and returns the error code.
+    fn create(&mut self, path: &str, scheme: &str, id: &str) -> i32 {
+        let acl = Writer::new()
+            .string(path)
+            .buffer(None)
+            .int(1)
+            .int(31)
+            .string(scheme)
+            .string(id);
+        self.call(opcode::CREATE, acl.int(0)).err
+    }
+
+    /// Returns the identities that `whoAmI` reports, separated by spaces.
+    fn identities(&mut self) -> String {
+        let body = self.call(opcode::WHO_AM_I, Writer::new()).body;
+        let found = Reader::new(&body).vector(|reader| Some(format!("{}:{}", reader.string()?, reader.string()?)));
+        found.flatten().expect("a WhoAmIResponse").join(" ")
+    }
+}
+
+fn identities_on(stream: impl Read + Write, hello: Option<ProxyHello>) -> Option<String> {
+    Client::open(stream, hello).map(|mut client| client.identities())
+}
+
+fn has_metric(server: &Server, name: &str, value: u64) -> bool {
+    four_letter::ask(server.address(), "mntr").is_ok_and(|text| text.contains(&format!("zk_{name}\t{value}\n")))
+}
+
+/// Returns how often `text` has been logged up to now.
+fn times_logged(server: &Server, text: &str) -> usize {
+    let before = server.log().matches("SIGUSR1").count();
+    server.send_signal("USR1");
+    until("all earlier log lines are written", || {
+        server.log().matches("SIGUSR1").count() > before
+    });
+    server.log().matches(text).count()
+}
+
+/// Settings with one frontend, because each has its own log throttle and its own limit of waiting connections.
+fn one_frontend() -> Settings {
+    Settings::new()
+        .proxy_protocol_port()
+        .property("ringkeeper.layout", "single")
+}
+
+on_each_driver!(the_header_names_the_client);
+
+fn the_header_names_the_client(driver: Driver) {
+    let server = start(Settings::new().proxy_protocol_port().driver(driver));
+    let port = server.proxy_protocol_address();
+    let seen = |header: &[u8]| identities_on(connect(TRUSTED, port, header), None).expect("a session");
+    assert_eq!(seen(&header(CLIENT, None)), CLIENT_ID);
+    assert_eq!(seen(&header("[2001:db8::7]:1", None)), "ip:2001:db8:0:0:0:0:0:7");
+    assert_eq!(
+        seen(&header_without_client()),
+        "",
+        "the sender's address is no identity"
+    );
+    assert_eq!(ask(TRUSTED, port, &header_without_client(), "ruok"), "imok");
+    assert!(ask(TRUSTED, port, &header(CLIENT, None), "cons").contains(CLIENT));
+    assert!(ask(TRUSTED, server.address(), &[], "conf").contains(&format!("proxyProtocolPort={}\n", port.port())));
+
+    let mut stream = connect(TRUSTED, port, &[]);
+    stream.set_nodelay(true).expect("it is a TCP socket");
+    for byte in header(CLIENT, None).iter() {
+        stream.write_all(&[*byte]).expect("it is open");
+    }
+    assert_eq!(
+        identities_on(stream, None).as_deref(),
+        Some(CLIENT_ID),
+        "a header may arrive in pieces"
+    );
+}
+
+#[test]
+fn only_listed_senders_are_accepted_and_sighup_reloads_the_list() {
+    let server = start(one_frontend());
+    let ruok = |source| ask(source, server.proxy_protocol_address(), &header(CLIENT, None), "ruok");
+    assert_eq!([ruok(UNTRUSTED), ruok(UNTRUSTED), ruok(TRUSTED)], ["", "", "imok"]);
+    assert!(has_metric(&server, "proxy_protocol_untrusted_count", 2));
+    assert_eq!(
+        times_logged(&server, "add it to ringkeeper.proxyProtocolSenders"),
+        1,
+        "{}",
+        server.log()
+    );
+
+    let text = fs::read_to_string(server.config_path()).unwrap();
+    fs::write(
+        server.config_path(),
+        text.replace("Senders=127.0.0.1", "Senders=::1, 127.0.0.2/31"),
+    )
+    .unwrap();
+    server.send_signal("HUP");
+    until("the new sender is accepted", || ruok(UNTRUSTED) == "imok");
+    assert_eq!(ruok(TRUSTED), "");
+}
+
+#[test]
+fn a_missing_or_bad_header_closes_the_connection() {
+    let server = start(one_frontend());
+    let port = server.proxy_protocol_address();
+    let mut long = header(CLIENT, None);
+    long[14..16].copy_from_slice(&20_000_u16.to_be_bytes());
+    long.resize(16 + 20_000, 0);
+    // A TCP health check sends nothing, and is not an error.
+    drop(connect(TRUSTED, port, &[]));
+    for first in [&b""[..], b"PROXY TCP4 192.0.2.7 192.0.2.8 1 2\r\n", &long] {
+        assert_eq!(ask(TRUSTED, port, first, "ruok"), "");
+    }
+    assert!(has_metric(&server, "proxy_protocol_header_error_count", 3));
+    for advice in ["send-proxy-v2", "fewer optional fields"] {
+        assert_eq!(times_logged(&server, advice), 1, "{}", server.log());
+    }
+    assert_eq!(ask(TRUSTED, server.address(), &header(CLIENT, None), "ruok"), "");
+    assert_eq!(
+        times_logged(&server, "point the load balancer to ringkeeper.proxyProtocolPort"),
+        1
+    );
+}
+
+#[test]
+fn waiting_for_a_header_is_limited_in_time() {
+    let server = start(one_frontend().line("nio.sessionlessCnxnTimeout", 200));
+    let mut stream = connect(TRUSTED, server.proxy_protocol_address(), &header(CLIENT, None)[..20]);
+    assert_eq!(stream.read(&mut [0]).unwrap(), 0);
+    assert_eq!(times_logged(&server, "no header arrived"), 1);
+}
+
+#[test]
+fn the_number_of_connections_that_wait_for_a_header_is_limited() {
+    let server = start(
+        one_frontend()
+            .line("maxCnxns", 3)
+            .line("nio.sessionlessCnxnTimeout", 600_000),
+    );
+    let port = server.proxy_protocol_address();
+    let waiting = [(); 4].map(|()| connect(TRUSTED, port, &[]));
+    until("one is rejected", || {
+        server
+            .log()
+            .contains("too many connections are waiting for their header")
+    });
+    drop(waiting);
+    until("their places are free", || {
+        ask(TRUSTED, port, &header(CLIENT, None), "ruok") == "imok"
+    });
+}
+
+#[test]
+fn a_certificate_is_the_clients_unless_the_header_has_a_subject() {
+    let authority = tls::authority();
+    let (settings, secure) = tls::settings(&authority);
+    let server = start(
+        settings
+            .proxy_protocol_port()
+            .line("X509AuthenticationProvider.superUser", "CN=bob,O=Example"),
+    );
+    let port = server.proxy_protocol_address();
+    let bob = "ip:192.0.2.7 x509:CN=bob,O=Example super:";
+    for (name, subject, hello, expected) in [
+        ("bob", None, None, bob),
+        ("bob", None, HELLO, ""),
+        ("bob", Some(""), HELLO, CLIENT_ID),
+        ("bob", Some("CN=carol"), HELLO, "ip:192.0.2.7 x509:CN=carol"),
+        ("alice", Some("CN=bob,O=Example"), None, bob),
+    ] {
+        let seen = identities_on(connect_tls(port, &header(CLIENT, subject), &authority, name), hello);
+        assert_eq!(seen.as_deref(), Some(expected), "{name}, {subject:?}, {hello:?}");
+    }
+    assert_eq!(
+        identities_on(connect_tls(secure, &[], &authority, "bob"), HELLO).as_deref(),
+        Some("")
+    );
+    assert_eq!(
+        ask(TRUSTED, port, &header(CLIENT, None), "ruok"),
+        "imok",
+        "the member has a plaintext port"
+    );
+}
+
+#[test]
+fn a_tls_only_member_requires_tls_and_checks_the_address_of_the_certificates_owner() {
+    let authority = tls::authority();
+    authority.issue("client", "/CN=client", "subjectAltName=IP:192.0.2.7");
+    let settings = tls::settings(&authority).0.without_plain_port().proxy_protocol_port();
+    let settings = settings
+        .line("ssl.clientHostnameVerification", true)
+        .line("ssl.hostnameVerification", true);
+    let mut server = Server::prepare(&under_test(), settings);
+    server.spawn().unwrap();
+    until("it serves", || server.log().contains("serving clients"));
+    let port = server.proxy_protocol_address();
+    // The certificate named "server" is for the sender's address.
+    let cases = [
+        ("client", None, true),
+        ("server", None, false),
+        ("client", Some(""), false),
+        ("server", Some(""), true),
+    ];
+    for (name, subject, is_accepted) in cases {
+        let client = Client::open(connect_tls(port, &header(CLIENT, subject), &authority, name), None);
+        assert_eq!(client.is_some(), is_accepted, "{name}, {subject:?}\n{}", server.log());
+    }
+    assert_eq!(ask(TRUSTED, port, &header(CLIENT, Some("CN=alice")), "ruok"), "");
+    assert_eq!(
+        times_logged(&server, "ringkeeper.proxyProtocolPort requires TLS"),
+        1,
+        "{}",
+        server.log()
+    );
+}
+
+#[test]
+fn only_a_trusted_sender_is_told_the_port() {
+    let server = start(Settings::new().proxy_protocol_port());
+    let port = server.proxy_protocol_address();
+    let told = |stream| {
+        Client::open(stream, HELLO)
+            .and_then(|client| client.welcome)
+            .unwrap()
+            .proxy_protocol_port
+    };
+    assert_eq!(told(connect(TRUSTED, server.address(), &[])), i32::from(port.port()));
+    assert_eq!(
+        told(connect(TRUSTED, port, &header(CLIENT, Some("")))),
+        i32::from(port.port())
+    );
+    assert_eq!(told(connect(UNTRUSTED, server.address(), &[])), 0);
+}
+
+#[test]
+fn a_proxys_connection_works_without_identities_under_a_java_leader() {
+    let settings = ensemble::Settings::new().line("audit.enable", true).observers(1);
+    let ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper395, under_test()], settings);
+    let mut client = ensemble.wait_for("session", |_| {
+        Client::open(connect(TRUSTED, ensemble.address(2), &[]), HELLO)
+    });
+    assert_eq!(client.identities(), "");
+    assert_eq!(client.create("/local", "ip", TRUSTED), code::OK);
+    assert_eq!(client.create("/local/child", "world", "anyone"), code::NO_AUTH);
+    assert_eq!(client.create("/mine", "auth", ""), code::INVALID_ACL);
+    until("the change is audited", || {
+        ensemble
+            .member(2)
+            .log()
+            .contains("ip=127.0.0.1\toperation=create\tznode=/local\t")
+    });
+}

@@ -1,0 +1,160 @@
+//! Growing from a standalone server to an ensemble of one, and from there to three members, as documented.
+
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use support::client::{Handshake, Session};
+use support::command::Finished;
+use support::ensemble::{Ensemble, Settings};
+use support::server;
+use support::transcript::Transcript;
+
+use crate::command_line::commands::ringkeeper;
+use crate::under_test;
+
+const EPHEMERAL: i32 = 1;
+/// The digest of `super:secret`.
+const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+
+/// Returns three stopped servers without any member list.
+fn servers() -> Ensemble {
+    let settings = Settings::new()
+        .line("syncLimit", 60)
+        .line("ringkeeper.suspectAfterMs", 10_000);
+    let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
+    let unlisted = |own: server::Settings| (1..=3).fold(own, |own, sid| own.without(&format!("server.{sid}")));
+    for index in 0..3 {
+        ensemble.change_settings(index, unlisted);
+    }
+    ensemble
+}
+
+/// Starts a server with the documented settings. It lists the first server and itself.
+fn start_member(ensemble: &mut Ensemble, index: usize) {
+    let mut lines = vec![ensemble.line(0), ensemble.line(index)];
+    lines.dedup();
+    ensemble.change_settings(index, |own| {
+        let own = own.line("standaloneEnabled", false).line("reconfigEnabled", true);
+        let own = own.line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
+        lines
+            .iter()
+            .filter_map(|line| line.split_once('='))
+            .fold(own, |own, (key, value)| own.line(key, value))
+    });
+    ensemble.restart(index);
+}
+
+fn reconfig(ensemble: &Ensemble, words: &[&str]) -> Finished {
+    let server = ensemble.address(0).to_string();
+    ringkeeper(
+        &[
+            &["reconfig", "--server", &server, "--auth", "digest:super:secret"],
+            words,
+        ]
+        .concat(),
+        None,
+    )
+}
+
+/// Counts up the version of `/counter` on one connection, until the sender is dropped. Every write must succeed.
+fn keep_writing(mut session: Session) -> (Sender<()>, JoinHandle<i32>) {
+    let (running, stopped) = mpsc::channel();
+    let writer = thread::spawn(move || {
+        let mut version = 0;
+        let mut is_last = false;
+        while !is_last {
+            is_last = stopped.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Disconnected);
+            version = session.set("/counter", b"", version).expect("no write fails").version;
+        }
+        version
+    });
+    (running, writer)
+}
+
+#[test]
+fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_write() {
+    let mut ensemble = servers();
+    let mut transcript = Transcript::section(
+        env!("CARGO_BIN_EXE_ringkeeper"),
+        "operating/members.md",
+        "Growing from one server to three",
+    )
+    .on(&ensemble)
+    .varying("version=[0-9a-f]+|[0-9]+ transactions");
+    ensemble.spawn(0);
+    ensemble.session(0).create("/counter", b"", 0).expect("it serves");
+    let patient = Handshake {
+        timeout_ms: 120_000,
+        ..Handshake::default()
+    };
+    let mut session = Session::handshake(ensemble.address(0), &patient).expect("it serves");
+    session.create("/ephemeral", b"", EPHEMERAL).expect("it serves");
+    // The error used to name only reconfigEnabled, which does not help a standalone server.
+    for options in [&["--remove", "1"][..], &["--remove", "1", "--dry-run"]] {
+        let Finished { status, stdout, stderr } = reconfig(&ensemble, options);
+        let text = stdout + &stderr;
+        assert!(
+            status.code() == Some(1) && text.contains("first restart it as an ensemble of one"),
+            "{text}"
+        );
+    }
+
+    ensemble.terminate(0);
+    start_member(&mut ensemble, 0);
+    let (running, writer) = keep_writing(ensemble.moved(&session, 0));
+    for index in [1, 2] {
+        start_member(&mut ensemble, index);
+    }
+    // A new member used to save a list without itself, and then could not start again.
+    ensemble.terminate(2);
+    ensemble.restart(2);
+    assert!(!ensemble.member(2).log().contains("was removed"), "{}", ensemble.logs());
+    transcript.repeat_next();
+    transcript.finish();
+    drop(running);
+    let version = writer.join().expect("the writer succeeds");
+
+    ensemble.kill(0);
+    let mut session = ensemble.moved(&session, 2);
+    session.sync();
+    assert_eq!(session.exists("/counter", false).map(|stat| stat.version), Ok(version));
+    assert_eq!(
+        session.exists("/ephemeral", false).map(|stat| stat.ephemeral_owner),
+        Ok(session.id())
+    );
+}
+
+/// A dry run used to reject every list with one voter, and some reasons were only in the leader's log.
+#[test]
+fn reconfig_explains_its_refusals_and_allows_a_single_voter() {
+    let mut ensemble = servers();
+    start_member(&mut ensemble, 0);
+    let second = ensemble.line(1);
+    let early = reconfig(&ensemble, &["--add", &second, "--dry-run"]);
+    assert!(
+        early.status.code() == Some(1) && early.stdout.contains("is not connected: start it first"),
+        "{early:?}"
+    );
+    assert!(
+        reconfig(&ensemble, &["--add", &second])
+            .stderr
+            .contains("start the missing members first")
+    );
+    let without_client = reconfig(
+        &ensemble,
+        &["--add", second.split(';').next().expect("there is a first part")],
+    );
+    assert!(
+        without_client.stderr.contains("with all three ports"),
+        "{without_client:?}"
+    );
+    reconfig(&ensemble, &["--add", &second.replace(';', ":observer;"), "--dry-run"]).expect_success("an observer");
+
+    start_member(&mut ensemble, 1);
+    ensemble.wait_for("the second voter", |ensemble| {
+        reconfig(ensemble, &["--add", &second]).status.success().then_some(())
+    });
+    reconfig(&ensemble, &["--remove", "2", "--dry-run"]).expect_success("a dry run");
+    reconfig(&ensemble, &["--remove", "2"]).expect_success("back to one voter");
+}

@@ -1,0 +1,176 @@
+//! A member keeps its role while one of its executors is stalled, but not for longer than `syncLimit`.
+//!
+//! The tests stop one thread of a member with ptrace, which to the other threads looks like a long turn or a blocking call.
+//! The cases that need neither TLS nor ZooKeeper are in `tests/sim/scenario`.
+
+use std::fs;
+use std::process::{Child, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use support::ensemble::{self, Ensemble, Settings};
+use support::namespace::first_line;
+use support::needs;
+use support::peers;
+use support::server::Kind;
+
+use crate::security::tls;
+use crate::under_test;
+
+/// Four times `ringkeeper.suspectAfterMs`, and twice the silence after which a leader used to give up a follower.
+const STALL: Duration = Duration::from_secs(2);
+
+/// Stops the thread `argv[1]` until standard input is closed. It retries until the thread waits for events, where it
+/// holds no lock of the allocator.
+const STOP_THREAD: &str = "
+import ctypes, os, sys, time
+SEIZE, INTERRUPT, DETACH, ALL = 0x4206, 0x4207, 17, 0x40000000
+thread, libc = int(sys.argv[1]), ctypes.CDLL(None, use_errno=True)
+# io_uring_enter and epoll_pwait2, then this architecture's epoll_wait and epoll_pwait.
+WAITS = [426, 441] + ([232, 281] if os.uname().machine == 'x86_64' else [22])
+def ptrace(request):
+    assert libc.ptrace(request, thread, None, None) == 0, os.strerror(ctypes.get_errno())
+deadline = time.monotonic() + 60
+while True:
+    assert time.monotonic() < deadline, 'the thread never waits for events'
+    ptrace(SEIZE); ptrace(INTERRUPT); os.waitpid(thread, ALL)
+    if open(f'/proc/{thread}/syscall').read().split()[0] in map(str, WAITS):
+        break
+    ptrace(DETACH)
+print('stopped')
+sys.stdin.read()
+";
+
+/// Keeps one thread of a member stopped until dropped.
+struct StoppedThread(Child);
+
+impl StoppedThread {
+    /// Stops the executor whose thread name contains `role`.
+    fn of(ensemble: &Ensemble, index: usize, role: &str) -> StoppedThread {
+        needs::root();
+        needs::ptrace();
+        let process = ensemble.member(index).process_id().expect("the member is running");
+        let mut threads = fs::read_dir(format!("/proc/{process}/task"))
+            .expect("the member is running")
+            .flatten();
+        let has_role = |thread: &fs::DirEntry| {
+            fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.contains(role))
+        };
+        let mut tracer = peers::python();
+        tracer
+            .args(["-c", STOP_THREAD])
+            .arg(threads.find(has_role).expect("a thread has the role").file_name());
+        let mut tracer = tracer
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("Python is installed");
+        assert_eq!(first_line(&mut tracer), "stopped\n", "ptrace requires root");
+        StoppedThread(tracer)
+    }
+}
+
+impl Drop for StoppedThread {
+    fn drop(&mut self) {
+        // This closes the tracer's standard input first.
+        self.0.wait().expect("the tracer is our child");
+    }
+}
+
+/// Returns settings for one executor, with a `syncLimit` that no test reaches.
+fn patient() -> Settings {
+    Settings::new()
+        .line("syncLimit", 200)
+        .property("ringkeeper.layout", "single")
+}
+
+fn start(members: usize, settings: Settings) -> Ensemble {
+    Ensemble::start(&vec![under_test(); members], settings)
+}
+
+/// Returns how many elections each member has logged.
+fn elections(ensemble: &Ensemble) -> Vec<usize> {
+    (0..ensemble.size())
+        .map(|index| ensemble.member(index).log().matches("looking for a leader").count())
+        .collect()
+}
+
+/// Stalls `role` on member `index`, and checks that no member has started an election and that all still serve their clients.
+fn survives_a_stall(ensemble: &Ensemble, index: usize, role: &str) {
+    let running = (0..ensemble.size()).filter(|index| ensemble.is_running(*index));
+    let mut sessions: Vec<_> = running.map(|index| ensemble.session(index)).collect();
+    let before = elections(ensemble);
+    let stopped = StoppedThread::of(ensemble, index, role);
+    thread::sleep(STALL);
+    assert_eq!(elections(ensemble), before, "{}", ensemble.logs());
+    ensemble.wait_for("log line about the stall", |ensemble| {
+        ensemble
+            .member(index)
+            .log()
+            .contains("this member is stalled: sending heartbeats")
+            .then_some(())
+    });
+    drop(stopped);
+    for session in &mut sessions {
+        assert!(session.set("/", b"", -1).is_ok(), "{}", ensemble.logs());
+    }
+    assert_eq!(elections(ensemble), before, "{}", ensemble.logs());
+}
+
+/// Stalls the leader, and then the only follower that is left, which the leader needs for its quorum.
+fn both_roles_survive(settings: Settings, role: &str) {
+    let mut ensemble = start(3, settings);
+    let leader = ensemble.wait_for_agreement();
+    survives_a_stall(&ensemble, leader, role);
+    ensemble.kill((leader + 1) % 3);
+    survives_a_stall(&ensemble, (leader + 2) % 3, role);
+}
+
+#[test]
+fn stalled_members_keep_their_roles_with_quorum_tls() {
+    let authority = tls::authority();
+    let lines = tls::member_lines(&authority).into_iter();
+    both_roles_survive(
+        lines.fold(patient().line("sslQuorum", true), |all, (key, value)| {
+            all.line(&key, value)
+        }),
+        "replica",
+    );
+}
+
+#[test]
+fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
+    let kinds = [under_test(), Kind::ZooKeeper395];
+    let ensemble = Ensemble::start(&kinds, patient().line("standaloneEnabled", false));
+    assert_eq!(ensemble.wait_for_agreement(), 1, "the higher id wins");
+    let mut session = ensemble.session(0);
+    let before = elections(&ensemble);
+    let stopped = StoppedThread::of(&ensemble, 0, "replica");
+    thread::sleep(STALL);
+    drop(stopped);
+    assert!(session.set("/", b"", -1).is_ok(), "{}", ensemble.logs());
+    assert_eq!(elections(&ensemble), before, "{}", ensemble.logs());
+    assert!(
+        !ensemble.member(0).log().contains("sending heartbeats"),
+        "{}",
+        ensemble.logs()
+    );
+}
+
+/// Each copy or checksum of such a value is one long turn.
+#[test]
+fn values_of_40_mb_cost_no_client_its_connection() {
+    let settings = patient()
+        .property("jute.maxbuffer", 41_000_000)
+        .property("ringkeeper.log.segmentSizeKb", 131_072);
+    let ensemble = start(3, settings);
+    ensemble.wait_for_agreement();
+    let mut sessions = [0, 1, 2].map(|index| ensemble.session(index));
+    let before = elections(&ensemble);
+    let value = vec![7; 40_000_000];
+    for session in &mut sessions {
+        session.connection().set_limit(ensemble::LIMIT);
+        assert!(session.set("/", &value, -1).is_ok(), "{}", ensemble.logs());
+    }
+    assert_eq!(elections(&ensemble), before, "{}", ensemble.logs());
+}

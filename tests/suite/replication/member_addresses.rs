@@ -1,0 +1,355 @@
+//! Members find each other when DNS fails, when a proxy answers for a dead member, and when their addresses change.
+
+use std::fs;
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use support::command::run;
+use support::ensemble::{Ensemble, LIMIT, Settings};
+use support::network;
+use support::server::{Kind, free_address};
+
+use crate::security::tls;
+use crate::under_test;
+
+fn three(kind: &Kind, settings: Settings) -> Ensemble {
+    Ensemble::prepare(&[kind.clone(), kind.clone(), kind.clone()], settings)
+}
+
+fn start_all(ensemble: &mut Ensemble) -> usize {
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    ensemble.wait_until_all_serve();
+    ensemble.wait_for_agreement()
+}
+
+/// Kills the leader, and checks that the others accept a write.
+fn fails_over(ensemble: &mut Ensemble) {
+    let leader = ensemble.wait_for_agreement();
+    ensemble.kill(leader);
+    assert!(ensemble.session(ensemble.wait_for_leader()).set("/", b"", -1).is_ok());
+}
+
+/// Returns a server that resolves names with the file `hosts` in `dir`, and then with a name server on loopback.
+fn with_own_resolver(dir: &Path) -> Kind {
+    let Kind::Ringkeeper(binary) = under_test() else {
+        panic!("this test is for Ringkeeper")
+    };
+    let files = [
+        ("hosts", "127.0.0.1 node.test m1.test m2.test m3.test\n"),
+        ("resolv.conf", "nameserver 127.0.0.1\noptions timeout:30 attempts:5\n"),
+        ("nsswitch.conf", "hosts: files dns\n"),
+    ];
+    let mut mounts = String::new();
+    for (name, text) in files {
+        fs::write(dir.join(name), text).expect("the directory is ours");
+        mounts += &format!("mount --bind {} /etc/{name} && ", dir.join(name).display());
+    }
+    let script = format!(
+        "#!/bin/sh\nexec unshare --mount sh -c '{mounts}exec \"$@\"' sh {} \"$@\"\n",
+        binary.display()
+    );
+    fs::write(dir.join("script"), script).expect("the directory is ours");
+    // A file that this process has written could still be open in a forked child, and could then not be executed.
+    run(
+        Command::new("install").args(["script", "server"]).current_dir(dir),
+        LIMIT,
+    )
+    .expect_success("install");
+    Kind::Ringkeeper(dir.join("server"))
+}
+
+/// Starts members that are listed by name, and resolve names with the file `hosts` in `dir`.
+fn listed_by_name(dir: &Path, settings: Settings) -> Ensemble {
+    let mut ensemble = three(&with_own_resolver(dir), settings);
+    for (index, other) in (0..3).flat_map(|index| (0..3).map(move |other| (index, other))) {
+        let sid = other + 1;
+        let quorum = ensemble.quorum_address(other);
+        let election = ensemble.election_address(other);
+        let line = format!("m{sid}.test:{}:{}", quorum.port(), election.port());
+        ensemble.change_settings(index, |settings| settings.line(&format!("server.{sid}"), line));
+    }
+    start_all(&mut ensemble);
+    ensemble
+}
+
+/// Regression: a member kept listening on its first address, so the others could not reach it when it won an election.
+#[test]
+fn members_listen_on_the_address_to_which_their_name_has_moved() {
+    network::within(0, |_| {
+        let dir = tempfile::tempdir().expect("there is room");
+        let mut ensemble = listed_by_name(dir.path(), Settings::new());
+        // The third address belongs to no host, so that member must stay where it is.
+        let hosts = "127.0.0.11 m1.test\n127.0.0.12 m2.test\n192.0.2.13 m3.test\n";
+        fs::write(dir.path().join("hosts"), hosts).expect("the directory is ours");
+        for (index, host) in [(0, "127.0.0.11"), (1, "127.0.0.12")] {
+            for old in [ensemble.quorum_address(index), ensemble.election_address(index)] {
+                ensemble.wait_for("moved port", |_| TcpStream::connect((host, old.port())).ok());
+                TcpStream::connect(old).expect("a member with the old address in its cache can still connect");
+            }
+        }
+        let warning = "cannot listen on 192.0.2.13";
+        ensemble.wait_for(warning, |ensemble| {
+            ensemble.member(2).log().contains(warning).then_some(())
+        });
+        TcpStream::connect(ensemble.election_address(2)).expect("it keeps its address");
+        ensemble.kill(2);
+        assert!(ensemble.session(ensemble.wait_for_leader()).set("/", b"", -1).is_ok());
+    });
+}
+
+/// Starts members that are listed by name, takes DNS away, and kills the leader.
+fn fails_over_without_dns(settings: Settings, does_dns_hang: bool) {
+    network::within(0, |_| {
+        let dir = tempfile::tempdir().expect("there is room");
+        let mut ensemble = listed_by_name(dir.path(), settings);
+        let _silent = does_dns_hang.then(|| UdpSocket::bind("127.0.0.1:53").expect("the network is ours"));
+        fs::write(dir.path().join("hosts"), "").expect("the directory is ours");
+        fails_over(&mut ensemble);
+    });
+}
+
+#[test]
+fn a_leader_is_replaced_while_dns_fails() {
+    fails_over_without_dns(Settings::new(), false);
+}
+
+/// The certificate names only the members' reverse DNS name, so the host check needs DNS too.
+#[test]
+fn a_leader_is_replaced_with_quorum_tls_while_dns_hangs() {
+    let authority = tls::authority();
+    authority.issue("node", "/CN=node", "subjectAltName=DNS:node.test");
+    let settings = Settings::new().line("sslQuorum", true).line("fips-mode", false);
+    let lines = authority.settings("ssl.quorum.", "node");
+    fails_over_without_dns(
+        lines.fold(settings, |settings, (key, value)| settings.line(&key, value)),
+        true,
+    );
+}
+
+/// Accepts and closes connections on `address` for a few seconds, and checks that they come with backoff and that `member`
+/// logs the problem, but not every time.
+fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
+    // Eight connections take a member with backoff a little over a second.
+    const CONNECTIONS: u64 = 9;
+    let proxy = TcpListener::bind(address).expect("the port is free");
+    proxy.set_nonblocking(true).expect("it is a socket");
+    let begun = Instant::now();
+    ensemble.spawn(member);
+    for _ in 0..CONNECTIONS {
+        ensemble.wait_for("connection", |_| proxy.accept().ok());
+    }
+    assert!(
+        begun.elapsed() > Duration::from_secs(1),
+        "{CONNECTIONS} connections in {:?}",
+        begun.elapsed()
+    );
+    let line = format!("{address}: connections are accepted and closed without a reply");
+    let lines = ensemble.wait_for(&line, |ensemble| {
+        Some(ensemble.member(member).log().matches(&line).count()).filter(|lines| *lines > 0)
+    });
+    assert!(lines as u64 <= 1 + begun.elapsed().as_secs() / 5, "{}", ensemble.logs());
+}
+
+#[test]
+fn a_proxy_on_the_election_port_of_a_dead_member_is_redialled_with_backoff() {
+    let mut ensemble = three(&under_test(), Settings::new());
+    let address = ensemble.election_address(0);
+    expect_backoff(&mut ensemble, address, 2);
+    ensemble.restart(0);
+}
+
+#[test]
+fn a_proxy_on_the_quorum_port_of_the_leader_is_redialled_with_backoff() {
+    let mut ensemble = three(&under_test(), Settings::new());
+    for index in 1..3 {
+        ensemble.spawn(index);
+    }
+    let leader = ensemble.wait_for_leader();
+    let proxy = free_address();
+    let election = ensemble.election_address(leader).port();
+    ensemble.change_settings(0, |settings| {
+        settings.line(&format!("server.{}", leader + 1), format!("{proxy}:{election}"))
+    });
+    expect_backoff(&mut ensemble, proxy, 0);
+}
+
+fn reconfigurable() -> Ensemble {
+    let settings = Settings::new()
+        .line("reconfigEnabled", true)
+        .line("standaloneEnabled", false);
+    let mut ensemble = three(&under_test(), settings.property("zookeeper.skipACL", "yes"));
+    start_all(&mut ensemble);
+    ensemble
+}
+
+/// Returns a `server.N` line with new quorum and election ports for each member.
+fn moved_lines(ensemble: &Ensemble) -> Vec<String> {
+    let line = |index| {
+        format!(
+            "server.{}={}:{}:participant;{}",
+            index + 1,
+            free_address(),
+            free_address().port(),
+            ensemble.address(index)
+        )
+    };
+    (0..3).map(line).collect()
+}
+
+/// Returns the file that a member's zoo.cfg names as its member list.
+fn list_file(ensemble: &Ensemble, index: usize) -> Option<String> {
+    let text = fs::read_to_string(ensemble.member(index).config_path()).ok()?;
+    text.lines()
+        .find_map(|line| line.strip_prefix("dynamicConfigFile="))
+        .map(str::to_owned)
+}
+
+/// Waits until member `index` has saved exactly `lines`.
+fn wait_until_saved(ensemble: &Ensemble, index: usize, lines: &[String]) {
+    ensemble.wait_for("saved member list", |ensemble| {
+        (fs::read_to_string(list_file(ensemble, index)?).ok()? == lines.join("\n")).then_some(())
+    });
+}
+
+/// Replaces the member list with `reconfig`, and waits until all members have saved it.
+fn reconfigure(ensemble: &Ensemble, lines: &[String]) {
+    let server = ensemble.address(ensemble.wait_for_leader());
+    let list = ensemble.member(0).directory().join("next");
+    fs::write(&list, lines.join("\n")).expect("the directory is ours");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    command
+        .args(["reconfig", "--server", &server.to_string(), "--members"])
+        .arg(list);
+    run(&mut command, LIMIT).expect_success("reconfig");
+    for index in 0..3 {
+        wait_until_saved(ensemble, index, lines);
+    }
+}
+
+/// Returns a stopped ensemble whose data contains a reconfiguration, and the lines of that change.
+fn stopped_after_a_reconfig() -> (Ensemble, Vec<String>) {
+    let mut ensemble = reconfigurable();
+    let mut lines: Vec<String> = (0..3)
+        .map(|index| ensemble.line(index).replace(';', ":participant;"))
+        .collect();
+    lines[2] = moved_lines(&ensemble).remove(2);
+    reconfigure(&ensemble, &lines);
+    for index in 0..3 {
+        ensemble.session(index).close();
+    }
+    // A member can save a list before its own log has the change.
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
+    (ensemble, lines)
+}
+
+/// Makes `lines` the member list of a stopped member, in a file without a version.
+fn edit(ensemble: &Ensemble, index: usize, lines: &[String]) {
+    let file = ensemble.member(index).config_path();
+    let list = ensemble.member(index).directory().join("members");
+    fs::write(&list, lines.join("\n")).expect("the directory is ours");
+    let text = fs::read_to_string(&file).expect("the member has run");
+    let saved = list_file(ensemble, index).expect("the member has saved a list");
+    fs::write(file, text.replace(&saved, list.to_str().expect("the path is UTF-8"))).expect("the directory is ours");
+}
+
+fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
+    let (data, _) = ensemble
+        .session(index)
+        .get("/zookeeper/config", false)
+        .expect("it is world-readable");
+    let text = String::from_utf8(data.expect("it has data")).expect("it is text");
+    text.lines()
+        .filter(|line| line.starts_with("server."))
+        .map(str::to_owned)
+        .collect()
+}
+
+#[test]
+fn a_reconfig_moves_the_quorum_and_election_ports() {
+    let mut ensemble = reconfigurable();
+    reconfigure(&ensemble, &moved_lines(&ensemble));
+    for old in (0..3).flat_map(|index| [ensemble.quorum_address(index), ensemble.election_address(index)]) {
+        ensemble.wait_for("closed port", |_| TcpStream::connect(old).err());
+    }
+    // The previous leader needs the new election ports to rejoin.
+    let leader = ensemble.wait_for_agreement();
+    ensemble.kill(leader);
+    ensemble.restart(leader);
+    fails_over(&mut ensemble);
+}
+
+#[test]
+fn a_member_takes_its_new_port_once_that_is_free() {
+    let ensemble = reconfigurable();
+    let follower = (ensemble.wait_for_leader() + 1) % 3;
+    let old = ensemble.quorum_address(follower);
+    let taken = TcpListener::bind(free_address()).expect("the port is free");
+    let taken = taken
+        .local_addr()
+        .map(|address| (address.to_string(), taken))
+        .expect("it is bound");
+    let line = |index| {
+        ensemble
+            .line(index)
+            .replace(';', ":participant;")
+            .replace(&old.to_string(), &taken.0)
+    };
+    reconfigure(&ensemble, &[0, 1, 2].map(line));
+    let line = format!("cannot listen on {}", taken.0);
+    ensemble.wait_for(&line, |ensemble| {
+        ensemble.member(follower).log().contains(&line).then_some(())
+    });
+    let (address, listener) = taken;
+    drop(listener);
+    ensemble.wait_for("open port", |_| TcpStream::connect(&address).ok());
+}
+
+#[test]
+fn a_survivor_that_is_listed_alone_serves() {
+    let (mut ensemble, lines) = stopped_after_a_reconfig();
+    // The second start finds the same edited file, as after a crash before the list was saved.
+    for _ in 0..2 {
+        edit(&ensemble, 0, &lines[..1]);
+        ensemble.restart(0);
+        assert_eq!(served_list(&ensemble, 0), lines[..1]);
+        ensemble.wait_for("saved member list", |ensemble| {
+            list_file(ensemble, 0).filter(|file| file.contains(".dynamic."))
+        });
+        ensemble.kill(0);
+    }
+    // The saved list can also be edited in place.
+    fs::write(list_file(&ensemble, 1).expect("it has saved a list"), &lines[1]).expect("the directory is ours");
+    ensemble.restart(1);
+    assert_eq!(served_list(&ensemble, 1), lines[1..2]);
+}
+
+#[test]
+fn members_that_are_moved_in_their_files_keep_the_new_addresses() {
+    let (mut ensemble, _) = stopped_after_a_reconfig();
+    let moved = moved_lines(&ensemble);
+    for index in 0..3 {
+        edit(&ensemble, index, &moved);
+    }
+    start_all(&mut ensemble);
+    for index in 0..3 {
+        assert_eq!(served_list(&ensemble, index), moved);
+        wait_until_saved(&ensemble, index, &moved);
+    }
+}
+
+/// A container writes the original zoo.cfg at every start.
+#[test]
+fn an_unedited_stale_file_does_not_undo_a_reconfig() {
+    let (mut ensemble, lines) = stopped_after_a_reconfig();
+    for index in 0..3 {
+        fs::remove_file(ensemble.member(index).config_path()).expect("the member has run");
+    }
+    let leader = start_all(&mut ensemble);
+    assert_eq!(served_list(&ensemble, leader), lines);
+}

@@ -1,0 +1,276 @@
+//! Members that restart with their first zoo.cfg use the member list that is stored with their data.
+//!
+//! They used to take the configured list as the committed one. A minority could then elect a second leader, and a
+//! majority could fail to elect any. `tests/sim/scenario` has more cases.
+
+use std::fs;
+use std::path::PathBuf;
+use std::thread;
+use std::time::Duration;
+
+use support::ensemble::Ensemble;
+use support::wire::opcode;
+
+use super::{change, dynamic, served_list};
+use crate::command_line::commands::ringkeeper;
+use crate::under_test;
+
+/// How long members without a quorum are watched. With the fault, they elected a leader within half a second.
+const WATCH: Duration = Duration::from_secs(3);
+/// The exit code for a data directory that cannot be used.
+const EXIT_DATA_DIRECTORY: i32 = 3;
+
+/// Why a member's zoo.cfg stays the first one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stale {
+    /// It is generated at every start.
+    Generated,
+    /// It cannot be replaced.
+    ReadOnly,
+}
+
+fn base(ensemble: &Ensemble, index: usize) -> PathBuf {
+    ensemble.member(index).data_dir().join("version-2/ringkeeper")
+}
+
+fn stored_list(ensemble: &Ensemble, index: usize) -> PathBuf {
+    base(ensemble, index).join("committed-members")
+}
+
+/// Returns how often `text` occurs in a file.
+fn count_in(path: PathBuf, text: &str) -> usize {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default())
+        .matches(text)
+        .count()
+}
+
+/// Returns the path of a member's only log segment.
+fn segment(ensemble: &Ensemble, index: usize) -> PathBuf {
+    let paths = ["history-1", "log"].map(|dir| base(ensemble, index).join(dir).join("segment.0000000000000001"));
+    paths
+        .into_iter()
+        .find(|path| path.exists())
+        .expect("the member has a log")
+}
+
+/// Starts three members, and adds two more. Each of those lists the first three and itself.
+fn grown(stale: Stale) -> Ensemble {
+    let settings = dynamic()
+        .property("jute.maxbuffer", 8192)
+        .property("ringkeeper.log.segmentSizeKb", 1152);
+    let mut ensemble = Ensemble::prepare(&[(); 5].map(|()| under_test()), settings);
+    for index in 0..5 {
+        for other in [3, 4].into_iter().filter(|other| *other != index) {
+            ensemble.change_settings(index, |own| own.without(&format!("server.{}", other + 1)));
+        }
+        if stale == Stale::ReadOnly {
+            // Unlike permissions, this also stops root.
+            fs::create_dir(ensemble.member(index).config_path().with_extension("cfg.tmp")).expect("it is ours");
+        }
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    for index in 0..3 {
+        ensemble.wait_until_serving(index);
+    }
+    for index in 3..5 {
+        ensemble.restart(index);
+    }
+    let joining = format!("{},{}", ensemble.line(3), ensemble.line(4));
+    ensemble
+        .session(0)
+        .call(opcode::RECONFIG, &change(Some(&joining), None, None))
+        .expect("all members run");
+    // A member logs a transaction only after it has stored the lists that took effect earlier.
+    ensemble.session(0).create("/grown", b"", 0).expect("it serves");
+    for index in 0..5 {
+        ensemble.wait_for("the write", |ensemble| {
+            (count_in(segment(ensemble, index), "/grown") > 0).then_some(())
+        });
+    }
+    ensemble
+}
+
+fn kill_all(ensemble: &mut Ensemble) {
+    for index in 0..ensemble.size() {
+        ensemble.kill(index);
+    }
+}
+
+/// Starts members with their first zoo.cfg.
+fn spawn(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
+    for index in members {
+        let file = ensemble.member(*index).config_path();
+        match stale {
+            Stale::Generated => fs::remove_file(file).expect("the member has run"),
+            Stale::ReadOnly => assert_eq!(count_in(file, "dynamicConfigFile"), 0),
+        }
+        ensemble.spawn(*index);
+    }
+}
+
+/// Starts members with their first zoo.cfg, and waits until they serve.
+fn restart(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
+    spawn(ensemble, stale, members);
+    for index in members.iter() {
+        ensemble.wait_until_serving(*index);
+    }
+}
+
+/// Lets the leader and one more of the first three log the removal of the new members, which cannot commit. Kills all
+/// members, and returns those two and the other three.
+fn log_a_removal_on_a_minority(ensemble: &mut Ensemble) -> ([usize; 2], [usize; 3]) {
+    let leader = ensemble.wait_for_leader();
+    let minority = [leader, (leader + 1) % 3];
+    let majority = [(leader + 2) % 3, 3, 4];
+    let mut session = ensemble.session(leader);
+    for index in majority {
+        ensemble.stop(index);
+    }
+    session.send(opcode::RECONFIG, &change(None, Some("4,5"), None));
+    let end = format!("{}:participant\nversion=", ensemble.election_address(2).port());
+    for index in minority {
+        ensemble.wait_for("the removal", |ensemble| {
+            (count_in(segment(ensemble, index), &end) > 0).then_some(())
+        });
+    }
+    kill_all(ensemble);
+    (minority, majority)
+}
+
+fn assert_no_leader(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
+    let elections =
+        |ensemble: &Ensemble, index: usize| ensemble.member(index).log().matches("looking for a leader").count();
+    for index in members {
+        let before = elections(ensemble, *index);
+        spawn(ensemble, stale, &[*index]);
+        ensemble.wait_for("an election", |ensemble| {
+            (elections(ensemble, *index) > before).then_some(())
+        });
+    }
+    thread::sleep(WATCH);
+    assert!(
+        members.iter().all(|index| ensemble.mode(*index).is_none()),
+        "a minority serves\n{}",
+        ensemble.logs()
+    );
+}
+
+#[test]
+fn a_minority_with_read_only_files_elects_no_leader() {
+    let stale = Stale::ReadOnly;
+    let mut ensemble = grown(stale);
+    let (minority, majority) = log_a_removal_on_a_minority(&mut ensemble);
+    assert_no_leader(&mut ensemble, stale, &minority);
+    kill_all(&mut ensemble);
+
+    restart(&mut ensemble, stale, &majority);
+    ensemble.session(3).create("/later", b"", 0).expect("it serves");
+    restart(&mut ensemble, stale, &minority);
+    assert!(ensemble.check_equal().nodes.contains_key("/later"));
+
+    // The removal was truncated, and the list of five is still stored.
+    kill_all(&mut ensemble);
+    restart(&mut ensemble, stale, &[minority[0], 3, 4]);
+    assert_eq!(served_list(&ensemble, minority[0]).len(), 5);
+}
+
+/// An earlier release stores no list, and leaves an existing one as it is.
+#[test]
+fn the_log_supplies_the_list_if_the_stored_one_is_missing_or_stale() {
+    let mut ensemble = grown(Stale::Generated);
+    let lists = [0, 1, 2].map(|index| fs::read(stored_list(&ensemble, index)).expect("it is stored"));
+    let ([one, other], _) = log_a_removal_on_a_minority(&mut ensemble);
+    // An empty member stores the first list.
+    let first = {
+        let aside = ensemble.member(one).directory().join("aside");
+        fs::rename(base(&ensemble, one), &aside).expect("it is ours");
+        spawn(&mut ensemble, Stale::Generated, &[one]);
+        let first = ensemble.wait_for("the first list", |ensemble| fs::read(stored_list(ensemble, one)).ok());
+        kill_all(&mut ensemble);
+        fs::remove_dir_all(base(&ensemble, one)).expect("it is ours");
+        fs::rename(aside, base(&ensemble, one)).expect("it is ours");
+        first
+    };
+    fs::write(stored_list(&ensemble, one), first).expect("it is ours");
+    fs::remove_file(stored_list(&ensemble, other)).expect("it is ours");
+    assert_no_leader(&mut ensemble, Stale::Generated, &[one, other]);
+    for index in [one, other] {
+        ensemble.wait_for("the list", |ensemble| {
+            fs::read(stored_list(ensemble, index))
+                .ok()
+                .filter(|list| *list == lists[index])
+        });
+    }
+}
+
+#[test]
+fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
+    let mut ensemble = grown(Stale::Generated);
+    kill_all(&mut ensemble);
+    let intact = fs::read(stored_list(&ensemble, 2)).expect("it is stored");
+    let half = intact.len() / 2;
+    for (index, damaged) in [(2, 0..half), (3, half..2 * half), (4, 0..2 * half)] {
+        let mut bytes = intact.clone();
+        bytes[damaged].fill(0);
+        fs::write(stored_list(&ensemble, index), bytes).expect("it is ours");
+    }
+    spawn(&mut ensemble, Stale::Generated, &[2, 3, 4]);
+    assert_eq!(ensemble.wait_for_exit(4), Some(EXIT_DATA_DIRECTORY));
+    assert!(
+        ensemble.member(4).log().contains("committed-members is damaged"),
+        "{}",
+        ensemble.logs()
+    );
+    for index in [2, 3] {
+        ensemble.wait_for("the repair", |ensemble| {
+            fs::read(stored_list(ensemble, index))
+                .ok()
+                .filter(|list| *list == intact)
+        });
+    }
+    // The error gives this advice.
+    fs::copy(stored_list(&ensemble, 2), stored_list(&ensemble, 4)).expect("it is ours");
+    restart(&mut ensemble, Stale::Generated, &[4]);
+}
+
+/// Neither the file nor the last list in the log has the two new members.
+#[test]
+fn recover_uses_the_stored_list_and_an_edit_replaces_it() {
+    let mut ensemble = grown(Stale::ReadOnly);
+    let ([survivor, _], _) = log_a_removal_on_a_minority(&mut ensemble);
+    let file = ensemble.member(survivor).config_path();
+    let recovered = ringkeeper(&["recover", "--yes"], Some(&file)).expect_success("recover");
+    assert!(recovered.stdout.contains("member 5"), "{recovered:?}");
+
+    let others = (0..3)
+        .filter(|index| *index != survivor)
+        .map(|index| format!("server.{}", index + 1));
+    ensemble.change_settings(survivor, |own| {
+        others
+            .fold(own, |own, key| own.without(&key))
+            .line("standaloneEnabled", false)
+    });
+    for _ in 0..2 {
+        restart(&mut ensemble, Stale::ReadOnly, &[survivor]);
+        ensemble.session(survivor).set("/grown", b"", -1).expect("it serves");
+        assert_eq!(served_list(&ensemble, survivor).len(), 1);
+        assert_eq!(count_in(stored_list(&ensemble, survivor), "server.5="), 0);
+        ensemble.kill(survivor);
+    }
+}
+
+#[test]
+fn detach_and_a_start_without_reconfiguration_remove_the_stored_list() {
+    let mut ensemble = grown(Stale::ReadOnly);
+    kill_all(&mut ensemble);
+    assert!((0..2).all(|index| stored_list(&ensemble, index).exists()));
+    ringkeeper(&["detach"], Some(&ensemble.member(0).config_path())).expect_success("detach");
+    assert!(!stored_list(&ensemble, 0).exists());
+    ensemble.change_settings(1, |own| own.line("reconfigEnabled", false));
+    ensemble.spawn(1);
+    ensemble.wait_for("the removal", |ensemble| {
+        (!stored_list(ensemble, 1).exists()).then_some(())
+    });
+}

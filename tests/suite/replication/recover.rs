@@ -1,0 +1,512 @@
+//! `ringkeeper recover` after a lost majority: its refusals, the documented steps, and members that return.
+
+mod lost_writes;
+
+use std::fs;
+use std::io::{self, Write};
+use std::net::TcpListener;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
+
+use support::command::{Finished, run, run_with_stdin};
+use support::ensemble::{Ensemble, Settings};
+use support::needs;
+use support::server::Kind;
+use support::transcript::Transcript;
+use tempfile::TempDir;
+
+use crate::command_line::commands::ringkeeper;
+use crate::security::tls;
+use crate::under_test;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");
+/// How long a command may take. Only a hang comes close to it.
+const LIMIT: Duration = Duration::from_secs(120);
+const EXIT_REFUSED: i32 = 1;
+const EXIT_DATA_DIRECTORY: i32 = 3;
+const JOIN_ADVICE: &str = "move version-2/ringkeeper out of its dataDir";
+
+fn settings() -> Settings {
+    Settings::new()
+        .line("syncLimit", 60)
+        .line("ringkeeper.suspectAfterMs", 10_000)
+}
+
+fn start(size: usize, settings: Settings) -> Ensemble {
+    let ensemble = Ensemble::start(&vec![under_test(); size], settings);
+    write(&ensemble, 0, "/kept");
+    for index in 0..size {
+        assert!(has(&ensemble, index, "/kept"));
+    }
+    ensemble
+}
+
+/// Creates a znode, and returns its zxid.
+fn write(ensemble: &Ensemble, index: usize, path: &str) -> i64 {
+    ensemble.wait_for("a write", |ensemble| {
+        let mut session = ensemble.session(index);
+        session.create(path, b"data", 0).ok();
+        Some(session.exists(path, false).ok()?.mzxid)
+    })
+}
+
+fn has(ensemble: &Ensemble, index: usize, path: &str) -> bool {
+    let mut session = ensemble.session(index);
+    session.sync();
+    session.exists(path, false).is_ok()
+}
+
+/// Stops a member, and waits until the remaining ones serve.
+fn stop(ensemble: &mut Ensemble, index: usize) {
+    ensemble.terminate(index);
+    ensemble.wait_for_leader();
+    for index in (0..ensemble.size()).filter(|index| ensemble.is_running(*index)) {
+        drop(ensemble.session(index));
+    }
+}
+
+pub fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
+    let starts = |ensemble: &Ensemble| ensemble.member(index).log().matches("listening for elections").count();
+    let before = starts(ensemble);
+    ensemble.spawn(index);
+    ensemble.wait_for("the election port", |ensemble| {
+        (starts(ensemble) > before).then_some(())
+    });
+}
+
+fn recover(ensemble: &Ensemble, index: usize, options: &[&str]) -> Finished {
+    ringkeeper(
+        &[&["recover"], options].concat(),
+        Some(&ensemble.member(index).config_path()),
+    )
+}
+
+/// Repeats a dry run until it prints `text`. The other members need a moment to notice that their leader is gone.
+fn dry_run_until(ensemble: &Ensemble, index: usize, options: &[&str], text: &str) -> Finished {
+    ensemble.wait_for(text, |ensemble| {
+        let finished = recover(ensemble, index, &[options, &["--dry-run"]].concat());
+        (finished.stdout.contains(text) || finished.stderr.contains(text)).then_some(finished)
+    })
+}
+
+fn assert_fails(finished: &Finished, code: i32, text: &str) {
+    assert!(
+        finished.status.code() == Some(code) && finished.stderr.contains(text),
+        "{text}: {finished:?}"
+    );
+}
+
+fn state_dir(ensemble: &Ensemble, index: usize) -> PathBuf {
+    ensemble.member(index).data_dir().join("version-2/ringkeeper")
+}
+
+fn epochs(ensemble: &Ensemble, index: usize) -> Vec<u8> {
+    fs::read(state_dir(ensemble, index).join("epochs")).expect("a member has epochs")
+}
+
+/// Waits until a member exits because of its old data, and then follows the advice.
+fn rejoin_after_refusal(ensemble: &mut Ensemble, index: usize) {
+    assert_eq!(
+        ensemble.wait_for_exit(index),
+        Some(EXIT_DATA_DIRECTORY),
+        "{}",
+        ensemble.logs()
+    );
+    let log = ensemble.member(index).log_tail(1);
+    assert!(
+        log.contains("`ringkeeper recover`") && log.contains(JOIN_ADVICE),
+        "{log}"
+    );
+    fs::remove_dir_all(state_dir(ensemble, index)).expect("the directory is ours");
+    ensemble.restart(index);
+}
+
+#[test]
+fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
+    let mut ensemble = start(3, settings().line("reconfigEnabled", true));
+    assert_fails(
+        &recover(&ensemble, 0, &["--yes"]),
+        EXIT_DATA_DIRECTORY,
+        "stop that server first",
+    );
+    stop(&mut ensemble, 0);
+    let lost = write(&ensemble, 1, "/lost");
+    for index in [1, 2] {
+        ensemble.kill(index);
+    }
+    ensemble.wipe(1);
+    let before = epochs(&ensemble, 0);
+    assert_fails(&recover(&ensemble, 0, &[]), EXIT_REFUSED, "pass --yes");
+
+    let mut transcript = Transcript::page(BINARY, "operating/lost-majority.md")
+        .on(&ensemble)
+        .alias("/etc/ringkeeper/zoo.cfg", ensemble.member(0).config_path().display())
+        .alias("/app", "/kept")
+        .varying("0x[0-9a-f]+|5afe[0-9a-f]{12}|epoch [0-9]+|[0-9]+ znodes");
+    transcript.run_next();
+    assert_eq!(epochs(&ensemble, 0), before);
+    transcript.run_next();
+    let after = epochs(&ensemble, 0);
+    let again = recover(&ensemble, 0, &["--yes"]).expect_success("a second run");
+    assert!(
+        again.stdout.contains("already been recovered") && epochs(&ensemble, 0) == after,
+        "{}",
+        again.stdout
+    );
+
+    spawn_until_looking(&mut ensemble, 0);
+    // The lost member is further ahead, and takes part in the first election.
+    let old = epochs(&ensemble, 2);
+    spawn_until_looking(&mut ensemble, 2);
+    ensemble.restart(1);
+    transcript.repeat_next();
+    assert!(write(&ensemble, 1, "/new") > lost);
+    ensemble.member(2).wait_for_log(JOIN_ADVICE);
+    assert_eq!(epochs(&ensemble, 2), old);
+    rejoin_after_refusal(&mut ensemble, 2);
+    // The new ensemble does not depend on the survivor.
+    stop(&mut ensemble, 0);
+    for index in [1, 2] {
+        assert_eq!(
+            ["/kept", "/lost", "/new"].map(|path| has(&ensemble, index, path)),
+            [true, false, true]
+        );
+    }
+}
+
+/// Members with a lower id answer on the command's connection, and those with a higher id connect back.
+#[test]
+fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss() {
+    let authority = tls::authority();
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    let logins = format!(
+        "QuorumServer {{ {module} user_m=\"p\"; }};\nQuorumLearner {{ {module} username=\"m\" password=\"p\"; }};\n"
+    );
+    fs::write(authority.path("members.conf"), &logins).expect("the directory is ours");
+    let login_file = authority.path("members.conf").display().to_string();
+    let switches = [
+        "sslQuorum",
+        "quorum.auth.enableSasl",
+        "quorum.auth.learnerRequireSasl",
+        "quorum.auth.serverRequireSasl",
+    ];
+    let lines = tls::member_lines(&authority)
+        .into_iter()
+        .chain(switches.map(|key| (key.into(), "true".into())));
+    let settings = lines.fold(settings(), |settings, (key, value)| settings.line(&key, value));
+    let mut ensemble = start(5, settings.property("java.security.auth.login.config", &login_file));
+    let login = format!("-Djava.security.auth.login.config={login_file}");
+    let refuses = |ensemble: &Ensemble, index: usize, text: &str| {
+        dry_run_until(ensemble, index, &[&login], text);
+        let before = epochs(ensemble, index);
+        assert_fails(&recover(ensemble, index, &[&login, "--yes"]), EXIT_REFUSED, text);
+        assert_eq!(epochs(ensemble, index), before);
+    };
+
+    for index in [1, 4] {
+        stop(&mut ensemble, index);
+    }
+    write(&ensemble, 2, "/later");
+    // Neither a rejected login nor a TLS handshake that times out shows that a member is lost.
+    let plain = TcpListener::bind(ensemble.election_address(4)).expect("that member is stopped");
+    let wrong_login = authority.path("wrong.conf");
+    fs::write(&wrong_login, logins.replace("\"p\"", "\"wrong\"")).expect("the directory is ours");
+    let wrong_login = format!("-Djava.security.auth.login.config={}", wrong_login.display());
+    assert_fails(
+        &recover(&ensemble, 1, &[&wrong_login, "--yes"]),
+        EXIT_REFUSED,
+        "--assume-lost 1,3,4,5",
+    );
+    drop(plain);
+    refuses(&ensemble, 1, "has a leader");
+    ensemble.kill(3);
+    refuses(&ensemble, 1, "running members that have data (1, 3)");
+    ensemble.kill(0);
+    refuses(&ensemble, 1, "member 3 is further ahead");
+
+    // Member 2 now votes for member 3. That vote must not count once member 3 is gone.
+    spawn_until_looking(&mut ensemble, 1);
+    refuses(&ensemble, 4, "running members that have data (2, 3)");
+    ensemble.terminate(2);
+    dry_run_until(
+        &ensemble,
+        4,
+        &[&login],
+        "member 2   has nothing that the survivor lacks",
+    )
+    .expect_success("dry run");
+
+    let done = recover(&ensemble, 2, &[&login, "--yes"]).expect_success("recover");
+    assert_eq!(
+        done.stdout.matches("could not be asked: cannot connect").count(),
+        3,
+        "{}",
+        done.stdout
+    );
+    spawn_until_looking(&mut ensemble, 2);
+    refuses(&ensemble, 4, "member 3 already belongs to a recovered ensemble");
+    for index in [0, 3] {
+        ensemble.wipe(index);
+        ensemble.spawn(index);
+    }
+    rejoin_after_refusal(&mut ensemble, 1);
+    assert!(has(&ensemble, 1, "/later"));
+}
+
+#[test]
+fn recover_asks_zookeeper_members_and_lets_an_empty_one_join() {
+    let kinds = [under_test(), Kind::ZooKeeper395, under_test(), under_test()];
+    let mut ensemble = Ensemble::start(&kinds, settings());
+    write(&ensemble, 0, "/kept");
+    stop(&mut ensemble, 0);
+    write(&ensemble, 1, "/later");
+    for index in [1, 2, 3] {
+        ensemble.kill(index);
+    }
+    ensemble.spawn(1);
+    dry_run_until(&ensemble, 0, &[], "member 2 is further ahead");
+    ensemble.kill(1);
+    for index in [1, 2] {
+        ensemble.wipe(index);
+    }
+    for index in [1, 2] {
+        ensemble.spawn(index);
+    }
+    dry_run_until(
+        &ensemble,
+        3,
+        &[],
+        "member 2   has no usable data\nmember 3   has no usable data",
+    );
+    recover(&ensemble, 3, &["--yes"]).expect_success("recover");
+    ensemble.spawn(3);
+    assert!(has(&ensemble, 1, "/later") && has(&ensemble, 2, "/later"));
+    assert_fails(&recover(&ensemble, 0, &["--yes"]), EXIT_REFUSED, "has a leader");
+}
+
+/// Runs `recover` on a terminal, and types `answer`.
+fn recover_on_terminal(zoo_cfg: &Path, answer: &str) -> Finished {
+    let dir = TempDir::new().expect("a temporary directory can be made");
+    fs::write(dir.path().join("typed"), answer).expect("the directory is ours");
+    let typed = fs::File::open(dir.path().join("typed")).expect("it was just written");
+    let line = format!("{BINARY} recover {}", zoo_cfg.display());
+    run_with_stdin(
+        needs::program("script").args(["-qec", &line, "/dev/null"]),
+        typed,
+        LIMIT,
+    )
+}
+
+/// The members' kernels accept the connections, which was once treated like a refused connection.
+#[test]
+fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() {
+    let mut ensemble = start(3, settings());
+    stop(&mut ensemble, 0);
+    for index in [1, 2] {
+        ensemble.stop(index);
+    }
+    let before = epochs(&ensemble, 0);
+    assert_fails(
+        &recover(&ensemble, 0, &["--yes", "--assume-lost", "2"]),
+        EXIT_REFUSED,
+        "pass --assume-lost 3",
+    );
+    assert_eq!(epochs(&ensemble, 0), before);
+    for index in [1, 2] {
+        ensemble.cont(index);
+    }
+    // The option does not override an answer.
+    let answered = dry_run_until(&ensemble, 0, &["--assume-lost", "2,3"], "a quorum is alive");
+    assert_eq!(answered.status.code(), Some(EXIT_REFUSED));
+}
+
+#[test]
+fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
+    let mut ensemble = start(3, settings());
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
+    let before = epochs(&ensemble, 0);
+    let screen = ensemble.member(0).directory().join("screen");
+    let line = format!("{BINARY} recover {}", ensemble.member(0).config_path().display());
+    let mut script = needs::program("script");
+    script.args(["-qefc", &line]).arg(&screen);
+    let (typed, mut keyboard) = io::pipe().unwrap();
+    let command = thread::spawn(move || run_with_stdin(&mut script, typed, LIMIT));
+    ensemble.wait_for("the prompt", |_| {
+        fs::read_to_string(&screen).ok()?.contains("type yes").then_some(())
+    });
+    for index in [1, 2] {
+        ensemble.spawn(index);
+    }
+    ensemble.wait_for_leader();
+    keyboard.write_all(b"yes\n").unwrap();
+    let finished = command.join().unwrap();
+    assert_eq!(finished.status.code(), Some(EXIT_REFUSED), "{finished:?}");
+    assert!(
+        finished.stdout.contains("nothing was changed") && epochs(&ensemble, 0) == before,
+        "{finished:?}"
+    );
+}
+
+/// Empty members once elected the survivor with the higher id, even if it was behind.
+#[test]
+fn empty_members_vote_for_neither_of_two_recovered_survivors() {
+    let mut ensemble = start(4, settings());
+    stop(&mut ensemble, 1);
+    write(&ensemble, 0, "/later");
+    for index in [0, 2, 3] {
+        ensemble.terminate(index);
+    }
+    for index in [0, 1] {
+        let done = recover(&ensemble, index, &["--yes"]).expect_success("recover");
+        assert!(done.stdout.contains("recover no other member"), "{}", done.stdout);
+    }
+    for index in [0, 1] {
+        spawn_until_looking(&mut ensemble, index);
+    }
+    // A survivor needs both empty members, so it cannot win before the first of them has heard its rival.
+    for index in [2, 3] {
+        ensemble.wipe(index);
+        ensemble.spawn(index);
+        ensemble
+            .member(index)
+            .wait_for_log("two members were recovered separately");
+    }
+    assert_eq!(ensemble.leader(), None);
+    ensemble.terminate(1);
+    ensemble.wipe(1);
+    ensemble.restart(1);
+    for index in 0..4 {
+        assert!(has(&ensemble, index, "/later"));
+    }
+}
+
+#[test]
+fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
+    let mut ensemble = start(3, settings().line("reconfigEnabled", true));
+    let zoo_cfg = ensemble.member(0).config_path();
+    let list = ensemble.wait_for("the saved member list", |_| {
+        let text = fs::read_to_string(&zoo_cfg).ok()?;
+        text.lines()
+            .find_map(|line| line.strip_prefix("dynamicConfigFile=").map(PathBuf::from))
+    });
+    stop(&mut ensemble, 0);
+    let lost = write(&ensemble, 1, "/lost");
+    for index in [1, 2] {
+        ensemble.kill(index);
+    }
+    let before = epochs(&ensemble, 0);
+    let declined = recover_on_terminal(&zoo_cfg, "y\n");
+    assert!(
+        declined.status.code() == Some(EXIT_REFUSED) && epochs(&ensemble, 0) == before,
+        "{declined:?}"
+    );
+    recover_on_terminal(&zoo_cfg, "yes\n").expect_success("recover");
+
+    fs::write(list, ensemble.line(0)).expect("the file is ours");
+    let text = fs::read_to_string(&zoo_cfg).expect("the file is ours");
+    let kept = text.lines().filter(|line| !line.starts_with("clientPort"));
+    fs::write(
+        &zoo_cfg,
+        kept.chain(["standaloneEnabled=false"]).collect::<Vec<_>>().join("\n"),
+    )
+    .expect("it is ours");
+    ensemble.restart(0);
+    assert!(write(&ensemble, 0, "/new") > lost);
+    ensemble.spawn(1);
+    ensemble
+        .member(1)
+        .wait_for_log("stop each member that still has its old data");
+    ensemble.kill(0);
+    ensemble.restart(0);
+    assert_eq!(
+        ["/kept", "/lost", "/new"].map(|path| has(&ensemble, 0, path)),
+        [true, false, true]
+    );
+    assert_eq!(ensemble.mode(1), None);
+}
+
+#[test]
+fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survivor() {
+    let mut ensemble = start(3, settings().observers(1).line("audit.enable", true));
+    for index in (0..3).rev() {
+        ensemble.terminate(index);
+    }
+    assert_fails(&recover(&ensemble, 2, &["--yes"]), EXIT_REFUSED, "it has no vote");
+    fs::remove_dir_all(state_dir(&ensemble, 1)).expect("the directory is ours");
+    assert_fails(
+        &recover(&ensemble, 1, &["--yes"]),
+        EXIT_DATA_DIRECTORY,
+        "no usable data",
+    );
+    let alone = ensemble.member(1).directory().join("alone.cfg");
+    let text = format!(
+        "dataDir={}\nclientPort={}\n",
+        ensemble.member(1).data_dir().display(),
+        ensemble.address(1).port()
+    );
+    fs::write(&alone, text).expect("the directory is ours");
+    assert_fails(
+        &ringkeeper(&["recover", "--yes"], Some(&alone)),
+        EXIT_REFUSED,
+        "standalone",
+    );
+
+    let home = ensemble.member(0).directory();
+    if home.metadata().expect("it exists").uid() == 0 {
+        run(Command::new("chown").args(["-R", "65534"]).arg(home), LIMIT).expect_success("chown");
+    }
+    let file = home.join("audit.log");
+    let _frozen = TcpListener::bind(ensemble.election_address(1)).expect("that member is stopped");
+    let audit = format!("-Dringkeeper.audit.file={}", file.display());
+    let done = recover(&ensemble, 0, &["--yes", "--assume-lost", "2", &audit]);
+    let done = done.expect_success("recover");
+    assert!(
+        done.stdout.contains("member 3   could not be asked: an observer"),
+        "{}",
+        done.stdout
+    );
+    assert!(
+        done.stdout.contains("member 2   may be running, but did not answer"),
+        "{}",
+        done.stdout
+    );
+    let audited = fs::read_to_string(&file).expect("the audit log exists");
+    assert!(
+        audited.trim_end().ends_with("operation=recover\tresult=success"),
+        "{audited}"
+    );
+    let owner = home.metadata().expect("it exists").uid().to_string();
+    let others = run(Command::new("find").arg(home).args(["!", "-uid", &owner]), LIMIT).expect_success("find");
+    assert_eq!(others.stdout, "");
+}
+
+#[test]
+fn a_member_with_damaged_data_has_no_usable_data_and_joins_after_the_documented_step() {
+    let mut ensemble = start(3, settings());
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
+    let segment = state_dir(&ensemble, 1).join("log/segment.0000000000000001");
+    let file = fs::File::options()
+        .write(true)
+        .open(segment)
+        .expect("the member has a log");
+    file.write_all_at(&[0; 4096], 4096).expect("the file is ours");
+    ensemble.wipe(2);
+    spawn_until_looking(&mut ensemble, 1);
+    dry_run_until(&ensemble, 0, &[], "member 2   has no usable data").expect_success("a dry run");
+    ensemble.terminate(1);
+    assert!(!recover(&ensemble, 1, &["--yes"]).status.success());
+
+    recover(&ensemble, 0, &["--yes"]).expect_success("recover");
+    for index in [0, 1, 2] {
+        spawn_until_looking(&mut ensemble, index);
+    }
+    rejoin_after_refusal(&mut ensemble, 1);
+    assert!(has(&ensemble, 1, "/kept"));
+}

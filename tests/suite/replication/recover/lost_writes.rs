@@ -1,0 +1,524 @@
+//! Sessions after a loss of acknowledged writes. A client whose lock was among them used to resume its session, and kept
+//! acting as the holder while a second client took the lock.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+use std::{fs, thread};
+
+use support::client::{Handshake, Session};
+use support::ensemble::Ensemble;
+use support::http::{get_as, post};
+use support::proxy::Proxy;
+use support::server::{self, Kind, Server, free_address};
+use support::wait::until;
+use support::wire::{Writer, code, opcode};
+use tempfile::TempDir;
+
+use super::{BINARY, recover, settings, spawn_until_looking, start, stop};
+use crate::backups::backup::{Following, backup, cli_on_backup, restore_elsewhere};
+use crate::command_line::commands::{binary, ringkeeper};
+
+const EPHEMERAL: i32 = 1;
+
+/// Two clients from before the loss, each with an ephemeral znode. Only the holder sees a write that is then lost.
+struct Pair {
+    holder: Session,
+    bystander: Session,
+}
+
+fn own_path(session: &Session) -> String {
+    format!("/session-{:x}", session.id())
+}
+
+/// Returns pairs whose bystanders have seen the very last write.
+fn pairs<const COUNT: usize>(address: SocketAddr) -> [Pair; COUNT] {
+    let open = || {
+        let mut session = Session::open(address);
+        session.create(&own_path(&session), b"", EPHEMERAL).expect("it serves");
+        session
+    };
+    let mut pairs = [(); COUNT].map(|()| Pair {
+        holder: open(),
+        bystander: open(),
+    });
+    for pair in pairs.iter_mut() {
+        pair.bystander.sync();
+    }
+    pairs
+}
+
+fn resume(address: SocketAddr, handshake: &Handshake) -> Session {
+    let mut resumed = None;
+    until("the handshake is answered", || {
+        resumed = Session::handshake(address, handshake).ok();
+        resumed.is_some()
+    });
+    resumed.expect("it was answered")
+}
+
+impl Pair {
+    fn lock(&mut self, address: SocketAddr) {
+        self.holder = resume(address, &self.holder.resume_handshake());
+        self.holder
+            .create(&format!("/lock-{:x}", self.holder.id()), b"", EPHEMERAL)
+            .expect("it serves");
+    }
+
+    fn assert_only_the_holder_expires(&self, address: SocketAddr) {
+        let lost = self.holder.resume_handshake();
+        let kept = self.bystander.resume_handshake();
+        let wrong_password = Handshake {
+            last_zxid_seen: lost.last_zxid_seen,
+            password: Some(vec![1; 16]),
+            ..kept.clone()
+        };
+        assert_eq!(resume(address, &wrong_password).id(), 0);
+        assert_eq!(
+            resume(address, &lost).id(),
+            0,
+            "a client that has seen a lost write has resumed its session"
+        );
+        let mut bystander = resume(address, &kept);
+        assert_eq!(
+            bystander.id(),
+            self.bystander.id(),
+            "a client that has seen nothing lost must keep its session"
+        );
+        until("the holder's session is closed", || {
+            bystander.exists(&own_path(&self.holder), false) == Err(code::NO_NODE)
+        });
+        assert!(bystander.exists(&own_path(&self.bystander), false).is_ok());
+    }
+}
+
+/// Writes until a server with a low `snapCount` has a snapshot from which its next start needs no earlier transaction.
+fn wait_for_snapshot(server: &Server) {
+    let mut session = resume(server.address(), &Handshake::default());
+    let count = || server.log().matches("snapshot written").count();
+    let before = count();
+    until("two snapshots are written", || {
+        session.set("/", b"", -1).is_ok() && count() >= before + 2
+    });
+}
+
+/// Lets the holders take their locks through `address`, and then wipes members 1 and 2.
+fn lose_majority(ensemble: &mut Ensemble, pairs: &mut [Pair], address: SocketAddr) {
+    for pair in pairs.iter_mut() {
+        pair.lock(address);
+    }
+    for index in [1, 2] {
+        ensemble.kill(index);
+    }
+    for index in [1, 2] {
+        ensemble.wipe(index);
+    }
+}
+
+#[test]
+fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    let mut ensemble = start(3, settings().line("snapCount", 20));
+    let mut pairs = pairs::<7>(ensemble.address(0));
+    stop(&mut ensemble, 0);
+    let address = ensemble.address(1);
+    lose_majority(&mut ensemble, &mut pairs, address);
+    recover(&ensemble, 0, &["--yes"]).expect_success("recover");
+    for index in 0..3 {
+        spawn_until_looking(&mut ensemble, index);
+    }
+    ensemble.wait_for_agreement();
+    // The first client arrives before the first write of the new ensemble.
+    for index in (0..3).rev() {
+        pairs[index].assert_only_the_holder_expires(ensemble.address(index));
+    }
+    let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
+    pairs[3].assert_only_the_holder_expires(proxy.address());
+    drop(proxy);
+
+    // Two members restart from their own snapshots, and the survivor gets one of theirs.
+    for index in [1, 2] {
+        wait_for_snapshot(ensemble.member(index));
+    }
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    ensemble.wipe(0);
+    for index in [1, 2, 0] {
+        spawn_until_looking(&mut ensemble, index);
+    }
+    ensemble.wait_for_agreement();
+    for index in 0..3 {
+        pairs[4 + index].assert_only_the_holder_expires(ensemble.address(index));
+    }
+}
+
+#[test]
+fn after_initialize_the_proxy_does_not_move_a_session_that_has_seen_a_lost_write() {
+    let mut ensemble = start(3, settings());
+    let mut pairs = pairs::<1>(ensemble.address(0));
+    let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
+    stop(&mut ensemble, 0);
+    lose_majority(&mut ensemble, &mut pairs, proxy.address());
+    spawn_until_looking(&mut ensemble, 0);
+    fs::create_dir_all(ensemble.member(1).data_dir()).expect("the directory is ours");
+    fs::write(ensemble.member(1).data_dir().join("initialize"), "").expect("the directory is ours");
+    ensemble.restart(1);
+    let moved = pairs[0]
+        .holder
+        .try_call(opcode::SYNC, &Writer::new().string("/").done());
+    assert!(
+        moved.is_err(),
+        "the proxy has moved a session that has seen a lost write"
+    );
+    pairs[0].assert_only_the_holder_expires(proxy.address());
+}
+
+fn restore(server: &Server, backups: &TempDir) {
+    restore_to(&server.data_dir(), &server.config_path(), backups.path());
+}
+
+fn restore_to(data_dir: &Path, config: &Path, backups: &Path) {
+    fs::remove_dir_all(data_dir.join("version-2")).expect("the directory is ours");
+    let words = ["restore", &backups.display().to_string()];
+    ringkeeper(&words, Some(config)).expect_success("restore");
+}
+
+#[test]
+fn a_restored_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    let mut ensemble = start(3, settings().admin_port());
+    let backups = TempDir::new().unwrap();
+    let mut pairs = pairs::<3>(ensemble.address(0));
+    backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
+    for pair in pairs.iter_mut() {
+        pair.lock(ensemble.address(0));
+    }
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    for index in 0..3 {
+        restore(ensemble.member(index), &backups);
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    ensemble.wait_for_agreement();
+    for index in 0..3 {
+        pairs[index].assert_only_the_holder_expires(ensemble.address(index));
+    }
+}
+
+/// Takes a lock that is free, and returns its holder and its fencing token.
+fn take_lock(address: SocketAddr, session: &Handshake) -> (Session, i64) {
+    let mut holder = resume(address, session);
+    holder.create("/lock", b"", EPHEMERAL).expect("the lock is free");
+    let token = holder.exists("/lock", false).expect("it was created").czxid;
+    (holder, token)
+}
+
+/// Checks that a lock which `roll_back` has lost gets a higher token, and that its old holder learns of the loss.
+fn assert_lock_passes_on(address: SocketAddr, session: &Handshake, roll_back: impl FnOnce()) {
+    let (holder, token) = take_lock(address, session);
+    // The order holds for one election per second. An epoch is the time in seconds, plus or minus whole days.
+    let now_s = || {
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .expect("it is later")
+            .as_secs()
+            .cast_signed()
+    };
+    until("the clock has caught up with the elections", || {
+        !(1..10).contains(&((token >> 32) - now_s()).rem_euclid(86_400))
+    });
+    roll_back();
+    let (mut next, next_token) = take_lock(address, &Handshake::default());
+    assert!(next_token > token, "the token {next_token:#x} follows {token:#x}");
+    assert_eq!(
+        resume(address, &holder.resume_handshake()).id(),
+        0,
+        "the lock has two holders"
+    );
+    next.delete("/lock", -1).expect("it holds the lock");
+}
+
+/// Both restores used the same zxids. The second round restores data whose epochs are ahead of the clock.
+#[test]
+fn a_second_restore_of_an_ensemble_ends_the_locks_of_the_first() {
+    let mut ensemble = start(3, settings().admin_port());
+    let address = ensemble.address(0);
+    for _ in 0..2 {
+        let session = resume(address, &Handshake::default()).resume_handshake();
+        let backups = TempDir::new().unwrap();
+        backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
+        let mut restore_all = || {
+            for index in 0..3 {
+                ensemble.kill(index);
+            }
+            thread::scope(|scope| {
+                for index in 0..3 {
+                    let server = ensemble.member(index);
+                    let backups = backups.path();
+                    let data_dir = server.data_dir();
+                    let config = server.config_path();
+                    scope.spawn(move || restore_to(&data_dir, &config, backups));
+                }
+            });
+            for index in 0..3 {
+                ensemble.spawn(index);
+            }
+            ensemble.wait_for_agreement();
+        };
+        restore_all();
+        assert_lock_passes_on(address, &session, restore_all);
+    }
+}
+
+#[test]
+fn a_second_restore_of_a_server_ends_the_locks_of_the_first() {
+    let admin = free_address();
+    let mut server = crate::start(server::Settings::new().admin_port(admin));
+    let address = server.address();
+    for _ in 0..2 {
+        let session = resume(address, &Handshake::default()).resume_handshake();
+        let backups = TempDir::new().unwrap();
+        backup(admin, backups.path()).expect_success("backup");
+        let mut restore_server = || {
+            server.kill();
+            restore(&server, &backups);
+            server.restart();
+        };
+        restore_server();
+        assert_lock_passes_on(address, &session, restore_server);
+    }
+}
+
+/// The restore of one timeline ignored the zxids of the others.
+#[test]
+fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup() {
+    let admin = free_address();
+    let backups = TempDir::new().unwrap();
+    let mut server = crate::start(server::Settings::new().admin_port(admin));
+    let address = server.address();
+    let session = resume(address, &Handshake::default()).resume_handshake();
+    let mut restore_from = |dir: &Path| {
+        server.kill();
+        restore_to(&server.data_dir(), &server.config_path(), dir);
+        server.restart();
+    };
+    let older = TempDir::new().unwrap();
+    backup(admin, older.path()).expect_success("backup");
+    drop(resume(address, &Handshake::default()));
+    backup(admin, backups.path()).expect_success("backup");
+    let mut entries = fs::read_dir(backups.path()).unwrap().map(|entry| entry.unwrap().path());
+    let timeline = entries
+        .find(|path| path.join("version-2").is_dir())
+        .expect("a backup has a timeline");
+    // This state lacks the end of that timeline, so its backup begins a new one.
+    restore_from(older.path());
+    backup(admin, backups.path()).expect_success("backup");
+    restore_from(backups.path());
+    assert_lock_passes_on(address, &session, || restore_from(&timeline));
+}
+
+/// The timeline of the first restore spans the later zxid, so the backup denied that it existed.
+#[test]
+fn a_restore_to_the_wrong_zxid_can_be_corrected() {
+    let mut ensemble = start(3, settings().admin_port());
+    let backups = TempDir::new().unwrap();
+    let address = ensemble.address(0);
+    let admin = ensemble.admin_address(0);
+    let backups = backups.path();
+    let has = |path: &str| cli_on_backup(backups, &format!("ls {path}")).status.success();
+    let mut session = resume(address, &Handshake::default());
+    backup(admin, backups).expect_success("backup");
+    let [wrong, right] = ["/a", "/b"].map(|path| {
+        session.create(path, b"", 0).expect("it serves");
+        format!("{:#x}", session.exists(path, false).expect("it exists").czxid)
+    });
+    backup(admin, backups).expect_success("backup");
+
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    for server in (0..3).map(|index| ensemble.member(index)) {
+        fs::remove_dir_all(server.data_dir().join("version-2")).expect("the directory is ours");
+        let words = ["restore", "--at", &wrong, &backups.display().to_string()];
+        ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    ensemble.wait_for_agreement();
+    let following = Following::start(admin, backups);
+    until("a new timeline begins with the restored state", || {
+        has("/a") && !has("/b")
+    });
+    resume(address, &Handshake::default())
+        .create("/after", b"", 0)
+        .expect("it serves");
+    until("it continues in the new epoch", || has("/after"));
+    drop(following);
+
+    let restored = restore_elsewhere(backups, &right, "").expect_success("restore");
+    assert!(
+        restored.stdout.contains(&format!("zxid {right}")),
+        "{}",
+        restored.stdout
+    );
+}
+
+/// Both survivors skipped to the same epoch.
+#[test]
+fn the_recovery_of_a_second_survivor_ends_the_locks_of_the_first() {
+    let mut ensemble = start(3, settings());
+    let address = ensemble.address(0);
+    let session = resume(address, &Handshake::default()).resume_handshake();
+    ensemble.check_equal();
+    let mut recover_on = |survivor| {
+        for index in 0..3 {
+            ensemble.kill(index);
+        }
+        ensemble.wipe(0);
+        recover(&ensemble, survivor, &["--yes"]).expect_success("recover");
+        spawn_until_looking(&mut ensemble, survivor);
+        ensemble.restart(0);
+    };
+    recover_on(1);
+    assert_lock_passes_on(address, &session, || recover_on(2));
+}
+
+/// The proxy refused the restored members until it was restarted.
+#[test]
+fn a_proxy_follows_its_addresses_to_the_restored_ensemble() {
+    let mut ensemble = start(3, settings().admin_port());
+    let backups = TempDir::new().unwrap();
+    let proxy = Proxy::start(binary(), &ensemble.addresses(), &["--threads=2"]);
+    backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    proxy.wait_for("the outage", |proxy| proxy.sum("member_status", "in_step") == 0);
+    for index in 0..2 {
+        restore(ensemble.member(index), &backups);
+    }
+    for index in 0..2 {
+        ensemble.spawn(index);
+    }
+    proxy.wait_until_ready();
+    assert!(
+        resume(proxy.address(), &Handshake::default())
+            .exists("/kept", false)
+            .is_ok()
+    );
+}
+
+/// Overwrites the record of the first lock in a stopped server's log, and repairs the log.
+fn damage_and_repair(server: &Server) {
+    let segment = server
+        .data_dir()
+        .join("version-2/ringkeeper/log/segment.0000000000000001");
+    let mut bytes = fs::read(&segment).expect("the server has a log");
+    let at = bytes
+        .windows(6)
+        .position(|window| window == b"/lock-")
+        .expect("the lock is logged");
+    bytes[at] ^= 1;
+    fs::write(&segment, bytes).expect("the file is ours");
+    ringkeeper(&["repair", "--accept-loss"], Some(&server.config_path())).expect_success("repair");
+}
+
+/// Repaired members skip no epochs.
+#[test]
+fn a_repaired_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    let mut ensemble = start(3, settings());
+    let mut pairs = pairs::<3>(ensemble.address(0));
+    for pair in pairs.iter_mut() {
+        pair.lock(ensemble.address(0));
+    }
+    ensemble.check_equal();
+    for index in 0..3 {
+        ensemble.terminate(index);
+    }
+    for index in 0..3 {
+        damage_and_repair(ensemble.member(index));
+    }
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    ensemble.wait_for_agreement();
+    for index in 0..3 {
+        pairs[index].assert_only_the_holder_expires(ensemble.address(index));
+    }
+}
+
+/// Checks a standalone server after `lose`, and after a restart from a snapshot. `lose` gets the server, its admin address,
+/// and a function that lets the holders take their locks.
+fn check_standalone(lose: impl FnOnce(&mut Server, SocketAddr, &mut dyn FnMut())) {
+    let admin = free_address();
+    let mut server = crate::start(server::Settings::new().admin_port(admin));
+    let address = server.address();
+    let mut pairs = pairs::<2>(address);
+    lose(&mut server, admin, &mut || {
+        for pair in pairs.iter_mut() {
+            pair.lock(address);
+        }
+    });
+    pairs[0].assert_only_the_holder_expires(address);
+    server.kill();
+    server.change_settings(|settings| settings.line("snapCount", 20));
+    server.restart();
+    wait_for_snapshot(&server);
+    server.kill();
+    server.restart();
+    pairs[1].assert_only_the_holder_expires(address);
+}
+
+#[test]
+fn a_restored_server_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    check_standalone(|server, admin, lock| {
+        let backups = TempDir::new().unwrap();
+        backup(admin, backups.path()).expect_success("backup");
+        lock();
+        server.kill();
+        restore(server, &backups);
+        server.restart();
+    });
+}
+
+#[test]
+fn a_restore_through_the_admin_port_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    check_standalone(|server, admin, lock| {
+        let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some("ip"));
+        lock();
+        assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
+        server.wait_until_serving().expect("it starts again");
+    });
+}
+
+#[test]
+fn a_repaired_server_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    check_standalone(|server, _, lock| {
+        lock();
+        server.terminate();
+        damage_and_repair(server);
+        server.restart();
+    });
+}
+
+#[test]
+fn zookeeper_loads_a_snapshot_that_records_lost_writes() {
+    let [(mut ours, our_admin), (java, java_admin)] =
+        [&crate::under_test(), &Kind::ZooKeeper395].map(crate::backups::backup::start);
+    let [mut pair] = pairs(ours.address());
+    pair.lock(ours.address());
+    ours.terminate();
+    damage_and_repair(&ours);
+    ours.restart();
+    let (_, _, snapshot) = get_as(our_admin, "/commands/snapshot", Some("ip"));
+    assert!(snapshot.windows(8).any(|window| window == b"zxid-gap"));
+    assert_eq!(post(java_admin, "/commands/restore", &snapshot).0, 200);
+    assert!(
+        Session::open(java.address())
+            .exists(&own_path(&pair.bystander), false)
+            .is_ok()
+    );
+}

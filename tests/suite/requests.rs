@@ -1,0 +1,12 @@
+//! How a server answers its clients: the protocol, the comparison with ZooKeeper, and the limits that hold under load.
+
+mod budget;
+mod data_limit;
+mod defects;
+mod differential;
+mod keeper_extensions;
+pub mod layouts;
+mod overload;
+mod protocol;
+mod reaping;
+mod soak;

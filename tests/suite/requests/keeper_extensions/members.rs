@@ -1,0 +1,71 @@
+//! The extensions beside a ZooKeeper member, and beside one that offers fewer.
+
+use support::ensemble::{self, Ensemble};
+use support::four_letter;
+use support::proxy::Proxy;
+use support::server::Kind;
+
+use super::writes::check_multis;
+use super::*;
+use crate::command_line::commands::binary;
+use crate::under_test;
+
+/// The member with the highest id, which wins an election among equal logs.
+const JAVA: usize = 2;
+
+fn settings() -> ensemble::Settings {
+    ensemble::Settings::new().property("ringkeeper.suspectAfterMs", 60_000)
+}
+
+#[test]
+fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
+    let settings = settings()
+        .property(SETTING, "all")
+        .line("localSessionsEnabled", true)
+        .line("localSessionsUpgradingEnabled", true);
+    let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
+    ensemble.make_leader(0);
+    let mut session = open(ensemble.address(1));
+    check_multis(&mut session);
+    let through_java = batch([numbered(REMOVE_RECURSIVE, "/a", 1)]);
+    assert_eq!(
+        ensemble.session(JAVA).call(opcode::MULTI, &through_java),
+        Err(code::MARSHALLING_ERROR)
+    );
+    ensemble.check_digests();
+    ensemble.check_equal();
+
+    // The write waits at the frozen leader, so its member would repeat it under the next one.
+    ensemble.wait_for_agreement();
+    ensemble.stop(0);
+    session.send(CREATE_IF_NOT_EXISTS, &create(CREATE_IF_NOT_EXISTS, "/lost", 0).1);
+    ensemble.kill(0);
+    assert_eq!(ensemble.wait_for_leader(), JAVA);
+    assert!(session.connection().closes());
+    let mut session = ensemble.wait_for("a session", |it| {
+        Session::handshake(it.address(1), &Default::default()).ok()
+    });
+    assert_eq!(data(&mut session, FLAGS), Ok(READS.into()));
+    assert_eq!(session.exists("/lost", false), Err(code::NO_NODE));
+}
+
+#[test]
+fn the_proxy_moves_a_session_only_to_a_member_with_its_extensions() {
+    let mut ensemble = Ensemble::prepare(&vec![under_test(); 3], settings());
+    for (member, offered) in ["all", "all", "reads"].into_iter().enumerate() {
+        ensemble.change_settings(member, |settings| settings.line(SETTING, offered));
+        ensemble.spawn(member);
+    }
+    ensemble.wait_until_all_serve();
+    let proxy = Proxy::start(binary(), &ensemble.addresses(), &[]);
+    proxy.wait_for("all members are in step", |proxy| {
+        proxy.sum("member_status", "in_step") == 3
+    });
+    let mut sessions: Vec<Session> = (0..12).map(|_| Session::open(proxy.address())).collect();
+    sessions.retain_mut(|session| data(session, FLAGS) == Ok(ALL.into()));
+    let id = format!("sid={:#x},", sessions[0].id());
+    let first = usize::from(four_letter::ask(ensemble.address(1), "cons").unwrap().contains(&id));
+    ensemble.kill(first);
+    sessions.iter_mut().for_each(check_multis);
+    assert!(proxy.metric("moves_total") > 0);
+}

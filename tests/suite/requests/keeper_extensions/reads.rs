@@ -1,0 +1,206 @@
+//! Filtered lists and Keeper's multiRead, also beyond the limits of a member and of the proxy.
+
+use std::io::Read as _;
+use std::iter::repeat_n;
+
+use support::client::Reply;
+use support::proxy::Proxy;
+use support::wire::{Reader, Stat, length};
+
+use super::*;
+use crate::command_line::commands::binary;
+
+const VALUE_LEN: usize = 1_000_000;
+
+fn names(record: &[u8]) -> (Vec<String>, i32) {
+    let mut reader = Reader::new(record);
+    let names = reader.vector(Reader::string).flatten().expect("a list");
+    (names, Stat::read(&mut reader).expect("a stat").num_children)
+}
+
+/// Returns the reply that a multiRead of `reads` must get now.
+fn one_by_one(session: &mut Session, reads: &[Op]) -> Vec<u8> {
+    with_codes(reads.iter().map(|(op, request)| match session.call(*op, request) {
+        Ok(record) => ((*op, record), 0),
+        Err(code) => ((*op, Vec::new()), code),
+    }))
+}
+
+/// Sends a multiRead whose reply exceeds the socket buffers, and reads its length. Returns a buffer for the rest.
+fn begin_streaming(session: &mut Session, reads: &[Op]) -> Vec<u8> {
+    let mut len = [0; 4];
+    session.send(opcode::MULTI_READ, &batch(reads.to_vec()));
+    session
+        .connection()
+        .stream()
+        .read_exact(&mut len)
+        .expect("the reply begins");
+    vec![0; u32::from_be_bytes(len) as usize]
+}
+
+#[test]
+fn a_list_is_filtered_by_the_owners_of_the_children() {
+    let server = start(Settings::new());
+    let mut session = open(server.address());
+    add_children(&mut session, "/p", 3000);
+    session.create("/p/owned", b"", EPHEMERAL).unwrap();
+    call(&mut session, create(opcode::CREATE_CONTAINER, "/p/container", 4)).unwrap();
+    let [all, persistent, ephemeral] = [0, 1, 2].map(|kind| names(&call(&mut session, filtered("/p", kind)).unwrap()));
+    assert_eq!(
+        (all.0.len(), persistent.0.len(), ephemeral),
+        (3002, 3001, (vec!["owned".into()], 3002))
+    );
+
+    session
+        .call(FILTERED_LIST, &Writer::new().string("/p").byte(1).byte(2).done())
+        .unwrap();
+    session.delete("/p/0", -1).unwrap();
+    assert_eq!(session.events.pop_front().map(|event| event.path), Some("/p".into()));
+
+    set_permissions(&mut session, "/p/1", 0);
+    let codes = [0, 2, 3].map(|kind| call(&mut session, filtered("/p", kind)).err());
+    assert_eq!(codes, [None, Some(code::NO_AUTH), Some(code::MARSHALLING_ERROR)]);
+}
+
+#[test]
+fn each_result_of_a_multi_read_is_that_of_the_single_read() {
+    let server = start(Settings::new());
+    let mut session = open(server.address());
+    add_children(&mut session, "/long", 2000);
+    add_children(&mut session, "/short", 2);
+    set_permissions(&mut session, "/short/0", 0);
+    for path in ["/", "/long", "/short", "/short/0", "/none"] {
+        let plain = [
+            opcode::EXISTS,
+            opcode::GET_DATA,
+            opcode::GET_CHILDREN,
+            opcode::GET_CHILDREN2,
+        ]
+        .map(|op| read(op, path));
+        for reads in [plain.to_vec(), [0, 1, 2].map(|kind| filtered(path, kind)).into()] {
+            assert_eq!(
+                Ok(one_by_one(&mut session, &reads)),
+                session.call(opcode::MULTI_READ, &batch(reads)),
+                "{path}"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_a_multi_read_may_exceed_the_request_limit() {
+    let server = start(Settings::new());
+    let proxy = Proxy::start(binary(), &[server.address()], &[]);
+    for address in [server.address(), proxy.address()] {
+        let reply = open(address).call(
+            opcode::MULTI_READ,
+            &batch(repeat_n(read(opcode::EXISTS, "/none"), 100_000)),
+        );
+        assert!(
+            reply
+                == Ok(with_codes(repeat_n(
+                    ((opcode::EXISTS, Vec::new()), code::NO_NODE),
+                    100_000
+                )))
+        );
+        let too_long = [
+            (open(address), 1 << 20, opcode::MULTI),
+            (open(address), (64 << 20) + 1, opcode::MULTI_READ),
+            (Session::open(address), 1 << 20, opcode::MULTI_READ),
+        ];
+        for (mut session, len, op) in too_long {
+            session
+                .connection()
+                .send(&Writer::new().int(length(len)).int(1).int(op).done());
+            assert!(session.connection().closes());
+        }
+    }
+}
+
+#[test]
+fn a_reply_above_all_memory_limits_has_one_state_and_keeps_its_place() {
+    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32));
+    let proxy = Proxy::start(binary(), &[server.address()], &["--max-buffer-bytes", "16MiB"]);
+    for address in [server.address(), proxy.address()] {
+        let mut session = open(address);
+        let mut writer = open(server.address());
+        add_children(&mut session, "/p", 1);
+        session.set("/p", &vec![7; VALUE_LEN], -1).unwrap();
+        session.exists("/p", true).unwrap();
+        let reads: Vec<Op> = repeat_n(read(opcode::GET_DATA, "/p"), 60)
+            .chain([filtered("/p", 0), filtered("/p", 1)])
+            .collect();
+        let expected = one_by_one(&mut session, &reads);
+        let mut rest = begin_streaming(&mut session, &reads);
+        let later = session.send(
+            opcode::AUTH,
+            &Writer::new().int(0).string("digest").string("a:b").done(),
+        );
+        call(&mut writer, numbered(REMOVE_RECURSIVE, "/p", 2)).unwrap();
+
+        session.connection().stream().read_exact(&mut rest).unwrap();
+        assert!(Reply::decode(&rest).unwrap().body == expected);
+        assert_eq!((session.receive_reply().unwrap().xid, session.events.len()), (later, 1));
+    }
+}
+
+#[test]
+fn a_client_that_stops_reading_cannot_keep_old_values_in_memory() {
+    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32).logged());
+    let mut session = open(server.address());
+    let mut writer = open(server.address());
+    let paths: Vec<String> = (0..10)
+        .map(|_| writer.create("/v", &vec![7; VALUE_LEN], 2).unwrap())
+        .collect();
+    let too_long = batch(repeat_n(read(opcode::GET_DATA, &paths[0]), 2200));
+    assert_eq!(
+        session.call(opcode::MULTI_READ, &too_long),
+        Err(code::MARSHALLING_ERROR)
+    );
+
+    let reads: Vec<Op> = paths
+        .iter()
+        .cycle()
+        .take(60)
+        .map(|path| read(opcode::GET_DATA, path))
+        .collect();
+    let mut rest = begin_streaming(&mut session, &reads);
+    for path in paths.iter() {
+        writer.delete(path, -1).unwrap();
+    }
+    server.wait_for_log("too much data has changed");
+    assert!(session.connection().stream().read_exact(&mut rest).is_err());
+}
+
+/// Regression: the old values of all znodes were kept, and their size closed the connection.
+#[test]
+fn writes_to_other_subtrees_do_not_end_a_streamed_reply() {
+    let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32));
+    let mut session = open(server.address());
+    let mut writer = open(server.address());
+    let paths: Vec<String> = (0..11)
+        .map(|_| writer.create("/v", &vec![7; VALUE_LEN], 2).unwrap())
+        .collect();
+    let mut rest = begin_streaming(&mut session, &vec![read(opcode::GET_DATA, &paths[0]); 60]);
+    for path in paths.iter() {
+        writer.delete(path, -1).unwrap();
+    }
+    session.connection().stream().read_exact(&mut rest).unwrap();
+}
+
+/// Regression: the proxy began to move the session, and had to close the connection.
+#[test]
+fn the_proxy_finishes_a_streamed_reply_of_a_member_that_has_paused() {
+    let server = start(Settings::new());
+    let proxy = Proxy::start(binary(), &[server.address()], &["--max-buffer-bytes", "16MiB"]);
+    let mut session = open(proxy.address());
+    session.create("/v", &vec![7; VALUE_LEN], 0).unwrap();
+    let mut rest = begin_streaming(&mut session, &vec![read(opcode::GET_DATA, "/v"); 60]);
+    server.send_signal("STOP");
+    proxy.wait_for("the member is silent", |proxy| {
+        proxy.sum("member_status", "silent") == 1
+    });
+    server.send_signal("CONT");
+    session.connection().stream().read_exact(&mut rest).unwrap();
+    session.delete("/v", 0).unwrap();
+}

@@ -1,0 +1,220 @@
+//! Three members with default settings, in 256 MiB and on volumes of 512 MiB. Clients leak znodes, watches, sessions and large
+//! values in turn, and the manual's steps clean up after each.
+//!
+//! Invariants: no member exceeds its memory, no election happens, and a well-behaved client keeps its session and its lock.
+//!
+//! The members read their limit from a cgroup of ordinary files, so that the test runs on any host. It compares the limit with
+//! their anonymous memory, which is what the kernel cannot reclaim. `RINGKEEPER_SOAK_ROUNDS` (default 1) sets the length.
+
+use std::fs;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::thread;
+use std::time::Duration;
+
+use support::client::{Handshake, Session};
+use support::command::{Finished, run};
+use support::ensemble::{Ensemble, Settings};
+use support::four_letter::metric;
+use support::namespace::first_line;
+use support::server::{Kind, Server};
+use support::wait::until;
+use support::wire::{Writer, code, opcode};
+
+use crate::command_line::commands::binary;
+use crate::number;
+
+const MEMORY_MIB: u64 = 256;
+const VOLUME_MIB: u64 = 512;
+const EPHEMERAL: i32 = 1;
+const LARGE: usize = 1_000_000;
+/// The value of `zk_writes_refused` at the data limit.
+const DATA_LIMIT: i64 = 5;
+/// The interval at which the well-behaved client writes, and at which the memory is read.
+const INTERVAL: Duration = Duration::from_millis(20);
+
+#[test]
+fn leaks_cost_no_member_its_memory_and_no_other_client_its_lock() {
+    let ensemble = start();
+    let leader = ensemble.wait_for_agreement();
+    let mut owner = ensemble.session(leader);
+    owner.create("/counter", b"", 0).expect("it is new");
+    let mut holder = Command::new(binary());
+    holder.args(["lock", "/lock", "--server", &ensemble.member(leader).connect_string()]);
+    holder
+        .args(["--", "sh", "-c", "echo held && exec cat >/dev/null"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
+    let mut holder = holder.spawn().expect("the binary exists");
+    assert_eq!(first_line(&mut holder), "held\n");
+    let first_zxid = owner.last_zxid;
+
+    let rounds = number("RINGKEEPER_SOAK_ROUNDS", 1) as usize;
+    let peaks_mib = thread::scope(|scope| {
+        let (running, ended) = channel();
+        let ensemble = &ensemble;
+        let owner = &mut owner;
+        let watching = scope.spawn(move || behave(ensemble, owner, &ended));
+        for round in 0..rounds {
+            let member = ensemble.member((leader + round) % 3);
+            leak_znodes(member, 100, 0, 1000);
+            leak_watches(member);
+            leak_sessions(member, 2000 * (round + 1));
+            leak_znodes(member, 20, LARGE, 1);
+        }
+        drop(running);
+        watching.join().expect("the well-behaved client has not failed")
+    });
+    println!("the members' peaks were {peaks_mib:?} MiB");
+    assert!(peaks_mib.iter().all(|peak| *peak < MEMORY_MIB), "{peaks_mib:?} MiB");
+    assert_eq!(
+        owner.last_zxid >> 32,
+        first_zxid >> 32,
+        "there was an election\n{}",
+        ensemble.logs()
+    );
+    drop(holder.stdin.take());
+    assert!(holder.wait().expect("it is our child").success(), "the lock was lost");
+}
+
+fn start() -> Ensemble {
+    let settings = Settings::new()
+        .line("tickTime", 2000)
+        .line("initLimit", 10)
+        .line("syncLimit", 5);
+    let mut ensemble = Ensemble::prepare(
+        &vec![Kind::Ringkeeper(binary()); 3],
+        settings.each(|each| each.disk_mib(VOLUME_MIB)),
+    );
+    for index in 0..3 {
+        crate::deployment::container::limit_memory(ensemble.member(index), MEMORY_MIB);
+        ensemble.spawn(index);
+    }
+    ensemble.wait_until_all_serve();
+    ensemble
+}
+
+/// Writes until `ended` is disconnected. Returns the peak of each member's anonymous memory in MiB.
+fn behave(ensemble: &Ensemble, session: &mut Session, ended: &Receiver<()>) -> [u64; 3] {
+    let mut peaks_mib = [0; 3];
+    while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        session
+            .set("/counter", b"", -1)
+            .expect("a write that adds no data is accepted");
+        for (index, peak) in peaks_mib.iter_mut().enumerate() {
+            *peak = anonymous_mib(ensemble.member(index)).max(*peak);
+        }
+    }
+    peaks_mib
+}
+
+fn anonymous_mib(server: &Server) -> u64 {
+    let status =
+        fs::read_to_string(format!("/proc/{}/status", server.process_id().expect("it runs"))).expect("it runs");
+    let kib = status.lines().find_map(|line| {
+        line.strip_prefix("RssAnon:")?
+            .strip_suffix("kB")?
+            .trim()
+            .parse::<u64>()
+            .ok()
+    });
+    kib.expect("the member has not exited") >> 10
+}
+
+fn ringkeeper(member: &Server, words: &[&str]) -> Finished {
+    let mut command = Command::new(binary());
+    command.args(words).args(["--server", &member.connect_string()]);
+    run(&mut command, Duration::from_secs(300)).expect_success(&words.join(" "))
+}
+
+/// Creates children of one znode until the data limit refuses them. Then writes more than the volume holds, and cleans up.
+fn leak_znodes(member: &Server, name_len: usize, value_len: usize, batch: usize) {
+    let mut session = Session::open(member.address());
+    let value = vec![7; value_len];
+    session
+        .create("/leak", &vec![7; LARGE], 0)
+        .expect("the last leak is gone");
+    let prefix = format!("/leak/{}", "n".repeat(name_len - 10));
+    let count = batch
+        * (0..1000)
+            .take_while(|_| session.create_many(&prefix, &value, batch))
+            .count();
+    until("the refusal is visible", || {
+        metric(member.address(), "zk_writes_refused") == DATA_LIMIT
+    });
+    assert!(
+        ringkeeper(member, &["status"])
+            .stderr
+            .contains("the data has reached its memory limit")
+    );
+    for _ in 0..VOLUME_MIB {
+        session
+            .set("/leak", &vec![8; LARGE], -1)
+            .expect("the volume frees itself");
+    }
+    session.close();
+
+    let usage = ringkeeper(member, &["cli", "du", "/"]).stdout;
+    assert!(
+        usage
+            .lines()
+            .any(|line| line.contains("/leak") && line.contains(&(count + 1).to_string())),
+        "{usage}"
+    );
+    ringkeeper(member, &["cli", "deleteall", "/leak"]);
+    until("writes are accepted", || {
+        metric(member.address(), "zk_writes_refused") == 0
+    });
+}
+
+/// Sets watches until the member closes the connection.
+fn leak_watches(member: &Server) {
+    const BATCH: usize = 500;
+    let mut session = Session::open(member.address());
+    let mut watch_batch = |batch: usize| {
+        for number in 0..BATCH {
+            session.send(
+                opcode::EXISTS,
+                &Writer::new()
+                    .string(&format!("/missing/{batch}/{number}"))
+                    .byte(1)
+                    .done(),
+            );
+        }
+        (0..BATCH).all(|_| session.receive_reply().is_ok_and(|reply| reply.err == code::NO_NODE))
+    };
+    assert!(!(0..4000).all(&mut watch_batch), "two million watches were accepted");
+    let log = member.wait_for_log("closing the connection with the most watches");
+    let id = session.id();
+    assert!(
+        log.lines()
+            .any(|line| line.contains("near their memory limit") && line.contains(&format!("0x{id:x}")))
+    );
+    until("the watches are gone", || {
+        metric(member.address(), "zk_watch_count") < 10
+    });
+}
+
+/// Abandons sessions that have an ephemeral each, and waits until they have expired.
+fn leak_sessions(member: &Server, count: usize) {
+    const THREADS: usize = 8;
+    let before = metric(member.address(), "zk_ephemerals_count");
+    let leak = || {
+        let handshake = Handshake {
+            timeout_ms: 6_000,
+            ..Handshake::default()
+        };
+        let mut session = Session::handshake(member.address(), &handshake).expect("the limit is higher");
+        session
+            .create(&format!("/e{}", session.id()), &[7; 1000], EPHEMERAL)
+            .expect("it is new");
+    };
+    thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(|| (0..count / THREADS).for_each(|_| leak()));
+        }
+    });
+    until("the sessions have expired", || {
+        metric(member.address(), "zk_ephemerals_count") == before
+    });
+}

@@ -1,0 +1,9 @@
+//! Authentication, encryption and auditing: SASL, TLS, access to the admin port, and the audit log.
+
+pub mod admin_access;
+mod audit;
+mod revoked;
+mod sasl;
+pub mod tls;
+mod tls_matrix;
+mod tls_records;

@@ -1,0 +1,556 @@
+//! Authentication on every route of the admin port, under each setting that requires it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::tls::settings::{self as tls, StoreContents};
+use Level::{Data, Public, Root, Status};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use config::Define;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use support::certificates::Authority;
+use support::command::run;
+use support::http::{get_as, post};
+use support::needs;
+use support::server::{Server, Settings, free_address};
+use support::wait::until;
+
+use crate::command_line::commands::ringkeeper;
+use crate::security::tls::authority;
+use crate::{start, under_test};
+
+/// The levels of docs/reference/admin-port.md.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Level {
+    Public,
+    Status,
+    Data,
+    Root,
+}
+
+const PATHS: [(Level, &str); 4] = [
+    (Public, "GET /live, GET /ready, GET /metrics"),
+    (Status, "GET /commands, GET /commands/, GET /commands/drain_status"),
+    (
+        Data,
+        "GET /, GET /page/now, GET /page/heaviest, GET /page/connections, GET /page/warnings, GET /page/settings, \
+         POST /page/node, POST /page/change",
+    ),
+    (
+        Root,
+        "GET /log, GET /commands/snapshot, GET /commands/snap, POST /commands/restore, POST /commands/rest, \
+         POST /commands/shed_connections, POST /commands/shed, POST /commands/drain, POST /commands/undrain, \
+         POST /commands/rebalance",
+    ),
+];
+
+const COMMANDS: [(Level, &str); 2] = [
+    (
+        Status,
+        "configuration conf config dirs get_trace_mask gtmk hash is_read_only isro last_snapshot lsnp leader lead monitor mntr \
+         observers obsr restore rest ruok server_stats srvr voting_view watch_summary wchs zabstate",
+    ),
+    (
+        Data,
+        "connection_stat_reset crst connections cons dump environment env envi initial_configuration icfg \
+         observer_connection_stat_reset orst set_trace_mask stmk stat_reset srst stats stat system_properties sysp watches wchc \
+         watches_by_path wchp",
+    ),
+];
+
+/// The hash of `super:secret`.
+pub const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+const SUPER: &str = "digest super:secret";
+const LOGINS: &str = "Server { a.DigestLoginModule required user_bob=\"pw\"; };";
+const MADE_UP: &str = "digest mallory:anything";
+
+fn routes() -> BTreeMap<String, Level> {
+    let paths = PATHS
+        .iter()
+        .flat_map(|(level, all)| all.split(", ").map(|route| (route.to_owned(), *level)));
+    let commands = COMMANDS
+        .iter()
+        .flat_map(|(level, all)| all.split(' ').map(|name| (format!("GET /commands/{name}"), *level)));
+    paths.chain(commands).collect()
+}
+
+#[derive(Clone, Default)]
+struct Caller {
+    authorization: Option<String>,
+    host: Option<&'static str>,
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl Caller {
+    fn with(authorization: &str) -> Caller {
+        Caller {
+            authorization: Some(authorization.to_owned()),
+            ..Caller::default()
+        }
+    }
+
+    fn browser(password: &str) -> Caller {
+        Caller::with(&format!("Basic {}", STANDARD.encode(password)))
+    }
+
+    fn at(self, host: &'static str) -> Caller {
+        Caller {
+            host: Some(host),
+            ..self
+        }
+    }
+
+    /// Uses HTTPS, with the client certificate `name` if there is one.
+    fn over_tls(self, authority: &Authority, name: Option<&str>) -> Caller {
+        let stores = authority.settings("zookeeper.ssl.", name.unwrap_or("alice"));
+        let mut defines: Vec<Define> = stores.map(|(name, value)| Define { name, value }).collect();
+        defines.push(Define::parse("secureClientPort=1"));
+        let stores = config::load(None, &defines)
+            .expect("the stores are valid")
+            .config
+            .local
+            .tls
+            .expect("TLS is on")
+            .stores;
+        let anonymous = StoreContents {
+            identities: Vec::new(),
+            trusted: stores.contents.trusted.clone(),
+        };
+        let contents = if name.is_some() { &*stores.contents } else { &anonymous };
+        Caller {
+            tls: Some(
+                tls::client(contents, &stores.rules, false)
+                    .expect("the key is valid")
+                    .into(),
+            ),
+            ..self
+        }
+    }
+
+    /// Sends a request. The response is empty if the server closes the connection without one.
+    fn send(&self, admin: SocketAddr, route: &str, body: &str) -> String {
+        let host = self.host.map_or_else(|| admin.to_string(), str::to_owned);
+        let authorization = self
+            .authorization
+            .as_ref()
+            .map_or_else(String::new, |it| format!("Authorization: {it}\r\n"));
+        let request = format!(
+            "{route} HTTP/1.0\r\nHost: {host}\r\n{authorization}Content-Type: application/json\r\nringkeeper-page: 1\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let stream = TcpStream::connect(admin).expect("it listens");
+        match self.tls.clone() {
+            Some(config) => {
+                let client = ClientConnection::new(config, admin.ip().into()).expect("the settings are valid");
+                exchange(StreamOwned::new(client, stream), &request)
+            }
+            None => exchange(stream, &request),
+        }
+    }
+
+    /// Checks that the caller is admitted to all routes up to `highest`, and to no others.
+    #[track_caller]
+    fn reaches(&self, admin: SocketAddr, highest: Option<Level>) {
+        let is_admitted = |route: &str| {
+            // These bodies pass authorization and change nothing.
+            let body = if route.starts_with("POST") { "{}" } else { "" };
+            let response = self.send(admin, route, body);
+            let status = response.split(' ').nth(1);
+            assert!(!matches!(status, Some("404" | "405")), "{route}: {response}");
+            !matches!(status, None | Some("401" | "403"))
+        };
+        let is_wrong = |(route, level): &(String, Level)| is_admitted(route) != (Some(*level) <= highest);
+        let wrong: Vec<_> = routes().into_iter().filter(is_wrong).collect();
+        assert!(
+            wrong.is_empty(),
+            "{:?} must reach exactly {highest:?}: {wrong:?}",
+            self.authorization
+        );
+    }
+}
+
+fn exchange(mut stream: impl Read + Write, request: &str) -> String {
+    let mut response = Vec::new();
+    // A rejected handshake appears as an error from either call.
+    let _ = stream
+        .write_all(request.as_bytes())
+        .and_then(|()| stream.read_to_end(&mut response));
+    String::from_utf8_lossy(&response).into_owned()
+}
+
+fn base(admin: SocketAddr) -> Settings {
+    Settings::new()
+        .admin_port(admin)
+        .line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
+        .logged()
+}
+
+fn with_stores(settings: Settings, authority: &Authority, prefix: &str) -> Settings {
+    authority
+        .settings(prefix, "server")
+        .fold(settings, |settings, (key, value)| settings.line(&key, value))
+}
+
+/// Starts a server whose client port the harness may not be able to use.
+fn start_by_admin_port(settings: Settings, admin: SocketAddr) -> Server {
+    let mut server = Server::prepare(&under_test(), settings);
+    server.spawn().expect("it starts");
+    until("the admin port listens", || TcpStream::connect(admin).is_ok());
+    until("the server is ready", || get_as(admin, "/ready", None).0 == 200);
+    server
+}
+
+fn cli(server: &Server, words: &[&str]) {
+    ringkeeper(&[&["cli", "--server", &server.connect_string()], words].concat(), None).expect_success("cli");
+}
+
+#[test]
+fn every_route_of_the_server_has_a_level_here() {
+    assert_eq!(admin::routes("/commands"), routes().into_keys().collect::<Vec<_>>());
+}
+
+#[test]
+fn without_required_authentication_the_root_acl_decides() {
+    let admin = free_address();
+    let server = start(base(admin));
+    Caller::default().reaches(admin, Some(Data));
+    Caller::with("nonsense").reaches(admin, Some(Data));
+    Caller::with("ip").reaches(admin, Some(Root));
+    cli(
+        &server,
+        &[
+            "setAcl",
+            "/",
+            &format!("world:anyone:r,digest:{}:cdrwa", digest("backup:pw")),
+        ],
+    );
+    Caller::with("ip").reaches(admin, Some(Data));
+    Caller::with(MADE_UP).reaches(admin, Some(Data));
+    Caller::with("digest backup:pw").reaches(admin, Some(Root));
+    Caller::with("digest backup:pw")
+        .at("alias.example")
+        .reaches(admin, Some(Root));
+    // A browser adds this header to requests that other sites cause.
+    Caller::browser("backup:pw").reaches(admin, Some(Data));
+}
+
+/// A made-up digest header used to bypass the check, and `/commands` had none.
+#[test]
+fn an_unknown_host_name_reaches_only_public_routes() {
+    let admin = free_address();
+    let _server = start(base(admin).line("ringkeeper.admin.hostNames", "*.zk.example"));
+    for caller in [
+        Caller::default(),
+        Caller::with("ip"),
+        Caller::with(MADE_UP),
+        Caller::browser("a:b"),
+    ] {
+        caller.at("rebound.example:8080").reaches(admin, Some(Public));
+    }
+    Caller::with("ip").at("zookeeper:8080").reaches(admin, Some(Status));
+    let cross_site = Caller::with("ip\r\nSec-Fetch-Site: cross-site");
+    for route in [
+        "GET /commands/stmk?traceMask=5",
+        "GET /commands/srst",
+        "GET /commands/snapshot",
+    ] {
+        assert!(
+            cross_site.send(admin, route, "").contains("cross-site requests"),
+            "{route}"
+        );
+    }
+    Caller::with(SUPER)
+        .at("rebound.example:8080")
+        .reaches(admin, Some(Root));
+    Caller::with("ip").at("one.zk.example:8080").reaches(admin, Some(Root));
+}
+
+#[test]
+fn required_sasl_applies_to_the_admin_port() {
+    let admin = free_address();
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let logins = folder.path().join("logins.conf");
+    fs::write(&logins, LOGINS).expect("it is writable");
+    let settings = base(admin)
+        .line("ringkeeper.loginFile", logins.display())
+        .line("sessionRequireClientSASLAuth", true);
+    let server = start(settings);
+    for header in ["ip", MADE_UP, "sasl bob:wrong", "sasl eve:pw", "x509"] {
+        Caller::with(header).reaches(admin, Some(Status));
+    }
+    Caller::default().reaches(admin, Some(Status));
+    Caller::browser("bob:wrong").reaches(admin, Some(Status));
+    Caller::browser("bob:pw").reaches(admin, Some(Data));
+    Caller::with("sasl bob:pw").reaches(admin, Some(Root));
+    Caller::with(SUPER).reaches(admin, Some(Root));
+    assert!(
+        Caller::default()
+            .send(admin, "GET /", "")
+            .contains("www-authenticate: Basic")
+    );
+
+    let report = ringkeeper(
+        &["doctor", "--auth", "sasl:bob:pw", "--output", "-"],
+        Some(&server.config_path()),
+    );
+    assert!(
+        report.expect_success("doctor").stdout.contains("ms since 1970)\n\n["),
+        "doctor must get the warnings"
+    );
+
+    cli(
+        &server,
+        &["--auth", "sasl:bob:pw", "create", "/bobs", "private", "sasl:bob:cdrwa"],
+    );
+    let node = Caller::browser("bob:pw").send(admin, "POST /page/node", r#"{"path":"/bobs"}"#);
+    assert!(node.contains(r#""text":"private""#), "{node}");
+    cli(&server, &["--auth", "sasl:bob:pw", "setAcl", "/", "sasl:alice:cdrwa"]);
+    Caller::with("sasl bob:pw").reaches(admin, Some(Data));
+}
+
+#[test]
+fn an_enforced_digest_applies_to_the_admin_port() {
+    let admin = free_address();
+    let _server = start(
+        base(admin)
+            .line("enforce.auth.enabled", true)
+            .line("enforce.auth.schemes", "digest"),
+    );
+    Caller::default().reaches(admin, Some(Status));
+    Caller::with("ip").reaches(admin, Some(Status));
+    Caller::with(MADE_UP).reaches(admin, Some(Root));
+}
+
+#[test]
+fn required_client_certificates_apply_to_the_admin_port() {
+    let authority = authority();
+    let tls_only = |admin| with_stores(base(admin), &authority, "ssl.").line("secureClientPort", free_address().port());
+    let enforced = |admin| {
+        tls_only(admin)
+            .line("enforce.auth.enabled", true)
+            .line("enforce.auth.schemes", "x509")
+    };
+    let [first, second, third] = [(); 3].map(|()| free_address());
+    for (settings, admin) in [
+        (tls_only(first).without_plain_port(), first),
+        (enforced(second), second),
+    ] {
+        let _server = start_by_admin_port(settings, admin);
+        for caller in [
+            Caller::default(),
+            Caller::with("ip"),
+            Caller::with(MADE_UP),
+            Caller::with("x509"),
+        ] {
+            caller.reaches(admin, Some(Status));
+        }
+        Caller::with(SUPER).reaches(admin, Some(Root));
+    }
+    // A plain port on the loopback address is open to this host only. A proxy's header makes the caller a remote one.
+    let _server = start(tls_only(third).line("IPAuthenticationProvider.usexforwardedfor", true));
+    Caller::with("ip").reaches(third, Some(Root));
+    Caller::with("ip\r\nX-Forwarded-For: 192.0.2.1").reaches(third, Some(Status));
+}
+
+/// Plain HTTP used to reach everything, without a warning.
+#[test]
+fn need_client_auth_protects_data_even_where_plain_http_is_accepted() {
+    let authority = authority();
+    let alice = Caller::with("x509").over_tls(&authority, Some("alice"));
+    for switch in [None, Some("admin.portUnification"), Some("admin.forceHttps")] {
+        let admin = free_address();
+        let settings = with_stores(base(admin), &authority, "ssl.quorum.").line("admin.needClientAuth", true);
+        let server = start(
+            switch
+                .into_iter()
+                .fold(settings, |settings, key| settings.line(key, true)),
+        );
+        let is_forced = switch == Some("admin.forceHttps");
+        for caller in [Caller::with("ip"), Caller::with(SUPER)] {
+            caller.reaches(admin, (!is_forced).then_some(Status));
+        }
+        // The log is written in the background, and the warning precedes the driver's line.
+        server.drivers();
+        assert_eq!(
+            server.log().contains("set admin.forceHttps=true"),
+            !is_forced,
+            "{}",
+            server.log()
+        );
+        if switch.is_some() {
+            alice.clone().at("alias.example").reaches(admin, Some(Root));
+            Caller::with("ip").over_tls(&authority, None).reaches(admin, None);
+        }
+    }
+}
+
+/// The admin port trusts the members' authority, which must not be able to issue a client's identity.
+#[test]
+fn a_certificate_gives_an_identity_only_if_the_client_port_accepts_it() {
+    let members = authority();
+    let clients = authority();
+    for (client_authority, highest) in [(&clients, Status), (&members, Root)] {
+        let admin = free_address();
+        let settings = with_stores(
+            with_stores(base(admin), &members, "ssl.quorum."),
+            client_authority,
+            "ssl.",
+        )
+        .line("secureClientPort", free_address().port())
+        .without_plain_port()
+        .line("X509AuthenticationProvider.superUser", "CN=alice,O=Example")
+        .line("admin.portUnification", true)
+        .line("admin.needClientAuth", true);
+        let _server = start_by_admin_port(settings, admin);
+        Caller::with("x509")
+            .over_tls(&members, Some("alice"))
+            .reaches(admin, Some(highest));
+        Caller::with(SUPER)
+            .over_tls(&members, Some("bob"))
+            .reaches(admin, Some(Root));
+    }
+}
+
+#[test]
+fn a_certificate_and_sasl_are_both_needed_where_clients_need_both() {
+    let authority = authority();
+    let admin = free_address();
+    let logins = authority.path("logins.conf");
+    fs::write(&logins, LOGINS).expect("it is writable");
+    let settings = with_stores(with_stores(base(admin), &authority, "ssl.quorum."), &authority, "ssl.")
+        .line("secureClientPort", free_address().port())
+        .without_plain_port()
+        .line("ringkeeper.loginFile", logins.display())
+        .line("sessionRequireClientSASLAuth", true)
+        .line("admin.portUnification", true)
+        .line("admin.needClientAuth", true);
+    let _server = start_by_admin_port(settings, admin);
+    Caller::with("sasl bob:pw").reaches(admin, Some(Status));
+    Caller::with("x509")
+        .over_tls(&authority, Some("alice"))
+        .reaches(admin, Some(Status));
+    Caller::with("sasl bob:pw")
+        .over_tls(&authority, Some("alice"))
+        .reaches(admin, Some(Root));
+}
+
+#[test]
+fn the_metrics_port_has_only_public_routes() {
+    let metrics = free_address();
+    let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+    let settings = Settings::new().line("metricsProvider.className", provider);
+    let _server = start(
+        settings
+            .line("metricsProvider.httpHost", metrics.ip())
+            .line("metricsProvider.httpPort", metrics.port()),
+    );
+    for (route, level) in routes() {
+        let response = Caller::with("ip").send(metrics, &route, "");
+        let is_absent = matches!(response.split(' ').nth(1), Some("404" | "405"));
+        assert_eq!(is_absent, level != Public, "{route}: {response}");
+    }
+}
+
+#[test]
+fn an_exposed_admin_port_logs_a_warning_while_the_root_acl_is_open() {
+    const WARNING: &str = "is reachable from other hosts";
+    let admin = free_address();
+    let server = start(base(admin).line("admin.serverAddress", "0.0.0.0"));
+    until("the server warns", || server.log().contains(WARNING));
+    cli(&server, &["setAcl", "/", "world:anyone:r"]);
+    let mut server = server;
+    server.kill();
+    server.restart();
+    // The check runs on the admin thread, and reads the root's ACL before this request is handled.
+    assert_eq!(get_as(admin, "/ready", None).0, 200);
+    assert_eq!(get_as(admin, "/commands/snapshot", Some(SUPER)).0, 200);
+    until("the request is logged", || {
+        server.log().contains("snapshot request succeeded")
+    });
+    assert_eq!(server.log().matches(WARNING).count(), 1, "{}", server.log());
+}
+
+#[test]
+fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
+    let admin = free_address();
+    let server = start(
+        base(admin)
+            .line("audit.enable", true)
+            .line("ringkeeper.audit.file", "audit.log"),
+    );
+    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some(SUPER));
+    assert_eq!(get_as(admin, "/log?after=0x0", Some("digest backup:hunter2")).0, 200);
+    assert_eq!(get_as(admin, "/log?after=0x0", None).0, 401);
+    assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
+    let audit = fs::read_to_string(server.directory().join("audit.log")).expect("the server wrote it");
+    let lines: Vec<&str> = audit
+        .lines()
+        .filter(|line| line.contains("\tip="))
+        .filter_map(|line| line.split(": ").nth(1))
+        .collect();
+    let line = |user: &str, operation: &str, result: &str| {
+        format!("user={user}127.0.0.1\tip=127.0.0.1\toperation={operation}\tresult={result}")
+    };
+    let expected = [
+        line("super,digest:super,", "snapshot", "success"),
+        line("digest:backup,", "log", "success"),
+        line("", "log", "failure"),
+        line("", "restore", "success"),
+    ];
+    assert_eq!(lines, expected);
+    until("the restore is logged", || {
+        server.log().contains("restore request succeeded")
+    });
+    let log = server.log();
+    assert!(
+        log.contains("log request failed") && log.contains("backup,127.0.0.1") && !log.contains("hunter2"),
+        "{log}"
+    );
+}
+
+/// Returns `user:hash`, made by the command in docs/operating/security.md.
+fn digest(password: &str) -> String {
+    needs::programs(&["openssl"]);
+    let page = include_str!("../../../docs/operating/security.md");
+    let command = page
+        .lines()
+        .find(|line| line.starts_with("printf"))
+        .expect("the page has the command");
+    let script = command.replace("super:PASSWORD", password);
+    let hash = run(Command::new("sh").args(["-c", &script]), Duration::from_secs(60))
+        .expect_success("openssl")
+        .stdout;
+    format!("{}:{}", password.split(':').next().unwrap_or_default(), hash.trim())
+}
+
+/// `superDigest` without its prefix used to be ignored, and was then shown in full.
+#[test]
+fn the_short_super_digest_key_works_and_stays_secret() {
+    let admin = free_address();
+    let hash = digest("super:secret");
+    let server = start(Settings::new().admin_port(admin).line("superDigest", &hash));
+    cli(&server, &["create", "/closed", "", "digest:other:x:cdrwa"]);
+    cli(&server, &["--auth", "digest:super:secret", "get", "/closed"]);
+    for route in ["GET /commands/icfg", "GET /page/settings"] {
+        assert!(!Caller::default().send(admin, route, "").contains(&hash), "{route}");
+    }
+    let checked = ringkeeper(
+        &[
+            "check-config",
+            "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:secret",
+        ],
+        Some(&server.config_path()),
+    );
+    assert!(
+        format!("{}{}", checked.stdout, checked.stderr).contains("matches no password"),
+        "{}",
+        checked.stdout
+    );
+}

@@ -1,0 +1,308 @@
+//! Certificate revocation through CRLs and OCSP, compared with ZooKeeper.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use support::certificates::{Authority, LOOPBACK};
+use support::command;
+use support::ensemble::{self, Ensemble};
+use support::needs;
+use support::server::{Kind, Server, free_address};
+
+use crate::security::tls::{authority, member_lines, openssl_is_served, settings};
+use crate::under_test;
+
+/// Serves a file over HTTP until the tests end. `/hops/N` redirects N times first, and `/to/ADDRESS` redirects to that address.
+fn publish(file: PathBuf) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
+    let address = listener.local_addr().expect("it is bound");
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let path = request
+                .first()
+                .and_then(|line| line.split(' ').nth(1))
+                .unwrap_or_default();
+            let hops = path
+                .strip_prefix("/hops/")
+                .and_then(|hops| hops.parse::<u32>().ok()?.checked_sub(1));
+            let location = hops
+                .map(|hops| format!("/hops/{hops}"))
+                .or(path.strip_prefix("/to/").map(str::to_owned));
+            let (status, body) = match location {
+                Some(location) => (format!("302 Found\r\nLocation: {location}"), Vec::new()),
+                None => ("200 OK".to_owned(), fs::read(&file).unwrap_or_default()),
+            };
+            let head = format!(
+                "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+                body.len()
+            );
+            // The client may have disconnected.
+            let _ = (&stream).write_all(&[head.as_bytes(), &body].concat());
+        }
+    });
+    address
+}
+
+/// An OCSP responder for a certificate authority.
+struct Responder(Child);
+
+impl Responder {
+    fn start(authority: &Authority, address: SocketAddr) -> Self {
+        let mut command = needs::program("openssl");
+        command.args([
+            "ocsp",
+            "-index",
+            "index.txt",
+            "-CA",
+            "ca.pem",
+            "-rsigner",
+            "ca.pem",
+            "-rkey",
+            "ca.key",
+            "-port",
+        ]);
+        command.arg(address.port().to_string()).current_dir(authority.path(""));
+        Self(
+            command
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .expect("there is OpenSSL"),
+        )
+    }
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        self.0.kill().expect("the child is ours to kill");
+        self.0.wait().expect("the child is ours to wait for");
+    }
+}
+
+#[test]
+fn revoked_certificates_are_refused_as_by_zookeeper() {
+    let authority = authority();
+    let lists = publish(authority.path("ca.crl"));
+    let responder = free_address();
+    let by_list = format!("crlDistributionPoints=URI:http://{lists}/ca.crl");
+    let by_responder = format!("authorityInfoAccess=OCSP;URI:http://{responder}/");
+    for (name, extension) in [
+        ("carol", &by_list),
+        ("dave", &by_list),
+        ("erin", &by_responder),
+        ("frank", &by_responder),
+    ] {
+        authority.issue(name, &format!("/CN={name}"), extension);
+    }
+    authority.revoke(&["dave", "frank"], &["carol", "erin"]);
+    let _responder = Responder::start(&authority, responder);
+    for kind in [under_test(), Kind::ZooKeeper395] {
+        // The certificates of alice and of the server have no revocation information.
+        for (key, expected) in [
+            (
+                "ssl.crl",
+                [
+                    ("server", false),
+                    ("alice", false),
+                    ("carol", true),
+                    ("dave", false),
+                    ("erin", false),
+                    ("frank", false),
+                ],
+            ),
+            (
+                "ssl.ocsp",
+                [
+                    ("server", false),
+                    ("alice", false),
+                    ("carol", true),
+                    ("dave", false),
+                    ("erin", true),
+                    ("frank", false),
+                ],
+            ),
+        ] {
+            let (settings, secure) = settings(&authority);
+            let server = Server::start(&kind, settings.line(key, true));
+            for (name, expected) in expected {
+                let is_let_in = openssl_is_served(&authority, secure, Some(name), &[]);
+                assert_eq!(is_let_in, expected, "{name}, {key}, {kind}\n{}", server.log_tail(9));
+            }
+        }
+    }
+}
+
+/// A CRL at a `file:` address or after a redirect used not to be fetched, so valid clients were refused.
+#[test]
+fn crls_are_read_from_files_and_after_redirects() {
+    let authority = authority();
+    let list = authority.path("ca.crl");
+    let pipe = authority.path("pipe");
+    command::run(Command::new("mkfifo").arg(&pipe), Duration::from_secs(60)).expect_success("mkfifo");
+    let http = publish(list.clone());
+    let file = format!("file://{}", list.display());
+    let cases = [
+        ("file", file.clone(), true),
+        (
+            "pem-file",
+            format!("file:{}", authority.path("list.pem").display()),
+            true,
+        ),
+        ("revoked-file", file.clone(), false),
+        ("missing-file", format!("{file}.missing"), false),
+        (
+            "redirect",
+            format!("http://{http}/to/http://{}/hops/3", publish(list)),
+            true,
+        ),
+        ("revoked-redirect", format!("http://{http}/hops/1"), false),
+        ("too-many-redirects", format!("http://{http}/hops/21"), false),
+        ("redirect-to-file", format!("http://{http}/to/{file}"), false),
+    ];
+    let issue = |name: &str, address: &str| {
+        authority.issue(
+            name,
+            &format!("/CN={name}"),
+            &format!("crlDistributionPoints=URI:{address}"),
+        );
+    };
+    for (name, address, _) in cases.iter() {
+        issue(name, address);
+    }
+    issue("pipe", &format!("file://{}", pipe.display()));
+    authority.revoke(&["revoked-file", "revoked-redirect"], &[]);
+    for kind in [under_test(), Kind::ZooKeeper395] {
+        let (settings, secure) = settings(&authority);
+        let server = Server::start(&kind, settings.line("ssl.crl", true));
+        for (name, _, expected) in &cases {
+            let is_served = openssl_is_served(&authority, secure, Some(name), &[]);
+            assert_eq!(is_served, *expected, "{name}, {kind}\n{}", server.log_tail(9));
+        }
+        // ZooKeeper would block until the pipe has a writer.
+        if kind != Kind::ZooKeeper395 {
+            assert!(!openssl_is_served(&authority, secure, Some("pipe"), &[]));
+        }
+    }
+}
+
+/// Revocation used to be checked on a separately built path, so a client could hide a revoked authority by also sending
+/// another certificate for the same key.
+#[test]
+fn revocation_is_checked_on_the_validated_path() {
+    let root = authority();
+    let middle = Authority::new();
+    let list_of =
+        |authority: &Authority| format!("crlDistributionPoints=URI:file:{}", authority.path("ca.crl").display());
+    let key = middle.path("ca.key");
+    root.openssl(format!(
+        "req -new -key {} -subj /CN=Middle -out middle.csr",
+        key.display()
+    ));
+    for (name, days, more) in [
+        ("good", 30, ""),
+        ("revoked", 30, ""),
+        ("expired", -1, ""),
+        ("expired-revoked", -1, ""),
+        ("for-servers", 30, "extendedKeyUsage=serverAuth"),
+    ] {
+        let extensions = format!("basicConstraints=CA:TRUE\n{}\n{more}", list_of(&root));
+        fs::write(root.path("extensions"), extensions).expect("it is the test's directory");
+        root.openssl(format!(
+            "x509 -req -in middle.csr -CA ca.pem -CAkey ca.key -days {days} -extfile extensions -out {name}.crt"
+        ));
+    }
+    root.revoke(&["revoked", "expired-revoked"], &[]);
+    fs::copy(root.path("good.crt"), middle.path("ca.pem")).expect("it was made");
+    middle.issue("carol", "/CN=carol", &list_of(&middle));
+    middle.revoke(&[], &[]);
+    for file in ["carol.crt", "carol.key"] {
+        fs::copy(middle.path(file), root.path(file)).expect("it was made");
+    }
+    let (settings, secure) = settings(&root);
+    let server = Server::start(&under_test(), settings.line("ssl.crl", true));
+    for (chain, expected) in [
+        (["expired-revoked", "good"], true),
+        (["expired", "revoked"], false),
+        (["for-servers", "revoked"], false),
+    ] {
+        let text = chain.map(|name| fs::read_to_string(root.path(&format!("{name}.crt"))).expect("it was made"));
+        fs::write(root.path("chain.pem"), text.concat()).expect("it is the test's directory");
+        let is_served = openssl_is_served(&root, secure, Some("carol"), &["-cert_chain", "chain.pem"]);
+        assert_eq!(is_served, expected, "{chain:?}\n{}", server.log_tail(3));
+    }
+}
+
+/// A client whose CRL never arrives waits until the handshake timeout, and does not delay other clients.
+#[test]
+fn an_unresponsive_crl_server_does_not_block_other_clients() {
+    let authority = authority();
+    let silent = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
+    let lists = publish(authority.path("ca.crl"));
+    for (name, address) in [("carol", lists), ("dave", silent.local_addr().expect("it is bound"))] {
+        authority.issue(
+            name,
+            &format!("/CN={name}"),
+            &format!("crlDistributionPoints=URI:http://{address}/"),
+        );
+    }
+    authority.revoke(&[], &["carol", "dave"]);
+    let (settings, secure) = settings(&authority);
+    let settings = settings.line("ssl.crl", true).line("nio.sessionlessCnxnTimeout", 8000);
+    let server = Server::start(&under_test(), settings);
+    thread::scope(|scope| {
+        let waits = scope.spawn(|| openssl_is_served(&authority, secure, Some("dave"), &[]));
+        let _asked = silent.accept().expect("the server asks for the list");
+        assert!(
+            openssl_is_served(&authority, secure, Some("carol"), &[]),
+            "{}",
+            server.log_tail(9)
+        );
+        assert!(
+            !waits.is_finished(),
+            "dave's certificate must still be under validation"
+        );
+        assert!(
+            !waits.join().expect("it ends"),
+            "a certificate whose CRL never arrived must be rejected"
+        );
+    });
+}
+
+#[test]
+fn a_member_whose_certificate_was_revoked_cannot_join() {
+    let authority = authority();
+    let extensions = format!(
+        "{LOOPBACK}\ncrlDistributionPoints=URI:http://{}/",
+        publish(authority.path("ca.crl"))
+    );
+    for name in ["server", "stolen"].iter() {
+        authority.issue(name, &format!("/CN={name}"), &extensions);
+    }
+    authority.revoke(&["stolen"], &[]);
+    let more = ["sslQuorum", "ssl.quorum.crl"].map(|key| (key.to_owned(), "true".to_owned()));
+    let lines = member_lines(&authority).into_iter().chain(more);
+    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| {
+        settings.line(&key, value)
+    });
+    let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
+    let stolen = authority.path("stolen.p12").display().to_string();
+    ensemble.change_settings(2, |settings| settings.line("ssl.quorum.keyStore.location", stolen));
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    ensemble.wait_for_leader();
+    ensemble.wait_for("a log line about the revocation", |ensemble| {
+        ensemble
+            .logs()
+            .contains("its certificate, or that of an issuer, is revoked")
+            .then_some(())
+    });
+    assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());
+}

@@ -1,0 +1,121 @@
+//! TLS records that ordinary clients do not send: handshake messages in fragments, empty or out of place, between requests.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::tls::settings::{ClientAuth, StoreContents, TlsRules, client};
+use ::tls::store;
+use rustls::ContentType::{self, Alert, ApplicationData, Handshake};
+use rustls::crypto::cipher::{InboundOpaqueMessage, OutboundPlainMessage};
+use rustls::{ClientConfig, ClientConnection, ConnectionTrafficSecrets, ProtocolVersion};
+use support::server::Server;
+
+use crate::security::tls;
+use crate::under_test;
+
+/// How long a read may take. Only a hang comes close to it.
+const LIMIT: Duration = Duration::from_secs(120);
+
+type Record = (ContentType, &'static [u8]);
+
+const REQUEST: Record = (ApplicationData, b"ruok");
+const KEY_UPDATE_HEAD: Record = (Handshake, &[24, 0]);
+const RECORDS: [Record; 7] = [
+    REQUEST,
+    KEY_UPDATE_HEAD,
+    // The rest of that KeyUpdate.
+    (Handshake, &[0, 1, 1]),
+    // Two KeyUpdates in one record, which is forbidden.
+    (Handshake, &[24, 0, 0, 1, 0, 24, 0, 0, 1, 0]),
+    (Handshake, &[]),
+    (ApplicationData, &[]),
+    // close_notify
+    (Alert, &[1, 0]),
+];
+
+/// Sends `records` at once after a TLS 1.3 handshake, and returns the application data that comes back.
+fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) -> Vec<u8> {
+    let mut socket = TcpStream::connect(server).expect("it listens");
+    socket.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
+    let mut session = ClientConnection::new(Arc::clone(config), server.ip().into()).expect("the settings fit");
+    session.complete_io(&mut socket).expect("the handshake succeeds");
+    let cipher = session
+        .negotiated_cipher_suite()
+        .and_then(|suite| suite.tls13())
+        .expect("TLS 1.3")
+        .aead_alg;
+    let secrets = session.dangerous_extract_secrets().expect("the settings allow it");
+    let [(first_sent, key, iv), (mut sequence, their_key, their_iv)] =
+        [secrets.tx, secrets.rx].map(|side| match side {
+            (sequence, ConnectionTrafficSecrets::Aes128Gcm { key, iv }) => (sequence, key, iv),
+            _ => panic!("no other cipher was offered"),
+        });
+    let mut encrypter = cipher.encrypter(key, iv);
+    let mut decrypter = cipher.decrypter(their_key, their_iv);
+    let version = ProtocolVersion::TLSv1_2;
+    let sent = records
+        .iter()
+        .zip(first_sent..)
+        .flat_map(|(&(typ, payload), sequence)| {
+            let message = OutboundPlainMessage {
+                typ,
+                version,
+                payload: payload.into(),
+            };
+            encrypter.encrypt(message, sequence).expect("it is short").encode()
+        });
+    // The server may hang up at any point.
+    let _ = socket
+        .write_all(&sent.collect::<Vec<u8>>())
+        .and_then(|()| socket.shutdown(Shutdown::Write));
+    let mut header = [0; 5];
+    let mut answer = Vec::new();
+    while socket.read_exact(&mut header).is_ok() {
+        let mut body = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
+        socket.read_exact(&mut body).expect("a short record comes whole");
+        match decrypter.decrypt(InboundOpaqueMessage::new(ApplicationData, version, &mut body), sequence) {
+            Ok(message) if message.typ == ApplicationData => answer.extend_from_slice(message.payload),
+            // Tickets, alerts, and what follows a change of keys.
+            _ => {}
+        }
+        sequence += 1;
+    }
+    answer
+}
+
+#[test]
+fn no_record_sequence_affects_more_than_its_own_connection() {
+    let authority = tls::authority();
+    let (settings, secure) = tls::settings(&authority);
+    let server = Server::start(&under_test(), settings.line("ssl.clientAuth", "none"));
+    let store = store::open(&fs::read(authority.path("ca.pem")).expect("it was made"), "").expect("it is PEM");
+    let contents = StoreContents {
+        identities: Vec::new(),
+        trusted: [store.trusted, store.certificates].concat(),
+    };
+    let ciphers = vec!["TLS_AES_128_GCM_SHA256".into()];
+    let rules = TlsRules {
+        versions: [false, true],
+        ciphers,
+        client_auth: ClientAuth::None,
+    };
+    let mut config = client(&contents, &rules, false).expect("the cipher exists");
+    config.enable_secret_extraction = true;
+    let config = Arc::new(config);
+    // The first record may arrive with the handshake; the others are read by the thread that answers.
+    let split = [(ApplicationData, &b"ru"[..]), (ApplicationData, b"ok"), KEY_UPDATE_HEAD];
+    assert_eq!(exchange(&config, secure, &split), b"imok", "{}", server.log());
+    for first in RECORDS {
+        for second in RECORDS {
+            for third in RECORDS {
+                let records = [first, second, third];
+                exchange(&config, secure, &records);
+                assert!(!server.log().contains("panicked"), "{records:?}\n{}", server.log());
+            }
+        }
+    }
+    assert_eq!(exchange(&config, secure, &[REQUEST]), b"imok", "{}", server.log());
+}
