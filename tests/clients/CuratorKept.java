@@ -35,9 +35,10 @@ import org.apache.zookeeper.data.Stat;
 /**
  * Checks that Curator notices nothing of an election or a move. Usage: CuratorKept host:port znode
  *
- * <p>tests/suite/clients/kept_clients/libraries.rs describes the rounds of requests, the input and the output. The rounds use
- * Curator's session directly, so that no retry hides an error. In addition, a LeaderLatch must keep its leader, and a
- * CuratorCache and a persistent recursive watch must follow everything below the znode's parent, which starts empty.
+ * <p>tests/suite/clients/kept_clients/libraries.rs describes the rounds of requests, the input and the output. The
+ * rounds use Curator's session directly, so that no retry hides an error. In addition, a LeaderLatch must keep its
+ * leader, and a CuratorCache and a persistent recursive watch must follow everything below the znode's parent, which
+ * starts empty.
  * The first state change or wrong result ends the program with exit code 1.
  */
 public final class CuratorKept {

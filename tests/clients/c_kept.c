@@ -1,7 +1,7 @@
 /* Checks that the C client notices nothing of an election or a move. Usage: c_kept host:port znode
  *
- * tests/suite/clients/kept_clients/libraries.rs describes the rounds of requests, the input and the output. The first state
- * change or wrong result ends the program with exit code 1. The test ends a program that hangs.
+ * tests/suite/clients/kept_clients/libraries.rs describes the rounds of requests, the input and the output. The first
+ * state change or wrong result ends the program with exit code 1. The test ends a program that hangs.
  *
  * The library delivers replies and watch events on one thread, in the order in which they arrived. */
 

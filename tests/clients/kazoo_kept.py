@@ -1,7 +1,7 @@
 """Checks that kazoo notices nothing of an election or a move. Usage: python kazoo_kept.py host:port znode
 
-tests/suite/clients/kept_clients/libraries.rs describes the rounds of requests, the input and the output. The first state change
-or wrong result ends the program with exit code 1.
+tests/suite/clients/kept_clients/libraries.rs describes the rounds of requests, the input and the output. The first
+state change or wrong result ends the program with exit code 1.
 """
 
 import os

@@ -1,5 +1,6 @@
 #!/bin/bash
-# Creates keys, certificates and stores with openssl and keytool in the current directory, for tests/suite/security/tls_matrix.rs.
+# Creates keys, certificates and stores with openssl and keytool in the current directory, for
+# tests/suite/security/tls_matrix.rs.
 #
 # Prints one test case per line, with these fields separated by "|":
 #   role        client (NAME.crt, NAME.key, NAME.chain), keyStore or trustStore
