@@ -6,9 +6,9 @@
 //! Tests never sleep for a fixed time. [`Browser::wait_for`] waits for a condition in the page.
 
 use std::collections::VecDeque;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
@@ -28,8 +28,10 @@ const LIMIT: Duration = Duration::from_secs(120);
 pub struct Browser {
     child: Child,
     requests: File,
-    answers: Receiver<Value>,
-    last: u64,
+    messages: Receiver<Value>,
+    /// The id of the last request.
+    last_id: u64,
+    /// The DevTools session of the page, once the browser is attached to it.
     session: Option<String>,
     is_loaded: bool,
     errors: VecDeque<String>,
@@ -41,66 +43,50 @@ impl Browser {
     /// # Panics
     /// If no browser is installed, or a DevTools command fails.
     pub fn open(directory: &Path, url: &str) -> Browser {
-        std::fs::create_dir(directory).expect("a test's own directory is writable");
-        let pipes = ["requests", "answers"].map(|name| directory.join(name));
-        for pipe in &pipes {
-            mknodat(CWD, pipe, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).expect("pipes can be made");
-        }
-        let mut browser = peers::browser(&directory.join("profile"));
-        browser.arg("--remote-debugging-pipe");
-        let mut shell = Command::new("sh");
-        shell
-            .args(["-c", r#"exec 3<"$1" 4>"$2"; shift 2; exec "$@""#, "sh"])
-            .args(&pipes);
-        shell
-            .arg(browser.get_program())
-            .args(browser.get_args())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let child = without_host_env(&mut shell).spawn().expect("there is a shell");
+        fs::create_dir(directory).expect("a test's own directory is writable");
+        let request_pipe = create_pipe(directory, "requests");
+        let message_pipe = create_pipe(directory, "answers");
+        let child = spawn_browser(&directory.join("profile"), &request_pipe, &message_pipe);
+
         // Open for reading and writing, so that the call does not block until the other end is opened.
         let requests = File::options()
             .read(true)
             .write(true)
-            .open(&pipes[0])
+            .open(&request_pipe)
             .expect("the pipe was created above");
-        let (sender, answers) = mpsc::channel();
-        let answers_pipe = pipes[1].clone();
-        thread::spawn(move || {
-            let pipe = BufReader::new(File::open(answers_pipe).expect("the pipe was created above"));
-            for message in pipe.split(0).map_while(Result::ok) {
-                let message = serde_json::from_slice(&message).expect("the browser speaks JSON");
-                if sender.send(message).is_err() {
-                    break;
-                }
-            }
-        });
         let mut browser = Browser {
             child,
             requests,
-            answers,
-            last: 0,
+            messages: spawn_reader(message_pipe),
+            last_id: 0,
             session: None,
             is_loaded: false,
             errors: VecDeque::new(),
         };
-        let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))["targetId"].clone();
-        let attached = browser.call("Target.attachToTarget", json!({ "targetId": target, "flatten": true }));
-        browser.session = attached["sessionId"].as_str().map(str::to_owned);
-        browser.call("Runtime.enable", json!({}));
-        browser.call("Log.enable", json!({}));
-        browser.call("Page.enable", json!({}));
-        browser.call("Page.navigate", json!({ "url": url }));
-        while !browser.is_loaded {
-            let message = browser.receive("the page");
-            browser.on_event(&message);
-        }
+        browser.load_page(url);
         browser
     }
 
+    /// Attaches to a new page, subscribes to its events, and waits until it has loaded `url`.
+    fn load_page(&mut self, url: &str) {
+        let created = self.call("Target.createTarget", json!({ "url": "about:blank" }));
+        let target = &created["targetId"];
+        let attached = self.call("Target.attachToTarget", json!({ "targetId": target, "flatten": true }));
+        self.session = attached["sessionId"].as_str().map(str::to_owned);
+
+        self.call("Runtime.enable", json!({}));
+        self.call("Log.enable", json!({}));
+        self.call("Page.enable", json!({}));
+
+        self.call("Page.navigate", json!({ "url": url }));
+        while !self.is_loaded {
+            let message = self.receive("the page");
+            self.on_event(&message);
+        }
+    }
+
     fn receive(&self, about: &str) -> Value {
-        self.answers
+        self.messages
             .recv_timeout(LIMIT)
             .unwrap_or_else(|_| panic!("timed out waiting for the browser: {about}"))
     }
@@ -121,17 +107,18 @@ impl Browser {
     /// # Panics
     /// If the browser returns an error or does not respond.
     pub fn call(&mut self, method: &str, params: Value) -> Value {
-        self.last += 1;
-        let mut request = json!({ "id": self.last, "method": method, "params": params });
+        self.last_id += 1;
+        let mut request = json!({ "id": self.last_id, "method": method, "params": params });
         if let Some(session) = &self.session {
             request["sessionId"] = json!(session);
         }
         self.requests
             .write_all(format!("{request}\0").as_bytes())
             .expect("the pipe is open on both sides");
+
         loop {
             let message = self.receive(method);
-            if message["id"] == self.last {
+            if message["id"] == self.last_id {
                 assert!(message["error"].is_null(), "{request}: {message}");
                 return message["result"].clone();
             }
@@ -204,4 +191,42 @@ impl Drop for Browser {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+fn create_pipe(directory: &Path, name: &str) -> PathBuf {
+    let path = directory.join(name);
+    mknodat(CWD, &path, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).expect("pipes can be made");
+    path
+}
+
+/// Starts the browser through a shell, which opens the two pipes as descriptors 3 and 4.
+fn spawn_browser(profile: &Path, request_pipe: &Path, message_pipe: &Path) -> Child {
+    let mut browser = peers::browser(profile);
+    browser.arg("--remote-debugging-pipe");
+
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", r#"exec 3<"$1" 4>"$2"; shift 2; exec "$@""#, "sh"])
+        .args([request_pipe, message_pipe])
+        .arg(browser.get_program())
+        .args(browser.get_args())
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    without_host_env(&mut shell).spawn().expect("there is a shell")
+}
+
+/// Starts a thread that parses the browser's messages, so that the test can wait for them with a timeout.
+fn spawn_reader(pipe: PathBuf) -> Receiver<Value> {
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || {
+        let pipe = File::open(pipe).expect("the pipe was created above");
+        for message in BufReader::new(pipe).split(b'\0').map_while(Result::ok) {
+            let message = serde_json::from_slice(&message).expect("the browser speaks JSON");
+            if sender.send(message).is_err() {
+                break;
+            }
+        }
+    });
+    receiver
 }

@@ -5,11 +5,9 @@
 //!
 //! OpenSSL's output is not validated here, because the code that reads it is what the tests check.
 
-use std::fmt::Display;
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::time::Duration;
-use std::{fs, iter};
 
 use tempfile::TempDir;
 
@@ -20,7 +18,9 @@ use crate::{needs, peers};
 pub const PASSWORD: &str = "storesecret";
 /// The certificate extension for a server that listens on the loopback address.
 pub const LOOPBACK: &str = "subjectAltName=DNS:localhost,IP:127.0.0.1";
+/// The timeout for OpenSSL and keytool. Only a hang reaches it.
 const LIMIT: Duration = Duration::from_secs(60);
+/// The argument of OpenSSL's `-newkey` for an elliptic curve key.
 const EC: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 
 /// A certificate authority and the directory that holds its files.
@@ -33,7 +33,8 @@ impl Authority {
     /// # Panics
     /// If OpenSSL or Java's keytool is missing.
     pub fn new() -> Self {
-        let authority = Self(TempDir::with_prefix("ringkeeper-ca-").expect("a temporary directory can be made"));
+        let directory = TempDir::with_prefix("ringkeeper-ca-").expect("a temporary directory can be made");
+        let authority = Self(directory);
         authority.openssl(format!(
             "req -x509 -newkey {EC} -nodes -keyout ca.key -out ca.pem -days 30 -subj /CN=Test"
         ));
@@ -53,7 +54,8 @@ impl Authority {
     pub fn openssl(&self, arguments: impl AsRef<str>) {
         let arguments = arguments.as_ref();
         let mut command = needs::program("openssl");
-        run(command.args(arguments.split(' ')).current_dir(self.0.path()), LIMIT).expect_success(arguments);
+        command.args(arguments.split(' ')).current_dir(self.0.path());
+        run(&mut command, LIMIT).expect_success(arguments);
     }
 
     /// Creates a key of the OpenSSL type `key`, and a certificate with the given `extensions` lines. Without
@@ -62,15 +64,15 @@ impl Authority {
         self.openssl(format!(
             "req -newkey {key} -nodes -keyout {name}.key -out {name}.csr -subj {subject}"
         ));
+
         fs::write(self.path("extensions"), extensions).expect("the test directory is writable");
-        let sign =
+        let mut sign =
             format!("x509 -req -in {name}.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 30 -out {name}.crt");
-        let extended = if extensions.is_empty() {
-            ""
-        } else {
-            " -extfile extensions"
-        };
-        self.openssl(format!("{sign}{extended}"));
+        if !extensions.is_empty() {
+            sign.push_str(" -extfile extensions");
+        }
+        self.openssl(sign);
+
         self.store(name);
     }
 
@@ -81,12 +83,10 @@ impl Authority {
 
     /// Combines a key and its certificate into one PEM file and one PKCS #12 file.
     pub fn store(&self, name: &str) {
-        let both: String = ["key", "crt"]
-            .map(|ending| {
-                fs::read_to_string(self.path(&format!("{name}.{ending}"))).expect("the file was created earlier")
-            })
-            .concat();
-        fs::write(self.path(&format!("{name}.pem")), both).expect("the test directory is writable");
+        let key = fs::read_to_string(self.path(&format!("{name}.key"))).expect("the key was created earlier");
+        let certificate =
+            fs::read_to_string(self.path(&format!("{name}.crt"))).expect("the certificate was issued earlier");
+        fs::write(self.path(&format!("{name}.pem")), key + &certificate).expect("the test directory is writable");
         self.openssl(format!(
             "pkcs12 -export -in {name}.pem -certfile ca.pem -name {name} -out {name}.p12 -passout pass:{PASSWORD}"
         ));
@@ -106,11 +106,14 @@ impl Authority {
             .append(true)
             .open(self.path("index.txt"))
             .expect("the test directory is writable");
-        for (how, names) in [("-valid", valid), ("-revoke", revoked)] {
-            for name in names.iter() {
-                self.openssl(format!("ca -config ca.cnf {how} {name}.crt"));
-            }
+
+        for name in valid {
+            self.openssl(format!("ca -config ca.cnf -valid {name}.crt"));
         }
+        for name in revoked {
+            self.openssl(format!("ca -config ca.cnf -revoke {name}.crt"));
+        }
+
         self.openssl("ca -config ca.cnf -gencrl -out list.pem");
         self.openssl("crl -in list.pem -outform DER -out ca.crl");
     }
@@ -142,18 +145,17 @@ impl Authority {
 
     /// Returns the settings for the key store of `name` and for the trust store. Each key starts with `prefix`.
     pub fn settings(&self, prefix: &str, name: &str) -> impl Iterator<Item = (String, String)> {
-        let line = |key: &str, value: &dyn Display| (format!("{prefix}{key}"), value.to_string());
-        let stores = [
-            ("keyStore", format!("{name}.p12")),
-            ("trustStore", "trust.jks".to_owned()),
+        let key_store = self.path(&format!("{name}.p12"));
+        let trust_store = self.path("trust.jks");
+        let lines = [
+            (format!("{prefix}keyStore.location"), key_store.display().to_string()),
+            (format!("{prefix}keyStore.password"), PASSWORD.to_owned()),
+            (
+                format!("{prefix}trustStore.location"),
+                trust_store.display().to_string(),
+            ),
+            (format!("{prefix}trustStore.password"), PASSWORD.to_owned()),
         ];
-        let lines: Vec<_> = stores
-            .into_iter()
-            .flat_map(|(store, file)| {
-                let location = line(&format!("{store}.location"), &self.path(&file).display());
-                iter::once(location).chain([line(&format!("{store}.password"), &PASSWORD)])
-            })
-            .collect();
         lines.into_iter()
     }
 }

@@ -11,7 +11,9 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use crate::wire::{Reader, Stat, Writer, frame, opcode};
+use crate::wire::{
+    self, NOTIFICATION_XID, PASSWORD_LEN, Reader, Stat, Writer, code, create_mode, frame, opcode, record,
+};
 
 /// The default timeout for a frame. Only a hang reaches it; a test that expects no response sets its own.
 pub const FRAME_LIMIT: Duration = Duration::from_secs(30);
@@ -101,27 +103,27 @@ impl<S: Read + Write> Connection<S> {
 
     /// Reads the next frame, or reports that the connection closed or the read timed out.
     pub fn receive(&mut self) -> Received {
-        let mut length = [0; 4];
-        if let Some(other) = self.fill(&mut length) {
-            return other;
+        match self.read_frame() {
+            Ok(message) => Received::Frame(message),
+            Err(error) => match error.kind() {
+                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Received::Silent,
+                _ => Received::Closed,
+            },
         }
-        let length = u32::from_be_bytes(length) as usize;
+    }
+
+    fn read_frame(&mut self) -> io::Result<Vec<u8>> {
+        let mut prefix = [0; 4];
+        self.stream.read_exact(&mut prefix)?;
+        let length = u32::from_be_bytes(prefix) as usize;
         assert!(
             length <= FRAME_LEN_MAX,
             "the server announced a frame of {length} bytes"
         );
-        let mut message = vec![0; length];
-        self.fill(&mut message).unwrap_or(Received::Frame(message))
-    }
 
-    fn fill(&mut self, bytes: &mut [u8]) -> Option<Received> {
-        match self.stream.read_exact(bytes) {
-            Ok(()) => None,
-            Err(error) => Some(match error.kind() {
-                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Received::Silent,
-                _ => Received::Closed,
-            }),
-        }
+        let mut message = vec![0; length];
+        self.stream.read_exact(&mut message)?;
+        Ok(message)
     }
 
     /// Returns whether the server closes the connection without sending another frame.
@@ -158,7 +160,7 @@ impl Default for Handshake {
             last_zxid_seen: 0,
             timeout_ms: TIMEOUT_MS,
             session_id: 0,
-            password: Some(vec![0; 16]),
+            password: Some(vec![0; PASSWORD_LEN]),
             read_only: Some(false),
         }
     }
@@ -256,7 +258,7 @@ impl Reply {
 
     /// Returns the frame as a watch event, if it is one.
     pub fn as_event(&self) -> Option<Event> {
-        if self.xid != -1 {
+        if self.xid != NOTIFICATION_XID {
             return None;
         }
         let mut reader = Reader::new(&self.body);
@@ -279,6 +281,7 @@ pub struct Session<S = TcpStream> {
     pub events: VecDeque<Event>,
     /// The highest zxid in any reply.
     pub last_zxid: i64,
+    /// The xid of the last request.
     xid: i32,
 }
 
@@ -329,17 +332,19 @@ impl<S: Read + Write> Session<S> {
     /// See `handshake`.
     pub fn handshake_on(mut connection: Connection<S>, handshake: &Handshake) -> Result<Self, Received> {
         connection.send_frame(&handshake.encode());
-        match connection.receive() {
-            Received::Frame(bytes) => Ok(Self {
-                connection,
-                granted: ConnectResponse::decode(&bytes)
-                    .unwrap_or_else(|| panic!("invalid ConnectResponse: {bytes:02x?}")),
-                events: VecDeque::new(),
-                last_zxid: handshake.last_zxid_seen,
-                xid: 0,
-            }),
-            other => Err(other),
-        }
+        let bytes = match connection.receive() {
+            Received::Frame(bytes) => bytes,
+            other => return Err(other),
+        };
+        let granted =
+            ConnectResponse::decode(&bytes).unwrap_or_else(|| panic!("invalid ConnectResponse: {bytes:02x?}"));
+        Ok(Self {
+            connection,
+            granted,
+            events: VecDeque::new(),
+            last_zxid: handshake.last_zxid_seen,
+            xid: 0,
+        })
     }
 
     /// Returns the handshake that resumes this session on another connection.
@@ -366,8 +371,7 @@ impl<S: Read + Write> Session<S> {
     /// Sends a request and returns its xid. Read the reply with `receive_reply`.
     pub fn send(&mut self, op: i32, body: &[u8]) -> i32 {
         self.xid += 1;
-        self.connection
-            .send_frame(&Writer::new().int(self.xid).int(op).raw(body).done());
+        self.connection.send_frame(&wire::request(self.xid, op, body));
         self.xid
     }
 
@@ -418,7 +422,11 @@ impl<S: Read + Write> Session<S> {
         let reply = self
             .try_call(op, body)
             .unwrap_or_else(|end| panic!("no reply to opcode {op}: {end:?}"));
-        if reply.err == 0 { Ok(reply.body) } else { Err(reply.err) }
+        if reply.err == code::OK {
+            Ok(reply.body)
+        } else {
+            Err(reply.err)
+        }
     }
 
     /// Creates a znode with the open ACL and returns its actual path.
@@ -426,13 +434,7 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn create(&mut self, path: &str, data: &[u8], flags: i32) -> Answer<String> {
-        let body = Writer::new()
-            .string(path)
-            .buffer(Some(data))
-            .open_acl()
-            .int(flags)
-            .done();
-        let reply = self.call(opcode::CREATE, &body)?;
+        let reply = self.call(opcode::CREATE, &record::create(path, data, flags))?;
         Ok(Reader::new(&reply).string().expect("a CreateResponse"))
     }
 
@@ -441,18 +443,13 @@ impl<S: Read + Write> Session<S> {
     /// # Panics
     /// If the connection is lost.
     pub fn create_many(&mut self, prefix: &str, data: &[u8], count: usize) -> bool {
-        const SEQUENTIAL: i32 = 2;
-        let create = Writer::new()
-            .string(prefix)
-            .buffer(Some(data))
-            .open_acl()
-            .int(SEQUENTIAL)
-            .done();
-        let results = self.call(
-            opcode::MULTI,
-            &crate::wire::multi(vec![(opcode::CREATE, create); count]),
-        );
-        results.is_ok_and(|results| Reader::new(&results).int() == Some(opcode::CREATE))
+        let create = record::create(prefix, data, create_mode::PERSISTENT_SEQUENTIAL);
+        let request = wire::multi(vec![(opcode::CREATE, create); count]);
+        let Ok(results) = self.call(opcode::MULTI, &request) else {
+            return false;
+        };
+        // In a failed multi, every result has the opcode of an error.
+        Reader::new(&results).int() == Some(opcode::CREATE)
     }
 
     /// Sends a `delete` request.
@@ -460,8 +457,8 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn delete(&mut self, path: &str, version: i32) -> Answer<()> {
-        self.call(opcode::DELETE, &Writer::new().string(path).int(version).done())
-            .map(|_| ())
+        self.call(opcode::DELETE, &record::delete(path, version))?;
+        Ok(())
     }
 
     /// Sends an `exists` request.
@@ -469,7 +466,7 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn exists(&mut self, path: &str, watch: bool) -> Answer<Stat> {
-        let reply = self.call(opcode::EXISTS, &Writer::new().string(path).byte(watch.into()).done())?;
+        let reply = self.call(opcode::EXISTS, &record::read(path, watch))?;
         Ok(Stat::read(&mut Reader::new(&reply)).expect("a Stat"))
     }
 
@@ -478,7 +475,7 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn get(&mut self, path: &str, watch: bool) -> Answer<(Option<Vec<u8>>, Stat)> {
-        let reply = self.call(opcode::GET_DATA, &Writer::new().string(path).byte(watch.into()).done())?;
+        let reply = self.call(opcode::GET_DATA, &record::read(path, watch))?;
         let mut reader = Reader::new(&reply);
         let data = reader.buffer().expect("a buffer").map(<[u8]>::to_vec);
         Ok((data, Stat::read(&mut reader).expect("a Stat")))
@@ -489,10 +486,7 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn set(&mut self, path: &str, data: &[u8], version: i32) -> Answer<Stat> {
-        let reply = self.call(
-            opcode::SET_DATA,
-            &Writer::new().string(path).buffer(Some(data)).int(version).done(),
-        )?;
+        let reply = self.call(opcode::SET_DATA, &record::set_data(path, data, version))?;
         Ok(Stat::read(&mut Reader::new(&reply)).expect("a Stat"))
     }
 
@@ -501,10 +495,7 @@ impl<S: Read + Write> Session<S> {
     /// # Errors
     /// The error code of the reply.
     pub fn children(&mut self, path: &str, watch: bool) -> Answer<Vec<String>> {
-        let reply = self.call(
-            opcode::GET_CHILDREN,
-            &Writer::new().string(path).byte(watch.into()).done(),
-        )?;
+        let reply = self.call(opcode::GET_CHILDREN, &record::read(path, watch))?;
         let mut names = Reader::new(&reply)
             .vector(Reader::string)
             .flatten()
@@ -515,7 +506,7 @@ impl<S: Read + Write> Session<S> {
 
     /// Sends a `sync` request. Everything committed before it is visible afterwards.
     pub fn sync(&mut self) {
-        self.call(opcode::SYNC, &Writer::new().string("/").done())
+        self.call(opcode::SYNC, &record::path("/"))
             .expect("sync has no error on a standalone server");
     }
 

@@ -1,6 +1,5 @@
 //! Runs external programs with a timeout and a clean environment, and captures their output.
 
-use std::ffi::OsString;
 use std::fs;
 use std::io::Read;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -9,6 +8,8 @@ use std::time::{Duration, Instant};
 
 /// The timeout for a process to stop after SIGSTOP. Only a hang reaches it.
 const STOP_LIMIT: Duration = Duration::from_secs(120);
+/// The pause between two checks of a process's state.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Environment variables that affect logging, colours, locale, time zone, search paths or JVMs in the programs under
 /// test.
@@ -36,12 +37,11 @@ const HOST_ENV_VARS: [&str; 18] = [
 /// Stops a command from inheriting the variables in `HOST_ENV_VARS`. Variables that the test has set explicitly are
 /// kept.
 pub fn without_host_env(command: &mut Command) -> &mut Command {
-    let own: Vec<OsString> = command.get_envs().map(|(name, _)| name.to_owned()).collect();
-    for habit in HOST_ENV_VARS
-        .iter()
-        .filter(|habit| own.iter().all(|name| name != **habit))
-    {
-        command.env_remove(habit);
+    for variable in HOST_ENV_VARS {
+        let is_explicit = command.get_envs().any(|(name, _)| name == variable);
+        if !is_explicit {
+            command.env_remove(variable);
+        }
     }
     command
 }
@@ -90,29 +90,37 @@ pub fn run_with_stdin(command: &mut Command, stdin: impl Into<Stdio>, limit: Dur
         .stderr(Stdio::piped())
         .spawn()
         .unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+
+    // Drain both pipes while the program runs, or it could block on a full pipe.
     let mut stdout = child.stdout.take().expect("stdout is a pipe, set above");
     let mut stderr = child.stderr.take().expect("stderr is a pipe, set above");
-    // Drain both pipes while the program runs, or it could block on a full pipe.
-    let out = thread::spawn(move || drain(&mut stdout));
-    let err = thread::spawn(move || drain(&mut stderr));
-    let deadline = Instant::now() + limit;
-    let status = loop {
-        if let Some(status) = child.try_wait().expect("waiting for a child process succeeds") {
-            break Some(status);
-        }
-        if Instant::now() > deadline {
-            child.kill().expect("killing a child process succeeds");
-            child.wait().expect("waiting for a child process succeeds");
-            break None;
-        }
-        thread::sleep(Duration::from_millis(10));
-    };
-    let stdout = out.join().expect("draining does not panic");
-    let stderr = err.join().expect("draining does not panic");
+    let stdout_reader = thread::spawn(move || drain(&mut stdout));
+    let stderr_reader = thread::spawn(move || drain(&mut stderr));
+
+    let status = wait_or_kill(&mut child, limit, POLL_INTERVAL);
+
+    let stdout = stdout_reader.join().expect("draining does not panic");
+    let stderr = stderr_reader.join().expect("draining does not panic");
     let Some(status) = status else {
         panic!("{command:?} timed out after {limit:?}\n--- stdout\n{stdout}\n--- stderr\n{stderr}");
     };
     Finished { status, stdout, stderr }
+}
+
+/// Waits for `child` to exit. If that takes longer than `limit`, kills it and returns `None`.
+pub(crate) fn wait_or_kill(child: &mut Child, limit: Duration, poll_interval: Duration) -> Option<ExitStatus> {
+    let deadline = Instant::now() + limit;
+    loop {
+        if let Some(status) = child.try_wait().expect("waiting for a child process succeeds") {
+            return Some(status);
+        }
+        if Instant::now() > deadline {
+            child.kill().expect("killing a child process succeeds");
+            child.wait().expect("waiting for a child process succeeds");
+            return None;
+        }
+        thread::sleep(poll_interval);
+    }
 }
 
 /// Returns a command that runs the shell's `kill`. Minimal systems have no program of that name.
@@ -126,14 +134,19 @@ pub fn kill() -> Command {
 pub(crate) fn send_signal(child: &Child, name: &str) {
     let sent = kill().arg(format!("-{name}")).arg(child.id().to_string()).status();
     assert!(sent.is_ok_and(|status| status.success()), "SIG{name} could not be sent");
+    if name == "STOP" {
+        wait_until_stopped(child.id());
+    }
+}
+
+fn wait_until_stopped(process_id: u32) {
     let deadline = Instant::now() + STOP_LIMIT;
-    while name == "STOP" && !is_stopped(child.id()) {
+    while !is_stopped(process_id) {
         assert!(
             Instant::now() < deadline,
-            "process {} did not stop within {STOP_LIMIT:?}",
-            child.id()
+            "process {process_id} did not stop within {STOP_LIMIT:?}"
         );
-        thread::sleep(Duration::from_millis(10));
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -144,7 +157,7 @@ fn is_stopped(process_id: u32) -> bool {
         // The state follows the name, which is in parentheses and may contain any character.
         let text = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
         text.rsplit_once(") ")
-            .is_some_and(|(_, behind)| behind.starts_with('T'))
+            .is_some_and(|(_, after_name)| after_name.starts_with('T'))
     })
 }
 

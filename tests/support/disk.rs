@@ -23,14 +23,17 @@ use crate::needs;
 /// Freezes the file system, prints a line, and thaws it when standard input closes. The script ignores signals, because
 /// Ctrl-C in a terminal also reaches it.
 const STALL: &str =
-    r#"trap '' INT TERM HUP; fsfreeze --freeze "$1" && echo stands; read -r _; fsfreeze --unfreeze "$1""#;
+    r#"trap '' INT TERM HUP; fsfreeze --freeze "$1" && echo frozen; read -r _; fsfreeze --unfreeze "$1""#;
 
-/// Shrinks the loop device that is mounted at `$1` to nothing. A write between the two steps extends the image again, so
-/// they are repeated until the size is zero.
+/// Shrinks the loop device that is mounted at `$1` to nothing. A write between the two steps extends the image again,
+/// so they are repeated until the size is zero.
 const FAIL: &str = r#"set -e
     device=$(findmnt --noheadings --output SOURCE "$1")
     image=$(losetup --noheadings --output BACK-FILE "$device")
-    until [ "$(blockdev --getsize64 "$device")" = 0 ]; do truncate --size 0 "$image"; losetup --set-capacity "$device"; done"#;
+    until [ "$(blockdev --getsize64 "$device")" = 0 ]; do
+        truncate --size 0 "$image"
+        losetup --set-capacity "$device"
+    done"#;
 
 /// Succeeds if a loop device on the image `$1` can have sectors of 16 KiB.
 const PROBE_LARGE_SECTORS: &str =
@@ -70,6 +73,14 @@ impl FileSystem {
         Self::Ramfs,
         Self::Overlay,
     ];
+
+    /// Returns the `mkfs` programs that the script runs.
+    fn programs(self) -> Vec<&'static str> {
+        self.script()
+            .split(' ')
+            .filter(|word| word.starts_with("mkfs."))
+            .collect()
+    }
 
     /// Returns the script that mounts the file system at `$1`. `$2` is the image file, if one is needed, and `$3` is
     /// the size in MiB of an in-memory file system.
@@ -117,15 +128,11 @@ impl SmallDisk {
     /// If the mount is not permitted (it requires root), or the file system's tools are missing.
     pub fn mount_file(system: FileSystem, directory: &Path, image: &Path, len_mib: u64) -> Self {
         needs::root();
-        needs::programs(
-            &system
-                .script()
-                .split(' ')
-                .filter(|word| word.starts_with("mkfs."))
-                .collect::<Vec<_>>(),
-        );
+        needs::programs(&system.programs());
+
         let file = File::create_new(image).expect("the image does not exist yet and the test directory is writable");
         file.set_len(len_mib << 20).expect("a sparse file needs no space");
+
         if system == FileSystem::XfsLargeSectors {
             let mut probe = Command::new("sh");
             probe.args(["-c", PROBE_LARGE_SECTORS, "sh"]).arg(image);
@@ -154,12 +161,12 @@ impl SmallDisk {
         // Repeat after each sync, because writeback may use fewer blocks than were reserved.
         for piece_len in [1 << 20, 4096, 4096, 4096] {
             let piece = vec![0xA5; piece_len];
-            let end = loop {
+            let error = loop {
                 if let Err(error) = file.write_all(&piece) {
                     break error;
                 }
             };
-            assert_eq!(end.kind(), ErrorKind::StorageFull, "{end}");
+            assert_eq!(error.kind(), ErrorKind::StorageFull, "{error}");
             file.sync_all().expect("space for the written data is reserved");
         }
         path
@@ -179,19 +186,19 @@ impl SmallDisk {
     /// # Panics
     /// If the script fails.
     pub fn run(&self, script: &str) {
-        let mut shell = Command::new("sh");
-        shell.args([
-            OsStr::new("-c"),
-            OsStr::new(script),
-            OsStr::new("sh"),
-            self.directory.as_os_str(),
-        ]);
-        let output = self.inside(&shell).output().expect("util-linux is installed");
+        let output = self.shell(script).output().expect("util-linux is installed");
         assert!(
             output.status.success(),
             "`{script}`: {}",
             String::from_utf8_lossy(&output.stderr)
         );
+    }
+
+    /// Returns the command for a script that runs in the disk's mount namespace, with the mount point as `$1`.
+    fn shell(&self, script: &str) -> Command {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script, "sh"]).arg(&self.directory);
+        self.inside(&shell)
     }
 
     /// Wraps `command` so that it runs in the disk's mount namespace.
@@ -201,10 +208,8 @@ impl SmallDisk {
 
     /// Converts a path inside the mount namespace to one that works outside it.
     pub fn outside(&self, path: &Path) -> PathBuf {
-        self.namespace
-            .folder()
-            .join("root")
-            .join(path.strip_prefix("/").expect("paths of servers are absolute"))
+        let relative = path.strip_prefix("/").expect("paths of servers are absolute");
+        self.namespace.folder().join("root").join(relative)
     }
 
     /// Freezes the disk. When this returns, no write is in progress.
@@ -212,22 +217,15 @@ impl SmallDisk {
     /// # Panics
     /// If the file system cannot be frozen, for example because it is in memory.
     pub fn stall(&self) -> Stall {
-        let mut shell = Command::new("sh");
-        shell.args([
-            OsStr::new("-c"),
-            OsStr::new(STALL),
-            OsStr::new("sh"),
-            self.directory.as_os_str(),
-        ]);
-        let mut command = self.namespace.inside(&shell);
-        let mut freezer = command
+        let mut freezer = self
+            .shell(STALL)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .expect("util-linux is installed");
         assert_eq!(
             first_line(&mut freezer),
-            "stands\n",
+            "frozen\n",
             "cannot freeze the disk: this requires fsfreeze and root"
         );
         Stall(freezer)

@@ -1,6 +1,6 @@
 //! The event loops on which Ringkeeper can run, and which of them a server reports in its log.
 
-use std::{env, fmt};
+use std::{env, fmt, fs};
 
 use crate::needs;
 
@@ -19,15 +19,6 @@ pub enum Driver {
 }
 
 impl Driver {
-    /// Stops the test if this driver needs io_uring, and the host has disabled that.
-    pub(crate) fn require(self) {
-        let is_disabled =
-            std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").is_ok_and(|it| it.trim() != "0");
-        if is_disabled && self != Driver::Epoll {
-            needs::skip("io_uring is disabled");
-        }
-    }
-
     /// Every driver.
     pub const ALL: [Self; 3] = [Self::Glommio, Self::Uring, Self::Epoll];
 
@@ -36,10 +27,10 @@ impl Driver {
     /// # Panics
     /// If the variable has an unknown value.
     pub fn from_env() -> Option<Self> {
-        env::var("RINGKEEPER_DRIVER")
-            .ok()
-            .filter(|name| !name.is_empty())
-            .map(|name| Self::named(&name))
+        match env::var("RINGKEEPER_DRIVER") {
+            Ok(name) if !name.is_empty() => Some(Self::named(&name)),
+            _ => None,
+        }
     }
 
     /// Returns the driver of each executor whose start is in `log`.
@@ -52,6 +43,15 @@ impl Driver {
             .filter_map(|line| line.split(' ').find_map(|word| word.strip_prefix("driver=")))
             .map(Self::named)
             .collect()
+    }
+
+    /// Stops the test if this driver needs io_uring, and the host has disabled that.
+    pub(crate) fn require(self) {
+        let setting = fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
+        let is_disabled = setting.is_ok_and(|value| value.trim() != "0");
+        if is_disabled && self != Driver::Epoll {
+            needs::skip("io_uring is disabled");
+        }
     }
 
     fn named(name: &str) -> Self {

@@ -24,6 +24,7 @@ pub fn ask_bytes(address: SocketAddr, command: &[u8], limit: Duration) -> io::Re
     stream.set_read_timeout(Some(limit))?;
     stream.set_nodelay(true)?;
     stream.write_all(command)?;
+
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer)?;
     String::from_utf8(answer).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
@@ -34,7 +35,8 @@ pub fn ask_bytes(address: SocketAddr, command: &[u8], limit: Duration) -> io::Re
 /// # Panics
 /// If the server does not answer, or reports no such integer.
 pub fn metric(address: SocketAddr, name: &str) -> i64 {
-    value_of(&ask(address, "mntr").expect("the server answers mntr"), name)
+    let report = ask(address, "mntr").expect("the server answers mntr");
+    value_of(&report, name)
 }
 
 /// Returns the value of `name` in a response to `mntr`.

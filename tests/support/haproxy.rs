@@ -5,6 +5,7 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -32,34 +33,42 @@ impl Haproxy {
     /// If HAProxy is missing, rejects the configuration, or does not start in time.
     pub fn start(configuration: &str) -> Self {
         let directory = TempDir::with_prefix("ringkeeper-haproxy-").expect("a temporary directory can be made");
-        let [file, socket, log] = ["haproxy.cfg", "socket", "log"].map(|name| directory.path().join(name));
+        let config_path = directory.path().join("haproxy.cfg");
+        let socket = directory.path().join("socket");
+
         // HAProxy binds this listener last, so probing it shows readiness without a connection to a server.
         let probe = format!(
             "frontend started\n    bind unix@{}\n    timeout client 1s\n",
             socket.display()
         );
-        fs::write(&file, format!("{configuration}\n{probe}")).expect("the directory is writable");
-        let log = File::create(log).expect("the directory is writable");
-        let mut command = needs::program(PROGRAM);
-        command.args(["-db", "-f"]).arg(file).stdin(Stdio::null());
-        command
+        fs::write(&config_path, format!("{configuration}\n{probe}")).expect("the directory is writable");
+
+        let log = File::create(directory.path().join("log")).expect("the directory is writable");
+        let child = needs::program(PROGRAM)
+            .args(["-db", "-f"])
+            .arg(config_path)
+            .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the descriptor can be duplicated"))
-            .stderr(log);
-        let child = command
+            .stderr(log)
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start {PROGRAM}: {error}; run tests/setup"));
+
         let mut haproxy = Self { child, directory };
+        haproxy.wait_until_listening(&socket);
+        haproxy
+    }
+
+    fn wait_until_listening(&mut self, socket: &Path) {
         let deadline = Instant::now() + START_LIMIT;
-        while UnixStream::connect(&socket).is_err() {
-            let status = haproxy.child.try_wait().expect("waiting for a child process succeeds");
+        while UnixStream::connect(socket).is_err() {
+            let status = self.child.try_wait().expect("waiting for a child process succeeds");
             assert!(
                 status.is_none() && Instant::now() < deadline,
                 "HAProxy did not start:\n{}",
-                haproxy.log()
+                self.log()
             );
             thread::sleep(Duration::from_millis(10));
         }
-        haproxy
     }
 
     /// Starts HAProxy with one thread. It forwards TCP connections from `listen` to `servers`, without health checks.
@@ -87,7 +96,8 @@ impl Haproxy {
 
     /// Returns everything that HAProxy has written to standard output and standard error.
     pub fn log(&self) -> String {
-        String::from_utf8_lossy(&fs::read(self.directory.path().join("log")).unwrap_or_default()).into_owned()
+        let bytes = fs::read(self.directory.path().join("log")).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 }
 

@@ -4,8 +4,12 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use memchr::memmem;
+
 /// The timeout of a read. Only a hang reaches it.
 const LIMIT: Duration = Duration::from_secs(120);
+/// The empty line between the head and the body.
+const HEAD_END: &[u8] = b"\r\n\r\n";
 
 /// The status, the head in lower case, and the body.
 pub type Response = (u16, String, Vec<u8>);
@@ -23,11 +27,12 @@ pub fn get(address: SocketAddr, path: &str) -> (u16, String) {
 /// # Panics
 /// If there is no response.
 pub fn get_as(address: SocketAddr, path: &str, auth: Option<&str>) -> Response {
-    let auth = auth.map_or_else(String::new, |auth| format!("Authorization: {auth}\r\n"));
-    exchange(
-        address,
-        format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{auth}\r\n").as_bytes(),
-    )
+    let authorization = match auth {
+        Some(auth) => format!("Authorization: {auth}\r\n"),
+        None => String::new(),
+    };
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{authorization}\r\n");
+    exchange(address, request.as_bytes())
 }
 
 /// Sends a POST request that is authorized by its IP address, and returns the status and the body.
@@ -39,7 +44,8 @@ pub fn post(address: SocketAddr, path: &str, body: &[u8]) -> (u16, String) {
         "POST {path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
-    as_text(exchange(address, &[head.as_bytes(), body].concat()))
+    let request = [head.as_bytes(), body].concat();
+    as_text(exchange(address, &request))
 }
 
 /// Sends the bytes of a request.
@@ -56,22 +62,21 @@ pub fn exchange(address: SocketAddr, request: &[u8]) -> Response {
 /// The connection fails, or the response is not HTTP.
 pub fn try_exchange(address: SocketAddr, request: &[u8]) -> io::Result<Response> {
     let mut stream = TcpStream::connect(address)?;
-    let mut answer = Vec::new();
     stream.set_read_timeout(Some(LIMIT))?;
     stream.write_all(request)?;
-    stream.read_to_end(&mut answer)?;
-    let head_len = answer
-        .windows(4)
-        .position(|end| end == b"\r\n\r\n")
-        .ok_or(io::ErrorKind::UnexpectedEof)?
-        + 4;
-    let body = answer.split_off(head_len);
-    let head = String::from_utf8_lossy(&answer).to_lowercase();
-    let status = head
-        .split(' ')
-        .nth(1)
-        .and_then(|status| status.parse().ok())
-        .ok_or(io::ErrorKind::InvalidData)?;
+
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
+    parse(response)
+}
+
+fn parse(mut response: Vec<u8>) -> io::Result<Response> {
+    let head_end = memmem::find(&response, HEAD_END).ok_or(io::ErrorKind::UnexpectedEof)?;
+    let body = response.split_off(head_end + HEAD_END.len());
+    let head = String::from_utf8_lossy(&response).to_lowercase();
+
+    let status = head.split(' ').nth(1).ok_or(io::ErrorKind::InvalidData)?;
+    let status = status.parse().map_err(|_| io::ErrorKind::InvalidData)?;
     Ok((status, head, body))
 }
 

@@ -15,7 +15,8 @@ use crate::peers;
 
 /// The heap size of a real ZooKeeper. Test trees are small, and many servers run in parallel.
 const ZOOKEEPER_HEAP_MIB: u32 = 256;
-/// The logging settings of a Java server: all warnings, plus details of elections, synchronisation and the end of a term.
+/// The logging settings of a Java server: all warnings, plus details of elections, synchronisation and the end of a
+/// term.
 const LOGGERS: [&str; 8] = [
     "defaultLogLevel=warn",
     "showDateTime=true",
@@ -77,43 +78,24 @@ impl Kind {
         !matches!(self, Self::Ringkeeper(_))
     }
 
-    /// Returns the pause between two status probes. It does not affect the outcome of a test. A JVM that has just started
-    /// needs several milliseconds of CPU time for each probe.
+    /// Returns the pause between two status probes. It does not affect the outcome of a test. A JVM that has just
+    /// started needs several milliseconds of CPU time for each probe.
     pub fn poll_interval(&self) -> Duration {
-        Duration::from_millis(if self.is_java() { 50 } else { 10 })
+        if self.is_java() {
+            Duration::from_millis(50)
+        } else {
+            Duration::from_millis(10)
+        }
     }
 
     /// Builds the server's command line, except for the configuration file, which is the last argument for every kind.
     pub fn command(&self, properties: impl Iterator<Item = String>, is_logged: bool) -> Command {
-        let jars = match self {
-            Self::Ringkeeper(binary) => {
-                let mut command = Command::new(binary);
-                // Use small segments: they are zero-filled before use, and the tests start hundreds of servers.
-                command
-                    .args(["server", "-Dringkeeper.log.segmentSizeKb=17408"])
-                    .args(properties);
-                let define = format!("-D{}=", driver::SETTING);
-                if !command
-                    .get_args()
-                    .any(|word| word.to_string_lossy().starts_with(&define))
-                {
-                    command.args(Driver::from_env().map(|driver| format!("{define}{driver}")));
-                }
-                return command;
-            }
-            Self::ZooKeeper395 => "jars",
-            Self::ZooKeeper380 => "jars-3.8.0",
-            Self::ZooKeeper363 => "jars-3.6.3",
-        };
-        let mut command = peers::java_of(ZOOKEEPER_HEAP_MIB, &peers::server_class_path(jars, is_logged));
-        command.args(peers::class_archive_option(jars, is_logged));
-        if is_logged {
-            command.args(LOGGERS.map(|setting| format!("-Dorg.slf4j.simpleLogger.{setting}")));
+        match self {
+            Self::Ringkeeper(binary) => ringkeeper_command(binary, properties),
+            Self::ZooKeeper395 => zookeeper_command("jars", properties, is_logged),
+            Self::ZooKeeper380 => zookeeper_command("jars-3.8.0", properties, is_logged),
+            Self::ZooKeeper363 => zookeeper_command("jars-3.6.3", properties, is_logged),
         }
-        command
-            .args(properties)
-            .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
-        command
     }
 }
 
@@ -126,6 +108,37 @@ impl fmt::Display for Kind {
             Self::ZooKeeper363 => "zookeeper363",
         })
     }
+}
+
+fn ringkeeper_command(binary: &Path, properties: impl Iterator<Item = String>) -> Command {
+    let mut command = Command::new(binary);
+    // Use small segments: they are zero-filled before use, and the tests start hundreds of servers.
+    command.args(["server", "-Dringkeeper.log.segmentSizeKb=17408"]);
+    command.args(properties);
+
+    let driver_option = format!("-D{}=", driver::SETTING);
+    let has_driver = command
+        .get_args()
+        .any(|word| word.to_string_lossy().starts_with(&driver_option));
+    if !has_driver && let Some(driver) = Driver::from_env() {
+        command.arg(format!("{driver_option}{driver}"));
+    }
+    command
+}
+
+/// Builds the command line of the ZooKeeper whose jars are in the directory `jars`.
+fn zookeeper_command(jars: &str, properties: impl Iterator<Item = String>, is_logged: bool) -> Command {
+    let class_path = peers::server_class_path(jars, is_logged);
+    let mut command = peers::java_of(ZOOKEEPER_HEAP_MIB, &class_path);
+    if let Some(option) = peers::class_archive_option(jars, is_logged) {
+        command.arg(option);
+    }
+    if is_logged {
+        command.args(LOGGERS.map(|setting| format!("-Dorg.slf4j.simpleLogger.{setting}")));
+    }
+    command.args(properties);
+    command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
+    command
 }
 
 #[cfg(test)]

@@ -50,20 +50,22 @@ impl Namespace {
     pub fn hold(kind: Kind, script: &str, arguments: &[&OsStr]) -> Self {
         Tier::Host.require();
         let is_root = fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0);
-        let as_user: &[&str] = if is_root { &[] } else { &["--user", "--map-root-user"] };
+        let user_options: &[&str] = if is_root { &[] } else { &["--user", "--map-root-user"] };
+
         // Root in a container usually lacks the capability.
         let mut probe = Command::new("unshare");
-        needs::success(
-            probe.args(as_user).args([kind.option(), "true"]),
-            "creating namespaces is not permitted",
-        );
-        let mut command = Command::new("unshare");
-        command.args(as_user);
-        command
+        probe.args(user_options).args([kind.option(), "true"]);
+        needs::success(&mut probe, "creating namespaces is not permitted");
+
+        let mut holder = Command::new("unshare")
+            .args(user_options)
             .arg(kind.option())
-            .args(["sh", "-c", &format!("{script} && echo held && exec cat"), "sh"]);
-        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut holder = command.spawn().expect("`unshare` from util-linux is installed");
+            .args(["sh", "-c", &format!("{script} && echo held && exec cat"), "sh"])
+            .args(arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("`unshare` from util-linux is installed");
         assert_eq!(first_line(&mut holder), "held\n", "`{script}` failed");
         Self { kind, holder, is_root }
     }
@@ -76,6 +78,7 @@ impl Namespace {
             inside.args(["--user", "--preserve-credentials"]);
         }
         inside.arg("--").arg(command.get_program()).args(command.get_args());
+
         for (name, value) in command.get_envs() {
             match value {
                 Some(value) => inside.env(name, value),
@@ -106,10 +109,10 @@ impl Drop for Namespace {
 
 /// Returns the first line of a process's standard output, or an empty string if it exits without output.
 pub fn first_line(child: &mut Child) -> String {
-    let mut said = String::new();
+    let mut line = String::new();
     let stdout = child.stdout.take().expect("stdout is piped");
     BufReader::new(stdout)
-        .read_line(&mut said)
+        .read_line(&mut line)
         .expect("the script's output is UTF-8");
-    said
+    line
 }

@@ -55,7 +55,9 @@ pub fn installed(path: impl Into<PathBuf>) -> PathBuf {
 pub fn program(name: impl AsRef<OsStr>) -> Command {
     let name = Path::new(&name);
     Tier::Peers.require();
-    if !env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join(name).is_file()) {
+    let search_path = env::var_os("PATH").unwrap_or_default();
+    let is_installed = env::split_paths(&search_path).any(|directory| directory.join(name).is_file());
+    if !is_installed {
         skip(&format!("{} is not installed", name.display()));
     }
     Command::new(name)
@@ -63,8 +65,8 @@ pub fn program(name: impl AsRef<OsStr>) -> Command {
 
 /// Stops the test if one of the programs that its scripts run is missing.
 pub fn programs(names: &[&str]) {
-    for name in names.iter() {
-        drop(program(name));
+    for name in names {
+        program(name);
     }
 }
 
@@ -97,7 +99,13 @@ pub fn fuse() {
 pub fn ptrace() {
     let scope = fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").unwrap_or_default();
     let is_capable = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_PTRACE));
-    if !matches!((scope.trim(), is_capable), ("" | "0", _) | ("1" | "2", true)) {
+    let is_permitted = match scope.trim() {
+        // The file is missing if the kernel has no Yama module.
+        "" | "0" => true,
+        "1" | "2" => is_capable,
+        _ => false,
+    };
+    if !is_permitted {
         skip("kernel.yama.ptrace_scope does not permit ptrace");
     }
 }

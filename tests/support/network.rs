@@ -10,7 +10,6 @@
 //! A cut changes the sender's neighbour entry to an unused Ethernet address. Packets in that direction are then dropped
 //! silently, as with a broken cable. This needs only the `ip` tool. Random loss and delay are left to the simulator.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
@@ -42,6 +41,13 @@ pub struct Host {
 }
 
 impl Host {
+    fn new(number: usize) -> Self {
+        Self {
+            number: u8::try_from(number).expect("a small network"),
+            namespace: Namespace::hold(Kind::Net, "ip link set lo up", &[]),
+        }
+    }
+
     /// Returns the address of `port` on this host.
     pub fn at(&self, port: u16) -> SocketAddr {
         SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 77, 0, self.number)), port)
@@ -52,17 +58,15 @@ impl Host {
         self.namespace.inside(command)
     }
 
-    fn ethernet(&self) -> String {
+    fn mac_address(&self) -> String {
         format!("02:00:00:00:00:{:02x}", self.number)
     }
 
     /// Makes this host send packets for `to` to the given Ethernet address.
-    fn reach(&self, to: &Host, ethernet: &str) {
+    fn set_neighbour(&self, to: &Host, mac_address: &str) {
         let address = to.at(0).ip();
-        ip(
-            &self.namespace,
-            &format!("neighbour replace {address} lladdr {ethernet} dev wire nud permanent"),
-        );
+        let arguments = format!("neighbour replace {address} lladdr {mac_address} dev wire nud permanent");
+        ip(&self.namespace, &arguments);
     }
 }
 
@@ -82,38 +86,35 @@ pub fn within<T: Send>(hosts: usize, test: impl FnOnce(&Network) -> T + Send) ->
     needs::programs(&["ip"]);
     let network = Network::new(hosts);
     thread::scope(|scope| {
-        let there = scope.spawn(|| {
+        let test_thread = scope.spawn(|| {
             enter(&network.switch);
             test(&network)
         });
-        there.join().unwrap_or_else(|problem| panic::resume_unwind(problem))
+        test_thread
+            .join()
+            .unwrap_or_else(|payload| panic::resume_unwind(payload))
     })
 }
 
 impl Network {
     fn new(count: usize) -> Self {
         let switch = Namespace::hold(Kind::Net, SWITCH, &[]);
-        let host = |number: usize| {
-            let number = u8::try_from(number).expect("a small network");
-            let namespace = Namespace::hold(Kind::Net, "ip link set lo up", &[]);
-            Arc::new(Host { number, namespace })
-        };
-        let network = Self {
-            switch,
-            hosts: (1..=count).map(host).collect(),
-        };
-        for host in network.hosts.iter() {
+        let hosts = (1..=count).map(Host::new).map(Arc::new).collect();
+        let network = Self { switch, hosts };
+        for host in &network.hosts {
             network.connect(host);
         }
         network.heal();
         network
     }
 
+    /// Joins `host` to the switch with a pair of virtual interfaces. The host's end is named `wire`.
     fn connect(&self, host: &Host) {
         let number = host.number;
-        let ethernet = host.ethernet();
+        let mac_address = host.mac_address();
         let holder = host.namespace.process_id();
-        let peer = format!("peer name wire address {ethernet} netns {holder}");
+        let peer = format!("peer name wire address {mac_address} netns {holder}");
+
         ip(&self.switch, &format!("link add port{number} type veth {peer}"));
         ip(&self.switch, &format!("link set port{number} master switch up"));
         ip(&host.namespace, &format!("address add {}/24 dev wire", host.at(0).ip()));
@@ -127,14 +128,14 @@ impl Network {
 
     /// Drops all packets from host `from` to host `to`.
     pub fn cut(&self, from: usize, to: usize) {
-        self.hosts[from].reach(&self.hosts[to], UNUSED_MAC);
+        self.hosts[from].set_neighbour(&self.hosts[to], UNUSED_MAC);
     }
 
     /// Restores all links.
     pub fn heal(&self) {
         for from in &self.hosts {
             for to in self.hosts.iter().filter(|to| to.number != from.number) {
-                from.reach(to, &to.ethernet());
+                from.set_neighbour(to, &to.mac_address());
             }
         }
     }
@@ -147,10 +148,11 @@ fn enter(namespace: &Namespace) {
         .expect("entering a network namespace requires root");
 }
 
-fn ip(inside: &Namespace, arguments: &str) {
+/// Runs the `ip` tool in a namespace, and panics if it fails.
+fn ip(namespace: &Namespace, arguments: &str) {
     let mut ip = needs::program("ip");
-    ip.args(arguments.split_whitespace().map(OsStr::new));
-    command::run(&mut inside.inside(&ip), LIMIT).expect_success(&format!("ip {arguments}"));
+    ip.args(arguments.split_whitespace());
+    command::run(&mut namespace.inside(&ip), LIMIT).expect_success(&format!("ip {arguments}"));
 }
 
 #[cfg(test)]
@@ -159,12 +161,20 @@ mod tests {
 
     use super::*;
 
+    const PORT: u16 = 9;
+
+    fn receive(socket: &UdpSocket) -> String {
+        let mut datagram = [0; 8];
+        let len = socket.recv(&mut datagram).expect("a datagram arrives");
+        String::from_utf8_lossy(&datagram[..len]).into_owned()
+    }
+
     /// Opens a socket on `host`. It stays in that namespace, whichever thread uses it.
     fn socket(host: &Host) -> UdpSocket {
         thread::scope(|scope| {
             let open = || {
                 enter(&host.namespace);
-                UdpSocket::bind(host.at(9)).expect("the port is free on a new host")
+                UdpSocket::bind(host.at(PORT)).expect("the port is free on a new host")
             };
             let socket = scope.spawn(open).join().expect("the thread does not panic");
             socket.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
@@ -176,22 +186,20 @@ mod tests {
     fn a_cut_affects_only_one_direction() {
         within(2, |network| {
             let hosts = network.hosts();
-            let one = socket(&hosts[0]);
-            let other = socket(&hosts[1]);
-            let heard = |socket: &UdpSocket| {
-                let mut word = [0; 8];
-                let len = socket.recv(&mut word).expect("a datagram arrives");
-                String::from_utf8_lossy(&word[..len]).into_owned()
-            };
+            let first = socket(&hosts[0]);
+            let second = socket(&hosts[1]);
+
             network.cut(0, 1);
-            one.send_to(b"lost", hosts[1].at(9))
+            first
+                .send_to(b"lost", hosts[1].at(PORT))
                 .expect("a cut is invisible to the sender");
-            other.send_to(b"back", hosts[0].at(9)).expect("the send succeeds");
-            assert_eq!(heard(&one), "back");
+            second.send_to(b"back", hosts[0].at(PORT)).expect("the send succeeds");
+            assert_eq!(receive(&first), "back");
+
             network.heal();
-            one.send_to(b"there", hosts[1].at(9)).expect("the send succeeds");
+            first.send_to(b"there", hosts[1].at(PORT)).expect("the send succeeds");
             assert_eq!(
-                heard(&other),
+                receive(&second),
                 "there",
                 "a dropped datagram must not arrive after healing"
             );

@@ -14,8 +14,12 @@ use std::time::Duration;
 
 use rustix::process::geteuid;
 
-use crate::command;
 use crate::needs::{self, installed};
+use crate::{checkout, command};
+
+/// The timeouts of the compilers. Only a hang reaches them.
+const JAVAC_LIMIT: Duration = Duration::from_secs(300);
+const GCC_LIMIT: Duration = Duration::from_secs(120);
 
 /// The options of a JVM that must start quickly, and ends before its optimizing compiler would pay off.
 const SHORT_LIVED_JVM: [&str; 4] = [
@@ -27,17 +31,16 @@ const SHORT_LIVED_JVM: [&str; 4] = [
 
 /// Returns the directory that `tests/setup` installs into.
 pub fn directory() -> PathBuf {
-    match env::var_os("RINGKEEPER_PEERS") {
-        Some(given) => PathBuf::from(given),
-        None => {
-            PathBuf::from(env::var_os("HOME").unwrap_or_else(|| OsString::from("."))).join(".cache/ringkeeper-peers")
-        }
+    if let Some(directory) = env::var_os("RINGKEEPER_PEERS") {
+        return PathBuf::from(directory);
     }
+    let home = env::var_os("HOME").unwrap_or_else(|| OsString::from("."));
+    Path::new(&home).join(".cache/ringkeeper-peers")
 }
 
 /// Returns the directory with the sources of the Java, Python and C test clients.
 pub fn sources() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients")
+    checkout::path("tests/clients")
 }
 
 /// Returns the class path of ZooKeeper, its client and Curator with service discovery, preceded by `first`.
@@ -47,40 +50,49 @@ pub fn class_path(first: Option<&Path>) -> OsString {
         path.push(first);
         path.push(":");
     }
-    for folder in ["jars", "jars-discovery"] {
-        path.push(installed(directory().join(folder)));
-        path.push("/*:");
-    }
+    path.push(jars_in(&["jars", "jars-discovery"]));
     path
 }
 
 /// Returns the class path of a server whose jars are in the directory `jars`. `is_logged` adds a logging backend.
 pub fn server_class_path(jars: &str, is_logged: bool) -> OsString {
+    jars_in(&server_folders(jars, is_logged))
+}
+
+/// Returns a class path with all jars in these folders of the installation.
+fn jars_in(folders: &[&str]) -> OsString {
     let mut path = OsString::new();
-    for folder in server_folders(jars, is_logged) {
+    for folder in folders {
         path.push(installed(directory().join(folder)));
         path.push("/*:");
     }
     path
 }
 
-/// Returns the JVM option that maps the parsed classes of that class path, if `tests/setup` has archived them.
+/// Returns the JVM option that maps the parsed classes of [`server_class_path`], if `tests/setup` has archived them.
 pub fn class_archive_option(jars: &str, is_logged: bool) -> Option<String> {
-    let archive = directory()
-        .join("classes")
-        .join(server_folders(jars, is_logged).join("+"));
-    archive
-        .exists()
-        .then(|| format!("-XX:SharedArchiveFile={}", archive.display()))
+    let name = server_folders(jars, is_logged).join("+");
+    let archive = directory().join("classes").join(name);
+    if !archive.exists() {
+        return None;
+    }
+    Some(format!("-XX:SharedArchiveFile={}", archive.display()))
 }
 
 fn server_folders(jars: &str, is_logged: bool) -> Vec<&str> {
+    let is_newest = jars == "jars";
+    let mut folders = Vec::new();
     // Debian's logging library works with all versions. It must come first, because the jars of 3.9.5 have a newer API
     // without a backend. The older jars have neither.
-    let log = (is_logged || jars != "jars").then_some("jars-log");
+    if is_logged || !is_newest {
+        folders.push("jars-log");
+    }
+    folders.push(jars);
     // The AdminServer of 3.9.5 needs Jetty.
-    let admin = (jars == "jars").then_some("jars-jetty");
-    log.into_iter().chain([jars]).chain(admin).collect()
+    if is_newest {
+        folders.push("jars-jetty");
+    }
+    folders
 }
 
 /// Returns the command for a small, fast-starting JVM. `heap_mib` limits its memory, since many run in parallel.
@@ -141,10 +153,9 @@ pub fn compile_java(source: &str) -> PathBuf {
     command.args(["-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]);
     command.arg("-cp").arg(class_path(None));
 
+    let contents = fs::read(&file).expect("the source is in the checkout");
     let mut hasher = DefaultHasher::new();
-    fs::read(&file)
-        .expect("the source is in the checkout")
-        .hash(&mut hasher);
+    contents.hash(&mut hasher);
     command.get_args().collect::<Vec<_>>().hash(&mut hasher);
     // `tests/setup` empties `classes` when the JDK or a jar changes.
     let classes = directory()
@@ -152,15 +163,17 @@ pub fn compile_java(source: &str) -> PathBuf {
         .join(format!("{source}-{:x}", hasher.finish()));
     fs::create_dir_all(&classes).expect("the cache is writable");
 
+    // The lock on this file lets one test compile at a time. The file is empty until that has succeeded.
     let mut mark = File::options()
         .create(true)
         .append(true)
         .open(classes.join("mark"))
         .expect("the cache is writable");
     mark.lock().expect("the file system supports locks");
-    if mark.metadata().expect("the file is open").len() == 0 {
+    let is_compiled = mark.metadata().expect("the file is open").len() > 0;
+    if !is_compiled {
         command.arg("-d").arg(&classes).arg(file);
-        command::run(&mut command, Duration::from_secs(300)).expect_success("javac");
+        command::run(&mut command, JAVAC_LIMIT).expect_success("javac");
         mark.write_all(b"compiled\n").expect("the cache is writable");
     }
     classes
@@ -174,11 +187,10 @@ pub fn compile_c(source: &str, into: &Path) -> PathBuf {
     // THREADED enables the synchronous calls in the header.
     command
         .args(["-std=gnu11", "-O1", "-Wall", "-Wextra", "-Werror", "-DTHREADED", "-o"])
-        .arg(&program);
-    command
+        .arg(&program)
         .arg(sources().join(source))
         .args(["-lzookeeper_mt", "-lpthread"]);
-    command::run(&mut command, Duration::from_secs(120)).expect_success("gcc");
+    command::run(&mut command, GCC_LIMIT).expect_success("gcc");
     program
 }
 
@@ -193,25 +205,27 @@ pub fn python() -> Command {
 pub fn system_python() -> Command {
     let versions = fs::read_dir(installed(directory().join("venv/lib"))).expect("the virtual environment is readable");
     let packages = versions.filter_map(|version| Some(version.ok()?.path().join("site-packages")));
+    let python_path = env::join_paths(packages).expect("the paths contain no separator");
+
     let mut command = needs::program("/usr/bin/python3");
     for module in ["pytest", "OpenSSL", "jks"] {
         installed(format!("/usr/lib/python3/dist-packages/{module}"));
     }
-    needs::success(
-        Command::new(command.get_program()).args(["-c", "import kerberos"]),
-        "python3-kerberos is missing",
-    );
-    command.env("PYTHONDONTWRITEBYTECODE", "1").env(
-        "PYTHONPATH",
-        env::join_paths(packages).expect("the paths contain no separator"),
-    );
+    let mut probe = Command::new(command.get_program());
+    probe.args(["-c", "import kerberos"]);
+    needs::success(&mut probe, "python3-kerberos is missing");
+
+    command
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .env("PYTHONPATH", python_path);
     command
 }
 
 /// Returns the command for a tool that checks the admin page's script. It runs in that script's directory.
 pub fn web_tool(name: &str) -> Command {
-    let mut command = Command::new(installed(directory().join("web/node_modules/.bin").join(name)));
-    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src/admin/page"));
+    let program = installed(directory().join("web/node_modules/.bin").join(name));
+    let mut command = Command::new(program);
+    command.current_dir(checkout::path("src/admin/page"));
     command
 }
 

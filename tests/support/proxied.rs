@@ -4,13 +4,17 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use crate::client::{ConnectResponse, Connection, Handshake, Received, Reply};
-use crate::wire::{Reader, Writer, code, length, opcode};
+use crate::wire::{self, Reader, Writer, code, length, opcode, record};
 
 /// The opcode of a ResumeRequest.
 pub const RESUME_OP: i32 = 0x524b_0001;
 /// The xid of a ResumeRequest.
 pub const RESUME_XID: i32 = -8;
+/// The first bytes of a ProxyHello and of a ProxyWelcome.
 const MAGIC: &[u8] = b"RNGK";
+/// The modes of an `addWatch` request.
+const PERSISTENT_WATCH: i32 = 0;
+const RECURSIVE_WATCH: i32 = 1;
 /// The length of a ConnectResponse with its readOnly byte.
 const RESPONSE_LEN: usize = 37;
 
@@ -33,8 +37,9 @@ pub struct Proxied<S = TcpStream> {
     pub zxid: i64,
     /// The zxid after which the member can replay events and results.
     pub replays_after: i64,
-    /// Attaches another connection to the session.
+    /// The handshake that attaches another connection to the session.
     handshake: Handshake,
+    /// The xid of the last request.
     xid: i32,
 }
 
@@ -63,17 +68,15 @@ impl<S: Read + Write> Proxied<S> {
         moved
     }
 
-    /// Asks to move the session as the proxy does by itself, after it has last seen the zxid `seen`. Returns whether the
-    /// member accepts that.
+    /// Asks to move the session as the proxy does by itself, after it has last seen the zxid `seen`. Returns whether
+    /// the member accepts that.
     pub fn is_movable_to(&self, mut connection: Connection<S>, seen: i64) -> bool {
         connection.send_frame(&hello(&self.handshake).long(seen).done());
         let Received::Frame(frame) = connection.receive() else {
             panic!("the handshake was not answered")
         };
-        ConnectResponse::decode(&frame[..RESPONSE_LEN])
-            .expect("a ConnectResponse")
-            .session_id
-            != 0
+        let granted = ConnectResponse::decode(&frame[..RESPONSE_LEN]).expect("a ConnectResponse");
+        granted.session_id != 0
     }
 
     fn attach(mut connection: Connection<S>, handshake: &Handshake, xid: i32) -> Self {
@@ -81,11 +84,13 @@ impl<S: Read + Write> Proxied<S> {
         let Received::Frame(frame) = connection.receive() else {
             panic!("the handshake was not answered")
         };
+
         let (response, extension) = frame.split_at(RESPONSE_LEN);
         let granted = ConnectResponse::decode(response).expect("a ConnectResponse");
         let mut welcome = Reader::new(extension.strip_prefix(MAGIC).expect("a ProxyWelcome"));
         let zxid = welcome.long().expect("a zxid");
         let replays_after = welcome.long().expect("a floor");
+
         let handshake = Handshake {
             session_id: granted.session_id,
             password: Some(granted.password),
@@ -103,8 +108,7 @@ impl<S: Read + Write> Proxied<S> {
     /// Sends a request and returns its xid.
     pub fn send(&mut self, op: i32, body: &[u8]) -> i32 {
         self.xid += 1;
-        self.connection
-            .send_frame(&Writer::new().int(self.xid).int(op).raw(body).done());
+        self.connection.send_frame(&wire::request(self.xid, op, body));
         self.xid
     }
 
@@ -115,68 +119,76 @@ impl<S: Read + Write> Proxied<S> {
             let Received::Frame(frame) = self.connection.receive() else {
                 panic!("no reply to {xid} after {frames:?}")
             };
-            match Reply::decode(&frame).expect("a reply header") {
-                reply if reply.xid == xid => return (frames, reply),
-                other => frames.push(other),
+            let reply = Reply::decode(&frame).expect("a reply header");
+            if reply.xid == xid {
+                return (frames, reply);
             }
+            frames.push(reply);
         }
     }
 
     /// Sends a request and returns its reply.
     pub fn call(&mut self, op: i32, body: &[u8]) -> Reply {
         let xid = self.send(op, body);
-        self.until(xid).1
+        let (_, reply) = self.until(xid);
+        reply
     }
 
     /// Returns all frames that were still to come, and the zxid up to which they are complete.
     pub fn sync(&mut self) -> (Vec<Reply>, i64) {
-        let xid = self.send(opcode::SYNC, &Writer::new().string("/").done());
+        let xid = self.send(opcode::SYNC, &record::path("/"));
         let (frames, reply) = self.until(xid);
         (frames, reply.zxid)
     }
 
     /// Sets the watches with ordinary requests, and returns the zxid after which changes fire them.
     pub fn watch(&mut self, watches: Watches<'_>) -> i64 {
-        let Watches {
-            data,
-            exist,
-            child,
-            persistent,
-            recursive,
-        } = watches;
-        for (op, paths) in [
-            (opcode::GET_DATA, data),
-            (opcode::EXISTS, exist),
-            (opcode::GET_CHILDREN, child),
-        ] {
-            for path in paths.iter() {
-                _ = self.call(op, &Writer::new().string(path).byte(1).done());
+        let one_time = [
+            (opcode::GET_DATA, watches.data),
+            (opcode::EXISTS, watches.exist),
+            (opcode::GET_CHILDREN, watches.child),
+        ];
+        for (op, paths) in one_time {
+            for path in paths {
+                self.call(op, &record::read(path, true));
             }
         }
-        for (mode, paths) in [(0, persistent), (1, recursive)] {
-            for path in paths.iter() {
-                _ = self.call(opcode::ADD_WATCH, &Writer::new().string(path).int(mode).done());
+
+        let lasting = [
+            (PERSISTENT_WATCH, watches.persistent),
+            (RECURSIVE_WATCH, watches.recursive),
+        ];
+        for (mode, paths) in lasting {
+            for path in paths {
+                self.call(opcode::ADD_WATCH, &Writer::new().string(path).int(mode).done());
             }
         }
-        self.sync().1
+
+        let (_, zxid) = self.sync();
+        zxid
     }
 
     /// Sends one ResumeRequest.
     pub fn send_resume(&mut self, after: i64, watches: Watches<'_>, write_xids: &[i32], is_last: bool) {
         let mut request = Writer::new().int(RESUME_XID).int(RESUME_OP).long(after);
-        for paths in [
+        let lists = [
             watches.data,
             watches.exist,
             watches.child,
             watches.persistent,
             watches.recursive,
-        ] {
-            request = paths
-                .iter()
-                .fold(request.int(length(paths.len())), |request, path| request.string(path));
+        ];
+        for paths in lists {
+            request = request.int(length(paths.len()));
+            for path in paths {
+                request = request.string(path);
+            }
         }
+
         request = request.long(after).int(length(write_xids.len()));
-        request = write_xids.iter().fold(request, |request, xid| request.int(*xid));
+        for xid in write_xids {
+            request = request.int(*xid);
+        }
         self.connection.send_frame(&request.byte(is_last.into()).done());
     }
 

@@ -29,14 +29,13 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts the `ringkeeper` executable at `binary` as a proxy for `members`, and waits until it is ready and has checked
-    /// each of them.
+    /// Starts the `ringkeeper` executable at `binary` as a proxy for `members`, and waits until it is ready and has
+    /// checked each of them.
     pub fn start(binary: impl AsRef<Path>, members: &[SocketAddr], arguments: &[&str]) -> Self {
         let members: Vec<String> = members.iter().map(SocketAddr::to_string).collect();
-        let proxy = Self::spawn(
-            Command::new(binary.as_ref()),
-            &[&["--server", &members.join(",")], arguments].concat(),
-        );
+        let members = members.join(",");
+        let arguments = [&["--server", &members], arguments].concat();
+        let proxy = Self::spawn(Command::new(binary.as_ref()), &arguments);
         proxy.wait_until_ready();
         proxy
     }
@@ -55,12 +54,15 @@ impl Proxy {
     ) -> Self {
         let directory = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let log = File::create(directory.path().join("proxy.log")).expect("the test directory is writable");
+
         command.args([
             "proxy",
             &format!("--listen={address}"),
             &format!("--metrics-listen={metrics_address}"),
         ]);
-        if let Some(driver) = Driver::from_env().filter(|_| !arguments.contains(&"--runtime")) {
+        if let Some(driver) = Driver::from_env()
+            && !arguments.contains(&"--runtime")
+        {
             command.arg(format!("--runtime={driver}"));
         }
         command
@@ -71,33 +73,35 @@ impl Proxy {
         let child = without_host_env(&mut command)
             .spawn()
             .expect("the proxy can be started");
+
         let mut proxy = Self {
             child,
             address,
             metrics_address,
             directory,
         };
+        proxy.wait_until_live();
+        proxy
+    }
+
+    fn wait_until_live(&mut self) {
         let deadline = Instant::now() + WAIT_LIMIT;
-        while proxy.try_get("/live").is_none() {
-            let has_exited = proxy
-                .child
-                .try_wait()
-                .expect("waiting for a child process succeeds")
-                .is_some();
+        while self.try_get("/live").is_none() {
+            let status = self.child.try_wait().expect("waiting for a child process succeeds");
             assert!(
-                !has_exited && Instant::now() < deadline,
+                status.is_none() && Instant::now() < deadline,
                 "the proxy did not start\n{}",
-                proxy.log()
+                self.log()
             );
             thread::sleep(Duration::from_millis(5));
         }
-        proxy
     }
 
     /// Waits until `/ready` succeeds, and every member has been checked.
     pub fn wait_until_ready(&self) {
         self.wait_for("readiness", |proxy| {
-            proxy.get("/ready").0 == 200 && proxy.sum("member_status", "unknown") == 0
+            let (status, _) = proxy.get("/ready");
+            status == 200 && proxy.sum("member_status", "unknown") == 0
         });
     }
 
@@ -123,26 +127,20 @@ impl Proxy {
     }
 
     fn try_get(&self, path: &str) -> Option<(u16, String)> {
-        http::try_exchange(self.metrics_address, format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
-            .ok()
-            .map(http::as_text)
+        let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+        let response = http::try_exchange(self.metrics_address, request.as_bytes()).ok()?;
+        Some(http::as_text(response))
     }
 
     /// Returns the labels and the value of each sample of a metric, which is named without `ringkeeper_proxy_`.
     pub fn samples(&self, name: &str) -> Vec<(String, u64)> {
-        let text = self.get("/metrics").1;
+        let (_, text) = self.get("/metrics");
         let name = format!("ringkeeper_proxy_{name}");
         assert!(
             text.contains(&format!("# TYPE {name} ")),
             "{name} is missing in\n{text}"
         );
-        let samples = text
-            .lines()
-            .filter_map(|line| line.strip_prefix(&name)?.rsplit_once(' '));
-        let samples = samples.filter(|(labels, _)| labels.is_empty() || labels.starts_with('{'));
-        samples
-            .map(|(labels, value)| (labels.to_owned(), value.parse().expect("a whole number")))
-            .collect()
+        text.lines().filter_map(|line| parse_sample(line, &name)).collect()
     }
 
     /// Returns the sum of all samples of a metric.
@@ -198,14 +196,17 @@ impl Proxy {
 
     /// Returns everything that the proxy has logged.
     pub fn log(&self) -> String {
-        String::from_utf8_lossy(&fs::read(self.directory.path().join("proxy.log")).unwrap_or_default()).into_owned()
+        let bytes = fs::read(self.directory.path().join("proxy.log")).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
         // These fail only if the process has already been awaited.
-        let _ = (self.child.kill(), self.child.wait());
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+
         let log = self.log();
         if thread::panicking() {
             eprintln!("--- the proxy's log\n{log}");
@@ -213,4 +214,14 @@ impl Drop for Proxy {
             assert!(!log.contains(" panicked at "), "the proxy panicked:\n{log}");
         }
     }
+}
+
+/// Returns the labels and the value in `line`, if it is a sample of the metric `name`.
+fn parse_sample(line: &str, name: &str) -> Option<(String, u64)> {
+    let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
+    let has_longer_name = !labels.is_empty() && !labels.starts_with('{');
+    if has_longer_name {
+        return None;
+    }
+    Some((labels.to_owned(), value.parse().expect("a whole number")))
 }

@@ -36,6 +36,13 @@ impl Random {
         from[self.below(from.len())]
     }
 
+    /// Picks a value from pairs of a weight and a value, with probability proportional to its weight.
+    pub fn pick_weighted<T: Copy>(&mut self, choices: &[(u32, T)]) -> T {
+        let weights: Vec<u32> = choices.iter().map(|(weight, _)| *weight).collect();
+        let (_, value) = choices[self.weighted(&weights)];
+        value
+    }
+
     /// Returns an index into `weights`, with probability proportional to its weight.
     pub fn weighted(&mut self, weights: &[u32]) -> usize {
         let total: u32 = weights.iter().sum();

@@ -8,8 +8,7 @@ use std::process::{self, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::needs;
-use crate::{command, peers};
+use crate::{checkout, command, needs, peers};
 
 /// A Python program that fails if `io_uring_setup` does.
 const SET_UP_RING: &str =
@@ -48,14 +47,15 @@ pub struct Sandbox {
 impl Sandbox {
     /// Creates a sandbox with 64 KiB of locked memory.
     pub fn new(io_uring: IoUring) -> Self {
-        needs::root();
-        if matches!(io_uring, IoUring::Allowed) {
-            needs::success(
-                peers::python().args(["-c", SET_UP_RING]),
-                "io_uring is blocked outside the sandbox",
-            );
-        }
         static NEXT: AtomicU32 = AtomicU32::new(0);
+
+        needs::root();
+        if io_uring == IoUring::Allowed {
+            let mut probe = peers::python();
+            probe.args(["-c", SET_UP_RING]);
+            needs::success(&mut probe, "io_uring is blocked outside the sandbox");
+        }
+
         let number = NEXT.fetch_add(1, Ordering::Relaxed) % UIDS_PER_PROCESS;
         Self {
             io_uring,
@@ -77,7 +77,10 @@ impl Sandbox {
     /// If the caller is not root.
     pub fn inside(&self, command: &Command, directory: &Path) -> Command {
         let uid = self.uid.to_string();
-        command::run(Command::new("chown").args(["-R", &uid]).arg(directory), LIMIT).expect_success("chown");
+        let mut chown = Command::new("chown");
+        chown.args(["-R", &uid]).arg(directory);
+        command::run(&mut chown, LIMIT).expect_success("chown");
+
         let io_uring = match self.io_uring {
             IoUring::Allowed => "allow",
             IoUring::NotPermitted => "EPERM",
@@ -87,10 +90,12 @@ impl Sandbox {
         let mut inside = peers::python();
         inside
             .arg(peers::sources().join("confined.py"))
-            .args(["--open-first", "--io-uring", io_uring]);
-        inside.args(["--memlock-kib", &self.memlock_kib.to_string(), "/", &uid]);
-        inside.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tuning/package/seccomp.json"));
-        inside.arg(command.get_program()).args(command.get_args());
+            .args(["--open-first", "--io-uring", io_uring])
+            .args(["--memlock-kib", &self.memlock_kib.to_string()])
+            .args(["/", &uid])
+            .arg(checkout::path("tuning/package/seccomp.json"))
+            .arg(command.get_program())
+            .args(command.get_args());
         inside
     }
 }

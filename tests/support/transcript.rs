@@ -24,11 +24,13 @@ use std::{env, fs, thread};
 use regex::Regex;
 use tempfile::TempDir;
 
+use crate::checkout;
 use crate::command::run;
 use crate::ensemble::Ensemble;
 
 /// How long a command may take, or be repeated. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
+/// The pause before a command is repeated.
 const POLL: Duration = Duration::from_millis(50);
 /// The host names of members in the docs, in the order of their server ids.
 const HOSTS: [&str; 5] = [
@@ -44,14 +46,26 @@ const NO_SERVER: &str = "unset.invalid:2181";
 /// The commands of a page that have not run yet.
 #[derive(Debug)]
 pub struct Transcript {
-    /// Each command with its documented output.
-    examples: VecDeque<(String, String)>,
+    examples: VecDeque<Example>,
     binary: PathBuf,
     directory: TempDir,
     server: String,
-    /// Each documented text with its real text.
-    aliases: Vec<(String, String)>,
+    aliases: Vec<Alias>,
     varying: Vec<Regex>,
+}
+
+/// A command of the page with its documented output.
+#[derive(Clone, Debug)]
+struct Example {
+    command: String,
+    output: String,
+}
+
+/// A text in the page, and the text that it stands for in this test.
+#[derive(Debug)]
+struct Alias {
+    documented: String,
+    real: String,
 }
 
 impl Transcript {
@@ -71,27 +85,13 @@ impl Transcript {
         let text = read(page);
         let section = text
             .split("\n## ")
-            .find(|section| section.lines().next() == Some(heading));
-        Transcript::parse(
-            binary.into(),
-            section.unwrap_or_else(|| panic!("{page} has no section {heading:?}")),
-        )
+            .find(|section| section.lines().next() == Some(heading))
+            .unwrap_or_else(|| panic!("{page} has no section {heading:?}"));
+        Transcript::parse(binary.into(), section)
     }
 
     fn parse(binary: PathBuf, text: &str) -> Transcript {
-        let mut examples = VecDeque::<(String, String)>::new();
-        let mut is_console = false;
-        for line in text.lines() {
-            if line.starts_with("```") {
-                is_console = line == "```console";
-            } else if is_console {
-                match (line.strip_prefix("$ "), examples.back_mut()) {
-                    (Some(command), _) => examples.push_back((command.to_owned(), String::new())),
-                    (None, Some((_, output))) => output.extend([line, "\n"]),
-                    (None, None) => panic!("output without a command: {line}"),
-                }
-            }
-        }
+        let examples = parse_examples(text);
         assert!(!examples.is_empty(), "there is no command to run in\n{text}");
         let directory = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         Transcript {
@@ -118,11 +118,8 @@ impl Transcript {
     #[must_use]
     pub fn on(mut self, ensemble: &Ensemble) -> Transcript {
         for (index, host) in HOSTS.iter().enumerate().take(ensemble.size()) {
-            let peer = format!(
-                "{}:{}",
-                ensemble.quorum_address(index),
-                ensemble.election_address(index).port()
-            );
+            let election_port = ensemble.election_address(index).port();
+            let peer = format!("{}:{election_port}", ensemble.quorum_address(index));
             self = self.alias(&format!("{host}:2181"), ensemble.address(index));
             self = self.alias(&format!("{host}:2888:3888"), peer);
             if ensemble.has_admin_port() {
@@ -135,7 +132,10 @@ impl Transcript {
     /// Makes the text `documented` stand for `real`. Aliases are applied in the order of their definition.
     #[must_use]
     pub fn alias(mut self, documented: &str, real: impl ToString) -> Transcript {
-        self.aliases.push((documented.to_owned(), real.to_string()));
+        self.aliases.push(Alias {
+            documented: documented.to_owned(),
+            real: real.to_string(),
+        });
         self
     }
 
@@ -176,13 +176,12 @@ impl Transcript {
     /// # Panics
     /// If the command or the output differs from the page.
     pub fn check_next(&mut self, command: &str, output: &str) {
-        let (documented, expected) = self.examples.pop_front().expect("the page has another command");
-        assert_eq!(documented, command);
-        assert_eq!(
-            self.comparable(&self.as_documented(output)),
-            self.comparable(&expected),
-            "$ {command}\n{output}"
-        );
+        let example = self.examples.pop_front().expect("the page has another command");
+        assert_eq!(example.command, command);
+
+        let found = self.comparable(&self.as_documented(output));
+        let expected = self.comparable(&example.output);
+        assert_eq!(found, expected, "$ {command}\n{output}");
     }
 
     /// Runs each of the remaining commands once.
@@ -196,60 +195,101 @@ impl Transcript {
     }
 
     fn run_next_until(&mut self, deadline: Instant) -> String {
-        let (command, expected) = self.examples.front().cloned().expect("the page has another command");
-        let mut output = self.output(&command);
-        while self.comparable(&self.as_documented(&output)) != self.comparable(&expected) && Instant::now() < deadline {
+        let example = self.examples.front().cloned().expect("the page has another command");
+        let expected = self.comparable(&example.output);
+        loop {
+            let output = self.execute(&example.command);
+            let is_expected = self.comparable(&self.as_documented(&output)) == expected;
+            if is_expected || Instant::now() >= deadline {
+                self.check_next(&example.command, &output);
+                return output;
+            }
             thread::sleep(POLL);
-            output = self.output(&command);
         }
-        self.check_next(&command, &output);
-        output
     }
 
-    fn output(&self, command: &str) -> String {
-        let command = self
-            .aliases
-            .iter()
-            .fold(command.to_owned(), |text, (alias, real)| text.replace(alias, real));
-        let folder = self.binary.parent().expect("the binary is in a directory").display();
+    /// Runs a documented command in a shell, and returns its real output.
+    fn execute(&self, command: &str) -> String {
+        let command = self.as_real(command);
+        let binary_folder = self.binary.parent().expect("the binary is in a directory").display();
+        let search_path = env::var("PATH").expect("PATH is set");
+
         let mut shell = Command::new("sh");
         shell
             .args(["-c", &format!("exec 2>&1; {command}")])
-            .current_dir(self.directory());
-        shell.env("PATH", format!("{folder}:{}", env::var("PATH").expect("PATH is set")));
-        // Logging is off, because log lines contain timestamps.
-        run(
-            shell
-                .env("RINGKEEPER_CONNECT", &self.server)
-                .env("RINGKEEPER_LOG", "off"),
-            LIMIT,
-        )
-        .stdout
+            .current_dir(self.directory())
+            .env("PATH", format!("{binary_folder}:{search_path}"))
+            .env("RINGKEEPER_CONNECT", &self.server)
+            // Logging is off, because log lines contain timestamps.
+            .env("RINGKEEPER_LOG", "off");
+        run(&mut shell, LIMIT).stdout
+    }
+
+    fn as_real(&self, command: &str) -> String {
+        let mut text = command.to_owned();
+        for alias in &self.aliases {
+            text = text.replace(&alias.documented, &alias.real);
+        }
+        text
     }
 
     fn as_documented(&self, output: &str) -> String {
-        self.aliases
-            .iter()
-            .fold(output.to_owned(), |text, (alias, real)| text.replace(real, alias))
+        let mut text = output.to_owned();
+        for alias in &self.aliases {
+            text = text.replace(&alias.real, &alias.documented);
+        }
+        text
     }
 
+    /// Masks the varying values. If aliases or such values change the widths of columns, also collapses white space.
     fn comparable(&self, text: &str) -> String {
         if self.aliases.is_empty() && self.varying.is_empty() {
             return text.trim_end().to_owned();
         }
-        let text = self
-            .varying
-            .iter()
-            .fold(text.to_owned(), |text, pattern| pattern.replace_all(&text, "*").into());
-        let lines = text
-            .trim_end()
-            .lines()
-            .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
-        lines.collect::<Vec<_>>().join("\n")
+
+        let mut text = text.to_owned();
+        for pattern in &self.varying {
+            text = pattern.replace_all(&text, "*").into_owned();
+        }
+        let lines: Vec<String> = text.trim_end().lines().map(collapse_white_space).collect();
+        lines.join("\n")
     }
 }
 
 fn read(page: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
+    let path = checkout::path("docs").join(page);
     fs::read_to_string(path).expect("the page is in the repository")
+}
+
+/// Returns the commands in the `console` blocks of `text`.
+fn parse_examples(text: &str) -> VecDeque<Example> {
+    let mut examples = VecDeque::new();
+    let mut is_console = false;
+    for line in text.lines() {
+        if line.starts_with("```") {
+            is_console = line == "```console";
+            continue;
+        }
+        if !is_console {
+            continue;
+        }
+
+        if let Some(command) = line.strip_prefix("$ ") {
+            examples.push_back(Example {
+                command: command.to_owned(),
+                output: String::new(),
+            });
+        } else if let Some(example) = examples.back_mut() {
+            example.output.push_str(line);
+            example.output.push('\n');
+        } else {
+            panic!("output without a command: {line}");
+        }
+    }
+    examples
+}
+
+fn collapse_white_space(line: &str) -> String {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    words.join(" ")
 }

@@ -16,15 +16,15 @@ pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     value(what, || condition().then_some(()));
 }
 
-/// Waits until `look` returns a value.
+/// Waits until `probe` returns a value.
 ///
 /// # Panics
 /// If that takes a minute.
 #[track_caller]
-pub fn value<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub fn value<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + LIMIT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = probe() {
             return found;
         }
         assert!(Instant::now() < deadline, "timed out while waiting: {what}");

@@ -3,6 +3,51 @@
 //!
 //! Invariant: a `Reader` never panics, and never allocates more than the size of its input.
 
+pub mod record;
+
+/// The expected version that matches every version of a znode.
+pub const ANY_VERSION: i32 = -1;
+/// The xid in the header of a watch notification.
+pub const NOTIFICATION_XID: i32 = -1;
+/// The type of the watch notification for a deleted znode.
+pub const NODE_DELETED: i32 = 2;
+/// The permission bits that allow everything.
+pub const ALL_PERMISSIONS: i32 = 31;
+/// The length of a session's password, in bytes.
+pub const PASSWORD_LEN: usize = 16;
+/// The length with which jute encodes a null buffer, string or vector.
+pub const NULL_LEN: i32 = -1;
+
+/// The flags of a create request, by the names in ZooKeeper's `CreateMode`.
+#[expect(missing_docs, reason = "the names are the protocol's")]
+pub mod create_mode {
+    use std::ops::RangeInclusive;
+
+    pub const PERSISTENT: i32 = 0;
+    pub const EPHEMERAL: i32 = 1;
+    pub const PERSISTENT_SEQUENTIAL: i32 = 2;
+    pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
+    pub const CONTAINER: i32 = 4;
+    pub const PERSISTENT_WITH_TTL: i32 = 5;
+    pub const PERSISTENT_SEQUENTIAL_WITH_TTL: i32 = 6;
+
+    /// The modes that need no TTL.
+    pub const WITHOUT_TTL: RangeInclusive<i32> = PERSISTENT..=CONTAINER;
+
+    /// Returns whether a znode of this mode is deleted with its session.
+    pub fn is_ephemeral(mode: i32) -> bool {
+        matches!(mode, EPHEMERAL | EPHEMERAL_SEQUENTIAL)
+    }
+
+    /// Returns whether the server appends a sequence number to the path.
+    pub fn is_sequential(mode: i32) -> bool {
+        matches!(
+            mode,
+            PERSISTENT_SEQUENTIAL | EPHEMERAL_SEQUENTIAL | PERSISTENT_SEQUENTIAL_WITH_TTL
+        )
+    }
+}
+
 /// Opcodes by their protocol names.
 pub mod opcode {
     /// Create a node.
@@ -67,6 +112,8 @@ pub mod opcode {
     pub const CREATE_SESSION: i32 = -10;
     /// End the session.
     pub const CLOSE_SESSION: i32 = -11;
+    /// The result of an operation in a multi that failed, and the end marker of a multi.
+    pub const ERROR: i32 = -1;
 }
 
 /// Error codes by their protocol names.
@@ -83,6 +130,10 @@ pub mod code {
     pub const UNIMPLEMENTED: i32 = -6;
     /// Invalid path, flags, or TTL.
     pub const BAD_ARGUMENTS: i32 = -8;
+    /// No quorum of the proposed members is connected and up to date.
+    pub const NEW_CONFIG_NO_QUORUM: i32 = -13;
+    /// Another reconfiguration is in progress.
+    pub const RECONFIG_IN_PROGRESS: i32 = -14;
     /// No such node.
     pub const NO_NODE: i32 = -101;
     /// The ACL does not allow it.
@@ -95,10 +146,14 @@ pub mod code {
     pub const NODE_EXISTS: i32 = -110;
     /// The node has children.
     pub const NOT_EMPTY: i32 = -111;
+    /// The session has ended.
+    pub const SESSION_EXPIRED: i32 = -112;
     /// The ACL list is invalid.
     pub const INVALID_ACL: i32 = -114;
     /// Authentication failed.
     pub const AUTH_FAILED: i32 = -115;
+    /// The session has moved to another connection.
+    pub const SESSION_MOVED: i32 = -118;
     /// The server is read-only because it has no quorum.
     pub const NOT_READ_ONLY: i32 = -119;
     /// A local session cannot own ephemeral nodes.
@@ -155,7 +210,7 @@ impl Writer {
     #[must_use]
     pub fn buffer(self, value: Option<&[u8]>) -> Self {
         match value {
-            None => self.int(-1),
+            None => self.int(NULL_LEN),
             Some(bytes) => self.int(length(bytes.len())).raw(bytes),
         }
     }
@@ -169,7 +224,8 @@ impl Writer {
     /// Appends the open ACL, which grants all permissions to all clients.
     #[must_use]
     pub fn open_acl(self) -> Self {
-        self.int(1).int(31).string("world").string("anyone")
+        let entries = 1;
+        self.int(entries).int(ALL_PERMISSIONS).string("world").string("anyone")
     }
 }
 
@@ -183,12 +239,55 @@ pub fn frame(message: &[u8]) -> Vec<u8> {
     Writer::new().int(length(message.len())).raw(message).done()
 }
 
+/// Encodes a request with its header, but without the length prefix.
+pub fn request(xid: i32, op: i32, record: &[u8]) -> Vec<u8> {
+    Writer::new().int(xid).int(op).raw(record).done()
+}
+
 /// Encodes the request of a multi or a multiRead, from the opcode and the record of each operation.
 pub fn multi(ops: impl IntoIterator<Item = (i32, Vec<u8>)>) -> Vec<u8> {
-    let all = ops.into_iter().fold(Writer::new(), |all, (op, record)| {
-        all.int(op).byte(0).int(-1).raw(&record)
-    });
-    all.int(-1).byte(1).int(-1).done()
+    let mut writer = Writer::new();
+    for (op, record) in ops {
+        let header = MultiHeader {
+            op,
+            is_end: false,
+            ..MultiHeader::END
+        };
+        writer = header.write(writer).raw(&record);
+    }
+    MultiHeader::END.write(writer).done()
+}
+
+/// The header that precedes each operation of a multi, and each of its results.
+#[derive(Clone, Copy, Debug)]
+pub struct MultiHeader {
+    /// The opcode of the record that follows.
+    pub op: i32,
+    /// Whether this is the end marker, which no record follows.
+    pub is_end: bool,
+    /// The error code of a result. It is -1 in a request.
+    pub err: i32,
+}
+
+impl MultiHeader {
+    const END: Self = Self {
+        op: opcode::ERROR,
+        is_end: true,
+        err: -1,
+    };
+
+    /// Reads a header. Returns `None` if the input is too short.
+    pub fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            op: reader.int()?,
+            is_end: reader.byte()? != 0,
+            err: reader.int()?,
+        })
+    }
+
+    fn write(self, writer: Writer) -> Writer {
+        writer.int(self.op).byte(self.is_end.into()).int(self.err)
+    }
 }
 
 /// Reads jute records. Its methods return `None` if the input is too short.
@@ -212,6 +311,10 @@ impl<'a> Reader<'a> {
         Some(head)
     }
 
+    fn take_array<const LEN: usize>(&mut self) -> Option<[u8; LEN]> {
+        self.take(LEN)?.try_into().ok()
+    }
+
     /// Reads one byte.
     pub fn byte(&mut self) -> Option<u8> {
         self.take(1).map(|bytes| bytes[0])
@@ -219,22 +322,22 @@ impl<'a> Reader<'a> {
 
     /// Reads a 32-bit integer.
     pub fn int(&mut self) -> Option<i32> {
-        self.take(4)
-            .map(|bytes| i32::from_be_bytes(bytes.try_into().expect("four were taken")))
+        self.take_array().map(i32::from_be_bytes)
     }
 
     /// Reads a 64-bit integer.
     pub fn long(&mut self) -> Option<i64> {
-        self.take(8)
-            .map(|bytes| i64::from_be_bytes(bytes.try_into().expect("eight were taken")))
+        self.take_array().map(i64::from_be_bytes)
     }
 
     /// Reads a buffer or string. The inner `None` is null.
     pub fn buffer(&mut self) -> Option<Option<&'a [u8]>> {
-        match self.int()? {
-            -1 => Some(None),
-            count => Some(Some(self.take(usize::try_from(count).ok()?)?)),
+        let len = self.int()?;
+        if len == NULL_LEN {
+            return Some(None);
         }
+        let len = usize::try_from(len).ok()?;
+        self.take(len).map(Some)
     }
 
     /// Reads a string. Returns `None` if it is null or not UTF-8.
@@ -245,11 +348,15 @@ impl<'a> Reader<'a> {
     /// Reads a vector. The inner `None` is a null vector.
     pub fn vector<T>(&mut self, mut element: impl FnMut(&mut Self) -> Option<T>) -> Option<Option<Vec<T>>> {
         let count = self.int()?;
-        if count == -1 {
+        if count == NULL_LEN {
             return Some(None);
         }
         // The count is untrusted, so do not preallocate. Reading stops when the input runs out.
-        (0..count).map(|_| element(self)).collect::<Option<Vec<T>>>().map(Some)
+        let mut elements = Vec::new();
+        for _ in 0..count {
+            elements.push(element(self)?);
+        }
+        Some(Some(elements))
     }
 }
 
@@ -289,14 +396,21 @@ impl Stat {
     }
 }
 
-/// A session's password: 16 bytes of `java.util.Random` seeded with the id and a constant (`SessionTrackerImpl`).
-pub fn session_password(session_id: i64) -> [u8; 16] {
+/// Returns the password of a session, as ZooKeeper derives it: the first bytes of a `java.util.Random` that is seeded
+/// with the session id and a constant.
+pub fn session_password(session_id: i64) -> [u8; PASSWORD_LEN] {
+    /// ZooKeeper's `superSecret`.
+    const SECRET: u64 = 0xB341_5C00;
+    // The parameters of Java's linear congruential generator, whose state has 48 bits.
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
+    const INCREMENT: u64 = 0xB;
     const MASK: u64 = (1 << 48) - 1;
-    let mut state = (session_id.cast_unsigned() ^ 0xB341_5C00 ^ MULTIPLIER) & MASK;
-    let mut password = [0; 16];
+
+    let seed = session_id.cast_unsigned() ^ SECRET;
+    let mut state = (seed ^ MULTIPLIER) & MASK;
+    let mut password = [0; PASSWORD_LEN];
     for word in password.chunks_exact_mut(4) {
-        state = state.wrapping_mul(MULTIPLIER).wrapping_add(0xB) & MASK;
+        state = state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & MASK;
         let bits = u32::try_from(state >> 16).expect("48 bits less 16 are 32");
         // nextBytes gives each word's least significant byte first.
         word.copy_from_slice(&bits.to_le_bytes());
