@@ -6,8 +6,8 @@
 //! Invariant: every request is recorded, whether or not it was answered. Every written value is unique, so a value that
 //! is read identifies its write.
 //!
-//! Each client has one request in flight, so the calls of a session are totally ordered. `pipeline` has clients that send
-//! many at once.
+//! Each client has one request in flight, so the calls of a session are totally ordered. `pipeline` has clients that
+//! send many at once.
 
 pub mod check;
 pub mod load;
@@ -68,6 +68,18 @@ impl Request {
     pub fn is_write(&self) -> bool {
         !matches!(self, Self::Get { .. })
     }
+
+    /// Returns the path, if the request creates an ephemeral znode.
+    pub fn ephemeral_path(&self) -> Option<&str> {
+        match self {
+            Self::Create {
+                path,
+                is_ephemeral: true,
+                ..
+            } => Some(path),
+            _ => None,
+        }
+    }
 }
 
 /// The outcome of a request.
@@ -111,6 +123,19 @@ pub struct Call {
 }
 
 impl Call {
+    /// Returns whether the request is known to have succeeded.
+    pub fn is_done(&self) -> bool {
+        matches!(self.answer, Answer::Done { .. })
+    }
+
+    /// Returns the paths and Stats in the reply. There are none unless the request succeeded.
+    pub fn nodes(&self) -> &[(String, Stat)] {
+        match &self.answer {
+            Answer::Done { nodes, .. } => nodes,
+            Answer::Refused { .. } | Answer::Lost => &[],
+        }
+    }
+
     /// Returns the zxid in the reply header, if there was a reply.
     pub fn zxid(&self) -> Option<i64> {
         match self.answer {
@@ -121,11 +146,11 @@ impl Call {
 
     /// Returns the zxid of an acknowledged write, if the reply contains it exactly.
     pub fn txn(&self) -> Option<i64> {
-        match (&self.request, &self.answer) {
-            (Request::Get { .. }, _) => None,
-            (_, Answer::Done { nodes, .. }) => nodes.first().map(|(_, stat)| stat.mzxid),
-            _ => None,
+        if !self.request.is_write() {
+            return None;
         }
+        let (_, stat) = self.nodes().first()?;
+        Some(stat.mzxid)
     }
 }
 
@@ -145,7 +170,9 @@ pub struct History {
 impl History {
     /// Returns the number of acknowledged writes.
     pub fn acknowledged(&self) -> usize {
-        let done = |call: &&Call| call.request.is_write() && matches!(call.answer, Answer::Done { .. });
-        self.calls.iter().filter(done).count()
+        self.calls
+            .iter()
+            .filter(|call| call.request.is_write() && call.is_done())
+            .count()
     }
 }

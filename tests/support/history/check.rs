@@ -31,39 +31,45 @@ pub struct Guarantees {
     pub sync_is_strict: bool,
 }
 
+impl Guarantees {
+    /// All optional guarantees.
+    pub const STRICT: Self = Self { sync_is_strict: true };
+}
+
 /// Returns a description of each violation. `end` is the members' final state, read while the load's sessions were
 /// open.
-pub fn violations(history: &History, end: &Dump, promises: Guarantees) -> Vec<String> {
-    let case = HistoryIndex::new(history, end);
-    let mut broken = Vec::new();
-    broken.extend(order::real_time(&case));
-    broken.extend(order::one_txn_one_zxid(&case));
-    broken.extend(order::sequence_numbers_increase(&case));
-    broken.extend(nodes::versions_match_writes(&case));
-    broken.extend(nodes::data_has_one_origin(&case));
-    broken.extend(nodes::end_is_explained(&case));
-    broken.extend(sessions::reply_zxids_are_monotonic(&case));
-    broken.extend(sessions::reads_are_not_stale(&case));
-    broken.extend(sessions::ephemerals_match_sessions(&case));
-    if promises.sync_is_strict {
-        broken.extend(sessions::syncs_catch_up(&case));
+pub fn violations(history: &History, end: &Dump, guarantees: Guarantees) -> Vec<String> {
+    let index = HistoryIndex::new(history, end);
+    let mut found = Vec::new();
+    found.extend(order::real_time(&index));
+    found.extend(order::one_txn_one_zxid(&index));
+    found.extend(order::sequence_numbers_increase(&index));
+    found.extend(nodes::versions_match_writes(&index));
+    found.extend(nodes::data_has_one_origin(&index));
+    found.extend(nodes::end_is_explained(&index));
+    found.extend(sessions::reply_zxids_are_monotonic(&index));
+    found.extend(sessions::reads_are_not_stale(&index));
+    found.extend(sessions::ephemerals_match_sessions(&index));
+    if guarantees.sync_is_strict {
+        found.extend(sessions::syncs_catch_up(&index));
     }
+
     // A reply and the final state may reveal the same violation.
-    broken.dedup();
-    broken
+    found.dedup();
+    found
 }
 
 /// Asserts that the history has no violations.
 ///
 /// # Panics
 /// If it has any. The message lists them.
-pub fn assert_consistent(history: &History, end: &Dump, promises: Guarantees) {
-    let broken = violations(history, end, promises);
-    let shown: Vec<_> = broken.iter().take(SHOWN_MAX).map(String::as_str).collect();
+pub fn assert_consistent(history: &History, end: &Dump, guarantees: Guarantees) {
+    let found = violations(history, end, guarantees);
+    let shown: Vec<_> = found.iter().take(SHOWN_MAX).map(String::as_str).collect();
     assert!(
-        broken.is_empty(),
+        found.is_empty(),
         "{} consistency violations in {} calls:\n{}",
-        broken.len(),
+        found.len(),
         history.calls.len(),
         shown.join("\n")
     );
@@ -74,11 +80,17 @@ struct HistoryIndex<'a> {
     history: &'a History,
     end: &'a Dump,
     /// For each path, the acknowledged creates and sets, in zxid order.
-    puts: BTreeMap<&'a str, Vec<(i64, &'a Call)>>,
+    puts: BTreeMap<&'a str, Vec<Put<'a>>>,
     /// For each path, the deletes that were not rejected.
     removals: BTreeMap<&'a str, Vec<Removal>>,
     /// For each path, the number of creates and sets that got no reply.
-    lost: BTreeMap<&'a str, usize>,
+    lost_writes: BTreeMap<&'a str, usize>,
+}
+
+/// An acknowledged create or set.
+struct Put<'a> {
+    zxid: i64,
+    call: &'a Call,
 }
 
 /// A delete that took effect, or may have.
@@ -92,54 +104,59 @@ struct Removal {
 
 impl<'a> HistoryIndex<'a> {
     fn new(history: &'a History, end: &'a Dump) -> Self {
-        let mut case = Self {
+        let mut index = Self {
             history,
             end,
             puts: BTreeMap::new(),
             removals: BTreeMap::new(),
-            lost: BTreeMap::new(),
+            lost_writes: BTreeMap::new(),
         };
         let seen = SeenZxids::new(history);
         for call in &history.calls {
-            match (&call.request, &call.answer) {
-                (Request::Get { .. } | Request::Close, _) | (_, Answer::Refused { .. }) => {}
-                (Request::Delete { path }, Answer::Done { zxid, .. }) => {
-                    let above = Some(seen.before(call.invoked));
-                    case.removals
-                        .entry(path)
-                        .or_default()
-                        .push(Removal { above, upto: *zxid });
+            index.add(call, &seen);
+        }
+        for puts in index.puts.values_mut() {
+            puts.sort_by_key(|put| put.zxid);
+        }
+        index
+    }
+
+    fn add(&mut self, call: &'a Call, seen: &SeenZxids) {
+        match (&call.request, &call.answer) {
+            (Request::Get { .. } | Request::Close, _) | (_, Answer::Refused { .. }) => {}
+            (Request::Delete { path }, Answer::Done { zxid, .. }) => {
+                let removal = Removal {
+                    above: Some(seen.before(call.invoked)),
+                    upto: *zxid,
+                };
+                self.removals.entry(path).or_default().push(removal);
+            }
+            (Request::Delete { path }, Answer::Lost) => {
+                let removal = Removal {
+                    above: None,
+                    upto: i64::MAX,
+                };
+                self.removals.entry(path).or_default().push(removal);
+            }
+            (_, Answer::Done { nodes, .. }) => {
+                for (path, stat) in nodes {
+                    let put = Put { zxid: stat.mzxid, call };
+                    self.puts.entry(path).or_default().push(put);
                 }
-                (Request::Delete { path }, Answer::Lost) => {
-                    case.removals.entry(path).or_default().push(Removal {
-                        above: None,
-                        upto: i64::MAX,
-                    });
-                }
-                (_, Answer::Done { nodes, .. }) => {
-                    for (path, stat) in nodes {
-                        case.puts.entry(path).or_default().push((stat.mzxid, call));
-                    }
-                }
-                (request, Answer::Lost) => {
-                    for path in written(request) {
-                        *case.lost.entry(path).or_default() += 1;
-                    }
+            }
+            (request, Answer::Lost) => {
+                for path in written_paths(request) {
+                    *self.lost_writes.entry(path).or_default() += 1;
                 }
             }
         }
-        for puts in case.puts.values_mut() {
-            puts.sort_by_key(|(txn, _)| *txn);
-        }
-        case
     }
 
     /// Returns the zxid of the last acknowledged write to `path` that is at most `upto`.
     fn last_put(&self, path: &str, upto: i64) -> Option<i64> {
         let puts = self.puts.get(path)?;
-        puts[..puts.partition_point(|(txn, _)| *txn <= upto)]
-            .last()
-            .map(|(txn, _)| *txn)
+        let count = puts.partition_point(|put| put.zxid <= upto);
+        puts[..count].last().map(|put| put.zxid)
     }
 
     /// Returns whether `path` may have been deleted after the transaction `txn`.
@@ -172,6 +189,7 @@ impl SeenZxids {
             .filter_map(|call| call.zxid().map(|zxid| (call.returned, zxid)))
             .collect();
         replies.sort_unstable();
+
         let mut highest = 0;
         for (_, zxid) in &mut replies {
             highest = highest.max(*zxid);
@@ -182,15 +200,13 @@ impl SeenZxids {
 
     /// Returns the highest zxid in the replies that arrived before `moment`.
     fn before(&self, moment: Duration) -> i64 {
-        match self.0.partition_point(|(returned, _)| *returned < moment) {
-            0 => 0,
-            count => self.0[count - 1].1,
-        }
+        let count = self.0.partition_point(|(returned, _)| *returned < moment);
+        self.0[..count].last().map_or(0, |(_, highest)| *highest)
     }
 }
 
 /// Returns the paths that a request writes data to. For a sequential create this is the prefix, which is not a znode.
-fn written(request: &Request) -> Vec<&str> {
+fn written_paths(request: &Request) -> Vec<&str> {
     match request {
         Request::Create { path, .. } | Request::Set { path, .. } => vec![path],
         Request::SetBoth { paths, .. } => paths.iter().map(String::as_str).collect(),

@@ -2,8 +2,8 @@
 //!
 //! `load` runs the clients, and produces one `Exchange` for each connection. `check` validates an exchange by itself.
 //!
-//! Invariant: an exchange has every request of its session after the setup, and every frame in the order of arrival. Only
-//! that session changes its value and its marker, so its requests determine what each read must return.
+//! Invariant: an exchange has every request of its session after the setup, and every frame in the order of arrival.
+//! Only that session changes its value and its marker, so its requests determine what each read must return.
 
 pub mod check;
 pub mod load;

@@ -1,9 +1,11 @@
 //! Rules about znodes: versions count the writes, all data comes from a write, and the writes explain the final state.
+//!
+//! An *incarnation* is the life of a znode from one create to the next delete. Its czxid identifies it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{HistoryIndex, data_of, written};
+use super::{HistoryIndex, data_of, written_paths};
 use crate::history::{Answer, Call, Request};
 use crate::wire::Stat;
 
@@ -11,201 +13,252 @@ use crate::wire::Stat;
 struct Observation<'a> {
     path: &'a str,
     stat: &'a Stat,
-    data: Option<&'a str>,
+    /// The data, which is empty if it is unknown or not text.
+    data: &'a str,
     /// The write whose own reply this is, if any.
-    by: Option<&'a Call>,
+    write: Option<&'a Call>,
     returned: Duration,
 }
 
+/// One observation for each known version of an incarnation. That of the write itself is preferred.
+type Versions<'a> = BTreeMap<i32, Observation<'a>>;
+/// The incarnations by path and czxid.
+type Incarnations<'a> = BTreeMap<(&'a str, i64), Versions<'a>>;
+
+/// Checks that within one incarnation of a znode, each version has one zxid and zxids increase with versions. Also
+/// checks that an incarnation begins after the previous one ends, and that some write accounts for every version.
+pub fn versions_match_writes(index: &HistoryIndex<'_>) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut incarnations = Incarnations::new();
+    for observation in observations(index) {
+        check_version(&observation, &mut found);
+        let key = (observation.path, observation.stat.czxid);
+        let versions = incarnations.entry(key).or_default();
+        add_version(versions, observation, &mut found);
+    }
+
+    check_zxid_order(&incarnations, &mut found);
+    check_unacknowledged_versions(index, &incarnations, &mut found);
+    found
+}
+
+/// Checks that all data comes from exactly one write that was sent and not rejected, and has that write's zxid.
+pub fn data_has_one_origin(index: &HistoryIndex<'_>) -> Vec<String> {
+    let mut origins = BTreeMap::new();
+    for call in &index.history.calls {
+        if let Some(data) = data_of(&call.request) {
+            origins.insert(data, call);
+        }
+    }
+
+    let mut found = Vec::new();
+    // A write without a reply is assumed to have the zxid with which its data is first observed.
+    let mut assumed_zxids = BTreeMap::new();
+    for observation in observations(index) {
+        let Observation { path, data, stat, .. } = observation;
+        let mzxid = stat.mzxid;
+        let Some(origin) = origins.get(data) else {
+            found.push(format!("no client wrote {data:?}, found at {path}"));
+            continue;
+        };
+
+        if !can_explain(origin, &observation) {
+            found.push(format!(
+                "{data:?} was found at {path} with zxid {mzxid:#x}, which its write cannot explain: {origin:?}"
+            ));
+        }
+
+        let written_at = match origin.txn() {
+            Some(zxid) => zxid,
+            None => *assumed_zxids.entry(data).or_insert(mzxid),
+        };
+        if written_at != mzxid {
+            found.push(format!(
+                "{data:?} at {path} was written at {written_at:#x} and at {mzxid:#x}"
+            ));
+        }
+    }
+    found
+}
+
+/// Checks that the final state reflects the last write to each path: no acknowledged write is lost, and no acknowledged
+/// delete is undone.
+pub fn end_is_explained(index: &HistoryIndex<'_>) -> Vec<String> {
+    let mut found = Vec::new();
+    for (path, puts) in &index.puts {
+        let Some(last) = puts.last() else { continue };
+        let call = last.call;
+        // Ephemeral znodes are checked by a separate rule.
+        let may_be_missing = call.request.ephemeral_path().is_some() || index.may_be_removed_after(path, last.zxid);
+
+        if let Some(node) = index.end.nodes.get(*path) {
+            let mzxid = node.stat.mzxid;
+            if mzxid < last.zxid {
+                found.push(format!(
+                    "{path} has final mzxid {mzxid:#x}, older than an acknowledged write: {call:?}"
+                ));
+            }
+        } else if !may_be_missing {
+            found.push(format!("{path} is missing from the final state: {call:?}"));
+        }
+    }
+
+    for path in index.removals.keys() {
+        let Some(node) = index.end.nodes.get(*path) else {
+            continue;
+        };
+        let czxid = node.stat.czxid;
+        if let Some(removed) = index.removed_upto(path, i64::MAX - 1)
+            && czxid <= removed
+        {
+            found.push(format!(
+                "{path} with czxid {czxid:#x} reappeared, although it was deleted after {removed:#x}"
+            ));
+        }
+    }
+    found
+}
+
 /// Returns every observation of a znode that holds data written by the load.
-fn observations<'a>(case: &'a HistoryIndex<'_>) -> Vec<Observation<'a>> {
-    let mut looks = Vec::new();
-    for call in &case.history.calls {
+fn observations<'a>(index: &'a HistoryIndex<'_>) -> Vec<Observation<'a>> {
+    let mut all = Vec::new();
+    for call in &index.history.calls {
         let Answer::Done { nodes, data, .. } = &call.answer else {
             continue;
         };
-        let by = call.request.is_write().then_some(call);
-        let data = data_of(&call.request).or(data.as_deref());
-        looks.extend(nodes.iter().map(|(path, stat)| Observation {
-            path,
-            stat,
-            data,
-            by,
-            returned: call.returned,
-        }));
+        let write = call.request.is_write().then_some(call);
+        let data = data_of(&call.request).or(data.as_deref()).unwrap_or_default();
+        for (path, stat) in nodes {
+            all.push(Observation {
+                path,
+                stat,
+                data,
+                write,
+                returned: call.returned,
+            });
+        }
     }
-    for (path, node) in &case.end.nodes {
-        let data = node.data.as_deref().and_then(|data| std::str::from_utf8(data).ok());
-        looks.push(Observation {
+
+    for (path, node) in &index.end.nodes {
+        let bytes = node.data.as_deref().unwrap_or_default();
+        all.push(Observation {
             path,
             stat: &node.stat,
-            data,
-            by: None,
+            data: str::from_utf8(bytes).unwrap_or_default(),
+            write: None,
             returned: Duration::MAX,
         });
     }
+
     // The load's parent znodes have no data, and znodes outside its root belong to other loads.
-    looks.retain(|look| look.data.is_some_and(|data| !data.is_empty()) && look.path.starts_with(&case.history.root));
-    looks
+    all.retain(|observation| !observation.data.is_empty() && observation.path.starts_with(&index.history.root));
+    all
 }
 
-/// Checks that within one incarnation of a znode, each version has one zxid and zxids increase with versions. Also
-/// checks that an incarnation begins after the previous one ends.
-pub fn versions_match_writes(case: &HistoryIndex<'_>) -> Vec<String> {
-    let mut broken = Vec::new();
-    // For each incarnation (path and czxid), the observations by version.
-    let mut lives = BTreeMap::<(&str, i64), BTreeMap<i32, Observation<'_>>>::new();
-    for look in observations(case) {
-        let Stat {
-            czxid, mzxid, version, ..
-        } = *look.stat;
-        if (version == 0) != (czxid == mzxid) {
-            broken.push(format!(
-                "version {version} of {} is inconsistent with czxid {czxid:#x} and mzxid {mzxid:#x}",
-                look.path
+/// Checks the version of one observation against its zxids, and against the version that its write expected.
+fn check_version(observation: &Observation<'_>, found: &mut Vec<String>) {
+    let path = observation.path;
+    let Stat {
+        czxid, mzxid, version, ..
+    } = *observation.stat;
+    let is_first_version = version == 0;
+    let is_unmodified = czxid == mzxid;
+    if is_first_version != is_unmodified {
+        found.push(format!(
+            "version {version} of {path} is inconsistent with czxid {czxid:#x} and mzxid {mzxid:#x}"
+        ));
+    }
+
+    let Some(write) = observation.write else { return };
+    if let Request::Set { version: expected, .. } = write.request
+        && expected >= 0
+        && version != expected + 1
+    {
+        found.push(format!(
+            "a set of {path} that expected version {expected} produced version {version}"
+        ));
+    }
+}
+
+/// Adds an observation to its incarnation, unless that version is already known with another zxid.
+fn add_version<'a>(versions: &mut Versions<'a>, observation: Observation<'a>, found: &mut Vec<String>) {
+    let Stat { mzxid, version, .. } = *observation.stat;
+    if let Some(known) = versions.get(&version) {
+        if known.stat.mzxid != mzxid {
+            found.push(format!(
+                "version {version} of {} has two zxids: {:#x} and {mzxid:#x}",
+                observation.path, known.stat.mzxid
             ));
+            return;
         }
-        if let Some(Call {
-            request: Request::Set { version: asked, .. },
-            ..
-        }) = look.by
-            && *asked >= 0
-            && version != asked + 1
-        {
-            broken.push(format!(
-                "a set of {} that expected version {asked} produced version {version}",
-                look.path
-            ));
-        }
-        let life = lives.entry((look.path, czxid)).or_default();
-        match life.get(&version) {
-            Some(other) if other.stat.mzxid != mzxid => {
-                let pair = (other.stat.mzxid, mzxid);
-                broken.push(format!(
-                    "version {version} of {} has two zxids: {:#x} and {:#x}",
-                    look.path, pair.0, pair.1
-                ));
-            }
-            Some(Observation { by: Some(_), .. }) => {}
-            _ => drop(life.insert(version, look)),
+        if known.write.is_some() {
+            return;
         }
     }
-    let mut before: Option<(&str, i64)> = None;
-    let mut unexplained = BTreeMap::<&str, usize>::new();
-    for ((path, czxid), life) in &lives {
-        if let Some((other, last)) = before
-            && other == *path
-            && last >= *czxid
+    versions.insert(version, observation);
+}
+
+/// Checks that zxids increase from each version to the next, and from each incarnation of a path to the next.
+fn check_zxid_order(incarnations: &Incarnations<'_>, found: &mut Vec<String>) {
+    let mut previous: Option<(&str, i64)> = None;
+    for (&(path, czxid), versions) in incarnations {
+        if let Some((previous_path, last)) = previous
+            && previous_path == path
+            && last >= czxid
         {
-            broken.push(format!(
+            found.push(format!(
                 "an earlier incarnation of {path} was written at {last:#x}, after it was recreated at {czxid:#x}"
             ));
         }
+
         let mut last = 0;
-        for (version, look) in life {
-            if look.stat.mzxid <= last {
-                broken.push(format!(
-                    "version {version} of {path} has zxid {:#x}, but an earlier version has {last:#x}",
-                    look.stat.mzxid
+        for (version, observation) in versions {
+            let mzxid = observation.stat.mzxid;
+            if mzxid <= last {
+                found.push(format!(
+                    "version {version} of {path} has zxid {mzxid:#x}, but an earlier version has {last:#x}"
                 ));
             }
-            last = look.stat.mzxid;
+            last = mzxid;
         }
-        before = Some((path, last));
-        let versions = 1 + life
-            .last_key_value()
-            .map_or(0, |(version, _)| version.unsigned_abs() as usize);
-        let known = life.values().filter(|look| look.by.is_some()).count();
-        *unexplained.entry(path).or_default() += versions - known.min(versions);
+        previous = Some((path, last));
     }
-    for (path, count) in unexplained {
-        let lost = [path, without_number(path)]
-            .into_iter()
-            .filter_map(|path| case.lost.get(path))
-            .max()
-            .copied()
-            .unwrap_or(0);
+}
+
+/// Checks that no path has more versions without an acknowledged write than it has writes without a reply.
+fn check_unacknowledged_versions(index: &HistoryIndex<'_>, incarnations: &Incarnations<'_>, found: &mut Vec<String>) {
+    let mut unacknowledged = BTreeMap::<&str, usize>::new();
+    for (&(path, _), versions) in incarnations {
+        let last_version = versions.keys().last().copied().unwrap_or(0);
+        let writes = last_version.unsigned_abs() as usize + 1;
+        let acknowledged = versions
+            .values()
+            .filter(|observation| observation.write.is_some())
+            .count();
+        *unacknowledged.entry(path).or_default() += writes.saturating_sub(acknowledged);
+    }
+
+    let lost_at = |path: &str| index.lost_writes.get(path).copied().unwrap_or(0);
+    for (path, count) in unacknowledged {
+        let lost = lost_at(path).max(lost_at(without_number(path)));
         if count > lost {
-            broken.push(format!(
+            found.push(format!(
                 "{path}: {count} writes without an acknowledgement, but only {lost} lost replies"
             ));
         }
     }
-    broken
+}
+
+/// Returns whether `write` can be the source of the observed data.
+fn can_explain(write: &Call, observation: &Observation<'_>) -> bool {
+    let paths = written_paths(&write.request);
+    let has_path = paths.contains(&observation.path) || paths.contains(&without_number(observation.path));
+    let was_sent_before = write.invoked <= observation.returned;
+    let was_refused = matches!(write.answer, Answer::Refused { .. });
+    has_path && was_sent_before && !was_refused
 }
 
 /// Strips the sequence number from a path. A request contains only the prefix; the number is in the reply.
 fn without_number(path: &str) -> &str {
     path.trim_end_matches(|letter: char| letter.is_ascii_digit())
-}
-
-/// Checks that all data comes from exactly one write that was sent and not rejected, and has that write's zxid.
-pub fn data_has_one_origin(case: &HistoryIndex<'_>) -> Vec<String> {
-    let origins: BTreeMap<&str, &Call> = case
-        .history
-        .calls
-        .iter()
-        .filter_map(|call| data_of(&call.request).map(|data| (data, call)))
-        .collect();
-    let mut broken = Vec::new();
-    let mut places = BTreeMap::<&str, i64>::new();
-    for look in observations(case) {
-        let data = look.data.unwrap_or_default();
-        let mzxid = look.stat.mzxid;
-        match origins.get(data) {
-            None => broken.push(format!("no client wrote {data:?}, found at {}", look.path)),
-            Some(origin) => {
-                let reaches = |path: &&str| *path == look.path || *path == without_number(look.path);
-                let is_reached = written(&origin.request).iter().any(reaches);
-                let is_early = origin.invoked > look.returned;
-                if matches!(origin.answer, Answer::Refused { .. }) || is_early || !is_reached {
-                    broken.push(format!(
-                        "{data:?} was found at {} with zxid {mzxid:#x}, which its write cannot explain: {origin:?}",
-                        look.path
-                    ));
-                }
-                let place = origin.txn().unwrap_or_else(|| *places.entry(data).or_insert(mzxid));
-                if place != mzxid {
-                    broken.push(format!(
-                        "{data:?} at {} was written at {place:#x} and at {mzxid:#x}",
-                        look.path
-                    ));
-                }
-            }
-        }
-    }
-    broken
-}
-
-/// Checks that the final state reflects the last write to each path: no acknowledged write is lost, and no acknowledged
-/// delete is undone.
-pub fn end_is_explained(case: &HistoryIndex<'_>) -> Vec<String> {
-    let mut broken = Vec::new();
-    for (path, puts) in &case.puts {
-        let Some((last, call)) = puts.last() else { continue };
-        let is_ephemeral = matches!(call.request, Request::Create { is_ephemeral: true, .. });
-        match case.end.nodes.get(*path) {
-            Some(node) if node.stat.mzxid < *last => {
-                broken.push(format!(
-                    "{path} has final mzxid {:#x}, older than an acknowledged write: {call:?}",
-                    node.stat.mzxid
-                ));
-            }
-            Some(_) => {}
-            // Ephemeral znodes are checked by a separate rule.
-            None if is_ephemeral || case.may_be_removed_after(path, *last) => {}
-            None => broken.push(format!("{path} is missing from the final state: {call:?}")),
-        }
-    }
-    for path in case.removals.keys() {
-        if let (Some(node), Some(removed)) = (case.end.nodes.get(*path), case.removed_upto(path, i64::MAX - 1))
-            && node.stat.czxid <= removed
-        {
-            broken.push(format!(
-                "{path} with czxid {:#x} reappeared, although it was deleted after {removed:#x}",
-                node.stat.czxid
-            ));
-        }
-    }
-    broken
 }

@@ -3,68 +3,84 @@
 use std::collections::BTreeMap;
 
 use super::{HistoryIndex, SeenZxids};
-use crate::history::{Answer, Request};
+use crate::history::Request;
+
+/// A sequential znode that was created. The order of the fields sorts by zxid.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Sequential<'a> {
+    czxid: i64,
+    path: &'a str,
+    number: i64,
+}
 
 /// Checks that a write gets a higher zxid than any that any client had seen before the write was sent.
-pub fn real_time(case: &HistoryIndex<'_>) -> Vec<String> {
-    let seen = SeenZxids::new(case.history);
-    let late = case.history.calls.iter().filter_map(|call| {
-        let txn = call.txn()?;
+pub fn real_time(index: &HistoryIndex<'_>) -> Vec<String> {
+    let seen = SeenZxids::new(index.history);
+    let mut found = Vec::new();
+    for call in &index.history.calls {
+        let Some(txn) = call.txn() else { continue };
         let before = seen.before(call.invoked);
-        (txn <= before).then(|| {
-            format!("real time order violated: zxid {before:#x} was seen before this write was sent: {call:?}")
-        })
-    });
-    late.collect()
-}
-
-/// Checks that no two writes share a zxid.
-pub fn one_txn_one_zxid(case: &HistoryIndex<'_>) -> Vec<String> {
-    let mut taken = BTreeMap::new();
-    let mut broken = Vec::new();
-    for call in &case.history.calls {
-        if let Some(txn) = call.txn()
-            && let Some(other) = taken.insert(txn, call)
-        {
-            broken.push(format!("zxid {txn:#x} was assigned twice: {other:?} and {call:?}"));
-        }
-    }
-    broken
-}
-
-/// Checks that sequence numbers are unique and increase with the zxid.
-pub fn sequence_numbers_increase(case: &HistoryIndex<'_>) -> Vec<String> {
-    let mut numbered: Vec<(i64, &str, i64)> = Vec::new();
-    let mut broken = Vec::new();
-    for call in &case.history.calls {
-        if let (
-            Request::Create {
-                path: prefix,
-                is_sequential: true,
-                ..
-            },
-            Answer::Done { nodes, .. },
-        ) = (&call.request, &call.answer)
-        {
-            for (path, stat) in nodes {
-                match path
-                    .strip_prefix(prefix.as_str())
-                    .and_then(|digits| digits.parse().ok())
-                {
-                    Some(number) => numbered.push((stat.czxid, path, number)),
-                    None => broken.push(format!("{path} is not a sequential znode with prefix {prefix}")),
-                }
-            }
-        }
-    }
-    numbered.sort_unstable();
-    for pair in numbered.windows(2) {
-        let [(zxid, path, number), (next_zxid, next_path, next_number)] = [pair[0], pair[1]];
-        if next_number <= number {
-            broken.push(format!(
-                "sequence numbers do not increase: {path} at {zxid:#x}, then {next_path} at {next_zxid:#x}"
+        if txn <= before {
+            found.push(format!(
+                "real time order violated: zxid {before:#x} was seen before this write was sent: {call:?}"
             ));
         }
     }
-    broken
+    found
+}
+
+/// Checks that no two writes share a zxid.
+pub fn one_txn_one_zxid(index: &HistoryIndex<'_>) -> Vec<String> {
+    let mut taken = BTreeMap::new();
+    let mut found = Vec::new();
+    for call in &index.history.calls {
+        let Some(txn) = call.txn() else { continue };
+        if let Some(other) = taken.insert(txn, call) {
+            found.push(format!("zxid {txn:#x} was assigned twice: {other:?} and {call:?}"));
+        }
+    }
+    found
+}
+
+/// Checks that sequence numbers are unique and increase with the zxid.
+pub fn sequence_numbers_increase(index: &HistoryIndex<'_>) -> Vec<String> {
+    let mut created = Vec::new();
+    let mut found = Vec::new();
+    for call in &index.history.calls {
+        let Request::Create {
+            path: prefix,
+            is_sequential: true,
+            ..
+        } = &call.request
+        else {
+            continue;
+        };
+        for (path, stat) in call.nodes() {
+            match sequence_number(path, prefix) {
+                Some(number) => created.push(Sequential {
+                    czxid: stat.czxid,
+                    path,
+                    number,
+                }),
+                None => found.push(format!("{path} is not a sequential znode with prefix {prefix}")),
+            }
+        }
+    }
+
+    created.sort_unstable();
+    for pair in created.windows(2) {
+        let earlier = &pair[0];
+        let later = &pair[1];
+        if later.number <= earlier.number {
+            found.push(format!(
+                "sequence numbers do not increase: {} at {:#x}, then {} at {:#x}",
+                earlier.path, earlier.czxid, later.path, later.czxid
+            ));
+        }
+    }
+    found
+}
+
+fn sequence_number(path: &str, prefix: &str) -> Option<i64> {
+    path.strip_prefix(prefix)?.parse().ok()
 }

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{HistoryIndex, SeenZxids};
-use crate::history::{Answer, Call, Request};
+use crate::history::{Answer, Call, History, Request};
 use crate::wire::code;
 
 /// Groups the calls by session, preserving their order.
-fn by_session<'a>(case: &HistoryIndex<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
+fn by_session<'a>(index: &HistoryIndex<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
     let mut sessions = BTreeMap::<i64, Vec<&Call>>::new();
-    for call in &case.history.calls {
+    for call in &index.history.calls {
         sessions.entry(call.session).or_default().push(call);
     }
     sessions
@@ -18,148 +18,152 @@ fn by_session<'a>(case: &HistoryIndex<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
 
 /// Checks that reply zxids never decrease within a session, and that no reply contains a zxid above the one in its
 /// header.
-pub fn reply_zxids_are_monotonic(case: &HistoryIndex<'_>) -> Vec<String> {
-    let mut broken = Vec::new();
-    for (session, calls) in by_session(case) {
+pub fn reply_zxids_are_monotonic(index: &HistoryIndex<'_>) -> Vec<String> {
+    let mut found = Vec::new();
+    for (session, calls) in by_session(index) {
         let mut highest = 0;
         for call in calls {
             let Some(zxid) = call.zxid() else { continue };
             if zxid < highest {
-                broken.push(format!(
+                found.push(format!(
                     "session {session:#x} had seen {highest:#x}, but received an older reply: {call:?}"
                 ));
             }
             highest = highest.max(zxid);
-            if let Answer::Done { nodes, .. } = &call.answer
-                && nodes
-                    .iter()
-                    .any(|(_, stat)| stat.mzxid.max(stat.czxid).max(stat.pzxid) > zxid)
-            {
-                broken.push(format!("the reply's zxid is older than its contents: {call:?}"));
+
+            let mut contained_zxids = call
+                .nodes()
+                .iter()
+                .flat_map(|(_, stat)| [stat.czxid, stat.mzxid, stat.pzxid]);
+            if contained_zxids.any(|contained| contained > zxid) {
+                found.push(format!("the reply's zxid is older than its contents: {call:?}"));
             }
         }
     }
-    broken
+    found
 }
 
 /// Checks that a read sees every acknowledged write and delete up to the highest zxid that its session had seen.
-pub fn reads_are_not_stale(case: &HistoryIndex<'_>) -> Vec<String> {
-    let mut broken = Vec::new();
-    for calls in by_session(case).into_values() {
+pub fn reads_are_not_stale(index: &HistoryIndex<'_>) -> Vec<String> {
+    let mut found = Vec::new();
+    for calls in by_session(index).into_values() {
         let mut seen = 0;
         for call in calls {
-            broken.extend(
-                stale(case, call, seen)
-                    .map(|why| format!("stale read: session had seen {seen:#x}, and {why}: {call:?}")),
-            );
+            if let Some(evidence) = staleness(index, call, seen) {
+                found.push(format!(
+                    "stale read: session had seen {seen:#x}, and {evidence}: {call:?}"
+                ));
+            }
             seen = seen.max(call.zxid().unwrap_or(0));
         }
     }
-    broken
+    found
 }
 
 /// Checks that a read after a sync sees every write that was acknowledged to any client before the sync.
-pub fn syncs_catch_up(case: &HistoryIndex<'_>) -> Vec<String> {
-    let seen = SeenZxids::new(case.history);
-    let synced = case
-        .history
-        .calls
-        .iter()
-        .filter(|call| matches!(call.request, Request::Get { is_synced: true, .. }));
-    let broken = synced.filter_map(|call| {
+pub fn syncs_catch_up(index: &HistoryIndex<'_>) -> Vec<String> {
+    let seen = SeenZxids::new(index.history);
+    let mut found = Vec::new();
+    for call in &index.history.calls {
+        if !matches!(call.request, Request::Get { is_synced: true, .. }) {
+            continue;
+        }
         let before = seen.before(call.invoked);
-        stale(case, call, before)
-            .map(|why| format!("stale read: {before:#x} was seen before this sync, and {why}: {call:?}"))
-    });
-    broken.collect()
+        if let Some(evidence) = staleness(index, call, before) {
+            found.push(format!(
+                "stale read: {before:#x} was seen before this sync, and {evidence}: {call:?}"
+            ));
+        }
+    }
+    found
 }
 
 /// If `call` is a read that returned state older than `seen`, returns the evidence.
-fn stale(case: &HistoryIndex<'_>, call: &Call, seen: i64) -> Option<String> {
+fn staleness(index: &HistoryIndex<'_>, call: &Call, seen: i64) -> Option<String> {
     let Request::Get { path, .. } = &call.request else {
         return None;
     };
-    let written = case.last_put(path, seen);
-    match (&call.answer, written) {
-        (
-            Answer::Refused {
-                code: code::NO_NODE, ..
-            },
-            Some(txn),
-        ) if !case.may_be_removed_after(path, txn) => Some(format!("{path} existed at {txn:#x}")),
-        (Answer::Done { nodes, .. }, written) => {
-            let stat = nodes.first().map(|(_, stat)| stat)?;
-            let removed = case.removed_upto(path, seen);
-            if written.is_some_and(|txn| stat.mzxid < txn) {
-                written.map(|txn| format!("{path} was written at {txn:#x}"))
-            } else if removed.is_some_and(|zxid| stat.czxid <= zxid) {
-                removed.map(|zxid| format!("{path} was deleted after {zxid:#x}"))
-            } else {
-                None
-            }
+    let last_write = index.last_put(path, seen);
+
+    if matches!(
+        call.answer,
+        Answer::Refused {
+            code: code::NO_NODE,
+            ..
         }
-        _ => None,
+    ) {
+        let txn = last_write?;
+        if index.may_be_removed_after(path, txn) {
+            return None;
+        }
+        return Some(format!("{path} existed at {txn:#x}"));
     }
+
+    let (_, stat) = call.nodes().first()?;
+    if let Some(txn) = last_write
+        && stat.mzxid < txn
+    {
+        return Some(format!("{path} was written at {txn:#x}"));
+    }
+    if let Some(zxid) = index.removed_upto(path, seen)
+        && stat.czxid <= zxid
+    {
+        return Some(format!("{path} was deleted after {zxid:#x}"));
+    }
+    None
 }
 
 /// Checks that the ephemerals of open sessions exist, that those of ended sessions do not, and that no session ended
 /// unless its client closed it.
-pub fn ephemerals_match_sessions(case: &HistoryIndex<'_>) -> Vec<String> {
-    let closes = |call: &&Call| call.request == Request::Close;
-    let closed: BTreeSet<i64> = case
-        .history
-        .calls
-        .iter()
-        .filter(closes)
-        .filter(|call| matches!(call.answer, Answer::Done { .. }))
-        .map(|call| call.session)
-        .collect();
-    let undecided: BTreeSet<i64> = case
-        .history
-        .calls
-        .iter()
-        .filter(closes)
-        .filter(|call| call.answer == Answer::Lost)
-        .map(|call| call.session)
-        .collect();
-    let lives = |session: &i64| case.history.alive.contains(session) && !undecided.contains(session);
-    let mut broken = Vec::new();
-    for session in case
-        .history
-        .expired
-        .iter()
-        .filter(|session| !undecided.contains(session))
-    {
-        broken.push(format!("session {session:#x} expired unexpectedly"));
+pub fn ephemerals_match_sessions(index: &HistoryIndex<'_>) -> Vec<String> {
+    let history = index.history;
+    let closed = closing_sessions(history, Call::is_done);
+    let maybe_closed = closing_sessions(history, |call| call.answer == Answer::Lost);
+
+    let mut found = Vec::new();
+    for session in &history.expired {
+        if !maybe_closed.contains(session) {
+            found.push(format!("session {session:#x} expired unexpectedly"));
+        }
     }
-    for call in &case.history.calls {
-        let (
-            Request::Create {
-                path,
-                is_ephemeral: true,
-                ..
-            },
-            Answer::Done { nodes, .. },
-        ) = (&call.request, &call.answer)
-        else {
+
+    for call in history.calls.iter().filter(|call| call.is_done()) {
+        let Some(path) = call.request.ephemeral_path() else {
             continue;
         };
-        if nodes.iter().any(|(_, stat)| stat.ephemeral_owner != call.session) {
-            broken.push(format!("an ephemeral znode has the wrong owner: {call:?}"));
+        if call
+            .nodes()
+            .iter()
+            .any(|(_, stat)| stat.ephemeral_owner != call.session)
+        {
+            found.push(format!("an ephemeral znode has the wrong owner: {call:?}"));
         }
-        let is_there = case.end.nodes.contains_key(path);
-        if !is_there && lives(&call.session) && !case.removals.contains_key(path.as_str()) {
-            broken.push(format!(
+
+        let is_open = history.alive.contains(&call.session) && !maybe_closed.contains(&call.session);
+        let must_exist = is_open && !index.removals.contains_key(path);
+        if must_exist && !index.end.nodes.contains_key(path) {
+            found.push(format!(
                 "the session is still open, but its ephemeral {path} is missing: {call:?}"
             ));
         }
     }
-    for (owner, paths) in case.end.owned() {
-        if closed.contains(&owner) || case.history.expired.contains(&owner) {
-            broken.push(format!(
+
+    for (owner, paths) in index.end.owned() {
+        if closed.contains(&owner) || history.expired.contains(&owner) {
+            found.push(format!(
                 "session {owner:#x} has ended, but its ephemerals remain: {paths:?}"
             ));
         }
     }
-    broken
+    found
+}
+
+/// Returns the sessions that sent a close request whose outcome `has_outcome` accepts.
+fn closing_sessions(history: &History, has_outcome: impl Fn(&Call) -> bool) -> BTreeSet<i64> {
+    history
+        .calls
+        .iter()
+        .filter(|call| call.request == Request::Close && has_outcome(call))
+        .map(|call| call.session)
+        .collect()
 }

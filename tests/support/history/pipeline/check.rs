@@ -12,9 +12,13 @@ mod tests;
 use std::collections::BTreeMap;
 
 use super::{Exchange, Frame, Node, Request};
+use crate::wire::code;
 
-/// The error codes SESSIONEXPIRED and SESSIONMOVED, with which a server may reject the requests of a session that has ended.
-const SESSION_ENDED: [i32; 2] = [-112, -118];
+/// The error codes with which a server may reject the requests of a session that has ended.
+const SESSION_ENDED: [i32; 2] = [code::SESSION_EXPIRED, code::SESSION_MOVED];
+/// The number of requests that a failure message lists, and how many of them precede the violation.
+const SHOWN_REQUESTS: usize = 8;
+const SHOWN_BEFORE: usize = 3;
 
 /// How an exchange breaks the order within its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,24 +42,34 @@ pub enum Violation {
 /// # Panics
 /// If there are violations. The message has the count and the first example of each kind.
 pub fn assert_ordered(exchanges: &[Exchange]) {
-    let mut kinds: BTreeMap<String, (usize, String)> = BTreeMap::new();
+    let mut tallies = BTreeMap::new();
     for exchange in exchanges {
         for (violation, at) in violations(exchange) {
-            kinds
-                .entry(format!("{violation:?}"))
-                .or_insert_with(|| (0, describe(exchange, at)))
-                .0 += 1;
+            let kind = format!("{violation:?}");
+            let tally = tallies.entry(kind).or_insert_with(|| Tally {
+                count: 0,
+                first_example: describe(exchange, at),
+            });
+            tally.count += 1;
         }
     }
-    let lines = kinds
-        .iter()
-        .map(|(kind, (count, example))| format!("{kind}, {count} times. {example}"));
+
+    let mut lines = Vec::new();
+    for (kind, tally) in tallies {
+        lines.push(format!("{kind}, {} times. {}", tally.count, tally.first_example));
+    }
     assert!(
-        kinds.is_empty(),
+        lines.is_empty(),
         "in {} connections:\n{}",
         exchanges.len(),
-        lines.collect::<Vec<_>>().join("\n")
+        lines.join("\n")
     );
+}
+
+/// The violations of one kind.
+struct Tally {
+    count: usize,
+    first_example: String,
 }
 
 /// Returns the violations in an exchange, each with the index of its request.
@@ -65,7 +79,9 @@ pub fn violations(exchange: &Exchange) -> Vec<(Violation, usize)> {
     let mut answered = 0;
     for frame in &exchange.frames {
         match *frame {
-            Frame::Event(node) => _ = view.watches.remove(&node),
+            Frame::Event(node) => {
+                view.watches.remove(&node);
+            }
             Frame::Reply {
                 xid,
                 zxid,
@@ -73,17 +89,16 @@ pub fn violations(exchange: &Exchange) -> Vec<(Violation, usize)> {
                 version,
             } => {
                 let is_next = usize::try_from(xid) == Ok(answered + 1);
-                let Some(request) = exchange.requests.get(answered).filter(|_| is_next) else {
+                if !is_next || answered == exchange.requests.len() {
                     // It is unknown whether the skipped writes took effect, so later replies cannot be judged.
                     found.push((Violation::ReplyOutOfOrder, answered));
                     return found;
-                };
-                if code == 0 {
-                    found.extend(
-                        view.on_success(*request, zxid, version)
-                            .into_iter()
-                            .map(|kind| (kind, answered)),
-                    );
+                }
+
+                if code == code::OK {
+                    for violation in view.on_success(exchange.requests[answered], zxid, version) {
+                        found.push((violation, answered));
+                    }
                 } else if !SESSION_ENDED.contains(&code) {
                     found.push((Violation::BadReply, answered));
                 }
@@ -91,6 +106,7 @@ pub fn violations(exchange: &Exchange) -> Vec<(Violation, usize)> {
             }
         }
     }
+
     if answered < exchange.requests.len() && !exchange.is_closed {
         found.push((Violation::Unanswered, answered));
     }
@@ -108,13 +124,22 @@ struct View {
 }
 
 impl View {
+    /// Takes a successful reply into account, and returns the rules that it breaks.
     fn on_success(&mut self, request: Request, zxid: i64, version: Option<i32>) -> Vec<Violation> {
-        let mut found = Vec::from_iter((zxid < self.zxid).then_some(Violation::StaleReply));
+        let mut found = Vec::new();
+        if zxid < self.zxid {
+            found.push(Violation::StaleReply);
+        }
         self.zxid = self.zxid.max(zxid);
+
         for node in request.changes() {
             *self.versions.entry(node).or_default() += 1;
-            found.extend(self.watches.remove(&node).map(|_| Violation::MissedWatch));
+            let unfired_watch = self.watches.remove(&node);
+            if unfired_watch.is_some() {
+                found.push(Violation::MissedWatch);
+            }
         }
+
         let Some(node) = request.reports() else { return found };
         let Some(version) = version else {
             return vec![Violation::BadReply];
@@ -127,6 +152,7 @@ impl View {
         } else if version > *expected {
             found.push(Violation::ReplyFromTheFuture);
         }
+
         if self.watches.get(&node).is_some_and(|watched| *watched < version) {
             self.watches.remove(&node);
             found.push(Violation::MissedWatch);
@@ -140,27 +166,20 @@ impl View {
 
 /// Lists the requests around the one with index `at`, each with its reply.
 fn describe(exchange: &Exchange, at: usize) -> String {
-    let line = |(request, position): (&Request, i32)| {
-        let reply = exchange
-            .frames
-            .iter()
-            .find(|frame| matches!(frame, Frame::Reply { xid, .. } if *xid == position));
-        format!(
-            "\n  {position}: {request:?} -> {}",
-            reply.map_or("no reply".to_owned(), |reply| format!("{reply:?}"))
-        )
-    };
-    let lines: String = exchange
-        .requests
-        .iter()
-        .zip(1..)
-        .skip(at.saturating_sub(3))
-        .take(8)
-        .map(line)
-        .collect();
-    format!(
-        "The first is at xid {} of session {:#x}:{lines}",
-        at + 1,
-        exchange.session
-    )
+    let mut text = format!("The first is at xid {} of session {:#x}:", at + 1, exchange.session);
+    let first_shown = at.saturating_sub(SHOWN_BEFORE);
+    let requests_with_xids = exchange.requests.iter().zip(1..);
+    for (request, xid) in requests_with_xids.skip(first_shown).take(SHOWN_REQUESTS) {
+        let reply = describe_reply(exchange, xid);
+        text.push_str(&format!("\n  {xid}: {request:?} -> {reply}"));
+    }
+    text
+}
+
+fn describe_reply(exchange: &Exchange, request_xid: i32) -> String {
+    let is_its_reply = |frame: &&Frame| matches!(frame, Frame::Reply { xid, .. } if *xid == request_xid);
+    match exchange.frames.iter().find(is_its_reply) {
+        Some(reply) => format!("{reply:?}"),
+        None => "no reply".to_owned(),
+    }
 }

@@ -1,12 +1,17 @@
 //! Encodes the requests of one pipelining session, and records them together with the server's frames.
 
-use crate::client::{Handshake, Received, Reply, Session};
+use crate::client::{Event, Handshake, Received, Reply, Session};
 use crate::history::pipeline::{Exchange, Frame, Node, Request};
-use crate::wire::{Reader, Stat, Writer, code, frame, length, opcode};
+use crate::wire::{
+    self, ANY_VERSION, MultiHeader, Reader, Stat, code, create_mode, frame, length, multi, opcode, record,
+};
 
-/// Both are long enough for the server to build the reply in slices.
+/// The number of permanent children of the list. It is large enough for the server to build the reply in slices.
 const CHILDREN: usize = 2000;
+/// The number of reads in a multiRead, which is large for the same reason.
 const MULTI_READ_LEN: usize = 300;
+/// The number of znodes that one transaction of the setup creates.
+const CREATES_PER_MULTI: usize = 50;
 
 const VALUES: &str = "/values";
 const LIST: &str = "/list";
@@ -14,9 +19,9 @@ const SHARED: &str = "/shared";
 
 /// Creates the znodes that all sessions use.
 pub(super) fn create_nodes(mut session: Session) {
-    let parents = [VALUES, LIST, SHARED].map(String::from);
-    let paths: Vec<String> = parents.into_iter().chain((0..CHILDREN).map(child)).collect();
-    for paths in paths.chunks(50) {
+    let mut paths = vec![VALUES.to_owned(), LIST.to_owned(), SHARED.to_owned()];
+    paths.extend((0..CHILDREN).map(child));
+    for paths in paths.chunks(CREATES_PER_MULTI) {
         let body = multi(paths.iter().map(|path| create(path)));
         session.call(opcode::MULTI, &body).expect("the server accepts writes");
     }
@@ -29,6 +34,7 @@ pub(super) struct Pipeline {
     session: Session,
     /// The number of the marker after all multis that were sent.
     marker: i32,
+    /// The number of replies received.
     replies: usize,
     pub exchange: Exchange,
 }
@@ -46,15 +52,17 @@ impl Pipeline {
             replies: 0,
             exchange,
         };
-        let body = multi([create(&pipeline.path(Node::Value)), create(&pipeline.marker_path())]);
-        pipeline
-            .session
-            .try_call(opcode::MULTI, &body)
-            .ok()
-            .filter(|reply| reply.err == 0)?;
+
+        let value = create(&pipeline.path(Node::Value));
+        let marker = create(&pipeline.marker_path());
+        let reply = pipeline.session.try_call(opcode::MULTI, &multi([value, marker])).ok()?;
+        if reply.err != code::OK {
+            return None;
+        }
         Some(pipeline)
     }
 
+    /// Returns the handshake with which another connection takes over the session.
     pub fn resume_handshake(&self) -> Handshake {
         self.session.resume_handshake()
     }
@@ -65,13 +73,8 @@ impl Pipeline {
         for request in requests {
             self.exchange.requests.push(*request);
             let (op, body) = self.encode(*request);
-            bytes.extend(frame(
-                &Writer::new()
-                    .int(length(self.exchange.requests.len()))
-                    .int(op)
-                    .raw(&body)
-                    .done(),
-            ));
+            let xid = length(self.exchange.requests.len());
+            bytes.extend(frame(&wire::request(xid, op, &body)));
         }
         self.session.connection().send(&bytes);
     }
@@ -80,7 +83,7 @@ impl Pipeline {
     pub fn receive(&mut self) -> bool {
         while self.replies < self.exchange.requests.len() {
             match self.session.connection().receive() {
-                Received::Frame(bytes) => self.record(&Reply::decode(&bytes).expect("a frame has a header")),
+                Received::Frame(bytes) => self.on_frame(&bytes),
                 end => {
                     self.exchange.is_closed = end == Received::Closed;
                     return false;
@@ -90,80 +93,107 @@ impl Pipeline {
         true
     }
 
-    fn record(&mut self, reply: &Reply) {
-        let frame = if let Some(event) = reply.as_event() {
-            let node = [Node::Value, Node::List, Node::Shared]
-                .into_iter()
-                .find(|node| self.path(*node) == event.path);
-            Frame::Event(node.unwrap_or_else(|| panic!("no watch was set for {event:?}")))
-        } else {
-            self.replies += 1;
-            self.session.last_zxid = self.session.last_zxid.max(reply.zxid);
-            let request = usize::try_from(reply.xid - 1)
-                .ok()
-                .and_then(|at| self.exchange.requests.get(at));
-            let version = request.and_then(|request| self.decode_version(*request, &mut Reader::new(&reply.body)));
-            Frame::Reply {
-                xid: reply.xid,
-                zxid: reply.zxid,
-                code: error_code(request, reply),
-                version,
-            }
-        };
-        self.exchange.frames.push(frame);
+    fn on_frame(&mut self, bytes: &[u8]) {
+        let reply = Reply::decode(bytes).expect("a frame has a header");
+        match reply.as_event() {
+            Some(event) => self.on_event(&event),
+            None => self.on_reply(&reply),
+        }
     }
 
+    fn on_event(&mut self, event: &Event) {
+        let node = [Node::Value, Node::List, Node::Shared]
+            .into_iter()
+            .find(|node| self.path(*node) == event.path)
+            .unwrap_or_else(|| panic!("no watch was set for {event:?}"));
+        self.exchange.frames.push(Frame::Event(node));
+    }
+
+    fn on_reply(&mut self, reply: &Reply) {
+        self.replies += 1;
+        self.session.last_zxid = self.session.last_zxid.max(reply.zxid);
+
+        let request = self.request_with(reply.xid);
+        let version = request.and_then(|request| self.decode_version(request, &reply.body));
+        self.exchange.frames.push(Frame::Reply {
+            xid: reply.xid,
+            zxid: reply.zxid,
+            code: error_code(request, reply),
+            version,
+        });
+    }
+
+    fn request_with(&self, xid: i32) -> Option<Request> {
+        let index = usize::try_from(xid - 1).ok()?;
+        self.exchange.requests.get(index).copied()
+    }
+
+    /// Returns the opcode and the record of a request.
     fn encode(&mut self, request: Request) -> (i32, Vec<u8>) {
         match request {
             Request::Set(node) => set(&self.path(node)),
             Request::Multi => {
-                let delete = (opcode::DELETE, Writer::new().string(&self.marker_path()).int(-1).done());
+                let set_value = set(&self.path(Node::Value));
+                let delete_marker = (opcode::DELETE, record::delete(&self.marker_path(), ANY_VERSION));
                 self.marker += 1;
-                (
-                    opcode::MULTI,
-                    multi([set(&self.path(Node::Value)), delete, create(&self.marker_path())]),
-                )
+                let create_marker = create(&self.marker_path());
+                (opcode::MULTI, multi([set_value, delete_marker, create_marker]))
             }
             Request::Read {
                 node: Node::List,
                 watch,
-            } => (opcode::GET_CHILDREN, read(LIST, watch)),
-            Request::Read { node, watch } => (opcode::GET_DATA, read(&self.path(node), watch)),
+            } => (opcode::GET_CHILDREN, record::read(LIST, watch)),
+            Request::Read { node, watch } => (opcode::GET_DATA, record::read(&self.path(node), watch)),
             Request::MultiRead => {
-                let paths = (1..MULTI_READ_LEN).map(child).chain([self.path(Node::Value)]);
-                (
-                    opcode::MULTI_READ,
-                    multi(paths.map(|path| (opcode::GET_DATA, read(&path, false)))),
-                )
+                let mut paths: Vec<String> = (1..MULTI_READ_LEN).map(child).collect();
+                paths.push(self.path(Node::Value));
+                let reads = paths.iter().map(|path| (opcode::GET_DATA, record::read(path, false)));
+                (opcode::MULTI_READ, multi(reads))
             }
-            Request::Sync => (opcode::SYNC, Writer::new().string("/").done()),
+            Request::Sync => (opcode::SYNC, record::path("/")),
             Request::Close => (opcode::CLOSE_SESSION, Vec::new()),
         }
     }
 
-    fn decode_version(&self, request: Request, reader: &mut Reader<'_>) -> Option<i32> {
+    /// Returns the version of the znode that `request` reports, from the body of its reply.
+    fn decode_version(&self, request: Request, body: &[u8]) -> Option<i32> {
+        let reader = &mut Reader::new(body);
+        // Skip to the Stat of that znode.
         match request {
-            Request::Read { node: Node::List, .. } => {
-                let names = reader.vector(Reader::string)??;
-                let prefix = self.marker_prefix();
-                let mut markers = names.iter().filter_map(|name| name.strip_prefix(&prefix));
-                let marker = markers
-                    .next()
-                    .filter(|_| names.len() > CHILDREN && markers.next().is_none());
-                return marker?.parse().ok();
-            }
-            Request::Read { .. } => _ = reader.buffer()?,
+            Request::Sync | Request::Close => return None,
+            Request::Read { node: Node::List, .. } => return self.decode_marker(reader),
             Request::Set(_) => {}
-            Request::Multi => _ = multi_header(reader)?,
+            Request::Read { .. } => {
+                reader.buffer()?;
+            }
+            Request::Multi => {
+                MultiHeader::read(reader)?;
+            }
             Request::MultiRead => {
                 for _ in 1..MULTI_READ_LEN {
-                    _ = (multi_header(reader)?, reader.buffer()?, Stat::read(reader)?);
+                    MultiHeader::read(reader)?;
+                    reader.buffer()?;
+                    Stat::read(reader)?;
                 }
-                _ = (multi_header(reader)?, reader.buffer()?);
+                MultiHeader::read(reader)?;
+                reader.buffer()?;
             }
-            Request::Sync | Request::Close => return None,
         }
         Stat::read(reader).map(|stat| stat.version)
+    }
+
+    /// Returns the number of this session's marker, if the list is complete and has exactly one such marker.
+    fn decode_marker(&self, reader: &mut Reader<'_>) -> Option<i32> {
+        let names = reader.vector(Reader::string)??;
+        if names.len() <= CHILDREN {
+            return None;
+        }
+        let prefix = self.marker_prefix();
+        let markers: Vec<&str> = names.iter().filter_map(|name| name.strip_prefix(&prefix)).collect();
+        match markers[..] {
+            [marker] => marker.parse().ok(),
+            _ => None,
+        }
     }
 
     fn path(&self, node: Node) -> String {
@@ -184,45 +214,30 @@ impl Pipeline {
 }
 
 /// Returns the code of a reply. That of a failed multi is in its body.
-fn error_code(request: Option<&Request>, reply: &Reply) -> i32 {
-    match (request, multi_header(&mut Reader::new(&reply.body))) {
-        (Some(Request::Multi), Some((-1, 0))) => code::RUNTIME_INCONSISTENCY,
-        (Some(Request::Multi), Some((-1, code))) => code,
+fn error_code(request: Option<Request>, reply: &Reply) -> i32 {
+    if request != Some(Request::Multi) {
+        return reply.err;
+    }
+    match MultiHeader::read(&mut Reader::new(&reply.body)) {
+        // The first operation was rolled back, because a later one failed.
+        Some(MultiHeader {
+            op: opcode::ERROR,
+            err: code::OK,
+            ..
+        }) => code::RUNTIME_INCONSISTENCY,
+        Some(MultiHeader {
+            op: opcode::ERROR, err, ..
+        }) => err,
         _ => reply.err,
     }
 }
 
-/// Reads the opcode and the error code that precede a result.
-fn multi_header(reader: &mut Reader<'_>) -> Option<(i32, i32)> {
-    let op = reader.int()?;
-    let _is_done = reader.byte()?;
-    let code = reader.int()?;
-    Some((op, code))
-}
-
-fn multi(ops: impl IntoIterator<Item = (i32, Vec<u8>)>) -> Vec<u8> {
-    let writer = ops.into_iter().fold(Writer::new(), |writer, (op, body)| {
-        writer.int(op).byte(0).int(-1).raw(&body)
-    });
-    writer.int(-1).byte(1).int(-1).done()
-}
-
 fn create(path: &str) -> (i32, Vec<u8>) {
-    (
-        opcode::CREATE,
-        Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done(),
-    )
+    (opcode::CREATE, record::create(path, b"", create_mode::PERSISTENT))
 }
 
 fn set(path: &str) -> (i32, Vec<u8>) {
-    (
-        opcode::SET_DATA,
-        Writer::new().string(path).buffer(Some(b"data")).int(-1).done(),
-    )
-}
-
-fn read(path: &str, watch: bool) -> Vec<u8> {
-    Writer::new().string(path).byte(watch.into()).done()
+    (opcode::SET_DATA, record::set_data(path, b"data", ANY_VERSION))
 }
 
 fn child(number: usize) -> String {
