@@ -12,20 +12,21 @@
 pub mod digest;
 pub mod dump;
 pub mod lead;
+mod settings;
 pub mod sync;
 
 use std::fs;
 use std::net::SocketAddr;
-use std::sync::Arc;
+
 use std::thread;
 use std::time::{Duration, Instant};
 
+use self::settings::Peer;
+pub use self::settings::Settings;
 use crate::client::{Handshake, Session};
 use crate::disk::Stall;
-use crate::driver::Driver;
 use crate::four_letter;
-use crate::network::{Host, Network};
-use crate::server::{self, Kind, Server, free_address};
+use crate::server::{self, Kind, Server};
 
 /// The timeout for electing a leader, synchronising or granting a session. Only a hang reaches it.
 pub const LIMIT: Duration = Duration::from_secs(120);
@@ -33,105 +34,8 @@ pub const LIMIT: Duration = Duration::from_secs(120);
 const PROBE_LIMIT: Duration = Duration::from_millis(500);
 /// The polling interval. It does not affect the outcome of a test.
 const POLL: Duration = Duration::from_millis(10);
-/// The `initLimit`. It is generous because several JVMs may share one core.
-const INIT_LIMIT_TICKS: u32 = 40;
-/// The `syncLimit`: the ticks of silence after which a member considers a peer failed.
-const SYNC_LIMIT_TICKS: u32 = 6;
-/// The quorum port and election port of a member that runs on its own host.
-const HOST_PORTS: (u16, u16) = (2888, 3888);
-
-/// The settings that a test adds to the default configuration of all members.
-#[derive(Clone, Debug, Default)]
-pub struct Settings {
-    each: server::Settings,
-    observers: usize,
-    hosts: Vec<Arc<Host>>,
-    drivers: Vec<Driver>,
-    has_admin_port: bool,
-    has_own_addresses: bool,
-}
-
-impl Settings {
-    /// Returns the default settings, in which every member votes.
-    pub fn new() -> Self {
-        let each = server::Settings::new()
-            .line("initLimit", INIT_LIMIT_TICKS)
-            .line("syncLimit", SYNC_LIMIT_TICKS);
-        Self {
-            each,
-            ..Self::default()
-        }
-    }
-
-    /// Adds or overrides a line of every zoo.cfg.
-    #[must_use]
-    pub fn line(mut self, key: &str, value: impl ToString) -> Self {
-        self.each = self.each.line(key, value);
-        self
-    }
-
-    /// Adds a Java system property to every member.
-    #[must_use]
-    pub fn property(mut self, key: &str, value: impl ToString) -> Self {
-        self.each = self.each.property(key, value);
-        self
-    }
-
-    /// Modifies the per-server settings of every member.
-    #[must_use]
-    pub fn each(mut self, change: impl FnOnce(server::Settings) -> server::Settings) -> Self {
-        self.each = change(self.each);
-        self
-    }
-
-    /// Puts every member's data on a disk that can be frozen.
-    #[must_use]
-    pub fn disks_that_stall(mut self) -> Self {
-        self.each = self.each.disk_that_stalls();
-        self
-    }
-
-    /// Puts every member on its own host. The test must run in the namespace of the network's switch.
-    #[must_use]
-    pub fn on(mut self, network: &Network) -> Self {
-        self.hosts = network.hosts().to_vec();
-        self
-    }
-
-    /// Runs member `i` on `drivers[i]`. Members after the end of the list use the default.
-    #[must_use]
-    pub fn drivers(mut self, drivers: &[Driver]) -> Self {
-        self.drivers = drivers.to_vec();
-        self
-    }
-
-    /// Enables the admin port of every member.
-    #[must_use]
-    pub fn admin_port(mut self) -> Self {
-        self.has_admin_port = true;
-        self
-    }
-
-    /// Enables the PROXY protocol port of every member, with 127.0.0.1 as the trusted sender.
-    #[must_use]
-    pub fn proxy_protocol_port(self) -> Self {
-        self.each(server::Settings::proxy_protocol_port)
-    }
-
-    /// Sets `observerMasterPort`. All members use the same number, so member `i` gets the address `127.0.0.(i + 1)`.
-    #[must_use]
-    pub fn observer_master_port(mut self, port: u16) -> Self {
-        self.has_own_addresses = true;
-        self.line("observerMasterPort", port)
-    }
-
-    /// Makes the last `count` members observers.
-    #[must_use]
-    pub fn observers(mut self, count: usize) -> Self {
-        self.observers = count;
-        self
-    }
-}
+/// The number of lines of each member's log in a failure message.
+const LOG_TAIL_LINES: usize = 25;
 
 /// The role that a member reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,12 +52,11 @@ pub enum Mode {
 #[derive(Debug)]
 pub struct Ensemble {
     members: Vec<Server>,
+    /// Whether each member is stopped by SIGSTOP.
     stopped: Vec<bool>,
     /// For each member, the length in bytes of every member's log output when that member was last started.
     logs_at_start: Vec<Vec<usize>>,
-    observers: usize,
-    /// The `server.N` configuration line of each member.
-    lines: Vec<String>,
+    peers: Vec<Peer>,
     /// The admin addresses, if the admin port is enabled.
     admin_addresses: Vec<SocketAddr>,
 }
@@ -174,59 +77,23 @@ impl Ensemble {
 
     /// Like `start`, but does not start any process.
     pub fn prepare(kinds: &[Kind], settings: Settings) -> Self {
-        let voters = kinds
-            .len()
-            .checked_sub(settings.observers)
-            .expect("there are no more observers than members");
-        let is_observer = |index: usize| index >= voters;
-        let mut each = settings.each.logged();
-        let mut lines = Vec::new();
-        for index in 0..kinds.len() {
-            let (quorum, election) = match settings.hosts.get(index) {
-                Some(host) => (host.at(HOST_PORTS.0), host.at(HOST_PORTS.1)),
-                None if settings.has_own_addresses => {
-                    let host = [127, 0, 0, u8::try_from(index + 1).expect("an ensemble is small")];
-                    ((host, free_address().port()).into(), free_address())
-                }
-                None => (free_address(), free_address()),
-            };
-            let role = if is_observer(index) { ":observer" } else { "" };
-            let value = format!("{quorum}:{}{role}", election.port());
-            lines.push(format!("server.{}={value}", index + 1));
-            each = each.line(&format!("server.{}", index + 1), value);
+        let count = kinds.len();
+        let peers = settings.allocate_peers(count);
+        let admin_addresses = settings.allocate_admin_addresses(count);
+
+        let mut members = Vec::new();
+        for (index, kind) in kinds.iter().enumerate() {
+            let admin_address = admin_addresses.get(index).copied();
+            let member_settings = settings.of_member(index, &peers, admin_address);
+            members.push(Server::prepare(kind, member_settings));
         }
-        let operators: Vec<SocketAddr> = kinds
-            .iter()
-            .filter(|_| settings.has_admin_port)
-            .map(|_| free_address())
-            .collect();
-        let members = kinds.iter().enumerate().map(|(index, kind)| {
-            let mut own = if is_observer(index) {
-                each.clone().line("peerType", "observer")
-            } else {
-                each.clone()
-            };
-            if let Some(address) = operators.get(index) {
-                own = own.admin_port(*address);
-            }
-            if let Some(host) = settings.hosts.get(index) {
-                own = own.host(host);
-            }
-            if let Some(driver) = settings.drivers.get(index) {
-                own = own.driver(*driver);
-            }
-            Server::prepare(kind, own)
-        });
-        let members: Vec<Server> = members.collect();
-        let count = members.len();
-        let logs_at_start = vec![vec![0; count]; count];
+
         Self {
             members,
             stopped: vec![false; count],
-            logs_at_start,
-            observers: settings.observers,
-            lines,
-            admin_addresses: operators,
+            logs_at_start: vec![vec![0; count]; count],
+            peers,
+            admin_addresses,
         }
     }
 
@@ -237,7 +104,17 @@ impl Ensemble {
 
     /// Returns the number of voting members.
     pub fn voters(&self) -> usize {
-        self.members.len() - self.observers
+        self.peers.iter().filter(|peer| !peer.is_observer).count()
+    }
+
+    /// Returns the indexes of all members except `index`.
+    pub(crate) fn all_except(&self, index: usize) -> Vec<usize> {
+        (0..self.size()).filter(|other| *other != index).collect()
+    }
+
+    /// Returns whether any member is currently a ZooKeeper.
+    pub(crate) fn has_java_member(&self) -> bool {
+        self.members.iter().any(|member| member.kind().is_java())
     }
 
     /// Returns a member's client address.
@@ -262,27 +139,19 @@ impl Ensemble {
 
     /// Returns a member's `server.N` line including its client address, as `reconfig` expects it.
     pub fn line(&self, index: usize) -> String {
-        format!("{};{}", self.lines[index], self.address(index))
+        let peer = &self.peers[index];
+        format!("{}={peer};{}", peer.key(), self.address(index))
     }
 
     /// Returns the address on which a member accepts learners.
     pub fn quorum_address(&self, index: usize) -> SocketAddr {
-        self.port(index, 1)
+        self.peers[index].quorum_address
     }
 
     /// Returns a member's election address.
     pub fn election_address(&self, index: usize) -> SocketAddr {
-        self.port(index, 2)
-    }
-
-    fn port(&self, index: usize, field: usize) -> SocketAddr {
-        let (_, value) = self.lines[index]
-            .split_once('=')
-            .expect("a configuration line has the form key=value");
-        let fields: Vec<&str> = value.split(':').collect();
-        format!("{}:{}", fields[0], fields[field])
-            .parse()
-            .expect("the generated address is valid")
+        let peer = &self.peers[index];
+        SocketAddr::new(peer.quorum_address.ip(), peer.election_port)
     }
 
     /// Returns a member's server process.
@@ -328,12 +197,21 @@ impl Ensemble {
     /// If the program cannot be started.
     pub fn spawn(&mut self, index: usize) {
         self.logs_at_start[index] = self.members.iter().map(|member| member.log().len()).collect();
+
         let data_dir = self.members[index].data_dir_from_here();
         fs::create_dir_all(&data_dir).expect("the member's directory is writable");
         fs::write(data_dir.join("myid"), format!("{}\n", index + 1)).expect("the member's directory is writable");
-        self.members[index]
-            .spawn()
-            .unwrap_or_else(|problem| panic!("{problem}"));
+
+        if let Err(problem) = self.members[index].spawn() {
+            panic!("{problem}");
+        }
+    }
+
+    /// Starts the processes of several members without waiting for them to serve.
+    pub(crate) fn spawn_each(&mut self, members: &[usize]) {
+        for &index in members {
+            self.spawn(index);
+        }
     }
 
     /// Restarts a killed member with its existing data, and waits until it serves.
@@ -349,6 +227,22 @@ impl Ensemble {
     pub fn kill(&mut self, index: usize) {
         self.members[index].kill();
         self.stopped[index] = false;
+    }
+
+    /// Kills several members with SIGKILL.
+    pub(crate) fn kill_each(&mut self, members: &[usize]) {
+        for &index in members {
+            self.kill(index);
+        }
+    }
+
+    /// Kills several members, starts them again, and waits until they serve.
+    pub(crate) fn crash_and_restart(&mut self, members: &[usize]) {
+        self.kill_each(members);
+        self.spawn_each(members);
+        for &index in members {
+            self.wait_until_serving(index);
+        }
     }
 
     /// Sends SIGTERM to a member and waits for it to exit.
@@ -389,12 +283,10 @@ impl Ensemble {
     /// # Panics
     /// If the member is running.
     pub fn wipe(&mut self, index: usize) {
-        assert!(
-            self.members[index].process_id().is_none(),
-            "cannot wipe a running member"
-        );
-        fs::remove_dir_all(self.members[index].data_dir()).expect("a member that has run has a data directory");
-        fs::remove_file(self.members[index].config_path()).expect("a member that has run has a configuration file");
+        let member = &self.members[index];
+        assert!(member.process_id().is_none(), "cannot wipe a running member");
+        fs::remove_dir_all(member.data_dir()).expect("a member that has run has a data directory");
+        fs::remove_file(member.config_path()).expect("a member that has run has a configuration file");
     }
 
     /// Changes the kind of a killed member from its next start on. Its data is kept.
@@ -458,9 +350,11 @@ impl Ensemble {
     /// Returns the leader, if exactly one member reports that role. A leader resumed after SIGSTOP briefly still claims
     /// it.
     pub fn leader(&self) -> Option<usize> {
-        let mut leaders = (0..self.size()).filter(|index| self.mode(*index) == Some(Mode::Leader));
-        let leader = leaders.next()?;
-        leaders.next().is_none().then_some(leader)
+        single_leader(&self.modes())
+    }
+
+    fn modes(&self) -> Vec<Option<Mode>> {
+        (0..self.size()).map(|index| self.mode(index)).collect()
     }
 
     /// Waits for a leader among the running members.
@@ -478,18 +372,19 @@ impl Ensemble {
     /// On timeout.
     pub fn wait_for_agreement(&self) -> usize {
         self.wait_for("agreement", |ensemble| {
-            let modes: Vec<_> = (0..ensemble.size()).map(|index| ensemble.mode(index)).collect();
-            let mut leaders = (0..modes.len()).filter(|index| modes[*index] == Some(Mode::Leader));
-            let leader = leaders.next().filter(|_| !modes.contains(&None))?;
-            leaders.next().is_none().then_some(leader)
+            let modes = ensemble.modes();
+            if modes.contains(&None) {
+                return None;
+            }
+            single_leader(&modes)
         })
     }
 
-    /// Polls `look` until it returns `Some`.
+    /// Polls `probe` until it returns `Some`.
     ///
     /// # Panics
     /// On timeout. The message includes the members' logs.
-    pub fn wait_for<T>(&self, what: &str, mut look: impl FnMut(&Self) -> Option<T>) -> T {
+    pub fn wait_for<T>(&self, what: &str, mut probe: impl FnMut(&Self) -> Option<T>) -> T {
         let deadline = Instant::now() + LIMIT;
         let pause = self
             .members
@@ -498,12 +393,17 @@ impl Ensemble {
             .max()
             .unwrap_or(POLL);
         loop {
-            if let Some(seen) = look(self) {
-                return seen;
+            if let Some(found) = probe(self) {
+                return found;
             }
             assert!(Instant::now() < deadline, "no {what} within {LIMIT:?}\n{}", self.logs());
             thread::sleep(pause);
         }
+    }
+
+    /// Like `wait_for`, for a condition without a value.
+    pub(crate) fn wait_until(&self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
+        self.wait_for(what, |ensemble| condition(ensemble).then_some(()));
     }
 
     /// Opens a new session on a member, retrying until the member serves.
@@ -536,13 +436,21 @@ impl Ensemble {
 
     /// Returns the tail of every member's log, for failure messages.
     pub fn logs(&self) -> String {
-        let tail = |(index, member): (usize, &Server)| {
-            format!(
-                "--- end of the log of member {index} ({})\n{}\n",
-                member.kind(),
-                member.log_tail(25)
-            )
-        };
-        self.members.iter().enumerate().map(tail).collect()
+        let mut text = String::new();
+        for (index, member) in self.members.iter().enumerate() {
+            let kind = member.kind();
+            let tail = member.log_tail(LOG_TAIL_LINES);
+            text.push_str(&format!("--- end of the log of member {index} ({kind})\n{tail}\n"));
+        }
+        text
+    }
+}
+
+/// Returns the index of the leader in `modes`, if there is exactly one.
+fn single_leader(modes: &[Option<Mode>]) -> Option<usize> {
+    let mut leaders = (0..modes.len()).filter(|index| modes[*index] == Some(Mode::Leader));
+    match (leaders.next(), leaders.next()) {
+        (Some(leader), None) => Some(leader),
+        _ => None,
     }
 }

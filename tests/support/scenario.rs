@@ -59,8 +59,8 @@ struct Witness(Child);
 
 impl Witness {
     fn start(run: &Run, ensemble: &Ensemble) -> Option<Self> {
-        let mut command = run.witness?(&ensemble.addresses());
-        let child = command
+        let command_for = run.witness?;
+        let child = command_for(&ensemble.addresses())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -88,7 +88,8 @@ impl Witness {
     fn end(mut self) {
         drop(self.0.stdin.take());
         self.expect_line("the same");
-        assert!(self.0.wait().expect("waiting for a child process succeeds").success());
+        let status = self.0.wait().expect("waiting for a child process succeeds");
+        assert!(status.success());
     }
 }
 
@@ -108,20 +109,19 @@ impl Run {
         }
     }
 
-    fn start(&self, settings: Settings) -> Ensemble {
-        let settings = self
-            .lines
-            .iter()
-            .fold(settings, |settings, (key, value)| settings.line(key, value));
-        let settings = self
-            .properties
-            .iter()
-            .fold(settings, |settings, (key, value)| settings.property(key, value));
-        let settings = self
-            .observer_master_port
-            .into_iter()
-            .fold(settings, Settings::observer_master_port);
-        Ensemble::start(&self.kinds, settings.observers(self.observers).drivers(&self.drivers))
+    /// Starts the ensemble with a scenario's own settings, followed by those of this run.
+    fn start(&self, mut settings: Settings) -> Ensemble {
+        for (key, value) in &self.lines {
+            settings = settings.line(key, value);
+        }
+        for (key, value) in &self.properties {
+            settings = settings.property(key, value);
+        }
+        if let Some(port) = self.observer_master_port {
+            settings = settings.observer_master_port(port);
+        }
+        settings = settings.observers(self.observers).drivers(&self.drivers);
+        Ensemble::start(&self.kinds, settings)
     }
 }
 
@@ -157,16 +157,17 @@ const CLIENTS_PER_MEMBER: usize = 2;
 /// The number of writes at the end of a scenario, with all members present.
 const WRITES_TOGETHER: usize = 50;
 
-fn load(ensemble: &Ensemble, run: &Run) -> Load {
+fn start_load(ensemble: &Ensemble, run: &Run) -> Load {
     Load::start(&ensemble.addresses(), CLIENTS_PER_MEMBER * ensemble.size(), run.seed)
 }
 
 /// Stops the load and checks the result: all members have the same state, it matches the history, and closing the
 /// sessions removes their ephemerals.
-fn conclude(ensemble: &mut Ensemble, load: Load, promises: Guarantees) {
+fn conclude(ensemble: &mut Ensemble, load: Load, guarantees: Guarantees) {
     ensemble.wait_until_all_serve();
     let mismatches = ensemble.digest_mismatch_counts();
     load.wait_for_writes(WRITES_TOGETHER);
+
     let (history, mut sessions) = load.finish();
     let end = sessions.keep_open_during(&ensemble.addresses(), || ensemble.check_equal());
     assert_eq!(
@@ -175,20 +176,17 @@ fn conclude(ensemble: &mut Ensemble, load: Load, promises: Guarantees) {
         "digest mismatches occurred while all members were serving\n{}",
         ensemble.logs()
     );
-    let has_java = (0..ensemble.size()).any(|index| ensemble.member(index).kind().is_java());
-    assert_consistent(
-        &history,
-        &end,
-        Guarantees {
-            sync_is_strict: promises.sync_is_strict && !has_java,
-        },
-    );
+
+    let sync_is_strict = guarantees.sync_is_strict && !ensemble.has_java_member();
+    assert_consistent(&history, &end, Guarantees { sync_is_strict });
+
     sessions.close(ensemble.address(0));
-    let left = ensemble.check_equal().owned();
+    let remaining = ensemble.check_equal().owned();
     assert!(
-        left.is_empty(),
-        "ephemerals remain after their sessions were closed: {left:?}"
+        remaining.is_empty(),
+        "ephemerals remain after their sessions were closed: {remaining:?}"
     );
+
     let calls = history.calls.len();
     let writes = history.acknowledged();
     println!(
@@ -198,16 +196,22 @@ fn conclude(ensemble: &mut Ensemble, load: Load, promises: Guarantees) {
 }
 
 /// Prints how long a step took when dropped, to show the progress of these long runs.
-struct StepTimer(&'static str, Instant);
+struct StepTimer {
+    name: &'static str,
+    started: Instant,
+}
 
 impl StepTimer {
-    fn begin(what: &'static str) -> Self {
-        Self(what, Instant::now())
+    fn begin(name: &'static str) -> Self {
+        Self {
+            name,
+            started: Instant::now(),
+        }
     }
 }
 
 impl Drop for StepTimer {
     fn drop(&mut self) {
-        println!("  {}: {:.1} s", self.0, self.1.elapsed().as_secs_f64());
+        println!("  {}: {:.1} s", self.name, self.started.elapsed().as_secs_f64());
     }
 }

@@ -4,9 +4,9 @@
 //! ensemble [--kinds K,K,K] [--test NAME] [--other KIND] [--observers N] [--seed N] [--rounds N] [--ringkeeper PATH]
 //! ```
 //!
-//! The kinds are `zookeeper395`, `zookeeper380`, `zookeeper363` and `ringkeeper`; `--ringkeeper` gives the path of the binary. Without
-//! `--test`, all scenarios run. `--other` is the kind that the `rolling` scenario replaces members with. The test suite
-//! runs a subset of these combinations.
+//! The kinds are `zookeeper395`, `zookeeper380`, `zookeeper363` and `ringkeeper`; `--ringkeeper` gives the path of the
+//! binary. Without `--test`, all scenarios run. `--other` is the kind that the `rolling` scenario replaces members
+//! with. The test suite runs a subset of these combinations.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -20,7 +20,7 @@ use support::server::Kind;
 
 fn main() -> ExitCode {
     match parse(env::args().skip(1)) {
-        Ok(plan) => plan.run(),
+        Ok(options) => options.run(),
         Err(problem) => {
             eprintln!("{problem}; the options are documented in tests/support/bin/ensemble.rs");
             ExitCode::from(2)
@@ -28,13 +28,16 @@ fn main() -> ExitCode {
     }
 }
 
-struct FailoverOptions {
+/// The command line.
+struct Options {
     run: Run,
+    /// How often the scenarios are repeated, each time with the next seed.
     rounds: u64,
+    /// The names of the scenarios.
     tests: Vec<&'static str>,
 }
 
-fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions, String> {
+fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String> {
     let mut kinds = "zookeeper395,zookeeper395,zookeeper395".to_owned();
     let mut other = None;
     let mut ringkeeper = PathBuf::from("ringkeeper");
@@ -42,6 +45,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions,
     let mut observers = 0;
     let mut seed = 1;
     let mut rounds = 1;
+
     while let Some(name) = arguments.next() {
         let value = arguments.next().ok_or_else(|| format!("{name} requires a value"))?;
         let number = || value.parse::<u64>().map_err(|error| format!("{name} {value}: {error}"));
@@ -54,11 +58,13 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions,
             "--rounds" => rounds = number()?,
             "--test" => {
                 let known = scenario::ALL.iter().find(|(known, _)| *known == value);
-                tests.push(known.ok_or_else(|| format!("unknown scenario: {value}"))?.0);
+                let (name, _) = known.ok_or_else(|| format!("unknown scenario: {value}"))?;
+                tests.push(*name);
             }
             _ => return Err(format!("unknown option: {name}")),
         }
     }
+
     let kinds = Kind::parse_list(&kinds, &ringkeeper)?;
     let mut run = Run::new(&kinds, seed);
     run.observers = observers;
@@ -68,18 +74,19 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions,
     if tests.is_empty() {
         tests = scenario::ALL.iter().map(|(name, _)| *name).collect();
     }
-    Ok(FailoverOptions { run, rounds, tests })
+    Ok(Options { run, rounds, tests })
 }
 
-impl FailoverOptions {
+impl Options {
     fn run(mut self) -> ExitCode {
         let kinds: Vec<String> = self.run.kinds.iter().map(Kind::to_string).collect();
         for _ in 0..self.rounds {
             for name in &self.tests {
                 println!("{name}, {}, seed {}", kinds.join(","), self.run.seed);
-                let begin = Instant::now();
-                scenario::named(name).expect("the name was validated during parsing")(&self.run);
-                println!("{name}: {:.1} s", begin.elapsed().as_secs_f64());
+                let scenario = scenario::named(name).expect("the name was validated during parsing");
+                let started = Instant::now();
+                scenario(&self.run);
+                println!("{name}: {:.1} s", started.elapsed().as_secs_f64());
             }
             self.run.seed += 1;
         }

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use support::client::{Connection, Handshake, Session};
 use support::ensemble::{Ensemble, LIMIT, Settings};
 use support::server::Kind;
-use support::wire::{Writer, opcode};
+use support::wire::{ANY_VERSION, code, create_mode, opcode, record};
 
 /// The connect timeout.
 const CONNECT_LIMIT: Duration = Duration::from_millis(10);
@@ -44,8 +44,11 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(2);
 const WARM_UP: Duration = Duration::from_secs(5);
 /// The number of writes that each client must complete after the fault before a round ends.
 const WRITES_AFTER: usize = 50;
+/// The value that the clients write.
+const VALUE: [u8; 100] = [7; 100];
 
-struct FailoverOptions {
+/// The command line.
+struct Options {
     ensembles: Vec<Vec<Kind>>,
     faults: Vec<Fault>,
     rounds: usize,
@@ -54,9 +57,12 @@ struct FailoverOptions {
     sync_limit: u32,
 }
 
+/// How the leader is lost.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
+    /// A crash (SIGKILL).
     Kill,
+    /// A hang (SIGSTOP).
     Stop,
     /// A graceful shutdown (SIGTERM).
     End,
@@ -64,8 +70,8 @@ enum Fault {
 
 fn main() -> ExitCode {
     match parse(env::args().skip(1)) {
-        Ok(plan) => {
-            plan.run();
+        Ok(options) => {
+            options.run();
             ExitCode::SUCCESS
         }
         Err(problem) => {
@@ -75,10 +81,10 @@ fn main() -> ExitCode {
     }
 }
 
-fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions, String> {
+fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String> {
     let mut ensembles = Vec::new();
     let mut ringkeeper = PathBuf::from("ringkeeper");
-    let mut plan = FailoverOptions {
+    let mut options = Options {
         ensembles: Vec::new(),
         faults: Vec::new(),
         rounds: 5,
@@ -87,61 +93,68 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<FailoverOptions,
         tick_ms: 2_000,
         sync_limit: 5,
     };
+
     while let Some(name) = arguments.next() {
         let value = arguments.next().ok_or_else(|| format!("{name} requires a value"))?;
         let number = || value.parse::<u32>().map_err(|error| format!("{name} {value}: {error}"));
         match (name.as_str(), value.as_str()) {
             ("--ensemble", _) => ensembles.push(value),
             ("--ringkeeper", _) => ringkeeper = PathBuf::from(value),
-            ("--fault", "kill") => plan.faults.push(Fault::Kill),
-            ("--fault", "stop") => plan.faults.push(Fault::Stop),
-            ("--fault", "end") => plan.faults.push(Fault::End),
-            ("--rounds", _) => plan.rounds = number()?.max(1) as usize,
-            ("--clients", _) => plan.clients = number()?.max(1) as usize,
-            ("--tick-ms", _) => plan.tick_ms = number()?,
-            ("--sync-limit", _) => plan.sync_limit = number()?,
+            ("--fault", "kill") => options.faults.push(Fault::Kill),
+            ("--fault", "stop") => options.faults.push(Fault::Stop),
+            ("--fault", "end") => options.faults.push(Fault::End),
+            ("--rounds", _) => options.rounds = number()?.max(1) as usize,
+            ("--clients", _) => options.clients = number()?.max(1) as usize,
+            ("--tick-ms", _) => options.tick_ms = number()?,
+            ("--sync-limit", _) => options.sync_limit = number()?,
             _ => return Err(format!("invalid option: {name} {value}")),
         }
     }
+
     if ensembles.is_empty() {
         ensembles.push("zookeeper395,zookeeper395,zookeeper395".to_owned());
     }
-    if plan.faults.is_empty() {
-        plan.faults = vec![Fault::Kill, Fault::Stop];
+    if options.faults.is_empty() {
+        options.faults = vec![Fault::Kill, Fault::Stop];
     }
-    plan.ensembles = ensembles
-        .iter()
-        .map(|names| Kind::parse_list(names, &ringkeeper))
-        .collect::<Result<_, _>>()?;
-    Ok(plan)
+    for names in &ensembles {
+        options.ensembles.push(Kind::parse_list(names, &ringkeeper)?);
+    }
+    Ok(options)
 }
 
-impl FailoverOptions {
+impl Options {
     fn run(&self) {
         println!(
             "{} rounds, {} clients, tickTime {} ms, syncLimit {}; gaps in ms as min / median / max",
             self.rounds, self.clients, self.tick_ms, self.sync_limit
         );
         for kinds in &self.ensembles {
-            let names: Vec<String> = kinds.iter().map(Kind::to_string).collect();
-            let settings = Settings::new()
-                .line("tickTime", self.tick_ms)
-                .line("syncLimit", self.sync_limit);
-            let mut ensemble = Ensemble::start(kinds, settings);
-            let fleet = Writers::start(&ensemble.addresses(), self.clients);
-            thread::sleep(WARM_UP);
-            for fault in &self.faults {
-                let gaps: Vec<Gap> = (0..self.rounds).map(|_| round(&mut ensemble, &fleet, *fault)).collect();
-                let of = |which: fn(&Gap) -> Duration| spread(gaps.iter().map(which).collect());
-                let any = of(|gap| gap.all_clients);
-                let slowest = of(|gap| gap.slowest_client);
-                println!(
-                    "{}, {fault:?}: all clients {any}, the slowest client {slowest}",
-                    names.join(",")
-                );
-            }
-            fleet.finish();
+            self.measure(kinds);
         }
+    }
+
+    /// Starts one ensemble, and prints one line for each kind of fault.
+    fn measure(&self, kinds: &[Kind]) {
+        let names: Vec<String> = kinds.iter().map(Kind::to_string).collect();
+        let names = names.join(",");
+
+        let settings = Settings::new()
+            .line("tickTime", self.tick_ms)
+            .line("syncLimit", self.sync_limit);
+        let mut ensemble = Ensemble::start(kinds, settings);
+        let writers = Writers::start(&ensemble.addresses(), self.clients);
+        thread::sleep(WARM_UP);
+
+        for &fault in &self.faults {
+            let gaps: Vec<Gap> = (0..self.rounds)
+                .map(|_| round(&mut ensemble, &writers, fault))
+                .collect();
+            let all = spread(gaps.iter().map(|gap| gap.all_clients).collect());
+            let slowest = spread(gaps.iter().map(|gap| gap.slowest_client).collect());
+            println!("{names}, {fault:?}: all clients {all}, the slowest client {slowest}");
+        }
+        writers.finish();
     }
 }
 
@@ -151,23 +164,27 @@ struct Gap {
     slowest_client: Duration,
 }
 
-fn round(ensemble: &mut Ensemble, fleet: &Writers, fault: Fault) -> Gap {
+/// Injects `fault` into the leader, measures the gap, and brings that member back.
+fn round(ensemble: &mut Ensemble, writers: &Writers, fault: Fault) -> Gap {
     let leader = ensemble.wait_for_leader();
-    fleet.clear_times();
-    fleet.wait(WRITES_AFTER);
+    writers.clear_times();
+    writers.wait(WRITES_AFTER);
+
     match fault {
         Fault::Kill => ensemble.kill(leader),
         Fault::Stop => ensemble.stop(leader),
         Fault::End => ensemble.terminate(leader),
     }
+
     // A write that was in flight during the fault is counted too, but that is at most one of many per client.
-    fleet.wait(WRITES_AFTER);
-    let gap = fleet.gap();
+    writers.wait(WRITES_AFTER);
+    let gap = writers.gap();
     eprintln!(
         "{fault:?} of member {leader}: {} ms, {} ms",
         gap.all_clients.as_millis(),
         gap.slowest_client.as_millis()
     );
+
     match fault {
         Fault::Kill | Fault::End => ensemble.restart(leader),
         Fault::Stop => ensemble.cont(leader),
@@ -176,10 +193,18 @@ fn round(ensemble: &mut Ensemble, fleet: &Writers, fault: Fault) -> Gap {
     gap
 }
 
+/// Formats the minimum, the median and the maximum in milliseconds.
 fn spread(mut gaps: Vec<Duration>) -> String {
     gaps.sort_unstable();
-    let [least, median, most] = [gaps[0], gaps[gaps.len() / 2], gaps[gaps.len() - 1]].map(|gap| gap.as_millis());
-    format!("{least} / {median} / {most}")
+    let min = gaps[0].as_millis();
+    let median = gaps[gaps.len() / 2].as_millis();
+    let max = gaps[gaps.len() - 1].as_millis();
+    format!("{min} / {median} / {max}")
+}
+
+/// Returns the longest interval between two consecutive times in a sorted list.
+fn longest_interval(times: &[Instant]) -> Duration {
+    times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
 /// A set of clients that write continuously.
@@ -188,9 +213,10 @@ struct Writers {
     clients: Vec<JoinHandle<()>>,
 }
 
+/// What the client threads share with the main thread.
 struct WriterState {
     addresses: Vec<SocketAddr>,
-    ending: AtomicBool,
+    is_ending: AtomicBool,
     /// The number of acknowledged writes of each client.
     written: Vec<AtomicUsize>,
     /// The times at which each client's writes were acknowledged, since the last `clear_times`.
@@ -201,7 +227,7 @@ impl Writers {
     fn start(addresses: &[SocketAddr], clients: usize) -> Self {
         let shared = Arc::new(WriterState {
             addresses: addresses.to_vec(),
-            ending: AtomicBool::new(false),
+            is_ending: AtomicBool::new(false),
             written: (0..clients).map(|_| AtomicUsize::new(0)).collect(),
             times: (0..clients).map(|_| Mutex::default()).collect(),
         });
@@ -231,29 +257,28 @@ impl Writers {
     }
 
     fn clear_times(&self) {
-        for times in self.shared.times.iter() {
+        for times in &self.shared.times {
             times.lock().expect("the lock is not poisoned").clear();
         }
     }
 
     fn gap(&self) -> Gap {
-        let longest = |times: &[Instant]| times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
-        let each: Vec<Vec<Instant>> = self
-            .shared
-            .times
-            .iter()
-            .map(|times| times.lock().expect("the lock is not poisoned").clone())
-            .collect();
-        let mut all: Vec<Instant> = each.iter().flatten().copied().collect();
-        all.sort_unstable();
+        let mut all_times = Vec::new();
+        let mut slowest_client = Duration::ZERO;
+        for times in &self.shared.times {
+            let times = times.lock().expect("the lock is not poisoned").clone();
+            slowest_client = slowest_client.max(longest_interval(&times));
+            all_times.extend(times);
+        }
+        all_times.sort_unstable();
         Gap {
-            all_clients: longest(&all),
-            slowest_client: each.iter().map(|times| longest(times)).max().unwrap_or_default(),
+            all_clients: longest_interval(&all_times),
+            slowest_client,
         }
     }
 
     fn finish(self) {
-        self.shared.ending.store(true, Ordering::Relaxed);
+        self.shared.is_ending.store(true, Ordering::Relaxed);
         for client in self.clients {
             client.join().expect("clients do not panic");
         }
@@ -261,30 +286,27 @@ impl Writers {
 }
 
 impl WriterState {
+    /// Runs the client `index`: it sets its own znode until the end, and moves to the next member after each failure.
     fn write(&self, index: usize) {
         let path = format!("/client{index}");
         let mut member = index % self.addresses.len();
         let mut session = None;
-        while session.is_none() && !self.ending.load(Ordering::Relaxed) {
+        while session.is_none() && !self.is_ending.load(Ordering::Relaxed) {
             session = self.connect(member, None);
         }
         let Some(mut session) = session else { return };
         session
-            .create(&path, b"", 0)
+            .create(&path, b"", create_mode::PERSISTENT)
             .expect("the znode does not exist in a new ensemble");
-        let body = Writer::new().string(&path).buffer(Some(&[7; 100])).int(-1).done();
-        while !self.ending.load(Ordering::Relaxed) {
-            if session
-                .try_call(opcode::SET_DATA, &body)
-                .is_ok_and(|reply| reply.err == 0)
-            {
-                self.times[index]
-                    .lock()
-                    .expect("the lock is not poisoned")
-                    .push(Instant::now());
-                self.written[index].fetch_add(1, Ordering::Relaxed);
+
+        let body = record::set_data(&path, &VALUE, ANY_VERSION);
+        while !self.is_ending.load(Ordering::Relaxed) {
+            let reply = session.try_call(opcode::SET_DATA, &body);
+            if reply.is_ok_and(|reply| reply.err == code::OK) {
+                self.record_write(index);
                 continue;
             }
+
             member = (member + 1) % self.addresses.len();
             match self.connect(member, Some(&session)) {
                 Some(found) => session = found,
@@ -294,6 +316,15 @@ impl WriterState {
         session.close();
     }
 
+    fn record_write(&self, index: usize) {
+        self.times[index]
+            .lock()
+            .expect("the lock is not poisoned")
+            .push(Instant::now());
+        self.written[index].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Resumes the session `old` on `member`, or opens a new one. Returns `None` if the member does not answer in time.
     fn connect(&self, member: usize, old: Option<&Session>) -> Option<Session> {
         let connection = Connection::try_open_within(self.addresses[member], CONNECT_LIMIT).ok()?;
         connection.set_limit(HANDSHAKE_LIMIT);

@@ -4,9 +4,10 @@
 //!
 //! A Java member legitimately reports mismatches while it builds its tree from a fuzzy snapshot: its own at startup, or
 //! the leader's until NEWLEADER. The tree is then in a state that never existed on any member. Such runs are accepted
-//! if they end. So are those that begin as the member ends a term: it applies the rest of its log without waiting for its
-//! commit thread, which may still be applying an earlier transaction. A wrong digest in one of those last transactions
-//! therefore goes unnoticed. An observer logs no election, so its mismatches are accepted until the next NEWLEADER.
+//! if they end. So are those that begin as the member ends a term: it applies the rest of its log without waiting for
+//! its commit thread, which may still be applying an earlier transaction. A wrong digest in one of those last
+//! transactions therefore goes unnoticed. An observer logs no election, so its mismatches are accepted until the next
+//! NEWLEADER.
 
 use super::Ensemble;
 use crate::four_letter;
@@ -45,17 +46,20 @@ impl Ensemble {
     /// # Panics
     /// If a running Java member does not report the counter in time.
     pub fn digest_mismatch_counts(&self) -> Vec<u64> {
-        let count = |index: usize| {
-            if !self.member(index).kind().is_java() || !self.is_running(index) {
-                return 0;
-            }
-            self.wait_for("count of mismatches", |ensemble| {
-                let answer = four_letter::ask(ensemble.address(index), "mntr").ok()?;
-                let value = answer.lines().find_map(|line| line.strip_prefix(COUNTER))?;
-                Some(value.trim().parse().expect("a number"))
-            })
-        };
-        (0..self.size()).map(count).collect()
+        (0..self.size())
+            .map(|index| self.digest_mismatch_count(index))
+            .collect()
+    }
+
+    fn digest_mismatch_count(&self, index: usize) -> u64 {
+        if !self.member(index).kind().is_java() || !self.is_running(index) {
+            return 0;
+        }
+        self.wait_for("count of mismatches", |ensemble| {
+            let answer = four_letter::ask(ensemble.address(index), "mntr").ok()?;
+            let value = answer.lines().find_map(|line| line.strip_prefix(COUNTER))?;
+            Some(value.trim().parse().expect("a number"))
+        })
     }
 
     /// Checks that no Java member has logged an unexpected digest mismatch, and that the expected ones have ended. All
@@ -74,29 +78,30 @@ impl Ensemble {
                 found.join("\n"),
                 member.log()
             );
-            if !member.kind().is_java() {
-                continue;
-            }
-            assert!(
-                member.log().contains(COMMITS_STARTED),
-                "the end of a term is not logged\n{}",
-                member.log()
-            );
-            if member.log().contains(MISMATCH_START) {
-                let before = self.digest_mismatch_counts();
-                // The dump opens and closes a session, and both transactions have a digest, unless the session is local.
-                self.dump(index);
-                assert_eq!(
-                    self.digest_mismatch_counts(),
-                    before,
-                    "the digest mismatches continue\n{}",
-                    member.log()
-                );
+            if member.kind().is_java() {
+                self.check_mismatches_have_ended(index);
             }
         }
     }
+
+    /// Checks that a Java member counts no further mismatch, if it has ever logged one.
+    fn check_mismatches_have_ended(&self, index: usize) {
+        let member = self.member(index);
+        let log = member.log();
+        assert!(log.contains(COMMITS_STARTED), "the end of a term is not logged\n{log}");
+        if !log.contains(MISMATCH_START) {
+            return;
+        }
+
+        let before = self.digest_mismatch_counts();
+        // The dump opens and closes a session, and both transactions have a digest, unless the session is local.
+        self.dump(index);
+        let after = self.digest_mismatch_counts();
+        assert_eq!(after, before, "the digest mismatches continue\n{}", member.log());
+    }
 }
 
+/// Returns the lines that start a run of mismatches while the member neither loads its tree nor ends a term.
 fn mismatches(log: &str) -> Vec<String> {
     let mut is_loading = false;
     let mut is_stopping = false;
@@ -124,18 +129,20 @@ mod tests {
 
     #[test]
     fn a_mismatch_is_legal_only_while_the_tree_is_built() {
-        let begins = |zxid: u32| format!("WARN DataTree - Message:{MISMATCH_START}{zxid}\n");
-        let log = format!(
-            "[main] {}{}INFO Learner - {} 0x1\n{}Message: Digests are not matching. Value is Zxid. Last value:2\n\
-             INFO Learner - {REBUILD_END}\n{}",
-            begins(0),
-            begins(1),
-            REBUILD_START[0],
-            begins(2),
-            begins(3)
-        );
-        let found = mismatches(&log);
-        assert_eq!(found, [begins(1).trim_end(), begins(3).trim_end()]);
+        let mismatch = |zxid: u32| format!("WARN DataTree - Message:{MISMATCH_START}{zxid}");
+        let lines = [
+            format!("[main] {}", mismatch(0)),
+            mismatch(1),
+            format!("INFO Learner - {} 0x1", REBUILD_START[0]),
+            mismatch(2),
+            "Message: Digests are not matching. Value is Zxid. Last value:2".to_owned(),
+            format!("INFO Learner - {REBUILD_END}"),
+            mismatch(3),
+        ];
+
+        let found = mismatches(&lines.join("\n"));
+
+        assert_eq!(found, [mismatch(1), mismatch(3)]);
     }
 
     /// On a busy host, a test failed because a follower's commit thread ran late after its leader was killed.
@@ -146,9 +153,12 @@ mod tests {
             [ELECTED, COMMITS_STOPPED],
             [LOADER, ELECTED],
         ] {
-            let [one, two, three] = [1, 2, 3].map(|zxid| format!("{MISMATCH_START}{zxid}"));
-            let log = [COMMITS_STOPPING, &one, first, &two, second, &three].join("\n");
-            assert_eq!(mismatches(&log), [three]);
+            let before_both = format!("{MISMATCH_START}1");
+            let between = format!("{MISMATCH_START}2");
+            let after_both = format!("{MISMATCH_START}3");
+            let log = [COMMITS_STOPPING, &before_both, first, &between, second, &after_both].join("\n");
+
+            assert_eq!(mismatches(&log), [after_both]);
         }
     }
 }

@@ -8,16 +8,16 @@
 //! startup.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 
 use super::Ensemble;
 use crate::client::{Received, Session};
 use crate::four_letter;
-use crate::wire::{Reader, Stat, Writer, opcode};
+use crate::wire::{Reader, Stat, code, opcode, record};
 
 /// The maximum number of lines in a reported difference.
 const LINES_MAX: usize = 40;
-/// The number of znodes that are requested at once. On a busy machine, each round trip to a JVM takes several time slices.
+/// The number of znodes that are requested at once. On a busy machine, each round trip to a JVM takes several time
+/// slices.
 const NODES_IN_FLIGHT_MAX: usize = 64;
 /// Each member writes this node from its own configuration.
 const CONFIG: &str = "/zookeeper/config";
@@ -53,25 +53,17 @@ impl Dump {
     /// If znodes are deleted during the walk.
     pub fn of(session: &mut Session) -> Result<Self, Received> {
         let mut dump = Self::default();
-        let mut left = vec!["/".to_owned()];
-        while !left.is_empty() {
-            let paths = left.split_off(left.len().saturating_sub(NODES_IN_FLIGHT_MAX));
-            let mut request = |path: &String| {
-                let without_watch = Writer::new().string(path).byte(0).done();
-                let alone = Writer::new().string(path).done();
-                let reads = [
-                    (opcode::GET_DATA, &without_watch),
-                    (opcode::GET_ACL, &alone),
-                    (opcode::GET_CHILDREN, &without_watch),
-                ];
-                reads.map(|(op, body)| session.send(op, body))
-            };
-            let xids: Vec<[i32; 3]> = paths.iter().map(&mut request).collect();
-            for (path, xids) in paths.into_iter().zip(xids) {
-                let (node, names) = Node::receive(session, &path, xids)?;
-                let prefix = if path == "/" { "" } else { path.as_str() };
-                left.extend(names.iter().map(|name| format!("{prefix}/{name}")));
-                dump.nodes.insert(path, node);
+        let mut unvisited = vec!["/".to_owned()];
+        while !unvisited.is_empty() {
+            let batch_start = unvisited.len().saturating_sub(NODES_IN_FLIGHT_MAX);
+            let batch = unvisited.split_off(batch_start);
+            let reads: Vec<NodeRead> = batch.into_iter().map(|path| NodeRead::send(session, path)).collect();
+
+            for read in reads {
+                let (node, children) = read.receive(session)?;
+                let parent = if read.path == "/" { "" } else { read.path.as_str() };
+                unvisited.extend(children.iter().map(|name| format!("{parent}/{name}")));
+                dump.nodes.insert(read.path, node);
             }
         }
         Ok(dump)
@@ -81,9 +73,8 @@ impl Dump {
     pub fn owned(&self) -> BTreeMap<i64, BTreeSet<String>> {
         let mut owned = BTreeMap::<i64, BTreeSet<String>>::new();
         for (path, node) in &self.nodes {
-            // A TTL znode's owner has 0xff as its top byte, and a container's has only the sign bit set.
             let owner = node.stat.ephemeral_owner;
-            if owner != 0 && owner != i64::MIN && (owner >> 56) != -1 {
+            if is_session_id(owner) {
                 owned.entry(owner).or_default().insert(path.clone());
             }
         }
@@ -96,14 +87,18 @@ impl Dump {
         let paths: BTreeSet<&String> = self.nodes.keys().chain(other.nodes.keys()).collect();
         for path in paths {
             match (self.nodes.get(path), other.nodes.get(path)) {
-                (Some(left), Some(right)) => lines.extend(left.difference(right, path)),
-                (Some(left), None) => lines.push(format!("{path}: only on the left, czxid {:#x}", left.stat.czxid)),
-                (None, right) => {
-                    let czxid = right.map_or(0, |node| node.stat.czxid);
-                    lines.push(format!("{path}: only on the right, czxid {czxid:#x}"));
+                (Some(left), Some(right)) => {
+                    let fields = left.differing_fields(right, path);
+                    if !fields.is_empty() {
+                        lines.push(format!("{path}:{fields}"));
+                    }
                 }
+                (Some(left), None) => lines.push(format!("{path}: only on the left, czxid {:#x}", left.stat.czxid)),
+                (None, Some(right)) => lines.push(format!("{path}: only on the right, czxid {:#x}", right.stat.czxid)),
+                (None, None) => unreachable!("the path is from one of the dumps"),
             }
         }
+
         let owners: BTreeSet<&i64> = self.ephemerals.keys().chain(other.ephemerals.keys()).collect();
         for owner in owners {
             let left = self.ephemerals.get(owner);
@@ -112,78 +107,117 @@ impl Dump {
                 lines.push(format!("ephemerals of {owner:#x}: {left:?} / {right:?}"));
             }
         }
+
         let count = lines.len();
+        if count == 0 {
+            return None;
+        }
         if count > LINES_MAX {
             lines.truncate(LINES_MAX);
             lines.push(format!("... {count} lines in total"));
         }
-        (count > 0).then(|| lines.join("\n"))
+        Some(lines.join("\n"))
     }
 }
 
 impl Node {
-    /// Reads the replies to `getData`, `getACL` and `getChildren`. Returns the znode and the names of its children.
-    fn receive(session: &mut Session, path: &str, xids: [i32; 3]) -> Result<(Self, Vec<String>), Received> {
-        let mut next = |xid| -> Result<Vec<u8>, Received> {
-            let reply = session.receive_reply()?;
-            assert_eq!((reply.xid, reply.err), (xid, 0), "a read of {path}");
-            Ok(reply.body)
+    /// Describes each field that differs from `other`. The text is empty if none does.
+    fn differing_fields(&self, other: &Self, path: &str) -> String {
+        let mut text = String::new();
+        for ((name, left), (_, right)) in self.compared_fields(path).into_iter().zip(other.compared_fields(path)) {
+            if left != right {
+                text.push_str(&format!(" {name} {left} / {right};"));
+            }
+        }
+        text
+    }
+
+    /// Returns the name and the value of each field on which the members must agree.
+    fn compared_fields(&self, path: &str) -> Vec<(&'static str, String)> {
+        let data = match &self.data {
+            Some(data) => format!("{:?}", String::from_utf8_lossy(data)),
+            None => "null".to_owned(),
         };
-        let found = next(xids[0])?;
-        let acl = next(xids[1])?;
-        let names = next(xids[2])?;
-        let mut found = Reader::new(&found);
-        let data = found.buffer().expect("a buffer").map(<[u8]>::to_vec);
-        let stat = Stat::read(&mut found).expect("a Stat");
-        let entry = |reader: &mut Reader<'_>| Some((reader.int()?, reader.string()?, reader.string()?));
-        let acl = Reader::new(&acl)
-            .vector(entry)
+        let stat = &self.stat;
+        let mut fields = vec![
+            ("data", data),
+            ("acl", format!("{:?}", self.acl)),
+            ("version", stat.version.to_string()),
+            ("cversion", stat.cversion.to_string()),
+            ("aversion", stat.aversion.to_string()),
+            ("length", stat.data_length.to_string()),
+            ("children", stat.num_children.to_string()),
+            ("czxid", format!("{:#x}", stat.czxid)),
+            ("mzxid", format!("{:#x}", stat.mzxid)),
+            ("pzxid", format!("{:#x}", stat.pzxid)),
+            ("owner", format!("{:#x}", stat.ephemeral_owner)),
+        ];
+        if path != CONFIG {
+            fields.push(("ctime", stat.ctime.to_string()));
+            fields.push(("mtime", stat.mtime.to_string()));
+        }
+        fields
+    }
+}
+
+/// The three requests that read one znode, while they are in flight.
+struct NodeRead {
+    path: String,
+    data_xid: i32,
+    acl_xid: i32,
+    children_xid: i32,
+}
+
+impl NodeRead {
+    fn send(session: &mut Session, path: String) -> Self {
+        let without_watch = record::read(&path, false);
+        let data_xid = session.send(opcode::GET_DATA, &without_watch);
+        let acl_xid = session.send(opcode::GET_ACL, &record::path(&path));
+        let children_xid = session.send(opcode::GET_CHILDREN, &without_watch);
+        Self {
+            path,
+            data_xid,
+            acl_xid,
+            children_xid,
+        }
+    }
+
+    /// Reads the three replies. Returns the znode and the names of its children.
+    fn receive(&self, session: &mut Session) -> Result<(Node, Vec<String>), Received> {
+        let body = self.receive_body(session, self.data_xid)?;
+        let mut reader = Reader::new(&body);
+        let data = reader.buffer().expect("a buffer").map(<[u8]>::to_vec);
+        let stat = Stat::read(&mut reader).expect("a Stat");
+
+        let body = self.receive_body(session, self.acl_xid)?;
+        let read_entry = |reader: &mut Reader<'_>| Some((reader.int()?, reader.string()?, reader.string()?));
+        let acl = Reader::new(&body)
+            .vector(read_entry)
             .flatten()
             .expect("a vector of ACL entries");
-        let names = Reader::new(&names)
+
+        let body = self.receive_body(session, self.children_xid)?;
+        let children = Reader::new(&body)
             .vector(Reader::string)
             .flatten()
             .expect("a vector of names");
-        Ok((Self { data, acl, stat }, names))
+
+        Ok((Node { data, acl, stat }, children))
     }
 
-    fn difference(&self, other: &Self, path: &str) -> Option<String> {
-        let mut line = format!("{path}:");
-        let empty = line.len();
-        let mut note = |what: &str, left: String, right: String| {
-            if left != right {
-                write!(line, " {what} {left} / {right};").expect("writing to a String cannot fail");
-            }
-        };
-        let a = self.stat;
-        let b = other.stat;
-        let text = |data: &Option<Vec<u8>>| {
-            data.as_ref().map_or_else(
-                || "null".to_owned(),
-                |data| format!("{:?}", String::from_utf8_lossy(data)),
-            )
-        };
-        note("data", text(&self.data), text(&other.data));
-        note("acl", format!("{:?}", self.acl), format!("{:?}", other.acl));
-        note("version", a.version.to_string(), b.version.to_string());
-        note("cversion", a.cversion.to_string(), b.cversion.to_string());
-        note("aversion", a.aversion.to_string(), b.aversion.to_string());
-        note("length", a.data_length.to_string(), b.data_length.to_string());
-        note("children", a.num_children.to_string(), b.num_children.to_string());
-        for (what, left, right) in [
-            ("czxid", a.czxid, b.czxid),
-            ("mzxid", a.mzxid, b.mzxid),
-            ("pzxid", a.pzxid, b.pzxid),
-            ("owner", a.ephemeral_owner, b.ephemeral_owner),
-        ] {
-            note(what, format!("{left:#x}"), format!("{right:#x}"));
-        }
-        if path != CONFIG {
-            note("ctime", a.ctime.to_string(), b.ctime.to_string());
-            note("mtime", a.mtime.to_string(), b.mtime.to_string());
-        }
-        (line.len() > empty).then_some(line)
+    fn receive_body(&self, session: &mut Session, xid: i32) -> Result<Vec<u8>, Received> {
+        let reply = session.receive_reply()?;
+        assert_eq!(reply.xid, xid, "a read of {}", self.path);
+        assert_eq!(reply.err, code::OK, "a read of {}", self.path);
+        Ok(reply.body)
     }
+}
+
+/// Returns whether the `ephemeralOwner` of a Stat names a session. The field also marks containers and TTL znodes.
+fn is_session_id(owner: i64) -> bool {
+    let is_container = owner == i64::MIN;
+    let has_ttl = owner.to_be_bytes()[0] == 0xff;
+    owner != 0 && !is_container && !has_ttl
 }
 
 /// Parses each session's ephemeral paths from the output of `dump`: a `0x<session>:` line followed by indented paths.
@@ -192,8 +226,9 @@ fn ephemerals(dump: &str) -> BTreeMap<i64, BTreeSet<String>> {
     let mut session = None;
     let lines = dump
         .lines()
-        .skip_while(|line| !line.starts_with("Sessions with Ephemerals"));
-    for line in lines.take_while(|line| !line.starts_with("Connections")) {
+        .skip_while(|line| !line.starts_with("Sessions with Ephemerals"))
+        .take_while(|line| !line.starts_with("Connections"));
+    for line in lines {
         if let Some(hex) = line.strip_prefix("0x") {
             session = u64::from_str_radix(hex.trim_end_matches(':'), 16)
                 .ok()
@@ -214,7 +249,8 @@ impl Ensemble {
         self.wait_for("dump", |ensemble| {
             let mut session = ensemble.session(index);
             let mut dump = Dump::of(&mut session).ok()?;
-            dump.ephemerals = ephemerals(&four_letter::ask(ensemble.address(index), "dump").ok()?);
+            let report = four_letter::ask(ensemble.address(index), "dump").ok()?;
+            dump.ephemerals = ephemerals(&report);
             session.try_call(opcode::CLOSE_SESSION, &[]).ok()?;
             Some(dump)
         })
@@ -232,17 +268,18 @@ impl Ensemble {
             first.owned(),
             "member 0: the ephemeral index disagrees with the znodes"
         );
+
         for index in 1..self.size() {
-            let kinds = [0, index].map(|index| self.member(index).kind().to_string());
             if let Some(lines) = first.difference(&self.dump(index)) {
+                let first_kind = self.member(0).kind();
+                let kind = self.member(index).kind();
                 panic!(
-                    "member 0 ({}) / member {index} ({}):\n{lines}\n{}",
-                    kinds[0],
-                    kinds[1],
+                    "member 0 ({first_kind}) / member {index} ({kind}):\n{lines}\n{}",
                     self.logs()
                 );
             }
         }
+
         self.check_digests();
         first
     }
@@ -252,7 +289,8 @@ impl Ensemble {
 mod tests {
     use super::*;
 
-    fn node(version: i32) -> Node {
+    /// Returns a dump with only `/a`, which is an ephemeral znode of session 7.
+    fn dump(version: i32) -> Dump {
         let stat = Stat {
             czxid: 1,
             mzxid: 2,
@@ -266,19 +304,19 @@ mod tests {
             num_children: 0,
             pzxid: 1,
         };
-        Node {
+        let node = Node {
             data: Some(b"x".to_vec()),
             acl: Vec::new(),
             stat,
+        };
+        Dump {
+            nodes: [("/a".to_owned(), node)].into(),
+            ..Dump::default()
         }
     }
 
     #[test]
     fn a_difference_names_path_and_field() {
-        let dump = |version| Dump {
-            nodes: [("/a".to_owned(), node(version))].into(),
-            ..Dump::default()
-        };
         assert_eq!(dump(1).difference(&dump(1)), None);
         assert_eq!(dump(1).difference(&dump(2)).as_deref(), Some("/a: version 1 / 2;"));
         let missing = dump(1).difference(&Dump::default());
@@ -291,10 +329,8 @@ mod tests {
                     Sessions with Ephemerals (1):\n0x7:\n\t/a\n\t/b\nConnections dump:\n0x8:\n\tx\n";
         let expected = BTreeMap::from([(7, BTreeSet::from(["/a".to_owned(), "/b".to_owned()]))]);
         assert_eq!(ephemerals(text), expected);
-        let dump = Dump {
-            nodes: [("/a".to_owned(), node(0))].into(),
-            ..Dump::default()
-        };
-        assert_eq!(dump.owned(), BTreeMap::from([(7, BTreeSet::from(["/a".to_owned()]))]));
+
+        let owned = BTreeMap::from([(7, BTreeSet::from(["/a".to_owned()]))]);
+        assert_eq!(dump(0).owned(), owned);
     }
 }

@@ -8,6 +8,7 @@
 //! member can win.
 
 use super::Ensemble;
+use crate::wire::{ANY_VERSION, create_mode};
 
 impl Ensemble {
     /// Makes the voter `chosen` the leader. All members must be running, and all are running again on return.
@@ -25,26 +26,17 @@ impl Ensemble {
         if leader == chosen {
             return;
         }
-        let quorum = voters / 2 + 1;
-        let mut inside = vec![chosen, leader];
-        inside.extend((0..voters).filter(|index| *index != chosen && *index != leader));
-        let outside = inside.split_off(quorum);
-        for index in outside.iter() {
-            self.kill(*index);
-        }
-        // Every running voter must log these writes to commit them. A new session is not enough, as it may be local.
-        let mut session = self.session(chosen);
-        session
-            .create("/lead", b"", 0)
-            .expect("no other client creates this znode");
-        session.delete("/lead", -1).expect("no other client deletes this znode");
-        session.close();
-        for index in inside.iter().filter(|index| **index != chosen) {
-            self.kill(*index);
-        }
-        for index in outside.iter() {
-            self.spawn(*index);
-        }
+
+        // With the chosen member, the companions are a bare quorum. So are the outsiders.
+        let mut companions = vec![leader];
+        companions.extend((0..voters).filter(|index| *index != chosen && *index != leader));
+        let outsiders = companions.split_off(voters / 2);
+
+        self.kill_each(&outsiders);
+        self.commit_writes_through(chosen);
+
+        self.kill_each(&companions);
+        self.spawn_each(&outsiders);
         self.wait_until_serving(chosen);
         assert_eq!(
             self.wait_for_leader(),
@@ -52,9 +44,21 @@ impl Ensemble {
             "the member with the highest zxid must be elected\n{}",
             self.logs()
         );
-        for index in inside.iter().filter(|index| **index != chosen) {
-            self.spawn(*index);
-        }
+
+        self.spawn_each(&companions);
         self.wait_until_all_serve();
+    }
+
+    /// Commits writes that every running voter of a bare quorum must log. A new session is not enough, as it may be
+    /// local.
+    fn commit_writes_through(&self, index: usize) {
+        let mut session = self.session(index);
+        session
+            .create("/lead", b"", create_mode::PERSISTENT)
+            .expect("no other client creates this znode");
+        session
+            .delete("/lead", ANY_VERSION)
+            .expect("no other client deletes this znode");
+        session.close();
     }
 }

@@ -34,15 +34,15 @@ impl Ensemble {
     /// leader is, no other learner may have synchronised in the meantime.
     pub fn first_sync(&self, learner: usize) -> Option<Sync> {
         let is_java = |index: &usize| self.member(*index).kind().is_java();
-        let teller = [Some(learner), self.leader()].into_iter().flatten().find(is_java)?;
-        let log = self.member(teller).log();
-        let since = log.get(self.logs_at_start[learner][teller]..)?;
-        since.lines().find_map(|line| {
-            LINES
-                .iter()
-                .find(|(text, _)| line.contains(text))
-                .map(|(_, sync)| *sync)
-        })
+        let java_member = if is_java(&learner) {
+            learner
+        } else {
+            self.leader().filter(is_java)?
+        };
+
+        let log = self.member(java_member).log();
+        let since_start = log.get(self.logs_at_start[learner][java_member]..)?;
+        since_start.lines().find_map(logged_sync)
     }
 
     /// Checks that a learner first synchronised by one of the `expected` methods. Passes if the method is unknown.
@@ -50,15 +50,21 @@ impl Ensemble {
     /// # Panics
     /// If it used another method.
     pub fn check_first_sync(&self, learner: usize, expected: &[Sync]) {
-        let found = self.first_sync(learner);
-        let told = found.map_or_else(|| "method unknown".to_owned(), |found| format!("{found:?}"));
-        println!("  member {learner} caught up: {told}");
-        if let Some(found) = found {
-            assert!(
-                expected.contains(&found),
-                "synchronised by {found:?}, expected one of {expected:?}\n{}",
-                self.logs()
-            );
-        }
+        let Some(found) = self.first_sync(learner) else {
+            println!("  member {learner} caught up: method unknown");
+            return;
+        };
+        println!("  member {learner} caught up: {found:?}");
+        assert!(
+            expected.contains(&found),
+            "synchronised by {found:?}, expected one of {expected:?}\n{}",
+            self.logs()
+        );
     }
+}
+
+/// Returns the method that a log line reports, if any.
+fn logged_sync(line: &str) -> Option<Sync> {
+    let (_, sync) = LINES.iter().find(|(text, _)| line.contains(text))?;
+    Some(*sync)
 }

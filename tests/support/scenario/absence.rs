@@ -8,16 +8,16 @@
 use std::thread;
 use std::time::Duration;
 
-use super::{Run, StepTimer, conclude, load};
+use super::{Run, StepTimer, conclude, start_load};
 use crate::ensemble::sync::Sync;
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Guarantees;
 use crate::history::load::Load;
 
 /// The number of writes during a short absence.
-const SHORT: usize = 50;
+const SHORT_WRITES: usize = 50;
 /// The number of writes during a long absence. It exceeds the smallest in-memory history and spans several snapshots.
-const LONG: usize = 1_200;
+const LONG_WRITES: usize = 1_200;
 /// Comfortably longer than the failure detection timeout (`syncLimit` ticks).
 const STOPPED_FOR: Duration = Duration::from_secs(5);
 
@@ -25,54 +25,17 @@ const STOPPED_FOR: Duration = Duration::from_secs(5);
 pub fn short(run: &Run) {
     // Make the leader keep every transaction in memory, so that it has all that a killed follower lacks.
     let mut ensemble = run.start(Settings::new().line("commitLogCount", 1_000_000));
-    each_leads(
-        &mut ensemble,
-        run,
-        Guarantees { sync_is_strict: true },
-        |ensemble, load, follower| {
-            let step = StepTimer::begin("short absence");
-            ensemble.kill(follower);
-            load.wait_for_writes(SHORT);
-            ensemble.restart(follower);
-            ensemble.check_first_sync(follower, &[Sync::Diff]);
-            load.wait_for_writes(SHORT);
-            drop(step);
-            let _step = StepTimer::begin("wiped");
-            ensemble.kill(follower);
-            ensemble.wipe(follower);
-            load.wait_for_writes(SHORT);
-            ensemble.restart(follower);
-            // A Java leader sends a snapshot. Ringkeeper sends its log instead if that is smaller.
-            let leader_is_java = ensemble.member(ensemble.wait_for_leader()).kind().is_java();
-            let ways: &[Sync] = if leader_is_java {
-                &[Sync::Snap]
-            } else {
-                &[Sync::Snap, Sync::Diff]
-            };
-            ensemble.check_first_sync(follower, ways);
-            load.wait_for_writes(SHORT);
-        },
-    );
+    each_leads(&mut ensemble, run, Guarantees::STRICT, |ensemble, load, follower| {
+        kill_briefly(ensemble, load, follower);
+        wipe(ensemble, load, follower);
+    });
 }
 
 /// Kills a follower for longer than the leader's in-memory history covers. The leader takes snapshots meanwhile.
 pub fn long(run: &Run) {
     let settings = Settings::new().line("snapCount", 300).line("commitLogCount", 500);
     let mut ensemble = run.start(settings);
-    each_leads(
-        &mut ensemble,
-        run,
-        Guarantees { sync_is_strict: true },
-        |ensemble, load, follower| {
-            let _step = StepTimer::begin("long absence");
-            ensemble.kill(follower);
-            load.wait_for_writes(LONG);
-            ensemble.restart(follower);
-            // Either method is valid, because the leader may read the transactions from its log on disk.
-            ensemble.check_first_sync(follower, &[Sync::Diff, Sync::Snap]);
-            load.wait_for_writes(SHORT);
-        },
-    );
+    each_leads(&mut ensemble, run, Guarantees::STRICT, kill_for_long);
 }
 
 /// Stops a follower until the others consider it failed, and resumes it. Then does the same to the leader.
@@ -82,33 +45,75 @@ pub fn stopped(run: &Run) {
         let step = StepTimer::begin("a stopped follower");
         stop_for_long(ensemble, load, follower);
         drop(step);
+
         let _step = StepTimer::begin("a stopped leader");
         let leader = ensemble.wait_for_leader();
         stop_for_long(ensemble, load, leader);
     });
 }
 
+fn kill_briefly(ensemble: &mut Ensemble, load: &Load, follower: usize) {
+    let _step = StepTimer::begin("short absence");
+    ensemble.kill(follower);
+    load.wait_for_writes(SHORT_WRITES);
+
+    ensemble.restart(follower);
+    ensemble.check_first_sync(follower, &[Sync::Diff]);
+    load.wait_for_writes(SHORT_WRITES);
+}
+
+fn wipe(ensemble: &mut Ensemble, load: &Load, follower: usize) {
+    let _step = StepTimer::begin("wiped");
+    ensemble.kill(follower);
+    ensemble.wipe(follower);
+    load.wait_for_writes(SHORT_WRITES);
+
+    ensemble.restart(follower);
+    // A Java leader sends a snapshot. Ringkeeper sends its log instead if that is smaller.
+    let leader = ensemble.wait_for_leader();
+    let methods: &[Sync] = if ensemble.member(leader).kind().is_java() {
+        &[Sync::Snap]
+    } else {
+        &[Sync::Snap, Sync::Diff]
+    };
+    ensemble.check_first_sync(follower, methods);
+    load.wait_for_writes(SHORT_WRITES);
+}
+
+fn kill_for_long(ensemble: &mut Ensemble, load: &Load, follower: usize) {
+    let _step = StepTimer::begin("long absence");
+    ensemble.kill(follower);
+    load.wait_for_writes(LONG_WRITES);
+
+    ensemble.restart(follower);
+    // Either method is valid, because the leader may read the transactions from its log on disk.
+    ensemble.check_first_sync(follower, &[Sync::Diff, Sync::Snap]);
+    load.wait_for_writes(SHORT_WRITES);
+}
+
 fn stop_for_long(ensemble: &mut Ensemble, load: &Load, index: usize) {
     ensemble.stop(index);
     // The sleep only makes the intended case likely. The test must also pass without it.
     thread::sleep(STOPPED_FOR);
-    load.wait_for_writes(SHORT);
+    load.wait_for_writes(SHORT_WRITES);
+
     ensemble.cont(index);
-    load.wait_for_writes(SHORT);
+    load.wait_for_writes(SHORT_WRITES);
     ensemble.wait_until_all_serve();
 }
 
-/// Makes each voter the leader in turn, starts a new load, and calls `away` on the next member (a follower or
+/// Makes each voter the leader in turn, starts a new load, and calls `fault` on the next member (a follower or
 /// observer).
-fn each_leads(ensemble: &mut Ensemble, run: &Run, promises: Guarantees, away: impl Fn(&mut Ensemble, &Load, usize)) {
+fn each_leads(ensemble: &mut Ensemble, run: &Run, guarantees: Guarantees, fault: impl Fn(&mut Ensemble, &Load, usize)) {
     for leader in 0..ensemble.voters() {
         println!("  member {leader} leads");
         let step = StepTimer::begin("elect the chosen leader");
         ensemble.make_leader(leader);
         drop(step);
-        let load = load(ensemble, run);
-        load.wait_for_writes(SHORT);
-        away(ensemble, &load, (leader + 1) % ensemble.size());
-        conclude(ensemble, load, promises);
+
+        let load = start_load(ensemble, run);
+        load.wait_for_writes(SHORT_WRITES);
+        fault(ensemble, &load, (leader + 1) % ensemble.size());
+        conclude(ensemble, load, guarantees);
     }
 }

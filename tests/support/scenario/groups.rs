@@ -4,61 +4,67 @@
 //! Invariant: the number of members does not matter. The last two can serve without all the others, and the others
 //! cannot serve without them.
 
-use super::{Run, StepTimer, conclude, load};
+use super::{Run, StepTimer, conclude, start_load};
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Guarantees;
 
 /// The number of writes with each quorum.
 const WRITES: usize = 50;
 
-/// Runs the scenario.
+/// Kills three sets of voters in turn, and checks each time whether the rest is a quorum.
 pub fn run(run: &Run) {
     let voters = run.kinds.len() - run.observers;
     assert!(voters >= 3, "three groups need three voters");
-    let first: Vec<String> = (1..=voters - 2).map(|sid| sid.to_string()).collect();
-    let mut settings = Settings::new().line("group.1", first.join(":"));
-    settings = settings.line("group.2", voters - 1).line("group.3", voters);
-    for sid in 1..=voters {
-        settings = settings.line(&format!("weight.{sid}"), if sid == 1 { voters } else { 1 });
-    }
-    let mut ensemble = run.start(settings);
-    let load = load(&ensemble, run);
+    let mut ensemble = run.start(three_groups(voters));
+    let load = start_load(&ensemble, run);
     load.wait_for_writes(WRITES);
-    let group = (0..voters - 2).collect::<Vec<usize>>();
-    let last = [voters - 2, voters - 1];
+
+    let keeps_serving = |ensemble: &mut Ensemble| {
+        ensemble.wait_for_leader();
+        load.wait_for_writes(WRITES);
+    };
+
     let step = StepTimer::begin("the last two are a quorum");
-    without(&mut ensemble, &group, |ensemble| {
-        ensemble.wait_for_leader();
-        load.wait_for_writes(WRITES);
-    });
+    let first_group: Vec<usize> = (0..voters - 2).collect();
+    without(&mut ensemble, &first_group, keeps_serving);
     drop(step);
+
     let step = StepTimer::begin("one group is not a quorum");
-    without(&mut ensemble, &last, |ensemble| {
-        ensemble.wait_for("end of service", |ensemble| {
-            (0..ensemble.size())
-                .all(|index| ensemble.mode(index).is_none())
-                .then_some(())
-        });
+    let last_two = [voters - 2, voters - 1];
+    without(&mut ensemble, &last_two, |ensemble| {
+        ensemble.wait_until("end of service", no_member_serves);
     });
     drop(step);
+
     let step = StepTimer::begin("the first member alone carries its group");
-    let light: Vec<usize> = (1..voters - 1).collect();
-    without(&mut ensemble, &light, |ensemble| {
-        ensemble.wait_for_leader();
-        load.wait_for_writes(WRITES);
-    });
+    let all_but_first_and_last: Vec<usize> = (1..voters - 1).collect();
+    without(&mut ensemble, &all_but_first_and_last, keeps_serving);
     drop(step);
-    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
+
+    conclude(&mut ensemble, load, Guarantees::STRICT);
 }
 
-/// Kills `members`, runs `then`, and restarts them.
-fn without(ensemble: &mut Ensemble, members: &[usize], then: impl FnOnce(&mut Ensemble)) {
-    for index in members.iter() {
-        ensemble.kill(*index);
+fn three_groups(voters: usize) -> Settings {
+    let first_group: Vec<String> = (1..=voters - 2).map(|sid| sid.to_string()).collect();
+    let mut settings = Settings::new()
+        .line("group.1", first_group.join(":"))
+        .line("group.2", voters - 1)
+        .line("group.3", voters);
+    for sid in 1..=voters {
+        let weight = if sid == 1 { voters } else { 1 };
+        settings = settings.line(&format!("weight.{sid}"), weight);
     }
-    then(ensemble);
-    for index in members.iter() {
-        ensemble.spawn(*index);
-    }
+    settings
+}
+
+fn no_member_serves(ensemble: &Ensemble) -> bool {
+    (0..ensemble.size()).all(|index| ensemble.mode(index).is_none())
+}
+
+/// Kills `members`, runs `check`, and restarts them.
+fn without(ensemble: &mut Ensemble, members: &[usize], check: impl FnOnce(&mut Ensemble)) {
+    ensemble.kill_each(members);
+    check(ensemble);
+    ensemble.spawn_each(members);
     ensemble.wait_until_all_serve();
 }

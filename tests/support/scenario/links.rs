@@ -5,7 +5,7 @@
 //!
 //! Invariant: under every cut, a quorum of members can still communicate in both directions.
 
-use super::{Run, StepTimer, conclude, load};
+use super::{Run, StepTimer, conclude, start_load};
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Guarantees;
 use crate::history::load::Load;
@@ -15,92 +15,121 @@ use crate::random::Random;
 /// The number of writes during each cut, and after it.
 const WRITES: usize = 100;
 
-/// Senders and receivers. Packets from each sender to each receiver are dropped.
-type Links = (Vec<usize>, Vec<usize>);
+/// A set of members, named by their roles before the cut.
+#[derive(Clone, Copy)]
+enum Group {
+    Leader,
+    /// Every member except the leader.
+    Others,
+    FirstFollower,
+    SecondFollower,
+}
 
+impl Group {
+    fn members(self, leader: usize, others: &[usize]) -> Vec<usize> {
+        match self {
+            Self::Leader => vec![leader],
+            Self::Others => others.to_vec(),
+            Self::FirstFollower => vec![others[0]],
+            Self::SecondFollower => vec![others[1]],
+        }
+    }
+}
+
+/// One partition.
 #[derive(Clone, Copy)]
 struct Cut {
-    what: &'static str,
-    /// Returns the links to cut, given the leader and the other members.
-    links: fn(usize, &[usize]) -> Vec<Links>,
-    /// Returns the member that cannot serve during the cut, given the leader and the first other member.
-    isolated: fn(usize, usize) -> Option<usize>,
+    name: &'static str,
+    /// Pairs of senders and receivers. Packets from each sender to each receiver are dropped.
+    links: &'static [(Group, Group)],
+    /// The member that cannot serve during the cut.
+    isolated: Option<Group>,
 }
 
 const CUTS: [Cut; 7] = [
     Cut {
-        what: "the leader is isolated",
-        links: |leader, others| both(&[leader], others),
-        isolated: |leader, _| Some(leader),
+        name: "the leader is isolated",
+        links: &[(Group::Leader, Group::Others), (Group::Others, Group::Leader)],
+        isolated: Some(Group::Leader),
     },
     Cut {
-        what: "all packets from the leader are dropped",
-        links: |leader, others| vec![(vec![leader], others.to_vec())],
-        isolated: |leader, _| Some(leader),
+        name: "all packets from the leader are dropped",
+        links: &[(Group::Leader, Group::Others)],
+        isolated: Some(Group::Leader),
     },
     Cut {
-        what: "all packets to the leader are dropped",
-        links: |leader, others| vec![(others.to_vec(), vec![leader])],
-        isolated: |leader, _| Some(leader),
+        name: "all packets to the leader are dropped",
+        links: &[(Group::Others, Group::Leader)],
+        isolated: Some(Group::Leader),
     },
     Cut {
-        what: "the leader and one follower are partitioned",
-        links: |leader, others| both(&[leader], &others[..1]),
-        isolated: |_, other| Some(other),
+        name: "the leader and one follower are partitioned",
+        links: &[
+            (Group::Leader, Group::FirstFollower),
+            (Group::FirstFollower, Group::Leader),
+        ],
+        isolated: Some(Group::FirstFollower),
     },
     Cut {
-        what: "packets from the leader to one follower are dropped",
-        links: |leader, others| vec![(vec![leader], vec![others[0]])],
-        isolated: |_, other| Some(other),
+        name: "packets from the leader to one follower are dropped",
+        links: &[(Group::Leader, Group::FirstFollower)],
+        isolated: Some(Group::FirstFollower),
     },
     Cut {
-        what: "packets from one follower to the leader are dropped",
-        links: |leader, others| vec![(vec![others[0]], vec![leader])],
-        isolated: |_, other| Some(other),
+        name: "packets from one follower to the leader are dropped",
+        links: &[(Group::FirstFollower, Group::Leader)],
+        isolated: Some(Group::FirstFollower),
     },
     Cut {
-        what: "two followers are partitioned",
-        links: |_, others| both(&others[..1], &others[1..2]),
-        isolated: |_, _| None,
+        name: "two followers are partitioned",
+        links: &[
+            (Group::FirstFollower, Group::SecondFollower),
+            (Group::SecondFollower, Group::FirstFollower),
+        ],
+        isolated: None,
     },
 ];
 
-fn both(ones: &[usize], others: &[usize]) -> Vec<Links> {
-    vec![(ones.to_vec(), others.to_vec()), (others.to_vec(), ones.to_vec())]
-}
-
-/// Runs the scenario. It needs at least three members.
+/// Applies and heals every cut. It needs at least three members.
 pub fn run(run: &Run) {
     network::within(run.kinds.len(), |network| {
         let mut ensemble = run.start(Settings::new().on(network));
-        let load = load(&ensemble, run);
+        let load = start_load(&ensemble, run);
+
         let mut random = Random::new(run.seed);
-        let mut left = CUTS.to_vec();
-        while !left.is_empty() {
-            run_cut(left.swap_remove(random.below(left.len())), &ensemble, network, &load);
+        let mut remaining = CUTS.to_vec();
+        while !remaining.is_empty() {
+            let index = random.below(remaining.len());
+            let cut = remaining.swap_remove(index);
+            run_cut(cut, &ensemble, network, &load);
         }
+
         conclude(&mut ensemble, load, Guarantees::default());
     });
 }
 
 fn run_cut(cut: Cut, ensemble: &Ensemble, network: &Network, load: &Load) {
     let leader = ensemble.wait_for_agreement();
-    let others: Vec<usize> = (0..ensemble.size()).filter(|index| *index != leader).collect();
-    let step = StepTimer::begin(cut.what);
-    for (senders, receivers) in (cut.links)(leader, &others) {
-        for sender in senders {
-            for receiver in receivers.iter() {
-                network.cut(sender, *receiver);
+    let others = ensemble.all_except(leader);
+
+    let step = StepTimer::begin(cut.name);
+    for (senders, receivers) in cut.links {
+        for sender in senders.members(leader, &others) {
+            for receiver in receivers.members(leader, &others) {
+                network.cut(sender, receiver);
             }
         }
     }
-    if let Some(loser) = (cut.isolated)(leader, others[0]) {
-        ensemble.wait_for("end of service on the partitioned member", |ensemble| {
-            ensemble.mode(loser).is_none().then_some(())
-        });
+    if let Some(isolated) = cut.isolated {
+        for member in isolated.members(leader, &others) {
+            ensemble.wait_until("end of service on the partitioned member", |ensemble| {
+                ensemble.mode(member).is_none()
+            });
+        }
     }
     load.wait_for_writes(WRITES);
     drop(step);
+
     network.heal();
     let _step = StepTimer::begin("agreement");
     let next = ensemble.wait_for_agreement();

@@ -3,72 +3,112 @@
 //!
 //! Invariant: no client loses its session, and every member reports the requested membership.
 
-use super::{Run, StepTimer, conclude, load};
+use super::{Run, StepTimer, conclude, start_load};
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Guarantees;
-use crate::wire::{Reader, Writer, opcode};
+use crate::history::load::Load;
+use crate::wire::{Reader, Writer, code, opcode};
 
 /// The number of writes between two reconfigurations.
 const WRITES: usize = 50;
-/// Retryable errors: no quorum of the new members is in sync yet, or another reconfiguration is in progress.
-const RETRYABLE_ERRORS: [i32; 2] = [-13, -14];
+/// The errors after which a reconfiguration can succeed later.
+const RETRYABLE_ERRORS: [i32; 2] = [code::NEW_CONFIG_NO_QUORUM, code::RECONFIG_IN_PROGRESS];
+/// The expected version that matches every configuration.
+const ANY_CONFIG: i64 = -1;
 
-/// Runs the scenario.
+/// A change of the member list.
+enum Change<'a> {
+    /// Adds the member with this `server.N` line.
+    Join(&'a str),
+    /// Removes the member with this server id.
+    Leave(&'a str),
+}
+
+impl Change<'_> {
+    fn encode(&self) -> Vec<u8> {
+        let (joining, leaving) = match self {
+            Self::Join(line) => (Some(line.as_bytes()), None),
+            Self::Leave(sid) => (None, Some(sid.as_bytes())),
+        };
+        let new_members = None;
+        Writer::new()
+            .buffer(joining)
+            .buffer(leaving)
+            .buffer(new_members)
+            .long(ANY_CONFIG)
+            .done()
+    }
+}
+
+/// Removes each voter in turn, and adds it again without data.
 pub fn run(run: &Run) {
     let settings = Settings::new().line("reconfigEnabled", true).line("skipACL", "yes");
     let mut ensemble = run.start(settings);
-    let load = load(&ensemble, run);
+    let load = start_load(&ensemble, run);
     load.wait_for_writes(WRITES);
+
     let leader = ensemble.wait_for_leader();
-    let followers = (0..ensemble.voters()).filter(|index| *index != leader);
-    for index in followers.chain([leader]).collect::<Vec<_>>() {
-        let helper = (index + 1) % ensemble.voters();
-        let sid = (index + 1).to_string();
-        let step = StepTimer::begin(if index == leader {
+    let mut order: Vec<usize> = (0..ensemble.voters()).filter(|index| *index != leader).collect();
+    order.push(leader);
+    for index in order {
+        let through = (index + 1) % ensemble.voters();
+
+        let name = if index == leader {
             "the first leader leaves"
         } else {
             "a member leaves"
-        });
-        let left = reconfigure(&ensemble, helper, None, Some(&sid));
-        assert!(!left.contains(&format!("server.{sid}=")), "{left}");
-        ensemble.wait_for("leader among the remaining members", |ensemble| {
-            ensemble.leader().filter(|leads| *leads != index)
-        });
-        load.wait_for_writes(WRITES);
+        };
+        let step = StepTimer::begin(name);
+        remove(&ensemble, &load, index, through);
         drop(step);
+
         let _step = StepTimer::begin("the member rejoins without data");
-        ensemble.kill(index);
-        ensemble.wipe(index);
-        ensemble.restart(index);
-        let joined = reconfigure(&ensemble, helper, Some(&ensemble.line(index)), None);
-        assert!(joined.contains(&format!("server.{sid}=")), "{joined}");
-        load.wait_for_writes(WRITES);
-        for member in 0..ensemble.size() {
-            ensemble.wait_for("matching membership on every member", |ensemble| {
-                let (shown, _) = ensemble.session(member).get("/zookeeper/config", false).ok()?;
-                (shown? == joined.as_bytes()).then_some(())
-            });
-        }
+        rejoin_empty(&mut ensemble, &load, index, through);
     }
-    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
+
+    conclude(&mut ensemble, load, Guarantees::STRICT);
+}
+
+/// Removes the member `index` with a request to the member `through`.
+fn remove(ensemble: &Ensemble, load: &Load, index: usize, through: usize) {
+    let sid = (index + 1).to_string();
+    let config = reconfigure(ensemble, through, &Change::Leave(&sid));
+    assert!(!config.contains(&format!("server.{sid}=")), "{config}");
+
+    ensemble.wait_for("leader among the remaining members", |ensemble| {
+        ensemble.leader().filter(|leader| *leader != index)
+    });
+    load.wait_for_writes(WRITES);
+}
+
+/// Wipes and restarts the removed member `index`, and adds it with a request to the member `through`.
+fn rejoin_empty(ensemble: &mut Ensemble, load: &Load, index: usize, through: usize) {
+    ensemble.kill(index);
+    ensemble.wipe(index);
+    ensemble.restart(index);
+
+    let sid = index + 1;
+    let line = ensemble.line(index);
+    let config = reconfigure(ensemble, through, &Change::Join(&line));
+    assert!(config.contains(&format!("server.{sid}=")), "{config}");
+    load.wait_for_writes(WRITES);
+
+    for member in 0..ensemble.size() {
+        ensemble.wait_until("matching membership on every member", |ensemble| {
+            let reported = ensemble.session(member).get("/zookeeper/config", false);
+            matches!(reported, Ok((Some(data), _)) if data == config.as_bytes())
+        });
+    }
 }
 
 /// Retries a reconfiguration until it succeeds, and returns the new configuration.
-fn reconfigure(ensemble: &Ensemble, through: usize, joining: Option<&str>, leaving: Option<&str>) -> String {
-    let text = |text: Option<&str>| text.map(str::as_bytes).map(<[u8]>::to_vec);
-    let joining = text(joining);
-    let leaving = text(leaving);
-    let body = Writer::new()
-        .buffer(joining.as_deref())
-        .buffer(leaving.as_deref())
-        .buffer(None)
-        .long(-1)
-        .done();
+fn reconfigure(ensemble: &Ensemble, through: usize, change: &Change<'_>) -> String {
+    let body = change.encode();
     ensemble.wait_for("successful reconfiguration", |ensemble| {
         let mut session = ensemble.session(through);
         // The reply can be lost if the leader removes itself. Repeating the request is harmless.
         let reply = session.try_call(opcode::RECONFIG, &body).ok()?;
-        if reply.err != 0 {
+        if reply.err != code::OK {
             assert!(
                 RETRYABLE_ERRORS.contains(&reply.err),
                 "reconfig failed with error {}\n{}",

@@ -5,33 +5,36 @@
 use std::fs;
 use std::path::Path;
 
-use super::{Run, StepTimer, conclude, load};
+use super::{Run, StepTimer, conclude, start_load};
 use crate::ensemble::{Ensemble, Settings};
 use crate::four_letter;
 use crate::history::check::Guarantees;
+use crate::wire::{ANY_VERSION, create_mode};
 
 /// The number of writes between faults.
 const WRITES: usize = 50;
-/// The number and length of the large values that the absent member misses. A Ringkeeper leader sends a snapshot instead
-/// of more than 4 MiB of log, if it has taken one.
-const MISSED: (usize, usize) = (6, 900_000);
+/// The number of large values that the absent member misses. A Ringkeeper leader sends a snapshot instead of more than
+/// 4 MiB of log, if it has taken one.
+const LARGE_VALUES: usize = 6;
+/// The length of each of those values, in bytes.
+const LARGE_VALUE_LEN: usize = 900_000;
 
-/// Runs the scenario.
+/// Crashes all members but an absent one, lets that one catch up by snapshot, and then crashes all members.
 pub fn run(run: &Run) {
     let mut ensemble = run.start(Settings::new().line("snapCount", 100));
-    let load = load(&ensemble, run);
+    let load = start_load(&ensemble, run);
     load.wait_for_writes(WRITES);
+
     let absent = (ensemble.wait_for_agreement() + 1) % ensemble.size();
     ensemble.kill(absent);
-    let all: Vec<usize> = (0..ensemble.size()).collect();
-    let others: Vec<usize> = (0..ensemble.size()).filter(|index| *index != absent).collect();
+    let others = ensemble.all_except(absent);
     write_large_values(&ensemble, others[0]);
-    ensemble.wait_for("snapshot on every running member", |ensemble| {
+    ensemble.wait_until("snapshot on every running member", |ensemble| {
         others
             .iter()
             .all(|index| has_snapshot(&ensemble.member(*index).data_dir()))
-            .then_some(())
     });
+
     // This also empties the leader's cache, from which it would send the missed writes.
     crash(&mut ensemble, &others);
     load.wait_for_writes(WRITES);
@@ -39,65 +42,62 @@ pub fn run(run: &Run) {
     let step = StepTimer::begin("catch up by snapshot");
     let before = snapshots_sent(&ensemble, &others);
     ensemble.restart(absent);
-    let has_java = run.kinds.iter().any(|kind| kind.is_java());
-    assert!(
-        has_java || snapshots_sent(&ensemble, &others) > before,
-        "no snapshot was sent\n{}",
-        ensemble.logs()
-    );
+    if !ensemble.has_java_member() {
+        let after = snapshots_sent(&ensemble, &others);
+        assert!(after > before, "no snapshot was sent\n{}", ensemble.logs());
+    }
     load.wait_for_writes(WRITES);
     drop(step);
 
+    let all: Vec<usize> = (0..ensemble.size()).collect();
     crash(&mut ensemble, &all);
-    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
+    conclude(&mut ensemble, load, Guarantees::STRICT);
 }
 
 /// Makes the log much longer, and leaves the tree as it was.
 fn write_large_values(ensemble: &Ensemble, through: usize) {
-    let (count, len) = MISSED;
+    let value = vec![1; LARGE_VALUE_LEN];
     let mut session = ensemble.session(through);
-    for _ in 0..count {
-        session.create("/large", &vec![1; len], 0).expect("a quorum is running");
-        session.delete("/large", -1).expect("it was just created");
+    for _ in 0..LARGE_VALUES {
+        session
+            .create("/large", &value, create_mode::PERSISTENT)
+            .expect("a quorum is running");
+        session.delete("/large", ANY_VERSION).expect("it was just created");
     }
     session.close();
 }
 
-/// Returns whether there is a complete snapshot anywhere below `dir`. Its name ends with its position, in hexadecimal.
+/// Returns whether there is a complete snapshot anywhere below `dir`.
 fn has_snapshot(dir: &Path) -> bool {
-    fs::read_dir(dir).into_iter().flatten().flatten().any(|entry| {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        name.strip_prefix("snapshot.")
-            .is_some_and(|end| u64::from_str_radix(end, 16).is_ok())
-            || has_snapshot(&entry.path())
-    })
+    let Ok(entries) = fs::read_dir(dir) else {
+        return false;
+    };
+    entries
+        .flatten()
+        .any(|entry| is_snapshot_name(&entry.file_name().to_string_lossy()) || has_snapshot(&entry.path()))
+}
+
+/// Returns whether `name` is that of a complete snapshot, which ends with its position in hexadecimal.
+fn is_snapshot_name(name: &str) -> bool {
+    name.strip_prefix("snapshot.")
+        .is_some_and(|position| u64::from_str_radix(position, 16).is_ok())
 }
 
 /// Kills these members, and waits until they serve again.
 fn crash(ensemble: &mut Ensemble, members: &[usize]) {
     let _step = StepTimer::begin("every running member is killed and restarted");
-    for index in members.iter() {
-        ensemble.kill(*index);
-    }
-    for index in members.iter() {
-        ensemble.spawn(*index);
-    }
-    for index in members.iter() {
-        ensemble.wait_until_serving(*index);
-    }
+    ensemble.crash_and_restart(members);
 }
 
 /// Returns the number of snapshots that these members have sent to learners since they started.
 fn snapshots_sent(ensemble: &Ensemble, members: &[usize]) -> u64 {
-    let count = |index: &usize| {
-        ensemble.wait_for("count of snapshots", |ensemble| {
-            let answer = four_letter::ask(ensemble.address(*index), "mntr").ok()?;
-            answer
-                .lines()
-                .find_map(|line| line.strip_prefix("zk_snap_count\t"))?
-                .parse::<u64>()
-                .ok()
-        })
-    };
-    members.iter().map(count).sum()
+    let mut total = 0;
+    for &index in members {
+        total += ensemble.wait_for("count of snapshots", |ensemble| {
+            let report = four_letter::ask(ensemble.address(index), "mntr").ok()?;
+            let count = report.lines().find_map(|line| line.strip_prefix("zk_snap_count\t"))?;
+            count.parse::<u64>().ok()
+        });
+    }
+    total
 }

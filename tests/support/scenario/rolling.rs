@@ -3,23 +3,26 @@
 //!
 //! Invariant: a quorum always has all the data, because a member is replaced only after the previous one serves again.
 
-use super::{Run, StepTimer, Witness, conclude, load};
+use super::{Run, StepTimer, Witness, conclude, start_load};
+use crate::client::Session;
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Guarantees;
-use crate::server::Kind;
+use crate::wire::{ANY_VERSION, create_mode};
 
 /// The number of writes between two replacements.
 const WRITES: usize = 50;
 
-/// Runs the scenario.
+/// Replaces every member with the kind `run.other`, and then with its original kind.
 pub fn run(run: &Run) {
     let mut ensemble = run.start(Settings::new());
     let mut held = ensemble.session(0);
-    held.create("/held", b"", 1).expect("the znode does not exist yet");
-    let load = load(&ensemble, run);
+    held.create("/held", b"", create_mode::EPHEMERAL)
+        .expect("the znode does not exist yet");
+    let load = start_load(&ensemble, run);
     let witness = Witness::start(run, &ensemble);
-    let forth: Vec<Kind> = vec![run.other.clone(); ensemble.size()];
-    for kinds in [&forth, &run.kinds] {
+
+    let replacements = vec![run.other.clone(); ensemble.size()];
+    for kinds in [&replacements, &run.kinds] {
         for (index, kind) in kinds.iter().enumerate() {
             println!("  member {index}: {} -> {kind}", ensemble.member(index).kind());
             let _step = StepTimer::begin("replaced");
@@ -28,16 +31,20 @@ pub fn run(run: &Run) {
             held = visit_all(&ensemble, held);
         }
     }
-    witness.into_iter().for_each(Witness::end);
+
+    if let Some(witness) = witness {
+        witness.end();
+    }
     let leader = ensemble.wait_for_leader();
     println!("  final leader: member {leader}");
-    held.delete("/held", -1).expect("the ephemeral znode still exists");
+    held.delete("/held", ANY_VERSION)
+        .expect("the ephemeral znode still exists");
     held.close();
-    conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
+    conclude(&mut ensemble, load, Guarantees::STRICT);
 }
 
 /// Moves the held session to every member in turn, and checks that its ephemeral znode exists there.
-fn visit_all(ensemble: &Ensemble, mut held: crate::client::Session) -> crate::client::Session {
+fn visit_all(ensemble: &Ensemble, mut held: Session) -> Session {
     for index in 0..ensemble.size() {
         held = ensemble.moved(&held, index);
         let stat = held

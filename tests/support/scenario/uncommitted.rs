@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use memchr::memmem;
 
-use super::{Run, StepTimer, conclude, load};
+use super::{Run, StepTimer, conclude, start_load};
 use crate::ensemble::sync::Sync;
 use crate::ensemble::{Ensemble, Settings};
 use crate::history::check::Guarantees;
-use crate::wire::{Writer, opcode};
+use crate::wire::{create_mode, opcode, record};
 
+/// The number of writes before the old leader rejoins, and after it.
+const WRITES: usize = 50;
 /// How long the client waits for a reply that cannot arrive.
 const NO_ANSWER: Duration = Duration::from_millis(200);
 
@@ -26,45 +28,38 @@ const NO_ANSWER: Duration = Duration::from_millis(200);
 pub fn run(run: &Run) {
     let mut ensemble = run.start(settings());
     for leader in 0..ensemble.voters() {
-        for writes_between in [false, true] {
-            println!(
-                "  member {leader} leads, {} between",
-                if writes_between { "writes" } else { "nothing" }
-            );
-            let step = StepTimer::begin("elect the chosen leader");
-            ensemble.make_leader(leader);
-            drop(step);
-            let path = format!("/unseen-{leader}-{writes_between}");
-            log_alone(&mut ensemble, leader, &path);
-            let others: Vec<usize> = (0..ensemble.size()).filter(|index| *index != leader).collect();
-            // They are killed while stopped, so the proposal in their socket buffers is lost.
-            for index in others.iter() {
-                ensemble.kill(*index);
-            }
-            for index in others.iter() {
-                ensemble.spawn(*index);
-            }
-            for index in others.iter() {
-                ensemble.wait_until_serving(*index);
-            }
-            let _step = StepTimer::begin("the old leader rejoins");
-            if writes_between {
-                let load = load(&ensemble, run);
-                load.wait_for_writes(50);
-                ensemble.restart(leader);
-                load.wait_for_writes(50);
-                conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
-            } else {
-                ensemble.restart(leader);
-                ensemble.check_first_sync(leader, &[Sync::Trunc, Sync::Snap]);
-            }
-            let end = ensemble.check_equal();
-            assert!(
-                !end.nodes.contains_key(&path),
-                "{path} exists, although only the old leader had logged it"
-            );
+        for has_writes_between in [false, true] {
+            lose_a_write(&mut ensemble, run, leader, has_writes_between);
         }
     }
+}
+
+fn lose_a_write(ensemble: &mut Ensemble, run: &Run, leader: usize, has_writes_between: bool) {
+    let between = if has_writes_between { "writes" } else { "nothing" };
+    println!("  member {leader} leads, {between} between");
+    let step = StepTimer::begin("elect the chosen leader");
+    ensemble.make_leader(leader);
+    drop(step);
+
+    let path = format!("/unseen-{leader}-{has_writes_between}");
+    log_alone(ensemble, leader, &path);
+    // The others are killed while stopped, so the proposal in their socket buffers is lost.
+    let others = ensemble.all_except(leader);
+    ensemble.crash_and_restart(&others);
+
+    let _step = StepTimer::begin("the old leader rejoins");
+    if has_writes_between {
+        rejoin_under_load(ensemble, run, leader);
+    } else {
+        ensemble.restart(leader);
+        ensemble.check_first_sync(leader, &[Sync::Trunc, Sync::Snap]);
+    }
+
+    let end = ensemble.check_equal();
+    assert!(
+        !end.nodes.contains_key(&path),
+        "{path} exists, although only the old leader had logged it"
+    );
 }
 
 /// The followers resume and may read the proposal from their sockets. The write must end up on all members or on none.
@@ -75,22 +70,29 @@ pub fn undecided(run: &Run) {
         ensemble.make_leader(leader);
         let path = format!("/undecided-{leader}");
         log_alone(&mut ensemble, leader, &path);
-        for index in (0..ensemble.size()).filter(|index| *index != leader) {
+
+        for index in ensemble.all_except(leader) {
             ensemble.cont(index);
         }
         ensemble.wait_for_leader();
-        let load = load(&ensemble, run);
-        load.wait_for_writes(50);
-        ensemble.restart(leader);
-        load.wait_for_writes(50);
-        conclude(&mut ensemble, load, Guarantees { sync_is_strict: true });
+        rejoin_under_load(&mut ensemble, run, leader);
+
         let is_there = ensemble.check_equal().nodes.contains_key(&path);
         println!("  {path} is {}", if is_there { "everywhere" } else { "nowhere" });
     }
 }
 
-/// Returns settings under which a leader outlasts its stopped followers by `syncLimit`. With the default failure timeout,
-/// it could step down before the write arrives.
+/// Restarts the old leader between two runs of writes, and checks their history.
+fn rejoin_under_load(ensemble: &mut Ensemble, run: &Run, old_leader: usize) {
+    let load = start_load(ensemble, run);
+    load.wait_for_writes(WRITES);
+    ensemble.restart(old_leader);
+    load.wait_for_writes(WRITES);
+    conclude(ensemble, load, Guarantees::STRICT);
+}
+
+/// Returns settings under which a leader outlasts its stopped followers by `syncLimit`. With the default failure
+/// timeout, it could step down before the write arrives.
 fn settings() -> Settings {
     Settings::new().line("ringkeeper.suspectAfterMs", 60_000)
 }
@@ -99,21 +101,21 @@ fn settings() -> Settings {
 fn log_alone(ensemble: &mut Ensemble, leader: usize, path: &str) {
     let mut client = ensemble.session(leader);
     client.connection().set_limit(NO_ANSWER);
-    for index in (0..ensemble.size()).filter(|index| *index != leader) {
+    for index in ensemble.all_except(leader) {
         ensemble.stop(index);
     }
-    client.send(
-        opcode::CREATE,
-        &Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done(),
-    );
+
+    client.send(opcode::CREATE, &record::create(path, b"", create_mode::PERSISTENT));
+    let reply = client.receive_reply();
     assert!(
-        client.receive_reply().is_err(),
+        reply.is_err(),
         "one of {} voters committed a write alone",
         ensemble.voters()
     );
+
     let data_dir = ensemble.member(leader).data_dir();
-    ensemble.wait_for("record in the leader's log", |_| {
-        contains_bytes(&data_dir, path.as_bytes()).then_some(())
+    ensemble.wait_until("record in the leader's log", |_| {
+        contains_bytes(&data_dir, path.as_bytes())
     });
     ensemble.kill(leader);
 }
