@@ -10,7 +10,7 @@ use std::env;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use support::differential::report::describe;
+use support::differential::report::{Divergence, describe};
 use support::differential::{Range, Subject, run_seeds};
 use support::server::Kind;
 
@@ -25,11 +25,11 @@ fn main() -> ExitCode {
         kind: Kind::ZooKeeper395,
         proxy: None,
     };
+
     let mut arguments = env::args().skip(1);
     while let Some(name) = arguments.next() {
         let value = arguments.next().unwrap_or_default();
-        let number = || value.parse::<u64>();
-        match (name.as_str(), number()) {
+        match (name.as_str(), value.parse::<u64>()) {
             ("--against", _) => subject.kind = Kind::Ringkeeper(PathBuf::from(&value)),
             ("--proxy", _) => subject.proxy = Some(PathBuf::from(&value)),
             ("--seed", Ok(number)) => range.first = number,
@@ -45,15 +45,19 @@ fn main() -> ExitCode {
             }
         }
     }
-    let mut failed = false;
-    for _ in run_seeds(&range, &subject, &|seed, found| match found {
-        None => println!("seed {seed}: no divergence"),
-        Some(divergence) => println!(
-            "{}",
-            describe(&divergence, ["ZooKeeper 3.9.5", "the server under test"])
-        ),
-    }) {
-        failed = true;
+
+    let diverged = run_seeds(&range, &subject, &print_outcome);
+    if diverged.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
-    if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+fn print_outcome(seed: u64, divergence: Option<Box<Divergence>>) {
+    let names = ["ZooKeeper 3.9.5", "the server under test"];
+    match divergence {
+        None => println!("seed {seed}: no divergence"),
+        Some(divergence) => println!("{}", describe(&divergence, names)),
+    }
 }

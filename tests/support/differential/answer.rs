@@ -3,7 +3,7 @@
 //! Invariant: decoding loses nothing. Trailing bytes are kept in the value, and a body that cannot be decoded is kept
 //! as raw bytes.
 
-use crate::wire::{Reader, Stat, opcode};
+use crate::wire::{MultiHeader, Reader, Stat, code, opcode};
 
 /// One thing that a connection received during a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,29 +11,47 @@ pub enum Frame {
     /// The response to a handshake.
     Granted(Value),
     /// A notification.
-    Event {
-        /// The zxid of the transaction that triggered the watch.
-        zxid: i64,
-        /// The event type, state and path.
-        body: Value,
-    },
+    Event(Event),
     /// A reply.
-    Reply {
-        /// The opcode of the request, matched by the order of requests.
-        opcode: i32,
-        /// The xid of the request.
-        xid: i32,
-        /// The zxid in the reply header.
-        zxid: i64,
-        /// 0 or an error code.
-        err: i32,
-        /// The response record.
-        body: Value,
-    },
+    Reply(Reply),
     /// The server closed the connection.
     Closed,
     /// The read timed out while the connection was still open.
     Silent,
+}
+
+/// A decoded notification.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    /// The zxid of the transaction that triggered the watch.
+    pub zxid: i64,
+    /// The event type, state and path.
+    pub body: Value,
+}
+
+/// A decoded reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reply {
+    /// The opcode of the request, matched by the order of requests.
+    pub opcode: i32,
+    /// The xid of the request.
+    pub xid: i32,
+    /// The zxid in the reply header.
+    pub zxid: i64,
+    /// 0 or an error code.
+    pub err: i32,
+    /// The response record.
+    pub body: Value,
+}
+
+impl Frame {
+    /// Returns the reply, if the frame is one.
+    pub fn as_reply(&self) -> Option<&Reply> {
+        match self {
+            Self::Reply(reply) => Some(reply),
+            _ => None,
+        }
+    }
 }
 
 /// A decoded field.
@@ -56,7 +74,7 @@ pub enum Value {
     /// An unordered list.
     Set(Vec<Value>),
     /// Named fields.
-    Record(Vec<(&'static str, Value)>),
+    Record(Vec<Field>),
     /// Bytes that could not be decoded.
     Rest(Vec<u8>),
 }
@@ -86,85 +104,90 @@ impl Value {
         }
     }
 
-    /// Returns the elements of a list or set.
-    pub fn elements(&self) -> &[Value] {
-        match self {
-            Self::List(values) | Self::Set(values) => values,
+    /// Returns the elements of a field that is a list or a set. Any other field has none.
+    pub fn elements(&self, name: &str) -> &[Value] {
+        match self.field(name) {
+            Some(Self::List(values) | Self::Set(values)) => values,
             _ => &[],
         }
     }
 }
 
-type Field = (&'static str, Value);
+/// The name and the value of one field of a record.
+pub type Field = (&'static str, Value);
 
 /// Decodes the record that follows a reply header. Returns `Rest` if the body is not the expected record.
 pub fn decode(op: i32, err: i32, body: &[u8]) -> Value {
     // ZooKeeper appends a stray end marker to a rejected multiRead. This is a ZooKeeper bug that clients ignore.
-    if err != 0 && op == opcode::MULTI_READ {
+    if err != code::OK && op == opcode::MULTI_READ {
         return Value::Record(Vec::new());
     }
-    if err != 0 {
-        return whole(body, |_| Some(Vec::new()));
+    if err != code::OK {
+        return decode_whole(body, |_| Some(Vec::new()));
     }
-    whole(body, |reader| record(op, reader))
+    decode_whole(body, |reader| read_record(op, reader))
 }
 
-fn whole<'a>(body: &'a [u8], read: impl FnOnce(&mut Reader<'a>) -> Option<Vec<Field>>) -> Value {
+/// Decodes `body` with `read`, and keeps any bytes that are left over.
+fn decode_whole<'a>(body: &'a [u8], read: impl FnOnce(&mut Reader<'a>) -> Option<Vec<Field>>) -> Value {
     let mut reader = Reader::new(body);
-    match read(&mut reader) {
-        None => Value::Rest(body.to_vec()),
-        Some(mut fields) => {
-            if !reader.rest().is_empty() {
-                fields.push(("rest", Value::Rest(reader.rest().to_vec())));
-            }
-            Value::Record(fields)
-        }
+    let Some(mut fields) = read(&mut reader) else {
+        return Value::Rest(body.to_vec());
+    };
+    if !reader.rest().is_empty() {
+        fields.push(("rest", Value::Rest(reader.rest().to_vec())));
     }
+    Value::Record(fields)
 }
 
-fn record(op: i32, reader: &mut Reader<'_>) -> Option<Vec<Field>> {
+fn read_record(op: i32, reader: &mut Reader<'_>) -> Option<Vec<Field>> {
     Some(match op {
-        opcode::CREATE | opcode::SYNC => vec![("path", bytes(reader)?)],
+        opcode::CREATE | opcode::SYNC => vec![("path", read_bytes(reader)?)],
         opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
-            vec![("path", bytes(reader)?), ("stat", stat(reader)?)]
+            vec![("path", read_bytes(reader)?), ("stat", read_stat(reader)?)]
         }
-        opcode::EXISTS | opcode::SET_DATA | opcode::SET_ACL => vec![("stat", stat(reader)?)],
-        opcode::GET_DATA | opcode::RECONFIG => vec![("data", bytes(reader)?), ("stat", stat(reader)?)],
-        opcode::GET_ACL => vec![("acl", acl(reader)?), ("stat", stat(reader)?)],
-        opcode::GET_CHILDREN => vec![("children", set(reader, bytes)?)],
-        opcode::GET_CHILDREN2 => vec![("children", set(reader, bytes)?), ("stat", stat(reader)?)],
-        opcode::MULTI | opcode::MULTI_READ => vec![("results", results(reader)?)],
-        opcode::SASL => vec![("token", bytes(reader)?)],
-        opcode::GET_EPHEMERALS => vec![("ephemerals", set(reader, bytes)?)],
-        opcode::GET_ALL_CHILDREN_NUMBER => vec![("number", Value::Number(reader.int()?.into()))],
-        opcode::ADD_WATCH => vec![("err", Value::Number(reader.int()?.into()))],
-        opcode::WHO_AM_I => vec![("identities", set(reader, identity)?)],
+        opcode::EXISTS | opcode::SET_DATA | opcode::SET_ACL => vec![("stat", read_stat(reader)?)],
+        opcode::GET_DATA | opcode::RECONFIG => vec![("data", read_bytes(reader)?), ("stat", read_stat(reader)?)],
+        opcode::GET_ACL => vec![("acl", read_acl(reader)?), ("stat", read_stat(reader)?)],
+        opcode::GET_CHILDREN => vec![("children", read_set(reader, read_bytes)?)],
+        opcode::GET_CHILDREN2 => vec![
+            ("children", read_set(reader, read_bytes)?),
+            ("stat", read_stat(reader)?),
+        ],
+        opcode::MULTI | opcode::MULTI_READ => vec![("results", read_results(reader)?)],
+        opcode::SASL => vec![("token", read_bytes(reader)?)],
+        opcode::GET_EPHEMERALS => vec![("ephemerals", read_set(reader, read_bytes)?)],
+        opcode::GET_ALL_CHILDREN_NUMBER => vec![("number", read_int(reader)?)],
+        opcode::ADD_WATCH => vec![("err", read_int(reader)?)],
+        opcode::WHO_AM_I => vec![("identities", read_set(reader, read_identity)?)],
         _ => Vec::new(),
     })
 }
 
 /// Decodes the body of a notification.
 pub fn event(body: &[u8]) -> Value {
-    whole(body, |reader| {
+    decode_whole(body, |reader| {
         Some(vec![
-            ("kind", Value::Number(reader.int()?.into())),
-            ("state", Value::Number(reader.int()?.into())),
-            ("path", bytes(reader)?),
+            ("kind", read_int(reader)?),
+            ("state", read_int(reader)?),
+            ("path", read_bytes(reader)?),
         ])
     })
 }
 
 /// Decodes a `ConnectResponse`.
 pub fn granted(body: &[u8]) -> Value {
-    whole(body, |reader| {
+    decode_whole(body, |reader| {
         let version = reader.int()?;
         let timeout = reader.int()?;
         let session = reader.long()?;
+        let password = reader.buffer()??.to_vec();
+
         let mut fields = vec![
             ("protocol_version", Value::Number(version.into())),
             ("timeout", Value::Number(timeout.into())),
             ("session", Value::Session(session)),
-            ("password", Value::Password(reader.buffer()??.to_vec(), session)),
+            ("password", Value::Password(password, session)),
         ];
         if !reader.rest().is_empty() {
             fields.push(("read_only", Value::Number(reader.byte()?.into())));
@@ -173,38 +196,55 @@ pub fn granted(body: &[u8]) -> Value {
     })
 }
 
-fn bytes(reader: &mut Reader<'_>) -> Option<Value> {
-    Some(Value::Bytes(reader.buffer()?.map(utf8)))
+fn read_int(reader: &mut Reader<'_>) -> Option<Value> {
+    Some(Value::Number(reader.int()?.into()))
+}
+
+fn read_bytes(reader: &mut Reader<'_>) -> Option<Value> {
+    Some(Value::Bytes(reader.buffer()?.map(join_surrogates)))
 }
 
 /// Converts surrogate pairs to UTF-8. ZooKeeper encodes a character above U+FFFF as two three-byte surrogates, which is
 /// not valid UTF-8. This is only visible when it echoes a path that no znode can have.
-fn utf8(bytes: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(bytes.len());
+fn join_surrogates(bytes: &[u8]) -> Vec<u8> {
+    const PAIR_LEN: usize = 6;
+
+    let mut joined = Vec::with_capacity(bytes.len());
     let mut rest = bytes;
-    while let Some(&first) = rest.first() {
-        let (taken, character) = match rest {
-            [0xed, a @ 0xa0..=0xaf, b, 0xed, c @ 0xb0..=0xbf, d, ..] => {
-                let high = (u32::from(a & 0x0f) << 6) | u32::from(b & 0x3f);
-                let low = (u32::from(c & 0x0f) << 6) | u32::from(d & 0x3f);
-                (6, char::from_u32(0x1_0000 + (high << 10) + low))
-            }
-            _ => (1, None),
-        };
-        match character {
-            Some(character) => out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
-            None => out.extend_from_slice(if taken == 1 {
-                std::slice::from_ref(&first)
-            } else {
-                &rest[..taken]
-            }),
+    while !rest.is_empty() {
+        if let Some(character) = leading_surrogate_pair(rest) {
+            joined.extend_from_slice(character.to_string().as_bytes());
+            rest = &rest[PAIR_LEN..];
+        } else {
+            joined.push(rest[0]);
+            rest = &rest[1..];
         }
-        rest = &rest[taken..];
     }
-    out
+    joined
 }
 
-fn stat(reader: &mut Reader<'_>) -> Option<Value> {
+/// Returns the character that `bytes` starts with, if it is encoded as a surrogate pair.
+fn leading_surrogate_pair(bytes: &[u8]) -> Option<char> {
+    let [
+        0xed,
+        high_first @ 0xa0..=0xaf,
+        high_second,
+        0xed,
+        low_first @ 0xb0..=0xbf,
+        low_second,
+        ..,
+    ] = *bytes
+    else {
+        return None;
+    };
+    // Each surrogate carries ten bits of the character's offset from U+10000.
+    let ten_bits = |first: u8, second: u8| (u32::from(first & 0x0f) << 6) | u32::from(second & 0x3f);
+    let high = ten_bits(high_first, high_second);
+    let low = ten_bits(low_first, low_second);
+    char::from_u32(0x1_0000 + (high << 10) + low)
+}
+
+fn read_stat(reader: &mut Reader<'_>) -> Option<Value> {
     let stat = Stat::read(reader)?;
     Some(Value::Record(vec![
         ("czxid", Value::Zxid(stat.czxid)),
@@ -221,59 +261,64 @@ fn stat(reader: &mut Reader<'_>) -> Option<Value> {
     ]))
 }
 
-fn set<'a>(reader: &mut Reader<'a>, element: impl FnMut(&mut Reader<'a>) -> Option<Value>) -> Option<Value> {
-    Some(match reader.vector(element)? {
-        None => Value::Bytes(None),
-        Some(mut values) => {
-            values.sort();
-            Value::Set(values)
-        }
-    })
+fn read_set<'a>(reader: &mut Reader<'a>, element: impl FnMut(&mut Reader<'a>) -> Option<Value>) -> Option<Value> {
+    let Some(mut values) = reader.vector(element)? else {
+        return Some(Value::Bytes(None));
+    };
+    values.sort();
+    Some(Value::Set(values))
 }
 
-fn identity(reader: &mut Reader<'_>) -> Option<Value> {
+fn read_identity(reader: &mut Reader<'_>) -> Option<Value> {
     Some(Value::Record(vec![
-        ("scheme", bytes(reader)?),
-        ("user", bytes(reader)?),
+        ("scheme", read_bytes(reader)?),
+        ("user", read_bytes(reader)?),
     ]))
 }
 
 /// Decodes an ACL list in order, but sorts adjacent digest entries that have the same permissions. Expanding the `auth`
 /// scheme produces one entry per identity, in an undefined order.
-fn acl(reader: &mut Reader<'_>) -> Option<Value> {
-    let entries = reader.vector(|reader| {
-        let perms = Value::Number(reader.int()?.into());
-        Some((perms, bytes(reader)?, bytes(reader)?))
-    })?;
-    let Some(mut entries) = entries else {
+fn read_acl(reader: &mut Reader<'_>) -> Option<Value> {
+    let Some(mut entries) = reader.vector(read_acl_entry)? else {
         return Some(Value::Bytes(None));
     };
-    let digest = Value::Bytes(Some(b"digest".to_vec()));
-    entries
-        .chunk_by_mut(|a, b| a.0 == b.0 && a.1 == digest && b.1 == digest)
-        .for_each(<[_]>::sort);
-    Some(Value::List(
-        entries
-            .into_iter()
-            .map(|(perms, scheme, id)| Value::Record(vec![("perms", perms), ("scheme", scheme), ("id", id)]))
-            .collect(),
-    ))
+
+    let is_digest = |entry: &Value| entry.text("scheme").as_deref() == Some("digest");
+    let may_swap = |left: &Value, right: &Value| {
+        is_digest(left) && is_digest(right) && left.field("perms") == right.field("perms")
+    };
+    for run in entries.chunk_by_mut(may_swap) {
+        run.sort();
+    }
+    Some(Value::List(entries))
 }
 
-fn results(reader: &mut Reader<'_>) -> Option<Value> {
+fn read_acl_entry(reader: &mut Reader<'_>) -> Option<Value> {
+    Some(Value::Record(vec![
+        ("perms", read_int(reader)?),
+        ("scheme", read_bytes(reader)?),
+        ("id", read_bytes(reader)?),
+    ]))
+}
+
+/// Decodes the results of a multi or a multiRead, including the end marker.
+fn read_results(reader: &mut Reader<'_>) -> Option<Value> {
     let mut results = Vec::new();
     loop {
-        let kind = reader.int()?;
-        let done = reader.byte()?;
-        let err = reader.int()?;
-        let mut fields = vec![("type", Value::Number(kind.into())), ("err", Value::Number(err.into()))];
-        if done != 0 {
+        let header = MultiHeader::read(reader)?;
+        let mut fields = vec![
+            ("type", Value::Number(header.op.into())),
+            ("err", Value::Number(header.err.into())),
+        ];
+        if header.is_end {
             results.push(Value::Record(fields));
             return Some(Value::List(results));
         }
-        match kind {
-            -1 => fields.push(("code", Value::Number(reader.int()?.into()))),
-            kind => fields.extend(record(kind, reader)?),
+
+        if header.op == opcode::ERROR {
+            fields.push(("code", read_int(reader)?));
+        } else {
+            fields.extend(read_record(header.op, reader)?);
         }
         results.push(Value::Record(fields));
     }

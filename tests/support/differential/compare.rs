@@ -3,18 +3,23 @@
 //! Invariants: the zxid mapping is one-to-one and preserves order. The session id mapping is one-to-one. Each zxid has
 //! one timestamp, and timestamps never decrease as zxids increase. A mapping never changes once it is made.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
 
-use super::answer::{Frame, Value};
-use crate::wire;
+use super::answer::{Field, Frame, Value};
+use crate::wire::{self, PASSWORD_LEN};
 
 /// The zxids, session ids and timestamps that have been matched between the two servers so far.
 #[derive(Debug, Default)]
 pub struct Mapping {
+    /// The zxids of the right server by those of the left one, and the reverse.
     zxids: BTreeMap<i64, i64>,
     zxids_back: BTreeMap<i64, i64>,
+    /// The same for session ids.
     sessions: HashMap<i64, i64>,
     sessions_back: HashMap<i64, i64>,
+    /// For each server, the timestamps by zxid.
     times: [BTreeMap<i64, i64>; 2],
 }
 
@@ -43,73 +48,58 @@ impl Mapping {
 
     fn frame(&mut self, left: &Frame, right: &Frame) -> Result<(), String> {
         match (left, right) {
-            (Frame::Granted(a), Frame::Granted(b)) => self.value("handshake", a, b),
-            (Frame::Event { zxid: za, body: a }, Frame::Event { zxid: zb, body: b }) => {
-                self.value("event", a, b)?;
-                self.zxid("event.zxid", *za, *zb)
+            (Frame::Granted(left), Frame::Granted(right)) => self.value("handshake", left, right),
+            (Frame::Event(left), Frame::Event(right)) => {
+                self.value("event", &left.body, &right.body)?;
+                self.zxid("event.zxid", left.zxid, right.zxid)
             }
-            (
-                Frame::Reply {
-                    xid: xa,
-                    zxid: za,
-                    err: ea,
-                    body: a,
-                    ..
-                },
-                Frame::Reply {
-                    xid: xb,
-                    zxid: zb,
-                    err: eb,
-                    body: b,
-                    ..
-                },
-            ) => {
-                same("xid", xa, xb)?;
-                same("err", ea, eb)?;
-                self.value("reply", a, b)?;
-                self.zxid("reply.zxid", *za, *zb)
+            (Frame::Reply(left), Frame::Reply(right)) => {
+                same("xid", &left.xid, &right.xid)?;
+                same("err", &left.err, &right.err)?;
+                self.value("reply", &left.body, &right.body)?;
+                self.zxid("reply.zxid", left.zxid, right.zxid)
             }
             (Frame::Closed, Frame::Closed) | (Frame::Silent, Frame::Silent) => Ok(()),
             _ => Err("different kinds of frame".to_owned()),
         }
     }
 
+    /// Compares two values. `place` names them in the description of a difference.
     fn value(&mut self, place: &str, left: &Value, right: &Value) -> Result<(), String> {
         match (left, right) {
-            (Value::Zxid(a), Value::Zxid(b)) => self.zxid(place, *a, *b),
-            (Value::Session(a), Value::Session(b)) => self.session(place, *a, *b),
-            (Value::Time(a, az), Value::Time(b, bz)) => {
-                self.time(0, place, *a, *az)?;
-                self.time(1, place, *b, *bz)
+            (Value::Zxid(left), Value::Zxid(right)) => self.zxid(place, *left, *right),
+            (Value::Session(left), Value::Session(right)) => self.session(place, *left, *right),
+            (Value::Time(left_ms, left_zxid), Value::Time(right_ms, right_zxid)) => {
+                self.time(0, place, *left_ms, *left_zxid)?;
+                self.time(1, place, *right_ms, *right_zxid)
             }
-            (Value::Password(a, sa), Value::Password(b, sb)) => {
-                for (password, session) in [(a, *sa), (b, *sb)] {
-                    let right = if session == 0 {
-                        [0; 16]
-                    } else {
-                        wire::session_password(session)
-                    };
-                    same(
-                        &format!("{place} of {session:#x}"),
-                        &right.as_slice(),
-                        &password.as_slice(),
-                    )?;
-                }
-                Ok(())
+            (Value::Password(left, left_session), Value::Password(right, right_session)) => {
+                check_password(place, left, *left_session)?;
+                check_password(place, right, *right_session)
             }
-            (Value::List(a), Value::List(b)) | (Value::Set(a), Value::Set(b)) => {
-                same(&format!("{place}.length"), &a.len(), &b.len())?;
-                let mut pairs = a.iter().zip(b).enumerate();
-                pairs.try_for_each(|(index, (a, b))| self.value(&format!("{place}[{index}]"), a, b))
+            (Value::List(left), Value::List(right)) | (Value::Set(left), Value::Set(right)) => {
+                self.elements(place, left, right)
             }
-            (Value::Record(a), Value::Record(b)) => {
-                let names = |record: &[(&'static str, Value)]| record.iter().map(|(n, _)| *n).collect::<Vec<_>>();
-                same(&format!("{place}: fields"), &names(a), &names(b))?;
-                let mut pairs = a.iter().zip(b);
-                pairs.try_for_each(|((name, a), (_, b))| self.value(&format!("{place}.{name}"), a, b))
-            }
-            (a, b) => same(place, a, b),
+            (Value::Record(left), Value::Record(right)) => self.fields(place, left, right),
+            _ => same(place, left, right),
         }
+    }
+
+    fn elements(&mut self, place: &str, left: &[Value], right: &[Value]) -> Result<(), String> {
+        same(&format!("{place}.length"), &left.len(), &right.len())?;
+        for (index, (left, right)) in left.iter().zip(right).enumerate() {
+            self.value(&format!("{place}[{index}]"), left, right)?;
+        }
+        Ok(())
+    }
+
+    fn fields(&mut self, place: &str, left: &[Field], right: &[Field]) -> Result<(), String> {
+        let names = |record: &[Field]| record.iter().map(|(name, _)| *name).collect::<Vec<_>>();
+        same(&format!("{place}: fields"), &names(left), &names(right))?;
+        for ((name, left), (_, right)) in left.iter().zip(right) {
+            self.value(&format!("{place}.{name}"), left, right)?;
+        }
+        Ok(())
     }
 
     fn zxid(&mut self, place: &str, left: i64, right: i64) -> Result<(), String> {
@@ -117,30 +107,29 @@ impl Mapping {
             return same(place, &left, &right);
         }
         if let Some(known) = self.zxids.get(&left) {
-            return if *known == right {
-                Ok(())
-            } else {
-                Err(format!(
-                    "{place}: zxid {left:#x} was mapped to {known:#x}, but now corresponds to {right:#x}"
-                ))
-            };
+            if *known == right {
+                return Ok(());
+            }
+            return Err(format!(
+                "{place}: zxid {left:#x} was mapped to {known:#x}, but now corresponds to {right:#x}"
+            ));
         }
         if let Some(known) = self.zxids_back.get(&right) {
             return Err(format!(
                 "{place}: zxid {right:#x} was mapped to {known:#x}, but now corresponds to {left:#x}"
             ));
         }
-        let below = self
-            .zxids
-            .range(..left)
-            .next_back()
-            .is_none_or(|(_, below)| *below < right);
-        let above = self.zxids.range(left..).next().is_none_or(|(_, above)| right < *above);
-        if !below || !above {
+
+        let previous = self.zxids.range(..left).next_back();
+        let next = self.zxids.range(left..).next();
+        let is_after_previous = previous.is_none_or(|(_, previous)| *previous < right);
+        let is_before_next = next.is_none_or(|(_, next)| right < *next);
+        if !is_after_previous || !is_before_next {
             return Err(format!(
                 "{place}: zxids {left:#x} and {right:#x} are ordered differently on the two servers"
             ));
         }
+
         self.zxids.insert(left, right);
         self.zxids_back.insert(right, left);
         Ok(())
@@ -150,13 +139,13 @@ impl Mapping {
         if left == 0 || right == 0 {
             return same(place, &left, &right);
         }
-        let there = *self.sessions.entry(left).or_insert(right);
-        let back = *self.sessions_back.entry(right).or_insert(left);
-        if there == right && back == left {
+        let mapped_right = *self.sessions.entry(left).or_insert(right);
+        let mapped_left = *self.sessions_back.entry(right).or_insert(left);
+        if mapped_right == right && mapped_left == left {
             return Ok(());
         }
         Err(format!(
-            "{place}: session mismatch: {left:#x} was mapped to {there:#x}, and {right:#x} to {back:#x}"
+            "{place}: session mismatch: {left:#x} was mapped to {mapped_right:#x}, and {right:#x} to {mapped_left:#x}"
         ))
     }
 
@@ -164,9 +153,14 @@ impl Mapping {
     fn time(&mut self, side: usize, place: &str, ms: i64, zxid: i64) -> Result<(), String> {
         let times = &mut self.times[side];
         let known = *times.entry(zxid).or_insert(ms);
-        let before = times.range(..zxid).next_back().is_none_or(|(_, before)| *before <= ms);
-        let after = times.range(zxid + 1..).next().is_none_or(|(_, after)| ms <= *after);
-        if known == ms && before && after && (zxid == 0) == (ms == 0) {
+
+        let previous = times.range(..zxid).next_back();
+        let next = times.range(zxid + 1..).next();
+        let is_in_order =
+            previous.is_none_or(|(_, previous)| *previous <= ms) && next.is_none_or(|(_, next)| ms <= *next);
+        // Exactly the znodes that no transaction has written have no time.
+        let is_set_with_zxid = (zxid == 0) == (ms == 0);
+        if known == ms && is_in_order && is_set_with_zxid {
             return Ok(());
         }
         Err(format!(
@@ -179,18 +173,30 @@ impl Mapping {
 /// Returns the frames with the notifications of each transaction sorted by content.
 fn sorted(frames: &[Frame]) -> Vec<Frame> {
     let mut frames = frames.to_vec();
-    let together =
-        |a: &Frame, b: &Frame| matches!((a, b), (Frame::Event { zxid: a, .. }, Frame::Event { zxid: b, .. }) if a == b);
-    for chunk in frames.chunk_by_mut(together) {
-        chunk.sort_by(|a, b| match (a, b) {
-            (Frame::Event { body: a, .. }, Frame::Event { body: b, .. }) => a.cmp(b),
-            _ => std::cmp::Ordering::Equal,
+    for run in frames.chunk_by_mut(are_events_of_one_txn) {
+        run.sort_by(|left, right| match (left, right) {
+            (Frame::Event(left), Frame::Event(right)) => left.body.cmp(&right.body),
+            _ => Ordering::Equal,
         });
     }
     frames
 }
 
-fn same<T: PartialEq + std::fmt::Debug>(place: &str, left: &T, right: &T) -> Result<(), String> {
+fn are_events_of_one_txn(left: &Frame, right: &Frame) -> bool {
+    matches!((left, right), (Frame::Event(left), Frame::Event(right)) if left.zxid == right.zxid)
+}
+
+/// Checks that `password` is derived from the session id. A refused session, whose id is 0, has a password of zeros.
+fn check_password(place: &str, password: &[u8], session: i64) -> Result<(), String> {
+    let expected = if session == 0 {
+        [0; PASSWORD_LEN]
+    } else {
+        wire::session_password(session)
+    };
+    same(&format!("{place} of {session:#x}"), &expected.as_slice(), &password)
+}
+
+fn same<T: PartialEq + Debug>(place: &str, left: &T, right: &T) -> Result<(), String> {
     if left == right {
         Ok(())
     } else {

@@ -12,6 +12,7 @@
 pub mod answer;
 pub mod compare;
 pub mod defect;
+mod describe;
 pub mod generate;
 pub mod play;
 pub mod pool;
@@ -52,27 +53,35 @@ pub struct Subject {
 }
 
 /// Runs every seed of `range` against ZooKeeper 3.9.5 and `subject`, shrinks each divergence, and returns the seeds
-/// that diverged. `told` is called as each seed finishes.
-pub fn run_seeds(range: &Range, subject: &Subject, told: &(dyn Fn(u64, Option<Box<Divergence>>) + Sync)) -> Vec<u64> {
-    let next = AtomicU64::new(range.first);
-    let failed = Mutex::new(Vec::new());
+/// that diverged. `on_finished` is called as each seed finishes.
+pub fn run_seeds(
+    range: &Range,
+    subject: &Subject,
+    on_finished: &(dyn Fn(u64, Option<Box<Divergence>>) + Sync),
+) -> Vec<u64> {
+    let next_seed = AtomicU64::new(range.first);
+    let diverged = Mutex::new(Vec::new());
+    let run_job = || {
+        loop {
+            let seed = next_seed.fetch_add(1, Ordering::Relaxed);
+            if seed >= range.first + range.seeds {
+                return;
+            }
+            match report::explore(seed, range.operations, subject) {
+                Ok(()) => on_finished(seed, None),
+                Err(divergence) => {
+                    let divergence = shrink::shrink(divergence, subject);
+                    diverged.lock().expect("the lock is not poisoned").push(seed);
+                    on_finished(seed, Some(divergence));
+                }
+            }
+        }
+    };
+
     thread::scope(|scope| {
         for _ in 0..range.jobs.max(1) {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= range.first + range.seeds {
-                        return;
-                    }
-                    let found = report::explore(seed, range.operations, subject).err();
-                    let found = found.map(|found| shrink::shrink(found, subject));
-                    if found.is_some() {
-                        failed.lock().expect("the lock is not poisoned").push(seed);
-                    }
-                    told(seed, found);
-                }
-            });
+            scope.spawn(run_job);
         }
     });
-    failed.into_inner().expect("the lock is not poisoned")
+    diverged.into_inner().expect("the lock is not poisoned")
 }

@@ -11,7 +11,7 @@ use super::answer::{self, Frame};
 use super::request::{Op, Request};
 use super::step::{HandshakeSpec, LastZxid, Password, SessionChoice, Step};
 use crate::client::{ConnectResponse, Connection, Handshake, Received, Reply};
-use crate::wire::{self, Writer, code, frame, opcode};
+use crate::wire::{self, NODE_DELETED, NOTIFICATION_XID, PASSWORD_LEN, code, frame, opcode, record};
 
 /// The number of clients in a plan.
 pub const SLOTS: usize = 3;
@@ -22,12 +22,15 @@ const TOO_HIGH: i64 = 0x7fff_ffff_ffff;
 
 /// The zxid of an event that setWatches reports.
 const MISSED_ZXID: i64 = -1;
-/// The type of a NodeDeleted event.
-const NODE_DELETED: i64 = 2;
+/// The session timeout of a slot that reconnects by itself. It is within the servers' bounds.
+const RECONNECT_TIMEOUT_MS: i32 = 700_000;
+/// The length of a password that is too short.
+const SHORT_PASSWORD_LEN: usize = 7;
 
 /// The frames that each slot received in one step, in order of arrival.
 pub type Outcome = Vec<(usize, Vec<Frame>)>;
 
+/// One client. It keeps its session when its connection closes.
 #[derive(Debug, Default)]
 struct Slot {
     connection: Option<Connection>,
@@ -76,6 +79,7 @@ impl Player {
                 }
             }
         }
+
         let mut outcome = vec![(slot, frames)];
         self.fence(&mut outcome);
         for (slot, frames) in &mut outcome {
@@ -92,7 +96,7 @@ impl Player {
         let mut hello = HandshakeSpec {
             session: SessionChoice::Own,
             password: Password::Right,
-            timeout_ms: 700_000,
+            timeout_ms: RECONNECT_TIMEOUT_MS,
             last_zxid: LastZxid::Seen,
             read_only: Some(false),
             protocol_version: 0,
@@ -116,9 +120,11 @@ impl Player {
         {
             old.hang_up();
         }
+
         let Ok(mut connection) = Connection::try_open(self.address) else {
             // The server is down. The other server should not be, so this is reported as a divergence.
-            return frames.push(Frame::Closed);
+            frames.push(Frame::Closed);
+            return;
         };
         let mut bytes = frame(&handshake.encode());
         bytes.extend(self.encode(slot, requests));
@@ -128,43 +134,49 @@ impl Player {
         };
         if granted.timeout_ms <= 0 {
             // The session was refused, and the server closes the connection.
-            frames.push(end(&mut connection));
+            frames.push(receive_close(&mut connection));
             return;
         }
-        let entry = &mut self.slots[slot];
-        if entry.session != granted.session_id {
-            entry.last_zxid = 0;
+
+        let client = &mut self.slots[slot];
+        if client.session != granted.session_id {
+            client.last_zxid = 0;
         }
-        entry.session = granted.session_id;
-        entry.password = granted.password;
-        entry.connection = Some(connection);
-        entry.receive(requests, frames);
-        if let Some(mut old) = old.filter(|_| hello.session == SessionChoice::Own) {
-            frames.push(end(&mut old));
+        client.session = granted.session_id;
+        client.password = granted.password;
+        client.connection = Some(connection);
+        client.receive(requests, frames);
+
+        // The server closes the old connection of a session that has moved.
+        if let Some(mut old) = old
+            && hello.session == SessionChoice::Own
+        {
+            frames.push(receive_close(&mut old));
         }
     }
 
     fn handshake(&self, slot: usize, hello: &HandshakeSpec) -> Handshake {
-        let entry = &self.slots[slot];
-        let (session_id, right) = match hello.session {
-            SessionChoice::New => (0, vec![0; 16]),
+        let client = &self.slots[slot];
+        let (session_id, right_password) = match hello.session {
+            SessionChoice::New => (0, vec![0; PASSWORD_LEN]),
             // A slot that never had a session asks for a new one.
-            SessionChoice::Own if entry.session == 0 => (0, vec![0; 16]),
-            SessionChoice::Own => (entry.session, entry.password.clone()),
-            SessionChoice::Unknown(more) => {
-                let unknown = entry.session.wrapping_add(more);
+            SessionChoice::Own if client.session == 0 => (0, vec![0; PASSWORD_LEN]),
+            SessionChoice::Own => (client.session, client.password.clone()),
+            SessionChoice::Unknown(offset) => {
+                let unknown = client.session.wrapping_add(offset);
                 (unknown, wire::session_password(unknown).to_vec())
             }
         };
+
         let password = match hello.password {
-            Password::Right => Some(right),
-            Password::Wrong => Some(right.iter().map(|byte| byte ^ 1).collect()),
-            Password::Short => Some(right[..7].to_vec()),
+            Password::Right => Some(right_password),
+            Password::Wrong => Some(right_password.iter().map(|byte| byte ^ 1).collect()),
+            Password::Short => Some(right_password[..SHORT_PASSWORD_LEN].to_vec()),
             Password::Null => None,
         };
         let last_zxid_seen = match hello.last_zxid {
             LastZxid::Zero => 0,
-            LastZxid::Seen => entry.last_zxid,
+            LastZxid::Seen => client.last_zxid,
             LastZxid::TooHigh => TOO_HIGH,
         };
         Handshake {
@@ -187,10 +199,11 @@ impl Player {
 
     /// Sends all fences before awaiting any reply, so that all connections need only one round trip.
     fn fence(&mut self, outcome: &mut Outcome) {
-        let fence = Writer::new().int(FENCE_XID).int(opcode::SYNC).string("/").done();
-        for slot in self.slots.iter_mut() {
+        let fence = wire::request(FENCE_XID, opcode::SYNC, &record::path("/"));
+        for slot in &mut self.slots {
             slot.send(&frame(&fence));
         }
+
         for (index, slot) in self.slots.iter_mut().enumerate() {
             if slot.connection.is_none() {
                 continue;
@@ -205,38 +218,40 @@ impl Player {
 impl Slot {
     /// Returns whether both servers must send `frame` for `requests`.
     ///
-    /// ZooKeeper 3.9.5 answers setWatches with events for znodes that the client may not read (CVE-2026-59739). Ringkeeper
-    /// sends those after an auth packet that allows it. `exists` shows which they are, unless other requests were in the step.
+    /// ZooKeeper 3.9.5 answers setWatches with events for znodes that the client may not read (CVE-2026-59739).
+    /// Ringkeeper sends those after an auth packet that allows it. `exists` shows which they are, unless other requests
+    /// were in the step.
     fn is_compared(&mut self, frame: &Frame, requests: &[Request]) -> bool {
-        let Frame::Event {
-            zxid: MISSED_ZXID,
-            body,
-        } = frame
-        else {
+        let Frame::Event(event) = frame else {
             return true;
         };
-        if !requests
+        if event.zxid != MISSED_ZXID {
+            return true;
+        }
+
+        let has_set_watches = requests
             .iter()
-            .any(|request| matches!(request.op, Op::SetWatches { .. }))
-        {
+            .any(|request| matches!(request.op, Op::SetWatches { .. }));
+        if !has_set_watches {
             return false;
         }
-        body.number("kind") == Some(NODE_DELETED)
-            || (requests.len() == 1 && body.text("path").is_some_and(|path| self.may_read(&path)))
+        if event.body.number("kind") == Some(NODE_DELETED.into()) {
+            return true;
+        }
+        match (requests, event.body.text("path")) {
+            ([_], Some(path)) => self.may_read(&path),
+            _ => false,
+        }
     }
 
+    /// Asks the server whether this client may read `path`.
     fn may_read(&mut self, path: &str) -> bool {
-        self.send(&frame(
-            &Writer::new()
-                .int(FENCE_XID)
-                .int(opcode::EXISTS)
-                .string(path)
-                .byte(0)
-                .done(),
-        ));
+        let exists = wire::request(FENCE_XID, opcode::EXISTS, &record::read(path, false));
+        self.send(&frame(&exists));
+
         let mut frames = Vec::new();
         self.receive_one(opcode::EXISTS, &mut frames);
-        matches!(frames[..], [Frame::Reply { err: code::OK, .. }])
+        matches!(&frames[..], [Frame::Reply(reply)] if reply.err == code::OK)
     }
 
     fn send(&mut self, bytes: &[u8]) {
@@ -249,7 +264,7 @@ impl Slot {
         for request in requests {
             self.receive_one(request.op.opcode(), frames);
         }
-        if frames.last().is_some_and(is_last) {
+        if frames.last().is_some_and(closes_connection) {
             self.receive_end(frames);
         }
     }
@@ -259,45 +274,40 @@ impl Slot {
         while let Some(connection) = &mut self.connection {
             let bytes = match connection.receive() {
                 Received::Frame(bytes) => bytes,
-                other => return self.ended(other, frames),
+                other => {
+                    frames.push(undecoded(other));
+                    self.hang_up();
+                    return;
+                }
             };
-            let Some(reply) = Reply::decode(&bytes) else {
-                frames.push(Frame::Granted(answer::Value::Rest(bytes)));
+            let Some(Reply { xid, zxid, err, body }) = Reply::decode(&bytes) else {
+                frames.push(undecoded(Received::Frame(bytes)));
                 continue;
             };
-            if reply.xid == -1 {
-                frames.push(Frame::Event {
-                    zxid: reply.zxid,
-                    body: answer::event(&reply.body),
-                });
+
+            if xid == NOTIFICATION_XID {
+                let body = answer::event(&body);
+                frames.push(Frame::Event(answer::Event { zxid, body }));
                 continue;
             }
-            self.last_zxid = self.last_zxid.max(reply.zxid);
-            let body = answer::decode(op, reply.err, &reply.body);
-            frames.push(Frame::Reply {
+
+            self.last_zxid = self.last_zxid.max(zxid);
+            let reply = answer::Reply {
                 opcode: op,
-                xid: reply.xid,
-                zxid: reply.zxid,
-                err: reply.err,
-                body,
-            });
+                xid,
+                zxid,
+                err,
+                body: answer::decode(op, err, &body),
+            };
+            frames.push(Frame::Reply(reply));
             return;
         }
     }
 
     fn receive_end(&mut self, frames: &mut Vec<Frame>) {
         if let Some(mut connection) = self.connection.take() {
-            frames.push(end(&mut connection));
+            frames.push(receive_close(&mut connection));
         }
-    }
-
-    fn ended(&mut self, how: Received, frames: &mut Vec<Frame>) {
-        frames.push(if how == Received::Silent {
-            Frame::Silent
-        } else {
-            Frame::Closed
-        });
-        self.hang_up();
     }
 
     fn hang_up(&mut self) {
@@ -308,44 +318,36 @@ impl Slot {
 }
 
 /// Returns whether the server closes the connection after this reply. Until it does, it could still answer a fence.
-fn is_last(frame: &Frame) -> bool {
-    match frame {
-        Frame::Reply {
-            opcode: opcode::CLOSE_SESSION,
-            ..
-        }
-        | Frame::Reply {
-            err: code::AUTH_FAILED, ..
-        } => true,
-        Frame::Reply {
-            err: code::UNIMPLEMENTED,
-            zxid,
-            ..
-        } => *zxid == -1,
-        _ => false,
-    }
+fn closes_connection(frame: &Frame) -> bool {
+    let Frame::Reply(reply) = frame else {
+        return false;
+    };
+    let is_unknown_opcode = reply.err == code::UNIMPLEMENTED && reply.zxid == -1;
+    reply.opcode == opcode::CLOSE_SESSION || reply.err == code::AUTH_FAILED || is_unknown_opcode
 }
 
+/// Adds the response to a handshake to `frames`, and returns it if it is valid.
 fn first_frame(connection: &mut Connection, frames: &mut Vec<Frame>) -> Option<ConnectResponse> {
     match connection.receive() {
         Received::Frame(bytes) => {
             frames.push(Frame::Granted(answer::granted(&bytes)));
             ConnectResponse::decode(&bytes)
         }
-        Received::Closed => {
-            frames.push(Frame::Closed);
-            None
-        }
-        Received::Silent => {
-            frames.push(Frame::Silent);
+        other => {
+            frames.push(undecoded(other));
             None
         }
     }
 }
 
 /// Reads from a connection that the server is expected to close now.
-fn end(connection: &mut Connection) -> Frame {
-    match connection.receive() {
+fn receive_close(connection: &mut Connection) -> Frame {
+    undecoded(connection.receive())
+}
+
+/// Converts the end of a connection, or a frame that is not expected, into a frame that can be compared.
+fn undecoded(received: Received) -> Frame {
+    match received {
         Received::Frame(bytes) => Frame::Granted(answer::Value::Rest(bytes)),
         Received::Closed => Frame::Closed,
         Received::Silent => Frame::Silent,

@@ -2,6 +2,12 @@
 
 use super::request::{Acl, AclList, Data, Path};
 use crate::random::Random;
+use crate::wire::{ALL_PERMISSIONS, ANY_VERSION};
+
+/// The permission bit for reading a znode.
+const READ_PERMISSION: i32 = 1;
+/// Each of the five permissions alone, and all permissions except each one.
+const PARTIAL_PERMISSIONS: [i32; 10] = [1, 2, 4, 8, 16, 30, 29, 27, 23, 15];
 
 /// Valid paths, which may or may not exist.
 const PATHS: [&str; 10] = [
@@ -124,11 +130,11 @@ pub fn quota(random: &mut Random) -> Data {
     Some(text.into_bytes())
 }
 
-/// Picks an expected version for a request. `right` is the version that the znode probably has.
-pub fn version(random: &mut Random, right: i32) -> i32 {
+/// Picks an expected version for a request. `current` is the version that the znode probably has.
+pub fn version(random: &mut Random, current: i32) -> i32 {
     match random.weighted(&[50, 35, 15]) {
-        0 => -1,
-        1 => right,
+        0 => ANY_VERSION,
+        1 => current,
         _ => random.pick(&[0, 1, 2, 3, -2, i32::MAX, i32::MIN]),
     }
 }
@@ -145,17 +151,17 @@ pub const SUPER: &str = "super:Z3dqc6aPbvbSpFf45hrhLBB44xU=";
 
 /// Picks credentials for the digest scheme: one of a few users (so that identities match ACLs), or the super user.
 pub fn auth_data(random: &mut Random) -> Data {
-    let text: &[u8] = match random.weighted(&[40, 25, 15, 5, 5, 3, 4, 3]) {
-        0 => b"bob:pw",
-        1 => b"amy:pw",
-        2 => b"super:duper",
-        3 => b"nocolon",
-        4 => b"bob:",
-        5 => b"",
-        6 => b"\xff:\xfe",
-        _ => return None,
-    };
-    Some(text.to_vec())
+    const CREDENTIALS: [(u32, Option<&[u8]>); 8] = [
+        (40, Some(b"bob:pw")),
+        (25, Some(b"amy:pw")),
+        (15, Some(b"super:duper")),
+        (5, Some(b"nocolon")),
+        (5, Some(b"bob:")),
+        (3, Some(b"")),
+        (4, Some(b"\xff:\xfe")),
+        (3, None),
+    ];
+    random.pick_weighted(&CREDENTIALS).map(<[u8]>::to_vec)
 }
 
 /// Returns the super user's credentials, which bypass all ACLs.
@@ -165,7 +171,7 @@ pub fn super_auth() -> Data {
 
 /// Returns the ACL that grants all permissions to all clients.
 pub fn open_acl() -> AclList {
-    Some(vec![world(31)])
+    Some(vec![world(ALL_PERMISSIONS)])
 }
 
 /// Picks an ACL list, usually the open one.
@@ -176,13 +182,9 @@ pub fn acl(random: &mut Random) -> AclList {
 /// Picks a restrictive or invalid ACL list.
 pub fn odd_acl(random: &mut Random) -> AclList {
     match random.weighted(&[24, 30, 10, 30, 3, 3]) {
-        0 => Some(vec![world(1)]),
-        1 => Some(vec![entry(31, "auth", "")]),
-        2 => Some(vec![entry(
-            random.pick(&[1, 2, 4, 8, 16, 30, 29, 27, 23, 15]),
-            "world",
-            "anyone",
-        )]),
+        0 => Some(vec![world(READ_PERMISSION)]),
+        1 => Some(vec![entry(ALL_PERMISSIONS, "auth", "")]),
+        2 => Some(vec![world(random.pick(&PARTIAL_PERMISSIONS))]),
         3 => {
             let count = 1 + random.below(3);
             Some((0..count).map(|_| any_entry(random)).collect())
@@ -245,12 +247,14 @@ const ENTRIES: [(&str, &str); 35] = [
 
 fn any_entry(random: &mut Random) -> Acl {
     let perms = match random.weighted(&[50, 45, 5]) {
-        0 => 31,
+        0 => ALL_PERMISSIONS,
         1 => i32::try_from(random.below(32)).expect("less than 32"),
         _ => random.pick(&[0, 32, -1, 0x40, i32::MIN]),
     };
     let (scheme, id) = random.pick(&ENTRIES);
     let mut acl = entry(perms, scheme, id);
+
+    // Rarely, a field is null.
     match random.below(60) {
         0 => acl.scheme = None,
         1 => acl.id = None,

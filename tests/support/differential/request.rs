@@ -1,6 +1,6 @@
 //! A request as a value that can be printed and shrunk. It is encoded only when it is sent.
 
-use crate::wire::{Writer, length, opcode};
+use crate::wire::{self, NULL_LEN, Writer, length, opcode};
 
 /// A path as raw bytes. It may be null, empty or invalid UTF-8.
 pub type Path = Option<Vec<u8>>;
@@ -166,11 +166,7 @@ pub struct Request {
 impl Request {
     /// Encodes the header and body. `last_zxid` is the base for `RelativeZxid::Seen`.
     pub fn encode(&self, last_zxid: i64) -> Vec<u8> {
-        Writer::new()
-            .int(self.xid)
-            .int(self.op.opcode())
-            .raw(&self.body(last_zxid))
-            .done()
+        wire::request(self.xid, self.op.opcode(), &self.body(last_zxid))
     }
 
     /// Encodes the body and applies the corruption.
@@ -178,12 +174,12 @@ impl Request {
         let mut body = self.op.encode(last_zxid);
         match &self.corruption {
             Corruption::No => {}
-            Corruption::Truncate(count) => body.truncate(body.len().saturating_sub(*count)),
+            Corruption::Truncate(len) => body.truncate(body.len().saturating_sub(*len)),
             Corruption::Append(more) => body.extend_from_slice(more),
-            Corruption::Replace(place, byte) => {
-                let count = body.len();
-                if count > 0 {
-                    body[place % count] = *byte;
+            Corruption::Replace(offset, byte) => {
+                let len = body.len();
+                if len > 0 {
+                    body[offset % len] = *byte;
                 }
             }
         }
@@ -277,76 +273,88 @@ impl Op {
     }
 
     fn encode(&self, last_zxid: i64) -> Vec<u8> {
-        let w = Writer::new();
-        match self {
+        let empty = Writer::new();
+        let record = match self {
             Self::Create {
                 path, data, acl, flags, ..
-            } => put_acl(put(put(w, path), data), acl).int(*flags).done(),
+            } => empty.bytes(path).bytes(data).acl(acl).int(*flags),
             Self::CreateTtl {
                 path,
                 data,
                 acl,
                 flags,
                 ttl,
-            } => put_acl(put(put(w, path), data), acl).int(*flags).long(*ttl).done(),
-            Self::Delete { path, version } | Self::Check { path, version } => put(w, path).int(*version).done(),
+            } => empty.bytes(path).bytes(data).acl(acl).int(*flags).long(*ttl),
+            Self::Delete { path, version } | Self::Check { path, version } => empty.bytes(path).int(*version),
             Self::Exists { path, watch } | Self::GetData { path, watch } | Self::GetChildren { path, watch, .. } => {
-                put(w, path).byte(*watch).done()
+                empty.bytes(path).byte(*watch)
             }
-            Self::SetData { path, data, version } => put(put(w, path), data).int(*version).done(),
+            Self::SetData { path, data, version } => empty.bytes(path).bytes(data).int(*version),
             Self::GetAcl { path }
             | Self::Sync { path }
             | Self::GetEphemerals { path }
-            | Self::GetAllChildrenNumber { path } => put(w, path).done(),
-            Self::SetAcl { path, acl, version } => put_acl(put(w, path), acl).int(*version).done(),
-            Self::Ping | Self::WhoAmI | Self::CloseSession => w.done(),
-            Self::Multi { ops, .. } => ops
-                .iter()
-                .fold(w, |w, op| w.int(op.opcode()).byte(0).int(-1).raw(&op.encode(last_zxid)))
-                .int(-1)
-                .byte(1)
-                .int(-1)
-                .done(),
-            Self::Auth { kind, scheme, data } => put(text(w.int(*kind), scheme), data).done(),
+            | Self::GetAllChildrenNumber { path } => empty.bytes(path),
+            Self::SetAcl { path, acl, version } => empty.bytes(path).acl(acl).int(*version),
+            Self::Ping | Self::WhoAmI | Self::CloseSession => empty,
+            Self::Multi { ops, .. } => {
+                let records = ops.iter().map(|op| (op.opcode(), op.encode(last_zxid)));
+                empty.raw(&wire::multi(records))
+            }
+            Self::Auth { kind, scheme, data } => empty.int(*kind).text(scheme).bytes(data),
             Self::SetWatches { relative, lists } => {
                 let zxid = match relative {
-                    RelativeZxid::Seen(less) => last_zxid.saturating_sub(*less),
+                    RelativeZxid::Seen(distance) => last_zxid.saturating_sub(*distance),
                     RelativeZxid::Exactly(zxid) => *zxid,
                 };
-                lists.iter().fold(w.long(zxid), put_paths).done()
+                lists.iter().fold(empty.long(zxid), Writer::paths)
             }
-            Self::Sasl { token } => put(w, token).done(),
-            Self::AddWatch { path, mode: number }
-            | Self::CheckWatches { path, kind: number }
-            | Self::RemoveWatches { path, kind: number } => put(w, path).int(*number).done(),
+            Self::Sasl { token } => empty.bytes(token),
+            Self::AddWatch { path, mode } => empty.bytes(path).int(*mode),
+            Self::CheckWatches { path, kind } | Self::RemoveWatches { path, kind } => empty.bytes(path).int(*kind),
             Self::Reconfig {
                 joining,
                 leaving,
                 members,
                 config,
-            } => text(text(text(w, joining), leaving), members).long(*config).done(),
-            Self::Unknown { body, .. } => w.raw(body).done(),
-        }
+            } => empty.text(joining).text(leaving).text(members).long(*config),
+            Self::Unknown { body, .. } => empty.raw(body),
+        };
+        record.done()
     }
 }
 
-fn put(writer: Writer, value: &Option<Vec<u8>>) -> Writer {
-    writer.buffer(value.as_deref())
+/// Appends the fields of an [`Op`] that may be null.
+trait WriteNullable {
+    fn bytes(self, value: &Option<Vec<u8>>) -> Self;
+    fn text(self, value: &Option<String>) -> Self;
+    fn acl(self, list: &AclList) -> Self;
+    fn paths(self, list: &Option<Vec<Path>>) -> Self;
 }
 
-fn text(writer: Writer, value: &Option<String>) -> Writer {
-    writer.buffer(value.as_ref().map(String::as_bytes))
-}
+impl WriteNullable for Writer {
+    fn bytes(self, value: &Option<Vec<u8>>) -> Self {
+        self.buffer(value.as_deref())
+    }
 
-fn put_acl(writer: Writer, list: &AclList) -> Writer {
-    let Some(list) = list else { return writer.int(-1) };
-    let writer = writer.int(length(list.len()));
-    list.iter().fold(writer, |w, entry| {
-        text(text(w.int(entry.perms), &entry.scheme), &entry.id)
-    })
-}
+    fn text(self, value: &Option<String>) -> Self {
+        self.buffer(value.as_ref().map(String::as_bytes))
+    }
 
-fn put_paths(writer: Writer, list: &Option<Vec<Path>>) -> Writer {
-    let Some(list) = list else { return writer.int(-1) };
-    list.iter().fold(writer.int(length(list.len())), put)
+    fn acl(self, list: &AclList) -> Self {
+        let Some(list) = list else { return self.int(NULL_LEN) };
+        let mut writer = self.int(length(list.len()));
+        for entry in list {
+            writer = writer.int(entry.perms).text(&entry.scheme).text(&entry.id);
+        }
+        writer
+    }
+
+    fn paths(self, list: &Option<Vec<Path>>) -> Self {
+        let Some(list) = list else { return self.int(NULL_LEN) };
+        let mut writer = self.int(length(list.len()));
+        for path in list {
+            writer = writer.bytes(path);
+        }
+        writer
+    }
 }

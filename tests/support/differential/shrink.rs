@@ -13,63 +13,98 @@ const LIMIT: Duration = Duration::from_secs(240);
 
 /// Returns the smallest diverging plan found within the time limit.
 pub fn shrink(found: Box<Divergence>, subject: &Subject) -> Box<Divergence> {
-    let deadline = Instant::now() + LIMIT;
-    let mut best = found;
-    // Remove halves first, then smaller and smaller chunks. The last step is the one that diverged.
-    let mut chunk = best.plan.steps.len() / 2;
-    while chunk > 0 {
+    let mut shrinker = Shrinker {
+        best: found,
+        subject,
+        deadline: Instant::now() + LIMIT,
+    };
+    shrinker.remove_steps();
+    shrinker.remove_requests();
+    shrinker.best
+}
+
+struct Shrinker<'a> {
+    /// The divergence with the smallest plan so far.
+    best: Box<Divergence>,
+    subject: &'a Subject,
+    deadline: Instant,
+}
+
+impl Shrinker<'_> {
+    /// Removes halves of the plan first, and then smaller and smaller chunks.
+    fn remove_steps(&mut self) {
+        let mut chunk_len = self.steps().len() / 2;
+        while chunk_len > 0 {
+            self.remove_chunks(chunk_len);
+            chunk_len = chunk_len.min(self.steps().len()) / 2;
+        }
+    }
+
+    fn remove_chunks(&mut self, chunk_len: usize) {
         let mut start = 0;
-        while start < best.plan.steps.len() {
-            if Instant::now() > deadline {
-                return best;
-            }
-            let mut steps = best.plan.steps.clone();
-            let end = (start + chunk).min(steps.len());
+        while start < self.steps().len() && self.has_time() {
+            let mut steps = self.steps().to_vec();
+            let end = (start + chunk_len).min(steps.len());
             steps.drain(start..end);
-            match diverges(&best.plan, steps, subject) {
-                Some(smaller) => best = smaller,
-                None => start += chunk,
+
+            let is_removed = self.adopt_if_diverging(steps);
+            if !is_removed {
+                start += chunk_len;
             }
         }
-        chunk = if chunk > best.plan.steps.len() {
-            best.plan.steps.len() / 2
-        } else {
-            chunk / 2
+    }
+
+    /// Removes single requests from the batches that are left.
+    fn remove_requests(&mut self) {
+        let mut step = 0;
+        while step < self.steps().len() {
+            let mut request = 0;
+            while self.has_time()
+                && let Some(steps) = without_request(self.steps(), step, request)
+            {
+                let is_removed = self.adopt_if_diverging(steps);
+                if !is_removed {
+                    request += 1;
+                }
+            }
+            step += 1;
+        }
+    }
+
+    /// Replays `steps`. If they diverge too, makes that the best divergence and returns true.
+    fn adopt_if_diverging(&mut self, steps: Vec<Step>) -> bool {
+        if steps.is_empty() {
+            return false;
+        }
+        let plan = Plan {
+            steps,
+            ..self.best.plan
         };
+        let Err(smaller) = replay(&plan, self.subject) else {
+            return false;
+        };
+        self.best = smaller;
+        true
     }
-    shrink_batches(best, subject, deadline)
+
+    fn steps(&self) -> &[Step] {
+        &self.best.plan.steps
+    }
+
+    fn has_time(&self) -> bool {
+        Instant::now() < self.deadline
+    }
 }
 
-fn shrink_batches(mut best: Box<Divergence>, subject: &Subject, deadline: Instant) -> Box<Divergence> {
-    let mut index = 0;
-    while index < best.plan.steps.len() {
-        let mut request = 0;
-        while request < best.plan.steps[index].requests().len() && Instant::now() < deadline {
-            let mut steps = best.plan.steps.clone();
-            let may_be_empty = matches!(steps[index], Step::Connect { .. });
-            let Some(requests) = steps[index].requests_mut() else {
-                break;
-            };
-            requests.remove(request);
-            if requests.is_empty() && !may_be_empty {
-                break;
-            }
-            match diverges(&best.plan, steps, subject) {
-                Some(smaller) => best = smaller,
-                None => request += 1,
-            }
-            if index >= best.plan.steps.len() {
-                break;
-            }
-        }
-        index += 1;
-    }
-    best
-}
-
-fn diverges(plan: &Plan, steps: Vec<Step>, subject: &Subject) -> Option<Box<Divergence>> {
-    if steps.is_empty() {
+/// Returns a copy of `steps` without one request. Returns `None` if there is no such request, or its step needs it.
+fn without_request(steps: &[Step], step: usize, request: usize) -> Option<Vec<Step>> {
+    let mut steps = steps.to_vec();
+    let step = steps.get_mut(step)?;
+    let requests_min = if matches!(step, Step::Connect { .. }) { 0 } else { 1 };
+    let requests = step.requests_mut()?;
+    if request >= requests.len() || requests.len() <= requests_min {
         return None;
     }
-    replay(&Plan { steps, ..plan.clone() }, subject).err()
+    requests.remove(request);
+    Some(steps)
 }

@@ -18,8 +18,10 @@ const DEPTH_MAX: usize = 4;
 struct Node {
     version: i32,
     acl_version: i32,
+    /// The number of children ever created, which is the next sequence number.
     created: i32,
     children: usize,
+    /// The slot that owns an ephemeral znode.
     owner: Option<usize>,
 }
 
@@ -35,23 +37,21 @@ impl TreeModel {
 
     /// Picks a znode that should exist. The root is rarely picked.
     pub fn existing(&self, random: &mut Random) -> String {
-        let skip = usize::from(self.0.len() > 1 && random.chance(95));
-        let place = skip + random.below(self.0.len() - skip);
-        self.0
+        // The root is the first path.
+        let skips_root = self.0.len() > 1 && random.chance(95);
+        let first = if skips_root { 1 } else { 0 };
+        let index = first + random.below(self.0.len() - first);
+        let path = self
+            .0
             .keys()
-            .nth(place)
-            .expect("the index is less than the number of nodes")
-            .clone()
+            .nth(index)
+            .expect("the index is less than the number of nodes");
+        path.clone()
     }
 
     /// Picks a znode without children.
     pub fn leaf(&self, random: &mut Random) -> String {
-        let leaves: Vec<&String> = self
-            .0
-            .iter()
-            .filter(|(_, node)| node.children == 0)
-            .map(|(path, _)| path)
-            .collect();
+        let leaves = self.paths_where(|_, node| node.children == 0);
         if leaves.is_empty() {
             "/".to_owned()
         } else {
@@ -70,9 +70,17 @@ impl TreeModel {
     }
 
     fn parent(&self, random: &mut Random) -> String {
-        let fit = |(path, node): &(&String, &Node)| node.owner.is_none() && path.split('/').count() <= DEPTH_MAX;
-        let parents: Vec<&String> = self.0.iter().filter(fit).map(|(path, _)| path).collect();
+        let parents = self.paths_where(|path, node| node.owner.is_none() && path.split('/').count() <= DEPTH_MAX);
         parents[random.below(parents.len())].clone()
+    }
+
+    /// Returns the paths of the znodes that `is_selected` accepts, in sorted order.
+    fn paths_where(&self, is_selected: impl Fn(&str, &Node) -> bool) -> Vec<String> {
+        self.0
+            .iter()
+            .filter(|(path, node)| is_selected(path, node))
+            .map(|(path, _)| path.clone())
+            .collect()
     }
 
     /// Returns the expected version of a znode.
@@ -85,18 +93,15 @@ impl TreeModel {
         self.0.get(path).map_or(0, |node| node.acl_version)
     }
 
-    /// Records a create that should succeed, and returns the resulting path. `owner` is the slot that owns an
-    /// ephemeral.
-    pub fn created(&mut self, path: &str, sequential: bool, owner: Option<usize>) -> String {
-        let parent = self.0.get(&parent_of(path));
-        let number = parent.map_or(0, |parent| parent.created);
-        let path = if sequential {
-            format!("{path}{number:010}")
+    /// Records a create that should succeed. `owner` is the slot that owns an ephemeral.
+    pub fn create(&mut self, path: &str, is_sequential: bool, owner: Option<usize>) {
+        if is_sequential {
+            let parent = self.0.get(&parent_of(path));
+            let number = parent.map_or(0, |parent| parent.created);
+            self.mark_present(&format!("{path}{number:010}"), owner);
         } else {
-            path.to_owned()
-        };
-        self.mark_present(&path, owner);
-        path
+            self.mark_present(path, owner);
+        }
     }
 
     /// Records that a znode exists.
@@ -109,32 +114,26 @@ impl TreeModel {
         };
         parent.created += 1;
         parent.children += 1;
-        self.0.insert(
-            path.to_owned(),
-            Node {
-                owner,
-                ..Node::default()
-            },
-        );
+
+        let node = Node {
+            owner,
+            ..Node::default()
+        };
+        self.0.insert(path.to_owned(), node);
     }
 
     /// Records that a znode and its descendants do not exist.
     pub fn mark_absent(&mut self, path: &str) {
         let below = format!("{path}/");
-        let gone: Vec<String> = self
-            .0
-            .keys()
-            .filter(|key| *key == path || key.starts_with(&below))
-            .cloned()
-            .collect();
+        let paths = self.paths_where(|known, _| known == path || known.starts_with(&below));
         // Children sort after their parents.
-        for path in gone.iter().rev() {
-            self.deleted(path);
+        for path in paths.iter().rev() {
+            self.delete(path);
         }
     }
 
     /// Records a delete that succeeded or should succeed.
-    pub fn deleted(&mut self, path: &str) {
+    pub fn delete(&mut self, path: &str) {
         if path == "/" || self.0.get(path).is_none_or(|node| node.children > 0) {
             return;
         }
@@ -145,7 +144,7 @@ impl TreeModel {
     }
 
     /// Records a znode's versions after a change.
-    pub fn versions(&mut self, path: &str, version: i32, acl_version: i32) {
+    pub fn set_versions(&mut self, path: &str, version: i32, acl_version: i32) {
         if let Some(node) = self.0.get_mut(path) {
             node.version = version;
             node.acl_version = acl_version;
@@ -153,15 +152,9 @@ impl TreeModel {
     }
 
     /// Records that a slot's session was closed, which deletes its ephemerals.
-    pub fn closed(&mut self, slot: usize) {
-        let gone: Vec<String> = self
-            .0
-            .iter()
-            .filter(|(_, node)| node.owner == Some(slot))
-            .map(|(path, _)| path.clone())
-            .collect();
-        for path in gone {
-            self.deleted(&path);
+    pub fn close_session(&mut self, slot: usize) {
+        for path in self.paths_where(|_, node| node.owner == Some(slot)) {
+            self.delete(&path);
         }
     }
 }
