@@ -1,22 +1,23 @@
-//! The settings that [`Config`](crate::Config) has no field for. Programs can build and destructure a `Config`, so a new
-//! field would break them.
-
-use std::str::FromStr;
+//! The settings that [`Config`](crate::Config) has no field for. Programs can build and destructure a `Config`, so a
+//! new field would break them. Every new setting therefore gets its field here.
+//!
+//! Invariant: types, bounds and defaults come from the table of keys, through the same getters that fill a `Config`.
 
 use proto::keeper::Extensions;
 
+use crate::settings::Settings;
 use crate::{EffectiveSetting, Origin};
 
 /// Further settings of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AddedSettings {
-    /// `ringkeeper.dataMemoryMb`: the limit for one copy of the tree, in bytes; 0 means no limit. Default `None` (`auto`).
+    /// `ringkeeper.dataMemoryMb`: the limit for one copy of the tree, in bytes; 0 means no limit. `None` is `auto`.
     pub data_limit_bytes: Option<u64>,
     keeper_extensions: Extensions,
-    /// `ringkeeper.leaderPriority`: from 0 to 100. A leader hands over to a voter with a higher one. Default 1.
+    /// `ringkeeper.leaderPriority`: a leader hands over to a voter with a higher one.
     pub leader_priority: u8,
-    /// `observerMasterPort`: the port on which a voter accepts ZooKeeper observers. Default `None`.
+    /// `observerMasterPort`: the port on which a voter accepts ZooKeeper observers, if any.
     pub observer_master_port: Option<u16>,
     multi_read: MultiReadLimits,
     pub(crate) limits: LimitSettings,
@@ -35,7 +36,7 @@ pub(crate) struct LimitSettings {
     pub ephemerals: Option<u64>,
 }
 
-/// The limits of one multiRead. `None`, the default, means no limit.
+/// The limits of one multiRead. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MultiReadLimits {
     /// `multiRead.maxOps`: the number of reads.
@@ -45,26 +46,26 @@ pub struct MultiReadLimits {
 }
 
 impl AddedSettings {
-    /// Reads the settings from those that [`load`](crate::load) has validated. One that is not listed has its default.
+    /// Reads the settings from those that [`load`](fn@crate::load) has validated. One that is not listed, or whose value
+    /// is not allowed, has its default.
     pub fn new(settings: &[EffectiveSetting]) -> AddedSettings {
+        let settings = Settings::from_effective(settings);
+        let data_limit_mib = settings.int_if_set("ringkeeper.dataMemoryMb");
+
         AddedSettings {
-            data_limit_bytes: number::<u32>(settings, "ringkeeper.dataMemoryMb").map(|mib| u64::from(mib) << 20),
-            keeper_extensions: match text(settings, "ringkeeper.keeperExtensions") {
-                Some("off") => Extensions::Off,
-                Some("all") => Extensions::All,
-                _ => Extensions::Reads,
-            },
-            leader_priority: number(settings, "ringkeeper.leaderPriority").unwrap_or(1),
-            observer_master_port: number(settings, "observerMasterPort").filter(|port| *port > 0),
+            data_limit_bytes: data_limit_mib.map(|mib: u64| mib << 20),
+            keeper_extensions: extensions(&settings),
+            leader_priority: settings.int("ringkeeper.leaderPriority"),
+            observer_master_port: settings.int_over_zero("observerMasterPort"),
             multi_read: MultiReadLimits {
-                reads: number(settings, "multiRead.maxOps").filter(|reads| *reads > 0),
-                bytes: number(settings, "multiRead.maxResponseBytes").filter(|bytes| *bytes > 0),
+                reads: settings.int_over_zero("multiRead.maxOps"),
+                bytes: settings.int_over_zero("multiRead.maxResponseBytes"),
             },
             limits: LimitSettings {
-                auto_connection_mib: default_number(settings, "ringkeeper.connectionMemoryMb"),
-                watch_mib: number(settings, "ringkeeper.watchMemoryMb"),
-                sessions: number(settings, "ringkeeper.maxSessions"),
-                ephemerals: number(settings, "ringkeeper.maxEphemeralsPerSession"),
+                auto_connection_mib: auto_connection_mib(&settings),
+                watch_mib: settings.int_if_set("ringkeeper.watchMemoryMb"),
+                sessions: settings.int_if_set("ringkeeper.maxSessions"),
+                ephemerals: settings.int_if_set("ringkeeper.maxEphemeralsPerSession"),
             },
         }
     }
@@ -80,23 +81,22 @@ pub fn multi_read_limits(added: &AddedSettings) -> MultiReadLimits {
     added.multi_read
 }
 
-/// Returns the number of a setting that has its default.
-fn default_number(settings: &[EffectiveSetting], key: &str) -> Option<u32> {
-    let setting = settings
-        .iter()
-        .find(|setting| setting.key == key && setting.origin == Origin::Default)?;
-    setting.value.parse().ok()
+fn extensions(settings: &Settings) -> Extensions {
+    match &*settings.text("ringkeeper.keeperExtensions") {
+        "off" => Extensions::Off,
+        "reads" => Extensions::Reads,
+        "all" => Extensions::All,
+        other => unreachable!("{other} is not an allowed value of the key"),
+    }
 }
 
-fn number<T: FromStr>(settings: &[EffectiveSetting], key: &str) -> Option<T> {
-    text(settings, key)?.parse().ok()
-}
-
-fn text<'s>(settings: &'s [EffectiveSetting], key: &str) -> Option<&'s str> {
-    settings
-        .iter()
-        .find(|setting| setting.key == key)
-        .map(|setting| &*setting.value)
+/// Returns the number that `ringkeeper.connectionMemoryMb=auto` was resolved to, or `None` if a number was configured.
+fn auto_connection_mib(settings: &Settings) -> Option<u32> {
+    const KEY: &str = "ringkeeper.connectionMemoryMb";
+    if settings.origin(KEY) != Origin::Default {
+        return None;
+    }
+    settings.int_if_set(KEY)
 }
 
 #[cfg(test)]
@@ -106,11 +106,17 @@ mod tests {
     fn added(lines: &str) -> AddedSettings {
         let text =
             format!("dataDir=/d\nclientPort=1\ninitLimit=5\nsyncLimit=2\nserver.1=a:2:3\nserver.2=b:2:3\n{lines}");
-        AddedSettings::new(
-            &crate::load_texts("/zoo.cfg".as_ref(), &text, "1", &[])
-                .unwrap()
-                .effective,
-        )
+        let loaded = crate::load_texts("/zoo.cfg".as_ref(), &text, "1", &[]).unwrap();
+        AddedSettings::new(&loaded.effective)
+    }
+
+    fn listed(key: &str, value: &str) -> AddedSettings {
+        let setting = EffectiveSetting {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            origin: Origin::Define(key.into()),
+        };
+        AddedSettings::new(&[setting])
     }
 
     #[test]
@@ -118,5 +124,24 @@ mod tests {
         assert_eq!(added("ringkeeper.connectionMemoryMb=64"), AddedSettings::new(&[]));
         let added = added("ringkeeper.dataMemoryMb = +3 \nringkeeper.leaderPriority=0");
         assert_eq!((added.data_limit_bytes, added.leader_priority), (Some(3 << 20), 0));
+    }
+
+    #[test]
+    fn a_value_that_the_table_does_not_allow_yields_the_default() {
+        let defaults = AddedSettings::new(&[]);
+
+        assert_eq!(listed("ringkeeper.leaderPriority", "100").leader_priority, 100);
+        assert_eq!(listed("ringkeeper.leaderPriority", "101"), defaults);
+        assert_eq!(listed("ringkeeper.keeperExtensions", "some"), defaults);
+        assert_eq!(listed("no.such.key", "1"), defaults);
+    }
+
+    #[test]
+    fn zero_or_less_disables_a_port_or_a_limit() {
+        for value in ["0", "-1"] {
+            assert_eq!(listed("observerMasterPort", value).observer_master_port, None);
+            assert_eq!(listed("multiRead.maxOps", value).multi_read.reads, None);
+            assert_eq!(listed("multiRead.maxResponseBytes", value).multi_read.bytes, None);
+        }
     }
 }

@@ -78,7 +78,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<
             data_log_dir,
             client_port,
             client_addresses,
-            listen_backlog: settings.u32_over_zero("clientPortListenBacklog"),
+            listen_backlog: settings.int_over_zero("clientPortListenBacklog"),
             max_client_cnxns: settings.u32("maxClientCnxns"),
             max_cnxns: settings.u32("maxCnxns"),
             client_tcp_keep_alive: settings.bool("clientTcpKeepAlive"),
@@ -91,7 +91,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<
             result_buffer_mib: settings.u32("ringkeeper.resultBufferMb"),
             request_throttle: request_throttle(settings),
             large_requests: LargeRequests {
-                threshold_bytes: settings.u32_over_zero("largeRequestThreshold"),
+                threshold_bytes: settings.int_over_zero("largeRequestThreshold"),
                 max_bytes: settings.u32("largeRequestMaxBytes"),
             },
             connection_throttle: connection_throttle(settings),
@@ -106,12 +106,8 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<
                 .text("ringkeeper.layout")
                 .parse()
                 .expect("checked as a layout when it was merged"),
-            serving_cores: settings
-                .int_if_set("ringkeeper.servingCores")
-                .map(|count| usize::try_from(count).expect("bounded by its key")),
-            spin_us: settings
-                .int_if_set("ringkeeper.spin")
-                .map(|us| u32::try_from(us).expect("bounded by its key")),
+            serving_cores: settings.int_if_set("ringkeeper.servingCores"),
+            spin_us: settings.int_if_set("ringkeeper.spin"),
             driver: tuning::Driver::from_name(&settings.text("ringkeeper.runtime")),
         },
     }
@@ -152,7 +148,7 @@ fn ensemble(settings: &mut Settings, file: Option<&Path>) -> EnsembleSettings {
     settings.resolve("tickTime", tick_time_ms);
     settings.resolve("minSessionTimeout", session_timeout_min_ms);
     settings.resolve("maxSessionTimeout", session_timeout_max_ms);
-    let never_used = settings.int("znode.container.maxNeverUsedIntervalMs");
+
     EnsembleSettings {
         tick_time_ms,
         session_timeout_min_ms,
@@ -168,7 +164,7 @@ fn ensemble(settings: &mut Settings, file: Option<&Path>) -> EnsembleSettings {
         containers: Containers {
             check_interval_ms: settings.u32("znode.container.checkIntervalMs"),
             max_per_minute: settings.u32("znode.container.maxPerMinute"),
-            never_used_interval_ms: u64::try_from(never_used).ok().filter(|ms| *ms > 0),
+            never_used_interval_ms: settings.int_over_zero("znode.container.maxNeverUsedIntervalMs"),
         },
     }
 }
@@ -238,20 +234,20 @@ fn absolute(path: &Path) -> PathBuf {
 
 fn request_throttle(settings: &Settings) -> RequestThrottle {
     RequestThrottle {
-        max_requests: settings.u32_over_zero("request_throttle_max_requests"),
+        max_requests: settings.int_over_zero("request_throttle_max_requests"),
         drop_stale: settings.bool("request_throttle_drop_stale"),
         stale_latency_check: settings.bool("request_stale_latency_check"),
         shutdown_timeout_ms: settings.u32("request_throttler.shutdownTimeout"),
-        op_wait_time_ms: settings.u32_over_zero("throttled_op_wait_time"),
+        op_wait_time_ms: settings.int_over_zero("throttled_op_wait_time"),
     }
 }
 
 fn connection_throttle(settings: &Settings) -> ConnectionThrottle {
     ConnectionThrottle {
-        tokens: settings.u32_over_zero("connection_throttle_tokens"),
+        tokens: settings.int_over_zero("connection_throttle_tokens"),
         fill_time_ms: settings.u32("connection_throttle_fill_time"),
         fill_count: settings.u32("connection_throttle_fill_count"),
-        freeze_time_ms: settings.u32_over_zero("connection_throttle_freeze_time"),
+        freeze_time_ms: settings.int_over_zero("connection_throttle_freeze_time"),
         drop_increase: settings.decimal("connection_throttle_drop_increase"),
         drop_decrease: settings.decimal("connection_throttle_drop_decrease"),
         decrease_ratio: settings.decimal("connection_throttle_decrease_ratio"),
@@ -289,10 +285,9 @@ fn whitelist(settings: &mut Settings) -> Whitelist {
 }
 
 fn storage(settings: &mut Settings) -> Storage {
-    let limit_kib = settings.int("snapSizeLimitInKb");
     Storage {
         snap_count: settings.u32("snapCount"),
-        snap_size_limit_kib: u64::try_from(limit_kib).ok().filter(|kib| *kib > 0),
+        snap_size_limit_kib: settings.int_over_zero("snapSizeLimitInKb"),
         force_sync: &*settings.text("forceSync") == "yes",
         sync_warning_ms: settings.u32("fsync.warningthresholdms"),
         create_directories: settings.bool("datadir.autocreate"),
@@ -314,10 +309,10 @@ fn storage(settings: &mut Settings) -> Storage {
         },
         retention: Retention {
             snapshots: settings.u32("autopurge.snapRetainCount"),
-            purge: match settings.int_if_set("autopurge.purgeInterval").map(u32::try_from) {
+            purge: match settings.int_if_set("autopurge.purgeInterval") {
                 None => Purge::EverySnapshot,
-                Some(Ok(hours @ 1..)) => Purge::Hours(hours),
-                Some(_) => Purge::Never,
+                Some(0) => Purge::Never,
+                Some(hours) => Purge::Hours(hours),
             },
         },
     }

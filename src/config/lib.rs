@@ -8,7 +8,8 @@
 //! its range. Applying a new configuration to a running server is the job of `server::reload`.
 //!
 //! `EnsembleSettings` holds the settings on which all members must agree, and `LocalSettings` those that may differ
-//! between them.
+//! between them. These types are part of the stable API and cannot get new fields, so newer settings are in
+//! [`AddedSettings`]. Both are filled from the table in `keys`, which has every type, bound and default.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -117,6 +117,32 @@ impl Settings {
         settings
     }
 
+    /// Restores the values of a list of effective settings, each parsed and checked by its key. An entry that its key
+    /// does not allow is left out, and so is a secret, whose value the list hides.
+    ///
+    /// The list includes defaults, so only [`origin`](Settings::origin) shows whether a value was configured.
+    pub fn from_effective(effective: &[EffectiveSetting]) -> Settings {
+        let mut settings = Settings::default();
+        for entry in effective {
+            let Some(key) = keys::find(&entry.key) else { continue };
+            if key.kind == ValueKind::Secret || settings.is_set(&entry.key) {
+                continue;
+            }
+            let value = match value::parse(key, &entry.value) {
+                Ok(Value::Raised { used, .. }) => Value::Int(used),
+                Ok(value) => value,
+                Err(_) => continue,
+            };
+            let setting = Setting {
+                text: entry.value.clone(),
+                value,
+                origin: entry.origin.clone(),
+            };
+            settings.set.insert(entry.key.clone(), setting);
+        }
+        settings
+    }
+
     /// Warns if a line overrides a `-D` with a different value. Overriding an earlier line of the file is normal in
     /// this format.
     fn warn_of_shadowed(&mut self, replaced: Option<(&'static Key, RawSetting)>, by: &Property) {
@@ -386,29 +412,29 @@ impl Settings {
         Some(value::parse(key, default).expect("every default is valid, which a test checks"))
     }
 
-    /// Returns an optional integer setting. `auto` gives `None`.
-    pub fn int_if_set(&self, name: &str) -> Option<i64> {
+    /// Returns an optional integer setting, whose key's range must fit in `T`. `auto` gives `None`.
+    pub fn int_if_set<T: TryFrom<i64>>(&self, name: &str) -> Option<T> {
         match self.value(name)? {
-            Value::Int(number) => Some(number),
+            Value::Int(number) => Some(narrow(name, number)),
             Value::Text(text) if &*text == "auto" => None,
             other => unreachable!("{name} is a whole number, not {other:?}"),
         }
     }
 
-    /// Returns an integer setting that has a default.
-    pub fn int(&self, name: &str) -> i64 {
+    /// Returns an integer setting that has a default, and whose key's range fits in `T`.
+    pub fn int<T: TryFrom<i64>>(&self, name: &str) -> T {
         self.int_if_set(name).expect("the key has a default")
     }
 
-    /// Returns an integer setting whose range fits in a `u32`.
+    /// Returns an integer setting whose range fits in a `u32`, as most do.
     pub fn u32(&self, name: &str) -> u32 {
-        u32::try_from(self.int(name)).expect("the key's bounds are within 32 bits")
+        self.int(name)
     }
 
-    /// Like `u32`, but returns `None` for zero or less.
-    pub fn u32_over_zero(&self, name: &str) -> Option<u32> {
-        let number = self.int(name);
-        (number > 0).then(|| u32::try_from(number).expect("the key's bounds are within 32 bits"))
+    /// Like [`int_if_set`](Settings::int_if_set), but also returns `None` for zero or less.
+    pub fn int_over_zero<T: TryFrom<i64>>(&self, name: &str) -> Option<T> {
+        let number: i64 = self.int_if_set(name)?;
+        (number > 0).then(|| narrow(name, number))
     }
 
     /// Returns a decimal setting.
@@ -479,6 +505,11 @@ impl Settings {
         self.warnings
             .push(ConfigDiagnostic::new(&self.origin(name), name, text));
     }
+}
+
+/// Converts the value of `name` to the type of its field.
+fn narrow<T: TryFrom<i64>>(name: &str, number: i64) -> T {
+    T::try_from(number).unwrap_or_else(|_| unreachable!("the range of {name} fits its field, but {number} does not"))
 }
 
 /// One setting that has an effect.

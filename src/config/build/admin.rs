@@ -88,8 +88,7 @@ fn needs_certificate(settings: &mut Settings) -> bool {
 
 fn address(settings: &mut Settings, host_key: &str, port_key: &str) -> Option<SocketAddr> {
     let host = settings.text(host_key);
-    let port = settings.u32(port_key);
-    let port = u16::try_from(port).expect("the key's range is that of a port");
+    let port: u16 = settings.int(port_key);
     let bare = bare_host(&host);
     let by_name = || (bare, port).to_socket_addrs().ok()?.next();
     let found = bare

@@ -18,8 +18,7 @@ const DEFAULT: u16 = 2181;
 /// Returns the listen addresses (empty for all interfaces) and the port. Conflicting settings are added to the
 /// problems.
 pub(super) fn build(settings: &mut Settings, file: Option<&Path>, ours: Option<&ServerLine>) -> (Vec<IpAddr>, u16) {
-    let port = settings.int_if_set("clientPort").unwrap_or(0);
-    let port = u16::try_from(port).expect("the key's range is that of a port");
+    let port: u16 = settings.int_if_set("clientPort").unwrap_or(0);
     let host = settings.text_if_set("clientPortAddress");
     let origin = settings.origin("clientPortAddress");
     let addresses = host

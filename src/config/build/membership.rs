@@ -97,8 +97,8 @@ pub(super) fn build(
     let quorum = quorum(settings, listed, groups);
     let init_limit_ms = limit(settings, "initLimit", tick_time_ms);
     let sync_limit_ms = limit(settings, "syncLimit", tick_time_ms);
-    let connect_limit = settings.u32_over_zero("connectToLearnerMasterLimit");
-    let epoch_limit = u64::try_from(settings.int("leader.maxTimeToWaitForEpoch"));
+    let connect_limit_ticks = settings.int_over_zero("connectToLearnerMasterLimit");
+    let epoch_limit = u64::try_from(settings.int::<i64>("leader.maxTimeToWaitForEpoch"));
     let mut members: Vec<Member> = listed.iter().map(|listed| listed.member.clone()).collect();
     members.sort_by_key(|member| member.sid);
     Some(Membership {
@@ -110,12 +110,12 @@ pub(super) fn build(
         tick_time_ms,
         init_limit_ms,
         sync_limit_ms,
-        connect_limit_ms: connect_limit.map_or(init_limit_ms, |ticks| u64::from(ticks) * u64::from(tick_time_ms)),
+        connect_limit_ms: connect_limit_ticks.map_or(init_limit_ms, |ticks: u64| ticks * u64::from(tick_time_ms)),
         connect_retry_ms: settings.u32("leaderConnectDelayDuringRetryMs"),
         epoch_limit_ms: epoch_limit.unwrap_or(init_limit_ms),
         listen: PeerListen {
             on_all_addresses: settings.bool("quorumListenOnAllIPs"),
-            bind_retries: settings.u32_over_zero("electionPortBindRetry"),
+            bind_retries: settings.int_over_zero("electionPortBindRetry"),
             keep_alive: settings.bool("tcpKeepAlive"),
         },
         tls: tls::members(settings),
@@ -278,9 +278,7 @@ fn election(settings: &mut Settings, sync_limit_ms: u64) -> ElectionTimes {
     }
     ElectionTimes {
         connect_timeout_ms: settings.u32("cnxTimeout"),
-        hello_timeout_ms: settings
-            .u32_over_zero("quorumCnxnTimeoutMs")
-            .map_or(sync_limit_ms, u64::from),
+        hello_timeout_ms: settings.int_over_zero("quorumCnxnTimeoutMs").unwrap_or(sync_limit_ms),
         notification_min_ms,
         notification_max_ms,
         observer_delay_ms: settings.u32("observer.election.DelayMs"),

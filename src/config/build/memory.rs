@@ -12,7 +12,7 @@ const KEY: &str = "ringkeeper.connectionMemoryMb";
 pub(super) fn connection_memory_mib(settings: &mut Settings) -> u32 {
     let request_len_max = settings.u32("jute.maxbuffer");
     let least_mib = connection_mib_min(request_len_max);
-    let Some(mib) = settings.int_if_set(KEY).map(i64::unsigned_abs) else {
+    let Some(mib) = settings.int_if_set::<u64>(KEY) else {
         let mib = auto_connection_mib(memory_bytes(), request_len_max);
         // The origin tells a running server that the number follows the available memory.
         settings.resolve_from(KEY, mib, Origin::Default);

@@ -13,7 +13,7 @@ const SENDERS: &str = "ringkeeper.proxyProtocolSenders";
 const ALLOWED: &str = "IP addresses and CIDR blocks separated by commas, as in 10.0.0.5,10.1.0.0/24,2001:db8::/64";
 
 pub(super) fn build(settings: &mut Settings, client_port: u16) -> ProxyProtocol {
-    let port = settings.int_if_set(PORT).filter(|port| *port != 0);
+    let port: Option<u16> = settings.int_over_zero(PORT);
     let listed = comma_list(&settings.text_if_set(SENDERS).unwrap_or_default());
     match (port, listed.is_empty()) {
         (Some(_), true) => {
@@ -26,7 +26,7 @@ pub(super) fn build(settings: &mut Settings, client_port: u16) -> ProxyProtocol 
         _ => {}
     }
     let others = [
-        ("clientPort", Some(client_port.into())),
+        ("clientPort", Some(client_port)),
         ("secureClientPort", settings.int_if_set("secureClientPort")),
     ];
     if let Some(port) = port
@@ -48,10 +48,7 @@ pub(super) fn build(settings: &mut Settings, client_port: u16) -> ProxyProtocol 
         let text = format!("contains {all}, so any host can claim any identity; list only your load balancers");
         settings.warning(SENDERS, text);
     }
-    ProxyProtocol {
-        port: port.map(|port| u16::try_from(port).expect("the key's range is that of a port")),
-        senders,
-    }
+    ProxyProtocol { port, senders }
 }
 
 /// Parses an address or a CIDR block. `10.0.0.5/8` is rejected, because it may mean one host or a whole network.

@@ -24,8 +24,8 @@ pub(super) fn size_kib(settings: &mut Settings) -> u32 {
         .min(USUAL_FRAME_KIB);
     // Half a segment must hold the queued writes, one more request, and a record of twice that length.
     let least_kib = 16 * (frame_kib + 64);
-    let given = settings.int_if_set("ringkeeper.log.segmentSizeKb");
-    let size_kib = given.map_or_else(|| default_kib(settings), i64::unsigned_abs);
+    let given: Option<u64> = settings.int_if_set("ringkeeper.log.segmentSizeKb");
+    let size_kib = given.unwrap_or_else(|| default_kib(settings));
     if given.is_some() && size_kib < least_kib {
         let text = format!(
             "found {size_kib}; allowed: at least {least_kib} (room for 16 requests of size jute.maxbuffer, \

@@ -22,8 +22,7 @@ const VERSIONS: [&str; 2] = ["TLSv1.2", "TLSv1.3"];
 
 /// Builds the TLS settings for clients, if TLS is enabled.
 pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
-    let port =
-        u16::try_from(settings.int_if_set("secureClientPort").unwrap_or(0)).expect("the key's range is that of a port");
+    let port: u16 = settings.int_if_set("secureClientPort").unwrap_or(0);
     let is_plain_port_shared = settings.bool("client.portUnification");
     if port == 0 && settings.is_set("secureClientPortAddress") {
         settings.problem("secureClientPortAddress", "is set, but secureClientPort is not");
@@ -55,7 +54,7 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     Some(ClientTls {
         port: (port != 0).then_some((addresses, port)),
         is_plain_port_shared,
-        handshakes_max: settings.u32_over_zero("netty.server.outstandingHandshake.limit"),
+        handshakes_max: settings.int_over_zero("netty.server.outstandingHandshake.limit"),
         drops_early: settings.bool("netty.server.earlyDropSecureConnectionHandshakes"),
         checks_addresses: settings.bool("ssl.clientHostnameVerification") && settings.bool("ssl.hostnameVerification"),
         stores,
