@@ -39,7 +39,7 @@ pub struct Resources {
     pub volume_bytes: Option<u64>,
 }
 
-/// How often a server keeps its state in memory.
+/// How many copies of its state a server keeps in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copies {
     /// The number of frontends, each of which keeps recent results.
@@ -91,7 +91,7 @@ impl Copies {
         let trees = plan
             .executors
             .iter()
-            .filter(|it| it.holds(Role::Serve) || it.holds(Role::Replica));
+            .filter(|executor| executor.holds(Role::Serve) || executor.holds(Role::Replica));
         Copies {
             frontends: plan.holders(Role::Serve).count() as u64,
             trees: trees.count() as u64,
@@ -105,22 +105,25 @@ impl Limits {
         let local = &config.local;
         let settings = added.limits;
         let memory_bytes = resources.memory_bytes;
+
         // A program may have changed the field after loading it.
         let is_connection_auto = settings.auto_connection_mib == Some(local.connection_memory_mib);
         // What `auto` adds for a large `jute.maxbuffer` is not taken from the data, because no such request may ever come.
-        let (connection_mib, usual_connection_mib) = match is_connection_auto {
-            true => (
-                auto_connection_mib(memory_bytes, config.ensemble.jute_max_buffer_bytes),
-                auto_connection_mib(memory_bytes, 0),
-            ),
-            false => (local.connection_memory_mib.into(), local.connection_memory_mib.into()),
-        };
+        let mut connection_mib = u64::from(local.connection_memory_mib);
+        let mut usual_connection_mib = connection_mib;
+        if is_connection_auto {
+            connection_mib = auto_connection_mib(memory_bytes, config.ensemble.jute_max_buffer_bytes);
+            usual_connection_mib = auto_connection_mib(memory_bytes, 0);
+        }
+
         let shared_mib = shared_mib(local, memory_bytes, usual_connection_mib, copies.frontends);
         let in_memory_mib = (shared_mib / copies.trees).max(1);
-        let purged_volume = resources
-            .volume_bytes
-            .filter(|_| local.storage.retention.purge != Purge::Never);
-        let on_volume_mib = purged_volume.map_or(u64::MAX, |bytes| ((bytes / VOLUME_DIVISOR) >> 20).max(1));
+        let is_purged = local.storage.retention.purge != Purge::Never;
+        let on_volume_mib = match resources.volume_bytes {
+            Some(bytes) if is_purged => ((bytes / VOLUME_DIVISOR) >> 20).max(1),
+            _ => u64::MAX,
+        };
+
         let watches = match settings.watch_mib {
             Some(mib) => WatchLimit::fixed(limit_of(mib << 20)),
             None => WatchLimit {
@@ -129,15 +132,16 @@ impl Limits {
                 trees: copies.trees,
             },
         };
+        let auto_sessions = memory_bytes / BYTES_PER_SESSION;
+        let auto_ephemerals = (memory_bytes / BYTES_PER_EPHEMERAL).min(EPHEMERALS_MAX);
+
         Limits {
             auto_data_bytes: in_memory_mib.min(on_volume_mib) << 20,
             is_data_bound_by_volume: on_volume_mib < in_memory_mib,
             connection_bytes: connection_mib << 20,
             watches,
-            sessions: settings.sessions.map_or(memory_bytes / BYTES_PER_SESSION, limit_of),
-            ephemerals: settings
-                .ephemerals
-                .map_or((memory_bytes / BYTES_PER_EPHEMERAL).min(EPHEMERALS_MAX), limit_of),
+            sessions: settings.sessions.map_or(auto_sessions, limit_of),
+            ephemerals: settings.ephemerals.map_or(auto_ephemerals, limit_of),
         }
     }
 
@@ -224,21 +228,14 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn limits(defines: &[&str], trees: u64, memory_mib: u64, volume_mib: Option<u64>) -> Limits {
-        let loaded = load(
-            None,
-            &defines.iter().map(|define| Define::parse(define)).collect::<Vec<_>>(),
-        )
-        .unwrap();
+        let defines: Vec<Define> = defines.iter().map(|define| Define::parse(define)).collect();
+        let loaded = load(None, &defines).unwrap();
+        let added = AddedSettings::new(&loaded.effective);
         let resources = Resources {
             memory_bytes: memory_mib * MIB,
             volume_bytes: volume_mib.map(|mib| mib * MIB),
         };
-        Limits::new(
-            &loaded.config,
-            &AddedSettings::new(&loaded.effective),
-            Copies { frontends: 1, trees },
-            resources,
-        )
+        Limits::new(&loaded.config, &added, Copies { frontends: 1, trees }, resources)
     }
 
     #[test]

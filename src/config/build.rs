@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
 use crate::settings::Settings;
 use crate::storage::{LogStrategy, Purge, Retention, Scrub, Storage};
-use crate::{Audit, Config, EnsembleSettings, LocalSettings, members};
+use crate::{Audit, Config, EnsembleSettings, LocalSettings, Membership, members};
 
 mod admin;
 mod auth;
@@ -27,6 +27,9 @@ mod tls;
 const DATA_DIR_DEFAULT: &str = "ringkeeper-data";
 /// The `tickTime` without a zoo.cfg, as in ZooKeeper's sample file. The default with a zoo.cfg is in the key table.
 const TICK_TIME_WITHOUT_FILE_MS: u32 = 2000;
+/// The defaults of `minSessionTimeout` and `maxSessionTimeout`, as in ZooKeeper.
+const SESSION_TIMEOUT_MIN_TICKS: u32 = 2;
+const SESSION_TIMEOUT_MAX_TICKS: u32 = 20;
 
 /// The four-letter commands of ZooKeeper 3.9, used to detect misspellings in the whitelist.
 const COMMANDS: [&str; 19] = [
@@ -41,83 +44,83 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<
     let (members, groups) = members::read(settings);
     let tls = tls::clients(settings);
     let (data_dir, data_log_dir) = directories(settings, file);
+
     let my_id = membership::read_my_id(settings, &data_dir, my_id);
-    let ours = membership::own_entry(&members, &my_id).map(|ours| ours.sid);
-    let ours = members.iter().find(|listed| Some(listed.member.sid) == ours);
-    let (client_addresses, client_port) = client_port::build(settings, file, ours);
+    let own_line = membership::own_line(&members, &my_id);
+    let (client_addresses, client_port) = client_port::build(settings, file, own_line);
+
     let ensemble = ensemble(settings, file);
-    let membership = membership::build(
-        settings,
-        &members,
-        groups,
-        &my_id,
-        ensemble.tick_time_ms,
-        logins.as_ref(),
-    );
-    let of_members = mem::take(&mut settings.member_problems);
-    let remarks = if membership.is_some() {
-        &mut settings.problems
-    } else {
-        &mut settings.warnings
-    };
-    remarks.extend(of_members);
-    if let Some(ours) = ours {
-        let peer_type = if ours.member.is_observer {
-            "observer"
-        } else {
-            "participant"
-        };
-        settings.resolve_from("peerType", peer_type, ours.origin.clone());
+    let tick_time_ms = ensemble.tick_time_ms;
+    let membership = membership::build(settings, &members, groups, &my_id, tick_time_ms, logins.as_ref());
+    report_member_problems(settings, membership.as_ref());
+    if let Some(line) = own_line {
+        settings.resolve_from("peerType", line.peer_type(), line.origin.clone());
     }
-    Config {
-        membership,
-        ensemble,
-        local: LocalSettings {
-            file: file.map(absolute),
-            data_dir,
-            data_log_dir,
-            client_port,
-            client_addresses,
-            listen_backlog: settings.int_over_zero("clientPortListenBacklog"),
-            max_client_cnxns: settings.u32("maxClientCnxns"),
-            max_cnxns: settings.u32("maxCnxns"),
-            client_tcp_keep_alive: settings.bool("clientTcpKeepAlive"),
-            sessionless_timeout_ms: settings.u32("nio.sessionlessCnxnTimeout"),
-            global_outstanding_limit: settings.u32("globalOutstandingLimit"),
-            slow_request_ms: settings.u32("ringkeeper.slowRequestMs"),
-            rebalance_rate: settings.u32("ringkeeper.rebalanceRate"),
-            audit: audit(settings),
-            connection_memory_mib: memory::connection_memory_mib(settings),
-            result_buffer_mib: settings.u32("ringkeeper.resultBufferMb"),
-            request_throttle: request_throttle(settings),
-            large_requests: LargeRequests {
-                threshold_bytes: settings.int_over_zero("largeRequestThreshold"),
-                max_bytes: settings.u32("largeRequestMaxBytes"),
-            },
-            connection_throttle: connection_throttle(settings),
-            whitelist: whitelist(settings),
-            read_only_mode: settings.bool("readonlymode.enabled"),
-            operators: admin::build(settings),
-            tls,
-            proxy_protocol: proxy_protocol::build(settings, client_port),
-            auth: auth::build(settings, logins.as_ref()),
-            storage: storage(settings),
-            layout: settings
-                .text("ringkeeper.layout")
-                .parse()
-                .expect("checked as a layout when it was merged"),
-            serving_cores: settings.int_if_set("ringkeeper.servingCores"),
-            spin_us: settings.int_if_set("ringkeeper.spin"),
-            driver: tuning::Driver::from_name(&settings.text("ringkeeper.runtime")),
+
+    let local = LocalSettings {
+        file: file.map(absolute),
+        data_dir,
+        data_log_dir,
+        client_port,
+        client_addresses,
+        listen_backlog: settings.int_over_zero("clientPortListenBacklog"),
+        max_client_cnxns: settings.u32("maxClientCnxns"),
+        max_cnxns: settings.u32("maxCnxns"),
+        client_tcp_keep_alive: settings.bool("clientTcpKeepAlive"),
+        sessionless_timeout_ms: settings.u32("nio.sessionlessCnxnTimeout"),
+        global_outstanding_limit: settings.u32("globalOutstandingLimit"),
+        slow_request_ms: settings.u32("ringkeeper.slowRequestMs"),
+        rebalance_rate: settings.u32("ringkeeper.rebalanceRate"),
+        audit: audit(settings),
+        connection_memory_mib: memory::connection_memory_mib(settings),
+        result_buffer_mib: settings.u32("ringkeeper.resultBufferMb"),
+        request_throttle: request_throttle(settings),
+        large_requests: LargeRequests {
+            threshold_bytes: settings.int_over_zero("largeRequestThreshold"),
+            max_bytes: settings.u32("largeRequestMaxBytes"),
         },
+        connection_throttle: connection_throttle(settings),
+        whitelist: whitelist(settings),
+        read_only_mode: settings.bool("readonlymode.enabled"),
+        operators: admin::build(settings),
+        tls,
+        proxy_protocol: proxy_protocol::build(settings, client_port),
+        auth: auth::build(settings, logins.as_ref()),
+        storage: storage(settings),
+        layout: layout(settings),
+        serving_cores: settings.int_if_set("ringkeeper.servingCores"),
+        spin_us: settings.int_if_set("ringkeeper.spin"),
+        driver: tuning::Driver::from_name(&settings.text("ringkeeper.runtime")),
+    };
+    Config {
+        ensemble,
+        membership,
+        local,
     }
 }
 
+/// Reports the invalid settings that only members read: as problems in an ensemble, and otherwise as warnings.
+fn report_member_problems(settings: &mut Settings, membership: Option<&Membership>) {
+    let diagnostics = mem::take(&mut settings.member_problems);
+    if membership.is_some() {
+        settings.problems.extend(diagnostics);
+    } else {
+        settings.warnings.extend(diagnostics);
+    }
+}
+
+fn layout(settings: &Settings) -> tuning::Layout {
+    let text = settings.text("ringkeeper.layout");
+    text.parse().expect("checked as a layout when it was merged")
+}
+
 fn audit(settings: &Settings) -> Option<Audit> {
-    settings.bool("audit.enable").then(|| Audit {
-        file: settings
-            .text_if_set("ringkeeper.audit.file")
-            .map(|file| absolute(Path::new(&*file))),
+    if !settings.bool("audit.enable") {
+        return None;
+    }
+    let file = settings.text_if_set("ringkeeper.audit.file");
+    Some(Audit {
+        file: file.map(|file| absolute(Path::new(&*file))),
         is_json: &*settings.text("ringkeeper.audit.format") == "json",
         lists_digests: settings.bool("ringkeeper.audit.digestUsers"),
     })
@@ -128,12 +131,11 @@ fn ensemble(settings: &mut Settings, file: Option<&Path>) -> EnsembleSettings {
         None if !settings.is_set("tickTime") => TICK_TIME_WITHOUT_FILE_MS,
         _ => settings.u32("tickTime"),
     };
-    let or_ticks = |ms: i64, ticks: u32| match u32::try_from(ms) {
-        Ok(ms) => ms,
-        Err(_) => ticks * tick_time_ms,
-    };
-    let session_timeout_min_ms = or_ticks(settings.int("minSessionTimeout"), 2);
-    let session_timeout_max_ms = or_ticks(settings.int("maxSessionTimeout"), 20);
+    // -1 selects the default.
+    let or_ticks = |ms: i64, ticks: u32| u32::try_from(ms).unwrap_or(ticks * tick_time_ms);
+    let session_timeout_min_ms = or_ticks(settings.int("minSessionTimeout"), SESSION_TIMEOUT_MIN_TICKS);
+    let session_timeout_max_ms = or_ticks(settings.int("maxSessionTimeout"), SESSION_TIMEOUT_MAX_TICKS);
+
     if session_timeout_min_ms > session_timeout_max_ms {
         let text =
             format!("found {session_timeout_min_ms}; allowed: at most maxSessionTimeout, {session_timeout_max_ms}");
@@ -170,60 +172,60 @@ fn ensemble(settings: &mut Settings, file: Option<&Path>) -> EnsembleSettings {
 }
 
 fn check_sasl_between_servers(settings: &mut Settings) {
-    let enabled = settings.bool("quorum.auth.enableSasl");
-    let learner = settings.bool("quorum.auth.learnerRequireSasl");
-    let server = settings.bool("quorum.auth.serverRequireSasl");
-    if server && !(enabled && learner) {
+    let is_enabled = settings.bool("quorum.auth.enableSasl");
+    let learner_requires = settings.bool("quorum.auth.learnerRequireSasl");
+    let server_requires = settings.bool("quorum.auth.serverRequireSasl");
+    if server_requires && !(is_enabled && learner_requires) {
         let text = "needs quorum.auth.enableSasl=true and quorum.auth.learnerRequireSasl=true";
         settings.problem("quorum.auth.serverRequireSasl", text);
-    } else if learner && !enabled {
+    } else if learner_requires && !is_enabled {
         settings.problem("quorum.auth.learnerRequireSasl", "needs quorum.auth.enableSasl=true");
     }
 }
 
 /// Returns the absolute paths of dataDir and dataLogDir.
 fn directories(settings: &mut Settings, file: Option<&Path>) -> (PathBuf, PathBuf) {
-    let data_dir = match settings.text_if_set("dataDir") {
-        Some(given) => given,
-        None => {
-            if let Some(file) = file {
-                let text = format!(
-                    "is not set in {}; allowed: a directory, as in dataDir=/data",
-                    file.display()
-                );
-                settings.problem("dataDir", text);
-            }
-            DATA_DIR_DEFAULT.into()
-        }
-    };
-    let data_log_dir = settings.text_if_set("dataLogDir").unwrap_or_else(|| data_dir.clone());
-    for (key, path) in [("dataDir", &data_dir), ("dataLogDir", &data_log_dir)] {
-        let resolved = absolute(Path::new(&**path));
-        if settings.is_set(key) && Path::new(&**path).is_relative() {
-            let windows = if has_drive(path) {
-                " (Windows drive letters are not supported); allowed: a path like /data"
-            } else {
-                ""
-            };
-            let text = format!(
-                "is relative to the server's working directory; it resolves to {}{windows}",
-                resolved.display()
-            );
-            settings.warning(key, text);
-        }
-        let origin = if settings.is_set(key) {
-            settings.origin(key)
-        } else {
-            settings.origin("dataDir")
-        };
-        settings.resolve_from(key, resolved.display(), origin);
+    if let Some(file) = file
+        && !settings.is_set("dataDir")
+    {
+        let text = format!(
+            "is not set in {}; allowed: a directory, as in dataDir=/data",
+            file.display()
+        );
+        settings.problem("dataDir", text);
     }
-    (absolute(Path::new(&*data_dir)), absolute(Path::new(&*data_log_dir)))
+
+    let data_dir = settings
+        .text_if_set("dataDir")
+        .unwrap_or_else(|| DATA_DIR_DEFAULT.into());
+    let data_log_dir = settings.text_if_set("dataLogDir").unwrap_or_else(|| data_dir.clone());
+    let data_dir = resolve_directory(settings, "dataDir", &data_dir);
+    let data_log_dir = resolve_directory(settings, "dataLogDir", &data_log_dir);
+    (data_dir, data_log_dir)
+}
+
+/// Returns the absolute form of the directory `path`, and warns if `key` is set to a relative one.
+fn resolve_directory(settings: &mut Settings, key: &'static str, path: &str) -> PathBuf {
+    let resolved = absolute(Path::new(path));
+    if settings.is_set(key) && Path::new(path).is_relative() {
+        let mut text = format!(
+            "is relative to the server's working directory; it resolves to {}",
+            resolved.display()
+        );
+        if has_drive(path) {
+            text.push_str(" (Windows drive letters are not supported); allowed: a path like /data");
+        }
+        settings.warning(key, text);
+    }
+
+    let given_by = if settings.is_set(key) { key } else { "dataDir" };
+    settings.resolve_from(key, resolved.display(), settings.origin(given_by));
+    resolved
 }
 
 /// Returns whether a path starts with a drive letter, such as `C:`.
 fn has_drive(path: &str) -> bool {
-    path.as_bytes().first().is_some_and(u8::is_ascii_alphabetic) && path[1..].starts_with(':')
+    matches!(path.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic())
 }
 
 /// Makes a path absolute. If the process has no working directory, the path is returned unchanged, and opening it later
@@ -267,14 +269,20 @@ fn comma_list(text: &str) -> Vec<Box<str>> {
         .collect()
 }
 
+/// Returns the items of a comma-separated setting, or none if it is not set.
+fn list_setting(settings: &Settings, key: &str) -> Vec<Box<str>> {
+    comma_list(&settings.text_if_set(key).unwrap_or_default())
+}
+
 fn whitelist(settings: &mut Settings) -> Whitelist {
     let mut commands = comma_list(&settings.text("4lw.commands.whitelist"));
-    for unknown in commands.iter().filter(|command| !COMMANDS.contains(&&***command)) {
-        settings.warning(
-            "4lw.commands.whitelist",
-            format!("contains {unknown:?}, which is not a four-letter command"),
-        );
+    for command in &commands {
+        if !COMMANDS.contains(&command.as_ref()) {
+            let text = format!("contains {command:?}, which is not a four-letter command");
+            settings.warning("4lw.commands.whitelist", text);
+        }
     }
+
     if commands.iter().any(|command| &**command == "*") {
         return Whitelist::All;
     }

@@ -78,51 +78,99 @@ const LONG: &[&str] = &[
     "jvm.pause.sleep.time.ms",
 ];
 
-/// Keys that ZooKeeper compares with a single word. Each entry has the value that any other text means, and its
-/// consequence.
-const ONE_WORD: &[(&str, &str, &str)] = &[
-    ("skipACL", "no", "ACLs are checked"),
-    ("forceSync", "yes", "every write is synced"),
-    ("leaderServes", "yes", "the leader serves clients"),
-    ("snapshot.compression.method", "", "snapshots are not compressed"),
+/// A key that ZooKeeper compares with a single word.
+struct OneWord {
+    name: &'static str,
+    /// The value that any other text means.
+    otherwise: &'static str,
+    /// The effect of that value, for the warning.
+    consequence: &'static str,
+}
+
+const ONE_WORD: &[OneWord] = &[
+    OneWord {
+        name: "skipACL",
+        otherwise: "no",
+        consequence: "ACLs are checked",
+    },
+    OneWord {
+        name: "forceSync",
+        otherwise: "yes",
+        consequence: "every write is synced",
+    },
+    OneWord {
+        name: "leaderServes",
+        otherwise: "yes",
+        consequence: "the leader serves clients",
+    },
+    OneWord {
+        name: "snapshot.compression.method",
+        otherwise: "",
+        consequence: "snapshots are not compressed",
+    },
 ];
+
+impl Fallback {
+    /// Describes the value that `key` gets, and its consequence if the value alone does not make that clear.
+    pub fn describe(&self, key: &Key) -> String {
+        let used = match (self, key.default) {
+            (Fallback::Value(value), _) => format!("using {value}"),
+            (Fallback::Default, Some(default)) => format!("using the default, {default}"),
+            (Fallback::Default, None) => "treating it as not set".to_owned(),
+        };
+        match one_word(key) {
+            Some(entry) => format!("{used}, so {}", entry.consequence),
+            None => used,
+        }
+    }
+}
 
 /// Returns the fallback for the invalid value `text`, or `None` if the value is an error.
 pub(super) fn for_invalid(key: &Key, text: &str) -> Option<Fallback> {
-    let is_property = !matches!(key.scope, Scope::File | Scope::Own);
+    if key.scope == Scope::Own {
+        return None;
+    }
     match key.kind {
-        _ if key.scope == Scope::Own => None,
         ValueKind::Int { min, max, .. } | ValueKind::Raised { floor: min, max, .. } => integer(key, text, min, max),
         ValueKind::Decimal { min, max } => decimal(key, text, min, max),
-        // Only the admin server is enabled by any text other than "false".
-        ValueKind::Bool => is_property.then(|| Fallback::Value(Value::Bool(key.name == "admin.enableServer"))),
-        ValueKind::Word(..) => match ONE_WORD.iter().find(|(name, ..)| *name == key.name) {
-            Some((_, word, _)) => Some(Fallback::Value(Value::Text((*word).into()))),
-            // Java reads key store settings and the like only when TLS is in use.
-            None => (is_property && !matches!(key.state, KeySupport::Effective | KeySupport::Members))
-                .then_some(Fallback::Default),
-        },
+        ValueKind::Bool => boolean(key),
+        ValueKind::Word { .. } => word(key),
         ValueKind::IntOrAuto { .. } | ValueKind::Layout | ValueKind::Path | ValueKind::Text | ValueKind::Secret => None,
     }
 }
 
-/// Returns a description of a fallback's effect, if the value alone does not make it clear.
-pub(super) fn consequence(key: &Key) -> Option<&'static str> {
-    ONE_WORD
-        .iter()
-        .find(|(name, ..)| *name == key.name)
-        .map(|(.., consequence)| *consequence)
+/// An invalid boolean property is false. Only the admin server is enabled by any text other than "false".
+fn boolean(key: &Key) -> Option<Fallback> {
+    if key.scope == Scope::File {
+        return None;
+    }
+    let value = Value::Bool(key.name == "admin.enableServer");
+    Some(Fallback::Value(value))
+}
+
+fn word(key: &Key) -> Option<Fallback> {
+    if let Some(entry) = one_word(key) {
+        return Some(Fallback::Value(Value::Text(entry.otherwise.into())));
+    }
+
+    // Java reads key store settings and the like only when TLS is in use.
+    let is_always_read = key.scope == Scope::File || matches!(key.state, KeySupport::Effective | KeySupport::Members);
+    if is_always_read { None } else { Some(Fallback::Default) }
+}
+
+fn one_word(key: &Key) -> Option<&'static OneWord> {
+    ONE_WORD.iter().find(|entry| entry.name == key.name)
 }
 
 fn integer(key: &Key, text: &str, min: i64, max: i64) -> Option<Fallback> {
     let is_strict = key.scope == Scope::File || STRICT.contains(&key.name);
-    let java_has = if LONG.contains(&key.name) {
+    let java_range = if LONG.contains(&key.name) {
         i64::MIN..=i64::MAX
     } else {
         i32::MIN.into()..=i32::MAX.into()
     };
-    let Some(number) = value::integer(key, text).filter(|number| java_has.contains(number)) else {
-        return (!is_strict).then_some(Fallback::Default);
+    let Some(number) = value::integer(key, text).filter(|number| java_range.contains(number)) else {
+        return if is_strict { None } else { Some(Fallback::Default) };
     };
     match OUT_OF_RANGE.iter().find(|(name, _)| *name == key.name) {
         Some((_, OutOfRange::Error)) => None,
@@ -134,9 +182,9 @@ fn integer(key: &Key, text: &str, min: i64, max: i64) -> Option<Fallback> {
 
 /// ZooKeeper fails on an unparsable decimal, except for `snapshotSizeFactor`, which falls back to its default.
 fn decimal(key: &Key, text: &str, min: f64, max: f64) -> Option<Fallback> {
-    match text.parse::<f64>() {
-        _ if key.name == "snapshotSizeFactor" => Some(Fallback::Default),
-        Ok(number) if number.is_finite() => Some(Fallback::Value(Value::Decimal(number.clamp(min, max)))),
-        _ => None,
+    if key.name == "snapshotSizeFactor" {
+        return Some(Fallback::Default);
     }
+    let number = text.parse::<f64>().ok().filter(|number| number.is_finite())?;
+    Some(Fallback::Value(Value::Decimal(number.clamp(min, max))))
 }

@@ -18,7 +18,7 @@ const SWITCHES: &[(&str, &str)] = &[
 ];
 
 /// Behaviour that is always on in Ringkeeper. `true` changes nothing, and `false` is not supported.
-const ALWAYS: &[&str] = &[
+const ALWAYS_ON: &[&str] = &[
     "serializeLastProcessedZxid.enabled",
     "syncEnabled",
     "observer.syncEnabled",
@@ -33,12 +33,12 @@ const ALWAYS: &[&str] = &[
 /// Returns the warning for setting `key`, written as `name`, to `value`. Returns `None` if the setting has an effect or
 /// requests nothing new. `is_on` returns whether a switch is enabled.
 pub(super) fn warning(key: &Key, name: &str, value: &Value, is_on: impl Fn(&str) -> bool) -> Option<String> {
-    let text = reason(key)?;
-    let switch = SWITCHES
-        .iter()
-        .find(|(switch, family)| name.starts_with(family) && name != *switch);
-    let is_looked_at = switch.is_none_or(|(switch, _)| is_on(switch));
-    (is_looked_at && asks_for_more(key, value)).then(|| format!("has {text}"))
+    let reason = reason(key)?;
+    let is_switched_off = switch_of(name).is_some_and(|switch| !is_on(switch));
+    if is_switched_off || !requests_other_behaviour(key, value) {
+        return None;
+    }
+    Some(format!("has {reason}"))
 }
 
 /// Returns why a setting has no effect, and whether that may change. Returns `None` if it has an effect.
@@ -50,11 +50,20 @@ pub(super) fn reason(key: &Key) -> Option<String> {
     }
 }
 
-fn asks_for_more(key: &Key, value: &Value) -> bool {
-    let always = ALWAYS.contains(&key.name);
+/// Returns the switch that controls the key `name`, if there is one.
+fn switch_of(name: &str) -> Option<&'static str> {
+    let (switch, _) = SWITCHES
+        .iter()
+        .find(|(switch, family)| name.starts_with(family) && name != *switch)?;
+    Some(switch)
+}
+
+/// Returns whether `value` requests something that Ringkeeper does not do anyway.
+fn requests_other_behaviour(key: &Key, value: &Value) -> bool {
+    let is_always_on = ALWAYS_ON.contains(&key.name);
     match value {
-        Value::Bool(true) if always => return false,
-        Value::Bool(false) if !always => return false,
+        Value::Bool(true) if is_always_on => return false,
+        Value::Bool(false) if !is_always_on => return false,
         Value::Int(..=0) if key.name == "secureClientPort" => return false,
         Value::Text(text) if text.is_empty() => return false,
         _ => {}

@@ -78,8 +78,13 @@ pub(super) enum ValueKind {
     },
     /// `true` or `false`, case-insensitive.
     Bool,
-    /// One of these words. The match is case-insensitive if the flag is `true`.
-    Word(&'static [&'static str], bool),
+    /// One of a list of words.
+    Word {
+        /// The allowed words.
+        words: &'static [&'static str],
+        /// Whether a word may be written in any case.
+        ignores_case: bool,
+    },
     /// `auto`, or an integer.
     IntOrAuto {
         /// The maximum.
@@ -118,6 +123,7 @@ const SYNC: &str = "the synchronization of followers and observers cannot be tun
 
 const I32_MAX: i64 = i32::MAX as i64;
 
+/// Defines a setting that has a default.
 const fn key(name: &'static str, scope: Scope, kind: ValueKind, default: &'static str) -> Key {
     Key {
         name,
@@ -129,6 +135,7 @@ const fn key(name: &'static str, scope: Scope, kind: ValueKind, default: &'stati
     }
 }
 
+/// Defines a setting that has no default, or one that depends on other settings.
 const fn unset(name: &'static str, scope: Scope, kind: ValueKind) -> Key {
     Key {
         name,
@@ -158,11 +165,37 @@ const fn from_minus_one(unit: &'static str) -> ValueKind {
     int(-1, I32_MAX, unit)
 }
 
+/// One of these words, in exactly this spelling.
+const fn word(words: &'static [&'static str]) -> ValueKind {
+    ValueKind::Word {
+        words,
+        ignores_case: false,
+    }
+}
+
+/// One of these words, in upper or lower case.
+const fn any_case_word(words: &'static [&'static str]) -> ValueKind {
+    ValueKind::Word {
+        words,
+        ignores_case: true,
+    }
+}
+
+/// An integer that is raised to `floor` if it is lower.
+const fn raised_to(floor: i64, unit: &'static str) -> ValueKind {
+    ValueKind::Raised {
+        floor,
+        max: I32_MAX,
+        unit,
+    }
+}
+
 impl Key {
     const fn about(self, description: &'static str) -> Key {
         Key { description, ..self }
     }
 
+    /// Marks the setting as having an effect only in an ensemble.
     const fn among_members(self) -> Key {
         Key {
             state: KeySupport::Members,
@@ -170,6 +203,7 @@ impl Key {
         }
     }
 
+    /// Marks the setting as having an effect only while one of `switches` is enabled.
     const fn with(self, switches: &'static [&'static str]) -> Key {
         Key {
             state: KeySupport::With(switches),
@@ -177,6 +211,7 @@ impl Key {
         }
     }
 
+    /// Marks the setting as belonging to a feature that is not implemented yet.
     const fn not_yet(self, reason: &'static str) -> Key {
         Key {
             state: KeySupport::NotYet(reason),
@@ -184,6 +219,7 @@ impl Key {
         }
     }
 
+    /// Marks the setting as tuning something that Ringkeeper does not have.
     const fn never(self, reason: &'static str) -> Key {
         Key {
             state: KeySupport::Never(reason),
@@ -232,8 +268,11 @@ pub(super) fn find(name: &str) -> Option<&'static Key> {
 /// Returns whether the value of `name` must be hidden. This includes unknown names that look like secrets.
 pub(super) fn is_secret(name: &str) -> bool {
     let name = name.strip_prefix("zookeeper.").unwrap_or(name);
-    let looks_so = |word| name.to_ascii_lowercase().contains(word);
-    find(name).is_some_and(|key| key.kind == ValueKind::Secret) || ["password", "secret"].into_iter().any(looks_so)
+    if find(name).is_some_and(|key| key.kind == ValueKind::Secret) {
+        return true;
+    }
+    let name = name.to_ascii_lowercase();
+    name.contains("password") || name.contains("secret")
 }
 
 /// Returns whether `name` belongs to a family, as opposed to a separate key with the same prefix (`server.realm`).
@@ -248,14 +287,21 @@ pub(super) fn resembling(name: &str) -> Option<&'static str> {
         return Some(meant);
     }
     // A short name is within two edits of too many keys.
-    let distance_max = if name.len() < 5 { 0 } else { (name.len() / 4).min(2) };
+    let distance_max = if name.len() < 5 {
+        0
+    } else {
+        (name.len() / 4).min(EDITS_MAX)
+    };
     let lower = name.to_ascii_lowercase();
-    let candidates = all().filter(|key| !key.is_family());
-    let near = candidates.map(|key| (distance(&lower, &key.name.to_ascii_lowercase()), key.name));
-    near.filter(|(distance, _)| *distance <= distance_max)
-        .min()
-        .map(|(_, name)| name)
+    let (edits, nearest) = all()
+        .filter(|key| !key.is_family())
+        .map(|key| (distance(&lower, &key.name.to_ascii_lowercase()), key.name))
+        .min()?;
+    (edits <= distance_max).then_some(nearest)
 }
+
+/// The most edits by which a misspelling differs from its key.
+const EDITS_MAX: usize = 2;
 
 /// Names that the administrator's guide uses as headings, each with the key that ZooKeeper actually reads.
 const HEADINGS: &[(&str, &str)] = &[
@@ -284,26 +330,29 @@ const HEADINGS: &[(&str, &str)] = &[
 fn distance(a: &str, b: &str) -> usize {
     let a = a.as_bytes();
     let b = b.as_bytes();
-    if a.len().abs_diff(b.len()) > 2 {
+    if a.len().abs_diff(b.len()) > EDITS_MAX {
         return usize::MAX; // Above any threshold, so skip the table.
     }
-    let mut rows = vec![vec![0; b.len() + 1]; a.len() + 1];
-    for i in 0..=a.len() {
-        for j in 0..=b.len() {
-            rows[i][j] = match (i, j) {
-                (0, _) => j,
-                (_, 0) => i,
-                _ => {
-                    let replaced = rows[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]);
-                    let shifted = rows[i - 1][j].min(rows[i][j - 1]) + 1;
-                    let swapped = i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1];
-                    let swapped = if swapped { rows[i - 2][j - 2] + 1 } else { usize::MAX };
-                    replaced.min(shifted).min(swapped)
-                }
-            };
+
+    // `edits[i][j]` is the distance from the first `i` bytes of `a` to the first `j` bytes of `b`.
+    let mut edits = vec![vec![0; b.len() + 1]; a.len() + 1];
+    edits[0] = (0..=b.len()).collect();
+    for i in 1..=a.len() {
+        edits[i][0] = i;
+        for j in 1..=b.len() {
+            let substitution_cost = if a[i - 1] == b[j - 1] { 0 } else { 1 };
+            let by_substitution = edits[i - 1][j - 1] + substitution_cost;
+            let by_insertion_or_deletion = edits[i - 1][j].min(edits[i][j - 1]) + 1;
+            let mut best = by_substitution.min(by_insertion_or_deletion);
+
+            let is_swap = i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1];
+            if is_swap {
+                best = best.min(edits[i - 2][j - 2] + 1);
+            }
+            edits[i][j] = best;
         }
     }
-    rows[a.len()][b.len()]
+    edits[a.len()][b.len()]
 }
 
 #[cfg(test)]

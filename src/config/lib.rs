@@ -5,7 +5,7 @@
 //! validated.
 //!
 //! Invariant: a `Config` is consistent. Code outside this module never parses a setting, knows a key's name or checks
-//! its range. Applying a new configuration to a running server is the job of `server::reload`.
+//! its range. Applying a new configuration to a running server is the job of `process::reload`.
 //!
 //! `EnsembleSettings` holds the settings on which all members must agree, and `LocalSettings` those that may differ
 //! between them. These types are part of the stable API and cannot get new fields, so newer settings are in
@@ -189,25 +189,32 @@ pub struct LocalSettings {
 impl LocalSettings {
     /// Returns whether other hosts must use TLS: there is no `clientPort`, or only `secureClientPort` is open to them.
     pub fn is_tls_only(&self) -> bool {
-        let is_local =
-            |all: &[IpAddr]| !all.is_empty() && all.iter().all(|address| address.to_canonical().is_loopback());
-        let secure = self.tls.as_ref().and_then(|tls| tls.port.as_ref());
-        secure.is_some_and(|(addresses, _)| {
-            self.client_port == 0 || is_local(&self.client_addresses) && !is_local(addresses)
-        })
+        let Some(secure_addresses) = self.secure_addresses() else {
+            return false;
+        };
+        let only_tls_is_public = is_loopback_only(&self.client_addresses) && !is_loopback_only(secure_addresses);
+        self.client_port == 0 || only_tls_is_public
     }
 
     /// Returns the addresses and the number of the PROXY protocol port, if it is enabled. The addresses are those of
     /// `clientPort`, or of `secureClientPort` on a TLS-only server.
     pub fn proxy_protocol_port(&self) -> Option<(&[IpAddr], u16)> {
-        let secure = self
-            .tls
-            .as_ref()
-            .and_then(|tls| tls.port.as_ref())
-            .filter(|_| self.is_tls_only());
-        Some((
-            secure.map_or(&self.client_addresses, |(addresses, _)| addresses),
-            self.proxy_protocol.port?,
-        ))
+        let port = self.proxy_protocol.port?;
+        let addresses = match self.secure_addresses() {
+            Some(addresses) if self.is_tls_only() => addresses,
+            _ => &self.client_addresses,
+        };
+        Some((addresses, port))
     }
+
+    /// Returns the addresses of `secureClientPort`, if it is set.
+    fn secure_addresses(&self) -> Option<&[IpAddr]> {
+        let (addresses, _) = self.tls.as_ref()?.port.as_ref()?;
+        Some(addresses)
+    }
+}
+
+/// Returns whether only this host can reach a port on these addresses. An empty list means all interfaces.
+fn is_loopback_only(addresses: &[IpAddr]) -> bool {
+    !addresses.is_empty() && addresses.iter().all(|address| address.to_canonical().is_loopback())
 }

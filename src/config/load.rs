@@ -40,17 +40,24 @@ impl fmt::Display for LoadError {
     }
 }
 
+impl LoadError {
+    fn of(problem: ConfigDiagnostic) -> LoadError {
+        LoadError {
+            problems: vec![problem],
+            warnings: Vec::new(),
+        }
+    }
+}
+
 /// Loads the configuration from `file`, if given, and the command line's `-D` definitions.
 ///
 /// # Errors
 /// If the file cannot be read, or a setting in it or in `defines` is invalid.
 pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<LoadedConfig, LoadError> {
-    let (properties, encoding) = match file {
-        Some(path) => read(path).map(|(properties, encoding)| (Some(properties), encoding))?,
-        None => (None, None),
+    let settings = match file {
+        Some(path) => merge_file(path, defines)?,
+        None => Settings::merge(defines, None),
     };
-    let mut settings = Settings::merge(defines, file.zip(properties.as_deref()));
-    settings.warnings.extend(encoding);
     finish(settings, file, None)
 }
 
@@ -61,16 +68,15 @@ pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<LoadedConfig, Loa
 #[doc(hidden)]
 pub fn load_texts(file: &Path, text: &str, my_id: &str, defines: &[Define]) -> Result<LoadedConfig, LoadError> {
     let properties = parse(file, text.as_bytes())?;
-    finish(
-        Settings::merge(defines, Some((file, &properties))),
-        Some(file),
-        Some(my_id),
-    )
+    let settings = Settings::merge(defines, Some((file, &properties)));
+    finish(settings, Some(file), Some(my_id))
 }
 
+/// Builds the configuration, and sorts the diagnostics by their origin.
 fn finish(mut settings: Settings, file: Option<&Path>, my_id: Option<&str>) -> Result<LoadedConfig, LoadError> {
     let config = build::build(&mut settings, file, my_id);
     let effective = effective(&settings, config.membership.is_some());
+
     let mut warnings = settings.warnings;
     warnings.sort_by_key(|warning| sort_key(&warning.origin));
     let mut problems = settings.problems;
@@ -116,31 +122,27 @@ fn sort_key(origin: &Origin) -> u64 {
     }
 }
 
-/// Reads the properties of a file. Also returns a warning about its encoding, if there is one.
-fn read(path: &Path) -> Result<(Vec<properties::Property>, Option<ConfigDiagnostic>), LoadError> {
-    let failed = |text: String| {
-        let problem = ConfigDiagnostic::new(&Origin::Default, &path.display().to_string(), text);
-        LoadError {
-            problems: vec![problem],
-            warnings: Vec::new(),
-        }
-    };
-    let bytes = user_file::read(path, TEXT_LEN_MAX).map_err(|error| failed(format!("cannot be read: {error}")))?;
+/// Reads the file at `path`, and merges it with the definitions.
+fn merge_file(path: &Path, defines: &[Define]) -> Result<Settings, LoadError> {
+    let bytes = user_file::read(path, TEXT_LEN_MAX).map_err(|error| {
+        let name = path.display().to_string();
+        let text = format!("cannot be read: {error}");
+        LoadError::of(ConfigDiagnostic::new(&Origin::Default, &name, text))
+    })?;
     let properties = parse(path, &bytes)?;
-    let text = "is UTF-16, which ZooKeeper and its scripts cannot read; save the file as UTF-8";
-    Ok((
-        properties,
-        properties::is_utf16(&bytes).then(|| ConfigDiagnostic::new(&line_of(path, 1), "encoding", text)),
-    ))
+
+    let mut settings = Settings::merge(defines, Some((path, &properties)));
+    if properties::is_utf16(&bytes) {
+        let text = "is UTF-16, which ZooKeeper and its scripts cannot read; save the file as UTF-8";
+        settings.warning_at(&line_of(path, 1), "encoding", text);
+    }
+    Ok(settings)
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<properties::Property>, LoadError> {
     properties::parse(bytes).map_err(|error| {
-        let problem = ConfigDiagnostic::new(&line_of(path, error.line), "syntax", error.to_string());
-        LoadError {
-            problems: vec![problem],
-            warnings: Vec::new(),
-        }
+        let origin = line_of(path, error.line);
+        LoadError::of(ConfigDiagnostic::new(&origin, "syntax", error.to_string()))
     })
 }
 
@@ -160,18 +162,9 @@ fn effective(settings: &Settings, is_member: bool) -> Vec<EffectiveSetting> {
         keys::KeySupport::With(switches) => switches.iter().any(|switch| settings.is_on(switch)),
         keys::KeySupport::NotYet(_) | keys::KeySupport::Never(_) => false,
     };
+
     for key in keys::all().filter(has_effect) {
-        let names: Vec<String> = match key.name.strip_suffix('*') {
-            Some(prefix) => settings
-                .family(prefix)
-                .map(|(rest, _, _)| format!("{prefix}{rest}"))
-                .collect(),
-            None => vec![key.name.to_owned()],
-        };
-        for name in names
-            .into_iter()
-            .filter(|name| keys::find(name).is_some_and(|found| found.name == key.name))
-        {
+        for name in names_of(key, settings) {
             if let Some((value, origin)) = settings.display_value(key, &name) {
                 shown.push(EffectiveSetting {
                     key: name,
@@ -184,9 +177,22 @@ fn effective(settings: &Settings, is_member: bool) -> Vec<EffectiveSetting> {
     shown
 }
 
+/// Returns the name of `key`, or for a family the names that are set and have no entry of their own.
+fn names_of(key: &keys::Key, settings: &Settings) -> Vec<String> {
+    let Some(prefix) = key.name.strip_suffix('*') else {
+        return vec![key.name.to_owned()];
+    };
+    settings
+        .family(prefix)
+        .map(|(rest, _, _)| format!("{prefix}{rest}"))
+        .filter(|name| keys::find(name).is_some_and(|found| found.name == key.name))
+        .collect()
+}
+
 /// Returns the text of a zoo.cfg without the lines that contain secrets, or `None` if it cannot be read.
 pub fn without_secrets(file: &Path) -> Option<String> {
-    let text = properties::without(&user_file::read(file, TEXT_LEN_MAX).ok()?, keys::is_secret).ok()?;
+    let bytes = user_file::read(file, TEXT_LEN_MAX).ok()?;
+    let text = properties::without(&bytes, keys::is_secret).ok()?;
     Some(String::from_utf8_lossy(&text).into_owned())
 }
 

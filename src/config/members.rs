@@ -18,7 +18,7 @@ use crate::settings::Settings;
 const WEIGHT_MAX: u64 = 1 << 40;
 
 /// The key prefixes of the server list.
-const FAMILIES: [&str; 3] = ["server.", "group.", "weight."];
+pub(super) const FAMILIES: [&str; 3] = ["server.", "group.", "weight."];
 
 /// One `server.N` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,15 +36,50 @@ impl ServerLine {
     pub fn remark(&self, text: &str) -> ConfigDiagnostic {
         ConfigDiagnostic::new(&self.origin, &format!("server.{}", self.member.sid.to_u64()), text)
     }
+
+    /// Returns the member's role, as `peerType` names it.
+    pub fn peer_type(&self) -> &'static str {
+        if self.member.is_observer {
+            "observer"
+        } else {
+            "participant"
+        }
+    }
 }
 
 /// The `group.N` and `weight.N` lines.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Groups {
-    /// Each group's id and members.
-    pub groups: Vec<(u64, Vec<Sid>, Origin)>,
-    /// Each member's weight.
-    pub weights: Vec<(Sid, u64, Origin)>,
+    pub groups: Vec<GroupLine>,
+    pub weights: Vec<WeightLine>,
+}
+
+/// One `group.N` line.
+#[derive(Clone, Debug)]
+pub(super) struct GroupLine {
+    pub id: u64,
+    pub members: Vec<Sid>,
+    pub origin: Origin,
+}
+
+/// One `weight.N` line.
+#[derive(Clone, Debug)]
+pub(super) struct WeightLine {
+    pub sid: Sid,
+    pub weight: u64,
+}
+
+/// Why a line of the server list is invalid. It is displayed as what the line should have.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LineError {
+    #[error("a number instead of {name:?} in {family}.{name}")]
+    Id { family: &'static str, name: String },
+    #[error("host:quorum port:election port[:participant|:observer][;[client host:]client port]")]
+    Address,
+    #[error("server ids separated by colons")]
+    Members,
+    #[error("a number up to {WEIGHT_MAX}")]
+    Weight,
 }
 
 /// Reads the server list, sorted by id, from zoo.cfg or the dynamicConfigFile. Problems are added to `settings`.
@@ -55,7 +90,7 @@ pub(super) fn read(settings: &mut Settings) -> (Vec<ServerLine>, Groups) {
     let mut listed = each_line(settings, "server.", parse);
     listed.sort_by_key(|listed| listed.member.sid);
     let groups = each_line(settings, "group.", parse_group);
-    let weights = each_line(settings, "weight.", parse_weight);
+    let weights = each_line(settings, "weight.", |name, text, _| parse_weight(name, text));
     (listed, Groups { groups, weights })
 }
 
@@ -63,14 +98,11 @@ pub(super) fn read(settings: &mut Settings) -> (Vec<ServerLine>, Groups) {
 fn each_line<T>(
     settings: &mut Settings,
     family: &str,
-    parse: impl Fn(&str, &str, &Origin) -> Result<T, String>,
+    parse: impl Fn(&str, &str, &Origin) -> Result<T, LineError>,
 ) -> Vec<T> {
     let mut parsed = Vec::new();
     let mut problems = Vec::new();
-    for (name, text, origin) in settings
-        .family(family)
-        .filter(|(rest, _, _)| keys::is_family(&format!("{family}{rest}")))
-    {
+    for (name, text, origin) in lines_of(settings, family) {
         match parse(name, text, origin) {
             Ok(line) => parsed.push(line),
             Err(allowed) => {
@@ -83,12 +115,18 @@ fn each_line<T>(
     parsed
 }
 
+/// Returns the lines with one prefix, without other keys that share it, such as `server.realm`.
+fn lines_of<'s>(settings: &'s Settings, family: &'s str) -> impl Iterator<Item = (&'s str, &'s str, &'s Origin)> {
+    settings
+        .family(family)
+        .filter(move |(rest, _, _)| keys::is_family(&format!("{family}{rest}")))
+}
+
+/// Adds the lines of the dynamicConfigFile to the settings. zoo.cfg must then have no such lines itself.
 fn adopt_dynamic_lines(settings: &mut Settings, path: &Path) {
     for family in FAMILIES {
-        let doubled = settings
-            .family(family)
-            .find(|(rest, _, _)| keys::is_family(&format!("{family}{rest}")));
-        if let Some((rest, _, origin)) = doubled {
+        let misplaced = lines_of(settings, family).next();
+        if let Some((rest, _, origin)) = misplaced {
             let text = "must be in the dynamicConfigFile when one is set";
             let remark = ConfigDiagnostic::new(origin, &format!("{family}{rest}"), text);
             settings.problems.push(remark);
@@ -103,13 +141,12 @@ fn adopt_dynamic_lines(settings: &mut Settings, path: &Path) {
             path: shared.clone(),
             line: property.line,
         };
-        if FAMILIES.iter().any(|family| property.key.starts_with(family)) && keys::is_family(&property.key) {
+        let has_list_prefix = FAMILIES.iter().any(|family| property.key.starts_with(family));
+        if has_list_prefix && keys::is_family(&property.key) {
             settings.adopt(&property.key, property.value.trim(), origin);
         } else {
             let text = "does not belong in a dynamicConfigFile; allowed: server.N, group.N, weight.N";
-            settings
-                .problems
-                .push(ConfigDiagnostic::new(&origin, &property.key, text));
+            settings.problem_at(&origin, &property.key, text);
         }
     }
 }
@@ -129,9 +166,7 @@ fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<proper
                 path: Arc::new(path.to_path_buf()),
                 line: error.line,
             };
-            settings
-                .problems
-                .push(ConfigDiagnostic::new(&origin, "server list", error.to_string()));
+            settings.problem_at(&origin, "server list", error.to_string());
             None
         }
     }
@@ -139,35 +174,31 @@ fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<proper
 
 /// Parses `<host>:<quorum port>:<election port>[:<role>][;[<client host>:]<client port>]`. Multiple addresses are
 /// separated by `|`.
-pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLine, String> {
-    let sid = number(name).ok_or_else(|| format!("a number instead of {name:?} in server.{name}"))?;
-    let form = || "host:quorum port:election port[:participant|:observer][;[client host:]client port]".to_owned();
+pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLine, LineError> {
+    let sid = parse_id("server", name)?;
     let (servers, client) = match text.split_once(';') {
         Some((servers, client)) => (servers, Some(client.trim())),
         None => (text, None),
     };
+
     let mut addresses = Vec::new();
     for address in servers.split('|') {
-        addresses.push(parse_address(address.trim()).ok_or_else(form)?);
+        addresses.push(parse_address(address.trim()).ok_or(LineError::Address)?);
     }
     let client = match client.filter(|client| !client.is_empty()) {
-        Some(client) => Some(parse_client(client).ok_or_else(form)?),
+        Some(client) => Some(parse_client(client).ok_or(LineError::Address)?),
         None => None,
     };
+
     let is_observer = addresses.iter().any(|address| address.is_observer);
     let has_more_addresses = addresses.len() > 1;
-    let Address {
-        host,
-        quorum_port,
-        election_port,
-        ..
-    } = addresses.swap_remove(0);
+    let first = addresses.swap_remove(0);
     let member = Member {
         sid: Sid::new(sid),
         is_observer,
-        host,
-        quorum_port,
-        election_port,
+        host: first.host,
+        quorum_port: first.quorum_port,
+        election_port: first.election_port,
         client,
     };
     Ok(ServerLine {
@@ -178,21 +209,35 @@ pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLin
 }
 
 /// Parses `group.N=id:id:...`.
-fn parse_group(name: &str, text: &str, origin: &Origin) -> Result<(u64, Vec<Sid>, Origin), String> {
-    let group = number(name).ok_or_else(|| format!("a number instead of {name:?} in group.{name}"))?;
-    let sids: Option<Vec<Sid>> = text.split(':').map(|part| number(part.trim()).map(Sid::new)).collect();
-    Ok((group, sids.ok_or("server ids separated by colons")?, origin.clone()))
+fn parse_group(name: &str, text: &str, origin: &Origin) -> Result<GroupLine, LineError> {
+    let id = parse_id("group", name)?;
+    let mut members = Vec::new();
+    for part in text.split(':') {
+        let sid = number(part.trim()).ok_or(LineError::Members)?;
+        members.push(Sid::new(sid));
+    }
+    Ok(GroupLine {
+        id,
+        members,
+        origin: origin.clone(),
+    })
 }
 
 /// Parses `weight.N=number`.
-fn parse_weight(name: &str, text: &str, origin: &Origin) -> Result<(Sid, u64, Origin), String> {
-    let sid = number(name).ok_or_else(|| format!("a number instead of {name:?} in weight.{name}"))?;
-    let weight = number(text).filter(|weight| *weight <= WEIGHT_MAX);
-    Ok((
-        Sid::new(sid),
-        weight.ok_or_else(|| format!("a number up to {WEIGHT_MAX}"))?,
-        origin.clone(),
-    ))
+fn parse_weight(name: &str, text: &str) -> Result<WeightLine, LineError> {
+    let sid = Sid::new(parse_id("weight", name)?);
+    match number(text) {
+        Some(weight) if weight <= WEIGHT_MAX => Ok(WeightLine { sid, weight }),
+        _ => Err(LineError::Weight),
+    }
+}
+
+/// Parses the `N` of a line's key.
+fn parse_id(family: &'static str, name: &str) -> Result<u64, LineError> {
+    number(name).ok_or_else(|| LineError::Id {
+        family,
+        name: name.to_owned(),
+    })
 }
 
 /// Parses a non-negative Java `long`.
@@ -215,9 +260,13 @@ fn parse_address(text: &str) -> Option<Address> {
     let election_port = port(parts.next()?)?;
     let role = parts.next().unwrap_or("participant");
     let is_observer = role.eq_ignore_ascii_case("observer");
-    let known = is_observer || role.eq_ignore_ascii_case("participant");
-    let whole = known && parts.next().is_none() && quorum_port != election_port;
-    whole.then(|| Address {
+    let is_known_role = is_observer || role.eq_ignore_ascii_case("participant");
+    let has_extra_parts = parts.next().is_some();
+    if !is_known_role || has_extra_parts || quorum_port == election_port {
+        return None;
+    }
+
+    Some(Address {
         host: host.into(),
         quorum_port,
         election_port,
@@ -225,12 +274,14 @@ fn parse_address(text: &str) -> Option<Address> {
     })
 }
 
+/// Parses `[<client host>:]<client port>`.
 fn parse_client(text: &str) -> Option<(Option<Box<str>>, u16)> {
     if let Some(port) = port(text) {
         return Some((None, port));
     }
     let (host, rest) = split_host(text)?;
-    Some((Some(host.into()), port(rest.strip_prefix(':')?)?))
+    let port = port(rest.strip_prefix(':')?)?;
+    Some((Some(host.into()), port))
 }
 
 /// Splits off the host, without the brackets of an IPv6 address, and returns it with the rest.
@@ -250,35 +301,30 @@ fn port(text: &str) -> Option<u16> {
 mod tests {
     use super::*;
 
-    /// The observer flag and the client address.
-    type Parsed = (bool, Option<(Option<Box<str>>, u16)>);
-
-    fn parsed(text: &str) -> Option<Parsed> {
-        parse("1", text, &Origin::Default)
-            .ok()
-            .map(|listed| (listed.member.is_observer, listed.member.client))
+    fn parsed(text: &str) -> Option<Member> {
+        let line = parse("1", text, &Origin::Default).ok()?;
+        Some(line.member)
     }
 
     #[test]
     fn every_form_of_a_line_is_read() {
-        assert_eq!(parsed("zoo1:2888:3888"), Some((false, None)));
-        assert_eq!(parsed("zoo1:2888:3888:observer"), Some((true, None)));
-        assert_eq!(
-            parsed("zoo1:2888:3888:PARTICIPANT;2181"),
-            Some((false, Some((None, 2181))))
-        );
-        assert_eq!(
-            parsed("zoo1:2888:3888;10.0.0.1:2181"),
-            Some((false, Some((Some("10.0.0.1".into()), 2181))))
-        );
-        assert_eq!(
-            parsed("[::1]:2888:3888;[fe80::1]:2181"),
-            Some((false, Some((Some("fe80::1".into()), 2181))))
-        );
-        assert_eq!(
-            parsed("a:2888:3888|b:2889:3889;2181"),
-            Some((false, Some((None, 2181))))
-        );
+        let observer = parsed("zoo1:2888:3888:observer").unwrap();
+        assert!(observer.is_observer);
+        assert_eq!(observer.client, None);
+
+        let on_host = |host: &str| Some((Some(host.into()), 2181));
+        let on_all_interfaces = Some((None, 2181));
+        for (text, client) in [
+            ("zoo1:2888:3888", None),
+            ("zoo1:2888:3888:PARTICIPANT;2181", on_all_interfaces.clone()),
+            ("zoo1:2888:3888;10.0.0.1:2181", on_host("10.0.0.1")),
+            ("[::1]:2888:3888;[fe80::1]:2181", on_host("fe80::1")),
+            ("a:2888:3888|b:2889:3889;2181", on_all_interfaces),
+        ] {
+            let voter = parsed(text).unwrap();
+            assert!(!voter.is_observer, "{text}");
+            assert_eq!(voter.client, client, "{text}");
+        }
     }
 
     #[test]
@@ -305,10 +351,7 @@ mod tests {
         ] {
             assert_eq!(parsed(text), None, "{text}");
         }
-        assert!(
-            parse("x", "zoo1:1:2", &Origin::Default)
-                .unwrap_err()
-                .contains("server.x")
-        );
+        let error = parse("x", "zoo1:1:2", &Origin::Default).unwrap_err();
+        assert!(error.to_string().contains("server.x"));
     }
 }

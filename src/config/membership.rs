@@ -197,13 +197,16 @@ impl Member {
         let host = bracketed(&self.host);
         let quorum = self.quorum_port;
         let election = self.election_port;
-        let client = self.client.as_ref().map_or_else(String::new, |(host, port)| {
-            format!(";{}:{port}", host.as_deref().map_or("0.0.0.0".to_owned(), bracketed))
-        });
+        let client = match &self.client {
+            Some((Some(host), port)) => format!(";{}:{port}", bracketed(host)),
+            Some((None, port)) => format!(";0.0.0.0:{port}"),
+            None => String::new(),
+        };
         format!("server.{}={host}:{quorum}:{election}:{role}{client}", self.sid.to_u64())
     }
 }
 
+/// Encloses an IPv6 address in brackets.
 fn bracketed(host: &str) -> String {
     if host.contains(':') {
         format!("[{host}]")

@@ -15,6 +15,8 @@ use std::path::{Path, PathBuf};
 
 use user_file::properties;
 
+use crate::members::FAMILIES;
+
 /// The key in zoo.cfg that names the list's file.
 const POINTER: &str = "dynamicConfigFile";
 
@@ -39,31 +41,9 @@ pub fn rewrite(file: &Path, text: &str, client: ClientPort) -> io::Result<PathBu
     members.sort_unstable();
     let list = with_suffix(file, &format!(".dynamic.{version}"));
     replace(&list, members.join("\n").as_bytes())?;
+
     let old = fs::read(file)?;
-    let names_client = matches!(client, ClientPort::Listed);
-    let is_elsewhere = |key: &str| {
-        let is_member = ["server.", "group.", "weight."]
-            .iter()
-            .any(|prefix| key.starts_with(prefix));
-        is_member
-            || matches!(key, POINTER | "peerType")
-            || (names_client && matches!(key, "clientPort" | "clientPortAddress"))
-    };
-    let mut new = properties::without(&old, is_elsewhere).map_err(io::Error::other)?;
-    if !new.is_empty() && !new.ends_with(b"\n") {
-        new.push(b'\n');
-    }
-    let properties = properties::parse(&new).map_err(io::Error::other)?;
-    let lacks = |key: &str| properties.iter().all(|property| property.key != key);
-    if let ClientPort::Unlisted(address, port @ 1..) = client
-        && lacks("clientPort")
-    {
-        writeln!(new, "clientPort={port}")?;
-        if let Some(address) = address.filter(|_| lacks("clientPortAddress")) {
-            writeln!(new, "clientPortAddress={address}")?;
-        }
-    }
-    writeln!(new, "{POINTER}={}", escape(&list.to_string_lossy()))?;
+    let new = pointing_to(&list, &old, client)?;
     if new != old {
         let backup = with_suffix(file, ".bak");
         if !backup.exists() {
@@ -72,6 +52,39 @@ pub fn rewrite(file: &Path, text: &str, client: ClientPort) -> io::Result<PathBu
         replace(file, &new)?;
     }
     Ok(list)
+}
+
+/// Returns the zoo.cfg `old` with a pointer to `list`, instead of the settings that the list replaces.
+fn pointing_to(list: &Path, old: &[u8], client: ClientPort) -> io::Result<Vec<u8>> {
+    let mut new = properties::without(old, |key| is_replaced(key, client)).map_err(io::Error::other)?;
+    if !new.is_empty() && !new.ends_with(b"\n") {
+        new.push(b'\n');
+    }
+
+    let properties = properties::parse(&new).map_err(io::Error::other)?;
+    let lacks = |key: &str| properties.iter().all(|property| property.key != key);
+    if let ClientPort::Unlisted(address, port @ 1..) = client
+        && lacks("clientPort")
+    {
+        writeln!(new, "clientPort={port}")?;
+        if let Some(address) = address
+            && lacks("clientPortAddress")
+        {
+            writeln!(new, "clientPortAddress={address}")?;
+        }
+    }
+
+    writeln!(new, "{POINTER}={}", escape(&list.to_string_lossy()))?;
+    Ok(new)
+}
+
+/// Returns whether a saved list replaces the line of zoo.cfg with this key.
+fn is_replaced(key: &str, client: ClientPort) -> bool {
+    match key {
+        POINTER | "peerType" => true,
+        "clientPort" | "clientPortAddress" => matches!(client, ClientPort::Listed),
+        _ => FAMILIES.iter().any(|prefix| key.starts_with(prefix)),
+    }
 }
 
 /// Escapes backslashes for the properties format.
@@ -92,12 +105,12 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&new, path)?;
-    File::open(
-        path.parent()
-            .filter(|dir| !dir.as_os_str().is_empty())
-            .unwrap_or(Path::new(".")),
-    )?
-    .sync_all()
+
+    let dir = match path.parent() {
+        Some(dir) if !dir.as_os_str().is_empty() => dir,
+        _ => Path::new("."),
+    };
+    File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]
@@ -113,7 +126,9 @@ mod tests {
         let old =
             "# ours\ntickTime=2000\nserver.10=c:1:2\nclientPort=3\npeerType=participant\nserver.2 = \\\n  b:1:2\n!end";
         fs::write(&file, old).unwrap();
+
         let list = rewrite(&file, LIST, ClientPort::Listed).unwrap();
+
         assert_eq!(list, dir.path().join("zoo.cfg.dynamic.100000007"));
         let expected = "server.10=c:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3";
         assert_eq!(fs::read_to_string(&list).unwrap(), expected);
@@ -147,6 +162,7 @@ mod tests {
             data.display()
         );
         fs::write(&file, format!("{text}\nserver.10=c:1:2\nserver.2=b:1:2\n")).unwrap();
+
         let voters = LIST.replace("observer", "participant");
         rewrite(&file, &voters, ClientPort::Listed).unwrap();
         let loaded = crate::load(Some(&file), &[]).unwrap();

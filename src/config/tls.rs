@@ -3,11 +3,13 @@
 //! Invariant: key and trust stores are read with the configuration, so that a bad store fails at startup instead of
 //! when a client connects.
 
+use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tls::settings::{StoreContents, TlsRules, identities};
+use rustls::pki_types::CertificateDer;
+use tls::settings::{Identity, SettingsError, StoreContents, TlsRules, identities};
 use tls::store::{self, Store, StoreError};
 
 use crate::auth::Secret;
@@ -105,73 +107,111 @@ pub(super) enum Password {
 }
 
 /// Why a store could not be loaded.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct StoreLoadError {
-    /// Whether the trust store failed, as opposed to the key store.
-    pub is_trust_store: bool,
-    /// The error message.
-    pub text: String,
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreLoadError {
+    #[error(transparent)]
+    KeyStore(FileError),
+    #[error(transparent)]
+    TrustStore(FileError),
+}
+
+/// Why a store or its password file is unusable.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FileError {
+    #[error("{}: {error}", path.display())]
+    Read { path: PathBuf, error: io::Error },
+    #[error("{}: {error}", path.display())]
+    Open { path: PathBuf, error: StoreError },
+    #[error("{}: {error}", path.display())]
+    Keys { path: PathBuf, error: SettingsError },
+    #[error("{}: contains no certificate", path.display())]
+    NoCertificate { path: PathBuf },
 }
 
 /// The raw contents of a port's store and password files, used to detect changes.
 pub type StoreFileBytes = Vec<Option<Vec<u8>>>;
 
-impl StoreFile {
-    fn open(&self) -> Result<Store, String> {
-        let told = |path: &Path, error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-        let password = match &self.password {
-            Password::Text(text) => text.reveal().to_owned(),
-            Password::File(path) => {
-                let text = user_file::read_text(path).map_err(|error| told(path, &error))?;
-                let line = text.strip_suffix('\n').unwrap_or(&text);
-                line.strip_suffix('\r').unwrap_or(line).to_owned()
-            }
+impl Password {
+    fn read(&self) -> Result<String, FileError> {
+        let path = match self {
+            Password::Text(text) => return Ok(text.reveal().to_owned()),
+            Password::File(path) => path,
         };
-        let file = user_file::read(&self.path, store::FILE_LEN_MAX).map_err(|error| told(&self.path, &error))?;
-        let store = store::open(&file, &password);
-        store.map_err(|error| match error {
-            StoreError::Damaged(_) if self.is_bcfks => told(&self.path, &StoreError::Foreign("BCFKS")),
-            error => told(&self.path, &error),
+        let text = user_file::read_text(path).map_err(|error| FileError::Read {
+            path: path.clone(),
+            error,
+        })?;
+        let line = text.strip_suffix('\n').unwrap_or(&text);
+        Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
+    }
+}
+
+impl StoreFile {
+    /// Loads the keys of a key store, each with its certificate chain.
+    fn identities(&self) -> Result<Vec<Identity>, FileError> {
+        identities(self.open()?).map_err(|error| FileError::Keys {
+            path: self.path.clone(),
+            error,
         })
     }
 
-    fn files(&self) -> impl Iterator<Item = &Path> {
-        let password = match &self.password {
-            Password::Text(_) => None,
-            Password::File(path) => Some(&**path),
+    /// Loads the certificates of a trust store, which must have at least one.
+    fn trusted(&self) -> Result<Vec<CertificateDer<'static>>, FileError> {
+        let trusted = self.open()?.into_trusted();
+        if trusted.is_empty() {
+            return Err(FileError::NoCertificate {
+                path: self.path.clone(),
+            });
+        }
+        Ok(trusted)
+    }
+
+    fn open(&self) -> Result<Store, FileError> {
+        let password = self.password.read()?;
+        let bytes = user_file::read(&self.path, store::FILE_LEN_MAX).map_err(|error| FileError::Read {
+            path: self.path.clone(),
+            error,
+        })?;
+
+        let error = match store::open(&bytes, &password) {
+            Ok(store) => return Ok(store),
+            Err(StoreError::Damaged(_)) if self.is_bcfks => StoreError::Foreign("BCFKS"),
+            Err(error) => error,
         };
-        [Some(&*self.path), password].into_iter().flatten()
+        Err(FileError::Open {
+            path: self.path.clone(),
+            error,
+        })
+    }
+
+    /// Returns the store's file, and its password file if it has one.
+    fn files(&self) -> Vec<&Path> {
+        match &self.password {
+            Password::Text(_) => vec![&self.path],
+            Password::File(password) => vec![&self.path, password],
+        }
     }
 }
 
 /// Loads the contents of the stores.
 pub(super) fn read(key_store: &StoreFile, trust_store: Option<&StoreFile>) -> Result<StoreContents, StoreLoadError> {
-    let of_keys = |text| StoreLoadError {
-        is_trust_store: false,
-        text,
+    let identities = key_store.identities().map_err(StoreLoadError::KeyStore)?;
+    let trusted = match trust_store {
+        Some(file) => file.trusted().map_err(StoreLoadError::TrustStore)?,
+        None => Vec::new(),
     };
-    let of_trust = |text| StoreLoadError {
-        is_trust_store: true,
-        text,
-    };
-    let opened = key_store.open().map_err(of_keys)?;
-    let identities = identities(opened).map_err(|error| of_keys(format!("{}: {error}", key_store.path.display())))?;
-    let mut trusted = Vec::new();
-    if let Some(file) = trust_store {
-        trusted = file.open().map_err(of_trust)?.into_trusted();
-        if trusted.is_empty() {
-            return Err(of_trust(format!("{}: contains no certificate", file.path.display())));
-        }
-    }
     Ok(StoreContents { identities, trusted })
 }
 
 impl TlsStores {
     /// Reads the current contents of the files, to compare with an earlier result.
     pub fn files(&self) -> StoreFileBytes {
-        let stores = [Some(&self.key_store), self.trust_store.as_ref()].into_iter().flatten();
-        stores
-            .flat_map(StoreFile::files)
+        let mut paths = self.key_store.files();
+        if let Some(trust_store) = &self.trust_store {
+            paths.extend(trust_store.files());
+        }
+        paths
+            .into_iter()
             .map(|path| user_file::read(path, store::FILE_LEN_MAX).ok())
             .collect()
     }
@@ -181,7 +221,7 @@ impl TlsStores {
     /// # Errors
     /// If a store cannot be loaded.
     pub fn reload(&self) -> Result<TlsStores, String> {
-        let contents = read(&self.key_store, self.trust_store.as_ref()).map_err(|fault| fault.text)?;
+        let contents = read(&self.key_store, self.trust_store.as_ref()).map_err(|error| error.to_string())?;
         Ok(TlsStores {
             contents: Arc::new(contents),
             ..self.clone()

@@ -5,6 +5,7 @@
 //! `fallback`.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use crate::keys::{Key, Scope, ValueKind};
 
@@ -41,29 +42,35 @@ impl fmt::Display for Value {
     }
 }
 
-/// Parses `text` as a value of `key`. The error describes the allowed values.
-pub(super) fn parse(key: &Key, text: &str) -> Result<Value, String> {
+/// A value that its key does not allow. It is displayed as a description of the allowed values.
+#[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
+#[error("{}", allowed(self.kind))]
+pub(super) struct InvalidValue {
+    kind: ValueKind,
+}
+
+/// Parses `text` as a value of `key`, and checks its range.
+pub(super) fn parse(key: &Key, text: &str) -> Result<Value, InvalidValue> {
+    let integer_in = |range: RangeInclusive<i64>| integer(key, text).filter(|number| range.contains(number));
+    let as_text = || Value::Text(text.into());
+
     let parsed = match key.kind {
-        ValueKind::Int { min, max, .. } => integer(key, text).filter(|n| (min..=max).contains(n)).map(Value::Int),
-        ValueKind::Raised { floor, max, .. } => {
-            integer(key, text)
-                .filter(|n| *n <= max)
-                .map(|found| match found < floor {
-                    true => Value::Raised { found, used: floor },
-                    false => Value::Int(found),
-                })
-        }
-        ValueKind::IntOrAuto { max, .. } if text != "auto" => {
-            integer(key, text).filter(|n| (0..=max).contains(n)).map(Value::Int)
-        }
-        ValueKind::Decimal { min, max } => decimal(text).filter(|n| (min..=max).contains(n)).map(Value::Decimal),
+        ValueKind::Int { min, max, .. } => integer_in(min..=max).map(Value::Int),
+        ValueKind::Raised { floor, max, .. } => match integer_in(i64::MIN..=max) {
+            Some(found) if found < floor => Some(Value::Raised { found, used: floor }),
+            number => number.map(Value::Int),
+        },
+        ValueKind::IntOrAuto { max, .. } if text != "auto" => integer_in(0..=max).map(Value::Int),
+        ValueKind::Decimal { min, max } => decimal(text)
+            .filter(|number| (min..=max).contains(number))
+            .map(Value::Decimal),
         ValueKind::Bool => boolean(text).map(Value::Bool),
-        ValueKind::Word(words, any_case) => word(text, words, any_case),
-        ValueKind::Layout => text.parse::<tuning::Layout>().ok().map(|_| Value::Text(text.into())),
-        ValueKind::Path => (!text.is_empty()).then(|| Value::Text(text.into())),
-        ValueKind::IntOrAuto { .. } | ValueKind::Text | ValueKind::Secret => Some(Value::Text(text.into())),
+        ValueKind::Word { words, ignores_case } => word(text, words, ignores_case),
+        ValueKind::Layout => text.parse::<tuning::Layout>().is_ok().then(as_text),
+        ValueKind::Path if text.is_empty() => None,
+        ValueKind::IntOrAuto { .. } | ValueKind::Path | ValueKind::Text | ValueKind::Secret => Some(as_text()),
     };
-    parsed.ok_or_else(|| allowed(key.kind))
+    parsed.ok_or(InvalidValue { kind: key.kind })
 }
 
 /// Returns a warning if `text` has a trailing comment or quotes. Other formats strip those, but here they are part of
@@ -75,10 +82,8 @@ pub(super) fn syntax_warning(key: &Key, text: &str) -> Option<&'static str> {
     if text.contains(" #") || text.contains("\t#") {
         return Some("the text after # is part of the value; put comments on their own line");
     }
-    let is_quoted = text.len() > 1
-        && ['"', '\'']
-            .iter()
-            .any(|quote| text.starts_with(*quote) && text.ends_with(*quote));
+    let is_enclosed_in = |quote: char| text.starts_with(quote) && text.ends_with(quote);
+    let is_quoted = text.len() > 1 && (is_enclosed_in('"') || is_enclosed_in('\''));
     is_quoted.then_some("the quotes are part of the value")
 }
 
@@ -90,17 +95,17 @@ pub(super) fn decimal(text: &str) -> Option<f64> {
 
 /// Parses a Java `long`, without checking the key's range.
 pub(super) fn integer(key: &Key, text: &str) -> Option<i64> {
-    let (negative, digits) = match text.strip_prefix('-') {
+    let (is_negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
-    let by_name = matches!(key.scope, Scope::File | Scope::Own);
-    let (radix, digits) = if by_name { (10, digits) } else { radix(digits) };
+    let is_decimal_only = matches!(key.scope, Scope::File | Scope::Own);
+    let (radix, digits) = if is_decimal_only { (10, digits) } else { radix(digits) };
     if !digits.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         return None; // The parser below would accept a second sign.
     }
     let magnitude = i128::from_str_radix(digits, radix).ok()?;
-    i64::try_from(if negative { -magnitude } else { magnitude }).ok()
+    i64::try_from(if is_negative { -magnitude } else { magnitude }).ok()
 }
 
 /// Splits off the radix prefixes that Java's `Integer.decode` accepts.
@@ -118,15 +123,18 @@ fn radix(digits: &str) -> (u32, &str) {
 
 fn boolean(text: &str) -> Option<bool> {
     if text.eq_ignore_ascii_case("true") {
-        return Some(true);
+        Some(true)
+    } else if text.eq_ignore_ascii_case("false") {
+        Some(false)
+    } else {
+        None
     }
-    text.eq_ignore_ascii_case("false").then_some(false)
 }
 
-fn word(text: &str, words: &[&str], any_case: bool) -> Option<Value> {
+fn word(text: &str, words: &[&str], ignores_case: bool) -> Option<Value> {
     let found = words
         .iter()
-        .find(|word| **word == text || (any_case && word.eq_ignore_ascii_case(text)))?;
+        .find(|word| **word == text || (ignores_case && word.eq_ignore_ascii_case(text)))?;
     Some(Value::Text((*found).into()))
 }
 
@@ -150,7 +158,7 @@ pub(super) fn allowed(kind: ValueKind) -> String {
         ValueKind::Decimal { min, max } if min == f64::MIN && max == f64::MAX => "a number".to_owned(),
         ValueKind::Decimal { min, max } => format!("a number from {min} to {max}"),
         ValueKind::Bool => "true or false".to_owned(),
-        ValueKind::Word(words, _) => {
+        ValueKind::Word { words, .. } => {
             let shown: Vec<&str> = words
                 .iter()
                 .map(|word| if word.is_empty() { "nothing" } else { word })
@@ -172,12 +180,8 @@ mod tests {
     fn every_default_is_valid_without_adjustment() {
         for key in keys::all() {
             if let Some(default) = key.default {
-                let value = parse(key, default);
-                assert!(
-                    matches!(value, Ok(ref value) if !matches!(value, Value::Raised { .. })),
-                    "{}: {value:?}",
-                    key.name
-                );
+                let value = parse(key, default).expect(key.name);
+                assert!(!matches!(value, Value::Raised { .. }), "{}: {value:?}", key.name);
             }
         }
     }
@@ -187,90 +191,96 @@ mod tests {
     fn every_bound_holds() {
         let mut checked = 0;
         for key in keys::all() {
-            let at = |n: i128| parse(key, &n.to_string());
             match key.kind {
-                ValueKind::Int { min, max, .. } => {
-                    assert_eq!(at(max.into()), Ok(Value::Int(max)), "{}", key.name);
-                    assert!(at(i128::from(max) + 1).is_err(), "{}", key.name);
-                    assert_eq!(at(min.into()), Ok(Value::Int(min)), "{}", key.name);
-                    assert!(at(i128::from(min) - 1).is_err(), "{}", key.name);
-                }
-                ValueKind::Raised { floor, max, .. } => {
-                    assert_eq!(at(floor.into()), Ok(Value::Int(floor)), "{}", key.name);
-                    let below = Value::Raised {
-                        found: floor - 1,
-                        used: floor,
-                    };
-                    assert_eq!(at(i128::from(floor) - 1), Ok(below), "{}", key.name);
-                    assert!(at(i128::from(max) + 1).is_err(), "{}", key.name);
-                }
+                ValueKind::Int { min, max, .. } => check_range(key, min, max),
+                ValueKind::Raised { floor, max, .. } => check_raised(key, floor, max),
                 ValueKind::IntOrAuto { max, .. } => {
-                    assert_eq!(at(max.into()), Ok(Value::Int(max)), "{}", key.name);
-                    assert!(at(i128::from(max) + 1).is_err() && at(-1).is_err(), "{}", key.name);
+                    check_range(key, 0, max);
                     assert_eq!(parse(key, "auto"), Ok(Value::Text("auto".into())));
                 }
-                ValueKind::Decimal { min, max } => {
-                    assert_eq!(parse(key, &min.to_string()), Ok(Value::Decimal(min)), "{}", key.name);
-                    assert_eq!(parse(key, &max.to_string()), Ok(Value::Decimal(max)), "{}", key.name);
-                    for beyond in ["-1.5e308", "1.5", "NaN", "inf"] {
-                        assert!(parse(key, beyond).is_err() || max == f64::MAX, "{} {beyond}", key.name);
-                    }
-                }
-                ValueKind::Bool => {
-                    assert_eq!(parse(key, "TRUE"), Ok(Value::Bool(true)), "{}", key.name);
-                    assert_eq!(parse(key, "False"), Ok(Value::Bool(false)), "{}", key.name);
-                    for other in ["", "yes", "1", "on"] {
-                        assert_eq!(
-                            parse(key, other),
-                            Err("true or false".to_owned()),
-                            "{} {other}",
-                            key.name
-                        );
-                    }
-                }
-                ValueKind::Word(words, any_case) => {
-                    for word in words {
-                        assert_eq!(parse(key, word), Ok(Value::Text((*word).into())), "{}", key.name);
-                        let changed = word.to_ascii_uppercase();
-                        assert!(
-                            parse(key, &changed).is_ok() == any_case || changed == *word,
-                            "{}",
-                            key.name
-                        );
-                    }
-                    assert!(parse(key, "no such word").is_err(), "{}", key.name);
-                }
+                ValueKind::Decimal { min, max } => check_decimal(key, min, max),
+                ValueKind::Bool => check_boolean(key),
+                ValueKind::Word { words, ignores_case } => check_words(key, words, ignores_case),
                 ValueKind::Layout => assert!(parse(key, "both").is_err()),
                 ValueKind::Path => assert!(parse(key, "").is_err(), "{}", key.name),
                 ValueKind::Text | ValueKind::Secret => assert!(parse(key, "").is_ok(), "{}", key.name),
             }
-            if matches!(
-                key.kind,
-                ValueKind::Int { .. }
-                    | ValueKind::Raised { .. }
-                    | ValueKind::IntOrAuto { .. }
-                    | ValueKind::Decimal { .. }
-            ) {
-                for nonsense in [
-                    "",
-                    "-",
-                    "--1",
-                    "+-1",
-                    "1k",
-                    "0x",
-                    "#",
-                    "1 000",
-                    "1_000",
-                    "99999999999999999999",
-                ] {
-                    assert!(
-                        parse(key, nonsense).is_err() || key.kind == keys::find("snapshotSizeFactor").unwrap().kind
-                    );
-                }
-            }
             checked += 1;
         }
         assert!(checked > 200, "the table has lost entries: {checked}");
+    }
+
+    fn parse_number(key: &Key, number: impl Into<i128>) -> Result<Value, InvalidValue> {
+        parse(key, &number.into().to_string())
+    }
+
+    fn check_range(key: &Key, min: i64, max: i64) {
+        assert_eq!(parse_number(key, min), Ok(Value::Int(min)), "{}", key.name);
+        assert_eq!(parse_number(key, max), Ok(Value::Int(max)), "{}", key.name);
+        assert!(parse_number(key, i128::from(min) - 1).is_err(), "{}", key.name);
+        assert!(parse_number(key, i128::from(max) + 1).is_err(), "{}", key.name);
+        check_malformed_numbers(key);
+    }
+
+    fn check_raised(key: &Key, floor: i64, max: i64) {
+        let raised = Value::Raised {
+            found: floor - 1,
+            used: floor,
+        };
+        assert_eq!(parse_number(key, floor), Ok(Value::Int(floor)), "{}", key.name);
+        assert_eq!(parse_number(key, floor - 1), Ok(raised), "{}", key.name);
+        assert!(parse_number(key, i128::from(max) + 1).is_err(), "{}", key.name);
+        check_malformed_numbers(key);
+    }
+
+    fn check_decimal(key: &Key, min: f64, max: f64) {
+        assert_eq!(parse(key, &min.to_string()), Ok(Value::Decimal(min)), "{}", key.name);
+        assert_eq!(parse(key, &max.to_string()), Ok(Value::Decimal(max)), "{}", key.name);
+
+        let is_bounded = max < f64::MAX;
+        if is_bounded {
+            for beyond in ["-1.5e308", "1.5", "NaN", "inf"] {
+                assert!(parse(key, beyond).is_err(), "{} {beyond}", key.name);
+            }
+            check_malformed_numbers(key);
+        }
+    }
+
+    fn check_malformed_numbers(key: &Key) {
+        for text in [
+            "",
+            "-",
+            "--1",
+            "+-1",
+            "1k",
+            "0x",
+            "#",
+            "1 000",
+            "1_000",
+            "99999999999999999999",
+        ] {
+            assert!(parse(key, text).is_err(), "{} {text}", key.name);
+        }
+    }
+
+    fn check_boolean(key: &Key) {
+        assert_eq!(parse(key, "TRUE"), Ok(Value::Bool(true)), "{}", key.name);
+        assert_eq!(parse(key, "False"), Ok(Value::Bool(false)), "{}", key.name);
+        for other in ["", "yes", "1", "on"] {
+            let error = parse(key, other).expect_err(key.name);
+            assert_eq!(error.to_string(), "true or false", "{} {other}", key.name);
+        }
+    }
+
+    fn check_words(key: &Key, words: &[&str], ignores_case: bool) {
+        for &word in words {
+            assert_eq!(parse(key, word), Ok(Value::Text(word.into())), "{}", key.name);
+            let upper = word.to_ascii_uppercase();
+            if upper != word {
+                assert_eq!(parse(key, &upper).is_ok(), ignores_case, "{}", key.name);
+            }
+        }
+        assert!(parse(key, "no such word").is_err(), "{}", key.name);
     }
 
     #[test]
@@ -282,9 +292,7 @@ mod tests {
         let named = keys::find("tickTime").unwrap();
         assert_eq!(parse(named, "010"), Ok(Value::Int(10)));
         assert!(parse(named, "0x10").is_err());
-        assert_eq!(
-            parse(keys::find("throttled_op_wait_time").unwrap(), "0"),
-            Ok(Value::Int(0))
-        );
+        let allows_zero = keys::find("throttled_op_wait_time").unwrap();
+        assert_eq!(parse(allows_zero, "0"), Ok(Value::Int(0)));
     }
 }

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use super::client_port::bare_host;
-use super::{comma_list, tls};
+use super::{list_setting, tls};
 use crate::admin::AdminSettings;
 use crate::settings::Settings;
 
@@ -15,6 +15,7 @@ const BUILT_IN: [&str; 2] = [
     "org.apache.zookeeper.metrics.impl.NullMetricsProvider",
 ];
 
+/// Builds the settings of both HTTP ports. A port whose address cannot be resolved stays closed, with a warning.
 pub(super) fn build(settings: &mut Settings) -> AdminSettings {
     let provider = settings.text("metricsProvider.className");
     if &*provider != PROMETHEUS && !BUILT_IN.contains(&&*provider) {
@@ -23,20 +24,30 @@ pub(super) fn build(settings: &mut Settings) -> AdminSettings {
         );
         settings.warning("metricsProvider.className", text);
     }
-    let admin = settings.bool("admin.enableServer");
+
+    let is_enabled = settings.bool("admin.enableServer");
+    let tls = if is_enabled { tls::admin(settings) } else { None };
+    let needs_certificate = is_enabled && needs_certificate(settings);
+    let host_names = host_names(settings);
+    let admin = if is_enabled {
+        address(settings, "admin.serverAddress", "admin.serverPort")
+    } else {
+        None
+    };
+    let metrics = if &*provider == PROMETHEUS {
+        address(settings, "metricsProvider.httpHost", "metricsProvider.httpPort")
+    } else {
+        None
+    };
     let command_url = settings.text("admin.commandURL");
-    let tls = if admin { tls::admin(settings) } else { None };
+
     AdminSettings {
-        needs_certificate: admin && needs_certificate(settings),
-        host_names: host_names(settings),
-        admin: admin
-            .then(|| address(settings, "admin.serverAddress", "admin.serverPort"))
-            .flatten(),
+        admin,
         is_loopback_only: settings.bool("ringkeeper.admin.loopbackOnly"),
         tls,
-        metrics: (&*provider == PROMETHEUS)
-            .then(|| address(settings, "metricsProvider.httpHost", "metricsProvider.httpPort"))
-            .flatten(),
+        needs_certificate,
+        host_names,
+        metrics,
         command_url: format!("/{}", command_url.trim_matches('/')).into(),
         is_page_writable: settings.bool("ringkeeper.page.writable"),
         idle_timeout_ms: settings.u32("admin.idleTimeout"),
@@ -58,19 +69,21 @@ fn balance_enabled(settings: &Settings) -> bool {
 
 fn host_names(settings: &mut Settings) -> Vec<Box<str>> {
     const KEY: &str = "ringkeeper.admin.hostNames";
-    let mut names = comma_list(&settings.text_if_set(KEY).unwrap_or_default());
-    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    for name in names
-        .iter()
-        .filter(|name| &***name != "*" && !is_name(name.strip_prefix("*.").unwrap_or(name)))
-    {
-        settings.problem(
-            KEY,
-            format!("found {name:?}; allowed: host names without a port, *.DOMAIN, or *"),
-        );
+    let mut names = list_setting(settings, KEY);
+    for name in &names {
+        if !is_host_pattern(name) {
+            let text = format!("found {name:?}; allowed: host names without a port, *.DOMAIN, or *");
+            settings.problem(KEY, text);
+        }
     }
     names.push(settings.text("admin.serverAddress"));
     names
+}
+
+/// Returns whether `pattern` is a host name, `*.DOMAIN` or `*`.
+fn is_host_pattern(pattern: &str) -> bool {
+    let name = pattern.strip_prefix("*.").unwrap_or(pattern);
+    pattern == "*" || name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
 fn needs_certificate(settings: &mut Settings) -> bool {
@@ -90,12 +103,10 @@ fn address(settings: &mut Settings, host_key: &str, port_key: &str) -> Option<So
     let host = settings.text(host_key);
     let port: u16 = settings.int(port_key);
     let bare = bare_host(&host);
-    let by_name = || (bare, port).to_socket_addrs().ok()?.next();
-    let found = bare
-        .parse()
-        .ok()
-        .map(|address: IpAddr| SocketAddr::new(address, port))
-        .or_else(by_name);
+    let found = match bare.parse::<IpAddr>() {
+        Ok(address) => Some(SocketAddr::new(address, port)),
+        Err(_) => (bare, port).to_socket_addrs().ok().and_then(|mut all| all.next()),
+    };
     if found.is_none() {
         settings.warning(
             host_key,

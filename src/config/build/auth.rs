@@ -3,10 +3,30 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::comma_list;
+use super::list_setting;
 use super::sasl::{self, LoginFile};
 use crate::auth::{Auth, DigestAlgorithm, Secret};
 use crate::settings::Settings;
+
+/// The authentication schemes that the configuration provides.
+struct Schemes {
+    /// The schemes that the server knows.
+    available: Vec<&'static str>,
+    has_sasl_users: bool,
+    has_tls: bool,
+}
+
+impl Schemes {
+    /// Returns whether any client can get an identity from `scheme`.
+    fn can_authenticate(&self, scheme: &str) -> bool {
+        match scheme {
+            "sasl" => self.has_sasl_users,
+            "x509" => self.has_tls,
+            "ensemble" => false,
+            _ => true,
+        }
+    }
+}
 
 /// Builds the authentication settings. An unsupported setting is a problem, and one without effect is a warning.
 pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Auth {
@@ -15,27 +35,32 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Auth
     if digest_enabled {
         available.push("digest");
     }
-    let has_tls = ["secureClientPort", "client.portUnification"]
-        .iter()
-        .any(|switch| settings.is_on(switch));
+    let has_tls = settings.is_on("secureClientPort") || settings.is_on("client.portUnification");
     if has_tls {
         available.push("x509");
     }
     available.extend(configured_schemes(settings, has_tls));
     let sasl = sasl::clients(settings, logins);
-    let has_users = sasl.keytab.is_some() || sasl.users.as_ref().is_some_and(|users| !users.is_empty());
-    if has_users {
+    let has_sasl_users = sasl.keytab.is_some() || sasl.users.as_ref().is_some_and(|users| !users.is_empty());
+    if has_sasl_users {
         available.push("sasl");
     }
-    let ensemble_names = comma_list(&settings.text_if_set("ensembleAuthName").unwrap_or_default());
+    let schemes = Schemes {
+        available,
+        has_sasl_users,
+        has_tls,
+    };
+
+    let has_ensemble_scheme = schemes.available.contains(&"ensemble");
+    let ensemble_names = has_ensemble_scheme.then(|| list_setting(settings, "ensembleAuthName"));
     let digest_algorithm = digest_algorithm(&settings.text("DigestAuthenticationProvider.digestAlg"));
     Auth {
         super_digest: super_digest(settings, digest_algorithm),
         digest_enabled,
         digest_algorithm,
         eager_acl_check: settings.bool("enableEagerACLCheck"),
-        enforced_schemes: enforced_schemes(settings, &available, (has_users, has_tls)),
-        ensemble_names: available.contains(&"ensemble").then_some(ensemble_names),
+        enforced_schemes: enforced_schemes(settings, &schemes),
+        ensemble_names,
         uses_forwarded_for: settings.bool("IPAuthenticationProvider.usexforwardedfor"),
         any_sasl_user: settings.text_if_set("letAnySaslUserDoX").map(Into::into),
         x509_super: settings.text_if_set("X509AuthenticationProvider.superUser"),
@@ -50,9 +75,9 @@ fn super_digest(settings: &mut Settings, algorithm: DigestAlgorithm) -> Option<S
     if settings.is_set(LONG) && settings.is_set(SHORT) {
         settings.warning(SHORT, format!("is ignored, because {LONG} is set too"));
     }
-    let (key, value) = [LONG, SHORT]
-        .into_iter()
-        .find_map(|key| Some((key, settings.text_if_set(key)?)))?;
+    let key = if settings.is_set(LONG) { LONG } else { SHORT };
+    let value = settings.text_if_set(key)?;
+
     let hash = value.split_once(':').and_then(|(_, hash)| STANDARD.decode(hash).ok());
     let (name, hash_len) = match algorithm {
         DigestAlgorithm::Md5 => ("md5", 16),
@@ -76,43 +101,36 @@ fn super_digest(settings: &mut Settings, algorithm: DigestAlgorithm) -> Option<S
 
 /// Returns the schemes of which a client must use one. Enforcing only schemes that no client can use locks out all
 /// clients. That is allowed, with a warning.
-fn enforced_schemes(settings: &mut Settings, available: &[&str], (has_users, has_tls): (bool, bool)) -> Vec<Box<str>> {
-    let by_sasl = settings.bool("sessionRequireClientSASLAuth");
-    let (key, schemes) = match (by_sasl, settings.bool("enforce.auth.enabled")) {
-        (true, _) => ("sessionRequireClientSASLAuth", vec!["sasl".into()]),
-        (false, true) => {
-            let listed = settings.text_if_set("enforce.auth.schemes").unwrap_or_default();
-            ("enforce.auth.schemes", comma_list(&listed))
-        }
-        (false, false) => return Vec::new(),
+fn enforced_schemes(settings: &mut Settings, schemes: &Schemes) -> Vec<Box<str>> {
+    let (key, enforced) = if settings.bool("sessionRequireClientSASLAuth") {
+        ("sessionRequireClientSASLAuth", vec!["sasl".into()])
+    } else if settings.bool("enforce.auth.enabled") {
+        ("enforce.auth.schemes", list_setting(settings, "enforce.auth.schemes"))
+    } else {
+        return Vec::new();
     };
-    if schemes.is_empty() {
-        settings.problem(
-            "enforce.auth.enabled",
-            "needs enforce.auth.schemes, as in enforce.auth.schemes=digest",
-        );
+    if enforced.is_empty() {
+        let text = "needs enforce.auth.schemes, as in enforce.auth.schemes=digest";
+        settings.problem("enforce.auth.enabled", text);
+        return enforced;
     }
-    for scheme in schemes.iter().filter(|scheme| !available.contains(&&***scheme)) {
-        settings.problem(key, format!("found {scheme}; allowed: {}", available.join(", ")));
+
+    for scheme in &enforced {
+        if !schemes.available.contains(&scheme.as_ref()) {
+            let allowed = schemes.available.join(", ");
+            settings.problem(key, format!("found {scheme}; allowed: {allowed}"));
+        }
     }
-    let impossible = schemes.iter().all(|scheme| match &**scheme {
-        "sasl" => !has_users,
-        "x509" => !has_tls,
-        scheme => scheme == "ensemble",
-    });
-    if !schemes.is_empty() && impossible {
-        settings.warning(
-            key,
-            "locks out every client: no client can authenticate with these schemes",
-        );
+
+    if !enforced.iter().any(|scheme| schemes.can_authenticate(scheme)) {
+        let text = "locks out every client: no client can authenticate with these schemes";
+        settings.warning(key, text);
     }
-    if matches!(&schemes[..], [scheme] if &**scheme == "digest") {
-        settings.warning(
-            key,
-            "does not restrict access: the digest scheme accepts any user name and password",
-        );
+    if matches!(&enforced[..], [scheme] if &**scheme == "digest") {
+        let text = "does not restrict access: the digest scheme accepts any user name and password";
+        settings.warning(key, text);
     }
-    schemes
+    enforced
 }
 
 fn digest_algorithm(name: &str) -> DigestAlgorithm {

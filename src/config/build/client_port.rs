@@ -9,48 +9,48 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 use std::path::Path;
 
 use crate::members::ServerLine;
-use crate::origin::{ConfigDiagnostic, Origin};
+use crate::origin::Origin;
 use crate::settings::Settings;
 
 /// The client port of a server that has no zoo.cfg.
-const DEFAULT: u16 = 2181;
+const DEFAULT_PORT: u16 = 2181;
 
 /// Returns the listen addresses (empty for all interfaces) and the port. Conflicting settings are added to the
 /// problems.
-pub(super) fn build(settings: &mut Settings, file: Option<&Path>, ours: Option<&ServerLine>) -> (Vec<IpAddr>, u16) {
+pub(super) fn build(settings: &mut Settings, file: Option<&Path>, own_line: Option<&ServerLine>) -> (Vec<IpAddr>, u16) {
     let port: u16 = settings.int_if_set("clientPort").unwrap_or(0);
     let host = settings.text_if_set("clientPortAddress");
     let origin = settings.origin("clientPortAddress");
-    let addresses = host
-        .as_deref()
-        .map_or_else(Vec::new, |host| resolve(settings, &origin, "clientPortAddress", host));
-    let listed = ours.and_then(|listed| Some((listed, listed.member.client.clone()?)));
-    let Some((listed, (listed_host, listed_port))) = listed else {
-        let is_tls_alone = port == 0 && file.is_some() && host.is_none() && settings.is_on("secureClientPort");
-        let port = if port == 0 && !is_tls_alone {
-            without_port(settings, file, host.is_some())
-        } else {
-            port
-        };
-        settings.resolve("clientPort", port);
-        settings.resolve("clientPortAddress", text(&addresses));
-        return (addresses, port);
-    };
-    let key = format!("server.{}", listed.member.sid.to_u64());
-    let listed_addresses = listed_host
-        .as_deref()
-        .map_or_else(Vec::new, |host| resolve(settings, &listed.origin, &key, host));
-    let is_elsewhere = !addresses.is_empty() && !addresses.iter().any(|address| listed_addresses.contains(address));
-    if port != 0 && (port != listed_port || is_elsewhere) {
-        let text = format!(
-            "found {port}, but this server's line in the server list has a different client address, with port \
-             {listed_port}"
-        );
-        settings.problem("clientPort", text);
+    let addresses = resolve(settings, &origin, "clientPortAddress", host.as_deref());
+
+    if let Some(line) = own_line
+        && let Some((listed_host, listed_port)) = &line.member.client
+    {
+        let key = format!("server.{}", line.member.sid.to_u64());
+        let listed_addresses = resolve(settings, &line.origin, &key, listed_host.as_deref());
+        let shares_address = addresses.is_empty() || addresses.iter().any(|address| listed_addresses.contains(address));
+        if port != 0 && (port != *listed_port || !shares_address) {
+            let text = format!(
+                "found {port}, but this server's line in the server list has a different client address, with port \
+                 {listed_port}"
+            );
+            settings.problem("clientPort", text);
+        }
+
+        settings.resolve_from("clientPort", listed_port, line.origin.clone());
+        settings.resolve_from("clientPortAddress", describe(&listed_addresses), line.origin.clone());
+        return (listed_addresses, *listed_port);
     }
-    settings.resolve_from("clientPort", listed_port, listed.origin.clone());
-    settings.resolve_from("clientPortAddress", text(&listed_addresses), listed.origin.clone());
-    (listed_addresses, listed_port)
+
+    let is_tls_only = file.is_some() && host.is_none() && settings.is_on("secureClientPort");
+    let port = if port == 0 && !is_tls_only {
+        without_port(settings, file, host.is_some())
+    } else {
+        port
+    };
+    settings.resolve("clientPort", port);
+    settings.resolve("clientPortAddress", describe(&addresses));
+    (addresses, port)
 }
 
 /// Returns the default port. A missing port is a problem unless the server runs without a zoo.cfg.
@@ -64,33 +64,36 @@ fn without_port(settings: &mut Settings, file: Option<&Path>, has_address: bool)
         );
         settings.problem("clientPort", text);
     }
-    DEFAULT
+    DEFAULT_PORT
 }
 
-fn text(addresses: &[IpAddr]) -> String {
+fn describe(addresses: &[IpAddr]) -> String {
     match addresses {
         [] => "all".to_owned(),
         some => some.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", "),
     }
 }
 
-/// Resolves a host to all its addresses, IPv4 first. A wildcard address gives an empty list, which means all
+/// Resolves a host to all its addresses, IPv4 first. No host or a wildcard address gives an empty list, which means all
 /// interfaces.
-pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host: &str) -> Vec<IpAddr> {
+pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host: Option<&str>) -> Vec<IpAddr> {
+    let Some(host) = host else { return Vec::new() };
     if host.is_empty() {
         let text = "is empty, which means loopback only, as in ZooKeeper; remove the line to listen on all addresses";
-        settings.warnings.push(ConfigDiagnostic::new(origin, key, text));
+        settings.warning_at(origin, key, text);
         return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     }
     let bare = bare_host(host);
-    let found: BTreeSet<IpAddr> = match (bare.parse(), (bare, 0).to_socket_addrs()) {
-        (Ok(address), _) => BTreeSet::from([address]),
-        (Err(_), Ok(addresses)) => addresses.map(|address| address.ip()).collect(),
-        (Err(_), Err(_)) => BTreeSet::new(),
+    let found: BTreeSet<IpAddr> = if let Ok(address) = bare.parse() {
+        BTreeSet::from([address])
+    } else if let Ok(addresses) = (bare, 0).to_socket_addrs() {
+        addresses.map(|address| address.ip()).collect()
+    } else {
+        BTreeSet::new()
     };
     if found.is_empty() {
         let text = format!("found {host:?}; allowed: an address or name of this host");
-        settings.problems.push(ConfigDiagnostic::new(origin, key, text));
+        settings.problem_at(origin, key, text);
     }
     // In ZooKeeper, 0.0.0.0 means all addresses, including IPv6.
     if found.iter().any(IpAddr::is_unspecified) {
@@ -107,8 +110,9 @@ pub(super) fn bare_host(host: &str) -> &str {
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'))
         .unwrap_or(host);
+    let needs_no_zone = |address: &str| address.parse::<Ipv6Addr>().is_ok_and(|ip| !ip.is_unicast_link_local());
     match host.split_once('%') {
-        Some((address, _)) if address.parse::<Ipv6Addr>().is_ok_and(|it| !it.is_unicast_link_local()) => address,
+        Some((address, _zone)) if needs_no_zone(address) => address,
         _ => host,
     }
 }

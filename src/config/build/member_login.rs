@@ -33,22 +33,19 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Opti
     };
     let own = section(settings, logins, LEARNER_CONTEXT);
     let others = section(settings, logins, SERVER_CONTEXT);
-    if [&own, &others]
-        .iter()
-        .any(|section| matches!(section, Section::Options(_)))
-    {
+    if matches!(own, Section::Passwords(_)) || matches!(others, Section::Passwords(_)) {
         check_passwords(settings);
     }
     let own = credentials(settings, logins, own);
     let others = verifier(settings, logins, others);
-    let proves = settings.bool("quorum.auth.learnerRequireSasl");
+    let authenticates_itself = settings.bool("quorum.auth.learnerRequireSasl");
     let is_required = settings.bool("quorum.auth.serverRequireSasl");
     if !is_required {
         let text = "unauthenticated members are still accepted; set quorum.auth.serverRequireSasl=true to reject them";
         settings.warning(QUORUM_SASL, text);
     }
     Some(MemberLogin {
-        own: own.filter(|_| proves),
+        own: if authenticates_itself { own } else { None },
         others,
         is_required,
     })
@@ -58,7 +55,7 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Opti
 fn section(settings: &mut Settings, logins: &LoginFile, key: &str) -> Section {
     let name = settings.text(key);
     let section = logins.section(&name);
-    if matches!(section, Section::None) {
+    if matches!(section, Section::Missing) {
         settings.problem(key, format!("{} has no section {name}", logins.path));
     }
     section
@@ -80,48 +77,51 @@ fn check_passwords(settings: &mut Settings) {
 /// Returns this member's own credentials.
 fn credentials(settings: &mut Settings, logins: &LoginFile, section: Section) -> Option<MemberLoginMethod> {
     match section {
-        Section::None => None,
-        Section::Options(options) => {
-            let own = options.get("username").zip(options.get("password"));
-            if own.is_none() {
+        Section::Missing => None,
+        Section::Passwords(options) => {
+            let (Some(user), Some(password)) = (options.get("username"), options.get("password")) else {
                 let text = format!("{}: the section needs username=\"…\" password=\"…\"", logins.path);
                 settings.problem(LEARNER_CONTEXT, text);
-            }
-            own.map(|(user, password)| MemberLoginMethod::Password(user.as_str().into(), Secret::new(password)))
+                return None;
+            };
+            Some(MemberLoginMethod::Password(user.as_str().into(), Secret::new(password)))
         }
-        Section::Kerberos(options) => {
-            let is = |option: &str| {
-                options
-                    .get(option)
-                    .is_some_and(|value| value.eq_ignore_ascii_case("true"))
-            };
-            let source = if is("useTicketCache") && !is("useKeyTab") {
-                Source::Cache(options.get("ticketCache").map(Into::into))
-            } else {
-                let keytab = keytab(&options);
-                check_keytab(settings, logins, LEARNER_CONTEXT, &keytab);
-                Source::Keytab(keytab)
-            };
-            check_realm(settings);
-            let client = KerberosIdentity {
-                principal: options.get("principal").map(|name| name.as_str().into()),
-                source,
-            };
-            let principal = settings.text("quorum.auth.kerberos.servicePrincipal");
-            let service = Service {
-                principal,
-                is_canonical: canonicalizes_host_names(settings),
-            };
-            Some(MemberLoginMethod::Ticket(MemberTicket { client, service }))
-        }
+        Section::Kerberos(options) => Some(MemberLoginMethod::Ticket(ticket(settings, logins, &options))),
     }
+}
+
+/// Returns how this member obtains tickets, from the options of its Kerberos section.
+fn ticket(settings: &mut Settings, logins: &LoginFile, options: &BTreeMap<String, String>) -> MemberTicket {
+    let is_enabled = |option: &str| {
+        options
+            .get(option)
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    };
+    let source = if is_enabled("useTicketCache") && !is_enabled("useKeyTab") {
+        Source::Cache(options.get("ticketCache").map(Into::into))
+    } else {
+        let keytab = keytab(options);
+        check_keytab(settings, logins, LEARNER_CONTEXT, &keytab);
+        Source::Keytab(keytab)
+    };
+    check_krb5_conf(settings);
+
+    let client = KerberosIdentity {
+        principal: options.get("principal").map(|name| name.as_str().into()),
+        source,
+    };
+    let service = Service {
+        principal: settings.text("quorum.auth.kerberos.servicePrincipal"),
+        is_canonical: canonicalizes_host_names(settings),
+    };
+    MemberTicket { client, service }
 }
 
 /// Returns how the credentials of other members are verified.
 fn verifier(settings: &mut Settings, logins: &LoginFile, section: Section) -> MemberVerifier {
     match section {
-        Section::None => MemberVerifier::Users(BTreeMap::new()),
-        Section::Options(options) => MemberVerifier::Users(users(&options)),
+        Section::Missing => MemberVerifier::Users(BTreeMap::new()),
+        Section::Passwords(options) => MemberVerifier::Users(users(&options)),
         Section::Kerberos(options) => {
             let keytab = keytab(&options);
             check_keytab(settings, logins, SERVER_CONTEXT, &keytab);
@@ -135,11 +135,12 @@ fn verifier(settings: &mut Settings, logins: &LoginFile, section: Section) -> Me
 
 /// Warns if `java.security.krb5.conf` names a file that the system's Kerberos library, which uses `KRB5_CONFIG`, will
 /// not read.
-fn check_realm(settings: &mut Settings) {
+fn check_krb5_conf(settings: &mut Settings) {
     let Some(file) = settings.text_if_set(KRB5_CONF_PROPERTY) else {
         return;
     };
-    if ![KRB5_CONF, &std::env::var("KRB5_CONFIG").unwrap_or_default()].contains(&&*file) {
+    let from_environment = std::env::var("KRB5_CONFIG").unwrap_or_default();
+    if *file != *KRB5_CONF && *file != *from_environment {
         settings.warning(
             KRB5_CONF_PROPERTY,
             format!("is not used to find the KDC: the server's environment needs KRB5_CONFIG={file}"),

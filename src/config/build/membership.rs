@@ -15,11 +15,11 @@ use super::sasl::LoginFile;
 use super::{member_login, tls};
 use crate::members::{Groups, ServerLine};
 use crate::membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
-use crate::origin::{ConfigDiagnostic, Origin};
+use crate::origin::Origin;
 use crate::settings::Settings;
 
 /// The highest server id that fits in the one byte that session ids reserve for it.
-const ID_OF_A_BYTE_MAX: u64 = 255;
+const ONE_BYTE_ID_MAX: u64 = 255;
 /// The highest server id with extended types, where the byte 255 marks a TTL.
 const ID_EXTENDED_MAX: u64 = 254;
 /// The minimum number of heartbeats in `ringkeeper.suspectAfterMs`, so that one missed heartbeat does not depose a
@@ -40,43 +40,51 @@ pub(super) struct MyId {
 /// `known` stands for the file's text, if it is given.
 pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path, known: Option<&str>) -> MyId {
     let path = data_dir.join("myid");
-    let wrong = |found: &str| format!("found {found} in {}; allowed: a number up to 2^63-1", path.display());
-    let number = match known.map_or_else(|| user_file::read_lossy_text(&path), |text| Ok(text.to_owned())) {
-        Ok(text) => {
-            let first_line = text.split(['\n', '\r']).next().unwrap_or_default().trim();
-            let number = first_line.parse::<i64>().ok();
-            if number.is_none() {
-                settings.problem("myid", wrong(&format!("{first_line:?}")));
-            }
-            number
-        }
+    let text = match known {
+        Some(text) => Ok(text.to_owned()),
+        None => user_file::read_lossy_text(&path),
+    };
+    let number = match text {
+        Ok(text) => parse_my_id(settings, &path, &text),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => None,
         Err(error) => {
             settings.problem("myid", format!("cannot read {}: {error}", path.display()));
             None
         }
     };
+
     let id = number.and_then(|number| u64::try_from(number).ok());
     if let Some(id) = id {
-        settings.note(
-            "myid",
-            id,
-            Origin::File {
-                path: path.clone().into(),
-                line: 1,
-            },
-        );
+        let origin = Origin::File {
+            path: path.clone().into(),
+            line: 1,
+        };
+        settings.note("myid", id, origin);
     }
     MyId { path, id, number }
 }
 
-/// Returns this server's entry in the list: the one that `myid` names, or the only one if there is no `myid`.
-pub(super) fn own_entry<'a>(members: &'a [ServerLine], my_id: &MyId) -> Option<&'a Member> {
-    let listed = match my_id.id {
-        Some(id) => members.iter().find(|listed| listed.member.sid == Sid::new(id)),
-        None => members.first().filter(|_| members.len() == 1),
-    };
-    Some(&listed?.member)
+/// Parses the first line of `myid`. Anything but a number is a problem.
+fn parse_my_id(settings: &mut Settings, path: &Path, text: &str) -> Option<i64> {
+    let first_line = text.split(['\n', '\r']).next().unwrap_or_default().trim();
+    let number = first_line.parse().ok();
+    if number.is_none() {
+        let text = format!(
+            "found {first_line:?} in {}; allowed: a number up to 2^63-1",
+            path.display()
+        );
+        settings.problem("myid", text);
+    }
+    number
+}
+
+/// Returns this server's line in the list: the one that `myid` names, or the only one if there is no `myid`.
+pub(super) fn own_line<'a>(listed: &'a [ServerLine], my_id: &MyId) -> Option<&'a ServerLine> {
+    match (my_id.id, listed) {
+        (Some(id), _) => listed.iter().find(|line| line.member.sid == Sid::new(id)),
+        (None, [only]) => Some(only),
+        (None, _) => None,
+    }
 }
 
 /// Builds the membership, or returns `None` for a standalone server. Errors are added to `settings.problems`.
@@ -93,19 +101,22 @@ pub(super) fn build(
     }
     reject_unsupported(settings);
     check_lines(settings, listed);
+    check_voter_count(settings, listed);
     check_my_id(settings, listed, my_id);
+
     let quorum = quorum(settings, listed, groups);
     let init_limit_ms = limit(settings, "initLimit", tick_time_ms);
     let sync_limit_ms = limit(settings, "syncLimit", tick_time_ms);
     let connect_limit_ticks = settings.int_over_zero("connectToLearnerMasterLimit");
     let epoch_limit = u64::try_from(settings.int::<i64>("leader.maxTimeToWaitForEpoch"));
-    let mut members: Vec<Member> = listed.iter().map(|listed| listed.member.clone()).collect();
+    let mut members: Vec<Member> = listed.iter().map(|line| line.member.clone()).collect();
     members.sort_by_key(|member| member.sid);
+
     Some(Membership {
         my_id: Sid::new(my_id.id.unwrap_or_default()),
         members,
         quorum,
-        version: version(settings),
+        version: version(settings).unwrap_or(0),
         standalone_enabled: settings.bool("standaloneEnabled"),
         tick_time_ms,
         init_limit_ms,
@@ -136,11 +147,11 @@ pub(super) fn build(
 /// Returns whether the list describes an ensemble. Some tools write a list with one voter, which means a standalone
 /// server unless `standaloneEnabled=false`.
 fn is_ensemble(settings: &mut Settings, listed: &[ServerLine]) -> bool {
-    let alone_allowed = settings.bool("standaloneEnabled");
-    let voters = listed.iter().filter(|listed| !listed.member.is_observer).count();
+    let standalone_enabled = settings.bool("standaloneEnabled");
+    let voters = listed.iter().filter(|line| !line.member.is_observer).count();
     let observers = listed.len() - voters;
-    let wrong = match voters {
-        0 if !alone_allowed => {
+    let problem = match voters {
+        0 if !standalone_enabled => {
             settings.problem(
                 "standaloneEnabled",
                 "found false, but no server.N line is a participant",
@@ -149,12 +160,12 @@ fn is_ensemble(settings: &mut Settings, listed: &[ServerLine]) -> bool {
         }
         0 if observers > 0 => "found only observers; an ensemble needs a participant",
         0 => return false,
-        1 if alone_allowed && observers == 0 => return false,
-        1 if alone_allowed => "found observers with only one participant; this requires standaloneEnabled=false",
+        1 if standalone_enabled && observers == 0 => return false,
+        1 if standalone_enabled => "found observers with only one participant; this requires standaloneEnabled=false",
         _ => return true,
     };
     let last = listed.last().expect("the list has a voter or an observer");
-    settings.problems.push(last.remark(wrong));
+    settings.problems.push(last.remark(problem));
     false
 }
 
@@ -167,37 +178,38 @@ fn reject_unsupported(settings: &mut Settings) {
     }
 }
 
-/// Reports invalid and conflicting lines as problems, and risky lists as warnings.
+/// Reports invalid and conflicting lines as problems, and risky ids as warnings.
 fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
     let mut sids = BTreeSet::new();
     let mut addresses = BTreeSet::new();
     for line in listed {
         let member = &line.member;
         if line.has_more_addresses {
-            settings.problems.push(line.remark(
-                "has several addresses, which is not supported yet; allowed: one, so remove the others from this line",
-            ));
+            let text = "has several addresses, which is not supported yet; allowed: one, so remove the others from \
+                        this line";
+            settings.problems.push(line.remark(text));
         }
         if !sids.insert(member.sid) {
-            settings
-                .problems
-                .push(line.remark("is listed twice, with different spellings of the id"));
+            let text = "is listed twice, with different spellings of the id";
+            settings.problems.push(line.remark(text));
         }
         for port in [member.quorum_port, member.election_port] {
             if !addresses.insert((&*member.host, port)) {
-                settings
-                    .problems
-                    .push(line.remark(&format!("{}:{port} is already used by another server", member.host)));
+                let text = format!("{}:{port} is already used by another server", member.host);
+                settings.problems.push(line.remark(&text));
             }
         }
-        if member.sid.to_u64() > ID_OF_A_BYTE_MAX {
-            settings.warnings.push(line.remark(
-                "has an id above 255: session ids may collide between members whose ids have the same low byte",
-            ));
+        if member.sid.to_u64() > ONE_BYTE_ID_MAX {
+            let text = "has an id above 255: session ids may collide between members whose ids have the same low byte";
+            settings.warnings.push(line.remark(text));
         }
     }
-    let voters = listed.iter().filter(|listed| !listed.member.is_observer).count();
-    let unwise = match voters {
+}
+
+/// Warns if the voters tolerate no failure, or no more failures than one voter fewer would.
+fn check_voter_count(settings: &mut Settings, listed: &[ServerLine]) {
+    let voters = listed.iter().filter(|line| !line.member.is_observer).count();
+    let risk = match voters {
         1 | 2 => {
             format!("is one of {voters} voters, which tolerate no failure; at least three are needed to tolerate one")
         }
@@ -211,9 +223,9 @@ fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
     };
     let last = listed
         .iter()
-        .rfind(|listed| !listed.member.is_observer)
+        .rfind(|line| !line.member.is_observer)
         .expect("there are voters");
-    settings.warnings.push(last.remark(&unwise));
+    settings.warnings.push(last.remark(&risk));
 }
 
 fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
@@ -236,11 +248,8 @@ fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
             format!("found {id} in {path}; allowed: at most 254 with extendedTypesEnabled"),
         );
     }
-    let Some(ours) = own_entry(listed, my_id) else {
-        let known: Vec<String> = listed
-            .iter()
-            .map(|listed| listed.member.sid.to_u64().to_string())
-            .collect();
+    let Some(own_line) = own_line(listed, my_id) else {
+        let known: Vec<String> = listed.iter().map(|line| line.member.sid.to_u64().to_string()).collect();
         let text = format!(
             "found {id} in {path}, which has no line in the server list; allowed: {}",
             known.join(", ")
@@ -248,7 +257,7 @@ fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
         settings.problem("myid", text);
         return;
     };
-    let listed_type = if ours.is_observer { "observer" } else { "participant" };
+    let listed_type = own_line.peer_type();
     if settings.is_set("peerType") && !settings.text("peerType").eq_ignore_ascii_case(listed_type) {
         settings.warning(
             "peerType",
@@ -298,30 +307,27 @@ fn leader_serves(settings: &mut Settings, listed: &[ServerLine]) -> bool {
 }
 
 fn local_sessions(settings: &mut Settings) -> LocalSessions {
-    match (
-        settings.bool("localSessionsEnabled"),
-        settings.bool("localSessionsUpgradingEnabled"),
-    ) {
-        (true, true) => LocalSessions::UntilEphemeral,
-        (true, false) => LocalSessions::Always,
-        (false, upgrades) => {
-            if upgrades {
-                settings.warning(
-                    "localSessionsUpgradingEnabled",
-                    "has no effect without localSessionsEnabled=true",
-                );
-            }
-            LocalSessions::Never
+    let upgrades = settings.bool("localSessionsUpgradingEnabled");
+    if !settings.bool("localSessionsEnabled") {
+        if upgrades {
+            let text = "has no effect without localSessionsEnabled=true";
+            settings.warning("localSessionsUpgradingEnabled", text);
         }
+        return LocalSessions::Never;
+    }
+    if upgrades {
+        LocalSessions::UntilEphemeral
+    } else {
+        LocalSessions::Always
     }
 }
 
-/// Returns the maximum data length of a packet between members, as [`net::quorum::Limits`] computes it.
+/// Returns the maximum data length of a packet between members, as [`proto::quorum::Limits`] computes it.
 fn packet_data_max(settings: &Settings) -> usize {
-    let extra = settings
-        .is_set("jute.maxbuffer.extrasize")
-        .then(|| settings.u32("jute.maxbuffer.extrasize") as usize);
-    proto::quorum::Limits::from_settings(settings.u32("jute.maxbuffer") as usize, extra).data_len_max
+    const EXTRA: &str = "jute.maxbuffer.extrasize";
+    let extra = settings.is_set(EXTRA).then(|| settings.int(EXTRA));
+    let limits = proto::quorum::Limits::from_settings(settings.int("jute.maxbuffer"), extra);
+    limits.data_len_max
 }
 
 fn suspect_after(settings: &mut Settings) -> u32 {
@@ -334,12 +340,12 @@ fn suspect_after(settings: &mut Settings) -> u32 {
     suspect_ms
 }
 
-/// Returns the version of the server list: the extension of its file name, if that is a hexadecimal number, or else 0.
-fn version(settings: &Settings) -> u64 {
-    let path = settings.text_if_set("dynamicConfigFile");
-    let part = path.as_deref().and_then(|path| Some(path.rsplit_once('.')?.1));
-    let version = part.and_then(|part| i64::from_str_radix(part, 16).ok());
-    version.and_then(|version| u64::try_from(version).ok()).unwrap_or(0)
+/// Returns the version of the server list: the extension of its file name, if that is a hexadecimal number.
+fn version(settings: &Settings) -> Option<u64> {
+    let path = settings.text_if_set("dynamicConfigFile")?;
+    let (_, extension) = path.rsplit_once('.')?;
+    let version = i64::from_str_radix(extension, 16).ok()?;
+    u64::try_from(version).ok()
 }
 
 /// Builds the quorum rule. Any `group.N` or `weight.N` line selects hierarchical quorums, where every voter must be in
@@ -348,37 +354,36 @@ fn quorum(settings: &mut Settings, listed: &[ServerLine], given: Groups) -> Quor
     if given.groups.is_empty() && given.weights.is_empty() {
         return Quorum::Majority;
     }
-    let mut homes: BTreeMap<Sid, u64> = BTreeMap::new();
-    for (group, sids, origin) in &given.groups {
-        for sid in sids {
-            if homes.insert(*sid, *group).is_some() {
+    let mut group_of: BTreeMap<Sid, u64> = BTreeMap::new();
+    for group in &given.groups {
+        for sid in &group.members {
+            if group_of.insert(*sid, group.id).is_some() {
                 let text = format!("server {} is in another group too", sid.to_u64());
-                settings
-                    .problems
-                    .push(ConfigDiagnostic::new(origin, &format!("group.{group}"), text));
+                settings.problem_at(&group.origin, &format!("group.{}", group.id), text);
             }
         }
     }
-    let mut weights: BTreeMap<Sid, u64> = given.weights.iter().map(|(sid, weight, _)| (*sid, *weight)).collect();
-    let voters = listed.iter().filter(|listed| !listed.member.is_observer);
+
+    let mut weights: BTreeMap<Sid, u64> = given.weights.iter().map(|line| (line.sid, line.weight)).collect();
+    let voters = listed.iter().filter(|line| !line.member.is_observer);
     for line in voters {
         weights.entry(line.member.sid).or_insert(1);
-        if !homes.contains_key(&line.member.sid) {
-            settings.problems.push(
-                line.remark("is not in a group; with group.N or weight.N lines, every participant must be in one"),
-            );
+        if !group_of.contains_key(&line.member.sid) {
+            let text = "is not in a group; with group.N or weight.N lines, every participant must be in one";
+            settings.problems.push(line.remark(text));
         }
     }
+
     let has_weight = |sid| weights.get(sid).is_some_and(|weight| *weight > 0);
-    if !homes.keys().any(has_weight)
+    if !group_of.keys().any(has_weight)
         && let Some(last) = listed.last()
     {
-        settings
-            .problems
-            .push(last.remark("no group in the server list has a weight above 0, so there can be no quorum"));
+        let text = "no group in the server list has a weight above 0, so there can be no quorum";
+        settings.problems.push(last.remark(text));
     }
+
     let mut groups: BTreeMap<u64, Vec<Sid>> = BTreeMap::new();
-    for (sid, group) in homes.iter() {
+    for (sid, group) in &group_of {
         groups.entry(*group).or_default().push(*sid);
     }
     Quorum::Groups {

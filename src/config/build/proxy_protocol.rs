@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::comma_list;
+use super::list_setting;
 use crate::proxy_protocol::ProxyProtocol;
 use crate::settings::Settings;
 
@@ -12,19 +12,17 @@ const PORT: &str = "ringkeeper.proxyProtocolPort";
 const SENDERS: &str = "ringkeeper.proxyProtocolSenders";
 const ALLOWED: &str = "IP addresses and CIDR blocks separated by commas, as in 10.0.0.5,10.1.0.0/24,2001:db8::/64";
 
+/// Builds the port and its trusted senders. The port must differ from the other client ports.
 pub(super) fn build(settings: &mut Settings, client_port: u16) -> ProxyProtocol {
     let port: Option<u16> = settings.int_over_zero(PORT);
-    let listed = comma_list(&settings.text_if_set(SENDERS).unwrap_or_default());
-    match (port, listed.is_empty()) {
-        (Some(_), true) => {
-            settings.problem(
-                PORT,
-                format!("needs {SENDERS}, which lists the trusted load balancers: {ALLOWED}"),
-            );
-        }
-        (None, false) => settings.warning(SENDERS, format!("has no effect, because {PORT} is not set")),
-        _ => {}
+    let listed = list_setting(settings, SENDERS);
+    if port.is_some() && listed.is_empty() {
+        let text = format!("needs {SENDERS}, which lists the trusted load balancers: {ALLOWED}");
+        settings.problem(PORT, text);
+    } else if port.is_none() && !listed.is_empty() {
+        settings.warning(SENDERS, format!("has no effect, because {PORT} is not set"));
     }
+
     let others = [
         ("clientPort", Some(client_port)),
         ("secureClientPort", settings.int_if_set("secureClientPort")),
@@ -39,9 +37,9 @@ pub(super) fn build(settings: &mut Settings, client_port: u16) -> ProxyProtocol 
     }
     let mut senders = Vec::new();
     for text in listed {
-        match block(&text) {
+        match parse_sender(&text) {
             Ok(block) => senders.push(block),
-            Err(problem) => settings.problem(SENDERS, problem),
+            Err(allowed) => settings.problem(SENDERS, format!("found {text:?}; allowed: {allowed}")),
         }
     }
     if let Some(all) = senders.iter().find(|block| block.prefix_len() == 0) {
@@ -51,21 +49,26 @@ pub(super) fn build(settings: &mut Settings, client_port: u16) -> ProxyProtocol 
     ProxyProtocol { port, senders }
 }
 
-/// Parses an address or a CIDR block. `10.0.0.5/8` is rejected, because it may mean one host or a whole network.
-fn block(text: &str) -> Result<IpNet, String> {
-    let block = text
-        .parse()
-        .map(|address: IpAddr| address.to_canonical().into())
-        .or_else(|_| text.parse::<IpNet>());
-    match block {
-        Ok(block) if block == block.trunc() => Ok(block),
-        Ok(block) => Err(format!(
-            "found {text:?}; allowed: {} for one host, or {} for the network",
-            block.addr(),
-            block.trunc()
-        )),
-        Err(_) => Err(format!("found {text:?}; allowed: {ALLOWED}")),
+/// Why a text is not a sender. It is displayed as what is allowed instead.
+#[derive(Debug, thiserror::Error)]
+enum SenderError {
+    #[error("{ALLOWED}")]
+    Malformed,
+    /// A block such as `10.0.0.5/8` may mean one host or a whole network.
+    #[error("{} for one host, or {} for the network", .0.addr(), .0.trunc())]
+    Ambiguous(IpNet),
+}
+
+/// Parses an address or a CIDR block.
+fn parse_sender(text: &str) -> Result<IpNet, SenderError> {
+    if let Ok(address) = text.parse::<IpAddr>() {
+        return Ok(address.to_canonical().into());
     }
+    let block: IpNet = text.parse().map_err(|_| SenderError::Malformed)?;
+    if block != block.trunc() {
+        return Err(SenderError::Ambiguous(block));
+    }
+    Ok(block)
 }
 
 #[cfg(test)]
@@ -74,26 +77,22 @@ mod tests {
     use crate::{Define, LoadError, LoadedConfig, load};
 
     fn loaded(port: u16, senders: &str) -> Result<LoadedConfig, LoadError> {
-        load(
-            None,
-            &[format!("{PORT}={port}"), format!("{SENDERS}={senders}")].map(|text| Define::parse(&text)),
-        )
+        let port = Define::parse(&format!("{PORT}={port}"));
+        let senders = Define::parse(&format!("{SENDERS}={senders}"));
+        load(None, &[port, senders])
     }
 
     #[test]
     fn senders_are_addresses_and_blocks_of_both_families() {
         let loaded = loaded(2183, "10.0.0.5, 10.1.0.0/24,2001:db8::/64,::ffff:10.0.0.7,").unwrap();
         let trusts = |address: &str| loaded.config.local.proxy_protocol.trusts(address.parse().unwrap());
-        assert!(
-            ["10.0.0.5", "::ffff:10.0.0.5", "10.0.0.7", "10.1.0.255", "2001:db8::9"]
-                .into_iter()
-                .all(trusts)
-        );
-        assert!(
-            !["10.0.0.6", "10.1.1.0", "2001:db8:0:1::", "127.0.0.1", "::1"]
-                .into_iter()
-                .any(trusts)
-        );
+
+        for address in ["10.0.0.5", "::ffff:10.0.0.5", "10.0.0.7", "10.1.0.255", "2001:db8::9"] {
+            assert!(trusts(address), "{address}");
+        }
+        for address in ["10.0.0.6", "10.1.1.0", "2001:db8:0:1::", "127.0.0.1", "::1"] {
+            assert!(!trusts(address), "{address}");
+        }
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Builds the SASL settings for clients, from Java's login (JAAS) file and related settings.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use sasl::gssapi;
-use sasl::login_file::{self, Sections};
+use sasl::login_file::{self, LoginFileError, Sections};
 
 use crate::auth::{Sasl, Secret};
 use crate::kerberos::principal::PrincipalMapping;
@@ -38,23 +38,26 @@ pub(super) struct LoginFile {
 /// The contents of one section of the login file.
 pub(super) enum Section {
     /// The section is missing or empty.
-    None,
+    Missing,
     /// A Kerberos section, with its options.
     Kerberos(BTreeMap<String, String>),
     /// A password section, with the options of all its entries.
-    Options(BTreeMap<String, String>),
+    Passwords(BTreeMap<String, String>),
 }
 
 impl LoginFile {
+    /// Returns the section `name`. It is a Kerberos section if all its entries are.
     pub(super) fn section(&self, name: &str) -> Section {
         let entries = self.sections.get(name).map(Vec::as_slice).unwrap_or_default();
         if entries.is_empty() {
-            return Section::None;
+            return Section::Missing;
         }
         let options = entries.iter().flat_map(|entry| entry.options.clone()).collect();
-        match entries.iter().all(|entry| entry.class.ends_with("Krb5LoginModule")) {
-            true => Section::Kerberos(options),
-            false => Section::Options(options),
+        let is_kerberos = entries.iter().all(|entry| entry.class.ends_with("Krb5LoginModule"));
+        if is_kerberos {
+            Section::Kerberos(options)
+        } else {
+            Section::Passwords(options)
         }
     }
 }
@@ -64,41 +67,83 @@ pub(super) fn read(settings: &mut Settings) -> Option<LoginFile> {
     let key = LOGIN_FILES.into_iter().find(|key| settings.is_set(key))?;
     // Java also accepts a URL, and an extra leading `=`, which means that no other file is read.
     let given = settings.text_if_set(key)?;
-    let property = |name: &str| property(settings, name);
     let path = given.trim_start_matches('=').trim_start_matches("file:");
-    let (path, text) = match login_file::expand(path, &property) {
-        Ok(path) => (
-            path.clone(),
-            user_file::read_lossy_text(Path::new(&path)).map_err(|error| error.to_string()),
-        ),
-        Err(problem) => (path.to_owned(), Err(problem)),
-    };
-    match text.and_then(|text| login_file::parse(&text, property).map_err(|error| error.to_string())) {
-        Ok(sections) => {
-            for (name, value) in sections.values().flatten().flat_map(|entry| &entry.options) {
-                if [name, value]
-                    .iter()
-                    .any(|text| text.contains(char::REPLACEMENT_CHARACTER))
-                {
-                    let problem = "has bytes that are not UTF-8, which are read as U+FFFD; save the file as UTF-8";
-                    settings.warning(key, format!("{path}: {name} {problem}"));
-                }
-            }
-            Some(LoginFile { key, path, sections })
-        }
+    let path = match login_file::expand(path, &|name| property(settings, name)) {
+        Ok(expanded) => expanded,
         Err(error) => {
             settings.problem(key, format!("{path}: {error}"));
-            None
+            return None;
+        }
+    };
+
+    let sections = match read_sections(settings, Path::new(&path)) {
+        Ok(sections) => sections,
+        Err(error) => {
+            settings.problem(key, format!("{path}: {error}"));
+            return None;
+        }
+    };
+
+    let logins = LoginFile { key, path, sections };
+    warn_of_invalid_utf8(settings, &logins);
+    Some(logins)
+}
+
+/// Why the sections of a login file cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Syntax(#[from] LoginFileError),
+}
+
+fn read_sections(settings: &Settings, path: &Path) -> Result<Sections, ReadError> {
+    let text = user_file::read_lossy_text(path)?;
+    Ok(login_file::parse(&text, |name| property(settings, name))?)
+}
+
+fn warn_of_invalid_utf8(settings: &mut Settings, logins: &LoginFile) {
+    let entries = logins.sections.values().flatten();
+    for (name, value) in entries.flat_map(|entry| &entry.options) {
+        if name.contains(char::REPLACEMENT_CHARACTER) || value.contains(char::REPLACEMENT_CHARACTER) {
+            let problem = "has bytes that are not UTF-8, which are read as U+FFFD; save the file as UTF-8";
+            settings.warning(logins.key, format!("{}: {name} {problem}", logins.path));
         }
     }
 }
 
 /// Builds the SASL settings for the client port.
 pub(super) fn clients(settings: &mut Settings, logins: Option<&LoginFile>) -> Sasl {
-    let super_users = settings.text_if_set("superUser").into_iter();
-    let super_users = super_users
-        .chain(settings.family("superUser.").map(|(_, name, _)| name.into()))
-        .collect();
+    let mut sasl = Sasl {
+        users: None,
+        keytab: None,
+        names: principal_mapping(settings),
+        super_users: super_users(settings),
+        is_failure_allowed: settings.bool("allowSaslFailedClients"),
+    };
+    let Some(logins) = logins else { return sasl };
+
+    sasl.names.realm = default_realm(settings);
+    match logins.section(&settings.text("sasl.serverconfig")) {
+        Section::Kerberos(options) => enable_kerberos(settings, logins, &options, &mut sasl),
+        Section::Passwords(_) | Section::Missing => sasl.users = client_users(settings, logins),
+    }
+    sasl
+}
+
+/// Returns the users that `superUser` and `superUser.X` name.
+fn super_users(settings: &Settings) -> Vec<Box<str>> {
+    let mut users = Vec::new();
+    if let Some(user) = settings.text_if_set("superUser") {
+        users.push(user);
+    }
+    users.extend(settings.family("superUser.").map(|(_, user, _)| user.into()));
+    users
+}
+
+/// Builds the mapping of principals to user names, except for its default realm.
+fn principal_mapping(settings: &mut Settings) -> PrincipalMapping {
     let mut names = match PrincipalMapping::new(&settings.text(RULES)) {
         Ok(names) => names,
         Err(error) => {
@@ -109,24 +154,10 @@ pub(super) fn clients(settings: &mut Settings, logins: Option<&LoginFile>) -> Sa
     for warning in names.warnings() {
         settings.warning(RULES, warning);
     }
-    names.realm = logins.and_then(|_| default_realm(settings));
+
     names.removes_host = settings.bool("kerberos.removeHostFromPrincipal");
     names.removes_realm = settings.bool("kerberos.removeRealmFromPrincipal");
-    let sasl = Sasl {
-        users: None,
-        keytab: None,
-        names,
-        super_users,
-        is_failure_allowed: settings.bool("allowSaslFailedClients"),
-    };
-    match logins.map(|logins| (logins, logins.section(&settings.text("sasl.serverconfig")))) {
-        Some((logins, Section::Kerberos(options))) => with_kerberos(settings, logins, &options, sasl),
-        Some((logins, _)) => Sasl {
-            users: client_users(settings, logins),
-            ..sasl
-        },
-        None => sasl,
-    }
+    names
 }
 
 /// Returns the realm that the rule `DEFAULT` applies to, from the same sources as Java, and from `KRB5_CONFIG`.
@@ -134,34 +165,31 @@ fn default_realm(settings: &mut Settings) -> Option<String> {
     if let Some(realm) = property(settings, "java.security.krb5.realm") {
         return Some(realm);
     }
-    let files = settings
-        .text_if_set(KRB5_CONF_PROPERTY)
-        .map(String::from)
-        .or_else(|| std::env::var("KRB5_CONFIG").ok());
-    let files = files.unwrap_or_else(|| KRB5_CONF.to_owned());
-    realm::default_realm(files.split(':').map(Path::new)).unwrap_or_else(|error| {
-        settings.warning(RULES, format!("cannot determine the default realm: {error}"));
-        None
-    })
+
+    let files = match settings.text_if_set(KRB5_CONF_PROPERTY) {
+        Some(files) => files.into(),
+        None => std::env::var("KRB5_CONFIG").unwrap_or_else(|_| KRB5_CONF.to_owned()),
+    };
+    match realm::default_realm(files.split(':').map(Path::new)) {
+        Ok(realm) => realm,
+        Err(error) => {
+            settings.warning(RULES, format!("cannot determine the default realm: {error}"));
+            None
+        }
+    }
 }
 
 /// Returns a section's keytab, which is used to verify or obtain tickets.
 pub(super) fn keytab(options: &BTreeMap<String, String>) -> PathBuf {
-    PathBuf::from(
-        options
-            .get("keyTab")
-            .map_or(KEYTAB, |path| path.trim_start_matches("file:")),
-    )
+    match options.get("keyTab") {
+        Some(path) => path.trim_start_matches("file:").into(),
+        None => KEYTAB.into(),
+    }
 }
 
 /// Enables Kerberos for clients. An unreadable keytab is only a warning, because the file is opened again for each
 /// login.
-fn with_kerberos(
-    settings: &mut Settings,
-    logins: &LoginFile,
-    options: &BTreeMap<String, String>,
-    mut sasl: Sasl,
-) -> Sasl {
+fn enable_kerberos(settings: &mut Settings, logins: &LoginFile, options: &BTreeMap<String, String>, sasl: &mut Sasl) {
     let keytab = keytab(options);
     if let Err(error) = gssapi::check(&keytab) {
         let text = format!(
@@ -171,24 +199,26 @@ fn with_kerberos(
         );
         settings.warning(logins.key, text);
     }
-    let realm = options.get("principal").and_then(|principal| principal.split_once('@'));
-    sasl.names.realm = sasl
-        .names
-        .realm
-        .take()
-        .or_else(|| realm.map(|(_, realm)| realm.to_owned()));
     sasl.keytab = Some(keytab);
-    sasl
+
+    // Without a default realm, that of the server's own principal is used.
+    if sasl.names.realm.is_none()
+        && let Some(principal) = options.get("principal")
+        && let Some((_, realm)) = principal.split_once('@')
+    {
+        sasl.names.realm = Some(realm.to_owned());
+    }
 }
 
+/// Returns the users that may authenticate with DIGEST-MD5, and warns of anything that keeps them from it.
 fn client_users(settings: &mut Settings, logins: &LoginFile) -> Option<Users> {
     let LoginFile { key, path, .. } = logins;
     let name = settings.text("sasl.serverconfig");
     let options = match logins.section(&name) {
-        Section::Options(options) => options,
+        Section::Passwords(options) => options,
         // The file may be meant for members only.
-        Section::None if settings.bool(QUORUM_SASL) => return None,
-        Section::None => {
+        Section::Missing if settings.bool(QUORUM_SASL) => return None,
+        Section::Missing => {
             settings.warning(
                 key,
                 format!("{path} has no section {name}: clients cannot authenticate with SASL"),
@@ -198,19 +228,15 @@ fn client_users(settings: &mut Settings, logins: &LoginFile) -> Option<Users> {
         Section::Kerberos(_) => return None,
     };
     let mut users = users(&options);
-    let of_super = settings
-        .text_if_set(SUPER_PASSWORD)
-        .map(|password| Secret::new(&password));
-    match (users.get_mut("super"), of_super) {
-        (Some(password), Some(new)) => *password = new,
-        (None, Some(_)) => {
-            settings.warning(
-                SUPER_PASSWORD,
-                format!("has no effect: {path} has no user_super in its section {name}"),
-            );
+    if let Some(new_password) = settings.text_if_set(SUPER_PASSWORD) {
+        if let Some(password) = users.get_mut("super") {
+            *password = Secret::new(&new_password);
+        } else {
+            let text = format!("has no effect: {path} has no user_super in its section {name}");
+            settings.warning(SUPER_PASSWORD, text);
         }
-        (_, None) => {}
     }
+
     if is_digest_forbidden(settings) {
         settings.warning(
             "fips-mode",
@@ -230,10 +256,12 @@ fn client_users(settings: &mut Settings, logins: &LoginFile) -> Option<Users> {
     Some(users)
 }
 
+/// Returns whether FIPS mode forbids DIGEST-MD5. Only an explicit `fips-mode=true` does, not the default.
 pub(super) fn is_digest_forbidden(settings: &Settings) -> bool {
     settings.is_set("fips-mode") && settings.bool("fips-mode")
 }
 
+/// Returns the users and passwords of the options `user_NAME="password"`.
 pub(super) fn users(options: &BTreeMap<String, String>) -> Users {
     options
         .iter()
@@ -244,7 +272,10 @@ pub(super) fn users(options: &BTreeMap<String, String>) -> Users {
 /// Returns a system property: one that was set, or one that every JVM on Linux has.
 fn property(settings: &Settings, name: &str) -> Option<String> {
     let shown = |path: PathBuf| path.display().to_string();
-    settings.system_properties.get(name).cloned().or_else(|| match name {
+    if let Some(value) = settings.system_properties.get(name) {
+        return Some(value.clone());
+    }
+    match name {
         "user.home" => std::env::home_dir().map(shown),
         "user.dir" => std::env::current_dir().ok().map(shown),
         "user.name" => user_name(),
@@ -254,47 +285,52 @@ fn property(settings: &Settings, name: &str) -> Option<String> {
         "java.io.tmpdir" => Some("/tmp".to_owned()),
         "os.name" => Some("Linux".to_owned()),
         _ => None,
-    })
+    }
 }
 
 /// Returns the name of the process's user. A user from a directory service is only in the environment.
 fn user_name() -> Option<String> {
     let uid = rustix::process::getuid().as_raw().to_string();
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let own = users.lines().find(|line| line.split(':').nth(2) == Some(&uid));
-    own.and_then(|line| line.split(':').next())
-        .map(str::to_owned)
-        .or_else(|| std::env::var("USER").ok())
+    for line in users.lines() {
+        let fields: Vec<&str> = line.split(':').collect();
+        if let [name, _password, user_id, ..] = fields[..]
+            && user_id == uid
+        {
+            return Some(name.to_owned());
+        }
+    }
+    std::env::var("USER").ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Define, LoadedConfig, load};
+    use crate::{Define, LoadError, LoadedConfig, load};
 
     const SECTION: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 
-    fn loaded(text: &str, defines: &[&str]) -> Result<LoadedConfig, String> {
+    fn loaded(text: &str, defines: &[&str]) -> Result<LoadedConfig, LoadError> {
         let dir = tempfile::TempDir::new().unwrap();
         let file = dir.path().join("jaas.conf");
         fs::write(&file, text).unwrap();
-        let own = Define::parse(&format!("{}={}", LOGIN_FILES[1], file.display()));
-        let defines = defines.iter().map(|define| Define::parse(define));
-        let all: Vec<Define> = [own, Define::parse("zookeeper.fips-mode=false")]
-            .into_iter()
-            .chain(defines)
-            .collect();
-        load(None, &all).map_err(|error| error.problems[0].to_string())
+
+        let login_file = Define::parse(&format!("java.security.auth.login.config={}", file.display()));
+        let mut all = vec![login_file, Define::parse("zookeeper.fips-mode=false")];
+        all.extend(defines.iter().map(|define| Define::parse(define)));
+        load(None, &all)
     }
 
-    fn users(text: &str, defines: &[&str]) -> (Vec<(String, String)>, Vec<String>) {
-        let LoadedConfig { config, warnings, .. } = loaded(text, defines).unwrap();
-        let users = config.local.auth.sasl.users.unwrap_or_default();
-        let shown = users
+    /// Returns the users as `name=password`. Loading must give no warning.
+    fn users(text: &str, defines: &[&str]) -> Vec<String> {
+        let loaded = loaded(text, defines).unwrap();
+        assert_eq!(loaded.warnings, []);
+
+        let users = loaded.config.local.auth.sasl.users.unwrap_or_default();
+        users
             .iter()
-            .map(|(name, password)| (name.to_string(), password.reveal().to_owned()))
-            .collect();
-        (shown, warnings.iter().map(ToString::to_string).collect())
+            .map(|(name, password)| format!("{name}={}", password.reveal()))
+            .collect()
     }
 
     #[test]
@@ -303,14 +339,12 @@ mod tests {
             "Server {{ {SECTION} user_super=\"a\" user_bob=\"b\"; }};\nMine {{ {SECTION} user_eve=\"c\"; }};\n\
              Client {{ {SECTION} username=\"bob\" password=\"b\"; }};"
         );
-        let pair = |name: &str, password: &str| (name.to_owned(), password.to_owned());
-        assert_eq!(users(&text, &[]), (vec![pair("bob", "b"), pair("super", "a")], vec![]));
-        assert_eq!(
-            users(&text, &["zookeeper.sasl.serverconfig=Mine"]),
-            (vec![pair("eve", "c")], vec![])
-        );
-        let of_super = ["zookeeper.SASLAuthenticationProvider.superPassword=new"];
-        assert_eq!(users(&text, &of_super).0[1], pair("super", "new"));
+        let other_section = "zookeeper.sasl.serverconfig=Mine";
+        let super_password = "zookeeper.SASLAuthenticationProvider.superPassword=new";
+
+        assert_eq!(users(&text, &[]), ["bob=b", "super=a"]);
+        assert_eq!(users(&text, &[other_section]), ["eve=c"]);
+        assert_eq!(users(&text, &[super_password]), ["bob=b", "super=new"]);
     }
 
     #[test]
@@ -331,13 +365,14 @@ mod tests {
                 "Kerberos authentication will fail: /nowhere: ",
             ),
         ] {
-            let warnings = users(text, &[define]).1;
+            let warnings = loaded(text, &[define]).unwrap().warnings;
             assert!(
-                warnings.iter().any(|warning| warning.contains(reason)),
+                warnings.iter().any(|warning| warning.to_string().contains(reason)),
                 "{reason}: {warnings:?}"
             );
         }
-        let wrong = loaded("Server {\n oops }", &[]).unwrap_err();
-        assert!(wrong.contains("jaas.conf: line 2: expected required"), "{wrong}");
+        let error = loaded("Server {\n oops }", &[]).unwrap_err();
+        let problem = error.problems[0].to_string();
+        assert!(problem.contains("jaas.conf: line 2: expected required"), "{problem}");
     }
 }

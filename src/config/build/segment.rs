@@ -18,12 +18,18 @@ const DEFAULT_MIN_KIB: u64 = 2 * 1024;
 /// The largest request that a normal segment is sized for. A larger one gets its own segment, created on demand.
 const USUAL_FRAME_KIB: u64 = 1024;
 
+/// A configured segment must have room for this many of the largest requests, each with a margin.
+const REQUESTS_PER_SEGMENT_MIN: u64 = 16;
+const REQUEST_MARGIN_KIB: u64 = 64;
+
+/// Returns the configured segment size, or the default for the volume. A size too small for the requests is a problem.
 pub(super) fn size_kib(settings: &mut Settings) -> u32 {
     let frame_kib = u64::from(settings.u32("jute.maxbuffer"))
         .div_ceil(1024)
         .min(USUAL_FRAME_KIB);
     // Half a segment must hold the queued writes, one more request, and a record of twice that length.
-    let least_kib = 16 * (frame_kib + 64);
+    let least_kib = REQUESTS_PER_SEGMENT_MIN * (frame_kib + REQUEST_MARGIN_KIB);
+
     let given: Option<u64> = settings.int_if_set("ringkeeper.log.segmentSizeKb");
     let size_kib = given.unwrap_or_else(|| default_kib(settings));
     if given.is_some() && size_kib < least_kib {

@@ -9,16 +9,19 @@ use tls::name;
 use tls::settings::{ClientAuth, SettingsError, StoreContents, TlsRules, server};
 use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
-use super::{absolute, client_port, comma_list};
+use super::{absolute, client_port, list_setting};
 use crate::admin::AdminTlsSettings;
 use crate::auth::Secret;
 use crate::settings::Settings;
-use crate::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFile, TlsStores, read};
+use crate::tls::{ClientTls, MemberTls, Password, ReverseDns, Revocation, StoreFile, StoreLoadError, TlsStores, read};
 
+const SECONDS_PER_DAY: i64 = 24 * 3600;
 /// A certificate that expires within this many seconds causes a warning.
-const EXPIRES_SOON: i64 = 30 * 24 * 3600;
+const EXPIRES_SOON: i64 = 30 * SECONDS_PER_DAY;
 
 const VERSIONS: [&str; 2] = ["TLSv1.2", "TLSv1.3"];
+/// Java's name for all supported versions.
+const ANY_VERSION: &str = "TLS";
 
 /// Builds the TLS settings for clients, if TLS is enabled.
 pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
@@ -36,10 +39,8 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
         "secureClientPort"
     };
     let host = settings.text_if_set("secureClientPortAddress");
-    let addresses = host.map_or_else(Vec::new, |host| {
-        let origin = settings.origin("secureClientPortAddress");
-        client_port::resolve(settings, &origin, "secureClientPortAddress", &host)
-    });
+    let origin = settings.origin("secureClientPortAddress");
+    let addresses = client_port::resolve(settings, &origin, "secureClientPortAddress", host.as_deref());
     if &*settings.text("ssl.authProvider") != "x509" {
         settings.problem(
             "ssl.authProvider",
@@ -78,13 +79,12 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     }
     let checks_servers = settings.bool("ssl.quorum.hostnameVerification");
     let checks_clients = checks_servers && settings.bool("ssl.quorum.clientHostnameVerification");
-    let reverse_dns = match (
-        settings.bool("ssl.quorum.allowReverseDnsLookup"),
-        settings.bool("reconfigEnabled"),
-    ) {
-        (false, _) => ReverseDns::Off,
-        (true, false) => ReverseDns::Members,
-        (true, true) => ReverseDns::All,
+    let reverse_dns = if !settings.bool("ssl.quorum.allowReverseDnsLookup") {
+        ReverseDns::Off
+    } else if settings.bool("reconfigEnabled") {
+        ReverseDns::All
+    } else {
+        ReverseDns::Members
     };
     Some(MemberTls {
         dials,
@@ -103,15 +103,12 @@ pub(super) fn admin(settings: &mut Settings) -> Option<AdminTlsSettings> {
     if !is_forced && !settings.bool("admin.portUnification") {
         return None;
     }
-    let mut stores = stores(
-        settings,
-        "ssl.quorum.",
-        if is_forced {
-            "admin.forceHttps"
-        } else {
-            "admin.portUnification"
-        },
-    )?;
+    let enabled_by = if is_forced {
+        "admin.forceHttps"
+    } else {
+        "admin.portUnification"
+    };
+    let mut stores = stores(settings, "ssl.quorum.", enabled_by)?;
     stores.rules.client_auth = if settings.bool("admin.needClientAuth") {
         ClientAuth::Need
     } else {
@@ -139,9 +136,12 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
     let trust_store = store_file(settings, &format!("{prefix}trustStore"));
     let contents = match read(&key_store, trust_store.as_ref()) {
         Ok(contents) => contents,
-        Err(fault) => {
-            let store = if fault.is_trust_store { "trustStore" } else { "keyStore" };
-            settings.problem(&format!("{prefix}{store}.location"), fault.text);
+        Err(error) => {
+            let store = match error {
+                StoreLoadError::KeyStore(_) => "keyStore",
+                StoreLoadError::TrustStore(_) => "trustStore",
+            };
+            settings.problem(&format!("{prefix}{store}.location"), error.to_string());
             return None;
         }
     };
@@ -152,10 +152,13 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
         Err(error) => settings.problem(&format!("{prefix}keyStore.location"), error.to_string()),
     }
     warn_about_certificates(settings, prefix, &contents);
-    let revocation = match ["ocsp", "crl"].map(|key| settings.bool(&format!("{prefix}{key}"))) {
-        [true, _] => Revocation::Responders,
-        [false, true] => Revocation::Lists,
-        [false, false] => Revocation::Ignored,
+
+    let revocation = if settings.bool(&format!("{prefix}ocsp")) {
+        Revocation::Responders
+    } else if settings.bool(&format!("{prefix}crl")) {
+        Revocation::Lists
+    } else {
+        Revocation::Ignored
     };
     Some(TlsStores {
         key_store,
@@ -166,20 +169,21 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
     })
 }
 
+/// Returns the store whose keys begin with `name`, if its location is set.
 fn store_file(settings: &Settings, name: &str) -> Option<StoreFile> {
-    let path = settings
-        .text_if_set(&format!("{name}.location"))
-        .filter(|path| !path.is_empty())?;
-    let password = match settings
-        .text_if_set(&format!("{name}.passwordPath"))
-        .filter(|path| !path.is_empty())
-    {
-        Some(path) => Password::File(absolute(Path::new(&*path))),
-        None => Password::Text(Secret::new(
-            &settings.text_if_set(&format!("{name}.password")).unwrap_or_default(),
-        )),
+    let setting = |suffix: &str| settings.text_if_set(&format!("{name}.{suffix}")).unwrap_or_default();
+    let path = setting("location");
+    if path.is_empty() {
+        return None;
+    }
+
+    let password_path = setting("passwordPath");
+    let password = if password_path.is_empty() {
+        Password::Text(Secret::new(&setting("password")))
+    } else {
+        Password::File(absolute(Path::new(&*password_path)))
     };
-    let kind = settings.text_if_set(&format!("{name}.type")).unwrap_or_default();
+    let kind = setting("type");
     let is_bcfks = kind.eq_ignore_ascii_case("BCFKS") || path.ends_with(".bcfks");
     Some(StoreFile {
         path: absolute(Path::new(&*path)),
@@ -188,29 +192,37 @@ fn store_file(settings: &Settings, name: &str) -> Option<StoreFile> {
     })
 }
 
-fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
+/// Returns whether each of [`VERSIONS`] is allowed. Allowing none of them is a problem.
+fn versions(settings: &mut Settings, prefix: &str) -> Option<[bool; 2]> {
     let listed = format!("{prefix}enabledProtocols");
-    let single = format!("{prefix}protocol");
-    let key = if settings.is_set(&listed) { listed } else { single };
-    let names = comma_list(&settings.text_if_set(&key).unwrap_or_default());
-    let is_allowed =
-        |version: &str| names.is_empty() || names.iter().any(|name| **name == *version || &**name == "TLS");
-    let versions = VERSIONS.map(is_allowed);
-    if versions == [false, false] {
-        settings.problem(
-            &key,
-            format!("found {}; allowed: {}", names.join(", "), VERSIONS.join(", ")),
-        );
+    let key = if settings.is_set(&listed) {
+        listed
+    } else {
+        format!("{prefix}protocol")
+    };
+    let names = list_setting(settings, &key);
+    let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
+
+    let allows_all = names.is_empty() || names.contains(&ANY_VERSION);
+    let versions = VERSIONS.map(|version| allows_all || names.contains(&version));
+    if !versions.contains(&true) {
+        let text = format!("found {}; allowed: {}", names.join(", "), VERSIONS.join(", "));
+        settings.problem(&key, text);
         return None;
     }
-    for name in names
-        .iter()
-        .filter(|name| !VERSIONS.contains(&&***name) && &***name != "TLS")
-    {
-        settings.warning(&key, format!("contains {name}, which is not supported"));
+
+    for name in names {
+        if name != ANY_VERSION && !VERSIONS.contains(&name) {
+            settings.warning(&key, format!("contains {name}, which is not supported"));
+        }
     }
+    Some(versions)
+}
+
+fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
+    let versions = versions(settings, prefix)?;
     let key = format!("{prefix}ciphersuites");
-    let ciphers = comma_list(&settings.text_if_set(&key).unwrap_or_default());
+    let ciphers = list_setting(settings, &key);
     let client_auth = match &*settings.text(&format!("{prefix}clientAuth")).to_ascii_lowercase() {
         "none" => ClientAuth::None,
         "want" => ClientAuth::Want,
@@ -221,6 +233,7 @@ fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
         ciphers,
         client_auth,
     };
+
     let unknown: Vec<&str> = rules.unknown_ciphers().collect();
     if !unknown.is_empty() {
         settings.warning(&key, format!("contains unsupported ciphers: {}", unknown.join(", ")));
@@ -230,48 +243,57 @@ fn rules(settings: &mut Settings, prefix: &str) -> Option<TlsRules> {
 
 /// Warns about certificates that load but are expired, close to expiry or otherwise risky.
 fn warn_about_certificates(settings: &mut Settings, prefix: &str, contents: &StoreContents) {
-    let own = format!("{prefix}keyStore.location");
-    let trusted = format!("{prefix}trustStore.location");
-    let chains = contents
-        .identities
-        .iter()
-        .flat_map(|identity| &identity.chain)
-        .map(|certificate| (&own, certificate));
+    let key_store = format!("{prefix}keyStore.location");
+    let trust_store = format!("{prefix}trustStore.location");
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_secs() as i64);
-    for (key, certificate) in chains.chain(contents.trusted.iter().map(|certificate| (&trusted, certificate))) {
-        if let Some(text) = expiry(certificate, now) {
-            settings.warning(key, text);
-        }
+
+    let own = contents.identities.iter().flat_map(|identity| &identity.chain);
+    for text in own.filter_map(|certificate| expiry(certificate, now)) {
+        settings.warning(&key_store, text);
     }
-    let entries = contents
+    for text in contents
         .trusted
         .iter()
-        .filter_map(|entry| X509Certificate::from_der(entry).ok());
-    for (_, entry) in entries.filter(|(_, entry)| entry.version() == X509Version::V1) {
-        let text = format!(
-            "the certificate of {} has version 1, so its owner can issue certificates for any identity; unless it is an \
-             authority, reissue it with basicConstraints=CA:FALSE",
-            name::text(entry.subject())
-        );
-        settings.warning(&trusted, text);
+        .filter_map(|certificate| expiry(certificate, now))
+    {
+        settings.warning(&trust_store, text);
+    }
+
+    for text in contents.trusted.iter().filter_map(version_1_risk) {
+        settings.warning(&trust_store, text);
     }
     for identity in &contents.identities {
-        for text in identity.chain.first().into_iter().flat_map(server_certificate_problems) {
-            settings.warning(&own, text);
+        let Some(leaf) = identity.chain.first() else { continue };
+        for text in server_certificate_problems(leaf) {
+            settings.warning(&key_store, text);
         }
     }
 }
 
+/// Returns a warning if a trusted certificate has version 1, which cannot state that it is not an authority.
+fn version_1_risk(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    if parsed.version() != X509Version::V1 {
+        return None;
+    }
+    let subject = name::text(parsed.subject());
+    Some(format!(
+        "the certificate of {subject} has version 1, so its owner can issue certificates for any identity; unless it \
+         is an authority, reissue it with basicConstraints=CA:FALSE"
+    ))
+}
+
+/// Returns a warning if the certificate has expired or expires soon. `now` is in seconds since 1970.
 fn expiry(certificate: &CertificateDer<'_>, now: i64) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let end = parsed.validity().not_after.timestamp();
-    let who = name::text(parsed.subject());
-    let days = (end - now) / (24 * 3600);
+    let subject = name::text(parsed.subject());
+    let days = (end - now) / SECONDS_PER_DAY;
     match end - now {
-        ..0 => Some(format!("the certificate of {who} has expired")),
-        0..EXPIRES_SOON => Some(format!("the certificate of {who} expires in {days} days")),
+        ..0 => Some(format!("the certificate of {subject} has expired")),
+        0..EXPIRES_SOON => Some(format!("the certificate of {subject} expires in {days} days")),
         _ => None,
     }
 }
@@ -281,11 +303,11 @@ fn server_certificate_problems(certificate: &CertificateDer<'_>) -> Vec<String> 
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
         return Vec::new();
     };
-    let who = name::text(parsed.subject());
+    let subject = name::text(parsed.subject());
     let mut found = Vec::new();
     if matches!(parsed.subject_alternative_name(), Ok(None)) {
         found.push(format!(
-            "the certificate of {who} has no subjectAltName: clients that verify the host name will reject it"
+            "the certificate of {subject} has no subjectAltName: clients that verify the host name will reject it"
         ));
     }
     if let Ok(Some(usage)) = parsed.extended_key_usage()
@@ -293,7 +315,7 @@ fn server_certificate_problems(certificate: &CertificateDer<'_>) -> Vec<String> 
         && !usage.value.any
     {
         found.push(format!(
-            "the certificate of {who} is not a server certificate (extendedKeyUsage lacks serverAuth): clients \
+            "the certificate of {subject} is not a server certificate (extendedKeyUsage lacks serverAuth): clients \
                  will reject it"
         ));
     }
@@ -305,16 +327,15 @@ mod tests {
     use super::*;
     use crate::{Define, LoadedConfig, load};
 
-    /// Loads a zoo.cfg with these lines. `@` is replaced by the directory of the test stores.
+    /// Loads a zoo.cfg with these lines. `@` is replaced by the directory of the test stores, and `~` by one with a
+    /// file `password`.
     fn loaded(lines: &str) -> Result<LoadedConfig, Vec<String>> {
         let folder = tempfile::TempDir::new().unwrap();
         let file = folder.path().join("zoo.cfg");
         let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/testdata/");
         std::fs::write(folder.path().join("password"), "storesecret\n").unwrap();
-        let text = format!(
-            "dataDir=/d\n{}",
-            lines.replace('@', stores).replace('~', folder.path().to_str().unwrap())
-        );
+        let lines = lines.replace('@', stores).replace('~', folder.path().to_str().unwrap());
+        let text = format!("dataDir=/d\n{lines}");
         std::fs::write(&file, text).unwrap();
         load(Some(&file), &[] as &[Define]).map_err(|error| error.problems.iter().map(ToString::to_string).collect())
     }
@@ -348,22 +369,14 @@ mod tests {
             ("ssl.crl=true", Revocation::Lists),
             ("ssl.ocsp=true", Revocation::Responders),
         ] {
-            let tls = loaded(&format!("{STORES}secureClientPort=2281\n{line}"))
-                .unwrap()
-                .config
-                .local
-                .tls;
-            assert_eq!(tls.unwrap().stores.revocation, revocation);
+            let loaded = loaded(&format!("{STORES}secureClientPort=2281\n{line}")).unwrap();
+            let tls = loaded.config.local.tls.unwrap();
+            assert_eq!(tls.stores.revocation, revocation);
         }
+
         // The stores are not opened unless a port uses TLS.
-        assert_eq!(
-            loaded("clientPort=2181\nssl.keyStore.location=/nowhere")
-                .unwrap()
-                .config
-                .local
-                .tls,
-            None
-        );
+        let plain = loaded("clientPort=2181\nssl.keyStore.location=/nowhere").unwrap();
+        assert_eq!(plain.config.local.tls, None);
     }
 
     #[test]

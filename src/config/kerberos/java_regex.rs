@@ -13,6 +13,13 @@ const POSIX_CLASSES: [&str; 13] = [
     "Space",
 ];
 
+/// A pattern that is invalid, or uses syntax that cannot be translated.
+#[derive(Debug, thiserror::Error)]
+#[error("the regular expression is invalid or not supported: {reason}")]
+pub(crate) struct PatternError {
+    reason: String,
+}
+
 /// A part of a template.
 #[derive(Clone, Debug)]
 pub(crate) enum Piece {
@@ -40,7 +47,8 @@ pub(crate) struct Replacement {
 }
 
 impl Replacement {
-    pub fn new(pattern: &str, template: &str, is_global: bool) -> Result<Replacement, String> {
+    /// Compiles the replacement of the first match of `pattern`, or of every match if `is_global` is set.
+    pub fn new(pattern: &str, template: &str, is_global: bool) -> Result<Replacement, PatternError> {
         let pattern = compile(&translate(pattern)?)?;
         Ok(Replacement {
             template: parse_template(template, &pattern),
@@ -49,53 +57,65 @@ impl Replacement {
         })
     }
 
+    /// Returns whether every `$` and `\` in the template refers to something.
     pub fn is_valid(&self) -> bool {
         self.template.is_some()
     }
 
-    /// Returns `None` if the pattern matches and the template is invalid.
+    /// Replaces the matches in `text`. Returns `None` if the pattern matches and the template is invalid.
     pub fn apply(&self, text: &str) -> Option<String> {
         let mut out = String::new();
         let mut copied = 0;
-        let mut from = Some(0);
+        let mut from = 0;
         // Unlike the `regex` crate, Java also replaces an empty match that directly follows another match.
-        while let Some(groups) = from.and_then(|from| self.pattern.captures_at(text, from)) {
+        while let Some(groups) = self.pattern.captures_at(text, from) {
             let found = groups.get_match();
             out += &text[copied..found.start()];
             let group = |index| groups.get(index).map_or("", |group| group.as_str());
-            out.extend(self.template.as_ref()?.iter().map(|piece| piece.text(group)));
+            for piece in self.template.as_ref()? {
+                out += piece.text(group);
+            }
             copied = found.end();
-            let step = if found.is_empty() {
-                text[copied..].chars().next().map(char::len_utf8)
-            } else {
-                Some(0)
-            };
-            from = step.filter(|_| self.is_global).map(|step| copied + step);
+            if !self.is_global {
+                break;
+            }
+
+            from = copied;
+            if found.is_empty() {
+                let Some(next) = text[copied..].chars().next() else {
+                    break;
+                };
+                from += next.len_utf8();
+            }
         }
         Some(out + &text[copied..])
     }
 }
 
 /// Compiles a pattern that must match a whole text, as for Java's `matches`.
-pub(crate) fn compile_anchored(pattern: &str) -> Result<Regex, String> {
+pub(crate) fn compile_anchored(pattern: &str) -> Result<Regex, PatternError> {
     let pattern = translate(pattern)?;
     // Unbalanced parentheses must not pair up with the ones added here.
     compile(&pattern)?;
     compile(&format!(r"\A(?:{pattern})\z"))
 }
 
-fn compile(pattern: &str) -> Result<Regex, String> {
+fn compile(pattern: &str) -> Result<Regex, PatternError> {
     Regex::new(pattern).map_err(|error| {
         let text = error.to_string();
-        unsupported(text.lines().last().unwrap_or_default().trim_start_matches("error: "))
+        let last_line = text.lines().last().unwrap_or_default();
+        unsupported(last_line.trim_start_matches("error: "))
     })
 }
 
-fn unsupported(what: &str) -> String {
-    format!("the regular expression is invalid or not supported: {what}")
+fn unsupported(reason: &str) -> PatternError {
+    PatternError {
+        reason: reason.to_owned(),
+    }
 }
 
-fn translate(pattern: &str) -> Result<String, String> {
+/// Rewrites a pattern from the syntax of Java to that of the `regex` crate.
+fn translate(pattern: &str) -> Result<String, PatternError> {
     let mut out = String::new();
     let mut rest = pattern;
     // Character classes nest.
@@ -110,9 +130,10 @@ fn translate(pattern: &str) -> Result<String, String> {
                     .into_iter()
                     .find(|start| rest.starts_with(start))
                     .unwrap_or_default();
-                depth = depth + 1;
+                depth += 1;
                 rest = &rest[start.len()..];
-                out.extend(["[", start]);
+                out.push('[');
+                out.push_str(start);
             }
             ']' if depth > 0 => {
                 depth -= 1;
@@ -131,22 +152,22 @@ fn translate(pattern: &str) -> Result<String, String> {
 }
 
 /// Translates what follows a backslash, and returns the remaining text.
-fn translate_escape<'p>(text: &'p str, out: &mut String) -> Result<&'p str, String> {
+fn translate_escape<'p>(text: &'p str, out: &mut String) -> Result<&'p str, PatternError> {
     let escaped = text.chars().next().ok_or_else(|| unsupported("\\ at the end"))?;
     let rest = &text[escaped.len_utf8()..];
-    let class = |name: &str| format!("[[:{}{name}:]]", if escaped.is_uppercase() { "^" } else { "" });
+    let negation = if escaped.is_uppercase() { "^" } else { "" };
+    let class = |name: &str| format!("[[:{negation}{name}:]]");
+
     let (translated, rest) = match escaped {
         'd' | 'D' => (class("digit"), rest),
         'w' | 'W' => (class("word"), rest),
         's' | 'S' => (class("space"), rest),
-        'p' | 'P' => match rest.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
+        'p' | 'P' => match split_braces(rest) {
             Some((name, rest)) if POSIX_CLASSES.contains(&name) => (class(&name.to_lowercase()), rest),
             Some((name, rest)) => (format!("\\{escaped}{{{name}}}"), rest),
             None => (format!("\\{escaped}"), rest),
         },
-        'x' if let Some((code, rest)) = rest.strip_prefix('{').and_then(|rest| rest.split_once('}')) => {
-            (format!("\\x{{{code}}}"), rest)
-        }
+        'x' if let Some((code, rest)) = split_braces(rest) => (format!("\\x{{{code}}}"), rest),
         'Q' => {
             let (quoted, rest) = rest.split_once("\\E").unwrap_or((rest, ""));
             (regex::escape(quoted), rest)
@@ -159,12 +180,17 @@ fn translate_escape<'p>(text: &'p str, out: &mut String) -> Result<&'p str, Stri
     Ok(rest)
 }
 
-/// In Java, `$1_x` is group 1 followed by `_x`, `${name}` is a named group, and a backslash makes the next character a literal.
+/// Splits `{inside}rest` into its two parts.
+fn split_braces(text: &str) -> Option<(&str, &str)> {
+    text.strip_prefix('{')?.split_once('}')
+}
+
+/// Parses a replacement string. In Java, `$1_x` is group 1 followed by `_x`, `${name}` is a named group, and a backslash makes the next character a literal.
 fn parse_template(template: &str, pattern: &Regex) -> Option<Vec<Piece>> {
     let mut pieces = Vec::new();
     let mut chars = template.chars();
     while let Some(next) = chars.next() {
-        pieces.push(match next {
+        let piece = match next {
             '\\' => Piece::Literal(chars.next()?.into()),
             '$' => {
                 let (index, rest) = parse_reference(chars.as_str(), pattern)?;
@@ -172,23 +198,29 @@ fn parse_template(template: &str, pattern: &Regex) -> Option<Vec<Piece>> {
                 Piece::Group(index)
             }
             _ => Piece::Literal(next.into()),
-        });
+        };
+        pieces.push(piece);
     }
     Some(pieces)
 }
 
-/// A group number takes as many digits as still name a group.
+/// Parses what follows a `$`, and returns the group's index with the remaining text.
 fn parse_reference<'t>(text: &'t str, pattern: &Regex) -> Option<(usize, &'t str)> {
-    if let Some(text) = text.strip_prefix('{') {
-        let (name, rest) = text.split_once('}')?;
+    let by_number = |digits: &str| digits.parse().ok().filter(|index| *index < pattern.captures_len());
+    let by_name = |name: &str| pattern.capture_names().position(|known| known == Some(name));
+
+    if let Some((name, rest)) = split_braces(text) {
         // `${1}` is an error in Java, and has only one possible meaning.
-        let number = name.parse().ok().filter(|index| *index < pattern.captures_len());
-        return Some((
-            number.or_else(|| pattern.capture_names().position(|known| known == Some(name)))?,
-            rest,
-        ));
+        let index = by_number(name).or_else(|| by_name(name))?;
+        return Some((index, rest));
     }
+
+    // A group number takes as many digits as still name a group.
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let group = |len: usize| text[..len].parse().ok().filter(|index| *index < pattern.captures_len());
-    (1..=digits).map_while(|len| Some((group(len)?, &text[len..]))).last()
+    let mut longest = None;
+    for len in 1..=digits {
+        let Some(index) = by_number(&text[..len]) else { break };
+        longest = Some((index, &text[len..]));
+    }
+    longest
 }

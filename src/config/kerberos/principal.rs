@@ -16,21 +16,26 @@ struct Principal<'n> {
 }
 
 impl Principal<'_> {
-    /// Returns `None` for a malformed name, or one with an empty part.
-    fn read(name: &str) -> Option<Principal<'_>> {
+    /// Splits a name into its parts. Returns `None` for a malformed name, or one with an empty part.
+    fn parse(name: &str) -> Option<Principal<'_>> {
+        if name.is_empty() {
+            return None;
+        }
         let Some((names, realm)) = name.split_once('@') else {
-            return (!name.is_empty()).then_some(Principal {
+            return Some(Principal {
                 first: name,
                 host: None,
                 realm: None,
             });
         };
-        let (first, host) = names
-            .split_once('/')
-            .map_or((names, None), |(first, host)| (first, Some(host)));
+
+        let (first, host) = match names.split_once('/') {
+            Some((first, host)) => (first, Some(host)),
+            None => (names, None),
+        };
         let is_plain = |part: &str| !part.is_empty() && !part.contains(['/', '@']);
-        let is_one = is_plain(first) && host.is_none_or(is_plain) && is_plain(realm);
-        is_one.then_some(Principal {
+        let is_well_formed = is_plain(first) && host.is_none_or(is_plain) && is_plain(realm);
+        is_well_formed.then_some(Principal {
             first,
             host,
             realm: Some(realm),
@@ -54,15 +59,10 @@ pub struct PrincipalMapping {
 
 impl PartialEq for PrincipalMapping {
     fn eq(&self, other: &PrincipalMapping) -> bool {
-        let all = |names: &PrincipalMapping| {
-            (
-                names.text.clone(),
-                names.realm.clone(),
-                names.removes_host,
-                names.removes_realm,
-            )
-        };
-        all(self) == all(other)
+        self.text == other.text
+            && self.realm == other.realm
+            && self.removes_host == other.removes_host
+            && self.removes_realm == other.removes_realm
     }
 }
 
@@ -102,23 +102,28 @@ impl PrincipalMapping {
 
     /// Describes the rules that ZooKeeper accepts at startup, but that fail for every name.
     pub fn warnings(&self) -> Vec<String> {
-        let defects = self
-            .rules
-            .iter()
-            .zip(1..)
-            .filter_map(|(rule, number)| Some((number, rule.defect()?)));
-        defects
-            .map(|(number, defect)| format!("rule {number} {defect}, so its principals keep their full names"))
-            .collect()
+        let mut warnings = Vec::new();
+        for (rule, number) in self.rules.iter().zip(1..) {
+            if let Some(defect) = rule.defect() {
+                warnings.push(format!(
+                    "rule {number} {defect}, so its principals keep their full names"
+                ));
+            }
+        }
+        warnings
     }
 
     /// Returns the identity of an authenticated name, or `None` if the name is malformed.
     pub fn identity(&self, name: &str) -> Option<String> {
-        let Principal { first, host, realm } = Principal::read(name)?;
+        let Principal { first, host, realm } = Principal::parse(name)?;
         let Some(realm) = realm else {
             return Some(name.to_owned());
         };
-        let parts: Vec<&str> = [realm, first].into_iter().chain(host).collect();
+
+        let parts = match host {
+            Some(host) => vec![realm, first, host],
+            None => vec![realm, first],
+        };
         let outcome = self
             .rules
             .iter()
@@ -126,7 +131,9 @@ impl PrincipalMapping {
         let Some(Outcome::Mapped(mut identity)) = outcome else {
             return Some(name.to_owned());
         };
-        if let Some(host) = host.filter(|_| !self.removes_host) {
+        if let Some(host) = host
+            && !self.removes_host
+        {
             identity += &format!("/{host}");
         }
         if !self.removes_realm {
@@ -169,24 +176,28 @@ mod tests {
 
     #[test]
     fn names_keep_what_no_setting_removes() {
-        let names = |removes_host, removes_realm| PrincipalMapping {
+        let keeping = PrincipalMapping {
             realm: Some("OURS".to_owned()),
-            removes_host,
-            removes_realm,
             ..PrincipalMapping::new("DEFAULT").unwrap()
         };
-        for (name, with_all, alone) in [
+        let removing = PrincipalMapping {
+            removes_host: true,
+            removes_realm: true,
+            ..keeping.clone()
+        };
+
+        for (name, full, short) in [
             ("bob", "bob", "bob"),
             ("bob@OURS", "bob@OURS", "bob"),
             ("zk/one.example@OURS", "zk/one.example@OURS", "zk"),
             // No rule applies, so the name is unchanged.
             ("bob@THEIRS", "bob@THEIRS", "bob@THEIRS"),
         ] {
-            assert_eq!(names(false, false).identity(name).as_deref(), Some(with_all));
-            assert_eq!(names(true, true).identity(name).as_deref(), Some(alone));
+            assert_eq!(keeping.identity(name).as_deref(), Some(full));
+            assert_eq!(removing.identity(name).as_deref(), Some(short));
         }
         for name in ["", "a@b@c", "a/b/c@R", "@R", "a@"] {
-            assert_eq!(names(true, true).identity(name), None, "{name}");
+            assert_eq!(removing.identity(name), None, "{name}");
         }
     }
 
@@ -215,13 +226,8 @@ mod tests {
             let error = PrincipalMapping::new(&format!("RULE:[1:$1]s/{pattern}/x/")).unwrap_err();
             assert!(error.to_string().contains("not supported"), "{pattern}: {error}");
         }
-        assert_eq!(
-            PrincipalMapping::new("RULE:[1:$2] DEFAULT RULE:[1:$1]s/a/$1/")
-                .unwrap()
-                .warnings()
-                .len(),
-            2
-        );
+        let defective = PrincipalMapping::new("RULE:[1:$2] DEFAULT RULE:[1:$1]s/a/$1/").unwrap();
+        assert_eq!(defective.warnings().len(), 2);
     }
 
     #[test]

@@ -31,10 +31,15 @@ enum Directive<'t> {
 /// If a file cannot be read, or there are too many includes.
 pub fn default_realm<'p>(files: impl IntoIterator<Item = &'p Path>) -> Result<Option<String>, RealmError> {
     let mut files_left = FILES_MAX;
-    let mut found = files.into_iter().map(|path| search(path, &mut files_left));
-    found.find_map(Result::transpose).transpose()
+    for path in files {
+        if let Some(realm) = search(path, &mut files_left)? {
+            return Ok(Some(realm));
+        }
+    }
+    Ok(None)
 }
 
+/// Returns the first default realm in a file and in those that it includes.
 fn search(path: &Path, files_left: &mut usize) -> Result<Option<String>, RealmError> {
     let failed = |problem| RealmError {
         path: path.to_owned(),
@@ -47,7 +52,9 @@ fn search(path: &Path, files_left: &mut usize) -> Result<Option<String>, RealmEr
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         bytes => bytes.map_err(failed)?,
     };
-    for directive in directives(&user_file::lossy_text(&bytes).map_err(|error| failed(error.into()))?) {
+    let text = user_file::lossy_text(&bytes).map_err(|error| failed(error.into()))?;
+
+    for directive in directives(&text) {
         let included = match directive {
             Directive::Realm(realm) => return Ok(Some(realm.to_owned())),
             Directive::Include(file) => vec![PathBuf::from(file)],
@@ -67,7 +74,8 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     let is_included = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
-        path.is_file() && (is_plain || name.ends_with(".conf") && !name.starts_with('.'))
+        let is_conf = name.ends_with(".conf") && !name.starts_with('.');
+        path.is_file() && (is_plain || is_conf)
     };
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(is_included).collect();
@@ -75,28 +83,33 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
+/// Returns the includes and the default realms of one file, in order.
 fn directives(text: &str) -> Vec<Directive<'_>> {
     let mut found = Vec::new();
-    let mut is_defaults = false;
+    let mut in_libdefaults = false;
     let mut depth = 0usize;
     for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim) {
-        let (key, value) = line
-            .split_once('=')
-            .map_or((line, ""), |(key, value)| (key.trim(), value.trim()));
         if line.starts_with(['#', ';']) {
             continue;
-        } else if let Some(file) = line.strip_prefix("include ") {
+        }
+        let (key, value) = line.split_once('=').unwrap_or((line, ""));
+        let key = key.trim();
+        let value = value.trim();
+
+        if let Some(file) = line.strip_prefix("include ") {
             found.push(Directive::Include(file.trim()));
         } else if let Some(dir) = line.strip_prefix("includedir ") {
             found.push(Directive::IncludeDir(dir.trim()));
         } else if let Some((section, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
-            is_defaults = section.trim().eq_ignore_ascii_case("libdefaults");
+            in_libdefaults = section.trim().eq_ignore_ascii_case("libdefaults");
             depth = 0;
         } else if line.starts_with('{') || value.starts_with('{') {
-            depth += usize::from(!line.ends_with('}'));
+            if !line.ends_with('}') {
+                depth += 1;
+            }
         } else if line.starts_with('}') {
             depth = depth.saturating_sub(1);
-        } else if is_defaults && depth == 0 && key == "default_realm" && !value.is_empty() {
+        } else if in_libdefaults && depth == 0 && key == "default_realm" && !value.is_empty() {
             found.push(Directive::Realm(value.trim_matches(['"', '\''])));
         }
     }
@@ -124,23 +137,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
         let realm = |name: &str| default_realm([Path::new("/nowhere"), &dir.path().join(name)]);
-        write(
-            "main.cfg",
-            &format!(
-                "includedir {}\n[libdefaults]\ndefault_realm = MAIN",
-                dir.path().display()
-            ),
+        let main = format!(
+            "includedir {}\n[libdefaults]\ndefault_realm = MAIN",
+            dir.path().display()
         );
+
+        write("main.cfg", &main);
         write("a.conf.old", "[libdefaults]\ndefault_realm = OLD");
         assert_eq!(realm("main.cfg").unwrap().as_deref(), Some("MAIN"));
         write("b.conf", "[libdefaults]\ndefault_realm = INCLUDED");
         assert_eq!(realm("main.cfg").unwrap().as_deref(), Some("INCLUDED"));
         write("cycle.cfg", &format!("include {}/cycle.cfg", dir.path().display()));
-        assert!(
-            realm("cycle.cfg")
-                .unwrap_err()
-                .to_string()
-                .contains("too many includes")
-        );
+        let error = realm("cycle.cfg").unwrap_err();
+        assert!(error.to_string().contains("too many includes"));
     }
 }

@@ -9,9 +9,19 @@
 
 use regex::Regex;
 
-use super::java_regex::{self, Piece, Replacement};
+use super::java_regex::{self, PatternError, Piece, Replacement};
 
-const SYNTAX: &str = "allowed: DEFAULT, and RULE:[n:format](regex)s/from/to/g";
+/// The line ends of Java's `.` and `$`, which are more than ours. A name that contains one is not mapped.
+const JAVA_LINE_ENDS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
+
+/// Why a rule cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ParseRuleError {
+    #[error("allowed: DEFAULT, and RULE:[n:format](regex)s/from/to/g")]
+    Syntax,
+    #[error(transparent)]
+    Pattern(#[from] PatternError),
+}
 
 /// A parsed rule.
 #[derive(Clone, Debug)]
@@ -40,31 +50,29 @@ pub(crate) enum Outcome {
 
 impl Rule {
     /// Parses the rule at the start of `text`, and returns it with the remaining text.
-    pub fn parse(text: &str) -> Result<(Rule, &str), String> {
+    pub fn parse(text: &str) -> Result<(Rule, &str), ParseRuleError> {
         if let Some(rest) = text.strip_prefix("DEFAULT") {
             return Ok((Rule::Default, rest));
         }
         let (head, rest) = text
             .strip_prefix("RULE:[")
             .and_then(|rest| rest.split_once(']'))
-            .ok_or(SYNTAX)?;
-        let (components, format) = head.split_once(':').ok_or(SYNTAX)?;
-        let components = components.parse().map_err(|_| SYNTAX)?;
+            .ok_or(ParseRuleError::Syntax)?;
+        let (components, format) = head.split_once(':').ok_or(ParseRuleError::Syntax)?;
+        let components = components.parse().map_err(|_| ParseRuleError::Syntax)?;
         let (filter, rest) = parse_filter(rest)?;
         let (substitution, rest) = parse_substitution(rest)?;
         let rest = rest.strip_prefix('/').unwrap_or(rest);
-        let (is_lower_case, rest) = rest.strip_prefix('L').map_or((false, rest), |rest| (true, rest));
-        let format = parse_format(format, components);
-        Ok((
-            Rule::Custom(Box::new(Custom {
-                components,
-                format,
-                filter,
-                substitution,
-                is_lower_case,
-            })),
-            rest,
-        ))
+        let (is_lower_case, rest) = take_flag(rest, 'L');
+
+        let rule = Custom {
+            components,
+            format: parse_format(format, components),
+            filter,
+            substitution,
+            is_lower_case,
+        };
+        Ok((Rule::Custom(Box::new(rule)), rest))
     }
 
     /// Describes why the rule cannot produce a name, if so.
@@ -82,72 +90,90 @@ impl Rule {
 
     /// Applies the rule to a realm followed by the components of a principal. Returns `None` if the next rule is to be tried.
     pub fn apply(&self, parts: &[&str], default_realm: Option<&str>) -> Option<Outcome> {
-        let Rule::Custom(rule) = self else {
-            return (default_realm == Some(parts[0])).then(|| Outcome::Mapped(parts[1].to_owned()));
-        };
-        if rule.components != parts.len() - 1 {
-            return None;
+        match self {
+            Rule::Default => {
+                let is_default_realm = default_realm == Some(parts[0]);
+                is_default_realm.then(|| Outcome::Mapped(parts[1].to_owned()))
+            }
+            Rule::Custom(rule) => rule.apply(parts),
         }
-        // Java's `.` and `$` treat more characters as line ends than ours do.
-        let has_line_end = parts
-            .iter()
-            .any(|part| part.contains(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']));
-        let Some(format) = rule.format.as_ref().filter(|_| !has_line_end) else {
-            return Some(Outcome::Failed);
-        };
-        let name: String = format.iter().map(|piece| piece.text(|index| parts[index])).collect();
-        if rule.filter.as_ref().is_some_and(|filter| !filter.is_match(&name)) {
-            return None;
-        }
-        let name = match &rule.substitution {
-            Some(substitution) => substitution.apply(&name),
-            None => Some(name),
-        };
-        Some(
-            match name.filter(|name| !name.is_empty() && !name.contains(['/', '@'])) {
-                Some(name) if rule.is_lower_case => Outcome::Mapped(name.to_lowercase()),
-                Some(name) => Outcome::Mapped(name),
-                None => Outcome::Failed,
-            },
-        )
     }
 }
 
-/// The filter ends at the first `)` that is not part of the expression.
-fn parse_filter(text: &str) -> Result<(Option<Regex>, &str), String> {
+impl Custom {
+    fn apply(&self, parts: &[&str]) -> Option<Outcome> {
+        if self.components != parts.len() - 1 {
+            return None;
+        }
+        let Some(format) = &self.format else {
+            return Some(Outcome::Failed);
+        };
+        if parts.iter().any(|part| part.contains(JAVA_LINE_ENDS)) {
+            return Some(Outcome::Failed);
+        }
+
+        let name: String = format.iter().map(|piece| piece.text(|index| parts[index])).collect();
+        if self.filter.as_ref().is_some_and(|filter| !filter.is_match(&name)) {
+            return None;
+        }
+
+        let name = match &self.substitution {
+            Some(substitution) => substitution.apply(&name),
+            None => Some(name),
+        };
+        let valid_name = name.filter(|name| !name.is_empty() && !name.contains(['/', '@']));
+        match valid_name {
+            Some(name) if self.is_lower_case => Some(Outcome::Mapped(name.to_lowercase())),
+            Some(name) => Some(Outcome::Mapped(name)),
+            None => Some(Outcome::Failed),
+        }
+    }
+}
+
+/// Returns whether `text` starts with `flag`, and the text after it.
+fn take_flag(text: &str, flag: char) -> (bool, &str) {
+    match text.strip_prefix(flag) {
+        Some(rest) => (true, rest),
+        None => (false, text),
+    }
+}
+
+/// Parses an optional `(regex)`, which ends at the first `)` that is not part of the expression.
+fn parse_filter(text: &str) -> Result<(Option<Regex>, &str), ParseRuleError> {
     let Some(text) = text.strip_prefix('(') else {
         return Ok((None, text));
     };
-    let mut problem = SYNTAX.to_owned();
+    let mut problem = ParseRuleError::Syntax;
     for (end, _) in text.match_indices(')') {
         match java_regex::compile_anchored(&text[..end]) {
             Ok(filter) => return Ok((Some(filter), &text[end + 1..])),
-            Err(error) => problem = error,
+            Err(error) => problem = error.into(),
         }
     }
     Err(problem)
 }
 
-fn parse_substitution(text: &str) -> Result<(Option<Replacement>, &str), String> {
+/// Parses an optional `s/from/to/g`.
+fn parse_substitution(text: &str) -> Result<(Option<Replacement>, &str), ParseRuleError> {
     let Some(text) = text.strip_prefix("s/") else {
         return Ok((None, text));
     };
-    let (from, rest) = text.split_once('/').ok_or(SYNTAX)?;
-    let (to, rest) = rest.split_once('/').ok_or(SYNTAX)?;
-    let (is_global, rest) = rest.strip_prefix('g').map_or((false, rest), |rest| (true, rest));
+    let (from, rest) = text.split_once('/').ok_or(ParseRuleError::Syntax)?;
+    let (to, rest) = rest.split_once('/').ok_or(ParseRuleError::Syntax)?;
+    let (is_global, rest) = take_flag(rest, 'g');
     Ok((Some(Replacement::new(from, to, is_global)?), rest))
 }
 
+/// Splits a format into literals and `$n` references. Returns `None` if a `$` names no component.
 fn parse_format(format: &str, components: usize) -> Option<Vec<Piece>> {
     let mut sections = format.split('$');
     let mut pieces = vec![Piece::Literal(sections.next()?.to_owned())];
     for section in sections {
         let literal = section.trim_start_matches(|c: char| c.is_ascii_digit());
-        let index = section[..section.len() - literal.len()]
-            .parse()
-            .ok()
-            .filter(|index| *index <= components)?;
-        pieces.extend([Piece::Group(index), Piece::Literal(literal.to_owned())]);
+        let digits = &section[..section.len() - literal.len()];
+        let index = digits.parse().ok().filter(|index| *index <= components)?;
+        pieces.push(Piece::Group(index));
+        pieces.push(Piece::Literal(literal.to_owned()));
     }
     Some(pieces)
 }

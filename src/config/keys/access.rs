@@ -1,7 +1,7 @@
 //! Keys for authentication and ACLs.
 
 use super::Scope::{Jvm, Property};
-use super::{Key, ValueKind, key, natural, unset};
+use super::{Key, ValueKind, any_case_word, key, natural, unset, word};
 
 const NO_TICKETS: &str = "the system's Kerberos library obtains and renews tickets";
 
@@ -11,7 +11,7 @@ const DIGESTS: &[&str] = &[
 ];
 
 pub(super) const KEYS: &[Key] = &[
-    key("skipACL", Property, ValueKind::Word(&["yes", "no"], false), "no").about("With `yes`, every ACL check passes."),
+    key("skipACL", Property, word(&["yes", "no"]), "no").about("With `yes`, every ACL check passes."),
     key("enableEagerACLCheck", Property, ValueKind::Bool, "false")
         .about("Checks a write against the ACLs of the applied tree before it enters the pipeline."),
     unset("DigestAuthenticationProvider.superDigest", Property, ValueKind::Secret)
@@ -28,7 +28,7 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "DigestAuthenticationProvider.digestAlg",
         Property,
-        ValueKind::Word(DIGESTS, true),
+        any_case_word(DIGESTS),
         "SHA1",
     )
     .about("The hash function of the digest scheme."),

@@ -1,18 +1,14 @@
 //! The basic server keys, which ZooKeeper knows by name.
 
 use super::Scope::File;
-use super::{I32_MAX, Key, ValueKind, from_minus_one, int, key, natural, unset};
+use super::{I32_MAX, Key, ValueKind, from_minus_one, int, key, natural, raised_to, unset};
 
 const NO_JVM: &str = "Ringkeeper does not run on a JVM, so there are no JVM pauses to monitor";
 
 /// Twenty ticks, the default maxSessionTimeout, must fit in 31 bits.
 const TICK_TIME_MAX_MS: i64 = I32_MAX / 20;
 
-const PER_ADDRESS: ValueKind = ValueKind::Raised {
-    floor: 0,
-    max: I32_MAX,
-    unit: "connections per client address; 0 means no limit",
-};
+const PER_ADDRESS: ValueKind = raised_to(0, "connections per client address; 0 means no limit");
 
 pub(super) const KEYS: &[Key] = &[
     unset("dataDir", File, ValueKind::Path)
@@ -47,17 +43,8 @@ pub(super) const KEYS: &[Key] = &[
     )
     .about("The longest session timeout that a client is granted."),
     key("maxClientCnxns", File, PER_ADDRESS, "60").about("The maximum number of connections from one client address."),
-    key(
-        "autopurge.snapRetainCount",
-        File,
-        ValueKind::Raised {
-            floor: 3,
-            max: I32_MAX,
-            unit: "snapshots",
-        },
-        "3",
-    )
-    .about("How many of the newest snapshots are kept, along with the log since the oldest of them."),
+    key("autopurge.snapRetainCount", File, raised_to(3, "snapshots"), "3")
+        .about("How many of the newest snapshots are kept, along with the log since the oldest of them."),
     unset("autopurge.purgeInterval", File, natural("hours; 0 disables purging"))
         .about("The minimum interval between purges of old files; if not set, a purge follows every snapshot."),
     key("standaloneEnabled", File, ValueKind::Bool, "true")

@@ -2,7 +2,7 @@
 
 use super::Scope::{Jvm, Property, PropertyOrBare};
 use super::tls::FOR_CLIENTS;
-use super::{I32_MAX, Key, RELOADED, ValueKind, from_minus_one, int, key, natural, positive, unset};
+use super::{I32_MAX, Key, RELOADED, ValueKind, from_minus_one, int, key, natural, positive, raised_to, unset};
 
 const NO_NIO: &str = "Ringkeeper serves connections with its own event loop instead of Java NIO or Netty";
 const NO_NETTY: &str = "Ringkeeper does not use Netty";
@@ -17,17 +17,8 @@ const PROBABILITY: ValueKind = ValueKind::Decimal { min: 0.0, max: 1.0 };
 pub(super) const KEYS: &[Key] = &[
     key("4lw.commands.whitelist", Property, ValueKind::Text, "srvr")
         .about("The comma-separated four-letter commands that are allowed besides `srvr`, or `*` for all."),
-    key(
-        "maxCnxns",
-        Property,
-        ValueKind::Raised {
-            floor: 0,
-            max: I32_MAX,
-            unit: "connections; 0 means no limit",
-        },
-        "0",
-    )
-    .about("The maximum total number of client connections."),
+    key("maxCnxns", Property, raised_to(0, "connections; 0 means no limit"), "0")
+        .about("The maximum total number of client connections."),
     key("globalOutstandingLimit", Property, positive("requests"), "1000")
         .about("Above this many requests in the pipeline, connections that have one outstanding wait their turn."),
     key("clientTcpKeepAlive", Property, ValueKind::Bool, "false").about("Enables TCP keepalive on client connections."),

@@ -1,12 +1,14 @@
 //! Keys for ensembles: connections between members, elections and replication.
 
 use super::Scope::{File, Jvm, Property, PropertyOrBare};
-use super::{I32_MAX, Key, ValueKind, from_minus_one, int, natural, positive};
+use super::{I32_MAX, Key, ValueKind, any_case_word, from_minus_one, int, natural, positive, word};
 
+/// Defines a setting that has a default, and an effect only in an ensemble.
 const fn key(name: &'static str, scope: super::Scope, kind: ValueKind, default: &'static str) -> Key {
     super::key(name, scope, kind, default).among_members()
 }
 
+/// Defines a setting that has no default, and an effect only in an ensemble.
 const fn unset(name: &'static str, scope: super::Scope, kind: ValueKind) -> Key {
     super::unset(name, scope, kind).among_members()
 }
@@ -40,7 +42,7 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "peerType",
         File,
-        ValueKind::Word(&["participant", "observer"], true),
+        any_case_word(&["participant", "observer"]),
         "participant",
     )
     .about("The expected role of this member; the server list decides, and a mismatch logs a warning."),
@@ -60,14 +62,10 @@ pub(super) const KEYS: &[Key] = &[
         .about("Makes new sessions local to one server, so that they need no transaction but cannot move."),
     key("localSessionsUpgradingEnabled", File, ValueKind::Bool, "false")
         .about("Makes a local session global when it creates its first ephemeral znode."),
-    key("quorum.auth.enableSasl", File, ValueKind::Bool, "false")
-        .among_members()
-        .about("Enables SASL authentication between members."),
+    key("quorum.auth.enableSasl", File, ValueKind::Bool, "false").about("Enables SASL authentication between members."),
     key("quorum.auth.serverRequireSasl", File, ValueKind::Bool, "false")
-        .among_members()
         .about("Rejects members that do not authenticate with SASL."),
     key("quorum.auth.learnerRequireSasl", File, ValueKind::Bool, "false")
-        .among_members()
         .about("Makes this member authenticate with SASL when it connects to other members."),
     key(
         "quorum.auth.learner.saslLoginContext",
@@ -75,7 +73,6 @@ pub(super) const KEYS: &[Key] = &[
         ValueKind::Text,
         "QuorumLearner",
     )
-    .among_members()
     .about("The section of the login file that holds this member's credentials."),
     key(
         "quorum.auth.server.saslLoginContext",
@@ -83,7 +80,6 @@ pub(super) const KEYS: &[Key] = &[
         ValueKind::Text,
         "QuorumServer",
     )
-    .among_members()
     .about("The section of the login file that is used to verify other members."),
     key(
         "quorum.auth.kerberos.servicePrincipal",
@@ -106,8 +102,7 @@ pub(super) const KEYS: &[Key] = &[
         .about("Checks which of a member's addresses are reachable before connecting."),
     unset("oraclePath", File, ValueKind::Text)
         .about("The file of an oracle quorum, which is not supported: an ensemble that sets it does not start."),
-    key("leaderServes", Property, ValueKind::Word(&["yes", "no"], false), "yes")
-        .about("Whether the leader accepts client connections."),
+    key("leaderServes", Property, word(&["yes", "no"]), "yes").about("Whether the leader accepts client connections."),
     key("cnxTimeout", Property, positive("ms"), "5000")
         .about("The timeout for connecting to another member's election port."),
     key("quorumCnxnTimeoutMs", Property, from_minus_one("ms"), "-1")

@@ -42,20 +42,12 @@ pub fn topics() -> Vec<Topic> {
 }
 
 fn describe(key: &Key) -> KnownSetting {
-    let Key {
-        name,
-        scope,
-        kind,
-        default,
-        state,
-        description,
-    } = *key;
     KnownSetting {
-        name,
-        description,
-        scope,
-        default,
-        allowed: value::allowed(kind),
-        support: state,
+        name: key.name,
+        description: key.description,
+        scope: key.scope,
+        default: key.default,
+        allowed: value::allowed(key.kind),
+        support: key.state,
     }
 }

@@ -3,7 +3,7 @@
 use tuning::Driver;
 
 use super::Scope::Own;
-use super::{Key, ValueKind, int, key, unset};
+use super::{Key, ValueKind, int, key, unset, word};
 
 /// The prefix of all Ringkeeper keys. An unknown name with this prefix is an error.
 pub(crate) const PREFIX: &str = "ringkeeper.";
@@ -17,6 +17,11 @@ const DRIVERS: &[&str] = &[
 
 const STRATEGIES: &[&str] = &["auto", "buffered", "blocking", "direct", "direct-dsync", "mapped"];
 
+/// `auto`, or an integer from 0 to `max`.
+const fn auto_or(max: i64, unit: &'static str) -> ValueKind {
+    ValueKind::IntOrAuto { max, unit }
+}
+
 pub(super) const KEYS: &[Key] = &[
     key("ringkeeper.layout", Own, ValueKind::Layout, "auto")
         .about("Which of the serve, replica, log and link roles share a thread, and on which CPUs they run."),
@@ -24,49 +29,79 @@ pub(super) const KEYS: &[Key] = &[
         "The number of threads that serve clients, each with its own copy of the data; if not set, 1, or as many as \
          `ringkeeper.layout` assigns.",
     ),
-    key("ringkeeper.spin", Own, ValueKind::IntOrAuto { max: 1_000_000, unit: "µs" }, "auto")
+    key("ringkeeper.spin", Own, auto_or(1_000_000, "µs"), "auto")
         .about("How long an idle thread polls for work before it sleeps; with `auto` it depends on the layout."),
-    key("ringkeeper.runtime", Own, ValueKind::Word(DRIVERS, false), "auto").about(
+    key("ringkeeper.runtime", Own, word(DRIVERS), "auto").about(
         "The event loop. `auto` uses glommio for threads that poll, the built-in loop on io_uring for threads that \
          sleep, and epoll where io_uring is unavailable. Any other value applies to all threads, and the server does \
          not start if that driver is unavailable.",
     ),
-    key("ringkeeper.log.strategy", Own, ValueKind::Word(STRATEGIES, false), "auto")
+    key("ringkeeper.log.strategy", Own, word(STRATEGIES), "auto")
         .about("How appends to the transaction log are written and synced to disk."),
     unset("ringkeeper.log.segmentSizeKb", Own, int(1024, 4_194_304, "KiB"))
         .about("The size of a log segment; if not set, 64 MiB, or 1/32 of a volume smaller than 2 GiB."),
     key("ringkeeper.backup.retainLogMb", Own, int(0, 16_777_216, "MiB"), "1024")
         .about("How much of the transaction log is kept for backups after no snapshot needs it."),
-    key("ringkeeper.scrub.rateKb", Own, int(0, 4_194_304, "KiB per second"), "1024")
-        .about("How fast the scrubber reads snapshots and the transaction log to find damage; 0 disables it."),
+    key(
+        "ringkeeper.scrub.rateKb",
+        Own,
+        int(0, 4_194_304, "KiB per second"),
+        "1024",
+    )
+    .about("How fast the scrubber reads snapshots and the transaction log to find damage; 0 disables it."),
     key("ringkeeper.scrub.pauseMs", Own, int(0, 2_000_000_000, "ms"), "3600000")
         .about("The pause before each pass of the scrubber; 0 disables the scrubber."),
-    key("ringkeeper.connectionMemoryMb", Own, ValueKind::IntOrAuto { max: 16_777_216, unit: "MiB" }, "auto")
+    key("ringkeeper.connectionMemoryMb", Own, auto_or(16_777_216, "MiB"), "auto")
         .about("The memory limit for all client connections; `auto` is about an eighth of the available memory."),
-    key("ringkeeper.dataMemoryMb", Own, ValueKind::IntOrAuto { max: 16_777_216, unit: "MiB" }, "auto")
+    key("ringkeeper.dataMemoryMb", Own, auto_or(16_777_216, "MiB"), "auto")
         .about("The memory limit for one copy of the tree, at which writes that grow it fail; 0 means no limit."),
-    key("ringkeeper.watchMemoryMb", Own, ValueKind::IntOrAuto { max: 16_777_216, unit: "MiB" }, "auto").about(
+    key("ringkeeper.watchMemoryMb", Own, auto_or(16_777_216, "MiB"), "auto").about(
         "The memory limit for all watches, at which the connection with the most is closed; `auto` is what the data \
          leaves unused, and 0 means no limit.",
     ),
-    key("ringkeeper.maxSessions", Own, ValueKind::IntOrAuto { max: 2_000_000_000, unit: "sessions" }, "auto").about(
+    key(
+        "ringkeeper.maxSessions",
+        Own,
+        auto_or(2_000_000_000, "sessions"),
+        "auto",
+    )
+    .about(
         "The number of sessions from which an address that opens many gets no more; `auto` is one per 2 KiB of the \
          available memory, and 0 means no limit.",
     ),
-    key("ringkeeper.maxEphemeralsPerSession", Own, ValueKind::IntOrAuto { max: 2_000_000_000, unit: "znodes" }, "auto")
-        .about(
-            "The number of ephemeral znodes that one session may have; `auto` is one per 4 KiB of the available memory \
+    key(
+        "ringkeeper.maxEphemeralsPerSession",
+        Own,
+        auto_or(2_000_000_000, "znodes"),
+        "auto",
+    )
+    .about(
+        "The number of ephemeral znodes that one session may have; `auto` is one per 4 KiB of the available memory \
              but at most 500,000, and 0 means no limit.",
-        ),
+    ),
     key("ringkeeper.resultBufferMb", Own, int(0, 65_536, "MiB"), "32")
         .about("The memory per serving core for recent results, which let a proxy move busy sessions; 0 disables it."),
     key("ringkeeper.slowRequestMs", Own, int(0, 3_600_000, "ms"), "1000")
         .about("Logs a request that takes longer than this, with the time of each stage; 0 disables it."),
     key("ringkeeper.leaderPriority", Own, int(0, 100, ""), "1")
         .about("How much this member is preferred as the leader. A leader hands over to a voter with a higher value."),
-    key("ringkeeper.rebalanceRate", Own, int(0, 100_000, "connections per second"), "0")
-        .about("Rebalances continuously: a member with more than its share of connections closes them at this rate; 0 disables it."),
-    key("ringkeeper.keeperExtensions", Own, ValueKind::Word(&["off", "reads", "all"], false), "reads").about(
+    key(
+        "ringkeeper.rebalanceRate",
+        Own,
+        int(0, 100_000, "connections per second"),
+        "0",
+    )
+    .about(
+        "Rebalances continuously: a member with more than its share of connections closes them at this rate; 0 \
+         disables it.",
+    ),
+    key(
+        "ringkeeper.keeperExtensions",
+        Own,
+        word(&["off", "reads", "all"]),
+        "reads",
+    )
+    .about(
         "Which of ClickHouse Keeper's extensions are offered to ClickHouse. Use `all` once every member supports them.",
     ),
     unset("ringkeeper.proxyProtocolPort", Own, int(0, 65_535, "0 means not set")).about(
@@ -82,7 +117,7 @@ pub(super) const KEYS: &[Key] = &[
         .about("The path of the JAAS login file, as an alternative to `-Djava.security.auth.login.config`."),
     unset("ringkeeper.audit.file", Own, ValueKind::Path)
         .about("A separate file for the audit log, which otherwise goes to the server's log output."),
-    key("ringkeeper.audit.format", Own, ValueKind::Word(&["text", "json"], false), "text")
+    key("ringkeeper.audit.format", Own, word(&["text", "json"]), "text")
         .about("The format of the audit log; `text` is ZooKeeper's format."),
     key("ringkeeper.audit.digestUsers", Own, ValueKind::Bool, "true")
         .about("Includes user names of the digest scheme, which any client can claim, in the audit log."),

@@ -1,23 +1,14 @@
 //! Keys for the transaction log and snapshots.
 
 use super::Scope::{File, Property, PropertyOrBare};
-use super::{I32_MAX, Key, SYNC, ValueKind, int, key, natural, unset};
+use super::{Key, SYNC, ValueKind, any_case_word, int, key, natural, raised_to, unset, word};
 
 const SEGMENTS: &str = "the size of transaction log files is set by ringkeeper.log.segmentSizeKb";
 const NO_TIMER: &str = "writes are batched automatically while a sync is in progress, with no timer or batch size";
 
 pub(super) const KEYS: &[Key] = &[
-    key(
-        "snapCount",
-        Property,
-        ValueKind::Raised {
-            floor: 2,
-            max: I32_MAX,
-            unit: "transactions",
-        },
-        "100000",
-    )
-    .about("The number of transactions between snapshots, randomized between half of this and all of it."),
+    key("snapCount", Property, raised_to(2, "transactions"), "100000")
+        .about("The number of transactions between snapshots, randomized between half of this and all of it."),
     key(
         "snapSizeLimitInKb",
         Property,
@@ -25,7 +16,7 @@ pub(super) const KEYS: &[Key] = &[
         "4194304",
     )
     .about("The amount of transaction log between snapshots, randomized like `snapCount`."),
-    key("forceSync", Property, ValueKind::Word(&["yes", "no"], false), "yes")
+    key("forceSync", Property, word(&["yes", "no"]), "yes")
         .about("Acknowledges a write only after it is synced to disk; `no` gives up durability."),
     key("fsync.warningthresholdms", PropertyOrBare, natural("ms"), "1000")
         .about("Logs a warning when a sync of the transaction log takes longer than this."),
@@ -57,7 +48,7 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "snapshot.compression.method",
         Property,
-        ValueKind::Word(&["", "gz", "snappy"], true),
+        any_case_word(&["", "gz", "snappy"]),
         "",
     )
     .not_yet("snapshot compression is not implemented yet")

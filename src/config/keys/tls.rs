@@ -1,7 +1,7 @@
 //! Keys for TLS on the client port (`ssl.`) and between members (`ssl.quorum.`).
 
 use super::Scope::{File, Property};
-use super::{Key, ValueKind, int, key, natural, unset};
+use super::{Key, ValueKind, any_case_word, int, key, natural, unset};
 
 /// The settings that enable TLS for clients.
 pub(super) const FOR_CLIENTS: &[&str] = &["secureClientPort", "client.portUnification"];
@@ -73,7 +73,7 @@ macro_rules! both_sides {
                     .about("Checks certificates against their issuer's revocation lists."),
                 key(concat!($prefix, "ocsp"), Property, ValueKind::Bool, "false").with($switches)
                     .about("Checks certificates with their issuer's OCSP responder, then its revocation lists."),
-                key(concat!($prefix, "clientAuth"), Property, ValueKind::Word(&["none", "want", "need"], true), "need")
+                key(concat!($prefix, "clientAuth"), Property, any_case_word(&["none", "want", "need"]), "need")
                     .with($switches)
                     .about("Whether a connecting peer's certificate is required, optional or not requested."),
                 key(concat!($prefix, "handshakeDetectionTimeoutMillis"), Property, natural("ms"), "5000").never(ONE_TIME)
@@ -83,7 +83,7 @@ macro_rules! both_sides {
     };
 }
 
-const STORES: ValueKind = ValueKind::Word(&["", "JKS", "PEM", "PKCS12", "BCFKS"], true);
+const STORES: ValueKind = any_case_word(&["", "JKS", "PEM", "PKCS12", "BCFKS"]);
 
 pub(super) const KEYS: &[Key] = both_sides! {
     "ssl.", FOR_CLIENTS, client_host_verification "false";

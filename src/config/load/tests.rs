@@ -1,19 +1,21 @@
 //! Tests loading: each key's range and origin, and the messages for invalid values.
 
 use std::fs;
-use std::net::{IpAddr, Ipv6Addr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use proptest::prelude::*;
 
 use super::*;
-use crate::settings::COMPARED_MAX;
 use crate::{DigestAlgorithm, LogStrategy, Purge, Whitelist};
 
+#[path = "tests/client_port.rs"]
+mod client_port;
 #[path = "tests/fallback.rs"]
 mod fallback;
 #[path = "tests/membership.rs"]
 mod membership;
+#[path = "tests/merge.rs"]
+mod merge;
 
 /// A temporary directory that contains a zoo.cfg.
 struct Folder(tempfile::TempDir);
@@ -40,7 +42,17 @@ impl Folder {
 
     fn load(&self, defines: &[&str]) -> Result<LoadedConfig, Vec<String>> {
         let defines: Vec<Define> = defines.iter().map(|text| Define::parse(text)).collect();
-        load(Some(&self.file()), &defines).map_err(|error| error.problems.iter().map(|p| self.strip(p)).collect())
+        load(Some(&self.file()), &defines)
+            .map_err(|error| error.problems.iter().map(|problem| self.strip(problem)).collect())
+    }
+
+    /// Returns the problems of a configuration that must be invalid.
+    fn problems(&self, defines: &[&str]) -> Vec<String> {
+        self.load(defines).expect_err("the configuration is invalid")
+    }
+
+    fn config(&self, defines: &[&str]) -> Config {
+        self.load(defines).unwrap().config
     }
 
     fn warnings(&self, defines: &[&str]) -> Vec<String> {
@@ -56,16 +68,24 @@ impl Folder {
 /// The minimal valid zoo.cfg.
 const MINIMAL: &str = "dataDir=/d\nclientPort=2181\n";
 
+/// Creates a directory whose zoo.cfg is the minimal one, followed by `lines`.
 fn with(lines: &str) -> Folder {
     Folder::with(&format!("{MINIMAL}{lines}\n"))
 }
 
 fn problems(lines: &str) -> Vec<String> {
-    with(lines).load(&[]).map(|_| ()).unwrap_err()
+    with(lines).problems(&[])
+}
+
+/// Asserts that there is exactly one diagnostic, and that it starts with `expected`.
+#[track_caller]
+fn assert_only(found: &[String], expected: &str) {
+    assert_eq!(found.len(), 1, "expected {expected:?}, found {found:?}");
+    assert!(found[0].starts_with(expected), "expected {expected:?}, found {found:?}");
 }
 
 fn config(lines: &str, defines: &[&str]) -> Config {
-    with(lines).load(defines).unwrap().config
+    with(lines).config(defines)
 }
 
 #[test]
@@ -120,10 +140,8 @@ fn a_minimal_file_has_zookeepers_defaults() {
 fn purging_is_on_unless_it_is_switched_off() {
     let retention = config("", &[]).local.storage.retention;
     assert_eq!((retention.snapshots, retention.purge), (3, Purge::EverySnapshot));
-    let retention = config("autopurge.purgeInterval=0\nautopurge.snapRetainCount=7", &[])
-        .local
-        .storage
-        .retention;
+    let switched_off = config("autopurge.purgeInterval=0\nautopurge.snapRetainCount=7", &[]);
+    let retention = switched_off.local.storage.retention;
     assert_eq!((retention.snapshots, retention.purge), (7, Purge::Never));
 }
 
@@ -137,7 +155,7 @@ fn the_sample_file_of_zookeeper_is_read() {
         folder.path().join("zookeeper").display()
     );
     fs::write(folder.file(), text).unwrap();
-    assert_eq!(folder.load(&[]).unwrap().config.ensemble.session_timeout_max_ms, 40_000);
+    assert_eq!(folder.config(&[]).ensemble.session_timeout_max_ms, 40_000);
     assert_eq!(
         folder.warnings(&[]),
         [""; 0],
@@ -146,168 +164,9 @@ fn the_sample_file_of_zookeeper_is_read() {
 }
 
 #[test]
-fn a_file_overrides_a_define_with_a_warning() {
-    let folder = with("snapCount=5000");
-    assert_eq!(
-        folder
-            .load(&["zookeeper.snapCount=7000"])
-            .unwrap()
-            .config
-            .local
-            .storage
-            .snap_count,
-        5000
-    );
-    let said = "-Dzookeeper.snapCount: has no effect: line 3 of the file sets it too";
-    assert_eq!(folder.warnings(&["zookeeper.snapCount=7000"]), [said]);
-    assert!(
-        folder.warnings(&["zookeeper.snapCount=5000"]).is_empty(),
-        "equal values cause no warning"
-    );
-    assert_eq!(
-        config("", &["zookeeper.snapCount=7000", "zookeeper.snapCount=8000"])
-            .local
-            .storage
-            .snap_count,
-        8000
-    );
-}
-
-#[test]
-fn a_later_line_beats_an_earlier_one() {
-    assert_eq!(
-        config("tickTime=1000\ntickTime = 4000 ", &[]).ensemble.tick_time_ms,
-        4000
-    );
-}
-
-#[test]
-fn properties_without_prefix_work_where_java_has_them() {
-    let config = config(
-        "",
-        &[
-            "jute.maxbuffer=0x400000",
-            "readonlymode.enabled=true",
-            "znode.container.maxNeverUsedIntervalMs=5000",
-            "znode.container.checkIntervalMs=100",
-            "fsync.warningthresholdms=20",
-        ],
-    );
-    assert_eq!(config.ensemble.jute_max_buffer_bytes, 0x40_0000);
-    assert_eq!(config.ensemble.containers.never_used_interval_ms, Some(5000));
-    assert_eq!(config.ensemble.containers.check_interval_ms, 100);
-    assert_eq!(config.local.storage.sync_warning_ms, 20);
-    assert!(config.local.whitelist.allows("isro"), "read-only mode allows isro");
-}
-
-#[test]
-fn the_property_with_prefix_beats_the_one_without() {
-    for defines in [
-        ["fsync.warningthresholdms=20", "zookeeper.fsync.warningthresholdms=30"],
-        ["zookeeper.fsync.warningthresholdms=30", "fsync.warningthresholdms=20"],
-    ] {
-        assert_eq!(config("", &defines).local.storage.sync_warning_ms, 30);
-    }
-}
-
-#[test]
-fn a_property_in_the_wrong_form_is_ignored_with_the_right_form_named() {
-    let cases = [
-        (
-            "zookeeper.tickTime=1",
-            "-Dzookeeper.tickTime: has no effect: tickTime is read from zoo.cfg, or as -DtickTime",
-        ),
-        (
-            "zookeeper.jute.maxbuffer=1",
-            "-Dzookeeper.jute.maxbuffer: has no effect: write -Djute.maxbuffer",
-        ),
-        ("snapCount=1", "-DsnapCount: has no effect: write -Dzookeeper.snapCount"),
-        (
-            "zookeeper.snapcount=1",
-            "-Dzookeeper.snapcount: is not a known setting; did you mean snapCount?",
-        ),
-        (
-            "jute.maxbufer=1",
-            "-Djute.maxbufer: is not a known setting; did you mean jute.maxbuffer?",
-        ),
-    ];
-    for (define, warning) in cases {
-        assert_eq!(with("").warnings(&[define]), [warning]);
-    }
-    let silent = [
-        "java.net.preferIPv4Stack=true",
-        "com.sun.management.jmxremote",
-        "zookeeper.my.plugin=1",
-        "user.dir=/",
-    ];
-    assert!(
-        with("").warnings(&silent).is_empty(),
-        "unrelated properties cause no warning"
-    );
-}
-
-#[test]
-fn a_key_in_the_wrong_form_is_ignored_with_the_right_form_named() {
-    let cases = [
-        (
-            "jute.maxbuffer=5",
-            "zoo.cfg:3: jute.maxbuffer: has no effect in a file, as in ZooKeeper: start with -Djute.maxbuffer=5",
-        ),
-        (
-            "jute.maxbuffer=5; reboot",
-            "zoo.cfg:3: jute.maxbuffer: has no effect in a file, as in ZooKeeper: start with -Djute.maxbuffer=...",
-        ),
-        (
-            "zookeeper.snapCount=5",
-            "zoo.cfg:3: zookeeper.snapCount: has no effect: ZooKeeper adds the prefix itself; did you mean snapCount?",
-        ),
-        (
-            "ticktime=5",
-            "zoo.cfg:3: ticktime: is not a known setting; did you mean tickTime?",
-        ),
-        (
-            "connectionMaxTokens=5",
-            "zoo.cfg:3: connectionMaxTokens: is not a known setting; did you mean connection_throttle_tokens?",
-        ),
-    ];
-    for (line, warning) in cases {
-        assert_eq!(with(line).warnings(&[]), [warning]);
-    }
-    assert!(with("my.own.plugin=5").warnings(&[]).is_empty());
-}
-
-#[test]
-fn the_misspelling_check_is_limited_to_the_first_unknown_names() {
-    // Regression: a megabyte of unknown names took seconds, because each was compared with every known key.
-    let unknown = |count: usize| {
-        (0..count)
-            .map(|number| format!("plugin.{number}=x\n"))
-            .collect::<String>()
-    };
-    let last = unknown(COMPARED_MAX - 1) + "ticktime=5";
-    assert_eq!(
-        with(&last).warnings(&[]),
-        ["zoo.cfg:1002: ticktime: is not a known setting; did you mean tickTime?"]
-    );
-    let beyond = unknown(COMPARED_MAX) + "ticktime=5\nsnapcount=5\ntickTime=7";
-    let word = "is unknown; only the first 1000 unknown names are checked for misspellings";
-    assert_eq!(with(&beyond).warnings(&[]), [format!("zoo.cfg:1003: ticktime: {word}")]);
-    assert_eq!(
-        config(&beyond, &[]).ensemble.tick_time_ms,
-        7,
-        "known keys still apply after the limit"
-    );
-    let ours = unknown(COMPARED_MAX + 1) + "ringkeeper.layuot=single";
-    assert_eq!(
-        problems(&ours),
-        ["zoo.cfg:1004: ringkeeper.layuot: there is no such setting"]
-    );
-}
-
-#[test]
 fn all_problems_are_reported_in_line_order() {
     let text = "tickTime=0\nmaxClientCnxns=many\nclientPort=65536\nringkeeper.layuot=auto\n";
-    let found = Folder::with(text).load(&[]).map(|_| ()).unwrap_err();
+    let found = Folder::with(text).problems(&[]);
     assert_eq!(
         found,
         [
@@ -373,15 +232,9 @@ fn checks_between_keys_refuse_what_zookeeper_refuses() {
     ];
     for (lines, expected) in cases {
         let found = problems(lines);
-        assert!(
-            found.len() == 1 && found[0].starts_with(expected),
-            "{lines:?} gave {found:?}"
-        );
+        assert_only(&found, expected);
     }
-    let alone = Folder::with("dataDir=/d\nclientPortAddress=127.0.0.1")
-        .load(&[])
-        .map(|_| ())
-        .unwrap_err();
+    let alone = Folder::with("dataDir=/d\nclientPortAddress=127.0.0.1").problems(&[]);
     assert_eq!(alone, ["zoo.cfg:2: clientPortAddress: is set, but clientPort is not"]);
 }
 
@@ -397,166 +250,6 @@ fn values_that_zookeeper_raises_are_raised_with_a_warning() {
         assert!(warnings.len() == 1 && warnings[0].ends_with(expected), "{warnings:?}");
     }
     assert_eq!(config("snapCount=0", &[]).local.storage.snap_count, 2);
-}
-
-#[test]
-fn the_server_list_may_name_the_client_port() {
-    let folder = Folder::with("dataDir=/d\nserver.1=zoo1:2888:3888;127.0.0.1:2182");
-    let local = folder.load(&[]).unwrap().config.local;
-    assert_eq!(
-        (local.client_port, local.client_addresses),
-        (2182, vec![[127, 0, 0, 1].into()])
-    );
-    let found = problems("server.1=zoo1:2888:3888;2182");
-    assert_eq!(
-        found,
-        [
-            "zoo.cfg:2: clientPort: found 2181, but this server's line in the server list has a different client \
-             address, with port 2182"
-        ]
-    );
-    assert!(
-        config("server.1=zoo1:2888:3888;2181", &[])
-            .local
-            .client_addresses
-            .is_empty()
-    );
-    let elsewhere = problems("clientPortAddress=127.0.0.1\nserver.1=zoo1:2888:3888;127.0.0.2:2181");
-    assert!(
-        elsewhere.len() == 1 && elsewhere[0].starts_with("zoo.cfg:2: clientPort: found 2181,"),
-        "{elsewhere:?}"
-    );
-    let nowhere = problems("server.1=zoo1:2888:3888;no such host:2181");
-    assert_eq!(
-        nowhere,
-        ["zoo.cfg:3: server.1: found \"no such host\"; allowed: an address or name of this host"]
-    );
-}
-
-#[test]
-fn a_host_name_resolves_to_all_its_addresses() {
-    let addresses = |lines: &str| config(lines, &[]).local.client_addresses;
-    let mut found: Vec<IpAddr> = ("localhost", 0)
-        .to_socket_addrs()
-        .unwrap()
-        .map(|address| address.ip())
-        .collect();
-    found.sort_unstable();
-    found.dedup();
-    assert_eq!(addresses("clientPortAddress=localhost"), found);
-    assert_eq!(addresses("server.1=zoo1:2888:3888;localhost:2181"), found);
-    assert_eq!(
-        addresses(&format!(
-            "clientPortAddress=localhost\nserver.1=a:1:2;{}:2181",
-            found[0]
-        )),
-        [found[0]]
-    );
-    assert_eq!(
-        addresses("clientPortAddress=[::1]"),
-        [IpAddr::from(Ipv6Addr::LOCALHOST)]
-    );
-    assert!(
-        addresses("clientPortAddress=").iter().all(IpAddr::is_loopback),
-        "an empty name means loopback, as in Java"
-    );
-    assert!(addresses("clientPortAddress=0.0.0.0").is_empty() && addresses("clientPortAddress=::").is_empty());
-}
-
-/// Regression: Java writes the interface after an IPv6 address, and the resolver refused that.
-#[test]
-fn an_ipv6_address_may_name_its_interface() {
-    let forms = [
-        "clientPortAddress=::1%lo",
-        "clientPortAddress=[::1%1]",
-        "server.1=a:1:2;[0:0:0:0:0:0:0:1%lo]:2181",
-    ];
-    for line in forms {
-        assert_eq!(
-            config(line, &[]).local.client_addresses,
-            [IpAddr::from(Ipv6Addr::LOCALHOST)],
-            "{line}"
-        );
-    }
-}
-
-/// Regression: values derived from another line were reported as "(default)", which hid their real source.
-#[test]
-fn a_value_has_the_origin_of_the_line_that_gives_it() {
-    let folder = Folder::with("");
-    let list = folder.path().join("list.dynamic");
-    let server = "server.1=zoo1:2888:3888:participant;127.0.0.1:2183";
-    fs::write(&list, format!("\n\n{server}")).unwrap();
-    let shown = |lines: &str| -> Vec<String> {
-        fs::write(folder.file(), format!("dataDir=/d\n{lines}")).unwrap();
-        folder
-            .load(&[])
-            .unwrap()
-            .effective
-            .iter()
-            .map(|setting| folder.strip(setting))
-            .collect()
-    };
-    let has = |lines: &str, expected: &str| {
-        let shown = shown(lines);
-        assert!(
-            shown.iter().any(|line| line == expected),
-            "{expected} is not among {shown:#?}"
-        );
-    };
-    has("clientPort=2181", "dataLogDir=/d  (zoo.cfg:1)");
-    has(server, "clientPort=2183  (zoo.cfg:2)");
-    has(server, "clientPortAddress=127.0.0.1  (zoo.cfg:2)");
-    has(
-        &format!("dynamicConfigFile={}", list.display()),
-        "clientPort=2183  (list.dynamic:3)",
-    );
-}
-
-#[test]
-fn a_dynamic_file_holds_the_server_list() {
-    let folder = Folder::with("");
-    let list = folder.path().join("zoo.cfg.dynamic.100000000");
-    fs::write(
-        folder.file(),
-        format!("dataDir=/d\ndynamicConfigFile={}", list.display()),
-    )
-    .unwrap();
-    fs::write(&list, "server.1=zoo1:2888:3888:participant;0.0.0.0:2183").unwrap();
-    let local = folder.load(&[]).unwrap().config.local;
-    assert_eq!((local.client_port, local.client_addresses), (2183, vec![]));
-    fs::write(&list, "server.1=zoo1:2888:3888;2183\nversion=1").unwrap();
-    let found = folder.load(&[]).map(|_| ()).unwrap_err();
-    assert!(
-        found[0].starts_with("zoo.cfg.dynamic.100000000:2: version: does not belong"),
-        "{found:?}"
-    );
-    fs::remove_file(&list).unwrap();
-    let found = folder.load(&[]).map(|_| ()).unwrap_err();
-    assert!(
-        found[0].starts_with("zoo.cfg:2: dynamicConfigFile: cannot read"),
-        "{found:?}"
-    );
-}
-
-#[test]
-fn myid_chooses_the_line_of_the_list() {
-    let folder = Folder::with("");
-    let text = format!("dataDir={}\nserver.7=zoo1:2888:3888;2184", folder.path().display());
-    fs::write(folder.file(), text).unwrap();
-    fs::write(folder.path().join("myid"), "7\n").unwrap();
-    assert_eq!(folder.load(&[]).unwrap().config.local.client_port, 2184);
-    fs::write(folder.path().join("myid"), "8\n").unwrap();
-    assert!(
-        folder.load(&[]).is_err(),
-        "a list without this server's line gives it no client port"
-    );
-    fs::write(folder.path().join("myid"), "seven").unwrap();
-    let found = folder.load(&[]).map(|_| ()).unwrap_err();
-    assert!(
-        found.iter().any(|problem| problem.starts_with("myid: found \"seven\"")),
-        "{found:?}"
-    );
 }
 
 #[test]
@@ -610,10 +303,8 @@ fn authentication_is_enforced_by_schemes_that_exist() {
         "{warnings:?}"
     );
     let provider = "authProvider.1=org.apache.zookeeper.server.auth.";
-    let warnings = with(&format!(
-        "{provider}SASLAuthenticationProvider\nsessionRequireClientSASLAuth=true"
-    ))
-    .warnings(&[]);
+    let without_users = format!("{provider}SASLAuthenticationProvider\nsessionRequireClientSASLAuth=true");
+    let warnings = with(&without_users).warnings(&[]);
     assert!(
         matches!(&warnings[..], [warning] if warning.contains("locks out")),
         "{warnings:?}"
@@ -635,20 +326,14 @@ fn segments_do_not_grow_with_the_longest_request() {
     };
     assert!(segment_kib("") <= 64 * 1024);
     assert_eq!(segment_kib("ringkeeper.log.segmentSizeKb=65536"), 65_536);
-    let found = with("ringkeeper.log.segmentSizeKb=1024")
-        .load(&[])
-        .map(|_| ())
-        .unwrap_err();
+    let found = with("ringkeeper.log.segmentSizeKb=1024").problems(&[]);
     assert!(found[0].contains("allowed: at least 17408"), "{found:?}");
 }
 
 #[test]
 fn our_own_settings_work_in_a_file_and_as_defines() {
-    let local = config(
-        "ringkeeper.layout=single\nringkeeper.spin=50\nringkeeper.log.strategy=direct",
-        &[],
-    )
-    .local;
+    let lines = "ringkeeper.layout=single\nringkeeper.spin=50\nringkeeper.log.strategy=direct";
+    let local = config(lines, &[]).local;
     assert_eq!((local.layout, local.spin_us), (tuning::Layout::Single, Some(50)));
     assert_eq!(local.storage.strategy, LogStrategy::Direct);
     let local = config("", &["ringkeeper.spin=0", "ringkeeper.log.strategy=direct-dsync"]).local;
@@ -663,7 +348,7 @@ fn our_own_settings_work_in_a_file_and_as_defines() {
 fn the_number_of_serving_cores_is_optional_and_at_least_one() {
     assert_eq!(config("", &[]).local.serving_cores, None);
     assert_eq!(config("ringkeeper.servingCores=3", &[]).local.serving_cores, Some(3));
-    let found = with("ringkeeper.servingCores=0").load(&[]).map(|_| ()).unwrap_err();
+    let found = with("ringkeeper.servingCores=0").problems(&[]);
     assert!(found[0].contains("allowed: a whole number from 1 to 1024"), "{found:?}");
 }
 
@@ -676,14 +361,14 @@ fn the_runtime_setting_selects_a_driver() {
             Some(driver)
         );
     }
-    let found = with("ringkeeper.runtime=tokio").load(&[]).map(|_| ()).unwrap_err();
+    let found = with("ringkeeper.runtime=tokio").problems(&[]);
     assert!(found[0].contains("allowed: auto, glommio, uring, epoll"), "{found:?}");
 }
 
 #[test]
 fn relative_directories_become_absolute_with_a_warning() {
     let folder = Folder::with("dataDir=data\nclientPort=2181");
-    assert!(folder.load(&[]).unwrap().config.local.data_dir.is_absolute());
+    assert!(folder.config(&[]).local.data_dir.is_absolute());
     assert!(folder.warnings(&[])[0].starts_with("zoo.cfg:1: dataDir: is relative to the server's working directory"));
     for windows in ["C:/data", "C:\\\\data", "c:data"] {
         let warning = &Folder::with(&format!("dataDir={windows}\nclientPort=2181")).warnings(&[])[0];
@@ -702,7 +387,7 @@ fn a_file_that_cannot_be_read_is_named() {
         "{error}"
     );
     let huge = Folder::with(&"#\n".repeat(600_000));
-    assert!(huge.load(&[]).map(|_| ()).unwrap_err()[0].contains("the file is longer than 1048576 bytes"));
+    assert!(huge.problems(&[])[0].contains("the file is longer than 1048576 bytes"));
 }
 
 proptest! {
@@ -721,7 +406,11 @@ proptest! {
         lines in prop::collection::vec((0..keys::all().count(), "-?[0-9a-fx.;:|=\\[\\]]{0,24}|true|yes|auto|.*"), 0..8),
     ) {
         let names: Vec<&str> = keys::all().map(|key| key.name).collect();
-        let text: String = lines.iter().map(|(key, value)| format!("{}={value}\n", names[*key].replace('*', "1"))).collect();
+        let mut text = String::new();
+        for (index, value) in lines {
+            let name = names[index].replace('*', "1");
+            text += &format!("{name}={value}\n");
+        }
         fuzz_zoo_cfg(text.as_bytes());
     }
 }
@@ -729,16 +418,9 @@ proptest! {
 #[test]
 fn connection_memory_follows_the_host_and_holds_a_few_requests() {
     assert!(config("", &[]).local.connection_memory_mib >= 64);
-    assert_eq!(
-        config("ringkeeper.connectionMemoryMb=8", &[])
-            .local
-            .connection_memory_mib,
-        8
-    );
-    let refused = with("ringkeeper.connectionMemoryMb=31")
-        .load(&["jute.maxbuffer=4194304"])
-        .map(|_| ())
-        .unwrap_err();
+    let configured = config("ringkeeper.connectionMemoryMb=8", &[]);
+    assert_eq!(configured.local.connection_memory_mib, 8);
+    let refused = with("ringkeeper.connectionMemoryMb=31").problems(&["jute.maxbuffer=4194304"]);
     assert!(
         refused[0].contains("found 31; allowed: auto, or at least 33"),
         "{refused:?}"
@@ -761,7 +443,7 @@ fn effective_settings_are_as_in_the_golden_file() {
         .map(|setting| folder.strip(setting) + "\n")
         .collect();
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("load/effective.golden");
-    if std::env::var("RINGKEEPER_GOLDEN").is_ok_and(|word| word == "write") {
+    if std::env::var("RINGKEEPER_GOLDEN").is_ok_and(|warning| warning == "write") {
         fs::write(&golden, &shown).unwrap();
     }
     assert_eq!(shown, fs::read_to_string(&golden).unwrap());

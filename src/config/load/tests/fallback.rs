@@ -81,14 +81,14 @@ fn out_of_range_numbers_fall_back_as_in_zookeeper() {
         104_857_600
     );
     assert_eq!(config("minSessionTimeout=-5", &[]).ensemble.session_timeout_min_ms, 0);
-    let slow_disk = |value: &str| {
+    let sync_warning_ms = |value: &str| {
         config(&format!("fsync.warningthresholdms={value}"), &[])
             .local
             .storage
             .sync_warning_ms
     };
     assert_eq!(
-        (slow_disk("99999999999"), slow_disk("-1")),
+        (sync_warning_ms("99999999999"), sync_warning_ms("-1")),
         (i32::MAX.unsigned_abs(), 0),
         "Java reads this key as a long"
     );
@@ -97,11 +97,11 @@ fn out_of_range_numbers_fall_back_as_in_zookeeper() {
         0,
         "Java reads this key as an int"
     );
-    let reaping = |value: &str| {
+    let never_used_ms = |value: &str| {
         let define = format!("znode.container.maxNeverUsedIntervalMs={value}");
         config("", &[&define]).ensemble.containers.never_used_interval_ms
     };
-    assert_eq!((reaping("-5"), reaping("0")), (Some(1), None));
+    assert_eq!((never_used_ms("-5"), never_used_ms("0")), (Some(1), None));
 }
 
 /// Covers keys that ZooKeeper knows by name, and values with which a server would start but could not serve clients.
@@ -154,13 +154,17 @@ fn every_invalid_value_is_reported_with_its_location_and_allowed_values() {
             Scope::Jvm => ("", vec![setting.as_str()], "-D"),
             _ => (setting.as_str(), vec![], "zoo.cfg:3: "),
         };
+
         let loaded = with(lines).load(&defines);
         let is_strict = matches!(key.scope, Scope::File | Scope::Own) || STRICT.contains(&key.name);
         assert_eq!(loaded.is_err(), is_strict, "{}: {loaded:?}", key.name);
-        let told = loaded.map_or_else(|problems| problems, |_| with(lines).warnings(&defines));
+        let diagnostics = match loaded {
+            Ok(_) => with(lines).warnings(&defines),
+            Err(problems) => problems,
+        };
         let expected = format!("{place}{}: found {wrong:?}; ", key.name);
-        let is_told = |text: &String| text.starts_with(&expected) && text.contains("allowed: ");
-        assert!(told.iter().any(is_told), "{}: {told:?}", key.name);
+        let is_expected = |text: &String| text.starts_with(&expected) && text.contains("allowed: ");
+        assert!(diagnostics.iter().any(is_expected), "{}: {diagnostics:?}", key.name);
         checked += 1;
     }
     assert!(checked > 150, "the table has lost entries: {checked}");
@@ -174,7 +178,7 @@ const SWITCHED_ON: &str = "admin.enableServer=true\naudit.enable=true\njvm.pause
 /// Returns two different valid values for a key.
 fn two_values(key: &Key) -> [&'static str; 2] {
     match key.kind {
-        ValueKind::Word(words, _) => [words[1], words[2]],
+        ValueKind::Word { words, .. } => [words[1], words[2]],
         ValueKind::Bool => ["true", "false"],
         ValueKind::Int { .. } => ["7", "8"],
         ValueKind::Decimal { .. } => ["0.5", "0.25"],
@@ -196,43 +200,41 @@ const NEVER_WARN: [&str; 9] = [
     "ssl.quorum.hostnameVerification",
 ];
 
+/// Sets `key` to `value`, and returns the number of warnings that it has no effect.
+fn count_no_effect_warnings(key: &Key, value: &str) -> usize {
+    let name = key.name.replace('*', "x");
+    let setting = format!("{name}={value}");
+    let (loaded, expected) = if key.scope == Scope::Jvm {
+        (with(SWITCHED_ON).load(&[&setting]), format!("-D{name}: has no effect"))
+    } else {
+        let lines = format!("{SWITCHED_ON}{setting}");
+        (with(&lines).load(&[]), format!(": {name}: has no effect"))
+    };
+
+    // SASL cannot be required while it is disabled, so one of the values may be an error.
+    let Ok(loaded) = loaded else { return 0 };
+    loaded
+        .warnings
+        .iter()
+        .filter(|warning| warning.to_string().contains(&expected))
+        .count()
+}
+
 #[test]
 fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
     let is_ineffective = |key: &&Key| matches!(key.state, KeySupport::NotYet(_) | KeySupport::Never(_));
     let mut checked = 0;
     // A TLS port without a key store is an error.
-    for key in keys::all()
-        .filter(is_ineffective)
-        .filter(|key| key.name != "secureClientPort")
-    {
-        let name = key.name.replace('*', "x");
-        let warnings = |value: &str| {
-            let setting = format!("{name}={value}");
-            let (lines, define, place) = match key.scope {
-                Scope::Jvm => (
-                    SWITCHED_ON.to_owned(),
-                    setting.as_str(),
-                    format!("-D{name}: has no effect"),
-                ),
-                _ => (
-                    format!("{SWITCHED_ON}{setting}"),
-                    "unrelated=1",
-                    format!(": {name}: has no effect"),
-                ),
-            };
-            // SASL cannot be required while it is disabled, so one of the values may be an error.
-            let warnings = with(&lines)
-                .load(&[define])
-                .map_or_else(|_| Vec::new(), |loaded| loaded.warnings);
-            warnings
-                .iter()
-                .filter(|warning| warning.to_string().contains(&place))
-                .count()
-        };
-        let mut counts = two_values(key).map(warnings);
-        counts.sort_unstable();
-        let most = usize::from(!NEVER_WARN.contains(&key.name));
-        assert!(counts[0] <= most && counts[1] == most, "{name}: {counts:?}");
+    let needs_no_key_store = |key: &&Key| key.name != "secureClientPort";
+    for key in keys::all().filter(is_ineffective).filter(needs_no_key_store) {
+        let [first, second] = two_values(key).map(|value| count_no_effect_warnings(key, value));
+        let expected = if NEVER_WARN.contains(&key.name) { 0 } else { 1 };
+        assert_eq!(
+            first.max(second),
+            expected,
+            "{}: {first} and {second} warnings",
+            key.name
+        );
         checked += 1;
     }
     assert!(checked > 80, "the table has lost entries: {checked}");
@@ -265,14 +267,14 @@ fn settings_that_request_the_existing_behaviour_cause_no_warning() {
 /// Regression: a trailing comment silently became part of a directory name.
 #[test]
 fn trailing_comments_and_quotes_cause_a_warning() {
-    let of = |line: &str| Folder::with(&format!("{line}\nclientPort=2181")).warnings(&[])[0].clone();
+    let first_warning = |line: &str| Folder::with(&format!("{line}\nclientPort=2181")).warnings(&[])[0].clone();
     let comment = "the text after # is part of the value; put comments on their own line";
     assert_eq!(
-        of("dataDir=/data  # ours"),
+        first_warning("dataDir=/data  # ours"),
         format!("zoo.cfg:1: dataDir: found \"/data  # ours\": {comment}")
     );
     assert_eq!(
-        of("dataDir='/data'"),
+        first_warning("dataDir='/data'"),
         "zoo.cfg:1: dataDir: found \"'/data'\": the quotes are part of the value"
     );
     assert_eq!(with("4lw.commands.whitelist=*").warnings(&[]), [""; 0]);
@@ -282,7 +284,7 @@ fn trailing_comments_and_quotes_cause_a_warning() {
 fn common_encodings_and_line_endings_are_accepted() {
     let text =
         "# f\u{fc}r alle\r\ntickTime : 1500 \t\r\ndataDir = /d\u{e4}ta\r\n\tclientPort\t21\\\r\n   81\r\nfoo=bar";
-    let expected = Folder::with(text).load(&[]).unwrap().config;
+    let expected = Folder::with(text).config(&[]);
     assert_eq!(
         (expected.ensemble.tick_time_ms, expected.local.client_port),
         (1500, 2181)
@@ -301,24 +303,17 @@ fn common_encodings_and_line_endings_are_accepted() {
         utf16,
     ] {
         fs::write(folder.file(), &bytes).unwrap();
-        let loaded = folder.load(&[]).unwrap();
-        assert_eq!(
-            Config {
-                local: crate::LocalSettings {
-                    file: expected.local.file.clone(),
-                    ..loaded.config.local
-                },
-                ..loaded.config
-            },
-            expected
-        );
-        let said: Vec<String> = loaded.warnings.iter().map(|warning| folder.strip(warning)).collect();
+        let mut loaded = folder.load(&[]).unwrap();
+        // Only the directory of the file differs.
+        loaded.config.local.file.clone_from(&expected.local.file);
+        assert_eq!(loaded.config, expected);
+
+        let warnings: Vec<String> = loaded.warnings.iter().map(|warning| folder.strip(warning)).collect();
         let is_utf16 = bytes.starts_with(b"\xff\xfe");
-        assert_eq!(said.len(), usize::from(is_utf16), "{said:?}");
-        assert!(
-            said.iter()
-                .all(|said| said.starts_with("zoo.cfg:1: encoding: is UTF-16")),
-            "{said:?}"
-        );
+        if is_utf16 {
+            assert_only(&warnings, "zoo.cfg:1: encoding: is UTF-16");
+        } else {
+            assert!(warnings.is_empty(), "{warnings:?}");
+        }
     }
 }

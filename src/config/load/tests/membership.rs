@@ -12,33 +12,24 @@ const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=zoo1:2888:3888\nserver.
 /// Creates a directory with a zoo.cfg and this `myid`. It is also the dataDir.
 fn member(lines: &str, my_id: &str) -> Folder {
     let folder = Folder::with("");
-    fs::write(
-        folder.file(),
-        format!("dataDir={}\nclientPort=2181\n{lines}\n", folder.path().display()),
-    )
-    .unwrap();
+    let text = format!("dataDir={}\nclientPort=2181\n{lines}\n", folder.path().display());
+    fs::write(folder.file(), text).unwrap();
     fs::write(folder.path().join("myid"), my_id).unwrap();
     folder
 }
 
 fn membership(folder: &Folder) -> Membership {
-    folder.load(&[]).unwrap().config.membership.unwrap()
+    folder.config(&[]).membership.unwrap()
 }
 
 /// Returns the problems of [`THREE`] with these lines added.
 fn refused(lines: &str, my_id: &str) -> Vec<String> {
-    member(&format!("{THREE}{lines}"), my_id)
-        .load(&[])
-        .map(|_| ())
-        .unwrap_err()
+    member(&format!("{THREE}{lines}"), my_id).problems(&[])
 }
 
-fn is_refused(lines: &str, expected: &str) {
+fn assert_refused(lines: &str, expected: &str) {
     let found = refused(lines, "1");
-    assert!(
-        found.len() == 1 && found[0].starts_with(expected),
-        "{lines:?} gave {found:?}"
-    );
+    assert_only(&found, expected);
 }
 
 #[test]
@@ -70,10 +61,7 @@ fn one_voter_is_standalone() {
     ];
     for (lines, expected) in cases {
         let found = problems(lines);
-        assert!(
-            found.len() == 1 && found[0].starts_with(expected),
-            "{lines:?} gave {found:?}"
-        );
+        assert_only(&found, expected);
     }
 }
 
@@ -168,7 +156,9 @@ fn the_text_of_the_list_is_zookeepers() {
         .chunks(2)
         .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
         .collect();
-    assert_eq!(ensemble.text().as_bytes(), &data[16..data.len() - 4]);
+    // The type, the zxid and the length precede the list, and the length of the authentication data follows it.
+    let list = &data[16..data.len() - 4];
+    assert_eq!(ensemble.text().as_bytes(), list);
     let clients = membership(&member(THREE, "1")).text();
     assert!(
         clients.contains("server.2=zoo2:2888:3888:participant;0.0.0.0:2181\n"),
@@ -190,7 +180,7 @@ fn one_voter_may_be_an_ensemble_of_one() {
 fn an_ensemble_needs_limits_and_a_server_id() {
     let folder = member("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2", "1");
     fs::remove_file(folder.path().join("myid")).unwrap();
-    let found = folder.load(&[]).map(|_| ()).unwrap_err();
+    let found = folder.problems(&[]);
     let expected = [
         "myid: myid is missing; create it with this server's id, the N of its server.N line",
         "initLimit: is required for an ensemble; allowed: 1 or more ticks, as in initLimit=10",
@@ -206,7 +196,7 @@ fn an_ensemble_needs_limits_and_a_server_id() {
     assert_eq!(refused("", "4"), [unlisted]);
     let folder = member(THREE, "1");
     fs::write(folder.path().join("myid"), b"\xff\xfe").unwrap();
-    assert!(folder.load(&[]).map(|_| ()).unwrap_err()[0].contains("the file is UTF-16"));
+    assert!(folder.problems(&[])[0].contains("the file is UTF-16"));
     let wide = refused("extendedTypesEnabled=true\nserver.255=z:1:2", "255");
     assert!(wide.len() == 1 && wide[0].contains("at most 254"), "{wide:?}");
 }
@@ -214,33 +204,32 @@ fn an_ensemble_needs_limits_and_a_server_id() {
 #[test]
 fn unsupported_ensemble_settings_are_rejected_by_name() {
     for key in ["sslQuorum", "portUnification"] {
-        is_refused(
+        assert_refused(
             &format!("{key}=true"),
             &format!("zoo.cfg:9: {key}: needs ssl.quorum.keyStore.location"),
         );
     }
-    is_refused(
+    assert_refused(
         "oraclePath=/o",
         "zoo.cfg:9: oraclePath: is set, but oracle quorums are not supported",
     );
-    is_refused("server.4=a:1:2|b:1:2", "zoo.cfg:9: server.4: has several addresses");
+    assert_refused("server.4=a:1:2|b:1:2", "zoo.cfg:9: server.4: has several addresses");
 }
 
 #[test]
 fn member_authentication_comes_from_the_login_file() {
     let dir = tempfile::TempDir::new().unwrap();
     let file = dir.path().join("jaas.conf");
-    let with = |text: &str, lines: &str| {
+    let define = format!("java.security.auth.login.config={}", file.display());
+    let load_login = |text: &str, lines: &str| {
         fs::write(&file, text).unwrap();
-        let define = format!("java.security.auth.login.config={}", file.display());
-        member(&format!("{THREE}{lines}"), "1")
-            .load(&[&define])
-            .map(|loaded| loaded.config.membership.unwrap().login)
+        let loaded = member(&format!("{THREE}{lines}"), "1").load(&[&define]);
+        loaded.map(|loaded| loaded.config.membership.unwrap().login)
     };
     let server = "QuorumServer { a.B required user_me=\"x\"; };";
     let learner = "QuorumLearner { a.B required username=\"me\" password=\"x\"; };";
     let lines = "quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\nfips-mode=false\n";
-    let login = with(&format!("{server}{learner}"), lines).unwrap().unwrap();
+    let login = load_login(&format!("{server}{learner}"), lines).unwrap().unwrap();
     let password = Secret::new("x");
     assert_eq!(
         login.own,
@@ -250,7 +239,6 @@ fn member_authentication_comes_from_the_login_file() {
         (login.others, login.is_required),
         (MemberVerifier::Users([("me".into(), password)].into()), false)
     );
-    let define = format!("java.security.auth.login.config={}", file.display());
     let warnings = member(&format!("{THREE}{lines}"), "1").warnings(&[&define]);
     assert!(
         warnings
@@ -258,7 +246,7 @@ fn member_authentication_comes_from_the_login_file() {
             .any(|warning| warning.contains("unauthenticated members are still accepted")),
         "{warnings:?}"
     );
-    let only_enabled = with(&format!("{server}{learner}"), "quorum.auth.enableSasl=true")
+    let only_enabled = load_login(&format!("{server}{learner}"), "quorum.auth.enableSasl=true")
         .unwrap()
         .unwrap();
     assert_eq!(
@@ -278,13 +266,13 @@ fn member_authentication_comes_from_the_login_file() {
             "forbids DIGEST-MD5",
         ),
     ] {
-        let problems = with(text, lines).unwrap_err();
+        let problems = load_login(text, lines).unwrap_err();
         assert!(
             problems.iter().any(|found| found.contains(problem)),
             "{problem}: {problems:?}"
         );
     }
-    is_refused(
+    assert_refused(
         "quorum.auth.enableSasl=true",
         "zoo.cfg:9: quorum.auth.enableSasl: needs a login file",
     );
@@ -297,12 +285,9 @@ fn a_krb5_conf_that_the_system_library_ignores_causes_a_warning() {
     fs::write(&file, "QuorumLearner { a.Krb5LoginModule required keyTab=\"/no\"; };").unwrap();
     let login = format!("java.security.auth.login.config={}", file.display());
     let folder = member(&format!("{THREE}quorum.auth.enableSasl=true"), "1");
-    let warned = |realm: &str| {
-        let error = load(
-            Some(&folder.path().join("zoo.cfg")),
-            &[&*login, realm].map(Define::parse),
-        )
-        .unwrap_err();
+    let warned = |krb5_conf: &str| {
+        let defines = [Define::parse(&login), Define::parse(krb5_conf)];
+        let error = load(Some(&folder.file()), &defines).unwrap_err();
         error
             .warnings
             .iter()
@@ -321,7 +306,7 @@ fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
         "leader.maxConcurrentSnapSyncs=0",
     ] {
         let (key, _) = line.split_once('=').unwrap();
-        is_refused(line, &format!("zoo.cfg:9: {key}: found "));
+        assert_refused(line, &format!("zoo.cfg:9: {key}: found "));
         assert!(with(line).warnings(&[])[0].starts_with(&format!("zoo.cfg:3: {key}: found ")));
     }
     let folder = member(&format!("{THREE}leaderServes=false"), "1");
@@ -331,11 +316,11 @@ fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
 
 #[test]
 fn local_sessions_follow_their_two_settings() {
-    let of = |lines: &str| membership(&member(&format!("{THREE}{lines}"), "1")).local_sessions;
-    assert_eq!(of(""), LocalSessions::Never);
-    assert_eq!(of("localSessionsEnabled=true"), LocalSessions::Always);
+    let with_lines = |lines: &str| membership(&member(&format!("{THREE}{lines}"), "1")).local_sessions;
+    assert_eq!(with_lines(""), LocalSessions::Never);
+    assert_eq!(with_lines("localSessionsEnabled=true"), LocalSessions::Always);
     assert_eq!(
-        of("localSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true"),
+        with_lines("localSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true"),
         LocalSessions::UntilEphemeral
     );
     let alone = member(&format!("{THREE}localSessionsUpgradingEnabled=true"), "1");
@@ -349,16 +334,16 @@ fn local_sessions_follow_their_two_settings() {
 
 #[test]
 fn lines_that_contradict_each_other_are_refused() {
-    is_refused("server.01=zoo9:2888:3888", "zoo.cfg:5: server.1: is listed twice");
-    is_refused(
+    assert_refused("server.01=zoo9:2888:3888", "zoo.cfg:5: server.1: is listed twice");
+    assert_refused(
         "server.4=zoo1:3888:3889",
         "zoo.cfg:9: server.4: zoo1:3888 is already used by another server",
     );
-    is_refused(
+    assert_refused(
         "fastleader.minNotificationInterval=70000",
         "zoo.cfg:9: fastleader.minNotificationInterval: found 70000",
     );
-    is_refused(
+    assert_refused(
         "ringkeeper.suspectAfterMs=80",
         "zoo.cfg:9: ringkeeper.suspectAfterMs: found 80; allowed: at least three",
     );
@@ -381,8 +366,8 @@ fn risky_server_lists_cause_warnings() {
 #[test]
 fn groups_and_weights_make_a_hierarchy() {
     let voters: String = (1..=4).map(|id| format!("server.{id}=zoo{id}:1:2\n")).collect();
-    let of = |lines: &str| member(&format!("initLimit=1\nsyncLimit=1\n{voters}{lines}"), "1");
-    let folder = of("group.2=3:4\ngroup.1=1:2\nweight.4=0");
+    let with_lines = |lines: &str| member(&format!("initLimit=1\nsyncLimit=1\n{voters}{lines}"), "1");
+    let folder = with_lines("group.2=3:4\ngroup.1=1:2\nweight.4=0");
     let sids = |ids: [u64; 2]| ids.map(Sid::new).to_vec();
     let quorum = Quorum::Groups {
         groups: vec![(1, sids([1, 2])), (2, sids([3, 4]))],
@@ -405,7 +390,7 @@ fn groups_and_weights_make_a_hierarchy() {
         ),
         ("group.1=1:2:3:4\nweight.1=-1", "zoo.cfg:10: weight.1: found \"-1\""),
     ] {
-        let found = of(lines).load(&[]).map(|_| ()).unwrap_err();
+        let found = with_lines(lines).problems(&[]);
         assert!(
             found.iter().any(|problem| problem.starts_with(expected)),
             "{lines:?} gave {found:?}"

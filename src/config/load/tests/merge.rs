@@ -1,0 +1,153 @@
+//! Tests how `-D` definitions and zoo.cfg are merged: precedence, prefixes and unknown names.
+
+use super::*;
+use crate::settings::merge::COMPARED_MAX;
+
+#[test]
+fn a_file_overrides_a_define_with_a_warning() {
+    let folder = with("snapCount=5000");
+    let snap_count = folder.config(&["zookeeper.snapCount=7000"]).local.storage.snap_count;
+    assert_eq!(snap_count, 5000);
+    let expected = "-Dzookeeper.snapCount: has no effect: line 3 of the file sets it too";
+    assert_eq!(folder.warnings(&["zookeeper.snapCount=7000"]), [expected]);
+    assert!(
+        folder.warnings(&["zookeeper.snapCount=5000"]).is_empty(),
+        "equal values cause no warning"
+    );
+    let defined_twice = config("", &["zookeeper.snapCount=7000", "zookeeper.snapCount=8000"]);
+    assert_eq!(defined_twice.local.storage.snap_count, 8000);
+}
+
+#[test]
+fn a_later_line_beats_an_earlier_one() {
+    assert_eq!(
+        config("tickTime=1000\ntickTime = 4000 ", &[]).ensemble.tick_time_ms,
+        4000
+    );
+}
+
+#[test]
+fn properties_without_prefix_work_where_java_has_them() {
+    let config = config(
+        "",
+        &[
+            "jute.maxbuffer=0x400000",
+            "readonlymode.enabled=true",
+            "znode.container.maxNeverUsedIntervalMs=5000",
+            "znode.container.checkIntervalMs=100",
+            "fsync.warningthresholdms=20",
+        ],
+    );
+    assert_eq!(config.ensemble.jute_max_buffer_bytes, 0x40_0000);
+    assert_eq!(config.ensemble.containers.never_used_interval_ms, Some(5000));
+    assert_eq!(config.ensemble.containers.check_interval_ms, 100);
+    assert_eq!(config.local.storage.sync_warning_ms, 20);
+    assert!(config.local.whitelist.allows("isro"), "read-only mode allows isro");
+}
+
+#[test]
+fn the_property_with_prefix_beats_the_one_without() {
+    for defines in [
+        ["fsync.warningthresholdms=20", "zookeeper.fsync.warningthresholdms=30"],
+        ["zookeeper.fsync.warningthresholdms=30", "fsync.warningthresholdms=20"],
+    ] {
+        assert_eq!(config("", &defines).local.storage.sync_warning_ms, 30);
+    }
+}
+
+#[test]
+fn a_property_in_the_wrong_form_is_ignored_with_the_right_form_named() {
+    let cases = [
+        (
+            "zookeeper.tickTime=1",
+            "-Dzookeeper.tickTime: has no effect: tickTime is read from zoo.cfg, or as -DtickTime",
+        ),
+        (
+            "zookeeper.jute.maxbuffer=1",
+            "-Dzookeeper.jute.maxbuffer: has no effect: write -Djute.maxbuffer",
+        ),
+        ("snapCount=1", "-DsnapCount: has no effect: write -Dzookeeper.snapCount"),
+        (
+            "zookeeper.snapcount=1",
+            "-Dzookeeper.snapcount: is not a known setting; did you mean snapCount?",
+        ),
+        (
+            "jute.maxbufer=1",
+            "-Djute.maxbufer: is not a known setting; did you mean jute.maxbuffer?",
+        ),
+    ];
+    for (define, warning) in cases {
+        assert_eq!(with("").warnings(&[define]), [warning]);
+    }
+    let silent = [
+        "java.net.preferIPv4Stack=true",
+        "com.sun.management.jmxremote",
+        "zookeeper.my.plugin=1",
+        "user.dir=/",
+    ];
+    assert!(
+        with("").warnings(&silent).is_empty(),
+        "unrelated properties cause no warning"
+    );
+}
+
+#[test]
+fn a_key_in_the_wrong_form_is_ignored_with_the_right_form_named() {
+    let cases = [
+        (
+            "jute.maxbuffer=5",
+            "zoo.cfg:3: jute.maxbuffer: has no effect in a file, as in ZooKeeper: start with -Djute.maxbuffer=5",
+        ),
+        (
+            "jute.maxbuffer=5; reboot",
+            "zoo.cfg:3: jute.maxbuffer: has no effect in a file, as in ZooKeeper: start with -Djute.maxbuffer=...",
+        ),
+        (
+            "zookeeper.snapCount=5",
+            "zoo.cfg:3: zookeeper.snapCount: has no effect: ZooKeeper adds the prefix itself; did you mean snapCount?",
+        ),
+        (
+            "ticktime=5",
+            "zoo.cfg:3: ticktime: is not a known setting; did you mean tickTime?",
+        ),
+        (
+            "connectionMaxTokens=5",
+            "zoo.cfg:3: connectionMaxTokens: is not a known setting; did you mean connection_throttle_tokens?",
+        ),
+    ];
+    for (line, warning) in cases {
+        assert_eq!(with(line).warnings(&[]), [warning]);
+    }
+    assert!(with("my.own.plugin=5").warnings(&[]).is_empty());
+}
+
+#[test]
+fn the_misspelling_check_is_limited_to_the_first_unknown_names() {
+    // Regression: a megabyte of unknown names took seconds, because each was compared with every known key.
+    let unknown = |count: usize| {
+        (0..count)
+            .map(|number| format!("plugin.{number}=x\n"))
+            .collect::<String>()
+    };
+    let last = unknown(COMPARED_MAX - 1) + "ticktime=5";
+    assert_eq!(
+        with(&last).warnings(&[]),
+        ["zoo.cfg:1002: ticktime: is not a known setting; did you mean tickTime?"]
+    );
+    let beyond = unknown(COMPARED_MAX) + "ticktime=5\nsnapcount=5\ntickTime=7";
+    let warning = "is unknown; only the first 1000 unknown names are checked for misspellings";
+    assert_eq!(
+        with(&beyond).warnings(&[]),
+        [format!("zoo.cfg:1003: ticktime: {warning}")]
+    );
+    assert_eq!(
+        config(&beyond, &[]).ensemble.tick_time_ms,
+        7,
+        "known keys still apply after the limit"
+    );
+    let ours = unknown(COMPARED_MAX + 1) + "ringkeeper.layuot=single";
+    assert_eq!(
+        problems(&ours),
+        ["zoo.cfg:1004: ringkeeper.layuot: there is no such setting"]
+    );
+}
