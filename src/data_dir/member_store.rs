@@ -113,22 +113,22 @@ where
     pub async fn open(
         disk: D,
         paths: DataPaths,
-        recipe: StoreOptions,
+        options: StoreOptions,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        MemberStore::open_generation(disk, paths, recipe, None).await
+        MemberStore::open_generation(disk, paths, options, None).await
     }
 
     /// Loads the epochs, and the state of the generation that they name or of `substitute`.
     async fn open_generation(
         disk: D,
         paths: DataPaths,
-        recipe: StoreOptions,
+        options: StoreOptions,
         substitute: Option<u64>,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        let remembered = open_register(&disk, &paths)
+        let opened = open_register(&disk, &paths)
             .await
             .map_err(|error| RunError::Recovery(error.into()))?;
-        let (register, record) = remembered.unzip();
+        let (register, record) = opened.unzip();
         if let Some(register) = &register {
             register
                 .restore_redundancy()
@@ -154,12 +154,12 @@ where
             }
         }
         let paths = paths.with_generation(substitute.unwrap_or(paths.generation));
-        let (tree, log, cost, logged_members) = generation::read(&disk, &paths, &recipe).await?;
+        let (tree, log, stats, logged_members) = generation::read(&disk, &paths, &options).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
         let store = MemberStore {
             disk,
             paths: RefCell::new(paths),
-            options: recipe,
+            options: options,
             log: Rc::new(ServerLog::new(log)),
             register: RefCell::new(register.map(Rc::new)),
             record: Cell::new(record),
@@ -173,7 +173,7 @@ where
             removing: Mutex::default(),
             readers: Readers::default(),
         };
-        Ok((store, tree, cost))
+        Ok((store, tree, stats))
     }
 
     /// Returns the log. The underlying log is replaced when a state is staged, adopted or reloaded.
@@ -253,10 +253,10 @@ where
     /// # Errors
     /// The state cannot be loaded, or a sync failed. The process must exit.
     pub async fn reload(&self) -> Result<Tree, MemberStoreError> {
-        let pass = self.log.syncing.lock().await;
-        self.log.sync_locked(&pass).await?;
+        let sync_guard = self.log.syncing.lock().await;
+        self.log.sync_locked(&sync_guard).await?;
         let _purging = self.log.purging.lock().await;
-        self.drop_staged(&pass).await;
+        self.drop_staged(&sync_guard).await;
         // Only one log at a time may create segments in a directory.
         let _preparing = self.log.stop_preparing().await;
         self.readers.clear();
@@ -264,7 +264,7 @@ where
         let (tree, log, ..) = generation::read(&self.disk, &paths, &self.options)
             .await
             .map_err(MemberStoreError::Reload)?;
-        self.switch(Rc::new(log), &pass);
+        self.switch(Rc::new(log), &sync_guard);
         Ok(tree)
     }
 
@@ -297,9 +297,9 @@ where
         Ok(snapshots)
     }
 
-    fn switch(&self, log: Rc<Log<D>>, pass: &MutexGuard<'_>) -> Rc<Log<D>> {
+    fn switch(&self, log: Rc<Log<D>>, sync_guard: &MutexGuard<'_>) -> Rc<Log<D>> {
         self.readers.clear();
-        self.log.switch(log, pass)
+        self.log.switch(log, sync_guard)
     }
 }
 

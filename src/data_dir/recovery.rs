@@ -108,13 +108,13 @@ pub(crate) async fn check_directories<D: Disk>(
     config: &Config,
     paths: &DataPaths,
 ) -> Result<dir_check::DirCheck<D>, RunError> {
-    let finding = dir_check::check(disk, config, paths).await?;
-    match &finding.mismatch {
-        None => Ok(finding),
+    let checked = dir_check::check(disk, config, paths).await?;
+    match &checked.mismatch {
+        None => Ok(checked),
         Some(mismatch) => Err(RunError::DataDirectory(
             DirAdvice {
                 config,
-                paths: &finding.paths,
+                paths: &checked.paths,
             }
             .on(mismatch)
             .into(),
@@ -167,7 +167,7 @@ async fn recover_with<H: Host>(
     let disk = H::disk();
     let dir_check::DirCheck {
         paths,
-        mut kept,
+        mut identity_file,
         is_new,
         mismatch,
     } = dir_check::check(&disk, config, paths).await?;
@@ -178,7 +178,7 @@ async fn recover_with<H: Host>(
         Some(mismatch) if heals && has_lost_segments(&disk, &mismatch, &paths) => {
             return start_empty::<H>(
                 advice,
-                kept,
+                identity_file,
                 strategy,
                 &format!("{} has no log segment", paths.log().display()),
             )
@@ -189,10 +189,10 @@ async fn recover_with<H: Host>(
     }
     if is_new {
         tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
-        kept.save(&disk, Identity::default()).await?;
+        identity_file.save(&disk, Identity::default()).await?;
     }
-    let is_alone = config.membership.is_none();
-    if !is_alone && let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
+    let is_standalone = config.membership.is_none();
+    if !is_standalone && let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
         if !heals {
             return refuse(DirMismatch::OldLog { ends, reached });
         }
@@ -200,33 +200,33 @@ async fn recover_with<H: Host>(
             "the log in {} ends at zxid {ends}, but had reached {reached}",
             paths.log().display()
         );
-        return start_empty::<H>(advice, kept, strategy, &damage).await;
+        return start_empty::<H>(advice, identity_file, strategy, &damage).await;
     }
     // The log gets a handle of its own, so that it does not reject writes while the identity file waits for space.
-    let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut kept, strategy).await {
+    let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut identity_file, strategy).await {
         Ok(opened) => opened,
         Err(error) => match damage::describe(&error).filter(|_| heals) {
-            Some(damage) => return start_empty::<H>(advice, kept, strategy, &damage).await,
+            Some(damage) => return start_empty::<H>(advice, identity_file, strategy, &damage).await,
             None => return Err(with_repair_advice(error, advice)),
         },
     };
-    let known = kept.identity.clone().unwrap_or_default();
-    if is_alone {
+    let known = identity_file.identity.clone().unwrap_or_default();
+    if is_standalone {
         copy::clear_members(&mut tree);
     } else if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
     }
     let ends = tree.last_zxid();
     let reached = known.reached_as_standalone();
-    if is_alone && ends < reached {
+    if is_standalone && ends < reached {
         return refuse(DirMismatch::OldLog { ends, reached });
     }
-    if is_alone && ends < known.skip_to {
+    if is_standalone && ends < known.skip_to {
         skip_to(&store, &mut tree, known.skip_to).await?;
     }
-    record_identity(&disk, advice, &mut kept, tree.last_zxid()).await?;
-    if !is_alone {
-        store.keep_identity(kept);
+    record_identity(&disk, advice, &mut identity_file, tree.last_zxid()).await?;
+    if !is_standalone {
+        store.keep_identity(identity_file);
     }
     Ok(Recovery {
         tree,
@@ -240,12 +240,12 @@ async fn recover_with<H: Host>(
 async fn record_identity<D: Disk>(
     disk: &D,
     advice: DirAdvice<'_>,
-    kept: &mut IdentityFile<D>,
+    identity_file: &mut IdentityFile<D>,
     last: Zxid,
 ) -> Result<(), RunError> {
     let DirAdvice { config, paths } = advice;
     let member = config.membership.as_ref().map(|membership| membership.my_id);
-    let skip_to = kept
+    let skip_to = identity_file
         .identity
         .as_ref()
         .map(|known| known.skip_to)
@@ -269,7 +269,7 @@ async fn record_identity<D: Disk>(
         };
         IdentityFile::open(disk, paths.owner()).await?.save(disk, owner).await?;
     }
-    kept.save(disk, identity).await?;
+    identity_file.save(disk, identity).await?;
     copy::stamp(disk, paths).await;
     Ok(())
 }
@@ -281,23 +281,26 @@ async fn record_identity<D: Disk>(
 pub(crate) async fn open<H: Host>(
     disk: &H::Disk,
     advice: DirAdvice<'_>,
-    kept: &mut IdentityFile<H::Disk>,
+    identity_file: &mut IdentityFile<H::Disk>,
     strategy: Strategy,
 ) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
-    let mut opened = open_unchanged::<H>(disk, advice, kept, strategy).await;
+    let mut opened = open_unchanged::<H>(disk, advice, identity_file, strategy).await;
     if opened.as_ref().is_err_and(ends_before_snapshot) && copy::is_copied(disk, advice.paths) {
-        let was_member = kept.identity.as_ref().is_some_and(|identity| identity.member.is_some());
+        let was_member = identity_file
+            .identity
+            .as_ref()
+            .is_some_and(|identity| identity.member.is_some());
         if was_member || advice.config.membership.is_some() {
             return Err(RunError::Recovery(advice.on_short_member_copy().into()));
         }
-        if repair::snapshot_of_copy(disk, advice, kept).await?.is_some() {
-            repair::restart_log(disk, advice, kept).await?;
+        if repair::snapshot_of_copy(disk, advice, identity_file).await?.is_some() {
+            repair::restart_log(disk, advice, identity_file).await?;
             tracing::warn!(
                 dir = %advice.config.local.data_dir.display(),
                 "the data is a file copy whose log ends before its newest snapshot: starting from that snapshot, without any \
                  later transactions of the original"
             );
-            opened = open_unchanged::<H>(disk, advice, kept, strategy).await;
+            opened = open_unchanged::<H>(disk, advice, identity_file, strategy).await;
         }
     }
     opened
@@ -306,7 +309,7 @@ pub(crate) async fn open<H: Host>(
 /// Opens the store of a damaged member.
 async fn start_empty<H: Host>(
     advice: DirAdvice<'_>,
-    kept: IdentityFile<H::Disk>,
+    identity_file: IdentityFile<H::Disk>,
     strategy: Strategy,
     damage: &str,
 ) -> Result<Recovery<H::Disk>, RunError> {
@@ -317,7 +320,7 @@ async fn start_empty<H: Host>(
     let paths = advice.paths.with_generation(0);
     let options = store_options::<H>(advice.config, strategy);
     let (store, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
-    store.keep_identity(kept);
+    store.keep_identity(identity_file);
     Ok(Recovery {
         tree,
         epochs: store.epochs(),
@@ -330,13 +333,16 @@ async fn start_empty<H: Host>(
 pub(crate) async fn open_unchanged<H: Host>(
     disk: &H::Disk,
     advice: DirAdvice<'_>,
-    kept: &IdentityFile<H::Disk>,
+    identity_file: &IdentityFile<H::Disk>,
     strategy: Strategy,
 ) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
-    let mut recipe = store_options::<H>(advice.config, strategy);
+    let mut options = store_options::<H>(advice.config, strategy);
     // There never was a log, or an operator has accepted that it is lost.
-    recipe.log.may_create_after_snapshot = kept.identity.as_ref().is_some_and(|identity| identity.log.is_none());
-    MemberStore::open(disk.clone(), advice.paths.with_generation(0), recipe).await
+    options.log.may_create_after_snapshot = identity_file
+        .identity
+        .as_ref()
+        .is_some_and(|identity| identity.log.is_none());
+    MemberStore::open(disk.clone(), advice.paths.with_generation(0), options).await
 }
 
 fn store_options<H: Host>(config: &Config, strategy: Strategy) -> StoreOptions {
@@ -381,11 +387,11 @@ pub(crate) async fn skip_to(store: &MemberStore<impl Disk>, tree: &mut Tree, zxi
 /// Adds the repair command to an error if the log can be repaired.
 pub(crate) fn with_repair_advice(error: RunError, advice: DirAdvice<'_>) -> RunError {
     let RunError::Recovery(cause) = error else { return error };
-    let is_for_repair = matches!(
+    let is_repairable = matches!(
         cause.downcast_ref::<OpenError>(),
         Some(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. })
     );
-    match is_for_repair {
+    match is_repairable {
         true => RunError::Recovery(format!("{cause}. {}", advice.on_damage()).into()),
         false => RunError::Recovery(cause),
     }

@@ -23,7 +23,7 @@ pub struct ServerLog<D: Disk = OsDisk> {
     log: RefCell<Rc<Log<D>>>,
     /// Entries for which the log had no space yet, in order. The replica sends no more in the meantime, so this holds
     /// one entry that is longer than a segment, and those that were in flight after it.
-    waiting: RefCell<VecDeque<(Zxid, Box<[u8]>)>>,
+    queued: RefCell<VecDeque<(Zxid, Box<[u8]>)>>,
     taken: Cell<AppendTotals>,
     synced: Cell<Synced>,
     /// Whether the last attempt to create a segment failed.
@@ -83,7 +83,7 @@ impl<D: Disk> ServerLog<D> {
     pub fn new(log: Log<D>) -> ServerLog<D> {
         ServerLog {
             log: RefCell::new(Rc::new(log)),
-            waiting: RefCell::default(),
+            queued: RefCell::default(),
             taken: Cell::default(),
             synced: Cell::default(),
             is_disk_full: Cell::new(false),
@@ -118,8 +118,8 @@ impl<D: Disk> ServerLog<D> {
     /// Appends an entry for which [`room`](ServerLog::room) returned `Free`. If the entry is too long for the reserved
     /// space, it is queued here until the log can take it.
     pub fn append_or_queue(&self, zxid: Zxid, entry: &[u8]) {
-        let mut waiting = self.waiting.borrow_mut();
-        if waiting.is_empty() {
+        let mut queued = self.queued.borrow_mut();
+        if queued.is_empty() {
             match self.append(zxid, entry) {
                 Ok(()) => return,
                 Err(error) => assert!(
@@ -128,16 +128,16 @@ impl<D: Disk> ServerLog<D> {
                 ),
             }
         }
-        waiting.push_back((zxid, entry.into()));
+        queued.push_back((zxid, entry.into()));
     }
 
     /// Appends as many queued entries as the log has space for.
     pub fn append_queued(&self) {
-        let mut waiting = self.waiting.borrow_mut();
-        while let Some((zxid, entry)) = waiting.front()
+        let mut queued = self.queued.borrow_mut();
+        while let Some((zxid, entry)) = queued.front()
             && self.append(*zxid, entry).is_ok()
         {
-            waiting.pop_front();
+            queued.pop_front();
         }
     }
 
@@ -154,8 +154,8 @@ impl<D: Disk> ServerLog<D> {
     /// Returns whether the log can accept the next write, whatever its length.
     pub fn room(&self) -> LogRoom {
         let log = self.log.borrow();
-        let takes_it = self.waiting.borrow().is_empty() && log.has_room();
-        match (takes_it, self.is_disk_full.get() || log.is_low_on_space()) {
+        let has_room = self.queued.borrow().is_empty() && log.has_room();
+        match (has_room, self.is_disk_full.get() || log.is_low_on_space()) {
             (true, _) => LogRoom::Free,
             (false, false) => LogRoom::Soon,
             (false, true) => LogRoom::Out,
@@ -180,7 +180,7 @@ impl<D: Disk> ServerLog<D> {
     /// # Errors
     /// As `sync`.
     pub async fn sync_by(&self, wait: Wait) -> Result<Synced, SyncError> {
-        let _pass = self.syncing.lock().await;
+        let _guard = self.syncing.lock().await;
         self.sync_log(wait).await
     }
 
@@ -188,7 +188,7 @@ impl<D: Disk> ServerLog<D> {
     ///
     /// # Errors
     /// As `sync`.
-    pub async fn sync_locked(&self, _pass: &MutexGuard<'_>) -> Result<Synced, SyncError> {
+    pub async fn sync_locked(&self, _guard: &MutexGuard<'_>) -> Result<Synced, SyncError> {
         self.sync_log(Wait::Async).await
     }
 
@@ -214,7 +214,7 @@ impl<D: Disk> ServerLog<D> {
     /// # Errors
     /// As [`sync`](ServerLog::sync).
     pub async fn mark(&self) -> Result<(), SyncError> {
-        let _pass = self.syncing.lock().await;
+        let _guard = self.syncing.lock().await;
         let log = self.log();
         let taken = self.taken.get();
         log.mark().await?;
@@ -227,9 +227,9 @@ impl<D: Disk> ServerLog<D> {
     /// # Errors
     /// As [`sync`](ServerLog::sync).
     pub async fn close_segment(&self, id: SegmentId) -> Result<(), SyncError> {
-        let pass = self.syncing.lock().await;
+        let guard = self.syncing.lock().await;
         self.log().close_segment(id);
-        self.sync_locked(&pass).await?;
+        self.sync_locked(&guard).await?;
         // The sync task reports the entries that this sync included.
         self.work.notify();
         Ok(())
@@ -244,7 +244,7 @@ impl<D: Disk> ServerLog<D> {
     /// was stopped in the meantime. The caller should then call it again.
     pub async fn prepare_next(&self) -> Option<Result<(), PrepareError>> {
         self.until_next_wanted().await?;
-        let _pass = self.lock_preparing(|| ()).await;
+        let _guard = self.lock_preparing(|| ()).await;
         // An earlier cancellation was meant for an earlier preparation or another log.
         self.cancel_prepare.take();
         let log = self.log();
@@ -285,7 +285,7 @@ impl<D: Disk> ServerLog<D> {
 
     /// Replaces the underlying log, which must have no pending entries, and returns it. Requested purges applied to the
     /// old log, and are cancelled.
-    pub fn switch(&self, log: Rc<Log<D>>, _pass: &MutexGuard<'_>) -> Rc<Log<D>> {
+    pub fn switch(&self, log: Rc<Log<D>>, _guard: &MutexGuard<'_>) -> Rc<Log<D>> {
         assert_eq!(
             self.log.borrow().pending(),
             0,
@@ -332,7 +332,7 @@ impl<D: Disk> ServerLog<D> {
 
     /// Removes the segments below `wanted` because space is short, unless a running backup needs them.
     pub async fn purge_urgently(&self, wanted: u64) -> UrgentPurge {
-        let _pass = self.purging.lock().await;
+        let _guard = self.purging.lock().await;
         let log = self.log();
         let oldest = self.limit_purge(&log, wanted, false);
         let has_freed = self.purge_before(&log, oldest).await > 0;
@@ -372,7 +372,7 @@ impl<D: Disk> ServerLog<D> {
             return;
         }
         loop {
-            let _pass = self.purging.lock().await;
+            let _guard = self.purging.lock().await;
             let oldest = self.purge_wanted.take();
             if oldest == 0 {
                 break;

@@ -45,7 +45,7 @@ pub struct SnapshotBody<'t> {
     tree: &'t mut Tree,
     encoder: Encoder,
     /// Whether the encoder's bytes have already been returned.
-    is_given: bool,
+    is_returned: bool,
     is_done: bool,
 }
 
@@ -61,7 +61,7 @@ impl SnapshotBody<'_> {
             SnapshotBody {
                 tree,
                 encoder: Encoder::new(head.sessions),
-                is_given: false,
+                is_returned: false,
                 is_done: false,
             },
         )
@@ -72,7 +72,7 @@ impl SnapshotBody<'_> {
         if self.is_done {
             return None;
         }
-        if self.is_given {
+        if self.is_returned {
             self.encoder.clear();
         }
         let encoder = &mut self.encoder;
@@ -83,7 +83,7 @@ impl SnapshotBody<'_> {
         if self.is_done {
             self.encoder.end();
         }
-        self.is_given = true;
+        self.is_returned = true;
         Some(self.encoder.bytes())
     }
 }

@@ -21,8 +21,8 @@ pub fn set_source(source: Option<fn() -> u64>) {
 /// clock and the process id. That is sufficient for jitter and for ids that need not be secret.
 pub fn bits() -> u64 {
     draw().unwrap_or_else(|error| {
-        static TOLD: Once = Once::new();
-        TOLD.call_once(|| {
+        static LOGGED: Once = Once::new();
+        LOGGED.call_once(|| {
             tracing::error!(
                 "cannot get random numbers from the kernel ({error}), so ids and seeds are derived from the clock. \
                  Allow the getrandom(2) system call"

@@ -116,10 +116,10 @@ fn read_stored<D: Disk>(disk: &D, paths: &DataPaths) -> Result<Option<(Arc<Ensem
     Err(RunError::DataDirectory(format!("{} {problem}", path.display()).into()))
 }
 
-fn cannot(doing: &str, paths: &DataPaths, error: &io::Error) -> RunError {
+fn cannot(action: &str, paths: &DataPaths, error: &io::Error) -> RunError {
     let path = paths.committed_members();
     RunError::Fatal(format!(
-        "cannot {doing} {}: {error}; check the disk and the file's owner",
+        "cannot {action} {}: {error}; check the disk and the file's owner",
         path.display()
     ))
 }

@@ -33,7 +33,7 @@ const SNAPSHOT_SIZE_DIVISOR: u64 = 3;
 pub const BACKUP_LINK: LinkId = LinkId(u64::MAX);
 
 /// Bytes to read with one call to the disk, and before yielding to other tasks.
-const TURN_BYTES: u64 = 256 << 10;
+const SLICE_BYTES: u64 = 256 << 10;
 
 /// The result of `locate` for a zxid that the log cannot be read up to, or from.
 const NOT_FOUND: LogLookup = LogLookup {
@@ -61,7 +61,7 @@ struct Reader<D: Disk> {
     cursor: LogCursor<D>,
     /// The last entry that was returned.
     after: Zxid,
-    /// Entries that were read but not yet returned: at most [`TURN_BYTES`] and one entry.
+    /// Entries that were read but not yet returned: at most [`SLICE_BYTES`] and one entry.
     ahead: VecDeque<(Zxid, Bytes)>,
 }
 
@@ -121,7 +121,7 @@ impl<D: Disk> Reader<D> {
 
     async fn next(&mut self) -> Result<Option<(Zxid, Bytes)>, ReadError> {
         if self.ahead.is_empty() {
-            let records = self.cursor.next_records(TURN_BYTES as usize).await?;
+            let records = self.cursor.next_records(SLICE_BYTES as usize).await?;
             self.ahead.extend(
                 records
                     .into_iter()
@@ -155,7 +155,7 @@ where
                 return NOT_FOUND;
             }
         };
-        if self.readers.damaged_after.get().is_some_and(|place| zxid <= place) {
+        if self.readers.damaged_after.get().is_some_and(|damaged| zxid <= damaged) {
             return NOT_FOUND;
         }
         let floor = Zxid::from_u64(located.at_or_below);
@@ -185,7 +185,7 @@ where
         let mut cursor = log.read_after_async(zxid.to_u64()).await?;
         let mut len = 0;
         while len <= limit {
-            let records = cursor.next_records(TURN_BYTES as usize).await?;
+            let records = cursor.next_records(SLICE_BYTES as usize).await?;
             if records.is_empty() {
                 return Ok(false);
             }
@@ -207,7 +207,7 @@ where
             None => Reader::new(&log, log_version, link, after).await,
         };
         let read = match reader {
-            Ok(reader) => self.read_on(reader, upto).await,
+            Ok(reader) => self.read_part(reader, upto).await,
             Err(error) => Err(error),
         };
         if self.readers.log_version.get() != log_version {
@@ -228,30 +228,30 @@ where
         }
     }
 
-    async fn read_on(&self, mut reader: Reader<D>, upto: Zxid) -> Result<Entries, ReadError> {
+    async fn read_part(&self, mut reader: Reader<D>, upto: Zxid) -> Result<Entries, ReadError> {
         let mut entries = Vec::new();
         let mut len = 0;
-        let mut turn = 0;
-        let mut is_behind = false;
+        let mut len_at_yield = 0;
+        let mut is_past_end = false;
         while reader.after < upto
             && let Some((zxid, entry)) = reader.next().await?
         {
-            is_behind = zxid > upto;
-            if is_behind || len > 0 && len + entry.len() > self.options.part_max_bytes {
+            is_past_end = zxid > upto;
+            if is_past_end || len > 0 && len + entry.len() > self.options.part_max_bytes {
                 reader.ahead.push_front((zxid, entry));
                 break;
             }
             len += entry.len();
             reader.after = zxid;
             entries.push((zxid, entry));
-            if (len - turn) as u64 > TURN_BYTES {
-                turn = len;
+            if (len - len_at_yield) as u64 > SLICE_BYTES {
+                len_at_yield = len;
                 self.disk.rest(YIELD_PAUSE).await;
             }
         }
         // A learner that has caught up gets further entries from the leader's memory. A backup will read again.
-        let goes_on = !is_behind && reader.after < upto || reader.link == BACKUP_LINK;
-        if goes_on && !entries.is_empty() {
+        let will_continue = !is_past_end && reader.after < upto || reader.link == BACKUP_LINK;
+        if will_continue && !entries.is_empty() {
             self.readers.put(reader);
         }
         Ok(entries)

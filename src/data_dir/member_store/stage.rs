@@ -49,10 +49,10 @@ where
     /// # Errors
     /// A sync failed. The process must exit.
     pub async fn begin_state(&self, zxid: Zxid) -> Result<(), MemberStoreError> {
-        let pass = self.log.syncing.lock().await;
-        self.log.sync_locked(&pass).await?;
-        self.drop_staged(&pass).await;
-        drop(pass);
+        let sync_guard = self.log.syncing.lock().await;
+        self.log.sync_locked(&sync_guard).await?;
+        self.drop_staged(&sync_guard).await;
+        drop(sync_guard);
         match self.begin_stage(zxid).await {
             Ok(writer) => drop(self.staged.replace(Some(Staged::Writing {
                 zxid,
@@ -108,10 +108,10 @@ where
                 return Ok(false);
             }
         };
-        let pass = self.log.syncing.lock().await;
-        self.log.sync_locked(&pass).await?;
+        let sync_guard = self.log.syncing.lock().await;
+        self.log.sync_locked(&sync_guard).await?;
         let _purging = self.log.purging.lock().await;
-        let before = self.switch(Rc::new(log), &pass);
+        let before = self.switch(Rc::new(log), &sync_guard);
         self.parked.replace(Some(before));
         self.staged.replace(Some(Staged::Ready));
         Ok(true)
@@ -134,13 +134,13 @@ where
     }
 
     /// Discards the staged state, if any. New entries go to the current state's log again.
-    pub(super) async fn drop_staged(&self, pass: &MutexGuard<'_>) {
+    pub(super) async fn drop_staged(&self, sync_guard: &MutexGuard<'_>) {
         let Some(staged) = self.staged.take() else { return };
         if let Staged::Writing { writer, .. } = staged {
             writer.abandon().await;
         }
         if let Some(log) = self.parked.take() {
-            drop(self.switch(log, pass));
+            drop(self.switch(log, sync_guard));
         }
         self.remove_next().await;
     }

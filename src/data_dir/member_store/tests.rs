@@ -33,7 +33,7 @@ fn paths(is_one_disk: bool) -> DataPaths {
     }
 }
 
-fn recipe(segment_len: u64) -> StoreOptions {
+fn store_options(segment_len: u64) -> StoreOptions {
     let options = LogOptions {
         record_len_max: 12 << 10,
         ..LogOptions::new("", 7)
@@ -61,7 +61,11 @@ fn new_disk() -> MemDisk {
 }
 
 fn open_at(disk: &MemDisk, is_one_disk: bool) -> (MemberStore<MemDisk>, Tree) {
-    let opened = block_on(MemberStore::open(disk.clone(), paths(is_one_disk), recipe(SEGMENT_LEN)));
+    let opened = block_on(MemberStore::open(
+        disk.clone(),
+        paths(is_one_disk),
+        store_options(SEGMENT_LEN),
+    ));
     let (store, tree, _) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
     (store, tree)
 }
@@ -108,7 +112,7 @@ fn append_synced(store: &MemberStore<MemDisk>, zxids: impl IntoIterator<Item = Z
 }
 
 /// Returns the zxids with these counters in epoch 1.
-fn first(counters: std::ops::RangeInclusive<u32>) -> impl Iterator<Item = Zxid> {
+fn in_epoch_1(counters: std::ops::RangeInclusive<u32>) -> impl Iterator<Item = Zxid> {
     counters.map(|counter| zxid(1, counter))
 }
 
@@ -205,12 +209,12 @@ fn epochs_are_derived_from_the_log_without_a_register() {
 fn epochs_survive_a_crash() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append(&store, first(1..=3));
+    append(&store, in_epoch_1(1..=3));
     assert_eq!(block_on(store.save(epochs(5, 1), false)).unwrap(), None);
     let (store, tree) = open(&disk.crash());
     assert_eq!(store.epochs(), epochs(5, 1));
     assert!(
-        sessions(&tree).into_iter().eq(first(1..=3)),
+        sessions(&tree).into_iter().eq(in_epoch_1(1..=3)),
         "entries appended before the save are durable too"
     );
 }
@@ -240,7 +244,7 @@ fn a_record_of_another_format_is_refused() {
         let register = store.register().await.unwrap();
         register.save(&[9; 17]).await.unwrap();
     });
-    let refused = block_on(MemberStore::open(disk, paths(false), recipe(SEGMENT_LEN)))
+    let refused = block_on(MemberStore::open(disk, paths(false), store_options(SEGMENT_LEN)))
         .map(|_| ())
         .unwrap_err();
     assert!(refused.to_string().contains("format 9"), "{refused}");
@@ -251,7 +255,7 @@ fn an_adopted_state_replaces_the_old_one() {
     for is_one_disk in [false, true] {
         let disk = new_disk();
         let (store, _) = open_at(&disk, is_one_disk);
-        append_synced(&store, first(1..=3));
+        append_synced(&store, in_epoch_1(1..=3));
         assert!(stage(&store, &mut tree_of([zxid(2, 8), zxid(2, 9)])));
         append_synced(&store, [zxid(2, 10)]);
         let snapshot_dir = block_on(store.save(epochs(2, 2), true)).unwrap();
@@ -273,7 +277,7 @@ fn an_adopted_state_replaces_the_old_one() {
 fn another_state_is_staged_over_one_that_was_not_adopted() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=3));
+    append_synced(&store, in_epoch_1(1..=3));
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
     append_synced(&store, [zxid(2, 2)]);
     assert!(stage(&store, &mut tree_of([zxid(3, 1)])));
@@ -287,14 +291,14 @@ fn another_state_is_staged_over_one_that_was_not_adopted() {
 fn a_reload_discards_the_staged_state() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=3));
+    append_synced(&store, in_epoch_1(1..=3));
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
     append(&store, [zxid(2, 2)]);
     let tree = block_on(store.reload()).unwrap();
-    assert!(sessions(&tree).into_iter().eq(first(1..=3)));
-    append_synced(&store, first(4..=4));
+    assert!(sessions(&tree).into_iter().eq(in_epoch_1(1..=3)));
+    append_synced(&store, in_epoch_1(4..=4));
     let (store, tree) = open(&disk.crash());
-    assert!(sessions(&tree).into_iter().eq(first(1..=4)));
+    assert!(sessions(&tree).into_iter().eq(in_epoch_1(1..=4)));
     assert_eq!(store.paths().generation, 0);
     assert!(
         !disk
@@ -317,12 +321,12 @@ fn a_state_that_cannot_be_written_changes_nothing() {
         for skip in skips {
             let disk = new_disk();
             let (store, _) = open(&disk);
-            append_synced(&store, first(1..=3));
+            append_synced(&store, in_epoch_1(1..=3));
             disk.fail(call, skip, 1, io::ErrorKind::StorageFull);
             assert!(!stage(&store, &mut tree_of([zxid(2, 1)])), "{call:?} {skip}");
-            append_synced(&store, first(4..=4));
+            append_synced(&store, in_epoch_1(4..=4));
             let (_, tree) = open(&disk.crash());
-            assert!(sessions(&tree).into_iter().eq(first(1..=4)), "{call:?} {skip}");
+            assert!(sessions(&tree).into_iter().eq(in_epoch_1(1..=4)), "{call:?} {skip}");
             assert!(stage(&store, &mut tree_of([zxid(2, 1)])), "a retry succeeds");
         }
     }
@@ -332,12 +336,12 @@ fn a_state_that_cannot_be_written_changes_nothing() {
 fn truncation_returns_the_tree_at_that_zxid() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=9));
+    append_synced(&store, in_epoch_1(1..=9));
     for last in [2, 4, 7] {
-        write_snapshot(&disk, &store, &mut tree_of(first(1..=last)));
+        write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=last)));
     }
     let tree_at_5 = truncate(&store, zxid(1, 5)).expect("the truncation is possible");
-    assert!(sessions(&tree_at_5).into_iter().eq(first(1..=5)));
+    assert!(sessions(&tree_at_5).into_iter().eq(in_epoch_1(1..=5)));
     assert_eq!(tree_at_5.last_zxid(), zxid(1, 5));
     assert!(
         disk.bytes(&snapshot_path(zxid(1, 7))).is_none(),
@@ -346,7 +350,7 @@ fn truncation_returns_the_tree_at_that_zxid() {
     assert!(disk.bytes(&snapshot_path(zxid(1, 4))).is_some());
     append_synced(&store, [zxid(2, 1)]);
     let (_, tree) = open(&disk.crash());
-    assert!(sessions(&tree).into_iter().eq(first(1..=5).chain([zxid(2, 1)])));
+    assert!(sessions(&tree).into_iter().eq(in_epoch_1(1..=5).chain([zxid(2, 1)])));
 }
 
 #[test]
@@ -355,7 +359,7 @@ fn the_log_can_be_truncated_back_to_its_base_snapshot() {
     let (store, _) = open(&disk);
     assert!(stage(&store, &mut tree_of([zxid(1, 5)])));
     block_on(store.save(epochs(1, 1), true)).unwrap();
-    append_synced(&store, first(6..=8));
+    append_synced(&store, in_epoch_1(6..=8));
     assert_eq!(sessions(&truncate(&store, zxid(1, 5)).unwrap()), [zxid(1, 5)]);
     assert!(
         truncate(&store, zxid(1, 4)).is_none(),
@@ -367,18 +371,18 @@ fn the_log_can_be_truncated_back_to_its_base_snapshot() {
 fn truncation_without_reload_returns_no_tree() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=3));
+    append_synced(&store, in_epoch_1(1..=3));
     let cut = block_on(store.truncate(zxid(1, 2), false)).unwrap().unwrap();
     assert!(cut.tree.is_none());
-    assert!(sessions(&open(&disk).1).into_iter().eq(first(1..=2)));
+    assert!(sessions(&open(&disk).1).into_iter().eq(in_epoch_1(1..=2)));
 }
 
 #[test]
 fn an_impossible_truncation_changes_nothing() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=3).chain(first(5..=6)));
-    write_snapshot(&disk, &store, &mut tree_of(first(1..=2)));
+    append_synced(&store, in_epoch_1(1..=3).chain(in_epoch_1(5..=6)));
+    write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
     let before = disk.paths();
     assert!(truncate(&store, zxid(1, 4)).is_none(), "no such record");
     assert!(truncate(&store, zxid(1, 7)).is_none(), "beyond the end");
@@ -390,7 +394,11 @@ fn an_impossible_truncation_changes_nothing() {
     assert_eq!(disk.paths(), before);
     disk.corrupt(&snapshot_path(zxid(1, 2)), |bytes| bytes[4200] ^= 1);
     let (_, tree) = open(&disk);
-    assert!(sessions(&tree).into_iter().eq(first(1..=3).chain(first(5..=6))));
+    assert!(
+        sessions(&tree)
+            .into_iter()
+            .eq(in_epoch_1(1..=3).chain(in_epoch_1(5..=6)))
+    );
 }
 
 /// Returns a store whose log spans several segments, the first of which were purged.
@@ -419,9 +427,9 @@ fn a_purged_log_is_not_truncated_without_a_snapshot() {
 fn truncation_cancels_a_purge_that_relied_on_a_removed_snapshot() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=3));
+    append_synced(&store, in_epoch_1(1..=3));
     block_on(store.log().log().prepare_next()).unwrap();
-    write_snapshot(&disk, &store, &mut tree_of(first(1..=3)));
+    write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=3)));
     store.log().request_purge(zxid(1, 3).to_u64());
     // After the truncation the log continues in a new segment. The purge would remove the first one, which holds all
     // the data.
@@ -429,15 +437,15 @@ fn truncation_cancels_a_purge_that_relied_on_a_removed_snapshot() {
     append_synced(&store, [zxid(2, 1)]);
     block_on(store.log().purge());
     let (_, tree) = open(&disk);
-    assert!(sessions(&tree).into_iter().eq(first(1..=2).chain([zxid(2, 1)])));
+    assert!(sessions(&tree).into_iter().eq(in_epoch_1(1..=2).chain([zxid(2, 1)])));
 }
 
 #[test]
 fn truncation_waits_for_a_sync_in_flight() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=3));
-    append(&store, first(4..=4));
+    append_synced(&store, in_epoch_1(1..=3));
+    append(&store, in_epoch_1(4..=4));
     disk.hold_syncs();
     let mut sync = Box::pin(store.log().sync());
     let mut cut = Box::pin(store.truncate(zxid(1, 2), true));
@@ -456,7 +464,7 @@ fn truncation_waits_for_a_sync_in_flight() {
 fn truncation_waits_for_segment_preparation() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=3));
+    append_synced(&store, in_epoch_1(1..=3));
     disk.hold_syncs();
     let mut prepare = Box::pin(store.log().prepare_next());
     block_on(async {
@@ -493,7 +501,7 @@ fn locate_finds_the_neighbours_of_a_zxid() {
 /// Returns a store with 6 MiB of log.
 fn long() -> (MemDisk, MemberStore<MemDisk>) {
     let disk = new_disk();
-    let opened = block_on(MemberStore::open(disk.clone(), paths(false), recipe(16 << 20)));
+    let opened = block_on(MemberStore::open(disk.clone(), paths(false), store_options(16 << 20)));
     let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
     for counter in 1..=600 {
         store.log().append(zxid(1, counter), &[7; 10_240]).unwrap();
@@ -507,7 +515,7 @@ fn a_log_is_long_when_a_snapshot_is_cheaper_to_send() {
     let (disk, store) = long();
     let is_long = |counter| block_on(store.locate(zxid(1, counter))).is_long;
     assert!(!is_long(1), "there is no snapshot to send instead");
-    write_snapshot(&disk, &store, &mut tree_of(first(1..=2)));
+    write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
     assert!(is_long(1));
     assert!(!is_long(300), "3 MiB of log are always sent");
     let path = snapshot_path(zxid(1, 2));
@@ -605,20 +613,24 @@ fn a_learner_that_reconnects_after_log_damage_is_sent_a_snapshot() {
 fn startup_works_around_an_unreadable_page_or_reports_it() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=3));
+    append_synced(&store, in_epoch_1(1..=3));
     for last in [2, 3] {
-        write_snapshot(&disk, &store, &mut tree_of(first(1..=last)));
+        write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=last)));
     }
     disk.lose_page(&snapshot_path(zxid(1, 3)), 4096);
     let (_, tree) = open(&disk);
     assert!(
-        sessions(&tree).into_iter().eq(first(1..=3)),
+        sessions(&tree).into_iter().eq(in_epoch_1(1..=3)),
         "recovered from the previous snapshot and the log"
     );
     disk.lose_page(&log_path(&store), 4096);
-    let error = block_on(MemberStore::open(disk.clone(), paths(false), recipe(SEGMENT_LEN)))
-        .err()
-        .expect("no readable state remains");
+    let error = block_on(MemberStore::open(
+        disk.clone(),
+        paths(false),
+        store_options(SEGMENT_LEN),
+    ))
+    .err()
+    .expect("no readable state remains");
     assert!(
         error
             .to_string()

@@ -56,9 +56,9 @@ pub(super) enum CannotTruncate {
     Read(#[from] ReadError),
     #[error(transparent)]
     CatchUp(CatchUpError),
-    #[error("cannot {doing} {path}: {source}")]
+    #[error("cannot {action} {path}: {source}")]
     Io {
-        doing: &'static str,
+        action: &'static str,
         path: PathBuf,
         source: io::Error,
     },
@@ -81,8 +81,8 @@ where
     /// # Errors
     /// It is unknown how much of the log is durable. The process must exit.
     pub async fn truncate(&self, last: Zxid, reload: bool) -> Result<Option<Truncation>, MemberStoreError> {
-        let pass = self.log.syncing.lock().await;
-        self.log.sync_locked(&pass).await?;
+        let sync_guard = self.log.syncing.lock().await;
+        self.log.sync_locked(&sync_guard).await?;
         let _purging = self.log.purging.lock().await;
         match self.try_truncate(last, reload).await {
             Ok(tree) => Ok(Some(Truncation {
@@ -169,8 +169,8 @@ where
     /// Verifies a snapshot, and returns its tree if `reload` is set.
     async fn check_snapshot(&self, seq: u64, reload: bool) -> Result<Option<Tree>, SnapshotError> {
         let path = self.paths.borrow().snapshots().join(storage::snapshot::name(seq));
-        let failed = |doing, source| SnapshotError::Io {
-            doing,
+        let failed = |action, source| SnapshotError::Io {
+            doing: action,
             path: path.clone(),
             source,
         };
@@ -222,9 +222,9 @@ where
         Ok(())
     }
 
-    fn io(&self, doing: &'static str, source: io::Error) -> CannotTruncate {
+    fn io(&self, action: &'static str, source: io::Error) -> CannotTruncate {
         CannotTruncate::Io {
-            doing,
+            action,
             path: self.paths.borrow().snapshots(),
             source,
         }

@@ -50,10 +50,12 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     // Check before locking too, because locks are files, and the log directory may be the original's.
     check(&disk, config).await?;
     let _locks = lock(&DataPaths::new(config), config)?;
-    let DirCheck { paths, kept, .. } = check(&disk, config).await?;
+    let DirCheck {
+        paths, identity_file, ..
+    } = check(&disk, config).await?;
     let advice = DirAdvice { config, paths: &paths };
-    let known = kept.identity.clone().unwrap_or_default();
-    if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
+    let known = identity_file.identity.clone().unwrap_or_default();
+    if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
         // In a copy of a running member, the log can be older than the record of its end.
         if !copy::is_copied(&disk, &paths) {
             return Err(RunError::DataDirectory(
@@ -62,7 +64,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
         }
         tracing::warn!("the copy's log ends at zxid {ends}, but the original had reached {reached}");
     }
-    let mut tree = load(&disk, advice, &kept).await?;
+    let mut tree = load(&disk, advice, &identity_file).await?;
     let last = tree.last_zxid();
     let epochs = epochs::peek(&disk, &paths).map_or([last.epoch(); 2], |epochs| [epochs.accepted, epochs.current]);
     if last < known.reached_as_standalone() {
@@ -94,10 +96,17 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
 
 /// Loads the state of the copy. A log that ends before the newest snapshot is left unchanged, so that a member still
 /// refuses to start if this command is interrupted.
-async fn load(disk: &OsDisk, advice: DirAdvice<'_>, kept: &IdentityFile<OsDisk>) -> Result<Tree, RunError> {
-    match open_unchanged::<OsHost>(disk, advice, kept, strategy(advice.config.local.storage.strategy)).await {
+async fn load(disk: &OsDisk, advice: DirAdvice<'_>, identity_file: &IdentityFile<OsDisk>) -> Result<Tree, RunError> {
+    match open_unchanged::<OsHost>(
+        disk,
+        advice,
+        identity_file,
+        strategy(advice.config.local.storage.strategy),
+    )
+    .await
+    {
         Ok((_, tree, _)) => Ok(tree),
-        Err(error) if ends_before_snapshot(&error) => repair::snapshot_of_copy(disk, advice, kept)
+        Err(error) if ends_before_snapshot(&error) => repair::snapshot_of_copy(disk, advice, identity_file)
             .await?
             .ok_or_else(|| with_repair_advice(error, advice)),
         Err(error) => Err(with_repair_advice(error, advice)),
@@ -110,16 +119,16 @@ async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
         membership: None,
         ..config.clone()
     };
-    let finding = dir_check::check(disk, &standalone, &DataPaths::new(config)).await?;
-    let problem = match &finding.mismatch {
-        None if finding.is_new => format!(
+    let checked = dir_check::check(disk, &standalone, &DataPaths::new(config)).await?;
+    let problem = match &checked.mismatch {
+        None if checked.is_new => format!(
             "there is no data in {}: copy the dataDir and the dataLogDir of the original first",
             config.local.data_dir.display()
         ),
-        None | Some(DirMismatch::OlderCopy { .. }) => return Ok(finding),
+        None | Some(DirMismatch::OlderCopy { .. }) => return Ok(checked),
         Some(mismatch) => DirAdvice {
             config,
-            paths: &finding.paths,
+            paths: &checked.paths,
         }
         .on(mismatch),
     };

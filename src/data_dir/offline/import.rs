@@ -50,16 +50,16 @@ pub async fn import(
         );
         return Err(RunError::DataDirectory(text.into()));
     }
-    let found = prepare(config, read).await?;
+    let state = prepare(config, read).await?;
     replace_dir(&disk, &paths.import_dir(), &paths.base)
         .await
         .map_err(|error| {
             RunError::DataDirectory(format!("cannot rename {}: {error}", paths.import_dir().display()).into())
         })?;
-    if found.went_on.is_some() {
+    if state.went_on.is_some() {
         epoch_clock::wait_for_next_epoch().await;
     }
-    Ok(found)
+    Ok(state)
 }
 
 /// Writes the state that `read` returns to a temporary directory next to the one that the server uses.
@@ -75,8 +75,8 @@ pub async fn prepare(
         digest: true,
         ..tree_options(&config.ensemble)
     };
-    let mut found = match read(options) {
-        Ok(found) => found,
+    let mut state = match read(options) {
+        Ok(state) => state,
         Err(UnreadableData { path, problem }) => {
             fs::remove_dir_all(&unfinished.base).map_err(|error| cannot("remove", &unfinished, &error))?;
             return Err(RunError::Recovery(
@@ -88,13 +88,13 @@ pub async fn prepare(
         &OsDisk::new(),
         &unfinished,
         config,
-        &mut found.tree,
-        found.epochs,
-        found.went_on,
-        found.went_on_at_ms,
+        &mut state.tree,
+        state.epochs,
+        state.went_on,
+        state.went_on_at_ms,
     )
     .await?;
-    Ok(found)
+    Ok(state)
 }
 
 /// Creates the empty temporary directory for a new state.
@@ -108,8 +108,8 @@ pub(super) fn begin(config: &Config) -> Result<DataPaths, RunError> {
     Ok(unfinished)
 }
 
-fn cannot(doing: &str, paths: &DataPaths, error: &io::Error) -> RunError {
-    RunError::DataDirectory(format!("cannot {doing} {}: {error}", paths.base.display()).into())
+fn cannot(action: &str, paths: &DataPaths, error: &io::Error) -> RunError {
+    RunError::DataDirectory(format!("cannot {action} {}: {error}", paths.base.display()).into())
 }
 
 /// Writes a server's state to `paths`. `epochs`, `went_on` and `went_on_at_ms` are as in [`ImportedState`].

@@ -49,14 +49,16 @@ impl<H: Host> Survivor<H> {
         } else {
             Vec::new()
         };
-        let DirCheck { paths, kept, .. } = check_directories(&disk, config, &paths).await?;
+        let DirCheck {
+            paths, identity_file, ..
+        } = check_directories(&disk, config, &paths).await?;
         let advice = DirAdvice { config, paths: &paths };
-        if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
+        if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
             return Err(RunError::DataDirectory(
                 advice.on(&DirMismatch::OldLog { ends, reached }).into(),
             ));
         }
-        let opened = open_unchanged::<H>(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
+        let opened = open_unchanged::<H>(&disk, advice, &identity_file, strategy(config.local.storage.strategy)).await;
         let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
         if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
             return Err(no_data(config));

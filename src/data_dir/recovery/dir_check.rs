@@ -42,7 +42,7 @@ pub struct DirCheck<D: Disk = OsDisk> {
     /// The paths of the current generation.
     pub paths: DataPaths,
     /// The identity stored with the data.
-    pub kept: IdentityFile<D>,
+    pub identity_file: IdentityFile<D>,
     /// Whether there is neither data nor log.
     pub is_new: bool,
     /// The reason why a server must not start, if any.
@@ -80,13 +80,13 @@ pub enum DirMismatch {
 ///
 /// # Errors
 /// If they cannot be read.
-pub async fn check<D: Disk>(disk: &D, config: &Config, first: &DataPaths) -> Result<DirCheck<D>, RunError> {
-    let kept = IdentityFile::open(disk, first.identity()).await?;
-    let remembered = epochs::open_register(disk, first)
+pub async fn check<D: Disk>(disk: &D, config: &Config, first_paths: &DataPaths) -> Result<DirCheck<D>, RunError> {
+    let identity_file = IdentityFile::open(disk, first_paths.identity()).await?;
+    let register = epochs::open_register(disk, first_paths)
         .await
         .map_err(|error| RunError::Recovery(error.into()))?;
-    let paths = first.with_generation(
-        remembered
+    let paths = first_paths.with_generation(
+        register
             .and_then(|(_, record)| record)
             .map_or(0, |record| record.generation),
     );
@@ -94,12 +94,12 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, first: &DataPaths) -> Res
         disk,
         config,
         paths: &paths,
-        identity: kept.identity.as_ref(),
+        identity: identity_file.identity.as_ref(),
     };
     let mismatch = search.mismatch().await?;
-    let is_new = kept.identity.is_none() && mismatch.is_none() && !search.has_data();
+    let is_new = identity_file.identity.is_none() && mismatch.is_none() && !search.has_data();
     Ok(DirCheck {
-        kept,
+        identity_file,
         is_new,
         mismatch,
         paths,
@@ -108,8 +108,12 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, first: &DataPaths) -> Res
 
 /// Returns the end of a member's log and the zxid that it had reached, if the end is earlier. Call this before the log is
 /// opened, which would wipe the remains of a damaged end.
-pub async fn shortened_log<D: Disk>(disk: &D, paths: &DataPaths, kept: &IdentityFile<D>) -> Option<(Zxid, Zxid)> {
-    let reached = kept.identity.as_ref()?.reached_as_member(paths.generation);
+pub async fn shortened_log<D: Disk>(
+    disk: &D,
+    paths: &DataPaths,
+    identity_file: &IdentityFile<D>,
+) -> Option<(Zxid, Zxid)> {
+    let reached = identity_file.identity.as_ref()?.reached_as_member(paths.generation);
     let LogPresence::Log(Some(newest)) = inspect_log(disk, paths).await.ok()? else {
         return None;
     };
@@ -152,8 +156,8 @@ impl<D: Disk> Search<'_, D> {
             return Ok(None);
         }
         match (self.has_data(), self.log().await?) {
-            (true, LogPresence::Log(sign)) if !self.is_ours(sign) => Ok(Some(DirMismatch::OtherLog)),
-            (true, LogPresence::Log(sign)) => self.longer_log(sign).await,
+            (true, LogPresence::Log(summary)) if !self.is_ours(summary) => Ok(Some(DirMismatch::OtherLog)),
+            (true, LogPresence::Log(summary)) => self.longer_log(summary).await,
             // A version without `identity` crashed during its first start, while creating the log.
             (true, LogPresence::Unfinished) if self.identity.is_none() && !self.has_snapshot() => Ok(None),
             (true, LogPresence::Unfinished | LogPresence::Nothing) => self.find_log().await.map(Some),
@@ -180,10 +184,10 @@ impl<D: Disk> Search<'_, D> {
 
     /// Returns whether this is the log recorded in the identity. Also true if that cannot be determined, as when a
     /// generation with a new log was adopted since.
-    fn is_ours(&self, sign: Option<LogSummary>) -> bool {
-        let mark = self.identity.and_then(|identity| identity.log);
-        let mark = mark.filter(|mark| mark.generation == self.paths.generation);
-        mark.zip(sign).is_none_or(|(mark, sign)| mark.salt == sign.salt)
+    fn is_ours(&self, summary: Option<LogSummary>) -> bool {
+        let id = self.identity.and_then(|identity| identity.log);
+        let id = id.filter(|id| id.generation == self.paths.generation);
+        id.zip(summary).is_none_or(|(id, summary)| id.salt == summary.salt)
     }
 
     /// Returns other directories that may hold the log: its previous location and the data directory.
@@ -207,7 +211,7 @@ impl<D: Disk> Search<'_, D> {
             let there = DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation);
             // If the original still runs, the data was copied, not moved. A copy of a member has that member's id.
             if let Some(original) = original.clone().filter(|original| copy::is_in_use(original)) {
-                let has_our_log = matches!(log_id(self.disk, &there).await, Ok(Some(mark)) if mark.salt == here.salt);
+                let has_our_log = matches!(log_id(self.disk, &there).await, Ok(Some(id)) if id.salt == here.salt);
                 if has_our_log || self.is_same_member(&original) {
                     return Ok(self
                         .config
@@ -217,17 +221,17 @@ impl<D: Disk> Search<'_, D> {
                 }
                 continue;
             }
-            let LogPresence::Log(Some(sign)) = inspect_log(self.disk, &there).await? else {
+            let LogPresence::Log(Some(summary)) = inspect_log(self.disk, &there).await? else {
                 continue;
             };
-            if sign.salt != here.salt || is_same_dir(&there.log(), &self.paths.log()) {
+            if summary.salt != here.salt || is_same_dir(&there.log(), &self.paths.log()) {
                 continue;
             }
-            let end = async |paths: &DataPaths, sign: LogSummary| {
-                inspect::last_seq(self.disk, &paths.log(), sign.prev_seq).await
+            let end = async |paths: &DataPaths, summary: LogSummary| {
+                inspect::last_seq(self.disk, &paths.log(), summary.prev_seq).await
             };
             // A log that cannot be read to its end is not considered longer.
-            if let (Ok(there_ends), Ok(here_ends)) = (end(&there, sign).await, end(self.paths, here).await)
+            if let (Ok(there_ends), Ok(here_ends)) = (end(&there, summary).await, end(self.paths, here).await)
                 && there_ends > here_ends
             {
                 return Ok(Some(match original {
@@ -251,8 +255,8 @@ impl<D: Disk> Search<'_, D> {
     async fn find_log(&self) -> Result<DirMismatch, RunError> {
         for log_dir in self.other_log_dirs() {
             let there = DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation);
-            if let LogPresence::Log(sign) = inspect_log(self.disk, &there).await?
-                && self.is_ours(sign)
+            if let LogPresence::Log(summary) = inspect_log(self.disk, &there).await?
+                && self.is_ours(summary)
             {
                 return Ok(match self.original(log_dir) {
                     Some(original) => DirMismatch::CopyWithoutLog {
@@ -354,12 +358,12 @@ async fn has_any_log(disk: &impl Disk, paths: &DataPaths) -> Result<bool, RunErr
 /// # Errors
 /// If the log cannot be read.
 pub async fn log_id(disk: &impl Disk, paths: &DataPaths) -> Result<Option<LogId>, RunError> {
-    let LogPresence::Log(Some(sign)) = inspect_log(disk, paths).await? else {
+    let LogPresence::Log(Some(summary)) = inspect_log(disk, paths).await? else {
         return Ok(None);
     };
     Ok(Some(LogId {
         generation: paths.generation,
-        salt: sign.salt,
+        salt: summary.salt,
     }))
 }
 
@@ -382,8 +386,8 @@ mod tests {
         Executor::new(None).unwrap().run(async {
             let disk = OsDisk::new();
             drop(Register::open(&disk, &paths.identity()).await.unwrap());
-            let finding = check(&disk, &config, &paths).await.unwrap();
-            assert_eq!((finding.mismatch, finding.is_new), (None, true));
+            let result = check(&disk, &config, &paths).await.unwrap();
+            assert_eq!((result.mismatch, result.is_new), (None, true));
         });
     }
 }

@@ -95,14 +95,16 @@ where
         threads,
         ..
     } = *recipe;
-    let began = runtime::now();
+    let started_at = runtime::now();
     let snapshots = Snapshots::open(disk.clone(), &paths.snapshots())
         .await
         .map_err(|error| fail(error.into()))?;
     let loaded = snapshots
         .load(|reader| {
             let mut progress = Progress::new("reading the snapshot");
-            load::load(reader, seed, options, threads, |done, total| progress.at(done, total))
+            load::load(reader, seed, options, threads, |done, total| {
+                progress.update(done, total)
+            })
         })
         .map_err(|error| fail(error.into()))?;
     let mut tree = match loaded {
@@ -118,19 +120,19 @@ where
         }
         None => Tree::new(seed, options),
     };
-    let snapshot_took = runtime::since(began);
-    let started = runtime::now();
+    let snapshot_took = runtime::since(started_at);
+    let log_started_at = runtime::now();
     let (log, recovered, members) = open_log(disk, recipe.log_at(paths), threads, &mut tree).await?;
     if let Some(cut) = &recovered.cut {
         tracing::warn!(path = %cut.path.display(), offset = cut.offset, bytes = cut.len, "discarded a partial write at the end of the log; it was never acknowledged");
     }
-    let cost = RecoveryStats {
-        took: runtime::since(began),
+    let stats = RecoveryStats {
+        took: runtime::since(started_at),
         snapshot_took,
-        log_took: runtime::since(started),
+        log_took: runtime::since(log_started_at),
         records: recovered.records,
     };
-    Ok((tree, log, cost, members))
+    Ok((tree, log, stats, members))
 }
 
 async fn open_log<D: Disk>(
@@ -146,9 +148,9 @@ where
     let mut progress = Progress::new("reading the log");
     let mut replayed = replay::Replayed::default();
     let read = |reader| {
-        let (exam, found) = replay::replay(reader, tree, threads, |done, total| progress.at(done, total))?;
+        let (scan, found) = replay::replay(reader, tree, threads, |done, total| progress.update(done, total))?;
         replayed = found;
-        Ok(exam)
+        Ok(scan)
     };
     let opened = Log::open_by(disk.clone(), options, from, read).await;
     let replay::Replayed {
@@ -176,29 +178,29 @@ fn log_options(config: &Config) -> LogOptions {
 
 /// Logs the progress, speed and remaining time of a long read.
 struct Progress {
-    what: &'static str,
-    started: Instant,
+    activity: &'static str,
+    started_at: Instant,
     last_logged: Instant,
 }
 
 impl Progress {
-    const EVERY: Duration = Duration::from_secs(2);
+    const INTERVAL: Duration = Duration::from_secs(2);
 
-    fn new(what: &'static str) -> Progress {
+    fn new(activity: &'static str) -> Progress {
         let now = runtime::now();
         Progress {
-            what,
-            started: now,
+            activity,
+            started_at: now,
             last_logged: now,
         }
     }
 
-    fn at(&mut self, done: u64, total: u64) {
-        if runtime::since(self.last_logged) < Progress::EVERY || done == 0 {
+    fn update(&mut self, done: u64, total: u64) {
+        if runtime::since(self.last_logged) < Progress::INTERVAL || done == 0 {
             return;
         }
         self.last_logged = runtime::now();
-        let seconds = runtime::since(self.started).as_secs_f64();
+        let seconds = runtime::since(self.started_at).as_secs_f64();
         let rate = done as f64 / seconds;
         let left_s = (total.saturating_sub(done) as f64 / rate).ceil() as u64;
         let percent = done.saturating_mul(100) / total.max(1);
@@ -208,7 +210,7 @@ impl Progress {
             mib_per_s,
             left_s,
             "{}: {} of {} MiB",
-            self.what,
+            self.activity,
             done >> 20,
             total >> 20
         );

@@ -16,7 +16,7 @@ use storage::register::VALUE_LEN_MAX;
 use storage::{Disk, Register, RegisterError};
 
 const FORMAT: u8 = 1;
-const PATH_AT: usize = 42;
+const PATH_OFFSET: usize = 42;
 const NO_MEMBER: u64 = u64::MAX;
 
 /// Identifies the log that belongs to the data.
@@ -69,29 +69,29 @@ impl Identity {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mark = self.log.unwrap_or(LogId { generation: 0, salt: 0 });
+        let log = self.log.unwrap_or(LogId { generation: 0, salt: 0 });
         let mut bytes = vec![FORMAT, u8::from(self.log.is_some())];
         let member = self.member.map_or(NO_MEMBER, Sid::to_u64);
         for number in [
             member,
-            mark.generation,
-            mark.salt,
+            log.generation,
+            log.salt,
             self.reached.to_u64(),
             self.skip_to.to_u64(),
         ] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
-        assert_eq!(bytes.len(), PATH_AT, "the layout in the module documentation");
+        assert_eq!(bytes.len(), PATH_OFFSET, "the layout in the module documentation");
         let path = self
             .other_dir
             .to_str()
-            .filter(|path| PATH_AT + path.len() <= VALUE_LEN_MAX);
+            .filter(|path| PATH_OFFSET + path.len() <= VALUE_LEN_MAX);
         bytes.extend_from_slice(path.unwrap_or_default().as_bytes());
         bytes
     }
 
     fn decode(bytes: &[u8]) -> Option<Identity> {
-        let (head, path) = bytes.split_at_checked(PATH_AT)?;
+        let (head, path) = bytes.split_at_checked(PATH_OFFSET)?;
         let [FORMAT, has_log, numbers @ ..] = head else {
             return None;
         };
@@ -140,7 +140,7 @@ impl<D: Disk> IdentityFile<D> {
         }
         let (register, value) = Register::open(disk, &path)
             .await
-            .map_err(|error| explain(error, &path))?;
+            .map_err(|error| to_run_error(error, &path))?;
         let identity = match value {
             Some(value) => Some(Identity::decode(&value).ok_or_else(|| unknown_format(&path))?),
             None => None,
@@ -166,7 +166,7 @@ impl<D: Disk> IdentityFile<D> {
             let restored = register
                 .restore_redundancy()
                 .await
-                .map_err(|error| explain(error, &self.path));
+                .map_err(|error| to_run_error(error, &self.path));
             // The register is closed after an error. A server must also start on a full disk.
             self.register.take_if(|_| restored.is_err());
             return restored.or_else(|error| if error.is_out_of_space() { Ok(()) } else { Err(error) });
@@ -176,14 +176,14 @@ impl<D: Disk> IdentityFile<D> {
             None => {
                 Register::open(disk, &self.path)
                     .await
-                    .map_err(|error| explain(error, &self.path))?
+                    .map_err(|error| to_run_error(error, &self.path))?
                     .0
             }
         };
         register
             .save(&identity.encode())
             .await
-            .map_err(|error| explain(error, &self.path))?;
+            .map_err(|error| to_run_error(error, &self.path))?;
         self.register = Some(register);
         self.identity = Some(identity);
         Ok(())
@@ -200,7 +200,7 @@ fn unknown_format(path: &Path) -> RunError {
     )
 }
 
-fn explain(error: RegisterError, path: &Path) -> RunError {
+fn to_run_error(error: RegisterError, path: &Path) -> RunError {
     match error {
         RegisterError::Damaged { .. } => RunError::DataDirectory(
             format!(

@@ -47,9 +47,9 @@ pub fn load<M: DiskMap + Send>(
     threads: LoadThreads,
     progress: impl FnMut(u64, u64) + Send,
 ) -> Result<Tree, LoadError> {
-    let noted = parse_metadata(reader.metadata());
+    let metadata = parse_metadata(reader.metadata());
     let zxid = ids::Zxid::from_u64(reader.seq());
-    let mut loader = TreeLoader::new(seed, options, noted.map_or(0, |(_, nodes)| nodes));
+    let mut loader = TreeLoader::new(seed, options, metadata.map_or(0, |(_, nodes)| nodes));
     let hasher = loader.hasher();
     let mut loaded = Ok(());
     read_ahead(
@@ -61,13 +61,13 @@ pub fn load<M: DiskMap + Send>(
     loaded.map_err(|error| LoadError::Refused(error.into()))?;
     let tree = loader.finish(zxid);
     // A snapshot that was written with `digest.enabled=false` records no digest.
-    match noted.and_then(|(digest, _)| RecordedDigest::of(zxid, digest)) {
+    match metadata.and_then(|(digest, _)| RecordedDigest::of(zxid, digest)) {
         Some(RecordedDigest { digest, .. }) if options.digest && digest != tree.digest() => {
-            let wrong = format!(
+            let text = format!(
                 "the tree's digest is {:#x}, but the snapshot recorded {digest:#x}",
                 tree.digest()
             );
-            Err(LoadError::Refused(wrong.into()))
+            Err(LoadError::Refused(text.into()))
         }
         _ => Ok(tree),
     }

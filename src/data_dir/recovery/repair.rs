@@ -80,8 +80,8 @@ impl fmt::Display for DataLoss {
 /// If there is no data, no repair is possible, the operator declines, or the directories cannot be used.
 pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> Result<RepairOutcome, RunError> {
     let disk = OsDisk::new();
-    let first = DataPaths::new(config);
-    let nothing = || {
+    let first_paths = DataPaths::new(config);
+    let no_data = || {
         let text = format!(
             "there is no data in {}: nothing was changed",
             config.local.data_dir.display()
@@ -89,37 +89,47 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
         RunError::Recovery(text.into())
     };
     // Check before locking, because locking would create files.
-    if !first.base.exists() && !first.log_base.exists() {
-        return Err(nothing());
+    if !first_paths.base.exists() && !first_paths.log_base.exists() {
+        return Err(no_data());
     }
-    let _locks = lock(&first, config)?;
+    let _locks = lock(&first_paths, config)?;
     let DirCheck {
         paths,
-        mut kept,
+        mut identity_file,
         mismatch,
         is_new,
-    } = dir_check::check(&disk, config, &first).await?;
-    let case = DirRepair {
+    } = dir_check::check(&disk, config, &first_paths).await?;
+    let repair = DirRepair {
         disk: &disk,
         advice: DirAdvice { config, paths: &paths },
     };
     match &mismatch {
-        None if is_new => Err(nothing()),
+        None if is_new => Err(no_data()),
         Some(DirMismatch::LogGone) => {
-            let from = case.newest_snapshot().await?;
-            let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| identity.reached);
-            case.accept(&mut kept, &case.log_gone(from, reached.max(from)), Some(from), agree)
+            let from = repair.newest_snapshot().await?;
+            let reached = identity_file
+                .identity
+                .as_ref()
+                .map_or(Zxid::ZERO, |identity| identity.reached);
+            repair
+                .accept(
+                    &mut identity_file,
+                    &repair.log_gone(from, reached.max(from)),
+                    Some(from),
+                    agree,
+                )
                 .await
         }
         Some(DirMismatch::DataGone { .. }) => {
             let has_log = dir_check::log_id(&disk, &paths).await?.is_some();
             let last = inspect::last_seq(&disk, &paths.log(), 0).await.ok().filter(|_| has_log);
-            let last = last.ok_or_else(|| RunError::DataDirectory(case.unrecoverable_message().into()))?;
-            case.accept(&mut kept, &case.data_gone(Zxid::from_u64(last)), None, agree)
+            let last = last.ok_or_else(|| RunError::DataDirectory(repair.unrecoverable_message().into()))?;
+            repair
+                .accept(&mut identity_file, &repair.data_gone(Zxid::from_u64(last)), None, agree)
                 .await
         }
-        None | Some(DirMismatch::OlderCopy { .. }) => case.cut(&mut kept, agree).await,
-        Some(mismatch) => Err(RunError::DataDirectory(case.advice.on(mismatch).into())),
+        None | Some(DirMismatch::OlderCopy { .. }) => repair.cut(&mut identity_file, agree).await,
+        Some(mismatch) => Err(RunError::DataDirectory(repair.advice.on(mismatch).into())),
     }
 }
 
@@ -132,20 +142,20 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
 pub(crate) async fn snapshot_of_copy<D: Disk>(
     disk: &D,
     advice: DirAdvice<'_>,
-    kept: &IdentityFile<D>,
+    identity_file: &IdentityFile<D>,
 ) -> Result<Option<Tree>, RunError> {
     let dir = advice.paths.log();
-    let Ok(LogPresence::Log(Some(sign))) = inspect::inspect(disk, &dir).await else {
+    let Ok(LogPresence::Log(Some(summary))) = inspect::inspect(disk, &dir).await else {
         return Ok(None);
     };
     let Some(tree) = (DirRepair { disk, advice }).load_newest_snapshot().await? else {
         return Ok(None);
     };
     // An error means that the last segment is full, and the next one was not copied.
-    let ends = inspect::last_seq(disk, &dir, sign.prev_seq)
+    let ends = inspect::last_seq(disk, &dir, summary.prev_seq)
         .await
         .map_or(tree.last_zxid(), Zxid::from_u64);
-    Ok(kept
+    Ok(identity_file
         .identity
         .as_ref()
         .is_none_or(|identity| ends >= identity.reached_as_standalone())
@@ -159,9 +169,9 @@ pub(crate) async fn snapshot_of_copy<D: Disk>(
 pub(super) async fn restart_log<D: Disk>(
     disk: &D,
     advice: DirAdvice<'_>,
-    kept: &mut IdentityFile<D>,
+    identity_file: &mut IdentityFile<D>,
 ) -> Result<(), RunError> {
-    DirRepair { disk, advice }.cut(kept, |_| false).await.map(drop)
+    DirRepair { disk, advice }.cut(identity_file, |_| false).await.map(drop)
 }
 
 struct DirRepair<'a, D> {
@@ -173,12 +183,12 @@ impl<D: Disk> DirRepair<'_, D> {
     /// Truncates the log at its damage, or asks the operator to accept a log that is intact but too short.
     async fn cut(
         &self,
-        kept: &mut IdentityFile<D>,
+        identity_file: &mut IdentityFile<D>,
         agree: impl FnOnce(&DataLoss) -> bool,
     ) -> Result<RepairOutcome, RunError> {
         let paths = self.advice.paths;
         let from = self.newest_snapshot().await?;
-        let reached = kept
+        let reached = identity_file
             .identity
             .as_ref()
             .map_or(Zxid::ZERO, |identity| match self.is_standalone() {
@@ -191,12 +201,12 @@ impl<D: Disk> DirRepair<'_, D> {
         {
             Ok(ends) if ends < reached => {
                 return self
-                    .accept(kept, &self.old_log(ends, reached), Some(reached), agree)
+                    .accept(identity_file, &self.old_log(ends, reached), Some(reached), agree)
                     .await;
             }
             // Record the skip before truncating, so that a crash after the truncation cannot lead to reused zxids.
             Err(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. }) => {
-                self.accept_remaining_data(kept, Some(from)).await?;
+                self.accept_remaining_data(identity_file, Some(from)).await?;
             }
             Err(OpenError::NoLog { .. }) => {
                 let text =
@@ -209,7 +219,7 @@ impl<D: Disk> DirRepair<'_, D> {
         let mut options = StoreOptions::new(self.advice.config, Strategy::default()).log_at(paths);
         options.salt = dir_check::log_id(self.disk, paths)
             .await?
-            .map_or(options.salt, |mark| mark.salt);
+            .map_or(options.salt, |log_id| log_id.salt);
         // Each round after the first sets one segment aside.
         let rounds_max = 1 + self.disk.names(&paths.log()).map_or(0, |names| names.len());
         let mut rounds = 0;
@@ -223,16 +233,16 @@ impl<D: Disk> DirRepair<'_, D> {
                 Err(error) => return Err(RunError::Recovery(error.into())),
             }
         };
-        self.accept_remaining_data(kept, Some(Zxid::from_u64(repaired.last_seq)))
+        self.accept_remaining_data(identity_file, Some(Zxid::from_u64(repaired.last_seq)))
             .await?;
-        let skip_to = kept.identity.as_ref().map(|identity| identity.skip_to);
+        let skip_to = identity_file.identity.as_ref().map(|identity| identity.skip_to);
         let next = skip_to.filter(|next| self.is_standalone() && *next > Zxid::ZERO);
         Ok(RepairOutcome::Cut { repaired, next })
     }
 
     async fn accept(
         &self,
-        kept: &mut IdentityFile<D>,
+        identity_file: &mut IdentityFile<D>,
         loss: &DataLoss,
         last: Option<Zxid>,
         agree: impl FnOnce(&DataLoss) -> bool,
@@ -240,15 +250,19 @@ impl<D: Disk> DirRepair<'_, D> {
         if !agree(loss) {
             return Err(RunError::Recovery("nothing was changed".into()));
         }
-        self.accept_remaining_data(kept, last).await?;
+        self.accept_remaining_data(identity_file, last).await?;
         Ok(RepairOutcome::Accepted)
     }
 
     /// Updates the identity so that the next start accepts the remaining data as complete.
     ///
     /// If `last` is set, the transactions after it are lost, and a standalone server continues with unused zxids.
-    async fn accept_remaining_data(&self, kept: &mut IdentityFile<D>, last: Option<Zxid>) -> Result<(), RunError> {
-        let known = kept.identity.clone().unwrap_or_default();
+    async fn accept_remaining_data(
+        &self,
+        identity_file: &mut IdentityFile<D>,
+        last: Option<Zxid>,
+    ) -> Result<(), RunError> {
+        let known = identity_file.identity.clone().unwrap_or_default();
         let skip_to = last
             .filter(|_| self.is_standalone())
             .map_or(Zxid::ZERO, |last| first_unused_zxid(last.max(known.reached)));
@@ -259,7 +273,7 @@ impl<D: Disk> DirRepair<'_, D> {
             skip_to: skip_to.max(known.skip_to),
             ..known
         };
-        kept.save(self.disk, identity).await
+        identity_file.save(self.disk, identity).await
     }
 
     fn is_standalone(&self) -> bool {
@@ -350,11 +364,11 @@ impl<D: Disk> DirRepair<'_, D> {
             return Ok(None);
         }
         let fail = |error: storage::SnapshotError| RunError::Recovery(error.into());
-        let recipe = StoreOptions::new(self.advice.config, Strategy::default());
+        let options = StoreOptions::new(self.advice.config, Strategy::default());
         let snapshots = Snapshots::open(self.disk.clone(), &self.advice.paths.snapshots())
             .await
             .map_err(fail)?;
-        let load = |reader: &mut _| load::load(reader, recipe.seed, recipe.tree, recipe.threads, |_, _| ());
+        let load = |reader: &mut _| load::load(reader, options.seed, options.tree, options.threads, |_, _| ());
         Ok(snapshots
             .load(|reader| load(reader))
             .map_err(fail)?

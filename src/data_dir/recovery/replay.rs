@@ -61,7 +61,7 @@ impl Batch {
 struct Applier<'t> {
     tree: &'t mut Tree,
     effects: Effects,
-    found: Replayed,
+    replayed: Replayed,
     /// The epoch of the last reconfiguration, unless that is known to be committed.
     proposed_in: Option<Epoch>,
 }
@@ -71,7 +71,7 @@ impl<'t> Applier<'t> {
         Applier {
             tree,
             effects: Effects::without_changes(),
-            found: Replayed::default(),
+            replayed: Replayed::default(),
             proposed_in: None,
         }
     }
@@ -84,10 +84,10 @@ impl<'t> Applier<'t> {
             let is_reconfig = matches!(txn.op, TxnOp::Reconfig(_));
             if is_reconfig || self.proposed_in.is_some_and(|epoch| epoch < txn.zxid.epoch()) {
                 self.proposed_in = is_reconfig.then(|| txn.zxid.epoch());
-                self.found.committed_members = config_in_tree(self.tree);
+                self.replayed.committed_members = config_in_tree(self.tree);
             }
             self.tree.apply_hashed(txn, *hashes, &mut self.effects);
-            self.found.mismatches += u64::from(self.effects.digest_mismatch().is_some());
+            self.replayed.mismatches += u64::from(self.effects.digest_mismatch().is_some());
             self.effects.clear();
         }
     }
@@ -106,12 +106,12 @@ pub fn replay<M: DiskMap + Send>(
     let hasher = tree.hasher();
     let mut applier = Applier::new(tree);
     let read = |pass: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, pass);
-    let exam = read_ahead(threads, read, |batch| applier.apply(batch)).map_err(|source| OpenError::Io {
+    let scan = read_ahead(threads, read, |batch| applier.apply(batch)).map_err(|source| OpenError::Io {
         doing: "start a thread to read",
         path: "the log".into(),
         source,
     })??;
-    Ok((exam, applier.found))
+    Ok((scan, applier.replayed))
 }
 
 /// Why an open log cannot be replayed into a tree.
@@ -180,7 +180,7 @@ fn decode<M: DiskMap>(
         batch.push(txn, hashes, entry.len());
         Ok(())
     };
-    let exam = reader.read(visit, progress)?;
+    let scan = reader.read(visit, progress)?;
     pass(&mut batch);
-    Ok(exam)
+    Ok(scan)
 }

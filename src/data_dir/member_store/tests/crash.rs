@@ -44,8 +44,8 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
     for is_one_disk in [false, true] {
         let disk = new_disk();
         let (store, _) = open_at(&disk, is_one_disk);
-        append_synced(&store, first(1..=3));
-        write_snapshot(&disk, &store, &mut tree_of(first(1..=2)));
+        append_synced(&store, in_epoch_1(1..=3));
+        write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
         block_on(store.save(epochs(1, 1), false)).unwrap();
         let disk = recorded(&disk);
         let (store, _) = open_at(&disk, is_one_disk);
@@ -67,7 +67,7 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
             match found.generation {
                 0 => {
                     assert!(image.noted < 2, "the adopted state was lost: {at}");
-                    assert!(found.sessions.iter().copied().eq(first(1..=3)), "{at}");
+                    assert!(found.sessions.iter().copied().eq(in_epoch_1(1..=3)), "{at}");
                     assert_eq!(found.epochs.current, Epoch::new(1), "{at}");
                     assert!(image.noted < 1 || found.epochs == epochs(2, 1), "{at}");
                 }
@@ -93,9 +93,9 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
 fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncation() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=8));
+    append_synced(&store, in_epoch_1(1..=8));
     for last in [2, 6, 8] {
-        write_snapshot(&disk, &store, &mut tree_of(first(1..=last)));
+        write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=last)));
     }
     block_on(store.save(epochs(1, 1), false)).unwrap();
     let disk = recorded(&disk);
@@ -109,12 +109,12 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
     disk.images(|image| {
         let found = start(&image.disk, false).sessions;
         let at = format!("{} operations, {}: {found:?}", image.ops, image.choice);
-        if found.iter().copied().eq(first(1..=8)) {
+        if found.iter().copied().eq(in_epoch_1(1..=8)) {
             assert_eq!(image.noted, 0, "{at}");
             whole += 1;
         } else {
-            let is_longer = found.iter().copied().eq(first(1..=4).chain([zxid(2, 1)]));
-            assert!(is_longer || found.iter().copied().eq(first(1..=4)), "{at}");
+            let is_longer = found.iter().copied().eq(in_epoch_1(1..=4).chain([zxid(2, 1)]));
+            assert!(is_longer || found.iter().copied().eq(in_epoch_1(1..=4)), "{at}");
             assert!(is_longer || image.noted < 2, "{at}");
             cut += 1;
         }
@@ -127,14 +127,14 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
 fn a_crash_during_startup_is_recoverable() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    append_synced(&store, first(1..=3));
+    append_synced(&store, in_epoch_1(1..=3));
     block_on(store.save(epochs(1, 1), false)).unwrap();
     assert!(stage(&store, &mut tree_of([zxid(2, 7)])));
     let staged = recorded(&disk);
     block_on(store.save(epochs(2, 2), true)).unwrap();
     let adopted = recorded(&disk);
     for (disk, expected, epochs) in [
-        (staged, first(1..=3).collect(), epochs(1, 1)),
+        (staged, in_epoch_1(1..=3).collect(), epochs(1, 1)),
         (adopted, vec![zxid(2, 7)], epochs(2, 2)),
     ] {
         drop(open(&disk));

@@ -19,7 +19,7 @@ fn filled_disk() -> MemDisk {
         append_synced(&store, [zxid(1, counter)]);
     }
     for upto in [100, 700] {
-        write_snapshot(&disk, &store, &mut tree_of(first(1..=upto)));
+        write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=upto)));
     }
     block_on(store.save(epochs(2, 1), false)).unwrap();
     block_on(store.log().mark()).unwrap();
@@ -28,7 +28,11 @@ fn filled_disk() -> MemDisk {
 
 /// Returns the epochs and the last zxid on `disk`, or `None` if a start reports damage.
 fn state_on(disk: &MemDisk) -> Option<(Epochs, Zxid)> {
-    match block_on(MemberStore::open(disk.clone(), paths(false), recipe(SEGMENT_LEN))) {
+    match block_on(MemberStore::open(
+        disk.clone(),
+        paths(false),
+        store_options(SEGMENT_LEN),
+    )) {
         Ok((store, tree, _)) => Some((store.epochs(), tree.last_zxid())),
         Err(error) => {
             assert!(describe(&error).is_some(), "{error}");
@@ -75,7 +79,7 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
     let (store, tree, _) = block_on(MemberStore::open_damaged(
         disk.clone(),
         paths(false),
-        recipe(SEGMENT_LEN),
+        store_options(SEGMENT_LEN),
     ))
     .unwrap();
     assert_eq!((store.epochs(), tree.last_zxid()), (epochs(2, 1), Zxid::ZERO));
