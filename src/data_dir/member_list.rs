@@ -6,7 +6,7 @@
 //! the server records two lists in its data directory: the last one without a version, which an operator wrote, and the
 //! last one with a version, which it saved itself. A list is an edit if it differs from the record of the same version.
 //!
-//! The data has up to two lists: the committed one (`log::member_store::members`), and the last one in the tree, which
+//! The data has up to two lists: the committed one (`member_store::members`), and the last one in the tree, which
 //! may only have been proposed. An edit replaces both.
 //!
 //! Invariant: an edit replaces only the lists that the data had when the edit was first seen. An edited list keeps its
@@ -42,34 +42,43 @@ pub async fn apply_edits(
     tree: &mut Tree,
     committed: &mut Option<Arc<EnsembleConfig>>,
 ) -> Result<u64, RunError> {
-    let Some(membership) = config.membership.as_ref().filter(|_| config.ensemble.reconfig_enabled) else {
+    let Some(membership) = reconfigurable(config) else {
         return Ok(0);
     };
     let configured = parse(membership);
     let last = config_in_tree(tree);
+
     // No reconfiguration has produced such a list, so it is only an earlier configured one. A build that does not know the
     // stored list records no edit of it.
     let lacks_list = last.as_ref().is_none_or(|list| list.version() == 0);
     committed.take_if(|list| lacks_list && Zxid::from_u64(list.version()).counter() == 0);
-    let newer = committed
+
+    // The newer lists in the data matter only if one of them has other members than the configured one.
+    let newer: Vec<_> = committed
         .iter()
         .chain(&last)
-        .filter(|list| list.version() > configured.version());
-    let differs = newer.clone().any(|list| !list.is_same_membership(&configured));
-    let versions = newer.map(|list| list.version()).filter(|_| differs);
-    let stored = versions.clone().max();
+        .filter(|list| list.version() > configured.version())
+        .collect();
+    let differs = newer.iter().any(|list| !list.is_same_membership(&configured));
+    let versions: Vec<u64> = if differs {
+        newer.iter().map(|list| list.version()).collect()
+    } else {
+        Vec::new()
+    };
+    let stored = versions.iter().copied().max();
     let replaced = versions
+        .into_iter()
         .filter(|version| replaces(disk, membership, paths, *version))
         .max();
+
     if let Err(error) = record(disk, paths, configured.clone(), replaced.unwrap_or(0)).await {
         let problem = format!(
             "cannot record the member list in {}: {error}",
             file(paths, configured.version()).display()
         );
         if replaced.is_some() {
-            return Err(RunError::Fatal(format!(
-                "{problem}; make room in that directory, so that the edit can apply"
-            )));
+            let text = format!("{problem}; make room in that directory, so that the edit can apply");
+            return Err(RunError::Fatal(text));
         }
         // A server must also start on a full disk.
         tracing::warn!("{problem}; later edits to the list may be ignored");
@@ -97,12 +106,11 @@ pub fn unless_replaced(
     config: &Config,
     list: Option<Arc<EnsembleConfig>>,
 ) -> Option<Arc<EnsembleConfig>> {
-    let membership = config
-        .membership
-        .as_ref()
-        .filter(|_| config.ensemble.reconfig_enabled)?;
+    let membership = reconfigurable(config)?;
+    let list = list?;
     let paths = DataPaths::new(config);
-    list.filter(|list| list.version() > membership.version && !replaces(disk, membership, &paths, list.version()))
+    let applies = list.version() > membership.version && !replaces(disk, membership, &paths, list.version());
+    applies.then_some(list)
 }
 
 /// Returns the committed list with which a member starts, given the one in its data.
@@ -137,21 +145,27 @@ pub async fn save<H: Host>(
     if let Err(error) = record(&H::disk(), &DataPaths::new(config), list, 0).await {
         tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
     }
-    let client = match names_client {
-        true => ClientPort::Listed,
-        false => ClientPort::Unlisted(config.local.client_addresses.first().copied(), config.local.client_port),
+    let client = if names_client {
+        ClientPort::Listed
+    } else {
+        let address = config.local.client_addresses.first().copied();
+        ClientPort::Unlisted(address, config.local.client_port)
     };
     let file = file.to_owned();
+    let rewrite = move || H::rewrite_config(&file, &text, client);
     ThreadPool::serial("members")
-        .run(move || H::rewrite_config(&file, &text, client))
+        .run(rewrite)
         .await
         .map_err(io::Error::other)?
 }
 
 /// Returns whether the configured list is an edit that replaces the list with version `stored` in the data.
 pub fn replaces(disk: &impl Disk, membership: &Membership, paths: &DataPaths, stored: u64) -> bool {
-    Record::of(disk, membership, paths)
-        .is_some_and(|record| !record.list.is_same_membership(&parse(membership)) || stored <= record.replaced)
+    let Some(record) = Record::of(disk, membership, paths) else {
+        return false;
+    };
+    let is_edited = !record.list.is_same_membership(&parse(membership));
+    is_edited || stored <= record.replaced
 }
 
 /// Returns the version of the newest list that an edit of the configured one has replaced, at any start, or 0.
@@ -164,18 +178,25 @@ pub fn replaced_version(disk: &impl Disk, membership: &Membership, paths: &DataP
 /// # Errors
 /// The record could not be read or written. It is then unchanged.
 async fn record(disk: &impl Disk, paths: &DataPaths, list: EnsembleConfig, replaced: u64) -> io::Result<()> {
-    let old = Record::parse(disk.read_text_async(&file(paths, list.version())).await)?;
-    match old.filter(|old| old.list.version() == list.version()) {
-        Some(old) if old.list.is_same_membership(&list) => Ok(()),
+    let read = disk.read_text_async(&file(paths, list.version())).await;
+    let old = Record::parse(read)?.filter(|old| old.list.version() == list.version());
+    let replaced = match old {
+        Some(old) if old.list.is_same_membership(&list) => return Ok(()),
         // The data may no longer have the list that an earlier edit replaced.
-        old => {
-            Record {
-                list,
-                replaced: replaced.max(old.map_or(0, |old| old.replaced)),
-            }
-            .write(disk, paths)
-            .await
-        }
+        Some(old) => replaced.max(old.replaced),
+        None => replaced,
+    };
+
+    let record = Record { list, replaced };
+    record.write(disk, paths).await
+}
+
+/// Returns the configured membership if a reconfiguration may change it.
+fn reconfigurable(config: &Config) -> Option<&Membership> {
+    if config.ensemble.reconfig_enabled {
+        config.membership.as_ref()
+    } else {
+        None
     }
 }
 
@@ -185,9 +206,8 @@ fn parse(membership: &Membership) -> EnsembleConfig {
 
 /// Returns the file that records the lists with a version, or those without one.
 fn file(paths: &DataPaths, version: u64) -> PathBuf {
-    paths
-        .member_list()
-        .with_extension(if version == 0 { "" } else { "saved" })
+    let extension = if version == 0 { "" } else { "saved" };
+    paths.member_list().with_extension(extension)
 }
 
 /// A recorded list. The file has `replaced` in hexadecimal on its first line, and then the list.
@@ -200,10 +220,9 @@ struct Record {
 impl Record {
     /// Reads the record that has the configured list's version.
     fn of(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> Option<Record> {
-        let record = Record::parse(disk.read_text(&file(paths, membership.version)))
-            .ok()
-            .flatten();
-        record.filter(|record| record.list.version() == membership.version)
+        let read = disk.read_text(&file(paths, membership.version));
+        let record = Record::parse(read).ok().flatten()?;
+        (record.list.version() == membership.version).then_some(record)
     }
 
     /// Parses what was read from the file. Returns `None` if it is missing or damaged.
@@ -225,8 +244,8 @@ impl Record {
     /// Replaces the file, atomically and durably.
     async fn write(&self, disk: &impl Disk, paths: &DataPaths) -> io::Result<()> {
         let new = paths.member_list().with_extension("tmp");
-        disk.write_text(&new, &format!("{:x}\n{}\n", self.replaced, self.list.to_text()))
-            .await?;
+        let text = format!("{:x}\n{}\n", self.replaced, self.list.to_text());
+        disk.write_text(&new, &text).await?;
         disk.rename(&new, &file(paths, self.list.version())).await?;
         disk.sync_dir(&paths.base).await
     }
@@ -253,15 +272,16 @@ mod tests {
         } else {
             format!("zoo.cfg.dynamic.{version:x}")
         };
-        let (dir, members) = (dir.path(), dir.path().join(name));
+        let dir = dir.path();
+        let members = dir.join(name);
         fs::write(&members, list).unwrap();
         fs::write(dir.join("myid"), "1").unwrap();
         let file = dir.join("zoo.cfg");
         let settings = "reconfigEnabled=true\nstandaloneEnabled=false\ninitLimit=5\nsyncLimit=2";
         fs::write(&file, format!("{settings}\ndynamicConfigFile={}", members.display())).unwrap();
-        let config = config::load(Some(&file), &[Define::parse(&format!("dataDir={}", dir.display()))])
-            .unwrap()
-            .config;
+
+        let data_dir = Define::parse(&format!("dataDir={}", dir.display()));
+        let config = config::load(Some(&file), &[data_dir]).unwrap().config;
         let paths = DataPaths::new(&config);
         fs::create_dir_all(&paths.base).unwrap();
         (config, paths)
@@ -290,24 +310,24 @@ mod tests {
     fn an_edit_applies_at_every_start_and_an_unedited_file_does_not() {
         for version in [0, 5] {
             let dir = tempfile::tempdir().unwrap();
-            assert_eq!(
-                [TWO, TWO, ONE, ONE].map(|list| is_used(&dir, list, version)),
-                [false, false, true, true]
-            );
+            assert!(!is_used(&dir, TWO, version), "the first start");
+            assert!(!is_used(&dir, TWO, version), "an unedited file");
+            assert!(is_used(&dir, ONE, version), "an edit");
+            assert!(is_used(&dir, ONE, version), "the start after an edit");
         }
     }
 
     #[test]
     fn the_replaced_version_is_kept_when_the_data_no_longer_has_that_list() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!([TWO, ONE].map(|list| is_used(&dir, list, 0)), [false, true]);
+        assert!(!is_used(&dir, TWO, 0));
+        assert!(is_used(&dir, ONE, 0));
+
         for list in [ONE, TWO] {
             let (config, paths) = configure(&dir, list, 0);
             apply(&config, &paths, &mut Tree::new(7, Default::default()), &mut None);
-            assert_eq!(
-                replaced_version(&OsDisk::new(), config.membership.as_ref().unwrap(), &paths),
-                9
-            );
+            let membership = config.membership.as_ref().unwrap();
+            assert_eq!(replaced_version(&OsDisk::new(), membership, &paths), 9);
         }
     }
 

@@ -22,6 +22,7 @@ mod tests;
 mod truncate;
 
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -77,6 +78,14 @@ pub struct MemberStore<D: Disk> {
     readers: Readers<D>,
 }
 
+/// A snapshot file of the current generation.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SnapshotEntry {
+    /// The last zxid that it contains.
+    seq: u64,
+    len: u64,
+}
+
 /// A failure of the [`MemberStore`] after which the server cannot continue.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -128,34 +137,24 @@ where
         let opened = open_register(&disk, &paths)
             .await
             .map_err(|error| RunError::Recovery(error.into()))?;
-        let (register, record) = opened.unzip();
+        let (register, record) = match opened {
+            Some((register, record)) => (Some(register), record),
+            None => (None, None),
+        };
         if let Some(register) = &register {
             register
                 .restore_redundancy()
                 .await
                 .map_err(|error| RunError::Recovery(error.into()))?;
         }
-        let record = record.flatten();
+
         let paths = paths.with_generation(record.map_or(0, |record| record.generation));
-        let mut stale = Vec::new();
-        for generation in paths
-            .generation
-            .checked_sub(1)
-            .into_iter()
-            .chain([paths.generation + 1, EMPTY_GENERATION])
-        {
-            if let Err(error) = remove(&disk, &paths.with_generation(generation)).await {
-                tracing::warn!(
-                    generation,
-                    "cannot remove a leftover generation: {}",
-                    with_cause(&error)
-                );
-                stale.push(generation);
-            }
-        }
+        let stale = remove_leftovers(&disk, &paths).await;
+
         let paths = paths.with_generation(substitute.unwrap_or(paths.generation));
         let (tree, log, stats, logged_members) = generation::read(&disk, &paths, &options).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
+
         let store = MemberStore {
             disk,
             paths: RefCell::new(paths),
@@ -208,12 +207,11 @@ where
             !adopt || self.is_staged(),
             "a state must be completely staged before it is adopted"
         );
-        let record = EpochRecord {
-            epochs,
-            generation: before + u64::from(adopt),
-        };
-        self.register()
-            .await?
+
+        let generation = if adopt { before + 1 } else { before };
+        let record = EpochRecord { epochs, generation };
+        let register = self.register().await?;
+        register
             .save(&record.encode())
             .await
             .map_err(MemberStoreError::Register)?;
@@ -228,12 +226,15 @@ where
         if self.is_damaged.take() {
             self.set_aside(before).await;
         }
-        self.stale
-            .borrow_mut()
-            .extend([before].into_iter().chain((used != before).then_some(used)));
+        self.stale.borrow_mut().push(before);
+        if used != before {
+            // A member that started with damaged files has used the empty generation.
+            self.stale.borrow_mut().push(used);
+        }
         Ok(Some(self.paths.borrow().snapshots()))
     }
 
+    /// Returns the register of the epochs, and creates it on first use.
     async fn register(&self) -> Result<Rc<Register<D>>, MemberStoreError> {
         let open = self.register.borrow().clone();
         if let Some(register) = open {
@@ -285,39 +286,57 @@ where
         }
     }
 
-    /// Returns the seq and length of each snapshot in the current generation, newest first.
-    async fn snapshots(&self) -> io::Result<Vec<(u64, u64)>> {
+    /// Returns the snapshots of the current generation, newest first.
+    async fn snapshots(&self) -> io::Result<Vec<SnapshotEntry>> {
         let dir = self.paths.borrow().snapshots();
-        let entries = self.disk.list(&dir).await?;
-        let found = entries
-            .iter()
-            .filter_map(|entry| Some((storage::snapshot::seq_of(&entry.name)?, entry.len)));
-        let mut snapshots: Vec<(u64, u64)> = found.collect();
-        snapshots.sort_unstable_by(|one, other| other.cmp(one));
+        let mut snapshots = Vec::new();
+        for entry in self.disk.list(&dir).await? {
+            if let Some(seq) = storage::snapshot::seq_of(&entry.name) {
+                snapshots.push(SnapshotEntry { seq, len: entry.len });
+            }
+        }
+        snapshots.sort_unstable_by_key(|&snapshot| Reverse(snapshot));
         Ok(snapshots)
     }
 
+    /// Directs new entries and reads to `log`, and returns the previous log.
     fn switch(&self, log: Rc<Log<D>>, sync_guard: &MutexGuard<'_>) -> Rc<Log<D>> {
         self.readers.clear();
         self.log.switch(log, sync_guard)
     }
 }
 
+/// Removes the generations that a crash may have left next to the current one, and returns those that remain.
+async fn remove_leftovers<D: Disk>(disk: &D, current: &DataPaths) -> Vec<u64> {
+    let mut leftovers = vec![current.generation + 1, EMPTY_GENERATION];
+    if let Some(previous) = current.generation.checked_sub(1) {
+        leftovers.insert(0, previous);
+    }
+
+    let mut remaining = Vec::new();
+    for generation in leftovers {
+        if let Err(error) = remove(disk, &current.with_generation(generation)).await {
+            tracing::warn!(
+                generation,
+                "cannot remove a leftover generation: {}",
+                with_cause(&error)
+            );
+            remaining.push(generation);
+        }
+    }
+    remaining
+}
+
 /// Removes a generation durably. Succeeds if it does not exist.
 async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
-    let snapshots = paths.snapshots();
-    let log = paths.log();
-    for dir in [Some(&snapshots), (log != snapshots).then_some(&log)]
-        .into_iter()
-        .flatten()
-    {
-        if disk
-            .list(dir)
-            .await
-            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-        {
+    let mut dirs = vec![paths.snapshots(), paths.log()];
+    dirs.dedup();
+    for dir in &dirs {
+        let listing = disk.list(dir).await;
+        if listing.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             continue;
         }
+
         remove_generation(disk, dir).await?;
         let parent = dir.parent().unwrap_or(Path::new("/"));
         let fail = |source| storage::GenerationError {

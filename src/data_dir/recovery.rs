@@ -27,6 +27,7 @@ pub mod repair;
 pub mod replay;
 
 use std::error;
+use std::path::Path;
 
 use config::{Config, LogStrategy};
 use ids::{SessionId, Xid, Zxid};
@@ -41,7 +42,7 @@ use crate::host::{Host, OsHost};
 use crate::member_store::MemberStore;
 use advice::DirAdvice;
 use data_paths::DataPaths;
-use dir_check::DirMismatch;
+use dir_check::{DirCheck, DirMismatch};
 pub use foreign::refuse_foreign_data;
 use generation::{RecoveryStats, StoreOptions};
 use identity::{Identity, IdentityFile};
@@ -51,26 +52,23 @@ use identity::{Identity, IdentityFile};
 /// # Errors
 /// If another server holds a lock, or a directory cannot be used.
 pub fn lock(paths: &DataPaths, config: &Config) -> Result<Vec<DirLock>, RunError> {
-    let mut locks = Vec::new();
-    let mut bases = vec![&paths.base];
-    if paths.log_base != paths.base {
-        bases.push(&paths.log_base);
-    }
-    for (number, base) in bases.into_iter().enumerate() {
-        // If both paths lead to the same directory, lock it only once.
-        if number > 0 && !paths.has_separate_log_dir() {
-            break;
-        }
-        if !config.local.storage.create_directories && !base.exists() {
-            let missing = format!(
-                "{} does not exist and is not created, because datadir.autocreate=false",
-                base.display()
-            );
-            return Err(RunError::DataDirectory(missing.into()));
-        }
-        locks.push(DirLock::take(base).map_err(|error| RunError::DataDirectory(error.into()))?);
+    let mut locks = vec![lock_directory(&paths.base, config)?];
+    // Compare the directories only now that the first one exists, because both paths may lead to it.
+    if paths.has_separate_log_dir() {
+        locks.push(lock_directory(&paths.log_base, config)?);
     }
     Ok(locks)
+}
+
+fn lock_directory(base: &Path, config: &Config) -> Result<DirLock, RunError> {
+    if !config.local.storage.create_directories && !base.exists() {
+        let text = format!(
+            "{} does not exist and is not created, because datadir.autocreate=false",
+            base.display()
+        );
+        return Err(RunError::DataDirectory(text.into()));
+    }
+    DirLock::take(base).map_err(|error| RunError::DataDirectory(error.into()))
 }
 
 /// Checks whether a server with this configuration could start on its directories, without reading all the data.
@@ -86,15 +84,14 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     refuse_foreign_data(config, &paths)?;
     let disk = OsDisk::new();
-    let dir_check::DirCheck { paths, mismatch, .. } = dir_check::check(&disk, config, &paths).await?;
-    match mismatch
-        .filter(|mismatch| !(has_lost_segments(&disk, mismatch, &paths) && damage::can_heal(&disk, config, &paths)))
-    {
-        Some(mismatch) => Err(RunError::DataDirectory(
-            DirAdvice { config, paths: &paths }.on(&mismatch).into(),
-        )),
-        None => Ok(()),
+    let DirCheck { paths, mismatch, .. } = dir_check::check(&disk, config, &paths).await?;
+    let Some(mismatch) = mismatch else { return Ok(()) };
+    let would_heal = has_lost_segments(&disk, &mismatch, &paths) && damage::can_heal(&disk, config, &paths);
+    if would_heal {
+        return Ok(());
     }
+    let advice = DirAdvice { config, paths: &paths };
+    Err(advice.refuse(&mismatch))
 }
 
 /// Returns whether only the log's files are missing. Its directory would be missing too if its disk were not mounted.
@@ -107,19 +104,13 @@ pub(crate) async fn check_directories<D: Disk>(
     disk: &D,
     config: &Config,
     paths: &DataPaths,
-) -> Result<dir_check::DirCheck<D>, RunError> {
+) -> Result<DirCheck<D>, RunError> {
     let checked = dir_check::check(disk, config, paths).await?;
-    match &checked.mismatch {
-        None => Ok(checked),
-        Some(mismatch) => Err(RunError::DataDirectory(
-            DirAdvice {
-                config,
-                paths: &checked.paths,
-            }
-            .on(mismatch)
-            .into(),
-        )),
+    if let Some(mismatch) = &checked.mismatch {
+        let paths = &checked.paths;
+        return Err(DirAdvice { config, paths }.refuse(mismatch));
     }
+    Ok(checked)
 }
 
 /// The state recovered from disk.
@@ -152,9 +143,11 @@ pub async fn recover_or_heal<H: Host>(
     recover_with::<H>(config, paths, strategy, OnDamage::Heal).await
 }
 
+/// What recovery does about damaged files.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OnDamage {
     Fail,
+    /// Start empty, if the ensemble can provide the state.
     Heal,
 }
 
@@ -165,27 +158,21 @@ async fn recover_with<H: Host>(
     on_damage: OnDamage,
 ) -> Result<Recovery<H::Disk>, RunError> {
     let disk = H::disk();
-    let dir_check::DirCheck {
+    let DirCheck {
         paths,
         mut identity_file,
         is_new,
         mismatch,
     } = dir_check::check(&disk, config, paths).await?;
     let advice = DirAdvice { config, paths: &paths };
-    let refuse = |mismatch| Err(RunError::DataDirectory(advice.on(&mismatch).into()));
     let heals = on_damage == OnDamage::Heal && damage::can_heal(&disk, config, &paths);
-    match mismatch {
-        Some(mismatch) if heals && has_lost_segments(&disk, &mismatch, &paths) => {
-            return start_empty::<H>(
-                advice,
-                identity_file,
-                strategy,
-                &format!("{} has no log segment", paths.log().display()),
-            )
-            .await;
+
+    if let Some(mismatch) = mismatch {
+        if !heals || !has_lost_segments(&disk, &mismatch, &paths) {
+            return Err(advice.refuse(&mismatch));
         }
-        Some(mismatch) => return refuse(mismatch),
-        None => {}
+        let damage = format!("{} has no log segment", paths.log().display());
+        return start_empty::<H>(advice, identity_file, strategy, &damage).await;
     }
     if is_new {
         tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
@@ -194,7 +181,7 @@ async fn recover_with<H: Host>(
     let is_standalone = config.membership.is_none();
     if !is_standalone && let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
         if !heals {
-            return refuse(DirMismatch::OldLog { ends, reached });
+            return Err(advice.refuse(&DirMismatch::OldLog { ends, reached }));
         }
         let damage = format!(
             "the log in {} ends at zxid {ends}, but had reached {reached}",
@@ -205,25 +192,19 @@ async fn recover_with<H: Host>(
     // The log gets a handle of its own, so that it does not reject writes while the identity file waits for space.
     let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut identity_file, strategy).await {
         Ok(opened) => opened,
-        Err(error) => match damage::describe(&error).filter(|_| heals) {
-            Some(damage) => return start_empty::<H>(advice, identity_file, strategy, &damage).await,
-            None => return Err(with_repair_advice(error, advice)),
+        Err(error) => match damage::describe(&error) {
+            Some(damage) if heals => return start_empty::<H>(advice, identity_file, strategy, &damage).await,
+            _ => return Err(with_repair_advice(error, advice)),
         },
     };
-    let known = identity_file.identity.clone().unwrap_or_default();
+
     if is_standalone {
-        copy::clear_members(&mut tree);
+        let known = identity_file.identity.clone().unwrap_or_default();
+        prepare_standalone(advice, &known, &store, &mut tree).await?;
     } else if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
     }
-    let ends = tree.last_zxid();
-    let reached = known.reached_as_standalone();
-    if is_standalone && ends < reached {
-        return refuse(DirMismatch::OldLog { ends, reached });
-    }
-    if is_standalone && ends < known.skip_to {
-        skip_to(&store, &mut tree, known.skip_to).await?;
-    }
+
     record_identity(&disk, advice, &mut identity_file, tree.last_zxid()).await?;
     if !is_standalone {
         store.keep_identity(identity_file);
@@ -236,6 +217,26 @@ async fn recover_with<H: Host>(
     })
 }
 
+/// Checks that a standalone server's log has not become shorter, and skips the zxids that it must not reuse.
+async fn prepare_standalone(
+    advice: DirAdvice<'_>,
+    known: &Identity,
+    store: &MemberStore<impl Disk>,
+    tree: &mut Tree,
+) -> Result<(), RunError> {
+    copy::clear_members(tree);
+
+    let ends = tree.last_zxid();
+    let reached = known.reached_as_standalone();
+    if ends < reached {
+        return Err(advice.refuse(&DirMismatch::OldLog { ends, reached }));
+    }
+    if ends < known.skip_to {
+        skip_to(store, tree, known.skip_to).await?;
+    }
+    Ok(())
+}
+
 /// Records what the next start must find. The log ends at `last`.
 async fn record_identity<D: Disk>(
     disk: &D,
@@ -245,20 +246,18 @@ async fn record_identity<D: Disk>(
 ) -> Result<(), RunError> {
     let DirAdvice { config, paths } = advice;
     let member = config.membership.as_ref().map(|membership| membership.my_id);
-    let skip_to = identity_file
-        .identity
-        .as_ref()
-        .map(|known| known.skip_to)
-        .filter(|skip_to| last < *skip_to);
+    let skip_to = match &identity_file.identity {
+        Some(known) if last < known.skip_to => known.skip_to,
+        _ => Zxid::ZERO,
+    };
+    let log = dir_check::log_id(disk, paths).await?;
+    // A member records a zxid only while it has epochs.
+    let records_end = member.is_none() || disk.exists(&paths.register());
     let identity = Identity {
         member,
-        log: dir_check::log_id(disk, paths).await?,
-        reached: if member.is_none() || disk.exists(&paths.register()) {
-            last
-        } else {
-            Zxid::ZERO
-        },
-        skip_to: skip_to.unwrap_or_default(),
+        log,
+        reached: if records_end { last } else { Zxid::ZERO },
+        skip_to,
         other_dir: config.local.data_log_dir.clone(),
     };
     if paths.has_separate_log_dir() {
@@ -267,7 +266,8 @@ async fn record_identity<D: Disk>(
             other_dir: config.local.data_dir.clone(),
             ..identity.clone()
         };
-        IdentityFile::open(disk, paths.owner()).await?.save(disk, owner).await?;
+        let mut owner_file = IdentityFile::open(disk, paths.owner()).await?;
+        owner_file.save(disk, owner).await?;
     }
     identity_file.save(disk, identity).await?;
     copy::stamp(disk, paths).await;
@@ -284,26 +284,30 @@ pub(crate) async fn open<H: Host>(
     identity_file: &mut IdentityFile<H::Disk>,
     strategy: Strategy,
 ) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
-    let mut opened = open_unchanged::<H>(disk, advice, identity_file, strategy).await;
-    if opened.as_ref().is_err_and(ends_before_snapshot) && copy::is_copied(disk, advice.paths) {
-        let was_member = identity_file
-            .identity
-            .as_ref()
-            .is_some_and(|identity| identity.member.is_some());
-        if was_member || advice.config.membership.is_some() {
-            return Err(RunError::Recovery(advice.on_short_member_copy().into()));
-        }
-        if repair::snapshot_of_copy(disk, advice, identity_file).await?.is_some() {
-            repair::restart_log(disk, advice, identity_file).await?;
-            tracing::warn!(
-                dir = %advice.config.local.data_dir.display(),
-                "the data is a file copy whose log ends before its newest snapshot: starting from that snapshot, without any \
-                 later transactions of the original"
-            );
-            opened = open_unchanged::<H>(disk, advice, identity_file, strategy).await;
-        }
+    let opened = open_unchanged::<H>(disk, advice, identity_file, strategy).await;
+    let is_short_copy = opened.as_ref().is_err_and(ends_before_snapshot) && copy::is_copied(disk, advice.paths);
+    if !is_short_copy {
+        return opened;
     }
-    opened
+
+    let was_member = identity_file
+        .identity
+        .as_ref()
+        .is_some_and(|identity| identity.member.is_some());
+    if was_member || advice.config.membership.is_some() {
+        return Err(RunError::Recovery(advice.on_short_member_copy().into()));
+    }
+    if repair::snapshot_of_copy(disk, advice, identity_file).await?.is_none() {
+        return opened;
+    }
+
+    repair::restart_log(disk, advice, identity_file).await?;
+    tracing::warn!(
+        dir = %advice.config.local.data_dir.display(),
+        "the data is a file copy whose log ends before its newest snapshot: starting from that snapshot, without any \
+         later transactions of the original"
+    );
+    open_unchanged::<H>(disk, advice, identity_file, strategy).await
 }
 
 /// Opens the store of a damaged member.
@@ -355,8 +359,10 @@ fn store_options<H: Host>(config: &Config, strategy: Strategy) -> StoreOptions {
     }
 }
 
+/// Returns whether recovery failed because the log ends before the newest snapshot.
 pub(crate) fn ends_before_snapshot(error: &RunError) -> bool {
-    matches!(error, RunError::Recovery(cause) if cause.downcast_ref().is_some_and(OpenError::ends_before_snapshot))
+    let RunError::Recovery(cause) = error else { return false };
+    cause.downcast_ref().is_some_and(OpenError::ends_before_snapshot)
 }
 
 /// Skips the zxids up to `zxid` by logging a no-op transaction with that zxid.
@@ -372,6 +378,7 @@ pub(crate) async fn skip_to(store: &MemberStore<impl Disk>, tree: &mut Tree, zxi
     };
     let mut entry = Vec::new();
     codec::txn::encode(&txn, &mut entry);
+
     // Bypass `ServerLog`, because this transaction must not be reported to the replica.
     let log = store.log().log();
     if !log.has_room_for(entry.len()) {
@@ -379,6 +386,7 @@ pub(crate) async fn skip_to(store: &MemberStore<impl Disk>, tree: &mut Tree, zxi
     }
     log.append(zxid.to_u64(), &entry).map_err(|error| fail(error.into()))?;
     log.sync().await.map_err(|error| RunError::Fatal(error.to_string()))?;
+
     tree.apply(&txn, &mut Effects::without_changes());
     tracing::info!(%zxid, "after a restore or repair, zxids continue in an unused range");
     Ok(())
@@ -391,9 +399,10 @@ pub(crate) fn with_repair_advice(error: RunError, advice: DirAdvice<'_>) -> RunE
         cause.downcast_ref::<OpenError>(),
         Some(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. })
     );
-    match is_repairable {
-        true => RunError::Recovery(format!("{cause}. {}", advice.on_damage()).into()),
-        false => RunError::Recovery(cause),
+    if is_repairable {
+        RunError::Recovery(format!("{cause}. {}", advice.on_damage()).into())
+    } else {
+        RunError::Recovery(cause)
     }
 }
 

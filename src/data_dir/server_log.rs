@@ -49,6 +49,13 @@ pub struct ServerLog<D: Disk = OsDisk> {
     preparing: Mutex,
 }
 
+/// Whether a purge keeps the log that backups which are not running may need.
+#[derive(Clone, Copy)]
+enum IdleHolds {
+    Kept,
+    Ignored,
+}
+
 /// The parts of the log that backups still need.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BackupHolds {
@@ -155,10 +162,12 @@ impl<D: Disk> ServerLog<D> {
     pub fn room(&self) -> LogRoom {
         let log = self.log.borrow();
         let has_room = self.queued.borrow().is_empty() && log.has_room();
-        match (has_room, self.is_disk_full.get() || log.is_low_on_space()) {
-            (true, _) => LogRoom::Free,
-            (false, false) => LogRoom::Soon,
-            (false, true) => LogRoom::Out,
+        if has_room {
+            LogRoom::Free
+        } else if self.is_disk_full.get() || log.is_low_on_space() {
+            LogRoom::Out
+        } else {
+            LogRoom::Soon
         }
     }
 
@@ -319,22 +328,32 @@ impl<D: Disk> ServerLog<D> {
 
     /// Lowers the target of a purge to the oldest hold that is within the bound. A backup that is further behind needs a new
     /// snapshot in any case, so nothing is kept for it.
-    fn limit_purge(&self, log: &Log<D>, wanted: u64, spares_idle: bool) -> u64 {
+    fn limit_purge(&self, log: &Log<D>, wanted: u64, idle: IdleHolds) -> u64 {
         let holds = self.holds.borrow();
-        let kept_bytes =
-            |position| (log.segments_before(wanted) - log.segments_before(position)) as u64 * log.options().segment_len;
-        let idle = holds.idle.iter().filter(|_| spares_idle);
-        let positions = holds.running.iter().chain(idle).map(|position| position.to_u64());
-        let is_kept =
-            |&position: &u64| (log.oldest()..wanted).contains(&position) && kept_bytes(position) <= holds.bytes_max;
-        positions.filter(is_kept).min().unwrap_or(wanted)
+        let idle = match idle {
+            IdleHolds::Kept => holds.idle.as_slice(),
+            IdleHolds::Ignored => &[],
+        };
+
+        let mut limit = wanted;
+        for position in holds.running.iter().chain(idle) {
+            let position = position.to_u64();
+            if !(log.oldest()..wanted).contains(&position) {
+                continue;
+            }
+            let kept_segments = log.segments_before(wanted) - log.segments_before(position);
+            if kept_segments as u64 * log.options().segment_len <= holds.bytes_max {
+                limit = limit.min(position);
+            }
+        }
+        limit
     }
 
     /// Removes the segments below `wanted` because space is short, unless a running backup needs them.
     pub async fn purge_urgently(&self, wanted: u64) -> UrgentPurge {
         let _guard = self.purging.lock().await;
         let log = self.log();
-        let oldest = self.limit_purge(&log, wanted, false);
+        let oldest = self.limit_purge(&log, wanted, IdleHolds::Ignored);
         let has_freed = self.purge_before(&log, oldest).await > 0;
         let is_held = log.segments_before(oldest) < log.segments_before(wanted);
         UrgentPurge {
@@ -347,9 +366,13 @@ impl<D: Disk> ServerLog<D> {
     /// Removes the segments below `oldest`, logs the result, and returns their number.
     async fn purge_before(&self, log: &Log<D>, oldest: u64) -> usize {
         let readable_after = log.oldest();
-        let purged = log.purge_before(oldest).await;
-        let segments = purged.inspect_err(|error| tracing::warn!("cannot purge the log: {}", with_cause(error)));
-        let segments = segments.unwrap_or(0);
+        let segments = match log.purge_before(oldest).await {
+            Ok(segments) => segments,
+            Err(error) => {
+                tracing::warn!("cannot purge the log: {}", with_cause(&error));
+                0
+            }
+        };
         if segments > 0 {
             tracing::info!(segments, below = %Zxid::from_u64(oldest), "log purged");
         }
@@ -378,7 +401,7 @@ impl<D: Disk> ServerLog<D> {
                 break;
             }
             let log = self.log();
-            let allowed = self.limit_purge(&log, oldest, true);
+            let allowed = self.limit_purge(&log, oldest, IdleHolds::Kept);
             self.purge_deferred.set(if allowed < oldest { oldest } else { 0 });
             self.purge_before(&log, allowed).await;
         }
@@ -388,7 +411,34 @@ impl<D: Disk> ServerLog<D> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use storage::LogOptions;
+
     use super::*;
+
+    const SALT: u64 = 7;
+    const SEGMENT_LEN: u64 = 1 << 20;
+
+    /// Returns the options of a log in `dir` whose records have at most `record_len_max` bytes.
+    fn options(dir: &Path, record_len_max: usize) -> LogOptions {
+        let options = LogOptions {
+            record_len_max,
+            ..LogOptions::new(dir, SALT)
+        };
+        options.with_segment_len(SEGMENT_LEN)
+    }
+
+    async fn open(options: LogOptions) -> ServerLog {
+        let opened = Log::open(OsDisk::new(), options, 0, |_, _| Ok(()), |_, _| ()).await;
+        let (log, _) = opened.expect("a new log");
+        ServerLog::new(log)
+    }
+
+    async fn prepare_segment(log: &ServerLog) {
+        let prepared = log.prepare_next().await.expect("the log is not replaced");
+        prepared.expect("the disk has room");
+    }
 
     /// Regression test: such entries were never counted as synced, so backpressure stopped reading from clients
     /// forever, and no further write triggered another sync.
@@ -397,28 +447,14 @@ mod tests {
         const ENTRY: &[u8] = &[7; 32 << 10];
         let dir = tempfile::tempdir().expect("a directory");
         runtime::Executor::new(None).unwrap().run(async {
-            let options = storage::LogOptions {
-                record_len_max: 64 << 10,
-                ..storage::LogOptions::new(dir.path(), 7)
-            };
-            let opened = Log::open(
-                OsDisk::new(),
-                options.with_segment_len(1 << 20),
-                0,
-                |_, _| Ok(()),
-                |_, _| (),
-            )
-            .await;
-            let log = ServerLog::new(opened.expect("a new log").0);
-            log.prepare_next()
-                .await
-                .expect("the log is not replaced")
-                .expect("the disk has room");
+            let log = open(options(dir.path(), 64 << 10)).await;
+            prepare_segment(&log).await;
             let mut last = 0;
             let append = |log: &ServerLog, last: &mut u64| {
                 *last += 1;
                 log.append(Zxid::from_u64(*last), ENTRY).expect("there is room");
             };
+
             // Start in a segment that is two thirds full, and cross into the next.
             for count in [10, 10, 14] {
                 log.sync().await.expect("the disk works");
@@ -427,7 +463,9 @@ mod tests {
                 }
             }
             let meanwhile = async { append(&log, &mut last) };
-            future::zip(async { log.sync().await.expect("the disk works") }, meanwhile).await;
+            let (synced, ()) = future::zip(log.sync(), meanwhile).await;
+            synced.expect("the disk works");
+
             assert_eq!(log.log().pending(), 0, "the sync included the concurrent entry");
             assert_eq!(log.synced().taken, log.taken.get());
         });
@@ -438,9 +476,8 @@ mod tests {
     fn a_cancelled_preparation_does_not_restart_before_the_lock_is_handed_over() {
         let dir = tempfile::tempdir().expect("a directory");
         runtime::Executor::new(None).unwrap().run(async {
-            let options = storage::LogOptions::new(dir.path(), 7).with_segment_len(1 << 20);
-            let opened = Log::open(OsDisk::new(), options, 0, |_, _| Ok(()), |_, _| ()).await;
-            let log = ServerLog::new(opened.expect("a new log").0);
+            let log = open(LogOptions::new(dir.path(), SALT).with_segment_len(SEGMENT_LEN)).await;
+
             let prepare = async {
                 while log.prepare_next().await.is_none() {}
                 false
@@ -457,18 +494,10 @@ mod tests {
     fn entries_after_an_oversized_entry_stay_in_order() {
         const LONG: usize = 3 << 20;
         let dir = tempfile::tempdir().expect("a directory");
-        let options = storage::LogOptions {
-            record_len_max: LONG,
-            ..storage::LogOptions::new(dir.path(), 7)
-        };
-        let options = options.with_segment_len(1 << 20);
+
         runtime::Executor::new(None).unwrap().run(async {
-            let opened = Log::open(OsDisk::new(), options.clone(), 0, |_, _| Ok(()), |_, _| ()).await;
-            let log = ServerLog::new(opened.expect("a new log").0);
-            log.prepare_next()
-                .await
-                .expect("the log is not replaced")
-                .expect("the disk has room");
+            let log = open(options(dir.path(), LONG)).await;
+            prepare_segment(&log).await;
             let entries = [vec![1; 100], vec![2; LONG], vec![3; 100]];
             assert_eq!(log.room(), LogRoom::Free);
             for (entry, zxid) in entries.iter().zip(1..) {
@@ -478,10 +507,7 @@ mod tests {
             log.sync().await.expect("the disk works");
             log.append_queued();
             // The long entry has requested a longer segment by now.
-            log.prepare_next()
-                .await
-                .expect("the log is not replaced")
-                .expect("the disk has room");
+            prepare_segment(&log).await;
             while log.room() != LogRoom::Free {
                 log.append_queued();
                 log.sync().await.expect("the disk works");

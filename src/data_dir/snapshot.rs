@@ -1,5 +1,6 @@
 //! The tree in a snapshot: its body, the metadata after it, and the member list in it.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use codec::snapshot::Encoder;
@@ -12,9 +13,13 @@ use zab::config::EnsembleConfig;
 pub fn config_in_tree(tree: &Tree) -> Option<Arc<EnsembleConfig>> {
     let node = tree.get(CONFIG)?;
     let data = node.data()?;
-    EnsembleConfig::parse(str::from_utf8(data.as_slice()).ok()?)
-        .ok()
-        .map(Arc::new)
+    parse_list(data.as_slice())
+}
+
+/// Parses the text of a member list. Returns `None` if it is not valid.
+pub(crate) fn parse_list(bytes: &[u8]) -> Option<Arc<EnsembleConfig>> {
+    let text = str::from_utf8(bytes).ok()?;
+    EnsembleConfig::parse(text).ok().map(Arc::new)
 }
 
 /// The number of nodes encoded before yielding to other tasks. This takes about 50 us.
@@ -22,6 +27,10 @@ pub const SLICE_NODES: usize = 128;
 
 /// The length of the metadata after the body: zxid, digest and node count.
 pub const METADATA_LEN: usize = 24;
+/// The positions of the big-endian fields in the metadata.
+const ZXID_FIELD: Range<usize> = 0..8;
+const DIGEST_FIELD: Range<usize> = 8..16;
+const NODES_FIELD: Range<usize> = 16..METADATA_LEN;
 
 /// Encodes an item of a snapshot.
 pub fn encode(item: SnapshotItem<'_>, encoder: &mut Encoder) {
@@ -56,15 +65,13 @@ impl SnapshotBody<'_> {
     /// If another snapshot of the tree is in progress.
     pub fn begin(tree: &mut Tree) -> (SnapshotHead, SnapshotBody<'_>) {
         let head = tree.begin_snapshot();
-        (
-            head,
-            SnapshotBody {
-                tree,
-                encoder: Encoder::new(head.sessions),
-                is_returned: false,
-                is_done: false,
-            },
-        )
+        let body = SnapshotBody {
+            tree,
+            encoder: Encoder::new(head.sessions),
+            is_returned: false,
+            is_done: false,
+        };
+        (head, body)
     }
 
     /// Returns the next slice of the body, or `None` at the end.
@@ -76,10 +83,10 @@ impl SnapshotBody<'_> {
             self.encoder.clear();
         }
         let encoder = &mut self.encoder;
-        self.is_done = self
+        let step = self
             .tree
-            .snapshot_step(work::slice_len(SLICE_NODES), |item| encode(item, encoder))
-            .done;
+            .snapshot_step(work::slice_len(SLICE_NODES), |item| encode(item, encoder));
+        self.is_done = step.done;
         if self.is_done {
             self.encoder.end();
         }
@@ -91,15 +98,15 @@ impl SnapshotBody<'_> {
 /// Encodes the metadata that follows the body.
 pub fn metadata(head: &SnapshotHead) -> [u8; METADATA_LEN] {
     let mut metadata = [0; METADATA_LEN];
-    metadata[..8].copy_from_slice(&head.zxid.to_u64().to_be_bytes());
-    metadata[8..16].copy_from_slice(&head.digest.to_be_bytes());
-    metadata[16..].copy_from_slice(&(head.nodes as u64).to_be_bytes());
+    metadata[ZXID_FIELD].copy_from_slice(&head.zxid.to_u64().to_be_bytes());
+    metadata[DIGEST_FIELD].copy_from_slice(&head.digest.to_be_bytes());
+    metadata[NODES_FIELD].copy_from_slice(&(head.nodes as u64).to_be_bytes());
     metadata
 }
 
 /// Returns the digest and the node count from a snapshot's metadata.
 pub fn parse_metadata(metadata: &[u8]) -> Option<(u64, usize)> {
-    let digest = u64::from_be_bytes(metadata.get(8..16)?.try_into().ok()?);
-    let nodes = u64::from_be_bytes(metadata.get(16..24)?.try_into().ok()?);
+    let digest = u64::from_be_bytes(metadata.get(DIGEST_FIELD)?.try_into().ok()?);
+    let nodes = u64::from_be_bytes(metadata.get(NODES_FIELD)?.try_into().ok()?);
     Some((digest, usize::try_from(nodes).unwrap_or(0)))
 }

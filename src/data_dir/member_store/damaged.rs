@@ -26,10 +26,10 @@ where
         paths: DataPaths,
         options: StoreOptions,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        let opened = MemberStore::open_generation(disk, paths, options, Some(EMPTY_GENERATION)).await?;
+        let (store, tree, stats) = MemberStore::open_generation(disk, paths, options, Some(EMPTY_GENERATION)).await?;
         Probe::MemberStartsDamaged.reach();
-        opened.0.mark_damaged();
-        Ok(opened)
+        store.mark_damaged();
+        Ok((store, tree, stats))
     }
 
     /// Returns whether the current generation is damaged.
@@ -56,7 +56,7 @@ where
         .await;
         match moved {
             Ok(()) => {
-                tracing::info!(snapshots = %snapshots.display(), log = %log.display(), "set the damaged files aside")
+                tracing::info!(snapshots = %snapshots.display(), log = %log.display(), "set the damaged files aside");
             }
             Err(error) => tracing::warn!("cannot set the damaged files aside: {}", with_cause(&error)),
         }

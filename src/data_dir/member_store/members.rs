@@ -15,6 +15,7 @@ use zab::config::EnsembleConfig;
 
 use super::MemberStore;
 use crate::recovery::data_paths::{COMMITTED_MEMBERS, DataPaths};
+use crate::snapshot::parse_list;
 
 /// What a store knows about committed member lists.
 #[derive(Default)]
@@ -25,7 +26,15 @@ pub(super) struct KnownLists {
     logged: Option<Arc<EnsembleConfig>>,
 }
 
+/// The list in the file.
+struct StoredList {
+    list: Arc<EnsembleConfig>,
+    /// Whether both of its copies are intact.
+    is_redundant: bool,
+}
+
 impl KnownLists {
+    /// Starts with the list that recovery found committed in the log, if any.
     pub(super) fn new(logged: Option<Arc<EnsembleConfig>>) -> KnownLists {
         KnownLists { saved: None, logged }
     }
@@ -42,7 +51,11 @@ where
     pub async fn committed_members(&self) -> Result<Option<Arc<EnsembleConfig>>, RunError> {
         let paths = self.paths();
         let stored = read_stored(&self.disk, &paths)?;
-        if let Some((list, true)) = &stored {
+        if let Some(StoredList {
+            list,
+            is_redundant: true,
+        }) = &stored
+        {
             // The previous process may have died between its rename and the directory sync.
             self.disk
                 .sync_dir(&paths.base)
@@ -51,10 +64,12 @@ where
             self.lists.borrow_mut().saved = Some(Arc::clone(list));
         }
         let logged = self.lists.borrow().logged.clone();
-        Ok(logged
-            .into_iter()
-            .chain(stored.map(|(list, _)| list))
-            .max_by_key(|list| list.version()))
+        let newest = match (logged, stored) {
+            (Some(logged), Some(stored)) if logged.version() > stored.list.version() => Some(logged),
+            (_, Some(stored)) => Some(stored.list),
+            (logged, None) => logged,
+        };
+        Ok(newest)
     }
 
     /// Makes `list` the stored list, durably. Writes nothing if it is stored already.
@@ -63,13 +78,8 @@ where
             return Ok(());
         }
         self.lists.borrow_mut().saved = None;
-        mirrored::save(
-            &self.disk,
-            &self.paths().base,
-            COMMITTED_MEMBERS,
-            list.to_text().as_bytes(),
-        )
-        .await?;
+        let text = list.to_text();
+        mirrored::save(&self.disk, &self.paths().base, COMMITTED_MEMBERS, text.as_bytes()).await?;
         self.lists.borrow_mut().saved = Some(Arc::clone(list));
         Ok(())
     }
@@ -78,34 +88,30 @@ where
     /// other ways, and the list must not return if reconfiguration is enabled again.
     pub async fn remove_members(&self) -> Result<(), RunError> {
         let paths = self.paths();
-        match self.disk.remove(&paths.committed_members()).await {
+        let removed = match self.disk.remove(&paths.committed_members()).await {
             Ok(()) => self.disk.sync_dir(&paths.base).await,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
-        }
-        .map_err(|error| cannot("remove", &paths, &error))
+        };
+        removed.map_err(|error| cannot("remove", &paths, &error))
     }
 }
 
 /// Returns the stored list of a server, which may be running, or `None` if there is none that can be read.
 pub(crate) fn peek_members<D: Disk>(disk: &D, paths: &DataPaths) -> Option<Arc<EnsembleConfig>> {
-    read_stored(disk, paths).ok().flatten().map(|(list, _)| list)
+    let stored = read_stored(disk, paths).ok().flatten()?;
+    Some(stored.list)
 }
 
-/// Returns the stored list, and whether both of its copies are intact.
-fn read_stored<D: Disk>(disk: &D, paths: &DataPaths) -> Result<Option<(Arc<EnsembleConfig>, bool)>, RunError> {
+/// Reads the stored list, if there is one.
+fn read_stored<D: Disk>(disk: &D, paths: &DataPaths) -> Result<Option<StoredList>, RunError> {
     let path = paths.committed_members();
     let problem = match mirrored::read(disk, &path).map_err(|error| cannot("read", paths, &error))? {
         Contents::Missing => return Ok(None),
-        Contents::Value { value, is_redundant } => {
-            match str::from_utf8(&value)
-                .ok()
-                .and_then(|text| EnsembleConfig::parse(text).ok())
-            {
-                Some(list) => return Ok(Some((Arc::new(list), is_redundant))),
-                None => "has a member list that this release cannot read: use a newer release".to_owned(),
-            }
-        }
+        Contents::Value { value, is_redundant } => match parse_list(&value) {
+            Some(list) => return Ok(Some(StoredList { list, is_redundant })),
+            None => "has a member list that this release cannot read: use a newer release".to_owned(),
+        },
         Contents::Version(version) => format!("has format version {version}, which is unknown: use a newer release"),
         Contents::Damaged => {
             "is damaged in both of its copies, so the member list in effect is unknown: copy that file \

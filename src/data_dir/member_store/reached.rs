@@ -32,10 +32,8 @@ where
         if self.is_damaged() || self.staged.borrow().is_some() || self.register.borrow().is_none() {
             return Ok(());
         }
-        match self
-            .record_reached(Zxid::from_u64(self.log.log().durable_seq()), &recording)
-            .await
-        {
+        let durable_end = Zxid::from_u64(self.log.log().durable_seq());
+        match self.record_reached(durable_end, &recording).await {
             Err(error) if error.is_out_of_space() => Ok(()),
             recorded => recorded,
         }
@@ -57,16 +55,13 @@ where
             .log
             .filter(|log| log.generation == paths.generation)
             .unwrap_or(created);
-        let saved = file
-            .save(
-                &self.disk,
-                Identity {
-                    log: Some(log),
-                    reached,
-                    ..known
-                },
-            )
-            .await;
+
+        let identity = Identity {
+            log: Some(log),
+            reached,
+            ..known
+        };
+        let saved = file.save(&self.disk, identity).await;
         self.identity.replace(Some(file));
         saved
     }

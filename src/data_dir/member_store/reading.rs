@@ -76,6 +76,7 @@ impl<D: Disk> Default for Readers<D> {
 }
 
 impl<D: Disk> Readers<D> {
+    /// Forgets all readers and known damage, because the log was replaced or truncated.
     pub(super) fn clear(&self) {
         self.log_version.set(self.log_version.get() + 1);
         self.idle.borrow_mut().clear();
@@ -89,6 +90,7 @@ impl<D: Disk> Readers<D> {
         readers.remove(at).filter(|reader| reader.after == after)
     }
 
+    /// Caches a reader of the current log, instead of an earlier one of its link.
     fn put(&self, reader: Reader<D>) {
         if reader.log_version != self.log_version.get() {
             return;
@@ -101,6 +103,13 @@ impl<D: Disk> Readers<D> {
         readers.push_back(reader);
     }
 
+    /// Records that a read from `after` ran into damage.
+    fn note_damage(&self, after: Zxid) {
+        let latest = self.damaged_after.get().max(Some(after));
+        self.damaged_after.set(latest);
+    }
+
+    /// Returns the number of cached readers.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.idle.borrow().len()
@@ -122,11 +131,10 @@ impl<D: Disk> Reader<D> {
     async fn next(&mut self) -> Result<Option<(Zxid, Bytes)>, ReadError> {
         if self.ahead.is_empty() {
             let records = self.cursor.next_records(SLICE_BYTES as usize).await?;
-            self.ahead.extend(
-                records
-                    .into_iter()
-                    .map(|(seq, entry)| (Zxid::from_u64(seq), Bytes::from(entry))),
-            );
+            let entries = records
+                .into_iter()
+                .map(|(seq, entry)| (Zxid::from_u64(seq), Bytes::from(entry)));
+            self.ahead.extend(entries);
         }
         Ok(self.ahead.pop_front())
     }
@@ -178,10 +186,10 @@ where
         let Ok(snapshots) = self.snapshots().await else {
             return Ok(false);
         };
-        let Some((_, snapshot_len)) = snapshots.first() else {
+        let Some(newest) = snapshots.first() else {
             return Ok(false);
         };
-        let limit = self.options.short_log_bytes.max(snapshot_len / SNAPSHOT_SIZE_DIVISOR);
+        let limit = self.options.short_log_bytes.max(newest.len / SNAPSHOT_SIZE_DIVISOR);
         let mut cursor = log.read_after_async(zxid.to_u64()).await?;
         let mut len = 0;
         while len <= limit {
@@ -219,15 +227,14 @@ where
             Err(error) => {
                 tracing::warn!(%after, "cannot read the log from this zxid: {}", with_cause(&error));
                 if is_damage(&error) {
-                    self.readers
-                        .damaged_after
-                        .set(self.readers.damaged_after.get().max(Some(after)));
+                    self.readers.note_damage(after);
                 }
                 None
             }
         }
     }
 
+    /// Reads one part, and caches the reader if another read will follow.
     async fn read_part(&self, mut reader: Reader<D>, upto: Zxid) -> Result<Entries, ReadError> {
         let mut entries = Vec::new();
         let mut len = 0;
@@ -237,7 +244,8 @@ where
             && let Some((zxid, entry)) = reader.next().await?
         {
             is_past_end = zxid > upto;
-            if is_past_end || len > 0 && len + entry.len() > self.options.part_max_bytes {
+            let is_part_full = len > 0 && len + entry.len() > self.options.part_max_bytes;
+            if is_past_end || is_part_full {
                 reader.ahead.push_front((zxid, entry));
                 break;
             }
@@ -250,7 +258,8 @@ where
             }
         }
         // A learner that has caught up gets further entries from the leader's memory. A backup will read again.
-        let will_continue = !is_past_end && reader.after < upto || reader.link == BACKUP_LINK;
+        let has_caught_up = is_past_end || reader.after >= upto;
+        let will_continue = !has_caught_up || reader.link == BACKUP_LINK;
         if will_continue && !entries.is_empty() {
             self.readers.put(reader);
         }

@@ -53,16 +53,18 @@ where
         self.log.sync_locked(&sync_guard).await?;
         self.drop_staged(&sync_guard).await;
         drop(sync_guard);
+
         match self.begin_stage(zxid).await {
-            Ok(writer) => drop(self.staged.replace(Some(Staged::Writing {
-                zxid,
-                writer: Box::new(writer),
-            }))),
+            Ok(writer) => {
+                let writer = Box::new(writer);
+                self.staged.replace(Some(Staged::Writing { zxid, writer }));
+            }
             Err(error) => tracing::error!("cannot write the leader's state: {}", with_cause(&error)),
         }
         Ok(())
     }
 
+    /// Creates the directories of the next generation, and the snapshot file in them.
     async fn begin_stage(&self, zxid: Zxid) -> Result<SnapshotWriter<D>, StageError> {
         self.remove_stale().await;
         if !self.stale.borrow().is_empty() {
@@ -82,7 +84,9 @@ where
             return;
         };
         match writer.write(bytes).await {
-            Ok(()) => drop(self.staged.replace(Some(Staged::Writing { zxid, writer }))),
+            Ok(()) => {
+                self.staged.replace(Some(Staged::Writing { zxid, writer }));
+            }
             Err(error) => {
                 tracing::error!("cannot write the leader's state: {}", with_cause(&error));
                 writer.abandon().await;
@@ -117,6 +121,7 @@ where
         Ok(true)
     }
 
+    /// Makes the snapshot durable, and opens an empty log after it.
     async fn end_stage(&self, zxid: Zxid, writer: SnapshotWriter<D>, metadata: &[u8]) -> Result<Log<D>, StageError> {
         writer.finish(metadata).await?;
         let options = LogOptions {

@@ -4,12 +4,13 @@
 
 mod crash;
 mod damage;
+mod truncation;
 
 use std::io;
 use std::path::PathBuf;
 
 use codec::snapshot::Encoder;
-use futures_lite::future::{block_on, poll_once, zip};
+use futures_lite::future::block_on;
 use ids::{Epoch, SessionId, Xid, Zxid};
 use storage::mem::Call;
 use storage::{LogOptions, MemDisk, SnapshotWriter};
@@ -24,8 +25,15 @@ use crate::snapshot;
 
 const SEGMENT_LEN: u64 = 64 << 10;
 
-fn paths(is_one_disk: bool) -> DataPaths {
-    let log_base = if is_one_disk { "/data" } else { "/log" };
+/// Whether the log shares a disk with the snapshots.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Disks {
+    One,
+    Two,
+}
+
+fn paths(disks: Disks) -> DataPaths {
+    let log_base = if disks == Disks::One { "/data" } else { "/log" };
     DataPaths {
         base: "/data".into(),
         log_base: log_base.into(),
@@ -60,10 +68,10 @@ fn new_disk() -> MemDisk {
     disk
 }
 
-fn open_at(disk: &MemDisk, is_one_disk: bool) -> (MemberStore<MemDisk>, Tree) {
+fn open_at(disk: &MemDisk, disks: Disks) -> (MemberStore<MemDisk>, Tree) {
     let opened = block_on(MemberStore::open(
         disk.clone(),
-        paths(is_one_disk),
+        paths(disks),
         store_options(SEGMENT_LEN),
     ));
     let (store, tree, _) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
@@ -71,7 +79,24 @@ fn open_at(disk: &MemDisk, is_one_disk: bool) -> (MemberStore<MemDisk>, Tree) {
 }
 
 fn open(disk: &MemDisk) -> (MemberStore<MemDisk>, Tree) {
-    open_at(disk, false)
+    open_at(disk, Disks::Two)
+}
+
+fn try_open(disk: &MemDisk) -> Result<(MemberStore<MemDisk>, Tree, RecoveryStats), RunError> {
+    block_on(MemberStore::open(
+        disk.clone(),
+        paths(Disks::Two),
+        store_options(SEGMENT_LEN),
+    ))
+}
+
+fn save_epochs(store: &MemberStore<MemDisk>, epochs: Epochs) -> Result<Option<PathBuf>, MemberStoreError> {
+    block_on(store.save(epochs, false))
+}
+
+/// Saves the epochs, and makes the staged state the current one.
+fn adopt_staged(store: &MemberStore<MemDisk>, epochs: Epochs) -> Result<Option<PathBuf>, MemberStoreError> {
+    block_on(store.save(epochs, true))
 }
 
 fn zxid(epoch: u32, counter: u32) -> Zxid {
@@ -125,6 +150,12 @@ fn sessions(tree: &Tree) -> Vec<Zxid> {
     found
 }
 
+/// Asserts that `tree` results from exactly these transactions.
+#[track_caller]
+fn assert_sessions(tree: &Tree, expected: impl IntoIterator<Item = Zxid>) {
+    assert_eq!(sessions(tree), Vec::from_iter(expected));
+}
+
 /// Returns the tree that results from these transactions.
 fn tree_of(zxids: impl IntoIterator<Item = Zxid>) -> Tree {
     let mut tree = Tree::new(7, TreeOptions::default());
@@ -138,10 +169,8 @@ fn tree_of(zxids: impl IntoIterator<Item = Zxid>) -> Tree {
 fn snapshot_of(tree: &mut Tree) -> (Vec<u8>, Vec<u8>) {
     let head = tree.begin_snapshot();
     let mut encoder = Encoder::new(head.sessions);
-    assert!(
-        tree.snapshot_step(10_000, |item| snapshot::encode(item, &mut encoder))
-            .done
-    );
+    let step = tree.snapshot_step(10_000, |item| snapshot::encode(item, &mut encoder));
+    assert!(step.done);
     encoder.end();
     (encoder.bytes().to_vec(), snapshot::metadata(&head).to_vec())
 }
@@ -178,7 +207,9 @@ fn truncate(store: &MemberStore<MemDisk>, last: Zxid) -> Option<Tree> {
 }
 
 fn snapshot_path(last: Zxid) -> PathBuf {
-    paths(false).snapshots().join(storage::snapshot::name(last.to_u64()))
+    paths(Disks::Two)
+        .snapshots()
+        .join(storage::snapshot::name(last.to_u64()))
 }
 
 #[test]
@@ -188,13 +219,8 @@ fn epochs_are_derived_from_the_log_without_a_register() {
     assert_eq!(store.epochs(), epochs(0, 0));
     append_synced(&store, [zxid(4, 1)]);
     let (store, _) = open(&disk);
-    assert_eq!(
-        store.epochs(),
-        Epochs {
-            origin: store.epochs().origin,
-            ..epochs(4, 4)
-        }
-    );
+    assert_eq!(store.epochs().accepted, Epoch::new(4));
+    assert_eq!(store.epochs().current, Epoch::new(4));
     assert!(
         store.epochs().origin.decided().is_some(),
         "existing data has a decided ensemble id"
@@ -210,7 +236,7 @@ fn epochs_survive_a_crash() {
     let disk = new_disk();
     let (store, _) = open(&disk);
     append(&store, in_epoch_1(1..=3));
-    assert_eq!(block_on(store.save(epochs(5, 1), false)).unwrap(), None);
+    assert_eq!(save_epochs(&store, epochs(5, 1)).unwrap(), None);
     let (store, tree) = open(&disk.crash());
     assert_eq!(store.epochs(), epochs(5, 1));
     assert!(
@@ -223,17 +249,13 @@ fn epochs_survive_a_crash() {
 fn a_failed_save_of_epochs_is_fatal() {
     let disk = new_disk();
     let (store, _) = open(&disk);
-    block_on(store.save(epochs(1, 1), false)).unwrap();
+    save_epochs(&store, epochs(1, 1)).unwrap();
     disk.fail(Call::Sync, 0, 1, io::ErrorKind::Other);
-    assert!(matches!(
-        block_on(store.save(epochs(2, 1), false)),
-        Err(MemberStoreError::Register(_))
-    ));
-    assert!(
-        block_on(store.save(epochs(2, 1), false)).is_err(),
-        "the register stays closed"
-    );
-    assert_eq!(open(&disk.crash()).0.epochs(), epochs(1, 1));
+    let failed = save_epochs(&store, epochs(2, 1));
+    assert!(matches!(failed, Err(MemberStoreError::Register(_))));
+    assert!(save_epochs(&store, epochs(2, 1)).is_err(), "the register stays closed");
+    let (restarted, _) = open(&disk.crash());
+    assert_eq!(restarted.epochs(), epochs(1, 1));
 }
 
 #[test]
@@ -244,27 +266,25 @@ fn a_record_of_another_format_is_refused() {
         let register = store.register().await.unwrap();
         register.save(&[9; 17]).await.unwrap();
     });
-    let refused = block_on(MemberStore::open(disk, paths(false), store_options(SEGMENT_LEN)))
-        .map(|_| ())
-        .unwrap_err();
+    let refused = try_open(&disk).map(|_| ()).unwrap_err();
     assert!(refused.to_string().contains("format 9"), "{refused}");
 }
 
 #[test]
 fn an_adopted_state_replaces_the_old_one() {
-    for is_one_disk in [false, true] {
+    for disks in [Disks::Two, Disks::One] {
         let disk = new_disk();
-        let (store, _) = open_at(&disk, is_one_disk);
+        let (store, _) = open_at(&disk, disks);
         append_synced(&store, in_epoch_1(1..=3));
         assert!(stage(&store, &mut tree_of([zxid(2, 8), zxid(2, 9)])));
         append_synced(&store, [zxid(2, 10)]);
-        let snapshot_dir = block_on(store.save(epochs(2, 2), true)).unwrap();
+        let snapshot_dir = adopt_staged(&store, epochs(2, 2)).unwrap();
         assert_eq!(snapshot_dir, Some("/data/history-1".into()));
         block_on(store.remove_stale());
         append_synced(&store, [zxid(2, 11)]);
-        let (again, tree) = open_at(&disk.crash(), is_one_disk);
-        assert!(sessions(&tree).into_iter().eq((8..=11).map(|counter| zxid(2, counter))));
-        assert_eq!((again.epochs(), again.paths().generation), (epochs(2, 2), 1));
+        let (restarted, tree) = open_at(&disk.crash(), disks);
+        assert_sessions(&tree, (8..=11).map(|counter| zxid(2, counter)));
+        assert_eq!((restarted.epochs(), restarted.paths().generation), (epochs(2, 2), 1));
         let is_left = disk
             .paths()
             .iter()
@@ -281,10 +301,10 @@ fn another_state_is_staged_over_one_that_was_not_adopted() {
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
     append_synced(&store, [zxid(2, 2)]);
     assert!(stage(&store, &mut tree_of([zxid(3, 1)])));
-    block_on(store.save(epochs(3, 3), true)).unwrap();
-    let (again, tree) = open(&disk.crash());
+    adopt_staged(&store, epochs(3, 3)).unwrap();
+    let (restarted, tree) = open(&disk.crash());
     assert_eq!(sessions(&tree), [zxid(3, 1)]);
-    assert_eq!(again.paths().generation, 1);
+    assert_eq!(restarted.paths().generation, 1);
 }
 
 #[test]
@@ -295,19 +315,14 @@ fn a_reload_discards_the_staged_state() {
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
     append(&store, [zxid(2, 2)]);
     let tree = block_on(store.reload()).unwrap();
-    assert!(sessions(&tree).into_iter().eq(in_epoch_1(1..=3)));
+    assert_sessions(&tree, in_epoch_1(1..=3));
     append_synced(&store, in_epoch_1(4..=4));
     let (store, tree) = open(&disk.crash());
-    assert!(sessions(&tree).into_iter().eq(in_epoch_1(1..=4)));
+    assert_sessions(&tree, in_epoch_1(1..=4));
     assert_eq!(store.paths().generation, 0);
-    assert!(
-        !disk
-            .paths()
-            .iter()
-            .any(|path| path.to_string_lossy().contains("history")),
-        "{:?}",
-        disk.paths()
-    );
+    let files = disk.paths();
+    let has_staged_files = files.iter().any(|path| path.to_string_lossy().contains("history"));
+    assert!(!has_staged_files, "{files:?}");
 }
 
 #[test]
@@ -332,77 +347,8 @@ fn a_state_that_cannot_be_written_changes_nothing() {
     }
 }
 
-#[test]
-fn truncation_returns_the_tree_at_that_zxid() {
-    let disk = new_disk();
-    let (store, _) = open(&disk);
-    append_synced(&store, in_epoch_1(1..=9));
-    for last in [2, 4, 7] {
-        write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=last)));
-    }
-    let tree_at_5 = truncate(&store, zxid(1, 5)).expect("the truncation is possible");
-    assert!(sessions(&tree_at_5).into_iter().eq(in_epoch_1(1..=5)));
-    assert_eq!(tree_at_5.last_zxid(), zxid(1, 5));
-    assert!(
-        disk.bytes(&snapshot_path(zxid(1, 7))).is_none(),
-        "this snapshot contains truncated transactions"
-    );
-    assert!(disk.bytes(&snapshot_path(zxid(1, 4))).is_some());
-    append_synced(&store, [zxid(2, 1)]);
-    let (_, tree) = open(&disk.crash());
-    assert!(sessions(&tree).into_iter().eq(in_epoch_1(1..=5).chain([zxid(2, 1)])));
-}
-
-#[test]
-fn the_log_can_be_truncated_back_to_its_base_snapshot() {
-    let disk = new_disk();
-    let (store, _) = open(&disk);
-    assert!(stage(&store, &mut tree_of([zxid(1, 5)])));
-    block_on(store.save(epochs(1, 1), true)).unwrap();
-    append_synced(&store, in_epoch_1(6..=8));
-    assert_eq!(sessions(&truncate(&store, zxid(1, 5)).unwrap()), [zxid(1, 5)]);
-    assert!(
-        truncate(&store, zxid(1, 4)).is_none(),
-        "no snapshot or log covers that zxid"
-    );
-}
-
-#[test]
-fn truncation_without_reload_returns_no_tree() {
-    let disk = new_disk();
-    let (store, _) = open(&disk);
-    append_synced(&store, in_epoch_1(1..=3));
-    let cut = block_on(store.truncate(zxid(1, 2), false)).unwrap().unwrap();
-    assert!(cut.tree.is_none());
-    assert!(sessions(&open(&disk).1).into_iter().eq(in_epoch_1(1..=2)));
-}
-
-#[test]
-fn an_impossible_truncation_changes_nothing() {
-    let disk = new_disk();
-    let (store, _) = open(&disk);
-    append_synced(&store, in_epoch_1(1..=3).chain(in_epoch_1(5..=6)));
-    write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
-    let before = disk.paths();
-    assert!(truncate(&store, zxid(1, 4)).is_none(), "no such record");
-    assert!(truncate(&store, zxid(1, 7)).is_none(), "beyond the end");
-    disk.corrupt(&snapshot_path(zxid(1, 2)), |bytes| bytes[4200] ^= 1);
-    assert!(
-        truncate(&store, zxid(1, 3)).is_none(),
-        "the only snapshot is damaged: the next start would refuse"
-    );
-    assert_eq!(disk.paths(), before);
-    disk.corrupt(&snapshot_path(zxid(1, 2)), |bytes| bytes[4200] ^= 1);
-    let (_, tree) = open(&disk);
-    assert!(
-        sessions(&tree)
-            .into_iter()
-            .eq(in_epoch_1(1..=3).chain(in_epoch_1(5..=6)))
-    );
-}
-
 /// Returns a store whose log spans several segments, the first of which were purged.
-fn purged() -> (MemDisk, MemberStore<MemDisk>) {
+fn purged_store() -> (MemDisk, MemberStore<MemDisk>) {
     let disk = new_disk();
     let (store, _) = open(&disk);
     for counter in 1..=30 {
@@ -418,69 +364,8 @@ fn purged() -> (MemDisk, MemberStore<MemDisk>) {
 }
 
 #[test]
-fn a_purged_log_is_not_truncated_without_a_snapshot() {
-    let (_disk, store) = purged();
-    assert!(truncate(&store, zxid(1, 25)).is_none());
-}
-
-#[test]
-fn truncation_cancels_a_purge_that_relied_on_a_removed_snapshot() {
-    let disk = new_disk();
-    let (store, _) = open(&disk);
-    append_synced(&store, in_epoch_1(1..=3));
-    block_on(store.log().log().prepare_next()).unwrap();
-    write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=3)));
-    store.log().request_purge(zxid(1, 3).to_u64());
-    // After the truncation the log continues in a new segment. The purge would remove the first one, which holds all
-    // the data.
-    assert!(truncate(&store, zxid(1, 2)).is_some());
-    append_synced(&store, [zxid(2, 1)]);
-    block_on(store.log().purge());
-    let (_, tree) = open(&disk);
-    assert!(sessions(&tree).into_iter().eq(in_epoch_1(1..=2).chain([zxid(2, 1)])));
-}
-
-#[test]
-fn truncation_waits_for_a_sync_in_flight() {
-    let disk = new_disk();
-    let (store, _) = open(&disk);
-    append_synced(&store, in_epoch_1(1..=3));
-    append(&store, in_epoch_1(4..=4));
-    disk.hold_syncs();
-    let mut sync = Box::pin(store.log().sync());
-    let mut cut = Box::pin(store.truncate(zxid(1, 2), true));
-    block_on(async {
-        assert!(poll_once(&mut sync).await.is_none());
-        assert!(poll_once(&mut cut).await.is_none());
-        disk.release_syncs();
-        let (synced, cut) = zip(sync, cut).await;
-        assert_eq!(synced.unwrap().upto, zxid(1, 4));
-        assert_eq!(cut.unwrap().unwrap().kept, zxid(1, 2));
-    });
-    assert_eq!(store.log().log().last_seq(), zxid(1, 2).to_u64());
-}
-
-#[test]
-fn truncation_waits_for_segment_preparation() {
-    let disk = new_disk();
-    let (store, _) = open(&disk);
-    append_synced(&store, in_epoch_1(1..=3));
-    disk.hold_syncs();
-    let mut prepare = Box::pin(store.log().prepare_next());
-    block_on(async {
-        assert!(poll_once(&mut prepare).await.is_none());
-        let mut cut = Box::pin(store.truncate(zxid(1, 2), true));
-        assert!(poll_once(&mut cut).await.is_none());
-        disk.release_syncs();
-        let (prepared, cut) = zip(prepare, cut).await;
-        assert!(prepared.is_some_and(|made| made.is_ok()));
-        assert_eq!(cut.unwrap().unwrap().kept, zxid(1, 2));
-    });
-}
-
-#[test]
 fn locate_finds_the_neighbours_of_a_zxid() {
-    let (_disk, store) = purged();
+    let (_disk, store) = purged_store();
     let located = |at| block_on(store.locate(at));
     let oldest = Zxid::from_u64(store.log().log().oldest());
     let found = |floor, next| LogLookup {
@@ -499,9 +384,13 @@ fn locate_finds_the_neighbours_of_a_zxid() {
 }
 
 /// Returns a store with 6 MiB of log.
-fn long() -> (MemDisk, MemberStore<MemDisk>) {
+fn long_store() -> (MemDisk, MemberStore<MemDisk>) {
     let disk = new_disk();
-    let opened = block_on(MemberStore::open(disk.clone(), paths(false), store_options(16 << 20)));
+    let opened = block_on(MemberStore::open(
+        disk.clone(),
+        paths(Disks::Two),
+        store_options(16 << 20),
+    ));
     let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
     for counter in 1..=600 {
         store.log().append(zxid(1, counter), &[7; 10_240]).unwrap();
@@ -512,7 +401,7 @@ fn long() -> (MemDisk, MemberStore<MemDisk>) {
 
 #[test]
 fn a_log_is_long_when_a_snapshot_is_cheaper_to_send() {
-    let (disk, store) = long();
+    let (disk, store) = long_store();
     let is_long = |counter| block_on(store.locate(zxid(1, counter))).is_long;
     assert!(!is_long(1), "there is no snapshot to send instead");
     write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
@@ -525,12 +414,13 @@ fn a_log_is_long_when_a_snapshot_is_cheaper_to_send() {
 
 #[test]
 fn the_log_is_read_part_by_part() {
-    let (_disk, store) = long();
+    let (_disk, store) = long_store();
     let mut after = zxid(1, 10);
     let mut reads = 0;
     while after < zxid(1, 590) {
         let entries = block_on(store.read(LinkId(1), after, zxid(1, 590))).unwrap();
-        assert!(entries.iter().map(|(_, entry)| entry.len()).sum::<usize>() <= crate::host::READ_MAX_BYTES);
+        let part_len: usize = entries.iter().map(|(_, entry)| entry.len()).sum();
+        assert!(part_len <= crate::host::READ_MAX_BYTES);
         for (zxid, _) in &entries {
             assert_eq!(zxid.counter(), after.counter() + 1);
             after = *zxid;
@@ -551,7 +441,7 @@ fn the_log_is_read_part_by_part() {
 
 #[test]
 fn cached_readers_are_bounded_and_dropped_with_their_log() {
-    let (_disk, store) = long();
+    let (_disk, store) = long_store();
     for link in 0..20 {
         block_on(store.read(LinkId(link), zxid(1, 1), zxid(1, 600))).unwrap();
     }
@@ -573,7 +463,7 @@ fn cached_readers_are_bounded_and_dropped_with_their_log() {
 
 #[test]
 fn purged_entries_cannot_be_read() {
-    let (_disk, store) = purged();
+    let (_disk, store) = purged_store();
     assert_eq!(block_on(store.read(LinkId(1), zxid(1, 1), zxid(1, 30))), None);
     let entries = block_on(store.read(LinkId(1), zxid(1, 28), zxid(1, 30))).unwrap();
     assert_eq!(
@@ -590,7 +480,7 @@ fn log_path(store: &MemberStore<MemDisk>) -> PathBuf {
 /// reconnected forever.
 #[test]
 fn a_learner_that_reconnects_after_log_damage_is_sent_a_snapshot() {
-    let (disk, store) = long();
+    let (disk, store) = long_store();
     disk.lose_page(&log_path(&store), 3 << 20);
     let mut after = zxid(1, 10);
     let last = zxid(1, 600);
@@ -626,15 +516,11 @@ fn startup_works_around_an_unreadable_page_or_reports_it() {
     disk.lose_page(&log_path(&store), 4096);
     let error = block_on(MemberStore::open(
         disk.clone(),
-        paths(false),
+        paths(Disks::Two),
         store_options(SEGMENT_LEN),
     ))
     .err()
     .expect("no readable state remains");
-    assert!(
-        error
-            .to_string()
-            .contains("segment.0000000000000001 at byte 4096: the disk cannot read this page"),
-        "{error}"
-    );
+    let expected = "segment.0000000000000001 at byte 4096: the disk cannot read this page";
+    assert!(error.to_string().contains(expected), "{error}");
 }

@@ -18,7 +18,7 @@ use process::error::RunError;
 use storage::{Disk, DiskMap, LoadError, Log, ReadError, SnapshotError, SnapshotReader, TruncateError};
 use tree::tree::Tree;
 
-use super::{MemberStore, MemberStoreError, YIELD_PAUSE};
+use super::{MemberStore, MemberStoreError, SnapshotEntry, YIELD_PAUSE};
 use crate::recovery::load;
 use crate::recovery::replay::{CatchUpError, catch_up};
 
@@ -108,6 +108,7 @@ where
         }
         let snapshots = self.snapshots().await.map_err(|source| self.io("list", source))?;
         let tree = self.check_remaining_state(&log, last, &snapshots, reload).await?;
+
         let recording = self.recording.lock().await;
         self.record_reached(last, &recording)
             .await
@@ -116,6 +117,7 @@ where
         self.log.cancel_purges();
         self.readers.clear();
         self.remove_above(last, &snapshots).await?;
+
         let _preparing = self.log.finish_preparing().await;
         let truncated = log.truncate_after(last.to_u64()).await;
         // A read during the waits above may have cached entries that are now removed.
@@ -134,36 +136,53 @@ where
         &self,
         log: &Log<D>,
         last: Zxid,
-        snapshots: &[(u64, u64)],
+        snapshots: &[SnapshotEntry],
         reload: bool,
     ) -> Result<Option<Tree>, CannotTruncate> {
-        let kept = snapshots
-            .iter()
-            .map(|(seq, _)| *seq)
-            .filter(|seq| *seq <= last.to_u64());
-        let mut base = (kept.clone().next().is_none() && log.oldest() == 0)
-            .then(|| reload.then(|| Tree::new(self.options.seed, self.options.tree)));
-        for seq in kept.take_while(|seq| *seq >= log.oldest()) {
-            Probe::TruncationRebuildsTree.reach_if(reload);
-            match self.check_snapshot(seq, reload).await {
-                Ok(tree) => {
-                    base = Some(tree);
-                    break;
-                }
-                Err(error) => tracing::error!("{}; falling back to the previous snapshot", with_cause(&error)),
-            }
-        }
-        let Some(mut tree) = base.ok_or(CannotTruncate::NoBaseSnapshot)? else {
+        let Some(mut tree) = self.find_base(log, last, snapshots, reload).await? else {
             return Ok(None);
         };
+
         let rest = async || self.disk.rest(YIELD_PAUSE).await;
         catch_up(log, &mut tree, last, rest)
             .await
             .map_err(CannotTruncate::CatchUp)?;
-        match tree.last_zxid() {
-            at if at == last => Ok(Some(tree)),
-            at => Err(CannotTruncate::WrongEnd { at }),
+        let at = tree.last_zxid();
+        if at != last {
+            return Err(CannotTruncate::WrongEnd { at });
         }
+        Ok(Some(tree))
+    }
+
+    /// Finds the state from which the remaining log continues: the newest intact snapshot up to `last`, or the empty
+    /// state if the log is complete and no snapshot remains. Returns its tree if `reload` is set.
+    async fn find_base(
+        &self,
+        log: &Log<D>,
+        last: Zxid,
+        snapshots: &[SnapshotEntry],
+        reload: bool,
+    ) -> Result<Option<Tree>, CannotTruncate> {
+        let remaining: Vec<u64> = snapshots
+            .iter()
+            .map(|snapshot| snapshot.seq)
+            .filter(|seq| *seq <= last.to_u64())
+            .collect();
+        if remaining.is_empty() && log.oldest() == 0 {
+            return Ok(reload.then(|| Tree::new(self.options.seed, self.options.tree)));
+        }
+
+        for seq in remaining {
+            if seq < log.oldest() {
+                break;
+            }
+            Probe::TruncationRebuildsTree.reach_if(reload);
+            match self.check_snapshot(seq, reload).await {
+                Ok(tree) => return Ok(tree),
+                Err(error) => tracing::error!("{}; falling back to the previous snapshot", with_cause(&error)),
+            }
+        }
+        Err(CannotTruncate::NoBaseSnapshot)
     }
 
     /// Verifies a snapshot, and returns its tree if `reload` is set.
@@ -182,34 +201,29 @@ where
         if !reload {
             let path = path.clone();
             let verify = move || read_to_end(SnapshotReader::new(map, &path)?);
-            return self
-                .disk
-                .unblock(verify)
-                .await
-                .map_err(|source| failed("read", source))?
-                .map(|()| None);
+            let verified = self.disk.unblock(verify).await;
+            verified.map_err(|source| failed("read", source))??;
+            return Ok(None);
         }
         // The thread that keeps a tree must also allocate it (see `read_ahead`).
         let mut reader = SnapshotReader::new(map, &path)?;
-        let loaded = load::load(
-            &mut reader,
-            self.options.seed,
-            self.options.tree,
-            self.options.threads,
-            |_, _| (),
-        );
+        let options = &self.options;
+        let loaded = load::load(&mut reader, options.seed, options.tree, options.threads, |_, _| ());
         let tree = loaded.map_err(|error| match error {
             LoadError::Read(error) => error,
             LoadError::Refused(source) => SnapshotError::Refused { path, source },
         })?;
-        read_to_end(reader).map(|()| Some(tree))
+        read_to_end(reader)?;
+        Ok(Some(tree))
     }
 
-    async fn remove_above(&self, last: Zxid, snapshots: &[(u64, u64)]) -> Result<(), CannotTruncate> {
+    /// Durably removes the snapshots that contain transactions after `last`.
+    async fn remove_above(&self, last: Zxid, snapshots: &[SnapshotEntry]) -> Result<(), CannotTruncate> {
         let dir = self.paths.borrow().snapshots();
         let mut is_changed = false;
-        for (seq, _) in snapshots.iter().filter(|(seq, _)| *seq > last.to_u64()) {
-            let removed = self.disk.remove(&dir.join(storage::snapshot::name(*seq))).await;
+        for snapshot in snapshots.iter().filter(|snapshot| snapshot.seq > last.to_u64()) {
+            let path = dir.join(storage::snapshot::name(snapshot.seq));
+            let removed = self.disk.remove(&path).await;
             removed.map_err(|source| self.io("remove a snapshot in", source))?;
             is_changed = true;
         }

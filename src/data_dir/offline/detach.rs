@@ -45,6 +45,7 @@ pub async fn detach(config: &Config) -> Result<Detached, RunError> {
     Ok(detached)
 }
 
+/// Writes the state of the copy as a restored state, which replaces the copy at the next start.
 async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let disk = OsDisk::new();
     // Check before locking too, because locks are files, and the log directory may be the original's.
@@ -53,38 +54,32 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let DirCheck {
         paths, identity_file, ..
     } = check(&disk, config).await?;
+
     let advice = DirAdvice { config, paths: &paths };
     let known = identity_file.identity.clone().unwrap_or_default();
     if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
         // In a copy of a running member, the log can be older than the record of its end.
         if !copy::is_copied(&disk, &paths) {
-            return Err(RunError::DataDirectory(
-                advice.on(&DirMismatch::OldLog { ends, reached }).into(),
-            ));
+            return Err(advice.refuse(&DirMismatch::OldLog { ends, reached }));
         }
         tracing::warn!("the copy's log ends at zxid {ends}, but the original had reached {reached}");
     }
     let mut tree = load(&disk, advice, &identity_file).await?;
     let last = tree.last_zxid();
-    let epochs = epochs::peek(&disk, &paths).map_or([last.epoch(); 2], |epochs| [epochs.accepted, epochs.current]);
+    let epochs = match epochs::peek(&disk, &paths) {
+        Some(epochs) => [epochs.accepted, epochs.current],
+        None => [last.epoch(), last.epoch()],
+    };
     if last < known.reached_as_standalone() {
         let mismatch = DirMismatch::OldLog {
             ends: last,
             reached: known.reached,
         };
-        return Err(RunError::DataDirectory(advice.on(&mismatch).into()));
+        return Err(advice.refuse(&mismatch));
     }
     let went_on = Some(last.max(known.skip_to));
-    import::write(
-        &OsDisk::new(),
-        &import::begin(config)?,
-        config,
-        &mut tree,
-        epochs,
-        went_on,
-        None,
-    )
-    .await?;
+    let unfinished = import::begin(config)?;
+    import::write(&OsDisk::new(), &unfinished, config, &mut tree, epochs, went_on, None).await?;
     restored::keep_replaced(&paths)?;
     restored::commit(config)?;
     Ok(Detached {
@@ -97,22 +92,20 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
 /// Loads the state of the copy. A log that ends before the newest snapshot is left unchanged, so that a member still
 /// refuses to start if this command is interrupted.
 async fn load(disk: &OsDisk, advice: DirAdvice<'_>, identity_file: &IdentityFile<OsDisk>) -> Result<Tree, RunError> {
-    match open_unchanged::<OsHost>(
-        disk,
-        advice,
-        identity_file,
-        strategy(advice.config.local.storage.strategy),
-    )
-    .await
+    let strategy = strategy(advice.config.local.storage.strategy);
+    let error = match open_unchanged::<OsHost>(disk, advice, identity_file, strategy).await {
+        Ok((_, tree, _)) => return Ok(tree),
+        Err(error) => error,
+    };
+    if ends_before_snapshot(&error)
+        && let Some(tree) = repair::snapshot_of_copy(disk, advice, identity_file).await?
     {
-        Ok((_, tree, _)) => Ok(tree),
-        Err(error) if ends_before_snapshot(&error) => repair::snapshot_of_copy(disk, advice, identity_file)
-            .await?
-            .ok_or_else(|| with_repair_advice(error, advice)),
-        Err(error) => Err(with_repair_advice(error, advice)),
+        return Ok(tree);
     }
+    Err(with_repair_advice(error, advice))
 }
 
+/// Checks that the directories hold a complete copy. It may be older than its original.
 async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
     // A copy of any member may become any member, so the member number is not compared.
     let standalone = Config {
@@ -126,11 +119,10 @@ async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
             config.local.data_dir.display()
         ),
         None | Some(DirMismatch::OlderCopy { .. }) => return Ok(checked),
-        Some(mismatch) => DirAdvice {
-            config,
-            paths: &checked.paths,
+        Some(mismatch) => {
+            let paths = &checked.paths;
+            DirAdvice { config, paths }.on(mismatch)
         }
-        .on(mismatch),
     };
     Err(RunError::DataDirectory(problem.into()))
 }

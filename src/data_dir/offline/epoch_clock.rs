@@ -22,6 +22,8 @@ use crate::recovery::identity::Identity;
 
 /// The time of epoch 0, which is the start of 2023, in seconds since 1970.
 const ORIGIN_S: i64 = 1_672_531_200;
+/// The clock advances by one epoch per second.
+const EPOCH_MS: i64 = 1000;
 /// The last epoch of the clock, in 2082. A zxid is signed, so this leaves 2^28 epochs for elections.
 const CLOCK_EPOCH_MAX: u32 = 7 << 28;
 /// A lead is a whole number of days, so that backups which were taken hours apart have the same one.
@@ -45,11 +47,9 @@ pub fn restored_epoch_min(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -
     if epochs.seed().is_none() {
         return Epoch::default();
     }
-    let reserved = Identity::peek(disk, &paths.identity())
-        .unwrap_or_default()
-        .skip_to
-        .epoch();
-    reserved.max(Epoch::new(clock_epoch(now_ms()).unwrap_or(0)))
+    let identity = Identity::peek(disk, &paths.identity()).unwrap_or_default();
+    let by_clock = Epoch::new(clock_epoch(now_ms()).unwrap_or(0));
+    identity.skip_to.epoch().max(by_clock)
 }
 
 /// Returns the lowest epoch in which a history that has reached `epoch` may continue. `at_ms` is when it was last known to
@@ -60,7 +60,7 @@ pub fn next_epoch(epoch: Epoch, at_ms: Option<i64>) -> Epoch {
         epoch,
         at_ms: at_ms.unwrap_or(now_ms),
     };
-    let next = reached.epoch_at(now_ms.saturating_add(1000));
+    let next = reached.epoch_at(now_ms.saturating_add(EPOCH_MS));
     if next.is_none_or(|next| next <= epoch) {
         tracing::warn!(
             "this host's clock is wrong, or the data's epoch is far ahead of it, so zxids can repeat if this data was \
@@ -72,11 +72,12 @@ pub fn next_epoch(epoch: Epoch, at_ms: Option<i64>) -> Epoch {
 
 /// Waits up to a second until the clock has advanced, so that [`next_epoch`] does not return the same epoch again.
 pub async fn wait_for_next_epoch() {
-    let wait_ms = 1000 - now_ms().rem_euclid(1000);
+    let wait_ms = EPOCH_MS - now_ms().rem_euclid(EPOCH_MS);
     runtime::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
 }
 
 impl Reached {
+    /// Returns the clock's epoch at `time_ms`, advanced by this history's lead.
     fn epoch_at(self, time_ms: i64) -> Option<Epoch> {
         Some(Epoch::new(clock_epoch(time_ms)? + self.lead()))
     }
@@ -94,7 +95,7 @@ impl Reached {
 
 /// Returns the clock's epoch at a time, or `None` if the time is outside its range.
 fn clock_epoch(time_ms: i64) -> Option<u32> {
-    u32::try_from(time_ms / 1000 - ORIGIN_S)
+    u32::try_from(time_ms / EPOCH_MS - ORIGIN_S)
         .ok()
         .filter(|epoch| *epoch <= CLOCK_EPOCH_MAX)
 }
@@ -109,10 +110,11 @@ mod tests {
     use super::*;
 
     const START_MS: i64 = 1_800_000_000_000;
+    const HOUR_MS: i64 = 3_600_000;
 
     #[test]
     fn each_restore_of_a_restored_ensemble_begins_above_the_skip_and_above_earlier_ones() {
-        for age_ms in [0, 1000, 3_600_000, 65_536_000, 200_000_000] {
+        for age_ms in [0, 1000, HOUR_MS, 65_536_000, 200_000_000] {
             let mut backup = Reached {
                 epoch: Epoch::new(7),
                 at_ms: START_MS,
@@ -134,17 +136,15 @@ mod tests {
     fn only_data_that_was_restored_a_short_time_ago_has_a_lead() {
         let restored = Epoch::new(clock_epoch(START_MS).unwrap());
         let lead = |epoch, hours: i64| {
-            Reached {
-                epoch,
-                at_ms: START_MS + hours * 3_600_000,
-            }
-            .lead()
+            let at_ms = START_MS + hours * HOUR_MS;
+            Reached { epoch, at_ms }.lead()
         };
-        assert_eq!(
-            [0, 18, 19].map(|hours| lead(restored, hours)),
-            [LEAD_STEP, LEAD_STEP, 0]
-        );
-        assert_eq!([lead(Epoch::new(7), 0), lead(Epoch::new(u32::MAX), 0)], [0, LEAD_MAX]);
+
+        assert_eq!(lead(restored, 0), LEAD_STEP);
+        assert_eq!(lead(restored, 18), LEAD_STEP);
+        assert_eq!(lead(restored, 19), 0);
+        assert_eq!(lead(Epoch::new(7), 0), 0);
+        assert_eq!(lead(Epoch::new(u32::MAX), 0), LEAD_MAX);
     }
 
     /// Otherwise a restore that follows the recovery would begin below it.
@@ -152,7 +152,7 @@ mod tests {
     fn the_recovery_of_an_ensemble_that_was_restored_long_ago_stays_with_the_clock() {
         let restored = Epoch::new(clock_epoch(now_ms()).unwrap() - 7 * LEAD_STEP);
         let recovered = next_epoch(restored, None);
-        assert!(recovered <= next_epoch(restored, Some(now_ms() - 3_600_000)));
+        assert!(recovered <= next_epoch(restored, Some(now_ms() - HOUR_MS)));
     }
 
     #[test]
@@ -161,9 +161,8 @@ mod tests {
             epoch: Epoch::new(7),
             at_ms: 0,
         };
-        assert_eq!(
-            [i64::MIN, 0, 4_000_000_000_000, i64::MAX].map(|time_ms| backup.epoch_at(time_ms)),
-            [None; 4]
-        );
+        for time_ms in [i64::MIN, 0, 4_000_000_000_000, i64::MAX] {
+            assert_eq!(backup.epoch_at(time_ms), None, "{time_ms}");
+        }
     }
 }

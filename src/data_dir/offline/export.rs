@@ -69,7 +69,10 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
         ));
     }
     let member = config.membership.as_ref().map(|membership| (membership.my_id, epochs));
-    let written = as_caller(|| write_member_files(dir, member).and_then(|()| write(&mut tree, &dir.join(VERSION_DIR))));
+    let written = as_caller(|| {
+        write_member_files(dir, member)?;
+        write_snapshot(&mut tree, &dir.join(VERSION_DIR))
+    });
     let snapshot = written
         .map_err(|error| RunError::DataDirectory(format!("cannot write to {}: {error}", dir.display()).into()))?;
     Ok(Exported {
@@ -100,33 +103,37 @@ fn write_marker(dir: &Path) -> io::Result<()> {
     for path in zookeeper_files(dir)? {
         let file = File::open(path)?;
         // tar preserves only whole seconds. Where the time cannot be set, the marker records the exact one.
-        let _ = file.set_modified(UNIX_EPOCH + Duration::from_secs(file.metadata()?.mtime().unsigned_abs()));
+        let modified_s = file.metadata()?.mtime().unsigned_abs();
+        let _ = file.set_modified(UNIX_EPOCH + Duration::from_secs(modified_s));
         file.sync_all()?;
     }
     save(&dir.join(MARKER), &marker_text(dir)?)
 }
 
+/// Returns a line with the name, length and modification time of each of ZooKeeper's files.
 fn marker_text(dir: &Path) -> io::Result<String> {
-    let line = |path: PathBuf| {
+    let mut text = String::new();
+    for path in zookeeper_files(dir)? {
         let name = path.file_name().unwrap_or_default().display();
         let file = path.metadata()?;
-        Ok(format!(
-            "{name} {} {}.{:09}\n",
-            file.len(),
-            file.mtime(),
-            file.mtime_nsec()
-        ))
-    };
-    zookeeper_files(dir)?.into_iter().map(line).collect()
+        text += &format!("{name} {} {}.{:09}\n", file.len(), file.mtime(), file.mtime_nsec());
+    }
+    Ok(text)
 }
 
+/// Returns the snapshots, the logs and the epoch files in `dir`.
 fn zookeeper_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let data = files(dir, SNAPSHOT)?
-        .into_iter()
-        .chain(files(dir, LOG)?)
-        .map(|(_, path)| path);
-    let epochs = [ACCEPTED_EPOCH, CURRENT_EPOCH].map(|name| dir.join(name));
-    Ok(data.chain(epochs.into_iter().filter(|path| path.exists())).collect())
+    let mut paths = Vec::new();
+    for kind in [SNAPSHOT, LOG] {
+        paths.extend(files(dir, kind)?.into_iter().map(|(_, path)| path));
+    }
+    for name in [ACCEPTED_EPOCH, CURRENT_EPOCH] {
+        let path = dir.join(name);
+        if path.exists() {
+            paths.push(path);
+        }
+    }
+    Ok(paths)
 }
 
 /// Writes a member's `myid` and epoch files. Without them, ZooKeeper would derive epochs from the snapshot that may be
@@ -143,17 +150,20 @@ fn write_member_files(dir: &Path, member: Option<(Sid, Epochs)>) -> io::Result<(
     File::open(dir)?.sync_all()
 }
 
-fn write(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
+/// Writes the snapshot and the marker to `dir`, and returns the path of the snapshot.
+fn write_snapshot(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
     let path = dir.join(format!("{SNAPSHOT}.{:x}", tree.last_zxid().to_u64()));
     // The temporary name must not start with `snapshot.`, or ZooKeeper would load it.
     let unfinished = dir.join("exporting");
     let mut file = SnapshotFile::begin(BufWriter::new(File::create(&unfinished)?))?;
+
     let (head, mut body) = SnapshotBody::begin(tree);
     while let Some(bytes) = body.next_slice() {
         file.write(bytes)?;
     }
     let file = file.finish(RecordedDigest::of(head.zxid, head.digest))?;
     file.into_inner()?.sync_all()?;
+
     fs::rename(&unfinished, &path)?;
     write_marker(dir)?;
     File::open(dir)?.sync_all()?;

@@ -51,11 +51,11 @@ pub async fn import(
         return Err(RunError::DataDirectory(text.into()));
     }
     let state = prepare(config, read).await?;
-    replace_dir(&disk, &paths.import_dir(), &paths.base)
-        .await
-        .map_err(|error| {
-            RunError::DataDirectory(format!("cannot rename {}: {error}", paths.import_dir().display()).into())
-        })?;
+    let unfinished = paths.import_dir();
+    if let Err(error) = replace_dir(&disk, &unfinished, &paths.base).await {
+        let text = format!("cannot rename {}: {error}", unfinished.display());
+        return Err(RunError::DataDirectory(text.into()));
+    }
     if state.went_on.is_some() {
         epoch_clock::wait_for_next_epoch().await;
     }
@@ -135,55 +135,51 @@ pub async fn write(
         copy::clear_members(tree);
     }
     write_snapshot(disk, paths, tree).await?;
+
     // Otherwise clients that have seen later zxids would be rejected until the server reaches those zxids again.
     let skip_to = went_on.map_or(Zxid::ZERO, first_unused_zxid);
-    let after_earlier_restores = went_on.map_or(Zxid::ZERO, |went_on| {
-        Zxid::new(epoch_clock::next_epoch(went_on.epoch().max(accepted), went_on_at_ms), 1)
-    });
-    let Some(membership) = &config.membership else {
-        let skip_to = went_on.map_or(Zxid::ZERO, |_| skip_to.max(after_later_elections(tree.last_zxid())));
-        return IdentityFile::open(disk, paths.identity())
-            .await?
-            .save(
-                disk,
-                Identity {
-                    skip_to: skip_to.max(after_earlier_restores),
-                    ..Identity::default()
-                },
-            )
-            .await;
+    let after_earlier_restores = match went_on {
+        Some(went_on) => {
+            let reached = went_on.epoch().max(accepted);
+            Zxid::new(epoch_clock::next_epoch(reached, went_on_at_ms), 1)
+        }
+        None => Zxid::ZERO,
     };
-    let epochs = match went_on {
-        // The version of a later member list is a zxid, and must be above that of the configured one.
-        Some(_) => restored_epochs(
-            tree,
-            accepted
-                .max(skip_to.epoch())
-                .max(Zxid::from_u64(membership.version).epoch()),
-        ),
-        // ZooKeeper stores no ensemble id: the next leader provides it.
-        None => Epochs {
-            accepted,
-            current,
-            origin: DataOrigin::Unknown,
-        },
-    };
-    let refused = |error: RegisterError| RunError::DataDirectory(error.into());
-    let (register, _) = Register::open(disk, &paths.register()).await.map_err(refused)?;
-    register
-        .save(&EpochRecord { epochs, generation: 0 }.encode())
-        .await
-        .map_err(refused)?;
-    // The time of the restore must not be part of the epochs: a member that is restored late could not follow its leader.
-    let identity = Identity {
-        member: Some(membership.my_id),
+
+    let mut identity = Identity {
         skip_to: after_earlier_restores,
         ..Identity::default()
     };
-    IdentityFile::open(disk, paths.identity())
-        .await?
-        .save(disk, identity)
-        .await
+    if let Some(membership) = &config.membership {
+        identity.member = Some(membership.my_id);
+        // The time of the restore must not be part of the epochs: a member that is restored late could not follow its leader.
+        let epochs = if went_on.is_some() {
+            // The version of a later member list is a zxid, and must be above that of the configured one.
+            let list_epoch = Zxid::from_u64(membership.version).epoch();
+            restored_epochs(tree, accepted.max(skip_to.epoch()).max(list_epoch))
+        } else {
+            // ZooKeeper stores no ensemble id: the next leader provides it.
+            Epochs {
+                accepted,
+                current,
+                origin: DataOrigin::Unknown,
+            }
+        };
+        write_epochs(disk, paths, epochs).await?;
+    } else if went_on.is_some() {
+        let unused = skip_to.max(after_later_elections(tree.last_zxid()));
+        identity.skip_to = identity.skip_to.max(unused);
+    }
+
+    let mut identity_file = IdentityFile::open(disk, paths.identity()).await?;
+    identity_file.save(disk, identity).await
+}
+
+async fn write_epochs(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Result<(), RunError> {
+    let refused = |error: RegisterError| RunError::DataDirectory(error.into());
+    let (register, _) = Register::open(disk, &paths.register()).await.map_err(refused)?;
+    let record = EpochRecord { epochs, generation: 0 };
+    register.save(&record.encode()).await.map_err(refused)
 }
 
 /// Returns a zxid above those of the elections that followed `last`. A state in epoch 0 is a standalone server's, which has none.
@@ -216,7 +212,8 @@ async fn write_snapshot(disk: &impl Disk, paths: &DataPaths, tree: &mut Tree) ->
     while let Some(bytes) = body.next_slice() {
         writer.write(bytes).await.map_err(refused)?;
     }
-    writer.finish(&metadata(&head)).await.map(drop).map_err(refused)
+    writer.finish(&metadata(&head)).await.map_err(refused)?;
+    Ok(())
 }
 
 /// Renames `from` to `to`, replacing a directory that contains only locks.
@@ -224,6 +221,6 @@ async fn replace_dir(disk: &OsDisk, from: &Path, to: &Path) -> io::Result<()> {
     disk.sync_dir(from).await?;
     fs::remove_dir_all(to)?;
     fs::rename(from, to)?;
-    disk.sync_dir(to.parent().expect("it is below the data directory"))
-        .await
+    let parent = to.parent().expect("it is below the data directory");
+    disk.sync_dir(parent).await
 }

@@ -16,7 +16,17 @@ use tuning::shell::quoted;
 
 use crate::recovery::data_paths::DataPaths;
 
-const ROOT: (Uid, Gid) = (Uid::from_raw(0), Gid::from_raw(0));
+/// A user and a group that the process can run as.
+#[derive(Clone, Copy)]
+struct Ids {
+    uid: Uid,
+    gid: Gid,
+}
+
+const ROOT: Ids = Ids {
+    uid: Uid::from_raw(0),
+    gid: Gid::from_raw(0),
+};
 
 /// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, that is the nearest
 /// owner other than root up to `dataDir`, or the owner of the directory in which `dataDir` will be created.
@@ -25,14 +35,16 @@ const ROOT: (Uid, Gid) = (Uid::from_raw(0), Gid::from_raw(0));
 /// The process may not change its user, as in a container without capabilities.
 pub fn switch(config: &Config) -> Result<(), RunError> {
     let base = DataPaths::new(config).base;
-    let skips_root = !base.exists();
-    let is_skipped = |dir: &Path, uid| uid == 0 && skips_root && is_inside(dir, &config.local.data_dir);
+    let is_new = !base.exists();
+    let is_skipped = |dir: &Path, uid| uid == 0 && is_new && is_inside(dir, &config.local.data_dir);
     let mut existing = base.ancestors().filter_map(|dir| Some((dir, dir.metadata().ok()?)));
-    let nearest = existing.find(|(dir, metadata)| !is_skipped(dir, metadata.uid()));
-    let Some((dir, metadata)) = nearest.filter(|(_, metadata)| Uid::effective().is_root() && metadata.uid() != 0)
-    else {
+    let Some((dir, metadata)) = existing.find(|(dir, metadata)| !is_skipped(dir, metadata.uid())) else {
         return Ok(());
     };
+    if !Uid::effective().is_root() || metadata.uid() == 0 {
+        return Ok(());
+    }
+
     let uid = Uid::from_raw(metadata.uid());
     let failed = |error| {
         let text = format!(
@@ -63,7 +75,10 @@ pub fn as_caller<T>(work: impl FnOnce() -> T) -> T {
     if !has_switched() {
         return work();
     }
-    let owner = (Uid::effective(), Gid::effective());
+    let owner = Ids {
+        uid: Uid::effective(),
+        gid: Gid::effective(),
+    };
     set_ids(ROOT).expect("root is the saved user");
     let result = work();
     set_ids(owner).expect("root may become any user");
@@ -72,57 +87,70 @@ pub fn as_caller<T>(work: impl FnOnce() -> T) -> T {
 
 /// After [`switch`], returns the fix for each `version-2` directory in which the owner cannot replace its data.
 pub fn advice(config: &Config) -> Vec<String> {
+    if !has_switched() {
+        return Vec::new();
+    }
     let DataPaths { base, log_base, .. } = DataPaths::new(config);
-    let mut parents: Vec<PathBuf> = [base, log_base]
-        .iter()
-        .filter_map(|dir| Some(dir.parent()?.to_owned()))
-        .collect();
+    let mut parents: Vec<&Path> = [&base, &log_base].into_iter().filter_map(|dir| dir.parent()).collect();
     parents.dedup();
-    parents.retain(|dir| has_switched() && unistd::access(dir, AccessFlags::W_OK) == Err(nix::Error::EACCES));
+
     let uid = Uid::effective();
-    let fix = |dir: &PathBuf| {
-        format!(
-            "user {uid} cannot write to {}; to allow it, run: sudo chown {uid} {}",
-            dir.display(),
-            quoted(dir)
-        )
-    };
-    parents.iter().map(fix).collect()
+    let mut fixes = Vec::new();
+    for dir in parents {
+        if unistd::access(dir, AccessFlags::W_OK) == Err(nix::Error::EACCES) {
+            let command = format!("sudo chown {uid} {}", quoted(dir));
+            fixes.push(format!(
+                "user {uid} cannot write to {}; to allow it, run: {command}",
+                dir.display()
+            ));
+        }
+    }
+    fixes
 }
 
 /// Returns a warning if the process runs as root in a data directory that another user owns.
 pub fn foreign_directory_warning(config: &Config) -> Option<String> {
-    directories(config).into_iter().filter(|_| Uid::effective().is_root()).find_map(|(configured, base)| {
-        let mut path = base.ancestors().take_while(|dir| dir.starts_with(configured));
-        let (dir, uid) = path.find_map(|dir| Some((dir, dir.metadata().ok()?.uid())).filter(|(_, uid)| *uid != 0))?;
+    if !Uid::effective().is_root() {
+        return None;
+    }
+    directories(config).into_iter().find_map(|(configured, base)| {
+        let (dir, uid) = nearest_non_root_owner(&base, configured)?;
+        let command = format!("sudo chown -R {uid} {}", quoted(base.parent()?));
         Some(format!(
-            "user {uid} owns {}, but new files belong to root; before a server runs as that user, run: sudo chown -R {uid} {}",
-            dir.display(),
-            quoted(base.parent()?)
+            "user {uid} owns {}, but new files belong to root; before a server runs as that user, run: {command}",
+            dir.display()
         ))
     })
 }
 
 /// Returns a warning if there is no data yet, and the process would create it as root.
 pub fn new_data_warning(config: &Config) -> Option<String> {
-    let missing = directories(config)
-        .into_iter()
-        .filter(|(_, base)| Uid::effective().is_root() && !base.exists());
-    // An existing directory may contain other programs' files.
-    let top = |(configured, base): (&Path, PathBuf)| {
-        Some(
-            quoted(if configured.exists() {
-                base.parent()?
-            } else {
-                configured
-            })
-            .to_string(),
-        )
-    };
-    let mut dirs: Vec<String> = missing.filter_map(top).collect();
+    if !Uid::effective().is_root() {
+        return None;
+    }
+
+    let mut dirs = Vec::new();
+    for (configured, base) in directories(config) {
+        if base.exists() {
+            continue;
+        }
+        // An existing directory may contain other programs' files.
+        let top = if configured.exists() {
+            base.parent()?
+        } else {
+            configured
+        };
+        dirs.push(quoted(top));
+    }
     dirs.dedup();
-    let fix = format!("sudo chown -R USER {}", dirs.join(" "));
-    (!dirs.is_empty()).then(|| format!("the new data belongs to root; if the server runs as another user, run: {fix}"))
+    if dirs.is_empty() {
+        return None;
+    }
+
+    let command = format!("sudo chown -R USER {}", dirs.join(" "));
+    Some(format!(
+        "the new data belongs to root; if the server runs as another user, run: {command}"
+    ))
 }
 
 /// Returns `dataDir` and `dataLogDir`, each with the server's own directory in it.
@@ -131,28 +159,41 @@ fn directories(config: &Config) -> [(&Path, PathBuf); 2] {
     [(&config.local.data_dir, base), (&config.local.data_log_dir, log_base)]
 }
 
+/// Returns the first directory from `base` up to `top` that exists and does not belong to root, and its owner.
+fn nearest_non_root_owner<'p>(base: &'p Path, top: &Path) -> Option<(&'p Path, u32)> {
+    for dir in base.ancestors().take_while(|dir| dir.starts_with(top)) {
+        if let Ok(metadata) = dir.metadata()
+            && metadata.uid() != 0
+        {
+            return Some((dir, metadata.uid()));
+        }
+    }
+    None
+}
+
 fn is_inside(dir: &Path, parent: &Path) -> bool {
     dir != parent && dir.starts_with(parent)
 }
 
 /// Switches to `uid` with the groups of its account, or with only `fallback` if it has no account.
 fn become_user(uid: Uid, fallback: Gid) -> nix::Result<()> {
-    let account = User::from_uid(uid)
-        .ok()
-        .flatten()
-        .and_then(|user| Some((CString::new(user.name).ok()?, user.gid)));
-    match &account {
-        Some((name, gid)) => unistd::initgroups(name, *gid)?,
-        None => unistd::setgroups(&[])?,
-    }
-    set_ids((uid, account.map_or(fallback, |(_, gid)| gid)))
+    let gid = if let Ok(Some(user)) = User::from_uid(uid)
+        && let Ok(name) = CString::new(user.name)
+    {
+        unistd::initgroups(&name, user.gid)?;
+        user.gid
+    } else {
+        unistd::setgroups(&[])?;
+        fallback
+    };
+    set_ids(Ids { uid, gid })
 }
 
 /// Sets the real and effective ids. The checks of the directories use `access`, which looks at the real ones.
-fn set_ids((uid, gid): (Uid, Gid)) -> nix::Result<()> {
-    unistd::seteuid(ROOT.0)?;
+fn set_ids(Ids { uid, gid }: Ids) -> nix::Result<()> {
+    unistd::seteuid(ROOT.uid)?;
     unistd::setresgid(gid, gid, gid)?;
-    unistd::setresuid(uid, uid, ROOT.0)
+    unistd::setresuid(uid, uid, ROOT.uid)
 }
 
 fn has_switched() -> bool {

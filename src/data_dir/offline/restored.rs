@@ -22,6 +22,7 @@ use crate::recovery::advice::unused_sibling;
 use crate::recovery::data_paths::{DataPaths, is_restore_pending, restored};
 use crate::recovery::lock;
 
+/// Returns the directory that keeps the state which a restore has replaced.
 pub(super) fn replaced(base: &Path) -> PathBuf {
     base.with_extension("replaced")
 }
@@ -44,10 +45,12 @@ pub async fn restore(
 pub(super) fn commit(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     let target = restored(&paths);
-    let renamed = remove(&target)
-        .and_then(|()| fs::rename(paths.import_dir(), &target))
-        .and_then(|()| sync(&target));
-    renamed.map_err(|error| RunError::DataDirectory(format!("cannot rename to {}: {error}", target.display()).into()))
+    let rename = || {
+        remove(&target)?;
+        fs::rename(paths.import_dir(), &target)?;
+        sync_parent(&target)
+    };
+    rename().map_err(|error| cannot(&format!("rename to {}", target.display()), &error))
 }
 
 /// Replaces the old state with the restored one, if there is one.
@@ -74,29 +77,28 @@ pub fn finish(config: &Config) -> Result<(), RunError> {
         return Ok(());
     }
     let _locks = lock(&paths, config)?;
-    let bases = if paths.has_separate_log_dir() {
-        vec![&paths.log_base, &paths.base]
-    } else {
-        vec![&paths.base]
-    };
-    let put = bases.into_iter().try_for_each(|base| put_aside(base)).and_then(|()| {
-        fs::rename(&new, &paths.base)?;
-        sync(&new)
-    });
-    put.map_err(|error| RunError::DataDirectory(format!("cannot move {} into place: {error}", new.display()).into()))
+    move_into_place(&new, &paths).map_err(|error| cannot(&format!("move {} into place", new.display()), &error))
 }
 
 /// Renames the files that an earlier restore or `detach` has replaced, so that the next one does not remove them.
 pub(super) fn keep_replaced(paths: &DataPaths) -> Result<(), RunError> {
-    for old in [&paths.base, &paths.log_base]
-        .map(|base| replaced(base))
-        .iter()
-        .filter(|old| old.exists())
-    {
-        let renamed = fs::rename(old, unused_sibling(old)).and_then(|()| sync(old));
-        renamed.map_err(|error| RunError::DataDirectory(format!("cannot rename {}: {error}", old.display()).into()))?;
+    for base in [&paths.base, &paths.log_base] {
+        let old = replaced(base);
+        if old.exists() {
+            let renamed = fs::rename(&old, unused_sibling(&old)).and_then(|()| sync_parent(&old));
+            renamed.map_err(|error| cannot(&format!("rename {}", old.display()), &error))?;
+        }
     }
     Ok(())
+}
+
+/// Puts the old log and data aside, in that order, and renames `new` to the data's directory.
+fn move_into_place(new: &Path, paths: &DataPaths) -> io::Result<()> {
+    for base in paths.bases().into_iter().rev() {
+        put_aside(base)?;
+    }
+    fs::rename(new, &paths.base)?;
+    sync_parent(new)
 }
 
 /// Renames `base` to `<base>.replaced`, or removes it if it contains only a lock. Until the new state has been renamed
@@ -106,7 +108,7 @@ fn put_aside(base: &Path) -> io::Result<()> {
     if entries.iter().any(|entry| entry.file_name() != LOCK_NAME) {
         remove(&replaced(base))?;
         fs::rename(base, replaced(base))?;
-        return sync(base);
+        return sync_parent(base);
     }
     fs::remove_dir_all(base)
 }
@@ -118,6 +120,12 @@ fn remove(dir: &Path) -> io::Result<()> {
     }
 }
 
-fn sync(renamed: &Path) -> io::Result<()> {
-    fs::File::open(renamed.parent().expect("it is below the data directory"))?.sync_all()
+/// Makes a rename durable.
+fn sync_parent(renamed: &Path) -> io::Result<()> {
+    let parent = renamed.parent().expect("it is below the data directory");
+    fs::File::open(parent)?.sync_all()
+}
+
+fn cannot(action: &str, error: &io::Error) -> RunError {
+    RunError::DataDirectory(format!("cannot {action}: {error}").into())
 }

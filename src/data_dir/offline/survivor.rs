@@ -54,9 +54,7 @@ impl<H: Host> Survivor<H> {
         } = check_directories(&disk, config, &paths).await?;
         let advice = DirAdvice { config, paths: &paths };
         if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
-            return Err(RunError::DataDirectory(
-                advice.on(&DirMismatch::OldLog { ends, reached }).into(),
-            ));
+            return Err(advice.refuse(&DirMismatch::OldLog { ends, reached }));
         }
         let opened = open_unchanged::<H>(&disk, advice, &identity_file, strategy(config.local.storage.strategy)).await;
         let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
@@ -72,7 +70,8 @@ impl<H: Host> Survivor<H> {
             None
         };
         let last = member_list::unless_replaced(&disk, config, config_in_tree(&tree));
-        let electorate = Electorate::new(member_list::in_effect(&disk, config, membership, committed), last);
+        let in_effect = member_list::in_effect(&disk, config, membership, committed);
+        let electorate = Electorate::new(in_effect, last);
         Ok(Survivor {
             last: tree.last_zxid(),
             nodes: tree.node_count(),

@@ -2,9 +2,10 @@
 //!
 //! The commands in them can be pasted into a shell. They move files aside and never delete anything.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use config::Config;
+use process::error::RunError;
 use tuning::shell::quoted;
 
 use super::damage;
@@ -92,6 +93,11 @@ impl DirAdvice<'_> {
         }
     }
 
+    /// Returns the error with which a mismatch stops a server or a command.
+    pub fn refuse(self, mismatch: &DirMismatch) -> RunError {
+        RunError::DataDirectory(self.on(mismatch).into())
+    }
+
     /// Returns the advice for an unreadable log. A member is advised to resync first, because a repair loses writes
     /// that it has acknowledged.
     pub fn on_damage(self) -> String {
@@ -124,9 +130,12 @@ impl DirAdvice<'_> {
 
     fn on_elsewhere(self, data_dir: &Path, log_dir: &Path) -> String {
         let local = &self.config.local;
-        let lines = |data_dir: &Path, log_dir: &Path| match is_same_dir(data_dir, log_dir) {
-            true => format!("dataDir={} and no dataLogDir", data_dir.display()),
-            false => format!("dataDir={} and dataLogDir={}", data_dir.display(), log_dir.display()),
+        let lines = |data_dir: &Path, log_dir: &Path| {
+            if is_same_dir(data_dir, log_dir) {
+                format!("dataDir={} and no dataLogDir", data_dir.display())
+            } else {
+                format!("dataDir={} and dataLogDir={}", data_dir.display(), log_dir.display())
+            }
         };
         let file = local.file.as_deref().unwrap_or(Path::new("zoo.cfg"));
         let mut text = format!(
@@ -142,10 +151,8 @@ impl DirAdvice<'_> {
             let from = DataPaths::within(data_dir, log_dir)
                 .with_generation(self.paths.generation)
                 .log();
-            text.push_str(&format!(
-                ", or move the log while the server is stopped: {}",
-                self.move_log(&from, &self.paths.log())
-            ));
+            text.push_str(", or move the log while the server is stopped: ");
+            text.push_str(&self.move_log(&from, &self.paths.log()));
         }
         text
     }
@@ -159,19 +166,18 @@ impl DirAdvice<'_> {
             "the log in {log} belongs to the server with dataDir={other}, not to the data in {data}. If {data} is a copy, \
              copy the log directory too, and set dataLogDir to that copy"
         );
-        match is_same_dir(original, &local.data_log_dir) {
-            // The log shares its directory with the old data, so that directory cannot be renamed.
-            true => {
-                let identity = DataPaths::within(original, original).identity();
-                format!(
-                    "{text}. If {data} replaces that dataDir, and was copied after its server had stopped, leave the log in \
-                     place and release it: mv -T {} {}",
-                    quoted(&identity),
-                    quoted(unused_sibling(&identity))
-                )
-            }
-            false => format!("{text}. If {data} replaces {other}, stop that server and rename its dataDir"),
+        if !is_same_dir(original, &local.data_log_dir) {
+            return format!("{text}. If {data} replaces {other}, stop that server and rename its dataDir");
         }
+
+        // The log shares its directory with the old data, so that directory cannot be renamed.
+        let identity = DataPaths::within(original, original).identity();
+        format!(
+            "{text}. If {data} replaces that dataDir, and was copied after its server had stopped, leave the log in \
+             place and release it: mv -T {} {}",
+            quoted(&identity),
+            quoted(unused_sibling(&identity))
+        )
     }
 
     fn on_copy_without_log(self, original: &Path, log_dir: &Path) -> String {
@@ -236,12 +242,12 @@ impl DirAdvice<'_> {
         command
     }
 
-    /// What is better for a member than to go on with what it has.
+    /// Returns the advice to fetch the state from the other members, or `None` for a standalone server.
     pub fn fetch_from_others(self) -> Option<String> {
         self.config.membership.as_ref()?;
-        let mut bases = vec![&self.paths.base];
-        bases.extend(self.paths.has_separate_log_dir().then_some(&self.paths.log_base));
-        let moves: Vec<String> = bases
+        let moves: Vec<String> = self
+            .paths
+            .bases()
             .iter()
             .map(|base| format!("mv -T {} {}", quoted(base), quoted(unused_sibling(base))))
             .collect();
@@ -260,11 +266,10 @@ impl DirAdvice<'_> {
 }
 
 /// Returns an unused name next to `path`.
-pub(crate) fn unused_sibling(path: &Path) -> std::path::PathBuf {
+pub(crate) fn unused_sibling(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let names = (1..).map(|number| path.with_file_name(format!("{name}.aside-{number}")));
-    names
-        .into_iter()
+    (1..)
+        .map(|number| path.with_file_name(format!("{name}.aside-{number}")))
         .find(|path| !path.exists())
         .expect("an unbounded sequence has an unused name")
 }
@@ -299,18 +304,17 @@ mod tests {
         let data_dir = dir.path().display();
         std::fs::write(dir.path().join("myid"), "1").unwrap();
         for (members, is_sent_to_others) in [("", false), ("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n", true)] {
-            std::fs::write(
-                &file,
-                format!("dataDir={data_dir}\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n{members}"),
-            )
-            .unwrap();
+            let zoo_cfg = format!("dataDir={data_dir}\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n{members}");
+            std::fs::write(&file, zoo_cfg).unwrap();
             let config = config::load(Some(&file), &[]).unwrap().config;
             let paths = DataPaths::new(&config);
-            let text = DirAdvice {
+            let advice = DirAdvice {
                 config: &config,
                 paths: &paths,
-            }
-            .on_damage();
+            };
+
+            let text = advice.on_damage();
+
             let repair = text
                 .find("ringkeeper repair ")
                 .expect("repair is offered as a last resort");

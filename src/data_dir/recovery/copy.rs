@@ -5,10 +5,10 @@
 //! Copies made below the file system, such as volume snapshots, are not detected. They look like the original after a
 //! power failure.
 
-use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use config::{Config, Membership};
 use ids::Zxid;
@@ -25,13 +25,17 @@ use crate::snapshot::config_in_tree;
 
 /// Returns the dataDir, other than `data_dir`, whose server used the log in `log_dir` at its last start.
 pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
-    let named = Identity::peek(disk, &DataPaths::within(log_dir, log_dir).owner()).map(|owner| owner.other_dir);
+    let mut candidates = vec![log_dir.to_owned()];
+    if let Some(owner) = Identity::peek(disk, &DataPaths::within(log_dir, log_dir).owner()) {
+        candidates.insert(0, owner.other_dir);
+    }
+
     let uses_the_log = |dir: &PathBuf| {
         let identity = Identity::peek(disk, &DataPaths::within(dir, dir).identity());
         identity.is_some_and(|identity| is_same_dir(&identity.other_dir, log_dir))
     };
-    let candidates = named.into_iter().chain([log_dir.to_owned()]);
     candidates
+        .into_iter()
         .filter(|dir| !dir.as_os_str().is_empty() && !is_same_dir(dir, data_dir))
         .find(uses_the_log)
 }
@@ -56,69 +60,88 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 /// Returns whether the data directory was copied since a server last started in it.
 pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
     let path = paths.stamp();
-    let recorded = disk.read_text(&path).ok().filter(|text| text.ends_with(b"\n"));
-    recorded
-        .zip(creation_time(disk, &path))
-        .is_some_and(|(recorded, actual)| recorded != actual.as_bytes())
+    match (disk.read_text(&path), creation_time(disk, &path)) {
+        // A stamp without its line break was not written completely.
+        (Ok(recorded), Some(actual)) => recorded.ends_with(b"\n") && recorded != actual.as_bytes(),
+        _ => false,
+    }
 }
 
 /// Writes the stamp's own creation time into it, which a copy of the file does not keep.
 pub async fn stamp(disk: &impl Disk, paths: &DataPaths) {
     let path = paths.stamp();
-    let is_recorded = |birth: &String| disk.read_text(&path).is_ok_and(|recorded| recorded == birth.as_bytes());
-    let write = async {
-        if !disk.exists(&path) {
-            disk.write_text(&path, "").await?;
-        }
-        match creation_time(disk, &path).filter(|birth| !is_recorded(birth)) {
-            Some(birth) => disk.write_text(&path, &birth).await,
-            None => Ok(()),
-        }
-    };
+
     // A server must also start on a full disk. Without a stamp, a copy is simply checked as strictly as its original.
-    if let Err(error) = write.await {
+    if let Err(error) = write_stamp(disk, &path).await {
         tracing::debug!(path = %path.display(), "cannot write the stamp: {error}");
     }
+}
+
+async fn write_stamp(disk: &impl Disk, path: &Path) -> io::Result<()> {
+    if !disk.exists(path) {
+        disk.write_text(path, "").await?;
+    }
+    let Some(created) = creation_time(disk, path) else {
+        return Ok(());
+    };
+    let is_recorded = disk
+        .read_text(path)
+        .is_ok_and(|recorded| recorded == created.as_bytes());
+    if !is_recorded {
+        disk.write_text(path, &created).await?;
+    }
+    Ok(())
 }
 
 /// Returns the creation time of a file as a line of text, or its inode number if the file system records none.
 fn creation_time(disk: &impl Disk, path: &Path) -> Option<String> {
     let metadata = disk.metadata(path).ok()?;
-    Some(format!(
-        "{}\n",
-        metadata.created.map_or(metadata.inode.into(), |time| time.as_nanos())
-    ))
+    let mark = match metadata.created {
+        Some(time) => time.as_nanos(),
+        None => metadata.inode.into(),
+    };
+    Some(format!("{mark}\n"))
 }
 
 /// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.
 pub fn clear_members(tree: &mut Tree) {
-    if tree
+    let has_members = tree
         .get(CONFIG)
-        .is_some_and(|node| node.data().is_some_and(|data| !data.as_slice().is_empty()))
-    {
+        .is_some_and(|node| node.data().is_some_and(|data| !data.as_slice().is_empty()));
+    if has_members {
         tree.set_config("", Zxid::ZERO, 0);
     }
 }
 
 /// Returns the member list stored in `tree` if it has no address in common with the configured one.
 pub fn other_members(config: &Config, tree: &Tree) -> Option<String> {
-    text_if_disjoint(config.membership.as_ref()?, &*config_in_tree(tree)?)
+    let membership = config.membership.as_ref()?;
+    let stored = config_in_tree(tree)?;
+    text_if_disjoint(membership, &stored)
 }
 
+/// Returns `stored` as one line, if it has members and none of their addresses is configured.
 fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<String> {
     let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
     // Every member may list itself as 0.0.0.0, so ignore wildcards as long as there are other addresses to compare.
     let has_names = membership.members.iter().any(|member| !is_wildcard(&member.host));
-    let mut addresses = stored.members().values().flat_map(|member| &member.addresses);
-    let is_shared = addresses.any(|address| {
-        let mut configured = membership
-            .members
-            .iter()
-            .filter(|member| !has_names || !is_wildcard(&member.host));
+    let configured: Vec<_> = membership
+        .members
+        .iter()
+        .filter(|member| !has_names || !is_wildcard(&member.host))
+        .collect();
+    let is_configured = |host: &str, port: u16| {
         configured
-            .any(|member| member.host.eq_ignore_ascii_case(&address.host) && member.quorum_port == address.quorum_port)
-    });
-    (!is_shared && !stored.members().is_empty()).then(|| stored.to_text().replace('\n', " "))
+            .iter()
+            .any(|member| member.host.eq_ignore_ascii_case(host) && member.quorum_port == port)
+    };
+
+    let mut addresses = stored.members().values().flat_map(|member| &member.addresses);
+    let shares_address = addresses.any(|address| is_configured(&address.host, address.quorum_port));
+    if shares_address || stored.members().is_empty() {
+        return None;
+    }
+    Some(stored.to_text().replace('\n', " "))
 }
 
 /// Returns the same as [`other_members`], if the member would adopt that list and has another address in it.
@@ -149,5 +172,10 @@ fn members_in_tree_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Op
     let is_adopted = config.ensemble.reconfig_enabled && stored.version() > membership.version;
     let paths = DataPaths::new(config);
     let is_replaced = member_list::replaces(disk, membership, &paths, stored.version()) && !is_copied(disk, &paths);
-    other_members(config, tree).filter(|_| is_adopted && !is_replaced && stored.member(membership.my_id).is_some())
+    let is_listed = stored.member(membership.my_id).is_some();
+    if is_adopted && !is_replaced && is_listed {
+        text_if_disjoint(membership, &stored)
+    } else {
+        None
+    }
 }

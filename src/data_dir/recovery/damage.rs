@@ -14,10 +14,10 @@ use crate::member_store::peek_members;
 /// `None` for errors that need an operator, such as wrong permissions or a newer format.
 pub fn describe(error: &RunError) -> Option<String> {
     let RunError::Recovery(cause) = error else { return None };
-    cause
-        .downcast_ref()
-        .and_then(describe_log)
-        .or_else(|| cause.downcast_ref().and_then(describe_snapshots))
+    if let Some(error) = cause.downcast_ref() {
+        return describe_log(error);
+    }
+    describe_snapshots(cause.downcast_ref()?)
 }
 
 fn describe_log(error: &OpenError) -> Option<String> {
@@ -31,13 +31,10 @@ fn describe_log(error: &OpenError) -> Option<String> {
 
 fn describe_snapshots(error: &SnapshotError) -> Option<String> {
     match error {
-        SnapshotError::NoneReadable { causes, .. } => Some(
-            causes
-                .iter()
-                .map(describe_snapshots)
-                .collect::<Option<Vec<String>>>()?
-                .join("; "),
-        ),
+        SnapshotError::NoneReadable { causes, .. } => {
+            let texts: Option<Vec<String>> = causes.iter().map(describe_snapshots).collect();
+            Some(texts?.join("; "))
+        }
         SnapshotError::Io { source, .. } if Errno::from_io_error(source) == Some(Errno::IO) => Some(error.to_string()),
         SnapshotError::Damaged { .. } | SnapshotError::Refused { .. } => Some(error.to_string()),
         _ => None,

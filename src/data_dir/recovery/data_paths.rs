@@ -140,13 +140,22 @@ impl DataPaths {
     pub fn has_separate_log_dir(&self) -> bool {
         !is_same_dir(&self.base, &self.log_base)
     }
+
+    /// Returns the base directory of the snapshots, followed by that of the log if it is another one.
+    pub(crate) fn bases(&self) -> Vec<&Path> {
+        if self.has_separate_log_dir() {
+            vec![&self.base, &self.log_base]
+        } else {
+            vec![&self.base]
+        }
+    }
 }
 
 /// Returns whether two paths lead to the same directory.
 pub fn is_same_dir(one: &Path, other: &Path) -> bool {
     // Compare inodes, because a bind mount has its own canonical path.
-    let real = |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
-    one == other || real(one).is_some_and(|path| real(other) == Some(path))
+    let inode = |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
+    one == other || inode(one).is_some_and(|found| inode(other) == Some(found))
 }
 
 /// Returns the directory in which a restored state waits.

@@ -85,11 +85,12 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, first_paths: &DataPaths) 
     let register = epochs::open_register(disk, first_paths)
         .await
         .map_err(|error| RunError::Recovery(error.into()))?;
-    let paths = first_paths.with_generation(
-        register
-            .and_then(|(_, record)| record)
-            .map_or(0, |record| record.generation),
-    );
+    let generation = match register {
+        Some((_, Some(record))) => record.generation,
+        _ => 0,
+    };
+    let paths = first_paths.with_generation(generation);
+
     let search = Search {
         disk,
         config,
@@ -125,6 +126,7 @@ pub async fn shortened_log<D: Disk>(
     (ends < reached).then_some((ends, reached))
 }
 
+/// The search for the data and the log, in the configured directories and in those that their files name.
 struct Search<'a, D> {
     disk: &'a D,
     config: &'a Config,
@@ -140,11 +142,15 @@ impl<D: Disk> Search<'_, D> {
         {
             return Ok(Some(DirMismatch::SharedLog { original }));
         }
+
         let member = self.identity.and_then(|identity| identity.member);
         let me = self.config.membership.as_ref().map(|membership| membership.my_id);
-        if let Some((member, me)) = member.zip(me).filter(|(member, me)| member != me) {
+        if let (Some(member), Some(me)) = (member, me)
+            && member != me
+        {
             return Ok(Some(DirMismatch::OtherMember { member, me }));
         }
+
         // A member records a zxid only while it has epochs.
         let had_epochs = self
             .identity
@@ -155,13 +161,18 @@ impl<D: Disk> Search<'_, D> {
         if self.identity.is_some_and(|identity| identity.log.is_none()) {
             return Ok(None);
         }
-        match (self.has_data(), self.log().await?) {
-            (true, LogPresence::Log(summary)) if !self.is_ours(summary) => Ok(Some(DirMismatch::OtherLog)),
-            (true, LogPresence::Log(summary)) => self.longer_log(summary).await,
+
+        let has_data = self.has_data();
+        let log = inspect_log(self.disk, self.paths).await?;
+        if !has_data {
+            return self.find_data().await;
+        }
+        match log {
+            LogPresence::Log(summary) if !self.is_ours(summary) => Ok(Some(DirMismatch::OtherLog)),
+            LogPresence::Log(summary) => self.longer_log(summary).await,
             // A version without `identity` crashed during its first start, while creating the log.
-            (true, LogPresence::Unfinished) if self.identity.is_none() && !self.has_snapshot() => Ok(None),
-            (true, LogPresence::Unfinished | LogPresence::Nothing) => self.find_log().await.map(Some),
-            (false, _) => self.find_data().await,
+            LogPresence::Unfinished if self.identity.is_none() && !self.has_snapshot() => Ok(None),
+            LogPresence::Unfinished | LogPresence::Nothing => self.find_log().await.map(Some),
         }
     }
 
@@ -169,6 +180,7 @@ impl<D: Disk> Search<'_, D> {
         self.identity.is_some_and(|identity| identity.log.is_some()) || has_data(self.disk, self.paths)
     }
 
+    /// Returns the other dataDir that uses the log in `log_dir`, if there is one.
     fn original(&self, log_dir: &Path) -> Option<PathBuf> {
         copy::other_owner(self.disk, log_dir, &self.config.local.data_dir)
     }
@@ -178,16 +190,19 @@ impl<D: Disk> Search<'_, D> {
         names_in(self.disk, &self.paths.snapshots()).map_or(true, |names| !names.is_empty())
     }
 
-    async fn log(&self) -> Result<LogPresence, RunError> {
-        inspect_log(self.disk, self.paths).await
+    /// Returns the paths that the current generation would have with its log in `log_dir`.
+    fn paths_with_log_in(&self, log_dir: &Path) -> DataPaths {
+        DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation)
     }
 
     /// Returns whether this is the log recorded in the identity. Also true if that cannot be determined, as when a
     /// generation with a new log was adopted since.
     fn is_ours(&self, summary: Option<LogSummary>) -> bool {
-        let id = self.identity.and_then(|identity| identity.log);
-        let id = id.filter(|id| id.generation == self.paths.generation);
-        id.zip(summary).is_none_or(|(id, summary)| id.salt == summary.salt)
+        let recorded = self.identity.and_then(|identity| identity.log);
+        match (recorded, summary) {
+            (Some(id), Some(summary)) if id.generation == self.paths.generation => id.salt == summary.salt,
+            _ => true,
+        }
     }
 
     /// Returns other directories that may hold the log: its previous location and the data directory.
@@ -208,16 +223,15 @@ impl<D: Disk> Search<'_, D> {
         let Some(here) = here else { return Ok(None) };
         for log_dir in self.other_log_dirs() {
             let original = self.original(log_dir);
-            let there = DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation);
+            let there = self.paths_with_log_in(log_dir);
             // If the original still runs, the data was copied, not moved. A copy of a member has that member's id.
-            if let Some(original) = original.clone().filter(|original| copy::is_in_use(original)) {
+            if let Some(original) = original.clone()
+                && copy::is_in_use(&original)
+            {
                 let has_our_log = matches!(log_id(self.disk, &there).await, Ok(Some(id)) if id.salt == here.salt);
                 if has_our_log || self.is_same_member(&original) {
-                    return Ok(self
-                        .config
-                        .membership
-                        .is_some()
-                        .then_some(DirMismatch::OlderCopy { original }));
+                    let is_member = self.config.membership.is_some();
+                    return Ok(is_member.then_some(DirMismatch::OlderCopy { original }));
                 }
                 continue;
             }
@@ -227,11 +241,11 @@ impl<D: Disk> Search<'_, D> {
             if summary.salt != here.salt || is_same_dir(&there.log(), &self.paths.log()) {
                 continue;
             }
-            let end = async |paths: &DataPaths, summary: LogSummary| {
-                inspect::last_seq(self.disk, &paths.log(), summary.prev_seq).await
-            };
+
+            let there_ends = inspect::last_seq(self.disk, &there.log(), summary.prev_seq).await;
+            let here_ends = inspect::last_seq(self.disk, &self.paths.log(), here.prev_seq).await;
             // A log that cannot be read to its end is not considered longer.
-            if let (Ok(there_ends), Ok(here_ends)) = (end(&there, summary).await, end(self.paths, here).await)
+            if let (Ok(there_ends), Ok(here_ends)) = (there_ends, here_ends)
                 && there_ends > here_ends
             {
                 return Ok(Some(match original {
@@ -249,12 +263,14 @@ impl<D: Disk> Search<'_, D> {
             let sid = Identity::peek(self.disk, &paths.identity())?.member?;
             Some((sid, epochs::peek(self.disk, paths)?.origin.id()?))
         };
-        member(self.paths).is_some_and(|ours| member(&DataPaths::within(data_dir, data_dir)) == Some(ours))
+        let Some(ours) = member(self.paths) else { return false };
+        member(&DataPaths::within(data_dir, data_dir)) == Some(ours)
     }
 
+    /// Explains why there is data but no log in the configured directory.
     async fn find_log(&self) -> Result<DirMismatch, RunError> {
         for log_dir in self.other_log_dirs() {
-            let there = DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation);
+            let there = self.paths_with_log_in(log_dir);
             if let LogPresence::Log(summary) = inspect_log(self.disk, &there).await?
                 && self.is_ours(summary)
             {
@@ -270,13 +286,13 @@ impl<D: Disk> Search<'_, D> {
         // If the log's own directory exists, other generations are the leftovers of an interrupted transfer.
         let has_own_dir =
             self.disk.is_dir(&self.paths.log()) && self.identity.is_some_and(|identity| identity.member.is_some());
-        Ok(if !has_own_dir && has_any_log(self.disk, self.paths).await? {
-            DirMismatch::DifferentGeneration
-        } else {
-            DirMismatch::LogGone
-        })
+        if !has_own_dir && has_any_log(self.disk, self.paths).await? {
+            return Ok(DirMismatch::DifferentGeneration);
+        }
+        Ok(DirMismatch::LogGone)
     }
 
+    /// Explains why there is no data in the configured directory. Returns `None` for a new server.
     async fn find_data(&self) -> Result<Option<DirMismatch>, RunError> {
         let local = &self.config.local;
         let swapped = DataPaths::within(&local.data_log_dir, &local.data_dir);
@@ -292,17 +308,19 @@ impl<D: Disk> Search<'_, D> {
         let last = owner
             .identity
             .map(|owner| owner.other_dir)
-            .filter(|dir| !dir.as_os_str().is_empty());
-        let others = last.as_deref().into_iter().chain([&*local.data_log_dir]);
-        let found = others
-            .filter(|dir| !is_same_dir(dir, &local.data_dir))
+            .filter(|dir| !dir.as_os_str().is_empty() && !is_same_dir(dir, &local.data_dir));
+
+        let mut candidates: Vec<&Path> = last.as_deref().into_iter().collect();
+        if !is_same_dir(&local.data_log_dir, &local.data_dir) {
+            candidates.push(&local.data_log_dir);
+        }
+        let found = candidates
+            .into_iter()
             .find(|dir| has_data(self.disk, &DataPaths::within(dir, dir)));
         Ok(Some(match found {
             Some(data_dir) => self.elsewhere(data_dir, log_dir),
             None if log_is_with_data => self.elsewhere(log_dir, log_dir),
-            None => DirMismatch::DataGone {
-                last: last.filter(|dir| !is_same_dir(dir, &local.data_dir)),
-            },
+            None => DirMismatch::DataGone { last },
         }))
     }
 
@@ -315,9 +333,7 @@ impl<D: Disk> Search<'_, D> {
 }
 
 fn has_data(disk: &impl Disk, paths: &DataPaths) -> bool {
-    [paths.register(), paths.snapshots()]
-        .iter()
-        .any(|path| disk.exists(path))
+    disk.exists(&paths.register()) || disk.exists(&paths.snapshots())
 }
 
 async fn inspect_log(disk: &impl Disk, paths: &DataPaths) -> Result<LogPresence, RunError> {
@@ -330,8 +346,10 @@ async fn inspect_log(disk: &impl Disk, paths: &DataPaths) -> Result<LogPresence,
 fn names_in(disk: &impl Disk, dir: &Path) -> Result<Vec<String>, RunError> {
     match disk.names(dir) {
         Err(_) if !disk.is_dir(dir) => Ok(Vec::new()),
-        names => {
-            names.map_err(|error| RunError::DataDirectory(format!("cannot list {}: {error}", dir.display()).into()))
+        Ok(names) => Ok(names),
+        Err(error) => {
+            let text = format!("cannot list {}: {error}", dir.display());
+            Err(RunError::DataDirectory(text.into()))
         }
     }
 }
@@ -343,10 +361,8 @@ async fn has_any_log(disk: &impl Disk, paths: &DataPaths) -> Result<bool, RunErr
         .iter()
         .filter_map(|name| name.strip_prefix("history-")?.parse().ok());
     for generation in numbers.chain([0]) {
-        if matches!(
-            inspect_log(disk, &paths.with_generation(generation)).await?,
-            LogPresence::Log(_)
-        ) {
+        let log = inspect_log(disk, &paths.with_generation(generation)).await?;
+        if matches!(log, LogPresence::Log(_)) {
             return Ok(true);
         }
     }
@@ -387,7 +403,8 @@ mod tests {
             let disk = OsDisk::new();
             drop(Register::open(&disk, &paths.identity()).await.unwrap());
             let result = check(&disk, &config, &paths).await.unwrap();
-            assert_eq!((result.mismatch, result.is_new), (None, true));
+            assert_eq!(result.mismatch, None);
+            assert!(result.is_new);
         });
     }
 }

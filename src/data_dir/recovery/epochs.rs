@@ -25,6 +25,11 @@ const PLAIN_LEN: usize = 17;
 const FORMAT: u8 = 2;
 const RECORD_LEN: usize = 26;
 
+/// The codes of the origin.
+const FOUNDER: u8 = 1;
+const TENTATIVE: u8 = 2;
+const DECIDED: u8 = 3;
+
 /// The value stored in the register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EpochRecord {
@@ -76,18 +81,20 @@ impl EpochRecord {
 
     /// Encodes the record.
     pub fn encode(&self) -> Vec<u8> {
-        let (kind, id) = match self.epochs.origin {
-            DataOrigin::Unknown => (0, 0),
-            DataOrigin::Founder => (1, 0),
-            DataOrigin::Tentative(id) => (2, id.to_u64()),
-            DataOrigin::Decided(id) => (3, id.to_u64()),
+        let origin = match self.epochs.origin {
+            DataOrigin::Unknown => None,
+            DataOrigin::Founder => Some((FOUNDER, 0)),
+            DataOrigin::Tentative(id) => Some((TENTATIVE, id.to_u64())),
+            DataOrigin::Decided(id) => Some((DECIDED, id.to_u64())),
         };
-        let mut bytes = vec![if kind == 0 { FORMAT_PLAIN } else { FORMAT }];
+        let format = if origin.is_some() { FORMAT } else { FORMAT_PLAIN };
+
+        let mut bytes = vec![format];
         bytes.extend_from_slice(&self.epochs.accepted.to_u32().to_le_bytes());
         bytes.extend_from_slice(&self.epochs.current.to_u32().to_le_bytes());
         bytes.extend_from_slice(&self.generation.to_le_bytes());
-        if kind != 0 {
-            bytes.push(kind);
+        if let Some((code, id)) = origin {
+            bytes.push(code);
             bytes.extend_from_slice(&id.to_le_bytes());
         }
         bytes
@@ -103,18 +110,22 @@ impl EpochRecord {
             Some(&FORMAT) => RECORD_LEN,
             Some(&other) => return Err(RecordError::Format(other)),
         };
-        let plain = bytes.first_chunk::<PLAIN_LEN>().filter(|_| bytes.len() == len);
-        let [_, a0, a1, a2, a3, c0, c1, c2, c3, generation @ ..] = *plain.ok_or(RecordError::Length(bytes.len()))?;
-        let epoch = |bytes| Epoch::new(u32::from_le_bytes(bytes));
-        let origin = decode_origin(&bytes[PLAIN_LEN..])?;
-        let epochs = Epochs {
-            accepted: epoch([a0, a1, a2, a3]),
-            current: epoch([c0, c1, c2, c3]),
-            origin,
-        };
+        if bytes.len() != len {
+            return Err(RecordError::Length(bytes.len()));
+        }
+
+        let mut rest = &bytes[1..];
+        let accepted = Epoch::new(u32::from_le_bytes(take(&mut rest)));
+        let current = Epoch::new(u32::from_le_bytes(take(&mut rest)));
+        let generation = u64::from_le_bytes(take(&mut rest));
+        let origin = decode_origin(rest)?;
         Ok(EpochRecord {
-            epochs,
-            generation: u64::from_le_bytes(generation),
+            epochs: Epochs {
+                accepted,
+                current,
+                origin,
+            },
+            generation,
         })
     }
 }
@@ -126,18 +137,23 @@ pub(crate) fn peek<D: Disk>(disk: &D, paths: &DataPaths) -> Option<Epochs> {
 }
 
 fn decode_origin(bytes: &[u8]) -> Result<DataOrigin, RecordError> {
-    let Some((kind, id)) = bytes.split_first() else {
+    let Some((&code, mut rest)) = bytes.split_first() else {
         return Ok(DataOrigin::Unknown);
     };
-    let id = EnsembleId::new(u64::from_le_bytes(
-        id.try_into().expect("the record's length was checked"),
-    ));
-    match kind {
-        1 => Ok(DataOrigin::Founder),
-        2 => Ok(DataOrigin::Tentative(id)),
-        3 => Ok(DataOrigin::Decided(id)),
-        &other => Err(RecordError::Origin(other)),
+    let id = EnsembleId::new(u64::from_le_bytes(take(&mut rest)));
+    match code {
+        FOUNDER => Ok(DataOrigin::Founder),
+        TENTATIVE => Ok(DataOrigin::Tentative(id)),
+        DECIDED => Ok(DataOrigin::Decided(id)),
+        other => Err(RecordError::Origin(other)),
     }
+}
+
+/// Removes the next field from the front of a record.
+fn take<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
+    let (field, rest) = bytes.split_first_chunk().expect("the record's length was checked");
+    *bytes = rest;
+    *field
 }
 
 /// Why the epochs cannot be read.
@@ -162,17 +178,17 @@ pub async fn open_register<D: Disk>(
     paths: &DataPaths,
 ) -> Result<Option<(Register<D>, Option<EpochRecord>)>, ReadEpochsError> {
     let path = paths.register();
-    if disk
+    let is_missing = disk
         .map(&path)
-        .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-    {
+        .is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    if is_missing {
         return Ok(None);
     }
     let (register, value) = Register::open(disk, &path).await.map_err(ReadEpochsError::Register)?;
-    let record = value
-        .map(|value| EpochRecord::decode(&value))
-        .transpose()
-        .map_err(ReadEpochsError::Record)?;
+    let record = match value {
+        Some(value) => Some(EpochRecord::decode(&value).map_err(ReadEpochsError::Record)?),
+        None => None,
+    };
     Ok(Some((register, record)))
 }
 
@@ -189,7 +205,7 @@ mod tests {
         generation: 0x0102_0304_0506_0708,
     };
 
-    fn of(origin: DataOrigin) -> EpochRecord {
+    fn with_origin(origin: DataOrigin) -> EpochRecord {
         EpochRecord {
             epochs: Epochs {
                 origin,
@@ -210,18 +226,22 @@ mod tests {
     #[test]
     fn a_record_with_an_origin_has_a_stable_encoding() {
         let id = EnsembleId::new(0x1817_1615_1413_1211);
-        let decided = of(DataOrigin::Decided(id));
+        let decided = with_origin(DataOrigin::Decided(id));
         let id_bytes = [0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18];
         let bytes = [&[2, 1, 2, 3, 4, 7, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1, 3][..], &id_bytes].concat();
         assert_eq!(decided.encode(), bytes);
-        for record in [decided, of(DataOrigin::Tentative(id)), of(DataOrigin::Founder)] {
+        for record in [
+            decided,
+            with_origin(DataOrigin::Tentative(id)),
+            with_origin(DataOrigin::Founder),
+        ] {
             assert_eq!(EpochRecord::decode(&record.encode()), Ok(record));
         }
     }
 
     #[test]
     fn an_unknown_format_origin_or_length_is_rejected() {
-        let mut bytes = of(DataOrigin::Founder).encode();
+        let mut bytes = with_origin(DataOrigin::Founder).encode();
         bytes[17] = 9;
         assert_eq!(EpochRecord::decode(&bytes), Err(RecordError::Origin(9)));
         bytes[0] = 3;
@@ -233,7 +253,7 @@ mod tests {
             Err(RecordError::Length(16))
         );
         assert_eq!(
-            EpochRecord::decode(&of(DataOrigin::Founder).encode()[..17]),
+            EpochRecord::decode(&with_origin(DataOrigin::Founder).encode()[..17]),
             Err(RecordError::Length(17))
         );
         assert_eq!(EpochRecord::decode(&[]), Err(RecordError::Length(0)));
@@ -241,12 +261,10 @@ mod tests {
 
     #[test]
     fn data_without_a_record_gets_an_ensemble_id_from_its_content() {
-        let of = |last, digest| EpochRecord::first(Zxid::from_u64(last), digest).epochs.origin;
-        assert_eq!(of(0, 5), DataOrigin::Unknown, "there is no data");
-        assert!(
-            of(3, 5).decided().is_some() && of(3, 5) == of(3, 5),
-            "copies get the same id"
-        );
-        assert!(of(3, 5) != of(4, 5) && of(3, 5) != of(3, 6));
+        let origin_of = |last, digest| EpochRecord::first(Zxid::from_u64(last), digest).epochs.origin;
+        assert_eq!(origin_of(0, 5), DataOrigin::Unknown, "there is no data");
+        assert!(origin_of(3, 5).decided().is_some());
+        assert_eq!(origin_of(3, 5), origin_of(3, 5), "copies get the same id");
+        assert!(origin_of(3, 5) != origin_of(4, 5) && origin_of(3, 5) != origin_of(3, 6));
     }
 }

@@ -21,10 +21,8 @@ const PREFIXES: [&str; 2] = ["snapshot.", "log."];
 /// A message with the command that imports the data.
 pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), RunError> {
     // Generations after the first use other directories, but always have a register.
-    if [paths.snapshots(), paths.log(), paths.register()]
-        .iter()
-        .any(|path| path.exists())
-    {
+    let has_own_data = paths.snapshots().exists() || paths.log().exists() || paths.register().exists();
+    if has_own_data {
         return Ok(());
     }
     if paths.import_dir().exists() {
@@ -41,21 +39,20 @@ pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), Run
         return Ok(());
     };
     let data = quoted(&config.local.data_dir);
-    let log = match is_same_dir(&config.local.data_dir, &config.local.data_log_dir) {
-        true => String::new(),
-        false => format!(" --log {}", quoted(&config.local.data_log_dir)),
-    };
-    let command = DirAdvice { config, paths }.command(&format!("import {data}{log}"));
-    Err(RunError::DataDirectory(
-        format!(
-            "{} was written by ZooKeeper. Starting here would serve an empty tree. Stop ZooKeeper and import \
-                 its data, which leaves its files unchanged: {command}",
-            file.display()
-        )
-        .into(),
-    ))
+    let mut words = format!("import {data}");
+    if !is_same_dir(&config.local.data_dir, &config.local.data_log_dir) {
+        words += &format!(" --log {}", quoted(&config.local.data_log_dir));
+    }
+    let command = DirAdvice { config, paths }.command(&words);
+    let text = format!(
+        "{} was written by ZooKeeper. Starting here would serve an empty tree. Stop ZooKeeper and import its data, \
+         which leaves its files unchanged: {command}",
+        file.display()
+    );
+    Err(RunError::DataDirectory(text.into()))
 }
 
+/// Returns a ZooKeeper snapshot or log in `dir` that is not that of an empty server.
 fn foreign_file(dir: &Path) -> Option<PathBuf> {
     let entries = fs::read_dir(dir.join("version-2")).into_iter().flatten().flatten();
     let is_foreign = |name: &str| {

@@ -1,6 +1,5 @@
 //! Loads one generation: reads the newest readable snapshot, then replays and opens the log after it.
 
-use std::error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,7 +7,7 @@ use config::{Config, EnsembleSettings};
 use output::cause::with_cause;
 use probe::Probe;
 use process::error::RunError;
-use storage::{Disk, Log, LogOptions, Snapshots, Strategy};
+use storage::{Disk, Log, LogOptions, SnapshotError, Snapshots, Strategy};
 use tree::owner::OwnerRules;
 use tree::tree::{Tree, TreeOptions};
 use zab::config::EnsembleConfig;
@@ -17,6 +16,9 @@ use super::data_paths::DataPaths;
 use super::read_ahead::LoadThreads;
 use super::{load, replay};
 use crate::host::{READ_MAX_BYTES, SHORT_LOG_BYTES};
+
+/// Spreads generation numbers over all bits of a salt. It is 2^64 divided by the golden ratio.
+const SALT_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// How long recovery took, and how many transactions it replayed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -67,7 +69,7 @@ impl StoreOptions {
 
     /// Returns the options for one generation's log. Each generation has a separate log, and so its own salt.
     pub fn log_at(&self, paths: &DataPaths) -> LogOptions {
-        let salt = self.log.salt ^ paths.generation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let salt = self.log.salt ^ paths.generation.wrapping_mul(SALT_MULTIPLIER);
         LogOptions {
             dir: paths.log(),
             salt,
@@ -83,48 +85,25 @@ impl StoreOptions {
 pub async fn read<D: Disk>(
     disk: &D,
     paths: &DataPaths,
-    recipe: &StoreOptions,
+    options: &StoreOptions,
 ) -> Result<(Tree, Log<D>, RecoveryStats, Option<Arc<EnsembleConfig>>), RunError>
 where
     D::Map: Send,
 {
-    let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
-    let StoreOptions {
-        tree: options,
-        seed,
-        threads,
-        ..
-    } = *recipe;
     let started_at = runtime::now();
-    let snapshots = Snapshots::open(disk.clone(), &paths.snapshots())
-        .await
-        .map_err(|error| fail(error.into()))?;
-    let loaded = snapshots
-        .load(|reader| {
-            let mut progress = Progress::new("reading the snapshot");
-            load::load(reader, seed, options, threads, |done, total| {
-                progress.update(done, total)
-            })
-        })
-        .map_err(|error| fail(error.into()))?;
-    let mut tree = match loaded {
-        Some(loaded) => {
-            for error in &loaded.unreadable {
-                Probe::RecoveryUsesOlderSnapshot.reach();
-                tracing::error!(
-                    "{}; falling back to the previous snapshot and replaying the log from there",
-                    with_cause(error)
-                );
-            }
-            loaded.state
-        }
-        None => Tree::new(seed, options),
-    };
+    let loaded = load_snapshot(disk, paths, options).await;
+    let mut tree = loaded.map_err(|error| RunError::Recovery(error.into()))?;
     let snapshot_took = runtime::since(started_at);
+
     let log_started_at = runtime::now();
-    let (log, recovered, members) = open_log(disk, recipe.log_at(paths), threads, &mut tree).await?;
+    let (log, recovered, members) = open_log(disk, options.log_at(paths), options.threads, &mut tree).await?;
     if let Some(cut) = &recovered.cut {
-        tracing::warn!(path = %cut.path.display(), offset = cut.offset, bytes = cut.len, "discarded a partial write at the end of the log; it was never acknowledged");
+        tracing::warn!(
+            path = %cut.path.display(),
+            offset = cut.offset,
+            bytes = cut.len,
+            "discarded a partial write at the end of the log; it was never acknowledged"
+        );
     }
     let stats = RecoveryStats {
         took: runtime::since(started_at),
@@ -135,6 +114,32 @@ where
     Ok((tree, log, stats, members))
 }
 
+/// Returns the tree of the newest readable snapshot, or an empty one if there is no snapshot.
+async fn load_snapshot<D: Disk>(disk: &D, paths: &DataPaths, options: &StoreOptions) -> Result<Tree, SnapshotError>
+where
+    D::Map: Send,
+{
+    let snapshots = Snapshots::open(disk.clone(), &paths.snapshots()).await?;
+    let loaded = snapshots.load(|reader| {
+        let mut progress = Progress::new("reading the snapshot");
+        let report = |done, total| progress.update(done, total);
+        load::load(reader, options.seed, options.tree, options.threads, report)
+    })?;
+    let Some(loaded) = loaded else {
+        return Ok(Tree::new(options.seed, options.tree));
+    };
+
+    for error in &loaded.unreadable {
+        Probe::RecoveryUsesOlderSnapshot.reach();
+        tracing::error!(
+            "{}; falling back to the previous snapshot and replaying the log from there",
+            with_cause(error)
+        );
+    }
+    Ok(loaded.state)
+}
+
+/// Opens the log, and applies its transactions after the last one of `tree`.
 async fn open_log<D: Disk>(
     disk: &D,
     options: LogOptions,
@@ -153,6 +158,7 @@ where
         Ok(scan)
     };
     let opened = Log::open_by(disk.clone(), options, from, read).await;
+
     let replay::Replayed {
         mismatches,
         committed_members,
@@ -200,11 +206,13 @@ impl Progress {
             return;
         }
         self.last_logged = runtime::now();
+
         let seconds = runtime::since(self.started_at).as_secs_f64();
         let rate = done as f64 / seconds;
         let left_s = (total.saturating_sub(done) as f64 / rate).ceil() as u64;
         let percent = done.saturating_mul(100) / total.max(1);
         let mib_per_s = (rate / f64::from(1 << 20)).round() as u64;
+
         tracing::info!(
             percent,
             mib_per_s,

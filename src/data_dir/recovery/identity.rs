@@ -8,6 +8,7 @@
 //! It is stored little-endian in a register. The `identity` file next to the data is authoritative. If the log has a
 //! separate directory, an `owner` file there records where the data was, for use in messages only.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use ids::{Sid, Zxid};
@@ -95,20 +96,15 @@ impl Identity {
         let [FORMAT, has_log, numbers @ ..] = head else {
             return None;
         };
-        let mut numbers = numbers
-            .as_chunks::<8>()
-            .0
-            .iter()
-            .map(|bytes| u64::from_le_bytes(*bytes));
-        let mut next = || numbers.next();
-        let member = next()?;
-        let generation = next()?;
-        let salt = next()?;
+        let (numbers, _) = numbers.as_chunks::<8>();
+        let numbers: &[[u8; 8]; 5] = numbers.try_into().ok()?;
+        let [member, generation, salt, reached, skip_to] = numbers.map(u64::from_le_bytes);
+
         Some(Identity {
             member: (member != NO_MEMBER).then(|| Sid::new(member)),
             log: (*has_log != 0).then_some(LogId { generation, salt }),
-            reached: Zxid::from_u64(next()?),
-            skip_to: Zxid::from_u64(next()?),
+            reached: Zxid::from_u64(reached),
+            skip_to: Zxid::from_u64(skip_to),
             other_dir: PathBuf::from(str::from_utf8(path).ok()?),
         })
     }
@@ -128,10 +124,8 @@ impl<D: Disk> IdentityFile<D> {
     /// # Errors
     /// If the file exists but cannot be read.
     pub async fn open(disk: &D, path: PathBuf) -> Result<IdentityFile<D>, RunError> {
-        if disk
-            .map(&path)
-            .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
-        {
+        let is_missing = disk.map(&path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        if is_missing {
             return Ok(IdentityFile {
                 path,
                 register: None,
@@ -157,62 +151,59 @@ impl<D: Disk> IdentityFile<D> {
     /// # Errors
     /// If the file cannot be written.
     pub async fn save(&mut self, disk: &D, identity: Identity) -> Result<(), RunError> {
-        if self
-            .identity
-            .as_ref()
-            .is_some_and(|known| known.encode() == identity.encode())
-        {
-            let Some(register) = &self.register else { return Ok(()) };
-            let restored = register
-                .restore_redundancy()
-                .await
-                .map_err(|error| to_run_error(error, &self.path));
-            // The register is closed after an error. A server must also start on a full disk.
-            self.register.take_if(|_| restored.is_err());
-            return restored.or_else(|error| if error.is_out_of_space() { Ok(()) } else { Err(error) });
+        let encoded = identity.encode();
+        let is_unchanged = self.identity.as_ref().is_some_and(|known| known.encode() == encoded);
+        if is_unchanged {
+            return self.restore_redundancy().await;
         }
+
+        let failed = |error| to_run_error(error, &self.path);
         let register = match self.register.take() {
             Some(register) => register,
             None => {
-                Register::open(disk, &self.path)
-                    .await
-                    .map_err(|error| to_run_error(error, &self.path))?
-                    .0
+                let (register, _) = Register::open(disk, &self.path).await.map_err(failed)?;
+                register
             }
         };
-        register
-            .save(&identity.encode())
-            .await
-            .map_err(|error| to_run_error(error, &self.path))?;
+        register.save(&encoded).await.map_err(failed)?;
         self.register = Some(register);
         self.identity = Some(identity);
         Ok(())
     }
+
+    /// Rewrites a damaged slot. A full disk is not an error, because a server must also start on one.
+    async fn restore_redundancy(&mut self) -> Result<(), RunError> {
+        let Some(register) = &self.register else { return Ok(()) };
+        let Err(error) = register.restore_redundancy().await else {
+            return Ok(());
+        };
+
+        // The register is closed after an error.
+        self.register = None;
+        let error = to_run_error(error, &self.path);
+        if error.is_out_of_space() { Ok(()) } else { Err(error) }
+    }
 }
 
 fn unknown_format(path: &Path) -> RunError {
-    RunError::DataDirectory(
-        format!(
-            "{} was written by a newer version of Ringkeeper: use that version",
-            path.display()
-        )
-        .into(),
-    )
+    let text = format!(
+        "{} was written by a newer version of Ringkeeper: use that version",
+        path.display()
+    );
+    RunError::DataDirectory(text.into())
 }
 
 fn to_run_error(error: RegisterError, path: &Path) -> RunError {
-    match error {
-        RegisterError::Damaged { .. } => RunError::DataDirectory(
-            format!(
-                "{} is damaged. It records which log belongs to the data. If dataDir and dataLogDir are both \
-                     correct, remove it, and the next start recreates it: rm {}",
-                path.display(),
-                tuning::shell::quoted(path)
-            )
-            .into(),
-        ),
-        error => RunError::DataDirectory(error.into()),
-    }
+    let RegisterError::Damaged { .. } = error else {
+        return RunError::DataDirectory(error.into());
+    };
+    let text = format!(
+        "{} is damaged. It records which log belongs to the data. If dataDir and dataLogDir are both correct, remove \
+         it, and the next start recreates it: rm {}",
+        path.display(),
+        tuning::shell::quoted(path)
+    );
+    RunError::DataDirectory(text.into())
 }
 
 #[cfg(test)]
@@ -242,7 +233,9 @@ mod tests {
         ];
         assert_eq!(bytes[..2], [1, 1]);
         assert_eq!(bytes[2..26], numbers.concat());
-        assert_eq!((bytes[26], bytes[34], &bytes[42..]), (4, 5, &b"/b"[..]));
+        assert_eq!(bytes[26], 4, "reached");
+        assert_eq!(bytes[34], 5, "skip to");
+        assert_eq!(&bytes[42..], b"/b");
         assert_eq!(Identity::decode(&bytes), Some(identity("/b")));
         assert_eq!(
             Identity::decode(&Identity::default().encode()),

@@ -49,16 +49,22 @@ pub fn load<M: DiskMap + Send>(
 ) -> Result<Tree, LoadError> {
     let metadata = parse_metadata(reader.metadata());
     let zxid = ids::Zxid::from_u64(reader.seq());
-    let mut loader = TreeLoader::new(seed, options, metadata.map_or(0, |(_, nodes)| nodes));
+    let nodes = metadata.map_or(0, |(_, nodes)| nodes);
+    let mut loader = TreeLoader::new(seed, options, nodes);
     let hasher = loader.hasher();
+
+    // After an error, the remaining batches are only drained.
     let mut loaded = Ok(());
-    read_ahead(
-        threads,
-        |pass| decode(reader, hasher, progress, pass),
-        |batch: &mut Batch| loaded = std::mem::replace(&mut loaded, Ok(())).and_then(|()| batch.load(&mut loader)),
-    )
-    .map_err(|error| LoadError::Refused(error.into()))??;
+    let read = |pass: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, pass);
+    let take = |batch: &mut Batch| {
+        if loaded.is_ok() {
+            loaded = batch.load(&mut loader);
+        }
+    };
+    let decoded = read_ahead(threads, read, take).map_err(|error| LoadError::Refused(error.into()))?;
+    decoded?;
     loaded.map_err(|error| LoadError::Refused(error.into()))?;
+
     let tree = loader.finish(zxid);
     // A snapshot that was written with `digest.enabled=false` records no digest.
     match metadata.and_then(|(digest, _)| RecordedDigest::of(zxid, digest)) {
@@ -119,7 +125,7 @@ impl Batch {
 
     /// Copies and hashes an item.
     pub fn push(&mut self, item: Item<'_>, hasher: NodeHasher) {
-        self.items.push(match item {
+        let item = match item {
             Item::Session { id, timeout_ms } => BatchItem::Session { id, timeout_ms },
             Item::Acl { key, list } => BatchItem::Acl { key, list },
             Item::Node {
@@ -142,7 +148,8 @@ impl Batch {
                 })
             }
             Item::End => return,
-        });
+        };
+        self.items.push(item);
     }
 
     /// Adds the items to a tree, overlapping their cache misses.

@@ -11,7 +11,7 @@
 //!   memory is allocated by the thread that keeps running.
 
 use std::sync::mpsc;
-use std::{io, panic, thread};
+use std::{io, mem, panic, thread};
 
 /// Enough batches that a short stall of one thread does not block the other.
 const BATCHES: usize = 8;
@@ -46,33 +46,38 @@ pub fn read_ahead<B: Default + Send, R: Send>(
     if threads == LoadThreads::One {
         return Ok(read(&mut take));
     }
-    let (passed, full) = mpsc::channel();
-    let (returned, used) = mpsc::channel();
+    let (full_sender, full_batches) = mpsc::channel();
+    let (used_sender, used_batches) = mpsc::channel();
     for _ in 1..BATCHES {
-        returned.send(B::default()).expect("the receiver is still in scope");
+        used_sender.send(B::default()).expect("the receiver is still in scope");
     }
+
     thread::scope(|scope| {
+        let fill = move || {
+            leave_pinned_cpu();
+            let mut pass = |batch: &mut B| {
+                let used = used_batches.recv().expect("every batch is returned after `take`");
+                let full = mem::replace(batch, used);
+                full_sender.send(full).expect("the consumer runs until the last batch");
+            };
+            let result = read(&mut pass);
+
+            drop(full_sender);
+            for batch in used_batches {
+                drop(batch);
+            }
+            result
+        };
         let reader = thread::Builder::new()
             .name("read-ahead".into())
-            .spawn_scoped(scope, move || {
-                leave_pinned_cpu();
-                let mut pass = |batch: &mut B| {
-                    let used = used.recv().expect("every batch is returned after `take`");
-                    passed
-                        .send(std::mem::replace(batch, used))
-                        .expect("the consumer runs until the last batch");
-                };
-                let result = read(&mut pass);
-                drop(passed);
-                used.into_iter().for_each(drop);
-                result
-            })?;
-        for mut batch in full {
+            .spawn_scoped(scope, fill)?;
+
+        for mut batch in full_batches {
             take(&mut batch);
             // Return even the last batches, because the reader must free them.
-            returned.send(batch).expect("the reader waits for every batch");
+            used_sender.send(batch).expect("the reader waits for every batch");
         }
-        drop(returned);
+        drop(used_sender);
         Ok(reader.join().unwrap_or_else(|panicked| panic::resume_unwind(panicked)))
     })
 }

@@ -111,25 +111,21 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
                 .identity
                 .as_ref()
                 .map_or(Zxid::ZERO, |identity| identity.reached);
-            repair
-                .accept(
-                    &mut identity_file,
-                    &repair.log_gone(from, reached.max(from)),
-                    Some(from),
-                    agree,
-                )
-                .await
+            let loss = repair.log_gone(from, reached.max(from));
+            repair.accept(&mut identity_file, &loss, Some(from), agree).await
         }
         Some(DirMismatch::DataGone { .. }) => {
             let has_log = dir_check::log_id(&disk, &paths).await?.is_some();
-            let last = inspect::last_seq(&disk, &paths.log(), 0).await.ok().filter(|_| has_log);
-            let last = last.ok_or_else(|| RunError::DataDirectory(repair.unrecoverable_message().into()))?;
+            let last = match inspect::last_seq(&disk, &paths.log(), 0).await {
+                Ok(last) if has_log => Zxid::from_u64(last),
+                _ => return Err(RunError::DataDirectory(repair.unrecoverable_message().into())),
+            };
             repair
-                .accept(&mut identity_file, &repair.data_gone(Zxid::from_u64(last)), None, agree)
+                .accept(&mut identity_file, &repair.data_gone(last), None, agree)
                 .await
         }
         None | Some(DirMismatch::OlderCopy { .. }) => repair.cut(&mut identity_file, agree).await,
-        Some(mismatch) => Err(RunError::DataDirectory(repair.advice.on(mismatch).into())),
+        Some(mismatch) => Err(repair.advice.refuse(mismatch)),
     }
 }
 
@@ -148,18 +144,19 @@ pub(crate) async fn snapshot_of_copy<D: Disk>(
     let Ok(LogPresence::Log(Some(summary))) = inspect::inspect(disk, &dir).await else {
         return Ok(None);
     };
-    let Some(tree) = (DirRepair { disk, advice }).load_newest_snapshot().await? else {
+    let repair = DirRepair { disk, advice };
+    let Some(tree) = repair.load_newest_snapshot().await? else {
         return Ok(None);
     };
     // An error means that the last segment is full, and the next one was not copied.
     let ends = inspect::last_seq(disk, &dir, summary.prev_seq)
         .await
         .map_or(tree.last_zxid(), Zxid::from_u64);
-    Ok(identity_file
+    let reached = identity_file
         .identity
         .as_ref()
-        .is_none_or(|identity| ends >= identity.reached_as_standalone())
-        .then_some(tree))
+        .map_or(Zxid::ZERO, Identity::reached_as_standalone);
+    Ok((ends >= reached).then_some(tree))
 }
 
 /// Sets aside a log that ends before the newest snapshot, and begins a new one there. The caller holds the locks.
@@ -171,9 +168,13 @@ pub(super) async fn restart_log<D: Disk>(
     advice: DirAdvice<'_>,
     identity_file: &mut IdentityFile<D>,
 ) -> Result<(), RunError> {
-    DirRepair { disk, advice }.cut(identity_file, |_| false).await.map(drop)
+    let repair = DirRepair { disk, advice };
+    let never_agree = |_: &DataLoss| false;
+    repair.cut(identity_file, never_agree).await?;
+    Ok(())
 }
 
+/// The repair of one server's directories, which the caller has locked.
 struct DirRepair<'a, D> {
     disk: &'a D,
     advice: DirAdvice<'a>,
@@ -188,21 +189,17 @@ impl<D: Disk> DirRepair<'_, D> {
     ) -> Result<RepairOutcome, RunError> {
         let paths = self.advice.paths;
         let from = self.newest_snapshot().await?;
-        let reached = identity_file
-            .identity
-            .as_ref()
-            .map_or(Zxid::ZERO, |identity| match self.is_standalone() {
-                true => identity.reached_as_standalone(),
-                false => identity.reached_as_member(paths.generation),
-            });
-        match inspect::last_seq(self.disk, &paths.log(), from.to_u64())
-            .await
-            .map(Zxid::from_u64)
-        {
+        let reached = match &identity_file.identity {
+            Some(identity) if self.is_standalone() => identity.reached_as_standalone(),
+            Some(identity) => identity.reached_as_member(paths.generation),
+            None => Zxid::ZERO,
+        };
+
+        let ends = inspect::last_seq(self.disk, &paths.log(), from.to_u64()).await;
+        match ends.map(Zxid::from_u64) {
             Ok(ends) if ends < reached => {
-                return self
-                    .accept(identity_file, &self.old_log(ends, reached), Some(reached), agree)
-                    .await;
+                let loss = self.old_log(ends, reached);
+                return self.accept(identity_file, &loss, Some(reached), agree).await;
             }
             // Record the skip before truncating, so that a crash after the truncation cannot lead to reused zxids.
             Err(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. }) => {
@@ -215,31 +212,43 @@ impl<D: Disk> DirRepair<'_, D> {
             }
             Ok(_) | Err(_) => {}
         }
-        // Keep the salt, so that the log keeps its identity however much is removed.
-        let mut options = StoreOptions::new(self.advice.config, Strategy::default()).log_at(paths);
-        options.salt = dir_check::log_id(self.disk, paths)
-            .await?
-            .map_or(options.salt, |log_id| log_id.salt);
-        // Each round after the first sets one segment aside.
-        let rounds_max = 1 + self.disk.names(&paths.log()).map_or(0, |names| names.len());
-        let mut rounds = 0;
-        let repaired = loop {
-            rounds += 1;
-            match storage::repair(self.disk, &options, from.to_u64()).await {
-                Ok(repaired) => break repaired,
-                Err(RepairError::NotDamaged) => return Ok(RepairOutcome::Sound),
-                // The remaining log ends before the snapshot.
-                Err(RepairError::Hopeless(error)) if error.ends_before_snapshot() && rounds < rounds_max => {}
-                Err(error) => return Err(RunError::Recovery(error.into())),
-            }
+
+        let Some(repaired) = self.truncate_at_damage(from).await? else {
+            return Ok(RepairOutcome::Sound);
         };
-        self.accept_remaining_data(identity_file, Some(Zxid::from_u64(repaired.last_seq)))
-            .await?;
+        let last = Zxid::from_u64(repaired.last_seq);
+        self.accept_remaining_data(identity_file, Some(last)).await?;
+
         let skip_to = identity_file.identity.as_ref().map(|identity| identity.skip_to);
         let next = skip_to.filter(|next| self.is_standalone() && *next > Zxid::ZERO);
         Ok(RepairOutcome::Cut { repaired, next })
     }
 
+    /// Truncates the log that follows the snapshot at `from`. Returns `None` if it is not damaged.
+    async fn truncate_at_damage(&self, from: Zxid) -> Result<Option<Repaired>, RunError> {
+        let paths = self.advice.paths;
+        let mut options = StoreOptions::new(self.advice.config, Strategy::default()).log_at(paths);
+        // Keep the salt, so that the log keeps its identity however much is removed.
+        if let Some(log_id) = dir_check::log_id(self.disk, paths).await? {
+            options.salt = log_id.salt;
+        }
+
+        // Each round after the first sets one segment aside.
+        let rounds_max = 1 + self.disk.names(&paths.log()).map_or(0, |names| names.len());
+        let mut rounds = 0;
+        loop {
+            rounds += 1;
+            match storage::repair(self.disk, &options, from.to_u64()).await {
+                Ok(repaired) => return Ok(Some(repaired)),
+                Err(RepairError::NotDamaged) => return Ok(None),
+                // The remaining log ends before the snapshot.
+                Err(RepairError::Hopeless(error)) if error.ends_before_snapshot() && rounds < rounds_max => {}
+                Err(error) => return Err(RunError::Recovery(error.into())),
+            }
+        }
+    }
+
+    /// Asks the operator to accept `loss`, and records that they did.
     async fn accept(
         &self,
         identity_file: &mut IdentityFile<D>,
@@ -263,9 +272,10 @@ impl<D: Disk> DirRepair<'_, D> {
         last: Option<Zxid>,
     ) -> Result<(), RunError> {
         let known = identity_file.identity.clone().unwrap_or_default();
-        let skip_to = last
-            .filter(|_| self.is_standalone())
-            .map_or(Zxid::ZERO, |last| first_unused_zxid(last.max(known.reached)));
+        let skip_to = match last {
+            Some(last) if self.is_standalone() => first_unused_zxid(last.max(known.reached)),
+            _ => Zxid::ZERO,
+        };
         let log = dir_check::log_id(self.disk, self.advice.paths).await?;
         let identity = Identity {
             log,
@@ -326,18 +336,25 @@ impl<D: Disk> DirRepair<'_, D> {
         }
     }
 
+    /// Describes what the clients of a standalone server notice if the transactions after `last` are lost.
     fn clients(&self, last: Zxid) -> Option<String> {
-        let text = "clients will see older data than before, and sessions created later have expired. New transactions";
-        self.is_standalone().then(|| {
-            format!(
-                "{text} start at zxid {}, so that no zxid of a lost transaction is reused",
-                first_unused_zxid(last)
-            )
-        })
+        if !self.is_standalone() {
+            return None;
+        }
+        let next = first_unused_zxid(last);
+        Some(format!(
+            "clients will see older data than before, and sessions created later have expired. New transactions start \
+             at zxid {next}, so that no zxid of a lost transaction is reused"
+        ))
     }
 
-    fn better(&self, alone: &str) -> Option<String> {
-        Some(self.advice.fetch_from_others().unwrap_or_else(|| alone.to_owned()))
+    /// Returns the alternative to a loss: the other members if there are any, or else `for_standalone`.
+    fn better(&self, for_standalone: &str) -> Option<String> {
+        Some(
+            self.advice
+                .fetch_from_others()
+                .unwrap_or_else(|| for_standalone.to_owned()),
+        )
     }
 
     fn unrecoverable_message(&self) -> String {
@@ -352,10 +369,8 @@ impl<D: Disk> DirRepair<'_, D> {
 
     /// Returns the zxid of the newest readable snapshot, or 0 if there is none.
     async fn newest_snapshot(&self) -> Result<Zxid, RunError> {
-        Ok(self
-            .load_newest_snapshot()
-            .await?
-            .map_or(Zxid::ZERO, |tree| tree.last_zxid()))
+        let tree = self.load_newest_snapshot().await?;
+        Ok(tree.map_or(Zxid::ZERO, |tree| tree.last_zxid()))
     }
 
     async fn load_newest_snapshot(&self) -> Result<Option<Tree>, RunError> {
@@ -368,17 +383,17 @@ impl<D: Disk> DirRepair<'_, D> {
         let snapshots = Snapshots::open(self.disk.clone(), &self.advice.paths.snapshots())
             .await
             .map_err(fail)?;
-        let load = |reader: &mut _| load::load(reader, options.seed, options.tree, options.threads, |_, _| ());
-        Ok(snapshots
-            .load(|reader| load(reader))
-            .map_err(fail)?
-            .map(|loaded| loaded.state))
+        let loaded = snapshots
+            .load(|reader| load::load(reader, options.seed, options.tree, options.threads, |_, _| ()))
+            .map_err(fail)?;
+        Ok(loaded.map(|loaded| loaded.state))
     }
 }
 
 /// Returns the first zxid of an epoch that cannot have been used by the transactions after `last`.
 pub(crate) fn first_unused_zxid(last: Zxid) -> Zxid {
-    let epoch = (last.to_u64().saturating_add(LOST_MAX) >> 32) as u32;
+    let highest_used = last.to_u64().saturating_add(LOST_MAX);
+    let epoch = (highest_used >> u32::BITS) as u32;
     Zxid::new(Epoch::new(epoch.saturating_add(1)), 1)
 }
 

@@ -82,12 +82,15 @@ impl<'t> Applier<'t> {
         for (txn, hashes) in txns {
             txn.op.adopt_large_data();
             let is_reconfig = matches!(txn.op, TxnOp::Reconfig(_));
+            // Either shows that the list in the tree was committed.
             if is_reconfig || self.proposed_in.is_some_and(|epoch| epoch < txn.zxid.epoch()) {
                 self.proposed_in = is_reconfig.then(|| txn.zxid.epoch());
                 self.replayed.committed_members = config_in_tree(self.tree);
             }
             self.tree.apply_hashed(txn, *hashes, &mut self.effects);
-            self.replayed.mismatches += u64::from(self.effects.digest_mismatch().is_some());
+            if self.effects.digest_mismatch().is_some() {
+                self.replayed.mismatches += 1;
+            }
             self.effects.clear();
         }
     }
@@ -106,7 +109,8 @@ pub fn replay<M: DiskMap + Send>(
     let hasher = tree.hasher();
     let mut applier = Applier::new(tree);
     let read = |pass: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, pass);
-    let scan = read_ahead(threads, read, |batch| applier.apply(batch)).map_err(|source| OpenError::Io {
+    let spawned = read_ahead(threads, read, |batch| applier.apply(batch));
+    let scan = spawned.map_err(|source| OpenError::Io {
         doing: "start a thread to read",
         path: "the log".into(),
         source,

@@ -2,6 +2,11 @@
 
 use super::*;
 
+/// The notes on the disk that mark how far the adoption of a state has come.
+const PROMISED: u64 = 1;
+const ADOPTED: u64 = 2;
+const APPENDED: u64 = 3;
+
 /// The state that startup recovers from a disk.
 struct RecoveredState {
     sessions: Vec<Zxid>,
@@ -9,8 +14,8 @@ struct RecoveredState {
     generation: u64,
 }
 
-fn start(disk: &MemDisk, is_one_disk: bool) -> RecoveredState {
-    let (store, tree) = open_at(disk, is_one_disk);
+fn start(disk: &MemDisk, disks: Disks) -> RecoveredState {
+    let (store, tree) = open_at(disk, disks);
     let found = sessions(&tree);
     assert_eq!(tree.last_zxid(), *found.last().expect("there is a state"));
     // The recovered store must also accept new entries.
@@ -41,45 +46,51 @@ pub(super) fn recorded(disk: &MemDisk) -> MemDisk {
 
 #[test]
 fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
-    for is_one_disk in [false, true] {
+    for disks in [Disks::Two, Disks::One] {
         let disk = new_disk();
-        let (store, _) = open_at(&disk, is_one_disk);
+        let (store, _) = open_at(&disk, disks);
         append_synced(&store, in_epoch_1(1..=3));
         write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
-        block_on(store.save(epochs(1, 1), false)).unwrap();
+        save_epochs(&store, epochs(1, 1)).unwrap();
+
         let disk = recorded(&disk);
-        let (store, _) = open_at(&disk, is_one_disk);
-        block_on(store.save(epochs(2, 1), false)).unwrap();
-        disk.note(1);
+        let (store, _) = open_at(&disk, disks);
+        save_epochs(&store, epochs(2, 1)).unwrap();
+        disk.note(PROMISED);
+
         assert!(stage(&store, &mut tree_of([zxid(1, 2), zxid(1, 7)])));
         append_synced(&store, [zxid(2, 1)]);
-        block_on(store.save(epochs(2, 2), true)).unwrap();
-        disk.note(2);
+        adopt_staged(&store, epochs(2, 2)).unwrap();
+        disk.note(ADOPTED);
+
         block_on(store.remove_stale());
         append_synced(&store, [zxid(2, 2)]);
-        disk.note(3);
+        disk.note(APPENDED);
+
         let mut images = 0;
         let mut adopted = 0;
         disk.images(|image| {
             images += 1;
-            let found = start(&image.disk, is_one_disk);
+            let found = start(&image.disk, disks);
             let at = format!("{} operations, {}", image.ops, image.choice);
             match found.generation {
                 0 => {
-                    assert!(image.noted < 2, "the adopted state was lost: {at}");
-                    assert!(found.sessions.iter().copied().eq(in_epoch_1(1..=3)), "{at}");
+                    assert!(image.noted < ADOPTED, "the adopted state was lost: {at}");
+                    assert_eq!(found.sessions, Vec::from_iter(in_epoch_1(1..=3)), "{at}");
                     assert_eq!(found.epochs.current, Epoch::new(1), "{at}");
-                    assert!(image.noted < 1 || found.epochs == epochs(2, 1), "{at}");
+                    if image.noted >= PROMISED {
+                        assert_eq!(found.epochs, epochs(2, 1), "{at}");
+                    }
                 }
                 1 => {
                     adopted += 1;
-                    assert!(image.noted >= 1, "{at}");
-                    let last = if found.sessions.len() == 4 { 2 } else { 1 };
-                    assert!(last == 2 || image.noted < 3, "{at}");
-                    let expected = [zxid(1, 2), zxid(1, 7)]
-                        .into_iter()
-                        .chain((1..=last).map(|counter| zxid(2, counter)));
-                    assert!(found.sessions.iter().copied().eq(expected), "{:?} {at}", found.sessions);
+                    assert!(image.noted >= PROMISED, "{at}");
+                    let mut expected = vec![zxid(1, 2), zxid(1, 7), zxid(2, 1)];
+                    // The last append may be durable before its note is.
+                    if image.noted >= APPENDED || found.sessions.len() > expected.len() {
+                        expected.push(zxid(2, 2));
+                    }
+                    assert_eq!(found.sessions, expected, "{at}");
                     assert_eq!(found.epochs, epochs(2, 2), "{at}");
                 }
                 other => panic!("generation {other}: {at}"),
@@ -91,23 +102,28 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
 
 #[test]
 fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncation() {
+    const TRUNCATED: u64 = 1;
+    const CONTINUED: u64 = 2;
+
     let disk = new_disk();
     let (store, _) = open(&disk);
     append_synced(&store, in_epoch_1(1..=8));
     for last in [2, 6, 8] {
         write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=last)));
     }
-    block_on(store.save(epochs(1, 1), false)).unwrap();
+    save_epochs(&store, epochs(1, 1)).unwrap();
+
     let disk = recorded(&disk);
     let (store, _) = open(&disk);
     assert!(truncate(&store, zxid(1, 4)).is_some());
-    disk.note(1);
+    disk.note(TRUNCATED);
     append_synced(&store, [zxid(2, 1)]);
-    disk.note(2);
+    disk.note(CONTINUED);
+
     let mut whole = 0;
     let mut cut = 0;
     disk.images(|image| {
-        let found = start(&image.disk, false).sessions;
+        let found = start(&image.disk, Disks::Two).sessions;
         let at = format!("{} operations, {}: {found:?}", image.ops, image.choice);
         if found.iter().copied().eq(in_epoch_1(1..=8)) {
             assert_eq!(image.noted, 0, "{at}");
@@ -115,7 +131,7 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
         } else {
             let is_longer = found.iter().copied().eq(in_epoch_1(1..=4).chain([zxid(2, 1)]));
             assert!(is_longer || found.iter().copied().eq(in_epoch_1(1..=4)), "{at}");
-            assert!(is_longer || image.noted < 2, "{at}");
+            assert!(is_longer || image.noted < CONTINUED, "{at}");
             cut += 1;
         }
     });
@@ -128,10 +144,10 @@ fn a_crash_during_startup_is_recoverable() {
     let disk = new_disk();
     let (store, _) = open(&disk);
     append_synced(&store, in_epoch_1(1..=3));
-    block_on(store.save(epochs(1, 1), false)).unwrap();
+    save_epochs(&store, epochs(1, 1)).unwrap();
     assert!(stage(&store, &mut tree_of([zxid(2, 7)])));
     let staged = recorded(&disk);
-    block_on(store.save(epochs(2, 2), true)).unwrap();
+    adopt_staged(&store, epochs(2, 2)).unwrap();
     let adopted = recorded(&disk);
     for (disk, expected, epochs) in [
         (staged, in_epoch_1(1..=3).collect(), epochs(1, 1)),
@@ -139,13 +155,8 @@ fn a_crash_during_startup_is_recoverable() {
     ] {
         drop(open(&disk));
         disk.images(|image| {
-            let found = start(&image.disk, false);
-            assert_eq!(
-                (found.sessions, found.epochs),
-                (expected.clone(), epochs),
-                "{}",
-                image.choice
-            );
+            let found = start(&image.disk, Disks::Two);
+            assert_eq!((found.sessions, found.epochs), (expected, epochs), "{}", image.choice);
         });
     }
 }

@@ -21,18 +21,14 @@ fn filled_disk() -> MemDisk {
     for upto in [100, 700] {
         write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=upto)));
     }
-    block_on(store.save(epochs(2, 1), false)).unwrap();
+    save_epochs(&store, epochs(2, 1)).unwrap();
     block_on(store.log().mark()).unwrap();
     disk
 }
 
 /// Returns the epochs and the last zxid on `disk`, or `None` if a start reports damage.
 fn state_on(disk: &MemDisk) -> Option<(Epochs, Zxid)> {
-    match block_on(MemberStore::open(
-        disk.clone(),
-        paths(false),
-        store_options(SEGMENT_LEN),
-    )) {
+    match try_open(disk) {
         Ok((store, tree, _)) => Some((store.epochs(), tree.last_zxid())),
         Err(error) => {
             assert!(describe(&error).is_some(), "{error}");
@@ -55,7 +51,11 @@ fn an_unreadable_block_is_harmless_or_reported_as_damage() {
                 state.is_none_or(|state| state == (epochs(2, 1), zxid(1, LAST))),
                 "{path:?} at {offset}: {state:?}"
             );
-            *(if state.is_some() { &mut harmless } else { &mut reported }) += 1;
+            if state.is_some() {
+                harmless += 1;
+            } else {
+                reported += 1;
+            }
         }
     }
     println!("unreadable blocks: {harmless} harmless, {reported} reported");
@@ -76,30 +76,25 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
     disk.corrupt(&segment, |bytes| bytes[BLOCK + 100] ^= 1);
     let damaged = disk.bytes(&segment);
     let disk = crash::recorded(&disk);
-    let (store, tree, _) = block_on(MemberStore::open_damaged(
-        disk.clone(),
-        paths(false),
-        store_options(SEGMENT_LEN),
-    ))
-    .unwrap();
+
+    let opening = MemberStore::open_damaged(disk.clone(), paths(Disks::Two), store_options(SEGMENT_LEN));
+    let (store, tree, _) = block_on(opening).unwrap();
     assert_eq!((store.epochs(), tree.last_zxid()), (epochs(2, 1), Zxid::ZERO));
     // The first leader fails during the transfer.
     assert!(stage(&store, &mut tree_of([zxid(1, 9)])));
     assert_eq!(block_on(store.reload()).unwrap().last_zxid(), Zxid::ZERO);
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
-    block_on(store.save(epochs(2, 2), true)).unwrap();
+    adopt_staged(&store, epochs(2, 2)).unwrap();
     disk.note(1);
     block_on(store.remove_stale());
-    assert_eq!(
-        disk.bytes(&Path::new("/log/damaged").join(segment.file_name().unwrap())),
-        damaged
-    );
-    assert!(
-        !disk
-            .paths()
-            .iter()
-            .any(|path| path.starts_with("/log/log") || path.starts_with("/log/history-empty"))
-    );
+
+    let set_aside = Path::new("/log/damaged").join(segment.file_name().unwrap());
+    assert_eq!(disk.bytes(&set_aside), damaged);
+    for path in disk.paths() {
+        assert!(!path.starts_with("/log/log"), "{path:?}");
+        assert!(!path.starts_with("/log/history-empty"), "{path:?}");
+    }
+
     disk.images(|image| match state_on(&image.disk) {
         Some(state) => assert_eq!(state, (epochs(2, 2), zxid(2, 1)), "{} operations", image.ops),
         None => assert_eq!(image.noted, 0, "{} operations", image.ops),
