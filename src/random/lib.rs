@@ -6,6 +6,9 @@ use std::io;
 use std::sync::Once;
 use std::time::SystemTime;
 
+/// The number of 64-bit values in a nonce.
+const NONCE_DRAWS: usize = 3;
+
 thread_local! {
     static SOURCE: Cell<Option<fn() -> u64>> = const { Cell::new(None) };
 }
@@ -41,12 +44,16 @@ pub fn nonce() -> io::Result<String> {
 }
 
 fn nonce_from(draw: fn() -> Result<u64, getrandom::Error>) -> io::Result<String> {
-    let digits: Result<String, _> = (0..3).map(|_| draw().map(|bits| format!("{bits:016x}"))).collect();
-    digits.map_err(|error| {
-        io::Error::other(format!(
-            "cannot get random numbers from the kernel ({error}); allow the getrandom(2) system call"
-        ))
-    })
+    let mut digits = String::new();
+    for _ in 0..NONCE_DRAWS {
+        let bits = draw().map_err(|error| {
+            let text =
+                format!("cannot get random numbers from the kernel ({error}); allow the getrandom(2) system call");
+            io::Error::other(text)
+        })?;
+        digits += &format!("{bits:016x}");
+    }
+    Ok(digits)
 }
 
 fn draw() -> Result<u64, getrandom::Error> {

@@ -1,6 +1,6 @@
 //! Recovery from a lost majority: makes one stopped survivor the origin of a new ensemble with the same members.
 //!
-//! 1. Lock and load the survivor's data (`log::recovery::survivor`).
+//! 1. Lock and load the survivor's data (`data_dir::offline::survivor`).
 //! 2. Ask the other voters what they have (`poll`), and refuse if that shows a better way (`report`).
 //! 3. Let the operator confirm the loss. After a prompt, repeat step 2, because members may have started meanwhile.
 //! 4. Save a recovery seed and unused epochs (`zab::restored`). Empty members then elect the survivor.
@@ -81,8 +81,7 @@ pub async fn recover<H: Host>(
     };
     let survivor = Survivor::<H>::open(config, membership).await?;
     let me = membership.my_id;
-    let epochs = survivor.epochs();
-    if let Some(recovered) = outcome(epochs, true) {
+    if let Some(recovered) = outcome(survivor.epochs(), true) {
         return Ok(Some(recovered));
     }
     if !survivor.electorate.may_lead(me) {
@@ -91,30 +90,39 @@ pub async fn recover<H: Host>(
         ));
     }
     let others = check_others(membership, &survivor, assumed_lost).await?;
-    match decide(&Plan {
+    let plan = Plan {
         survivor: me,
         last: survivor.last,
         nodes: survivor.nodes,
         others,
-    }) {
+    };
+    match decide(&plan) {
         Decision::Proceed => {}
-        Decision::Recheck => drop(check_others(membership, &survivor, assumed_lost).await?),
+        Decision::Recheck => {
+            check_others(membership, &survivor, assumed_lost).await?;
+        }
         Decision::DryRun => return Ok(None),
         Decision::Declined(reason) => return Err(refused(reason)),
     }
-    // The version of a later member list is a zxid, and must be above that of the committed one.
-    let used = Zxid::from_u64(survivor.electorate.committed().version())
-        .epoch()
-        .max(survivor.last.epoch());
-    let mut recovered = epochs.recovered(used, random::bits() as u32);
-    // An earlier restore, or the recovery of another survivor, can have used every epoch below this one.
-    let first_epoch = epoch_clock::next_epoch(epochs.accepted.max(used), None);
-    recovered.accepted = recovered
-        .accepted
-        .max(Epoch::new(first_epoch.to_u32().saturating_sub(1)));
-    save(config, &survivor, recovered).await?;
+
+    save(config, &survivor, recovered_epochs(&survivor)).await?;
     epoch_clock::wait_for_next_epoch().await;
     Ok(outcome(survivor.epochs(), false))
+}
+
+/// Returns a new recovery seed, with epochs that no earlier history can have used.
+fn recovered_epochs(survivor: &Survivor<impl Host>) -> Epochs {
+    let epochs = survivor.epochs();
+    // The version of a later member list is a zxid, and must be above that of the committed one.
+    let list_epoch = Zxid::from_u64(survivor.electorate.committed().version()).epoch();
+    let used = list_epoch.max(survivor.last.epoch());
+    let mut recovered = epochs.recovered(used, random::bits() as u32);
+
+    // An earlier restore, or the recovery of another survivor, can have used every epoch below this one.
+    let first_epoch = epoch_clock::next_epoch(epochs.accepted.max(used), None);
+    let last_skipped = Epoch::new(first_epoch.to_u32().saturating_sub(1));
+    recovered.accepted = recovered.accepted.max(last_skipped);
+    recovered
 }
 
 /// Asks the other members, and returns what they have unless that is a reason not to recover.
@@ -127,15 +135,20 @@ async fn check_others(
     let epochs = survivor.epochs();
     let holds = epochs.holds(survivor.last);
     let position = Position::new(epochs.current, survivor.last);
+
     let answers = poll::ask(membership, lists).await?;
     let others: Vec<_> = answers
         .into_iter()
         .map(|(sid, answer)| (sid, Report::new(answer, holds, position)))
         .collect();
-    match report::objection(membership.my_id, lists, &others).or_else(|| report::doubt(&others, assumed_lost)) {
-        Some(objection) => Err(refused(&objection)),
-        None => Ok(others),
+
+    if let Some(objection) = report::objection(membership.my_id, lists, &others) {
+        return Err(refused(&objection));
     }
+    if let Some(doubt) = report::doubt(&others, assumed_lost) {
+        return Err(refused(&doubt));
+    }
+    Ok(others)
 }
 
 /// Saves the epochs. The audit log records the attempt first, so that a crash cannot hide a recovery.
@@ -148,17 +161,19 @@ async fn save(config: &Config, survivor: &Survivor<impl Host>, epochs: Epochs) -
         })?;
     }
     let record = |outcome| {
-        for settings in settings.iter() {
+        if let Some(settings) = settings {
             audit::record_server_event(settings, "recover", outcome);
         }
     };
+
     record(AuditOutcome::Invoked);
     let saved = survivor.save(epochs).await;
-    record(if saved.is_ok() {
+    let outcome = if saved.is_ok() {
         AuditOutcome::Success
     } else {
         AuditOutcome::Failure
-    });
+    };
+    record(outcome);
     saved
 }
 

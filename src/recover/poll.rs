@@ -10,23 +10,25 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf as _, BytesMut};
 use codec::election::{encode_introduction, encode_notification, to_introduction, to_notification};
 use config::Membership;
 use futures_lite::future;
 use ids::{Sid, Zxid};
 use process::error::RunError;
 use process::signals::{Stop, StopReason};
-use proto::election::{Initial, decode_notification, split_initial, split_notification};
-use proto::frame::{HEADER_LEN, Split};
+use proto::election::{Initial, InitialError, decode_notification, split_initial, split_notification};
+use proto::frame::{FrameError, HEADER_LEN, Split};
 use runtime::clock::monotonic;
 use server::link::configure::link_settings;
 use server::link::links::Links;
 use server::link::messages::{FromLink, LinkEnds, MemberPort, SocketId, ToLink};
 use server::link::{LinkError, LinkSettings};
 use server::mailbox::near;
+use zab::config::EnsembleConfig;
 use zab::election_conns::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
 use zab::electorate::Electorate;
 use zab::origin::HeldData;
@@ -64,26 +66,8 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
         mailbox_room: Rc::default(),
     };
     let links = Rc::new(Links::new(settings, ends, stop.clone()));
-    let members = || {
-        lists
-            .proposed()
-            .into_iter()
-            .chain([lists.committed()])
-            .flat_map(|list| list.members())
-    };
-    let hosts = members()
-        .flat_map(|(_, member)| &member.addresses)
-        .map(|address| address.host.clone())
-        .collect();
-    links.spawn();
-    links.take([ToLink::Hosts(hosts), ToLink::Listen].into_iter());
-    // Members with a higher id answer only on a connection of their own.
-    while links.listening().is_empty() {
-        if let Some(StopReason::Fatal(problem)) = stop.reason() {
-            return Err(RunError::Fatal(format!("cannot ask the other members: {problem}")));
-        }
-        runtime::sleep(TICK).await;
-    }
+    listen(&links, lists, &stop).await?;
+
     let mut poll = VoterPoll::new(membership.my_id, lists, Rc::clone(&links));
     let deadline = monotonic().plus(ANSWER_TIMEOUT_MS);
     let mut repeat_at = monotonic();
@@ -99,15 +83,44 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
             runtime::sleep(TICK).await;
             None
         };
-        for message in future::or(inlet.receive(), tick).await.into_iter().flatten() {
-            poll.on_link(message);
+        if let Some(messages) = future::or(inlet.receive(), tick).await {
+            for message in messages {
+                poll.on_link(message);
+            }
         }
     }
     links.take([ToLink::End].into_iter());
     // Let the link's tasks close the election port, because a prompt blocks this thread.
     runtime::sleep(TICK).await;
-    let others = members().map(|(sid, _)| *sid).filter(|sid| *sid != membership.my_id);
-    Ok(others.map(|sid| (sid, poll.answer_of(sid))).collect())
+    let others = all_lists(lists)
+        .flat_map(|list| list.members().keys())
+        .filter(|sid| **sid != membership.my_id);
+    Ok(others.map(|&sid| (sid, poll.answer_of(sid))).collect())
+}
+
+/// Starts the link, and waits until the election port is open. Members with a higher id answer only on a connection of
+/// their own.
+async fn listen(links: &Rc<Links>, lists: &Electorate, stop: &Stop) -> Result<(), RunError> {
+    let hosts = all_lists(lists)
+        .flat_map(|list| list.members().values())
+        .flat_map(|member| &member.addresses)
+        .map(|address| address.host.clone())
+        .collect();
+    links.spawn();
+    links.take([ToLink::Hosts(hosts), ToLink::Listen].into_iter());
+
+    while links.listening().is_empty() {
+        if let Some(StopReason::Fatal(problem)) = stop.reason() {
+            return Err(RunError::Fatal(format!("cannot ask the other members: {problem}")));
+        }
+        runtime::sleep(TICK).await;
+    }
+    Ok(())
+}
+
+/// Returns the proposed member list, if there is one, and the committed one.
+fn all_lists(lists: &Electorate) -> impl Iterator<Item = &Arc<EnsembleConfig>> {
+    lists.proposed().into_iter().chain([lists.committed()])
 }
 
 /// What has been heard from one voter.
@@ -139,8 +152,21 @@ impl Voter {
     fn note_may_be_running(&mut self, problem: Option<Box<str>>) {
         self.misses = 0;
         self.answer.take_if(|answer| answer.is_err());
-        self.closed = problem.or(self.closed.take());
+        if problem.is_some() {
+            self.closed = problem;
+        }
     }
+}
+
+/// Why the bytes of a connection are not election messages.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    Introduction(#[from] InitialError),
+    #[error("invalid server id")]
+    ServerId,
+    #[error(transparent)]
+    Frame(#[from] FrameError),
 }
 
 /// One connection between election ports.
@@ -152,6 +178,7 @@ struct Connection {
     received: BytesMut,
 }
 
+/// The queries to the other voters, and the connections that carry them.
 struct VoterPoll<'l> {
     me: Sid,
     lists: &'l Electorate,
@@ -181,12 +208,8 @@ impl<'l> VoterPoll<'l> {
             voters,
         };
         poll.drive(|conns, out| {
-            conns.on_config(
-                lists.committed(),
-                lists.proposed().map(|list| &**list),
-                monotonic(),
-                out,
-            );
+            let proposed = lists.proposed().map(|list| &**list);
+            conns.on_config(lists.committed(), proposed, monotonic(), out);
             conns.on_looking(true, monotonic(), out);
         });
         poll
@@ -196,22 +219,20 @@ impl<'l> VoterPoll<'l> {
         let Some(voter) = self.voters.get(&sid) else {
             return Err(Report::Unknown("an observer does not report its data".into()));
         };
+        if let Some(answer) = &voter.answer {
+            return answer.clone();
+        }
         let cause = voter.closed.as_deref().unwrap_or("timed out");
-        voter
-            .answer
-            .clone()
-            .unwrap_or_else(|| Err(Report::Unresponsive(cause.into())))
+        Err(Report::Unresponsive(cause.into()))
     }
 
     /// Sends the query to a voter that has not answered it.
     fn ask(&mut self, sid: Sid) {
-        let Some(voter) = self
-            .voters
-            .get(&sid)
-            .filter(|voter| !matches!(voter.answer, Some(Ok(_))))
-        else {
+        let Some(voter) = self.voters.get(&sid) else { return };
+        if matches!(voter.answer, Some(Ok(_))) {
             return;
-        };
+        }
+
         let notification = Notification {
             state: PeerState::Looking,
             vote: Vote {
@@ -245,34 +266,38 @@ impl<'l> VoterPoll<'l> {
 
     fn on_link(&mut self, message: FromLink) {
         match message {
-            FromLink::Accepted { socket, .. } => drop(self.connections.insert(socket, Connection::default())),
-            FromLink::Opened(socket) => {
-                if let Some(sid) = self
-                    .connections
-                    .get_mut(&socket)
-                    .and_then(|connection| connection.dialled.take())
-                {
-                    self.voters
-                        .entry(sid)
-                        .and_modify(|voter| voter.note_may_be_running(None));
-                    self.drive(|conns, out| conns.on_dialled(sid, conn_of(socket), monotonic(), out));
-                }
+            FromLink::Accepted { socket, .. } => {
+                self.connections.insert(socket, Connection::default());
             }
-            FromLink::Bytes(socket, bytes) => {
-                self.send(ToLink::Taken {
-                    socket,
-                    len: bytes.len(),
-                });
-                self.connections
-                    .entry(socket)
-                    .and_modify(|connection| connection.received.extend_from_slice(&bytes));
-                if let Err(problem) = self.read(socket) {
-                    self.send(ToLink::Close { socket, finish: false });
-                    self.on_closed(socket, problem.into());
-                }
-            }
+            FromLink::Opened(socket) => self.on_opened(socket),
+            FromLink::Bytes(socket, bytes) => self.on_bytes(socket, &bytes),
             FromLink::Drained(socket) => self.drive(|conns, out| conns.on_written(conn_of(socket), out)),
             FromLink::Closed { socket, reason } => self.on_closed(socket, reason),
+        }
+    }
+
+    fn on_opened(&mut self, socket: SocketId) {
+        let Some(connection) = self.connections.get_mut(&socket) else {
+            return;
+        };
+        let Some(sid) = connection.dialled.take() else { return };
+        if let Some(voter) = self.voters.get_mut(&sid) {
+            voter.note_may_be_running(None);
+        }
+        self.drive(|conns, out| conns.on_dialled(sid, conn_of(socket), monotonic(), out));
+    }
+
+    fn on_bytes(&mut self, socket: SocketId, bytes: &[u8]) {
+        self.send(ToLink::Taken {
+            socket,
+            len: bytes.len(),
+        });
+        if let Some(connection) = self.connections.get_mut(&socket) {
+            connection.received.extend_from_slice(bytes);
+        }
+        if let Err(error) = self.read(socket) {
+            self.send(ToLink::Close { socket, finish: false });
+            self.on_closed(socket, error.to_string().into());
         }
     }
 
@@ -288,10 +313,8 @@ impl<'l> VoterPoll<'l> {
             }
             return self.drive(|conns, out| conns.on_dial_failed(sid, monotonic(), out));
         }
-        if let Some(voter) = self
-            .conns
-            .sid_of(conn_of(socket))
-            .and_then(|sid| self.voters.get_mut(&sid))
+        if let Some(sid) = self.conns.sid_of(conn_of(socket))
+            && let Some(voter) = self.voters.get_mut(&sid)
         {
             voter.closed = Some(reason.to_string().into());
         }
@@ -299,37 +322,38 @@ impl<'l> VoterPoll<'l> {
     }
 
     /// Handles all complete messages that a connection has received.
-    fn read(&mut self, socket: SocketId) -> Result<(), String> {
-        while let Some(Connection {
-            is_introduced,
-            received,
-            ..
-        }) = self.connections.get_mut(&socket)
-        {
-            if *is_introduced {
-                let split = split_notification(received).map_err(|error| error.to_string())?;
-                let Split::Frame { body_len } = split else { break };
-                let frame = received.split_to(HEADER_LEN + body_len);
-                let notification = decode_notification(&frame[HEADER_LEN..])
-                    .ok()
-                    .as_ref()
-                    .and_then(to_notification);
-                self.conns.on_heard(conn_of(socket));
-                if let Some((from, notification)) = self.conns.sid_of(conn_of(socket)).zip(notification) {
-                    self.on_notification(from, notification);
-                }
-            } else {
-                let initial = split_initial(received).map_err(|error| error.to_string())?;
-                let Initial::Whole { message, len } = initial else {
+    fn read(&mut self, socket: SocketId) -> Result<(), ReadError> {
+        let conn = conn_of(socket);
+        while let Some(connection) = self.connections.get_mut(&socket) {
+            let received = &mut connection.received;
+            if connection.is_introduced {
+                let Split::Frame { body_len } = split_notification(received)? else {
                     break;
                 };
-                drop(received.split_to(len));
-                *is_introduced = true;
-                let (sid, addresses) = to_introduction(message).ok_or("invalid server id")?;
-                self.drive(|conns, out| conns.on_accepted(conn_of(socket), sid, addresses, monotonic(), out));
+                let frame = received.split_to(HEADER_LEN + body_len);
+                self.on_frame(conn, &frame[HEADER_LEN..]);
+            } else {
+                let Initial::Whole { message, len } = split_initial(received)? else {
+                    break;
+                };
+                received.advance(len);
+                connection.is_introduced = true;
+                let (sid, addresses) = to_introduction(message).ok_or(ReadError::ServerId)?;
+                self.drive(|conns, out| conns.on_accepted(conn, sid, addresses, monotonic(), out));
             }
         }
         Ok(())
+    }
+
+    /// Handles one frame. One that is not a valid notification only shows that the connection is alive.
+    fn on_frame(&mut self, conn: ElectionConnId, body: &[u8]) {
+        self.conns.on_heard(conn);
+        if let Ok(decoded) = decode_notification(body)
+            && let Some(notification) = to_notification(&decoded)
+            && let Some(from) = self.conns.sid_of(conn)
+        {
+            self.on_notification(from, notification);
+        }
     }
 
     /// Passes an input to the connection manager, and executes the resulting actions.
@@ -342,7 +366,6 @@ impl<'l> VoterPoll<'l> {
     }
 
     fn execute(&mut self, action: ElectionConnAction) {
-        let mut bytes = Vec::new();
         match action {
             ElectionConnAction::Dial { sid, address } => {
                 self.dials += 1;
@@ -353,14 +376,12 @@ impl<'l> VoterPoll<'l> {
                     ..Connection::default()
                 };
                 self.connections.insert(socket, connection);
-                let member_port = MemberPort::Election;
-                let timeout_ms = DIAL_TIMEOUT_MS;
                 self.send(ToLink::Dial {
                     socket,
-                    member_port,
+                    member_port: MemberPort::Election,
                     host: address.host,
                     port: address.port,
-                    timeout_ms,
+                    timeout_ms: DIAL_TIMEOUT_MS,
                 });
             }
             ElectionConnAction::Introduce { conn } => {
@@ -369,18 +390,14 @@ impl<'l> VoterPoll<'l> {
                     .committed()
                     .member(self.me)
                     .expect("the configured list contains this member");
+                let mut bytes = Vec::new();
                 encode_introduction(self.me, own, &mut bytes);
-                self.send(ToLink::Send {
-                    socket: SocketId::from_u64(conn.0),
-                    bytes: bytes.into(),
-                });
+                self.write(conn, bytes);
             }
             ElectionConnAction::Write { conn, notification } => {
+                let mut bytes = Vec::new();
                 encode_notification(&notification, &mut bytes);
-                self.send(ToLink::Send {
-                    socket: SocketId::from_u64(conn.0),
-                    bytes: bytes.into(),
-                });
+                self.write(conn, bytes);
             }
             ElectionConnAction::Close { conn } => {
                 let socket = SocketId::from_u64(conn.0);
@@ -389,6 +406,13 @@ impl<'l> VoterPoll<'l> {
             }
             ElectionConnAction::Reachability { .. } => {}
         }
+    }
+
+    fn write(&self, conn: ElectionConnId, bytes: Vec<u8>) {
+        self.send(ToLink::Send {
+            socket: SocketId::from_u64(conn.0),
+            bytes: bytes.into(),
+        });
     }
 
     fn send(&self, message: ToLink) {

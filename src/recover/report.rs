@@ -54,11 +54,14 @@ impl Report {
             Ok(_) => return Report::HasLeader,
             Err(report) => return report,
         };
+        if has_no_data(&notification) {
+            return Report::NoData;
+        }
         let vote = notification.vote;
-        let epoch = u32::try_from(vote.epoch).ok().filter(|_| !has_no_data(&notification));
-        let Some((epoch, holder)) = epoch.zip(vote.leader()) else {
+        let (Ok(epoch), Some(holder)) = (u32::try_from(vote.epoch), vote.leader()) else {
             return Report::NoData;
         };
+
         let last = Zxid::from_wire(vote.zxid);
         let is_ahead = Position::new(Epoch::new(epoch), last) > own;
         match notification.holds {
@@ -99,45 +102,51 @@ pub(super) fn has_no_data(notification: &Notification) -> bool {
 /// Returns an objection if a member may be running and is not in `assumed_lost`. Even one that completes no quorum may be
 /// further ahead.
 pub(super) fn doubt(others: &[(Sid, Report)], assumed_lost: &[u64]) -> Option<String> {
-    let (ids, reports): (Vec<String>, Vec<String>) = others
-        .iter()
-        .filter(|(sid, report)| matches!(report, Report::Unresponsive(_)) && !assumed_lost.contains(&sid.to_u64()))
-        .map(|(sid, report)| (sid.to_u64().to_string(), format!("member {} {report}", sid.to_u64())))
-        .unzip();
-    (!ids.is_empty()).then(|| {
-        format!(
-            "{}. Such a member may belong to a live quorum or be further ahead. Check it, and this command's settings for \
-             TLS and SASL. If it is lost, for example because only a proxy accepts its connections, pass --assume-lost {}",
-            reports.join("; "),
-            ids.join(",")
-        )
-    })
+    let mut ids = Vec::new();
+    let mut reports = Vec::new();
+    for (sid, report) in others {
+        let id = sid.to_u64();
+        if matches!(report, Report::Unresponsive(_)) && !assumed_lost.contains(&id) {
+            ids.push(id.to_string());
+            reports.push(format!("member {id} {report}"));
+        }
+    }
+    if ids.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "{}. Such a member may belong to a live quorum or be further ahead. Check it, and this command's settings for \
+         TLS and SASL. If it is lost, for example because only a proxy accepts its connections, pass --assume-lost {}",
+        reports.join("; "),
+        ids.join(",")
+    ))
 }
 
 /// Returns why member `me` must not be recovered, with the next step.
 pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -> Option<String> {
-    let with = |wanted: fn(&Report) -> bool| -> Vec<Sid> {
+    let members_with = |wanted: fn(&Report) -> bool| -> Vec<Sid> {
         others
             .iter()
             .filter(|(_, report)| wanted(report))
             .map(|(sid, _)| *sid)
             .collect()
     };
-    if let Some(sid) = with(|report| *report == Report::HasLeader).first() {
+    if let Some(sid) = members_with(|report| *report == Report::HasLeader).first() {
         return Some(format!(
             "a quorum is alive, because member {} has a leader. Start this member to let it join. If that ensemble has \
              the wrong data, stop its members first",
             sid.to_u64()
         ));
     }
-    if let Some(sid) = with(|report| *report == Report::Recovered).first() {
+    if let Some(sid) = members_with(|report| *report == Report::Recovered).first() {
         return Some(format!(
             "member {} already belongs to a recovered ensemble. To join it, move version-2 out of this member's dataDir \
              and dataLogDir, and start this member",
             sid.to_u64()
         ));
     }
-    let alive = with(|report| matches!(report, Report::NotAhead | Report::Ahead { .. }));
+    let alive = members_with(|report| matches!(report, Report::NotAhead | Report::Ahead { .. }));
     if !alive.is_empty() && lists.is_quorum(|sid| sid == me || alive.contains(&sid)) {
         let ids: Vec<String> = alive.iter().map(|sid| sid.to_u64().to_string()).collect();
         return Some(format!(
@@ -149,10 +158,9 @@ pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -
         Report::Ahead { holder, last } => Some((*last, holder.to_u64())),
         _ => None,
     });
-    ahead.max().map(|(last, holder)| {
-        format!(
-            "member {holder} is further ahead, at zxid {last}. Stop it, and run recover there instead. If it runs \
+    let (last, holder) = ahead.max()?;
+    Some(format!(
+        "member {holder} is further ahead, at zxid {last}. Stop it, and run recover there instead. If it runs \
              ZooKeeper, run `ringkeeper import` there first"
-        )
-    })
+    ))
 }

@@ -40,11 +40,11 @@ impl From<EncodingError> for io::Error {
 /// If the file cannot be read, or has more than `len_max` bytes.
 pub fn read(path: &Path, len_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    if File::open(path)?.take(len_max + 1).read_to_end(&mut bytes)? as u64 > len_max {
-        return Err(io::Error::new(
-            io::ErrorKind::FileTooLarge,
-            format!("the file is longer than {len_max} bytes"),
-        ));
+    // One more byte shows whether the file exceeds the limit.
+    File::open(path)?.take(len_max + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > len_max {
+        let text = format!("the file is longer than {len_max} bytes");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
     }
     Ok(bytes)
 }
@@ -54,7 +54,8 @@ pub fn read(path: &Path, len_max: u64) -> io::Result<Vec<u8>> {
 /// # Errors
 /// The same as [`read`] and [`text`].
 pub fn read_text(path: &Path) -> io::Result<String> {
-    Ok(text(&read(path, TEXT_LEN_MAX)?)?.to_owned())
+    let bytes = read(path, TEXT_LEN_MAX)?;
+    Ok(text(&bytes)?.to_owned())
 }
 
 /// Reads a text file as Java does: invalid bytes are replaced, so that a comment may have any encoding.
@@ -62,7 +63,8 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 /// # Errors
 /// The same as [`read`] and [`lossy_text`].
 pub fn read_lossy_text(path: &Path) -> io::Result<String> {
-    Ok(lossy_text(&read(path, TEXT_LEN_MAX)?)?.into_owned())
+    let bytes = read(path, TEXT_LEN_MAX)?;
+    Ok(lossy_text(&bytes)?.into_owned())
 }
 
 /// Returns the text of a file, without its byte order mark.
@@ -71,8 +73,10 @@ pub fn read_lossy_text(path: &Path) -> io::Result<String> {
 /// If `bytes` is not UTF-8.
 pub fn text(bytes: &[u8]) -> Result<&str, EncodingError> {
     let bytes = without_mark(bytes)?;
-    str::from_utf8(bytes)
-        .map_err(|error| EncodingError::Line(bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count()))
+    str::from_utf8(bytes).map_err(|error| {
+        let valid = &bytes[..error.valid_up_to()];
+        EncodingError::Line(valid.split(|byte| *byte == b'\n').count())
+    })
 }
 
 /// Like [`text`], but replaces invalid bytes. It suits formats that have them only in comments.

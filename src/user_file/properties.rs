@@ -11,9 +11,15 @@
 
 use std::borrow::Cow;
 use std::iter::Peekable;
+use std::ops::Range;
 use std::str::Chars;
 
 use crate::utf16_unit;
+
+/// The bytes of UTF-8's byte order mark, each read as one character.
+const MARK_AS_LATIN1: &str = "\u{ef}\u{bb}\u{bf}";
+/// The UTF-16 code units that begin a surrogate pair.
+const HIGH_SURROGATES: Range<u16> = 0xd800..0xdc00;
 
 /// One `key=value` of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,13 +51,10 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, ParseError> {
         rest: text.trim_start_matches('\u{feff}'),
         number: 0,
     };
-    while let Some((line, start)) = lines.next() {
-        let start = start.trim_start_matches(is_space);
-        if start.is_empty() || start.starts_with(['#', '!']) {
-            continue;
+    while let Some((number, line)) = lines.next() {
+        if let Some(property) = parse_line(number, line, &mut lines)? {
+            properties.push(property);
         }
-        let logical = join_continuations(start, &mut lines);
-        properties.push(split(&logical, line)?);
     }
     Ok(properties)
 }
@@ -66,20 +69,30 @@ pub fn without(bytes: &[u8], is_dropped: impl Fn(&str) -> bool) -> Result<Vec<u8
     // Map each byte to one character, so that any encoding round-trips. Keys are ASCII.
     let text = latin1(converted.as_ref().map_or(bytes, |text| text.as_bytes()));
     let mut lines = NaturalLines {
-        rest: text.trim_start_matches("\u{ef}\u{bb}\u{bf}"),
+        rest: text.trim_start_matches(MARK_AS_LATIN1),
         number: 0,
     };
     let mut kept = String::with_capacity(text.len());
     loop {
         let before = lines.rest;
-        let Some((line, start)) = lines.next() else { break };
-        let start = start.trim_start_matches(is_space);
-        let is_property = !start.is_empty() && !start.starts_with(['#', '!']);
-        if !(is_property && is_dropped(&split(&join_continuations(start, &mut lines), line)?.key)) {
+        let Some((number, line)) = lines.next() else { break };
+        let property = parse_line(number, line, &mut lines)?;
+        if property.is_none_or(|property| !is_dropped(&property.key)) {
             kept.push_str(&before[..before.len() - lines.rest.len()]);
         }
     }
     Ok(kept.chars().map(|c| u8::try_from(c).expect("it was a byte")).collect())
+}
+
+/// Parses the property that begins at `line`, and takes its continuations from `lines`. Returns `None` for a blank line
+/// or a comment.
+fn parse_line<'a>(number: u32, line: &'a str, lines: &mut NaturalLines<'a>) -> Result<Option<Property>, ParseError> {
+    let start = line.trim_start_matches(is_space);
+    if start.is_empty() || start.starts_with(['#', '!']) {
+        return Ok(None);
+    }
+    let logical = join_continuations(start, lines);
+    split(&logical, number).map(Some)
 }
 
 fn decode(bytes: &[u8]) -> Cow<'_, str> {
@@ -108,11 +121,9 @@ pub fn is_utf16(bytes: &[u8]) -> bool {
 fn utf16(bytes: &[u8]) -> Option<String> {
     let unit = utf16_unit(bytes)?;
     let (pairs, _) = bytes.as_chunks();
-    Some(
-        char::decode_utf16(pairs.iter().map(|pair| unit(*pair)))
-            .map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER))
-            .collect(),
-    )
+    let units = pairs.iter().map(|pair| unit(*pair));
+    let chars = char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER));
+    Some(chars.collect())
 }
 
 /// Returns whether the format treats `c` as white space within a line.
@@ -136,12 +147,10 @@ impl<'a> Iterator for NaturalLines<'a> {
         self.number = self.number.saturating_add(1);
         let end = self.rest.find(['\n', '\r']).unwrap_or(self.rest.len());
         let (line, ending) = self.rest.split_at(end);
-        let ending_bytes = if ending.starts_with("\r\n") {
-            2
-        } else {
-            usize::from(!ending.is_empty())
+        self.rest = match ending.strip_prefix("\r\n") {
+            Some(rest) => rest,
+            None => ending.strip_prefix(['\n', '\r']).unwrap_or(ending),
         };
-        self.rest = &ending[ending_bytes..];
         Some((self.number, line))
     }
 }
@@ -152,30 +161,26 @@ fn join_continuations<'a>(start: &'a str, lines: &mut NaturalLines<'a>) -> Cow<'
     let mut logical = Cow::Borrowed(start);
     let mut piece = start;
     // Count only in the newest piece, because the text before it ends in an even number of backslashes.
-    while piece.bytes().rev().take_while(|&byte| byte == b'\\').count() % 2 == 1 {
+    while is_continued(piece) {
         let joined = logical.to_mut();
         joined.pop();
-        match lines.next() {
-            Some((_, next)) => {
-                piece = next.trim_start_matches(is_space);
-                joined.push_str(piece);
-            }
-            None => break,
-        }
+        let Some((_, next)) = lines.next() else { break };
+        piece = next.trim_start_matches(is_space);
+        joined.push_str(piece);
     }
     logical
+}
+
+/// Returns whether `line` ends in an odd number of backslashes.
+fn is_continued(line: &str) -> bool {
+    let backslashes = line.bytes().rev().take_while(|&byte| byte == b'\\').count();
+    backslashes % 2 == 1
 }
 
 /// Splits a logical line into key and value. The key ends at the first unescaped `=`, `:` or white space. One `=` or
 /// `:` and the white space around it are dropped.
 fn split(logical: &str, line: u32) -> Result<Property, ParseError> {
-    let mut escaped = false;
-    let end = logical.find(|c: char| {
-        let ends = !escaped && (is_space(c) || c == '=' || c == ':');
-        escaped = c == '\\' && !escaped;
-        ends
-    });
-    let (key, rest) = logical.split_at(end.unwrap_or(logical.len()));
+    let (key, rest) = logical.split_at(key_len(logical));
     let rest = rest.trim_start_matches(is_space);
     let value = rest
         .strip_prefix(['=', ':'])
@@ -186,6 +191,18 @@ fn split(logical: &str, line: u32) -> Result<Property, ParseError> {
         value: unescape(value, line)?,
         line,
     })
+}
+
+/// Returns the position of the first unescaped separator, or the length of the line if it has none.
+fn key_len(logical: &str) -> usize {
+    let mut is_escaped = false;
+    for (position, c) in logical.char_indices() {
+        if !is_escaped && (is_space(c) || c == '=' || c == ':') {
+            return position;
+        }
+        is_escaped = c == '\\' && !is_escaped;
+    }
+    logical.len()
 }
 
 fn unescape(text: &str, line: u32) -> Result<String, ParseError> {
@@ -212,7 +229,7 @@ fn unescape(text: &str, line: u32) -> Result<String, ParseError> {
 /// Decodes a `\u` escape, or two that form a surrogate pair. An unpaired surrogate becomes U+FFFD.
 fn unicode(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
     let unit = code_unit(chars)?;
-    if !(0xd800..0xdc00).contains(&unit) {
+    if !HIGH_SURROGATES.contains(&unit) {
         return Some(char::from_u32(u32::from(unit)).unwrap_or(char::REPLACEMENT_CHARACTER));
     }
     let mut ahead = chars.clone();
@@ -322,7 +339,7 @@ mod tests {
         let lines: Vec<u32> = parse(b"a=1\\\n2\r\nb=2\rc=3\n\nd=4")
             .unwrap()
             .iter()
-            .map(|p| p.line)
+            .map(|property| property.line)
             .collect();
         assert_eq!(lines, [1, 3, 4, 6]);
     }
