@@ -220,8 +220,8 @@ fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Findi
     })
 }
 
-fn check_directory((directory, fault): &(Directory, Option<DirectoryProblem>)) -> Option<Finding> {
-    let (wrong, mend) = fault.as_ref()?.explain(directory);
+fn check_directory((directory, problem): &(Directory, Option<DirectoryProblem>)) -> Option<Finding> {
+    let (wrong, mend) = problem.as_ref()?.explain(directory);
     Some(Finding {
         severity: Severity::Stops,
         subject: FindingSubject::Directory,
@@ -240,7 +240,7 @@ impl HostFacts {
             .find_map(|line| line.strip_prefix("Seccomp:"))
             .unwrap_or("0");
         let directories = needs.directories.iter();
-        let directories = directories.map(|place| (place.clone(), place.problem(needs.create_directories)));
+        let directories = directories.map(|directory| (directory.clone(), directory.problem(needs.create_directories)));
         HostFacts {
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             io_uring_error: drivers::probe(needs),

@@ -92,31 +92,31 @@ impl Knob {
         }
     }
 
-    fn wrong(name: &'static str, found: impl Into<String>, fault: KnobProblem) -> Knob {
+    fn wrong(name: &'static str, found: impl Into<String>, problem: KnobProblem) -> Knob {
         Knob {
             name,
             found: found.into(),
-            verdict: KnobStatus::Wrong(fault),
+            verdict: KnobStatus::Wrong(problem),
         }
     }
 }
 
 impl KnobProblem {
-    fn of_data(why: &str, mend: impl Into<String>) -> KnobProblem {
+    fn of_data(why: &str, fix: impl Into<String>) -> KnobProblem {
         KnobProblem {
             risk: Risk::Data,
             why: why.to_owned(),
             shows_in: None,
-            mend: mend.into(),
+            mend: fix.into(),
         }
     }
 
-    fn of_latency(why: &str, shows_in: impl Into<Option<ProbeMetric>>, mend: impl Into<String>) -> KnobProblem {
+    fn of_latency(why: &str, shows_in: impl Into<Option<ProbeMetric>>, fix: impl Into<String>) -> KnobProblem {
         KnobProblem {
             risk: Risk::Latency,
             why: why.to_owned(),
             shows_in: shows_in.into(),
-            mend: mend.into(),
+            mend: fix.into(),
         }
     }
 }

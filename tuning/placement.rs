@@ -258,25 +258,25 @@ fn serving_cores_allowed(max: usize, usable: usize) -> String {
 /// # Errors
 /// The layout is not possible on this machine. `auto` and `single` always are, unless the number of serving cores is
 /// set. The result is never an error because of [`PlanOptions::neighbors`].
-pub fn plan(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
+pub fn plan(machine: &Machine, options: &PlanOptions) -> Result<Plan, PlanError> {
     // The operator may have no control over a parent cgroup, so its quota never keeps the server from starting.
-    plan_within_quota(machine, wishes).or_else(|_| {
-        let mut plan = plan_within_quota(&machine.without_parent_quota(), wishes)?;
+    plan_within_quota(machine, options).or_else(|_| {
+        let mut plan = plan_within_quota(&machine.without_parent_quota(), options)?;
         plan.reason += "; the configuration exceeds the quota of a parent control group";
         Ok(plan)
     })
 }
 
-fn plan_within_quota(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
+fn plan_within_quota(machine: &Machine, options: &PlanOptions) -> Result<Plan, PlanError> {
     let usable = machine.usable_cpus();
     let limit = if machine.limited_by_quota() {
         "allowed by the control group's quota"
     } else {
         "allowed"
     };
-    let counted = format!("{usable} CPU{} {limit}", if usable == 1 { "" } else { "s" });
-    let as_configured = format!("as configured; {counted}");
-    let layout = &wishes.layout;
+    let cpu_count_text = format!("{usable} CPU{} {limit}", if usable == 1 { "" } else { "s" });
+    let as_configured = format!("as configured; {cpu_count_text}");
+    let layout = &options.layout;
     if *layout == Layout::Dedicated && usable < DEDICATED_CPUS_MIN {
         return Err(PlanError::TooFewCpus {
             layout: layout.clone(),
@@ -284,25 +284,25 @@ fn plan_within_quota(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, Pl
             usable,
         });
     }
-    check_serving_cores(machine, wishes)?;
+    check_serving_cores(machine, options)?;
     let mut plan = match layout {
         // Do not pin: several members may share a host and would pick the same CPU, and a quota does not reserve a CPU.
-        Layout::Auto if usable < DEDICATED_CPUS_MIN && (wishes.has_peers || machine.limited_by_quota()) => {
-            single(machine, wishes, counted)
+        Layout::Auto if usable < DEDICATED_CPUS_MIN && (options.has_peers || machine.limited_by_quota()) => {
+            single(machine, options, cpu_count_text)
         }
-        Layout::Auto if usable < DEDICATED_CPUS_MIN => bound(machine, wishes, counted),
-        Layout::Auto => dedicated::auto(machine, wishes, &counted),
-        Layout::Single => single(machine, wishes, as_configured),
-        Layout::Dedicated => dedicated::configured(machine, wishes, &as_configured),
-        Layout::Explicit(groups) => explicit(machine, wishes, groups, as_configured)?,
+        Layout::Auto if usable < DEDICATED_CPUS_MIN => single_pinned(machine, options, cpu_count_text),
+        Layout::Auto => dedicated::auto(machine, options, &cpu_count_text),
+        Layout::Single => single(machine, options, as_configured),
+        Layout::Dedicated => dedicated::configured(machine, options, &as_configured),
+        Layout::Explicit(groups) => explicit(machine, options, groups, as_configured)?,
     };
-    if let Some(spin_us) = wishes.spin_us {
+    if let Some(spin_us) = options.spin_us {
         for executor in plan.executors.iter_mut() {
             executor.spin_us = spin_us;
         }
     }
     plan.disable_polling_on_shared_cpus();
-    plan.check(machine, wishes.has_peers);
+    plan.check(machine, options.has_peers);
     Ok(plan)
 }
 
@@ -342,20 +342,20 @@ fn check_serving_cores(machine: &Machine, options: &PlanOptions) -> Result<(), P
 }
 
 /// Returns the roles that the server needs.
-fn roles(wishes: &PlanOptions) -> Vec<Role> {
+fn roles(options: &PlanOptions) -> Vec<Role> {
     Role::ALL
         .into_iter()
-        .filter(|&role| role != Role::Link || wishes.has_peers)
+        .filter(|&role| role != Role::Link || options.has_peers)
         .collect()
 }
 
 /// Plans one unpinned executor, since it may share its few CPUs with other servers. By default it sleeps as soon as it
 /// is idle, because polling would take a core from clients on the same host.
-fn single(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
+fn single(machine: &Machine, options: &PlanOptions, reason: String) -> Plan {
     Plan {
         executors: vec![Executor {
-            roles: roles(wishes),
-            pin: floating(machine, wishes),
+            roles: roles(options),
+            pin: unpinned(machine, options),
             spin_us: 0,
         }],
         reason,
@@ -363,8 +363,8 @@ fn single(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
 }
 
 /// Returns the placement of an executor that may run on any CPU. It is bound to all of them if it has to poll.
-fn floating(machine: &Machine, wishes: &PlanOptions) -> Pin {
-    match wishes.spin_us {
+fn unpinned(machine: &Machine, options: &PlanOptions) -> Pin {
+    match options.spin_us {
         None | Some(0) => Pin::Anywhere,
         Some(_) => Pin::Among(machine.cpus().iter().map(|cpu| cpu.id).collect()),
     }
@@ -372,9 +372,9 @@ fn floating(machine: &Machine, wishes: &PlanOptions) -> Pin {
 
 /// Plans one executor, pinned to a CPU other than CPU 0 if possible. The scheduler then puts other processes, such as a
 /// local client, on the remaining CPUs.
-fn bound(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
+fn single_pinned(machine: &Machine, options: &PlanOptions, reason: String) -> Plan {
     Plan {
-        executors: vec![pinned(roles(wishes), dedicated::by_preference(machine)[0].id, 0)],
+        executors: vec![pinned(roles(options), dedicated::by_preference(machine)[0].id, 0)],
         reason,
     }
 }
@@ -387,32 +387,32 @@ fn pinned(roles: Vec<Role>, cpu: usize, spin_us: u32) -> Executor {
     }
 }
 
-fn explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group], reason: String) -> Result<Plan, PlanError> {
+fn explicit(machine: &Machine, options: &PlanOptions, groups: &[Group], reason: String) -> Result<Plan, PlanError> {
     let mut executors = Vec::new();
     for group in groups {
-        let serve_alone = group.roles == [Role::Serve];
-        if !serve_alone && group.cpus.len() > 1 {
+        let only_serves = group.roles == [Role::Serve];
+        if !only_serves && group.cpus.len() > 1 {
             return Err(PlanError::GroupTooWide { cpus: group.cpus.len() });
         }
         let mut roles: Vec<Role> = group
             .roles
             .iter()
             .copied()
-            .filter(|&role| role != Role::Link || wishes.has_peers)
+            .filter(|&role| role != Role::Link || options.has_peers)
             .collect();
         roles.sort_unstable();
         if roles.is_empty() {
             continue;
         }
-        let spin_us = if serve_alone { 0 } else { DEDICATED_SPIN_US };
+        let spin_us = if only_serves { 0 } else { DEDICATED_SPIN_US };
         executors.extend(group.cpus.iter().map(|&cpu| pinned(roles.clone(), cpu, spin_us)));
     }
-    check_explicit(machine, wishes, groups)?;
+    check_explicit(machine, options, groups)?;
     executors.sort_by_key(|executor| executor.roles == [Role::Serve]);
     Ok(Plan { executors, reason })
 }
 
-fn check_explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group]) -> Result<(), PlanError> {
+fn check_explicit(machine: &Machine, options: &PlanOptions, groups: &[Group]) -> Result<(), PlanError> {
     let mut cpus = groups.iter().flat_map(|group| &group.cpus).copied();
     if let Some(cpu) = cpus.find(|&cpu| machine.cpu(cpu).is_none()) {
         return Err(PlanError::CpuNotAllowed { cpu });
@@ -423,8 +423,8 @@ fn check_explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group]) -> 
             .flat_map(|group| &group.roles)
             .filter(|&&placed| placed == role)
             .count();
-        let may_miss = role == Role::Link && !wishes.has_peers;
-        if (found == 0 && !may_miss) || (role != Role::Serve && found > 1) {
+        let is_optional = role == Role::Link && !options.has_peers;
+        if (found == 0 && !is_optional) || (role != Role::Serve && found > 1) {
             return Err(PlanError::RoleCount { role, found });
         }
     }
@@ -446,14 +446,20 @@ impl fmt::Display for Plan {
                 .iter()
                 .take_while(|other| other.roles == first.roles && other.spin_us == first.spin_us);
             let (run, after) = rest.split_at(same.count());
-            write!(f, "\n  {}: {}, {}", joined(&first.roles, "+"), place(run), idle(first))?;
+            write!(
+                f,
+                "\n  {}: {}, {}",
+                joined(&first.roles, "+"),
+                describe_cpus(run),
+                describe_idling(first)
+            )?;
             rest = after;
         }
         Ok(())
     }
 }
 
-fn place(run: &[Executor]) -> String {
+fn describe_cpus(run: &[Executor]) -> String {
     match &run[0].pin {
         Pin::Anywhere if run.len() == 1 => "any CPU".to_owned(),
         Pin::Anywhere => format!("{} executors on any CPU", run.len()),
@@ -467,7 +473,7 @@ fn place(run: &[Executor]) -> String {
     }
 }
 
-fn idle(executor: &Executor) -> String {
+fn describe_idling(executor: &Executor) -> String {
     match executor.spin_us {
         0 => "sleeps when idle".to_owned(),
         spin_us => format!("polls {spin_us} µs before it sleeps"),

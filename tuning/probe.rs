@@ -22,7 +22,7 @@ const ROUND_TRIPS: usize = 2_000;
 const PACED_MIN: usize = 50;
 const PACED_TIME: Duration = Duration::from_secs(1);
 /// The longest pause between samples. A longer one does not change the results.
-const REST_MAX: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// The bytes sent in each direction: the size of a small request.
 const MESSAGE_BYTES: usize = 100;
 /// How many times each socket is written to. The data stays in the socket buffers.
@@ -63,30 +63,30 @@ impl Percentiles {
     }
 }
 
-/// Returns the number of samples to take with a pause of `rest` before each, at most `count`.
-fn paced(count: usize, rest: Duration) -> usize {
+/// Returns the number of samples to take with a pause of `pause` before each, at most `count`.
+fn sample_count(count: usize, pause: Duration) -> usize {
     let in_time = PACED_TIME
         .as_nanos()
-        .checked_div(rest.as_nanos())
+        .checked_div(pause.as_nanos())
         .map_or(count, |times| times as usize);
     in_time.max(PACED_MIN).min(count)
 }
 
 /// Measures a small overwrite followed by a sync, as the log does it.
 ///
-/// `files` files in `directory` are synced at the same time, to model several members on one disk. `rest` is the
+/// `files` files in `directory` are synced at the same time, to model several members on one disk. `pause` is the
 /// interval between syncs, which matters because an idle disk or CPU responds more slowly.
 ///
 /// # Errors
 /// A file cannot be created, written or synced.
-pub fn sync(directory: &Path, files: usize, rest: Duration) -> io::Result<Percentiles> {
-    let together = Barrier::new(files);
-    let rest = rest.min(REST_MAX);
+pub fn sync(directory: &Path, files: usize, pause: Duration) -> io::Result<Percentiles> {
+    let barrier = Barrier::new(files);
+    let pause = pause.min(PAUSE_MAX);
     thread::scope(|scope| {
         let others: Vec<_> = (1..files)
-            .map(|_| scope.spawn(|| sync_one(directory, &together, rest)))
+            .map(|_| scope.spawn(|| sync_one(directory, &barrier, pause)))
             .collect();
-        let timed = sync_one(directory, &together, rest);
+        let timed = sync_one(directory, &barrier, pause);
         others
             .into_iter()
             .try_for_each(|other| other.join().expect("it does not panic").map(drop))?;
@@ -94,8 +94,8 @@ pub fn sync(directory: &Path, files: usize, rest: Duration) -> io::Result<Percen
     })
 }
 
-fn sync_one(directory: &Path, together: &Barrier, rest: Duration) -> io::Result<Percentiles> {
-    let syncs = paced(SYNCS, rest);
+fn sync_one(directory: &Path, barrier: &Barrier, pause: Duration) -> io::Result<Percentiles> {
+    let syncs = sample_count(SYNCS, pause);
     let offset = |sync: usize| (sync * SYNC_BYTES) as u64;
     let mut file = tempfile::tempfile_in(directory).and_then(|file| {
         (0..syncs).try_for_each(|sync| file.write_all_at(&[1; SYNC_BYTES], offset(sync)))?;
@@ -104,9 +104,9 @@ fn sync_one(directory: &Path, together: &Barrier, rest: Duration) -> io::Result<
     });
     let mut times = Vec::new();
     for sync in 0..syncs {
-        sleep(rest.saturating_sub(times.last().copied().unwrap_or_default()));
+        sleep(pause.saturating_sub(times.last().copied().unwrap_or_default()));
         // A thread that has failed must still reach the barrier, or the others would wait forever.
-        together.wait();
+        barrier.wait();
         let begin = Instant::now();
         file = file.and_then(|file| {
             file.write_all_at(&[2; SYNC_BYTES], offset(sync))?;
@@ -125,13 +125,13 @@ fn sleep(time: Duration) {
     }
 }
 
-/// Measures a small round trip over loopback, between two threads that block while they wait. `rest` is the pause
+/// Measures a small round trip over loopback, between two threads that block while they wait. `pause` is the pause
 /// between round trips.
 ///
 /// # Errors
 /// A socket operation fails.
-pub fn round_trip(rest: Duration) -> io::Result<Percentiles> {
-    let rest = rest.min(REST_MAX);
+pub fn round_trip(pause: Duration) -> io::Result<Percentiles> {
+    let pause = pause.min(PAUSE_MAX);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let mut near = TcpStream::connect(listener.local_addr()?)?;
     let (mut far, _) = listener.accept()?;
@@ -147,8 +147,8 @@ pub fn round_trip(rest: Duration) -> io::Result<Percentiles> {
         {}
     });
     let mut message = [0; MESSAGE_BYTES];
-    let times = (0..paced(ROUND_TRIPS, rest)).map(|_| {
-        sleep(rest);
+    let times = (0..sample_count(ROUND_TRIPS, pause)).map(|_| {
+        sleep(pause);
         let begin = Instant::now();
         near.write_all(&message)?;
         near.read_exact(&mut message)?;
@@ -229,10 +229,10 @@ pub fn stall_time(directory: &Path) -> io::Result<Duration> {
     let begin = Instant::now();
     let is_over = || begin.elapsed() >= BUSY;
     // Leave one CPU for the disk writer. With more threads than CPUs, they would stall each other.
-    let watching = thread::available_parallelism()?.get().saturating_sub(1).max(1);
+    let watcher_count = thread::available_parallelism()?.get().saturating_sub(1).max(1);
     thread::scope(|scope| {
         let watch = || sum_of_stalls(iter::from_fn(|| (!is_over()).then(Instant::now)));
-        let watchers: Vec<_> = (0..watching).map(|_| scope.spawn(watch)).collect();
+        let watchers: Vec<_> = (0..watcher_count).map(|_| scope.spawn(watch)).collect();
         while !is_over() {
             file.write_all_at(&[1; SYNC_BYTES], 0)?;
             file.sync_data()?;
@@ -294,17 +294,17 @@ mod tests {
 
     #[test]
     fn longer_pauses_mean_fewer_samples() {
-        assert_eq!(paced(SYNCS, Duration::ZERO), SYNCS);
-        assert_eq!(paced(SYNCS, Duration::from_millis(1)), SYNCS);
-        assert_eq!(paced(SYNCS, Duration::from_millis(10)), 100);
-        assert_eq!(paced(SYNCS, Duration::from_secs(10)), PACED_MIN);
+        assert_eq!(sample_count(SYNCS, Duration::ZERO), SYNCS);
+        assert_eq!(sample_count(SYNCS, Duration::from_millis(1)), SYNCS);
+        assert_eq!(sample_count(SYNCS, Duration::from_millis(10)), 100);
+        assert_eq!(sample_count(SYNCS, Duration::from_secs(10)), PACED_MIN);
     }
 
     #[test]
     fn every_probe_returns_measurements() {
-        let rest = Duration::from_micros(100);
-        let sync = sync(&std::env::temp_dir(), 2, rest).unwrap();
-        let round_trip = round_trip(rest).unwrap();
+        let pause = Duration::from_micros(100);
+        let sync = sync(&std::env::temp_dir(), 2, pause).unwrap();
+        let round_trip = round_trip(pause).unwrap();
         let WakeUps { sleep_late, thread } = wake_ups();
         for times in [sync, round_trip, fan_out(10).unwrap(), sleep_late, thread] {
             assert!(Duration::ZERO < times.p99 && times.p50 <= times.p99, "{times:?}");

@@ -66,7 +66,7 @@ pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [ProfileFil
         ProfileFile {
             name: "90-ringkeeper.rules",
             folder: "/etc/udev/rules.d",
-            text: filled(
+            text: fill_template(
                 include_str!("profiles/ringkeeper.rules"),
                 &[("@disks@", disk_rules(setup))],
             ),
@@ -116,7 +116,7 @@ fn sysctl(accept_queue: u32, setup: &Setup) -> String {
         ("@accept_queue@", at_least(setup.accept_queue_max)),
         ("@syn_queue@", at_least(setup.syn_queue_max)),
     ];
-    filled(include_str!("profiles/ringkeeper.conf"), &values)
+    fill_template(include_str!("profiles/ringkeeper.conf"), &values)
 }
 
 fn unit(service: &Service, affinity: &str) -> String {
@@ -163,7 +163,7 @@ fn unit(service: &Service, affinity: &str) -> String {
             if uses(&["/tmp", "/var/tmp"]) { "no" } else { "yes" }.to_owned(),
         ),
     ];
-    filled(include_str!("profiles/ringkeeper.service"), &values)
+    fill_template(include_str!("profiles/ringkeeper.service"), &values)
 }
 
 /// Returns the `ExecReload=` line. A server without a zoo.cfg has none, because SIGHUP would stop it.
@@ -190,11 +190,11 @@ fn affinity(cpus: &[usize]) -> String {
 ///
 /// # Panics
 /// If a placeholder has no value.
-fn filled(template: &str, values: &[(&str, String)]) -> String {
-    for place in template.split_whitespace().filter(|word| word.ends_with('@')) {
+fn fill_template(template: &str, values: &[(&str, String)]) -> String {
+    for placeholder in template.split_whitespace().filter(|word| word.ends_with('@')) {
         assert!(
-            values.iter().any(|(name, _)| place.ends_with(name)),
-            "no value for {place}"
+            values.iter().any(|(name, _)| placeholder.ends_with(name)),
+            "no value for {placeholder}"
         );
     }
     values

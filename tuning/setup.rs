@@ -85,30 +85,35 @@ impl Setup {
         let cpus = Path::new("/sys/devices/system/cpu");
         let clocks = Path::new("/sys/devices/system/clocksource/clocksource0");
         let online = read_cpus(&cpus.join("online")).unwrap_or_default();
-        let governor = |cpu: &usize| Some((*cpu, text(cpus.join(format!("cpu{cpu}/cpufreq/scaling_governor")))?));
+        let governor = |cpu: &usize| {
+            Some((
+                *cpu,
+                read_text(cpus.join(format!("cpu{cpu}/cpufreq/scaling_governor")))?,
+            ))
+        };
         let mut volumes: Vec<Volume> = directories.iter().map(|directory| Volume::read(directory)).collect();
         volumes.dedup_by(|next, first| next.mount.is_some() && next.mount == first.mount);
         Setup {
             isolated: read_cpus(&cpus.join("isolated")),
             governors: online.iter().filter_map(governor).collect(),
-            halt_poll_ns: number("/sys/module/haltpoll/parameters/guest_halt_poll_ns")
-                .filter(|_| text(cpus.join("cpuidle/current_governor")).as_deref() == Some("haltpoll")),
-            stolen_permille: text("/proc/stat").and_then(|text| parse_stolen(&text)),
-            is_virtual: text("/proc/cpuinfo").and_then(|info| runs_under_hypervisor(&info)),
+            halt_poll_ns: read_number("/sys/module/haltpoll/parameters/guest_halt_poll_ns")
+                .filter(|_| read_text(cpus.join("cpuidle/current_governor")).as_deref() == Some("haltpoll")),
+            stolen_permille: read_text("/proc/stat").and_then(|text| parse_stolen(&text)),
+            is_virtual: read_text("/proc/cpuinfo").and_then(|info| runs_under_hypervisor(&info)),
             interrupts: interrupt::read(),
-            huge_pages: text("/sys/kernel/mm/transparent_hugepage/enabled").and_then(|text| Choice::parse(&text)),
-            huge_pages_declined: text("/proc/self/status").is_some_and(|status| declines_huge_pages(&status)),
-            swaps: text("/proc/swaps").map(|text| parse_swaps(&text)),
-            clock: text(clocks.join("current_clocksource")).map(|chosen| {
-                let offered = text(clocks.join("available_clocksource")).unwrap_or_default();
+            huge_pages: read_text("/sys/kernel/mm/transparent_hugepage/enabled").and_then(|text| Choice::parse(&text)),
+            huge_pages_declined: read_text("/proc/self/status").is_some_and(|status| declines_huge_pages(&status)),
+            swaps: read_text("/proc/swaps").map(|text| parse_swaps(&text)),
+            clock: read_text(clocks.join("current_clocksource")).map(|chosen| {
+                let offered = read_text(clocks.join("available_clocksource")).unwrap_or_default();
                 Choice {
                     chosen,
                     offered: offered.split_whitespace().map(str::to_owned).collect(),
                 }
             }),
-            accept_queue_max: number("/proc/sys/net/core/somaxconn"),
-            syn_queue_max: number("/proc/sys/net/ipv4/tcp_max_syn_backlog"),
-            syn_cookies: number("/proc/sys/net/ipv4/tcp_syncookies"),
+            accept_queue_max: read_number("/proc/sys/net/core/somaxconn"),
+            syn_queue_max: read_number("/proc/sys/net/ipv4/tcp_max_syn_backlog"),
+            syn_cookies: read_number("/proc/sys/net/ipv4/tcp_syncookies"),
             online,
             volumes,
         }
@@ -116,16 +121,16 @@ impl Setup {
 }
 
 /// Returns a file's trimmed contents, or `None` if it cannot be read.
-fn text(path: impl AsRef<Path>) -> Option<String> {
+fn read_text(path: impl AsRef<Path>) -> Option<String> {
     fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
 }
 
-fn number(path: impl AsRef<Path>) -> Option<u32> {
-    text(path)?.parse().ok()
+fn read_number(path: impl AsRef<Path>) -> Option<u32> {
+    read_text(path)?.parse().ok()
 }
 
 fn read_cpus(path: &Path) -> Option<Vec<usize>> {
-    text(path).map(|list| parse_cpu_list(&list))
+    read_text(path).map(|list| parse_cpu_list(&list))
 }
 
 /// Computes the stolen share from the first line of /proc/stat. Its fields are user, nice, system, idle, iowait, irq,

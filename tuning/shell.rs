@@ -51,12 +51,12 @@ mod tests {
             "it's", "a b", "$HOME", "`id`", "\"", "\\", "a\nb", "~", "*", "#", "!!", "^a'", "&", "é", "-rf", "% =",
         ];
         for name in names {
-            let told = Command::new("sh")
+            let output = Command::new("sh")
                 .args(["-c", &format!("printf %s {}", quoted(name))])
                 .output()
                 .unwrap();
-            let told = Path::new(OsStr::from_bytes(&told.stdout));
-            assert_eq!(told.strip_prefix(".").unwrap_or(told), Path::new(name));
+            let printed = Path::new(OsStr::from_bytes(&output.stdout));
+            assert_eq!(printed.strip_prefix(".").unwrap_or(printed), Path::new(name));
         }
     }
 }

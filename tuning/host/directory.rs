@@ -55,7 +55,10 @@ impl DirectoryProblem {
                     "{} does not exist, and datadir.autocreate=false prevents creating it",
                     own.display()
                 ),
-                format!("mount its disk, or for a new server run: {}", make(own, &user)),
+                format!(
+                    "mount its disk, or for a new server run: {}",
+                    create_command(own, &user)
+                ),
             ),
             DirectoryProblem::Dangling { link, target } => (
                 format!(
@@ -119,18 +122,18 @@ impl Directory {
         match (self.own.exists(), self.configured.exists()) {
             // `chown -R` does not follow symbolic links.
             (true, _) => format!("sudo chown -R {owner} {}", quoted(&self.own)),
-            (false, true) => make(&self.own, owner),
-            (false, false) => make(&self.configured, owner),
+            (false, true) => create_command(&self.own, owner),
+            (false, false) => create_command(&self.configured, owner),
         }
     }
 
     /// Describes a problem with `at`. If `at` is a parent, first explains that the directory cannot be created.
-    fn describe(&self, at: &Path, fault: &str) -> String {
+    fn describe(&self, at: &Path, problem: &str) -> String {
         let prefix = match at.starts_with(&self.configured) {
             true => String::new(),
             false => format!("cannot create {}: ", self.configured.display()),
         };
-        format!("{prefix}{} {fault}", at.display())
+        format!("{prefix}{} {problem}", at.display())
     }
 
     /// Returns the uid of the directory's owner, if it exists.
@@ -176,7 +179,7 @@ impl Directory {
     }
 }
 
-fn make(path: &Path, owner: &str) -> String {
+fn create_command(path: &Path, owner: &str) -> String {
     format!("sudo install -d -o {owner} {}", quoted(path))
 }
 

@@ -44,7 +44,7 @@ fn sound() -> HostFacts {
     }
 }
 
-fn only(facts: HostFacts, needs: &HostRequirements) -> Finding {
+fn only_finding(facts: HostFacts, needs: &HostRequirements) -> Finding {
     let findings = evaluate(&facts, needs);
     assert_eq!(findings.len(), 1, "{findings:?}");
     findings.into_iter().next().unwrap()
@@ -102,7 +102,7 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
         (old("5.15.0"), configured(Driver::Uring), Severity::Stops, "6.1"),
         (old("5.15.0"), needs(), Severity::Slows, "6.1"),
     ] {
-        let found = only(facts, &needs);
+        let found = only_finding(facts, &needs);
         assert_eq!((found.subject, found.severity), (FindingSubject::Kernel, severity));
         assert!(found.wrong.contains(&format!("older than {version}")), "{found}");
     }
@@ -149,7 +149,7 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
 
 #[test]
 fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
-    let found = only(
+    let found = only_finding(
         HostFacts {
             memlock_bytes: Some(64 << 10),
             ..sound()
@@ -171,7 +171,7 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
         ..configured(Driver::Glommio)
     };
     assert_eq!(evaluate(&sound(), &many), []);
-    let found = only(
+    let found = only_finding(
         HostFacts {
             kernel: "5.10.0".to_owned(),
             ..sound()
@@ -203,7 +203,7 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
         ),
         []
     );
-    let found = only(facts, &polling());
+    let found = only_finding(facts, &polling());
     assert_eq!(
         (found.subject, found.severity),
         (FindingSubject::LockedMemory, Severity::Slows)
@@ -243,7 +243,7 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
             (configured(Driver::Uring), Severity::Stops),
             (needs(), Severity::Slows),
         ] {
-            let found = only(facts.clone(), &needs);
+            let found = only_finding(facts.clone(), &needs);
             assert_eq!((found.subject, found.severity), (FindingSubject::IoUring, severity));
             assert!(found.mend.contains(command), "{errno}: {}", found.mend);
             assert_eq!(
@@ -257,7 +257,7 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
 
 #[test]
 fn descriptors_are_compared_with_the_connections_allowed() {
-    let found = only(
+    let found = only_finding(
         HostFacts {
             descriptors: Some(1024),
             ..sound()
@@ -283,7 +283,7 @@ fn descriptors_are_compared_with_the_connections_allowed() {
         ),
         []
     );
-    let found = only(
+    let found = only_finding(
         HostFacts {
             descriptors: Some(90),
             ..sound()
@@ -337,7 +337,7 @@ fn missing_directories_are_checked_through_their_parent() {
 #[test]
 fn every_directory_problem_is_fatal_and_names_the_path() {
     let place = PathBuf::from("/data");
-    let faults = [
+    let problems = [
         DirectoryProblem::Missing,
         DirectoryProblem::Dangling {
             link: place.clone(),
@@ -348,10 +348,10 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
         DirectoryProblem::NotWritable(place.clone(), Errno::ROFS),
         DirectoryProblem::NotWritable(place.clone(), Errno::ACCESS),
     ];
-    for fault in faults {
-        let found = only(
+    for problem in problems {
+        let found = only_finding(
             HostFacts {
-                directories: vec![(directory(&place), Some(fault))],
+                directories: vec![(directory(&place), Some(problem))],
                 ..sound()
             },
             &needs(),

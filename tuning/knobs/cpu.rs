@@ -30,12 +30,12 @@ fn quota(machine: &Machine) -> Knob {
     }
     let found = format!("{allowed} CPUs allowed, but the quota covers only {usable}");
     let why = "when the quota is used up, every thread is paused until the next period, which is 100 ms by default";
-    let mend = "systemctl set-property ringkeeper.service CPUQuota= (systemd; also for its slice); use --cpuset-cpus instead of --cpus (docker \
+    let fix = "systemctl set-property ringkeeper.service CPUQuota= (systemd; also for its slice); use --cpuset-cpus instead of --cpus (docker \
          run); remove limits.cpu, or request whole CPUs with the static CPU manager (Kubernetes)";
     Knob::wrong(
         "CPU quota",
         found,
-        KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend),
+        KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix),
     )
 }
 
@@ -54,11 +54,11 @@ fn nodes(machine: &Machine, plan: &Plan) -> Knob {
     let first = used.first().and_then(|&cpu| machine.cpu(cpu)).map_or(0, |cpu| cpu.node);
     let found = format!("the server's CPUs are on nodes {}", joined(&nodes, ", "));
     let why = "a request that is served on one node and ordered on the other crosses between them twice";
-    let mend = format!(
+    let fix = format!(
         "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if you need more \
              serving cores than one node has"
     );
-    Knob::wrong("NUMA", found, KnobProblem::of_latency(why, ProbeMetric::WakeUp, mend))
+    Knob::wrong("NUMA", found, KnobProblem::of_latency(why, ProbeMetric::WakeUp, fix))
 }
 
 fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
@@ -77,12 +77,12 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
             joined(&barred, ",")
         );
         let why = "a process runs on isolated CPUs only if it is bound to them, so the plan does not use them";
-        let mend = format!(
+        let fix = format!(
             "taskset -c {} ringkeeper server, or set CPUAffinity= in its unit; run ringkeeper tune under the \
                  same taskset to see the resulting plan",
             joined(&setup.online, ",")
         );
-        return Knob::wrong(name, found, KnobProblem::of_latency(why, None, mend));
+        return Knob::wrong(name, found, KnobProblem::of_latency(why, None, fix));
     }
     let polling = plan.polling_cpus();
     let shared: Vec<usize> = polling.iter().copied().filter(|cpu| !isolated.contains(cpu)).collect();
@@ -98,12 +98,12 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let shared = joined(&shared, ",");
     let found = format!("CPUs {shared} are open to every task of this host");
     let why = "replica, link and log poll on these CPUs, so any other task that runs there delays every commit";
-    let mend = format!(
+    let fix = format!(
         "add isolcpus=managed_irq,domain,{shared} to the kernel's command line (GRUB_CMDLINE_LINUX in /etc/default/grub, \
          then sudo update-grub and a reboot), and bind the server: CPUAffinity={} in its unit",
         joined(&setup.online, ",")
     );
-    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend))
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
 }
 
 fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
@@ -120,11 +120,11 @@ fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
         None => Knob::right(name, "performance"),
         Some((cpu, governor)) => {
             let why = "a core that was waiting for a message starts processing it at a low frequency";
-            let mend = "echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor";
+            let fix = "echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor";
             Knob::wrong(
                 name,
                 format!("{governor} on CPU {cpu}"),
-                KnobProblem::of_latency(why, ProbeMetric::WakeUp, mend),
+                KnobProblem::of_latency(why, ProbeMetric::WakeUp, fix),
             )
         }
     }
@@ -135,7 +135,7 @@ fn idle(setup: &Setup) -> Knob {
     let name = "idle CPUs";
     let why = "the hypervisor deschedules a CPU as soon as it is idle, and is slow to resume it";
     let wrong =
-        |found: &str, mend: &str| Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend));
+        |found: &str, fix: &str| Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix));
     match setup.halt_poll_ns {
         _ if setup.is_virtual == Some(false) => Knob::right(name, "physical CPUs, not virtual"),
         Some(0) => wrong(
@@ -167,13 +167,13 @@ fn stolen(setup: &Setup, plan: &Plan) -> Knob {
         return Knob::right(name, found);
     }
     let why = "threads are paused for milliseconds while their CPU is stolen";
-    let mend = if plan.polling_cpus().is_empty() {
+    let fix = if plan.polling_cpus().is_empty() {
         "use a machine with dedicated CPUs"
     } else {
         "use a machine with dedicated CPUs; on this one, set ringkeeper.spin=0 in zoo.cfg, because a polling \
              CPU is descheduled sooner"
     };
-    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend))
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
 }
 
 /// Checks that the data disk interrupts the log's CPU, which waits for it. A disk with one queue per CPU always does.

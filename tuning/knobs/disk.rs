@@ -65,11 +65,11 @@ fn file_system(volume: &Volume, mount: &Mount) -> Knob {
         Knob::wrong(name, found, KnobProblem::of_data(why, MOVE_DATA))
     } else if is(&CONTAINER_LAYERS) {
         let why = "it is the container's own layer: all acknowledged writes are lost when the container is replaced";
-        let mend = format!(
+        let fix = format!(
             "docker run --volume /var/lib/ringkeeper:{}, or a persistent volume",
             volume.directory.display()
         );
-        Knob::wrong(name, found, KnobProblem::of_data(why, mend))
+        Knob::wrong(name, found, KnobProblem::of_data(why, fix))
     } else if is(&NETWORK_OR_FUSE) {
         let why = "every sync waits for another process or machine, and is durable only if that one really stores it";
         Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, MOVE_DATA))
@@ -77,19 +77,19 @@ fn file_system(volume: &Volume, mount: &Mount) -> Knob {
         let why = "every sync writes a tree of metadata. The server disables copy-on-write for its log (as chattr +C \
              does), but a file system snapshot enables it again: overwriting a block then needs free space, and a \
              nearly full disk rejects writes";
-        let mend = format!("{MOVE_DATA}, or at least on a subvolume of their own that is never snapshotted");
-        Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, mend))
+        let fix = format!("{MOVE_DATA}, or at least on a subvolume of their own that is never snapshotted");
+        Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, fix))
     } else if is(&ALWAYS_COW) {
         let why = "the log overwrites preallocated blocks so that a sync changes no metadata, but this file system writes \
              every block to a new place and updates its metadata; a nearly full disk also rejects writes";
         Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, MOVE_DATA))
     } else if volume.journal == Some(false) {
         let why = "without a journal, a host crash can corrupt the file system, and repairing it can lose files";
-        let mend = format!("sudo tune2fs -O has_journal {} while it is not mounted", mount.source);
+        let fix = format!("sudo tune2fs -O has_journal {} while it is not mounted", mount.source);
         Knob::wrong(
             name,
             format!("{found}, without a journal"),
-            KnobProblem::of_data(why, mend),
+            KnobProblem::of_data(why, fix),
         )
     } else if is(&SUITABLE) {
         Knob::right(name, found)
@@ -106,11 +106,11 @@ fn barriers(mount: &Mount) -> Knob {
     }
     let why = "a sync reaches only the disk's cache: a power failure loses acknowledged writes and can corrupt the \
          remaining data";
-    let mend = format!("sudo mount -o remount,barrier {point}, and remove nobarrier or barrier=0 from /etc/fstab");
+    let fix = format!("sudo mount -o remount,barrier {point}, and remove nobarrier or barrier=0 from /etc/fstab");
     Knob::wrong(
         name,
         format!("SWITCHED OFF for {point}"),
-        KnobProblem::of_data(why, mend),
+        KnobProblem::of_data(why, fix),
     )
 }
 
@@ -119,31 +119,31 @@ fn mount_options(mount: &Mount) -> Knob {
     let point = mount.point.display();
     if mount.has(&["sync"]) {
         let why = "every write waits for the disk, including snapshot writes, instead of only the log's syncs";
-        let mend = format!("sudo mount -o remount,async {point}");
+        let fix = format!("sudo mount -o remount,async {point}");
         return Knob::wrong(
             name,
             format!("sync for {point}"),
-            KnobProblem::of_latency(why, ProbeMetric::Sync, mend),
+            KnobProblem::of_latency(why, ProbeMetric::Sync, fix),
         );
     }
     if !mount.has(&["noatime", "relatime"]) {
         let why = "every read of the log, at startup or for a member that catches up, writes an access time";
-        let mend = format!("sudo mount -o remount,noatime {point}");
+        let fix = format!("sudo mount -o remount,noatime {point}");
         return Knob::wrong(
             name,
             format!("strictatime for {point}"),
-            KnobProblem::of_latency(why, None, mend),
+            KnobProblem::of_latency(why, None, fix),
         );
     }
     if mount.has(&["discard"]) {
         let why = "every freed block is discarded immediately, and the log's syncs have to wait for that";
-        let mend = format!(
+        let fix = format!(
             "sudo mount -o remount,nodiscard {point}, and trim weekly instead: systemctl enable --now fstrim.timer"
         );
         return Knob::wrong(
             name,
             format!("discard for {point}"),
-            KnobProblem::of_latency(why, None, mend),
+            KnobProblem::of_latency(why, None, fix),
         );
     }
     Knob::right(name, format!("neither sync, strictatime nor discard for {point}"))
@@ -166,8 +166,8 @@ fn scheduler(disk: &Disk) -> Knob {
         return Knob::right(name, found);
     }
     let why = "to share the disk fairly, bfq keeps it idle for a process that may write again, which delays the log";
-    let mend = format!("echo {wanted} | sudo tee /sys/block/{}/queue/scheduler", disk.name);
-    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, mend))
+    let fix = format!("echo {wanted} | sudo tee /sys/block/{}/queue/scheduler", disk.name);
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, fix))
 }
 
 /// Describes the write cache mode. It is never reported as wrong, because the right mode depends on the hardware, which

@@ -34,8 +34,8 @@ fn huge_pages(setup: &Setup) -> Knob {
         return Knob::right(name, "always, but the server disables them for itself");
     }
     let why = "the first access to a huge page waits while the kernel zeroes or compacts two megabytes";
-    let mend = "echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled";
-    Knob::wrong(name, "always", KnobProblem::of_latency(why, None, mend))
+    let fix = "echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled";
+    Knob::wrong(name, "always", KnobProblem::of_latency(why, None, fix))
 }
 
 fn swap(setup: &Setup) -> Knob {
@@ -45,8 +45,8 @@ fn swap(setup: &Setup) -> Knob {
         Some([]) => Knob::right(name, "none"),
         Some(swaps) => {
             let why = "a rarely used part of the tree can be swapped out, and all requests wait while it is read back";
-            let mend = "sudo swapoff --all, or MemorySwapMax=0 in the server's unit";
-            Knob::wrong(name, swaps.join(", "), KnobProblem::of_latency(why, None, mend))
+            let fix = "sudo swapoff --all, or MemorySwapMax=0 in the server's unit";
+            Knob::wrong(name, swaps.join(", "), KnobProblem::of_latency(why, None, fix))
         }
     }
 }
@@ -60,7 +60,7 @@ fn clock(setup: &Setup) -> Knob {
         return Knob::right(name, &clock.chosen);
     }
     let why = "every clock read is a system call, and the server reads the clock several times per request";
-    let mend = match CHEAP_CLOCKS
+    let fix = match CHEAP_CLOCKS
         .iter()
         .find(|cheap| clock.offered.iter().any(|offered| offered == *cheap))
     {
@@ -72,7 +72,7 @@ fn clock(setup: &Setup) -> Knob {
     Knob::wrong(
         name,
         &clock.chosen,
-        KnobProblem::of_latency(why, ProbeMetric::Clock, mend),
+        KnobProblem::of_latency(why, ProbeMetric::Clock, fix),
     )
 }
 
@@ -86,9 +86,9 @@ fn accept_limit(setup: &Setup, accept_queue: u32) -> Knob {
         Some(limit) => {
             let why = "when many clients reconnect at once, those that do not fit in the queue wait a second or more \
                  before retrying";
-            let mend = format!("sudo sysctl -w net.core.somaxconn={accept_queue}");
+            let fix = format!("sudo sysctl -w net.core.somaxconn={accept_queue}");
             let found = format!("{limit} connections, the server asks for {accept_queue}");
-            Knob::wrong(name, found, KnobProblem::of_latency(why, None, mend))
+            Knob::wrong(name, found, KnobProblem::of_latency(why, None, fix))
         }
     }
 }
@@ -100,9 +100,9 @@ fn handshakes(setup: &Setup, accept_queue: u32) -> Knob {
         (Some(limit), Some(0)) if limit < accept_queue => {
             let why = "when many clients reconnect at once, handshakes over the limit are dropped, because SYN cookies \
                  are off";
-            let mend = format!("sudo sysctl -w net.ipv4.tcp_max_syn_backlog={accept_queue}");
+            let fix = format!("sudo sysctl -w net.ipv4.tcp_max_syn_backlog={accept_queue}");
             let found = format!("{limit} handshakes, the server asks for {accept_queue}");
-            Knob::wrong(name, found, KnobProblem::of_latency(why, None, mend))
+            Knob::wrong(name, found, KnobProblem::of_latency(why, None, fix))
         }
         (Some(limit), Some(0)) => Knob::right(name, format!("{limit} handshakes")),
         (Some(_), Some(_)) => Knob::right(name, "SYN cookies take over when it is full"),

@@ -75,30 +75,30 @@ fn sound() -> Setup {
 }
 
 fn knobs_on(machine: &Machine, setup: &Setup) -> Vec<Knob> {
-    let wishes = PlanOptions {
+    let options = PlanOptions {
         has_peers: true,
         ..PlanOptions::default()
     };
-    evaluate(setup, machine, &plan(machine, &wishes).unwrap(), ACCEPT_QUEUE)
+    evaluate(setup, machine, &plan(machine, &options).unwrap(), ACCEPT_QUEUE)
 }
 
 /// Returns the only wrong knob, and its problem.
-fn fault_on(machine: &Machine, setup: &Setup) -> (Knob, KnobProblem) {
+fn problem_on(machine: &Machine, setup: &Setup) -> (Knob, KnobProblem) {
     let wrong = |knob: Knob| match knob.verdict.clone() {
-        KnobStatus::Wrong(fault) => Some((knob, fault)),
+        KnobStatus::Wrong(problem) => Some((knob, problem)),
         KnobStatus::Right | KnobStatus::Unknown => None,
     };
-    let mut faults: Vec<_> = knobs_on(machine, setup).into_iter().filter_map(wrong).collect();
-    assert_eq!(faults.len(), 1, "{faults:#?}");
-    faults.remove(0)
+    let mut problems: Vec<_> = knobs_on(machine, setup).into_iter().filter_map(wrong).collect();
+    assert_eq!(problems.len(), 1, "{problems:#?}");
+    problems.remove(0)
 }
 
-fn fault(setup: &Setup) -> (Knob, KnobProblem) {
-    fault_on(&Machine::uniform(8), setup)
+fn problem(setup: &Setup) -> (Knob, KnobProblem) {
+    problem_on(&Machine::uniform(8), setup)
 }
 
-fn volume_fault(volume: Volume) -> (Knob, KnobProblem) {
-    fault(&Setup {
+fn volume_problem(volume: Volume) -> (Knob, KnobProblem) {
+    problem(&Setup {
         volumes: vec![volume],
         ..sound()
     })
@@ -118,15 +118,15 @@ fn what_cannot_be_read_is_unknown_and_never_right() {
         disks: vec![],
         ..mounted("ext4", &[])
     };
-    let silent = Setup {
+    let unreadable = Setup {
         online: (0..8).collect(),
         volumes: vec![volume],
         ..Setup::default()
     };
-    let knobs = knobs_on(&Machine::uniform(8), &silent);
+    let knobs = knobs_on(&Machine::uniform(8), &unreadable);
     // These need only the plan and the topology.
-    let told = ["CPU quota", "NUMA"];
-    for knob in knobs.iter().filter(|knob| !told.contains(&knob.name)) {
+    let always_known = ["CPU quota", "NUMA"];
+    for knob in knobs.iter().filter(|knob| !always_known.contains(&knob.name)) {
         assert_eq!(knob.verdict, KnobStatus::Unknown, "{knob:?}");
     }
 }
@@ -137,15 +137,15 @@ fn polling_cpus_should_be_isolated_if_there_are_enough() {
         isolated: Some(vec![1]),
         ..sound()
     };
-    let (knob, fault) = fault(&setup);
+    let (knob, problem) = problem(&setup);
     assert_eq!(
-        (knob.name, fault.shows_in),
+        (knob.name, problem.shows_in),
         ("CPU isolation", Some(ProbeMetric::SleepLate))
     );
     assert!(
-        fault.mend.contains("isolcpus=managed_irq,domain,2,3 "),
+        problem.mend.contains("isolcpus=managed_irq,domain,2,3 "),
         "{}",
-        fault.mend
+        problem.mend
     );
     let two = Setup {
         online: vec![0, 1],
@@ -169,21 +169,25 @@ fn isolated_cpus_that_the_server_is_not_bound_to_are_named() {
         node: 0,
     });
     let interrupts = Some(vec![interrupt(NVME_INTERRUPT, "nvme0q1", &[6])]);
-    let (knob, fault) = fault_on(&Machine::new(cpus.to_vec(), None), &Setup { interrupts, ..sound() });
+    let (knob, problem) = problem_on(&Machine::new(cpus.to_vec(), None), &Setup { interrupts, ..sound() });
     assert_eq!(
         knob.found,
         "CPUs 1,2,3 are isolated, and the server is not bound to them"
     );
-    assert!(fault.mend.starts_with("taskset -c 0,1,2,3,4,5,6,7 "), "{}", fault.mend);
+    assert!(
+        problem.mend.starts_with("taskset -c 0,1,2,3,4,5,6,7 "),
+        "{}",
+        problem.mend
+    );
 }
 
 #[test]
 fn a_governor_that_saves_power_is_slow_to_wake() {
     let mut setup = sound();
     setup.governors[2].1 = "powersave".to_owned();
-    let (knob, fault) = fault(&setup);
+    let (knob, problem) = problem(&setup);
     assert_eq!(
-        (knob.found.as_str(), fault.shows_in),
+        (knob.found.as_str(), problem.shows_in),
         ("powersave on CPU 2", Some(ProbeMetric::WakeUp))
     );
 }
@@ -195,28 +199,28 @@ fn the_disk_interrupts_the_logs_cpu_and_no_other_device_does() {
             interrupt(NVME_INTERRUPT, "nvme0q1", &[disk]),
             interrupt(NETWORK_INTERRUPT, "eth0", &[network]),
         ];
-        fault(&Setup {
+        problem(&Setup {
             interrupts: Some(interrupts.to_vec()),
             ..sound()
         })
     };
-    let (knob, fault) = moved(1, 0);
+    let (knob, problem) = moved(1, 0);
     assert_eq!(knob.found, "nvme0q1 reaches CPU 1, the log is on CPU 3");
     assert!(
-        fault
+        problem
             .mend
             .starts_with("echo 3 | sudo tee /proc/irq/40/smp_affinity_list"),
         "{}",
-        fault.mend
+        problem.mend
     );
-    let (knob, fault) = moved(3, 2);
+    let (knob, problem) = moved(3, 2);
     assert_eq!(knob.found, "eth0 reaches CPU 2, 700 times a second");
     assert!(
-        fault
+        problem
             .mend
             .starts_with("echo 0,4,5,6,7 | sudo tee /proc/irq/50/smp_affinity_list"),
         "{}",
-        fault.mend
+        problem.mend
     );
 }
 
@@ -256,23 +260,26 @@ fn cpus_on_several_nodes_are_named() {
 #[test]
 fn a_quota_below_the_cpus_allowed_stops_threads() {
     let machine = Machine::new(Machine::uniform(8).cpus().to_vec(), Some(2));
-    let (knob, fault) = fault_on(&machine, &sound());
-    assert_eq!((knob.name, fault.shows_in), ("CPU quota", Some(ProbeMetric::SleepLate)));
+    let (knob, problem) = problem_on(&machine, &sound());
+    assert_eq!(
+        (knob.name, problem.shows_in),
+        ("CPU quota", Some(ProbeMetric::SleepLate))
+    );
 }
 
 #[test]
 fn disabled_barriers_are_a_data_risk() {
     for option in ["nobarrier", "barrier=0"] {
-        let (knob, fault) = volume_fault(mounted("ext4", &["rw", "relatime", option]));
+        let (knob, problem) = volume_problem(mounted("ext4", &["rw", "relatime", option]));
         assert_eq!(
-            (knob.found.as_str(), fault.risk),
+            (knob.found.as_str(), problem.risk),
             ("SWITCHED OFF for /data", Risk::Data),
             "{option}"
         );
         assert!(
-            fault.mend.starts_with("sudo mount -o remount,barrier /data"),
+            problem.mend.starts_with("sudo mount -o remount,barrier /data"),
             "{}",
-            fault.mend
+            problem.mend
         );
     }
 }
@@ -288,13 +295,13 @@ fn each_unsuitable_file_system_has_its_risk() {
         ("zfs", Risk::Latency),
     ];
     for (kind, risk) in cases {
-        let (knob, fault) = volume_fault(mounted(kind, &["relatime"]));
-        assert_eq!((knob.name, fault.risk), ("file system", risk), "{kind}");
+        let (knob, problem) = volume_problem(mounted(kind, &["relatime"]));
+        assert_eq!((knob.name, problem.risk), ("file system", risk), "{kind}");
     }
-    let (_, fault) = volume_fault(mounted("btrfs", &["relatime"]));
+    let (_, problem) = volume_problem(mounted("btrfs", &["relatime"]));
     assert!(
-        fault.why.contains("chattr +C") && fault.mend.contains("subvolume of their own"),
-        "{fault:?}"
+        problem.why.contains("chattr +C") && problem.mend.contains("subvolume of their own"),
+        "{problem:?}"
     );
     let setup = Setup {
         volumes: vec![mounted("f2fs", &["relatime"])],
@@ -309,12 +316,12 @@ fn each_unsuitable_file_system_has_its_risk() {
 
 #[test]
 fn ext4_without_a_journal_endangers_data() {
-    let (knob, fault) = volume_fault(Volume {
+    let (knob, problem) = volume_problem(Volume {
         journal: Some(false),
         ..mounted("ext4", &["relatime"])
     });
-    assert_eq!((knob.name, fault.risk), ("file system", Risk::Data));
-    assert!(fault.mend.contains("has_journal /dev/nvme0n1p2"), "{}", fault.mend);
+    assert_eq!((knob.name, problem.risk), ("file system", Risk::Data));
+    assert!(problem.mend.contains("has_journal /dev/nvme0n1p2"), "{}", problem.mend);
 }
 
 #[test]
@@ -324,7 +331,7 @@ fn mount_options_that_write_more_are_named() {
         (&["rw"], "strictatime for /data"),
         (&["relatime", "discard"], "discard for /data"),
     ] {
-        assert_eq!(volume_fault(mounted("ext4", options)).0.found, found);
+        assert_eq!(volume_problem(mounted("ext4", options)).0.found, found);
     }
 }
 
@@ -332,14 +339,14 @@ fn mount_options_that_write_more_are_named() {
 fn bfq_delays_the_log() {
     let mut volume = mounted("ext4", &["relatime"]);
     volume.disks[0].scheduler = choice("bfq", &["none", "bfq"]);
-    let (knob, fault) = volume_fault(volume);
+    let (knob, problem) = volume_problem(volume);
     assert_eq!(knob.found, "bfq on nvme0n1");
-    assert_eq!(fault.mend, "echo none | sudo tee /sys/block/nvme0n1/queue/scheduler");
+    assert_eq!(problem.mend, "echo none | sudo tee /sys/block/nvme0n1/queue/scheduler");
 }
 
 #[test]
 fn both_kinds_of_write_cache_are_explained() {
-    for (cache, said) in [
+    for (cache, explanation) in [
         ("write back", "every sync flushes the cache"),
         ("write through", "syncs do not flush the cache"),
     ] {
@@ -357,7 +364,7 @@ fn both_kinds_of_write_cache_are_explained() {
             .find(|knob| knob.name == "disk's write cache")
             .unwrap();
         assert!(
-            knob.verdict == KnobStatus::Right && knob.found.contains(said),
+            knob.verdict == KnobStatus::Right && knob.found.contains(explanation),
             "{knob:?}"
         );
     }
@@ -369,7 +376,7 @@ fn huge_pages_for_all_are_wrong_unless_the_server_declines() {
         huge_pages: choice("always", &["always", "never"]),
         ..sound()
     };
-    assert_eq!(fault(&setup).0.name, "huge pages");
+    assert_eq!(problem(&setup).0.name, "huge pages");
     let knobs = knobs_on(
         &Machine::uniform(8),
         &Setup {
@@ -383,7 +390,7 @@ fn huge_pages_for_all_are_wrong_unless_the_server_declines() {
 #[test]
 fn swap_and_a_slow_clock_are_wrong() {
     assert_eq!(
-        fault(&Setup {
+        problem(&Setup {
             swaps: Some(vec!["/swapfile".to_owned()]),
             ..sound()
         })
@@ -391,13 +398,13 @@ fn swap_and_a_slow_clock_are_wrong() {
         .name,
         "swap"
     );
-    let (knob, dear) = fault(&Setup {
+    let (knob, slow) = problem(&Setup {
         clock: choice("hpet", &["tsc", "hpet"]),
         ..sound()
     });
-    assert_eq!((knob.found.as_str(), dear.shows_in), ("hpet", Some(ProbeMetric::Clock)));
-    assert!(dear.mend.starts_with("echo tsc | "), "{}", dear.mend);
-    let (_, distrusted) = fault(&Setup {
+    assert_eq!((knob.found.as_str(), slow.shows_in), ("hpet", Some(ProbeMetric::Clock)));
+    assert!(slow.mend.starts_with("echo tsc | "), "{}", slow.mend);
+    let (_, distrusted) = problem(&Setup {
         clock: choice("hpet", &["hpet"]),
         ..sound()
     });
@@ -406,13 +413,13 @@ fn swap_and_a_slow_clock_are_wrong() {
 
 #[test]
 fn queues_hold_what_the_listener_asks_for() {
-    let (knob, short) = fault(&Setup {
+    let (knob, short) = problem(&Setup {
         accept_queue_max: Some(128),
         ..sound()
     });
     assert_eq!(knob.found, "128 connections, the server asks for 4096");
     assert_eq!(short.mend, "sudo sysctl -w net.core.somaxconn=4096");
-    let (knob, _) = fault(&Setup {
+    let (knob, _) = problem(&Setup {
         syn_cookies: Some(0),
         ..sound()
     });
@@ -421,21 +428,21 @@ fn queues_hold_what_the_listener_asks_for() {
 
 #[test]
 fn idle_virtual_cpus_should_poll_before_halting() {
-    let (knob, fault) = fault(&Setup {
+    let (knob, problem) = problem(&Setup {
         halt_poll_ns: Some(0),
         ..sound()
     });
     assert!(
-        knob.name == "idle CPUs" && fault.mend.contains("guest_halt_poll_ns"),
-        "{fault:?}"
+        knob.name == "idle CPUs" && problem.mend.contains("guest_halt_poll_ns"),
+        "{problem:?}"
     );
-    let own = Setup {
+    let physical = Setup {
         halt_poll_ns: Some(0),
         is_virtual: Some(false),
         ..sound()
     };
     assert!(
-        knobs_on(&Machine::uniform(8), &own)
+        knobs_on(&Machine::uniform(8), &physical)
             .iter()
             .all(|knob| !matches!(knob.verdict, KnobStatus::Wrong(_)))
     );
@@ -443,26 +450,26 @@ fn idle_virtual_cpus_should_poll_before_halting() {
 
 #[test]
 fn high_steal_time_advises_against_polling() {
-    let robbed = Setup {
+    let stolen = Setup {
         stolen_permille: Some(12),
         ..sound()
     };
-    let (knob, polling) = fault(&robbed);
+    let (knob, polling) = problem(&stolen);
     assert_eq!(
         knob.found,
         "the hypervisor gave 1.2 % of the CPU time to other machines"
     );
     assert!(polling.mend.contains("ringkeeper.spin=0"), "{polling:?}");
-    let (_, calm) = fault_on(
+    let (_, sleeping) = problem_on(
         &Machine::uniform(2),
         &Setup {
             online: vec![0, 1],
             isolated: Some(vec![]),
-            ..robbed
+            ..stolen
         },
     );
     assert_eq!(
-        calm.mend, "use a machine with dedicated CPUs",
+        sleeping.mend, "use a machine with dedicated CPUs",
         "one executor does not poll"
     );
 }

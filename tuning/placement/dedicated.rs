@@ -6,14 +6,14 @@
 //! Invariant: the number of executors depends on the machine and the settings, but not on other servers. A server
 //! therefore needs the same memory whenever it starts.
 
-use super::{DEDICATED_SPIN_US, Executor, Neighbors, Plan, PlanOptions, Role, floating, pinned, roles};
+use super::{DEDICATED_SPIN_US, Executor, Neighbors, Plan, PlanOptions, Role, pinned, roles, unpinned};
 use crate::layout::joined;
 use crate::topology::{Cpu, Machine};
 
 /// Plans the `auto` layout, which has one serving executor by default.
-pub(super) fn auto(machine: &Machine, options: &PlanOptions, counted: &str) -> Plan {
+pub(super) fn auto(machine: &Machine, options: &PlanOptions, cpu_count_text: &str) -> Plan {
     let serve_count = options.serving_cores.unwrap_or(1);
-    let needed = own_roles(options).len() + serve_count;
+    let needed = polling_roles(options).len() + serve_count;
     let free = unclaimed(machine, options);
     // A server that finds no claims may use two threads of one core, as on a small virtual machine. Later ones may not.
     let is_first = free.len() == machine.cpus().len();
@@ -22,7 +22,7 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, counted: &str) -> P
     } else {
         core_count(machine, &free)
     };
-    let has_room_for_two = machine.cpus().len() >= 2 * (own_roles(options).len() + 1);
+    let has_room_for_two = machine.cpus().len() >= 2 * (polling_roles(options).len() + 1);
     let obstacle = match options.neighbors {
         _ if machine.limited_by_quota() => "a quota reserves no CPU".to_owned(),
         Neighbors::Hidden { has_cpu_set } if !has_cpu_set || has_room_for_two => {
@@ -31,34 +31,39 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, counted: &str) -> P
         _ if available < needed => {
             format!("other servers leave {available} cores unclaimed, and this one needs {needed}")
         }
-        _ => return place(machine, free, options, serve_count, counted),
+        _ => return place(machine, free, options, serve_count, cpu_count_text),
     };
-    let roles = own_roles(options)
+    let roles = polling_roles(options)
         .into_iter()
         .chain(std::iter::repeat_n(Role::Serve, serve_count));
     let executor = |role| Executor {
         roles: vec![role],
-        pin: floating(machine, options),
+        pin: unpinned(machine, options),
         spin_us: 0,
     };
     Plan {
         executors: roles.map(executor).collect(),
-        reason: format!("{counted}; not pinned, because {obstacle}"),
+        reason: format!("{cpu_count_text}; not pinned, because {obstacle}"),
     }
 }
 
 /// Plans the `dedicated` layout, in which all remaining CPUs serve by default. It avoids claimed cores if it can.
 pub(super) fn configured(machine: &Machine, options: &PlanOptions, reason: &str) -> Plan {
-    let own_count = own_roles(options).len();
+    let polling_count = polling_roles(options).len();
     let serve_count = options.serving_cores.unwrap_or_else(|| {
         let cpus = by_preference(machine);
-        let (own, others) = cpus.split_at(own_count);
+        let (polling, others) = cpus.split_at(polling_count);
         // With few cores, the siblings of polling CPUs are the only choice.
-        let away = others.iter().filter(|cpu| !is_sibling(cpu, own)).count();
-        (if away == 0 { others.len() } else { away }).min(serving_cores_max(machine, options))
+        let on_other_cores = others.iter().filter(|cpu| !is_sibling(cpu, polling)).count();
+        (if on_other_cores == 0 {
+            others.len()
+        } else {
+            on_other_cores
+        })
+        .min(serving_cores_max(machine, options))
     });
     let free = unclaimed(machine, options);
-    let cpus = if free.len() < own_count + serve_count {
+    let cpus = if free.len() < polling_count + serve_count {
         machine.cpus().to_vec()
     } else {
         free
@@ -68,7 +73,7 @@ pub(super) fn configured(machine: &Machine, options: &PlanOptions, reason: &str)
 
 /// Returns the number of usable CPUs that replica, link and log leave.
 pub(super) fn serving_cores_max(machine: &Machine, options: &PlanOptions) -> usize {
-    machine.usable_cpus() - own_roles(options).len()
+    machine.usable_cpus() - polling_roles(options).len()
 }
 
 /// Orders the CPUs by preference for dedicated roles. The first thread of each core comes before the second, and larger
@@ -97,19 +102,19 @@ fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: 
         .filter(|cpu| !cpus.contains(cpu))
         .map(|cpu| cpu.id)
         .collect();
-    let roles = own_roles(options);
-    let mut own = by_preference(&Machine::new(cpus, None));
-    let mut serve = own.split_off(roles.len());
+    let roles = polling_roles(options);
+    let mut polling = by_preference(&Machine::new(cpus, None));
+    let mut serve = polling.split_off(roles.len());
     // The sibling hyperthreads of polling CPUs come last, because they would take half of the core. Before that, stay
     // on the replica's NUMA node.
-    serve.sort_by_key(|cpu| (is_sibling(cpu, &own), cpu.node != own[0].node));
+    serve.sort_by_key(|cpu| (is_sibling(cpu, &polling), cpu.node != polling[0].node));
     serve.truncate(serve_count);
     serve.sort_by_key(|cpu| cpu.id);
-    let own = roles
+    let polling = roles
         .iter()
-        .zip(&own)
+        .zip(&polling)
         .map(|(&role, cpu)| pinned(vec![role], cpu.id, DEDICATED_SPIN_US));
-    let executors = own
+    let executors = polling
         .chain(serve.iter().map(|cpu| pinned(vec![Role::Serve], cpu.id, 0)))
         .collect();
     let reason = match avoided[..] {
@@ -120,7 +125,7 @@ fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: 
 }
 
 /// Returns the roles that get one executor each.
-fn own_roles(options: &PlanOptions) -> Vec<Role> {
+fn polling_roles(options: &PlanOptions) -> Vec<Role> {
     roles(options).into_iter().filter(|&role| role != Role::Serve).collect()
 }
 

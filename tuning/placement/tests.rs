@@ -14,7 +14,7 @@ fn auto(machine: &Machine) -> Plan {
     .unwrap()
 }
 
-fn wish(layout: &str) -> PlanOptions {
+fn member(layout: &str) -> PlanOptions {
     PlanOptions {
         has_peers: true,
         layout: layout.parse().unwrap(),
@@ -23,13 +23,13 @@ fn wish(layout: &str) -> PlanOptions {
 }
 
 fn dedicated(machine: &Machine) -> Plan {
-    plan(machine, &wish("dedicated")).unwrap()
+    plan(machine, &member("dedicated")).unwrap()
 }
 
 fn serving(count: usize, layout: &str) -> PlanOptions {
     PlanOptions {
         serving_cores: Some(count),
-        ..wish(layout)
+        ..member(layout)
     }
 }
 
@@ -208,7 +208,7 @@ fn a_configured_spin_binds_the_single_executor_without_pinning_it() {
         &Machine::uniform(2),
         &PlanOptions {
             spin_us: Some(50),
-            ..wish("single")
+            ..member("single")
         },
     )
     .unwrap();
@@ -218,7 +218,7 @@ fn a_configured_spin_binds_the_single_executor_without_pinning_it() {
 
 #[test]
 fn explicit_layouts_are_followed() {
-    let plan = plan(&Machine::uniform(8), &wish("serve=4-6,0/log+replica=2/link=3")).unwrap();
+    let plan = plan(&Machine::uniform(8), &member("serve=4-6,0/log+replica=2/link=3")).unwrap();
     assert_eq!(plan.executors[0].roles, [Role::Replica, Role::Log]);
     assert_eq!(pins(&plan), [2, 3, 0, 4, 5, 6]);
     assert_eq!(
@@ -232,11 +232,11 @@ fn explicit_layouts_are_followed() {
 
 #[test]
 fn executors_that_share_a_cpu_do_not_poll() {
-    let wishes = PlanOptions {
+    let options = PlanOptions {
         spin_us: Some(50),
-        ..wish("replica=0/log+link=1/serve=1-2")
+        ..member("replica=0/log+link=1/serve=1-2")
     };
-    let plan = plan(&Machine::uniform(3), &wishes).unwrap();
+    let plan = plan(&Machine::uniform(3), &options).unwrap();
     assert_eq!(pins(&plan), [0, 1, 1, 2]);
     let spins: Vec<u32> = plan.executors.iter().map(|executor| executor.spin_us).collect();
     assert_eq!(spins, [50, 0, 0, 50]);
@@ -244,21 +244,21 @@ fn executors_that_share_a_cpu_do_not_poll() {
 
 #[test]
 fn without_peers_nothing_is_kept_for_the_link() {
-    let alone = |layout: &str| PlanOptions {
+    let standalone = |layout: &str| PlanOptions {
         has_peers: false,
-        ..wish(layout)
+        ..member(layout)
     };
-    let dedicated = plan(&Machine::uniform(4), &alone("dedicated")).unwrap();
+    let dedicated = plan(&Machine::uniform(4), &standalone("dedicated")).unwrap();
     let roles: Vec<_> = dedicated
         .executors
         .iter()
         .map(|executor| executor.roles.as_slice())
         .collect();
     assert_eq!(roles, [[Role::Replica], [Role::Log], [Role::Serve], [Role::Serve]]);
-    let single = plan(&Machine::uniform(1), &alone("auto")).unwrap();
+    let single = plan(&Machine::uniform(1), &standalone("auto")).unwrap();
     assert_eq!(single.executors[0].roles, [Role::Replica, Role::Log, Role::Serve]);
     for layout in ["replica=0/log=1/link=2/serve=3", "replica=0/log=1/serve=3"] {
-        let plan = plan(&Machine::uniform(4), &alone(layout)).unwrap();
+        let plan = plan(&Machine::uniform(4), &standalone(layout)).unwrap();
         assert_eq!(pins(&plan), [0, 1, 3], "{layout}");
     }
 }
@@ -284,14 +284,14 @@ fn impossible_layouts_are_rejected() {
         ("replica+link+log+serve=0-1", PlanError::GroupTooWide { cpus: 2 }),
     ];
     for (text, expected) in cases {
-        assert_eq!(plan(&Machine::uniform(4), &wish(text)), Err(expected), "{text}");
+        assert_eq!(plan(&Machine::uniform(4), &member(text)), Err(expected), "{text}");
     }
     let too_few = PlanError::TooFewCpus {
         layout: Layout::Dedicated,
         needed: 4,
         usable: 2,
     };
-    assert_eq!(plan(&Machine::uniform(2), &wish("dedicated")), Err(too_few));
+    assert_eq!(plan(&Machine::uniform(2), &member("dedicated")), Err(too_few));
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn every_size_of_machine_gets_a_plan() {
     for count in 1..=130 {
         for machine in [Machine::uniform(count), with_hyperthreads(count)] {
             assert_eq!(auto(&machine).holders(Role::Serve).count(), 1);
-            plan(&machine, &wish("single")).unwrap();
+            plan(&machine, &member("single")).unwrap();
         }
     }
 }
@@ -355,7 +355,10 @@ fn serving_cores_are_limited_by_the_usable_cpus() {
 fn serving_cores_must_agree_with_a_layout_that_fixes_their_number() {
     let machine = Machine::uniform(8);
     for (layout, placed) in [("single", 1), ("replica+link+log+serve=1/serve=2,3", 3)] {
-        assert_eq!(plan(&machine, &serving(placed, layout)), plan(&machine, &wish(layout)));
+        assert_eq!(
+            plan(&machine, &serving(placed, layout)),
+            plan(&machine, &member(layout))
+        );
         let conflict = PlanError::ServingCoresConflict {
             asked: 2,
             layout: layout.parse().unwrap(),
@@ -367,7 +370,7 @@ fn serving_cores_must_agree_with_a_layout_that_fixes_their_number() {
 
 #[test]
 fn claimed_cores_are_avoided() {
-    let plan = plan(&with_hyperthreads(8), &claimed(&[1, 2, 3, 4], wish("auto"))).unwrap();
+    let plan = plan(&with_hyperthreads(8), &claimed(&[1, 2, 3, 4], member("auto"))).unwrap();
     assert_eq!(pins(&plan), [5, 6, 7, 0]);
     assert_eq!(
         plan.reason,
@@ -392,7 +395,7 @@ fn with_too_few_unclaimed_cores_the_executors_are_unpinned_and_sleep() {
 fn dedicated_avoids_claimed_cores_if_it_can_and_is_always_pinned() {
     let pinned = |options| pins(&plan(&Machine::uniform(8), &claimed(&[1, 2, 3, 4], options)).unwrap());
     assert_eq!(pinned(serving(1, "dedicated")), [5, 6, 7, 0]);
-    assert_eq!(pinned(wish("dedicated")), [1, 2, 3, 0, 4, 5, 6, 7]);
+    assert_eq!(pinned(member("dedicated")), [1, 2, 3, 0, 4, 5, 6, 7]);
 }
 
 #[test]
@@ -412,7 +415,7 @@ fn in_a_container_the_default_is_pinned_only_in_a_cpu_set_with_no_room_for_a_sec
             machine,
             &PlanOptions {
                 neighbors: Neighbors::Hidden { has_cpu_set },
-                ..wish(layout)
+                ..member(layout)
             },
         )
         .unwrap()
@@ -429,7 +432,7 @@ fn in_a_container_the_default_is_pinned_only_in_a_cpu_set_with_no_room_for_a_sec
 
 #[test]
 fn a_second_server_needs_whole_cores_not_their_hyperthreads() {
-    let second = |cores| plan(&with_hyperthreads(cores), &claimed(&[0, 1, 2, 3], wish("auto"))).unwrap();
+    let second = |cores| plan(&with_hyperthreads(cores), &claimed(&[0, 1, 2, 3], member("auto"))).unwrap();
     assert!(is_unpinned_and_sleeps(&second(6)));
     assert_eq!(pins(&second(8)), [4, 5, 6, 7]);
 }

@@ -1,6 +1,6 @@
 //! Which devices interrupt which CPUs, and how often.
 
-use super::text;
+use super::read_text;
 use crate::topology::parse_cpu_list;
 
 /// An interrupt of a device.
@@ -18,18 +18,19 @@ pub struct Interrupt {
 
 /// Returns the interrupts that average at least one per second, or `None` if they cannot be read.
 pub(super) fn read() -> Option<Vec<Interrupt>> {
-    let uptime_s = text("/proc/uptime")?
+    let uptime_s = read_text("/proc/uptime")?
         .split(['.', ' '])
         .next()?
         .parse::<u64>()
         .ok()?
         .max(1);
-    let busy = parse(&text("/proc/interrupts")?)
+    let busy = parse(&read_text("/proc/interrupts")?)
         .into_iter()
         .filter(|line| line.count >= uptime_s);
     let interrupts = busy.map(|Line { number, name, count }| {
         let folder = format!("/proc/irq/{number}");
-        let cpus = text(format!("{folder}/effective_affinity_list")).or(text(format!("{folder}/smp_affinity_list")));
+        let cpus =
+            read_text(format!("{folder}/effective_affinity_list")).or(read_text(format!("{folder}/smp_affinity_list")));
         let cpus = parse_cpu_list(&cpus.unwrap_or_default());
         Interrupt {
             number,

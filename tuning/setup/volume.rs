@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{Choice, text};
+use super::{Choice, read_text};
 
 /// A directory with its file system and disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,10 +63,10 @@ impl Volume {
                 ..Volume::default()
             };
         };
-        let mount = text("/proc/self/mountinfo").and_then(|table| mount_of(&directory, &table));
+        let mount = read_text("/proc/self/mountinfo").and_then(|table| mount_of(&directory, &table));
         let device = mount.as_ref().and_then(block_device);
         let journal = device.as_ref().and_then(|device| {
-            let task = text(Path::new("/sys/fs/ext4").join(device.file_name()?).join("journal_task"))?;
+            let task = read_text(Path::new("/sys/fs/ext4").join(device.file_name()?).join("journal_task"))?;
             Some(task != "<none>")
         });
         Volume {
@@ -155,8 +155,8 @@ fn read_disk(folder: &Path) -> Disk {
             .file_name()
             .map(|name| name.to_string_lossy().into_owned())
             .unwrap_or_default(),
-        scheduler: text(folder.join("queue/scheduler")).and_then(|text| Choice::parse(&text)),
-        write_cache: text(folder.join("queue/write_cache")),
+        scheduler: read_text(folder.join("queue/scheduler")).and_then(|text| Choice::parse(&text)),
+        write_cache: read_text(folder.join("queue/write_cache")),
         interrupts,
     }
 }
