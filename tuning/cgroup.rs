@@ -27,24 +27,34 @@ pub fn memory_bytes() -> u64 {
 /// Returns the lowest memory limit, or `u64::MAX`.
 fn memory_limit() -> io::Result<u64> {
     let mut lowest = u64::MAX;
-    for folder in folders(&try_read_text(Path::new(GROUPS))?, "memory") {
-        let read = |file| try_read_text(&folder.join(file));
-        let max = read("memory.max")?;
-        let high = read("memory.high")?;
-        let v1 = read("memory.limit_in_bytes")?;
-        // Only v1 has this line. It includes the groups that a container cannot see.
-        let stat = if max.is_empty() {
-            read("memory.stat")?
-        } else {
-            String::new()
-        };
-        let inherited = stat
-            .lines()
-            .find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
-        let limits = [&*max, &*high, &*v1].into_iter().chain(inherited);
-        lowest = limits.filter_map(|text| text.parse().ok()).fold(lowest, u64::min);
+    let groups = try_read_text(Path::new(GROUPS))?;
+    for folder in folders(&groups, "memory") {
+        lowest = lowest.min(memory_limit_of(&folder)?);
     }
     Ok(lowest)
+}
+
+/// Returns the lowest memory limit in the files of one group, or `u64::MAX`.
+fn memory_limit_of(folder: &Path) -> io::Result<u64> {
+    let read = |file| try_read_text(&folder.join(file));
+    let max = read("memory.max")?;
+    let high = read("memory.high")?;
+    let v1 = read("memory.limit_in_bytes")?;
+
+    // Only v1 has this line. It includes the groups that a container cannot see.
+    let stat = if max.is_empty() {
+        read("memory.stat")?
+    } else {
+        String::new()
+    };
+    let inherited = stat
+        .lines()
+        .find_map(|line| line.strip_prefix("hierarchical_memory_limit "))
+        .unwrap_or_default();
+
+    let limits = [&*max, &*high, &*v1, inherited];
+    let lowest = limits.iter().filter_map(|text| text.parse().ok()).min();
+    Ok(lowest.unwrap_or(u64::MAX))
 }
 
 /// Reads `cpu.max`, or its v1 equivalent, of each group from our own up to the root.
@@ -74,7 +84,8 @@ fn folders(groups: &str, controller: &str) -> Vec<PathBuf> {
 /// name.
 fn our_group<'a>(groups: &'a str, controller: &str) -> Option<&'a str> {
     groups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (_id, rest) = line.split_once(':')?;
+        let (controllers, group) = rest.split_once(':')?;
         controllers.split(',').any(|name| name == controller).then_some(group)
     })
 }
@@ -88,16 +99,16 @@ pub(crate) fn read_text(path: &Path) -> String {
 fn try_read_text(path: &Path) -> io::Result<String> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(text.trim().to_owned()),
-        Err(error)
-            if matches!(
-                Errno::from_io_error(&error),
-                Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
-            ) =>
-        {
-            Err(error)
-        }
+        Err(error) if is_out_of_resources(&error) => Err(error),
         Err(_) => Ok(String::new()),
     }
+}
+
+fn is_out_of_resources(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
+    )
 }
 
 #[cfg(test)]

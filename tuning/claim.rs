@@ -64,13 +64,14 @@ pub fn neighbors(machine: &Machine) -> Neighbors {
 /// # Errors
 /// Those of [`plan`]. Other servers' claims never cause an error.
 pub fn plan_and_claim(machine: &Machine, options: &PlanOptions) -> Result<(Plan, Claims), PlanError> {
-    Registry {
+    let registry = Registry {
         prefix: PREFIX,
         lock_wait: LOCK_WAIT_MAX,
-    }
-    .plan_and_claim(machine, options)
+    };
+    registry.plan_and_claim(machine, options)
 }
 
+/// Describes a process that cannot see other servers' claims.
 fn hidden(machine: &Machine) -> Neighbors {
     let online = parse_cpu_list(&fs::read_to_string("/sys/devices/system/cpu/online").unwrap_or_default());
     Neighbors::Hidden {
@@ -90,40 +91,42 @@ impl Registry<'_> {
         let alone = plan(machine, options)?;
         let is_auto = options.layout == Layout::Auto;
         // The single executor of a small host sleeps when idle, and does not need its CPU for itself.
-        if pinned_cpus(&alone).next().is_none() || (is_auto && alone.is_single()) {
+        let needs_no_claims = pinned_cpus(&alone).next().is_none() || (is_auto && alone.is_single());
+        if needs_no_claims {
             return Ok((alone, Claims::default()));
         }
         let Neighbors::Visible { claimed_cores } = &options.neighbors else {
             return Ok((alone, Claims::default()));
         };
-        let with = |neighbors| {
-            plan(
-                machine,
-                &PlanOptions {
-                    neighbors,
-                    ..options.clone()
-                },
-            )
+        let plan_with = |neighbors| {
+            let options = PlanOptions {
+                neighbors,
+                ..options.clone()
+            };
+            plan(machine, &options)
         };
+
         let _lock = self.lock();
         let mut claimed_cores = claimed_cores.clone();
-        claimed_cores.extend(
-            machine
-                .cpus()
-                .iter()
-                .map(|cpu| cpu.core)
-                .filter(|&core| self.is_claimed(core)),
-        );
+        for cpu in machine.cpus() {
+            if self.is_claimed(cpu.core) {
+                claimed_cores.push(cpu.core);
+            }
+        }
+
         // Without the lock, another server may be faster. Each round excludes at least one more core, so this ends.
         loop {
-            let plan = with(Neighbors::Visible {
+            let plan = plan_with(Neighbors::Visible {
                 claimed_cores: claimed_cores.clone(),
             })?;
             match self.claim(machine, &plan) {
                 Ok(claims) if claims.contested_cpus.is_empty() || !is_auto => return Ok((plan, claims)),
                 Ok(claims) => claimed_cores.extend(claims.contested_cpus.iter().map(|&cpu| core_of(machine, cpu))),
                 // A sandbox may forbid Unix sockets.
-                Err(_) => return Ok((with(hidden(machine))?, Claims::default())),
+                Err(_) => {
+                    let unclaimed = plan_with(hidden(machine))?;
+                    return Ok((unclaimed, Claims::default()));
+                }
             }
         }
     }

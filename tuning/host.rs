@@ -151,10 +151,12 @@ pub fn raise_limits(executors: usize, descriptors_wanted: u64) -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// Returns the requirements that `host` do not meet.
+/// Returns the requirements that `host` does not meet.
 pub fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Finding> {
     let mut findings = drivers::evaluate(host, needs);
-    findings.extend(check_descriptors(host, needs));
+    if let Some(finding) = check_descriptors(host, needs) {
+        findings.push(finding);
+    }
     findings.extend(host.directories.iter().filter_map(check_directory));
     findings
 }
@@ -162,27 +164,26 @@ pub fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Finding> {
 /// Raises the soft limit to the hard limit. If that is below `wanted`, tries to raise both, which needs root. Failures
 /// are ignored, because [`evaluate`] checks the resulting limits.
 fn raise(resource: Resource, wanted: u64) {
-    let now = getrlimit(resource);
-    if now.current != now.maximum {
+    let set_both = |limit| {
         let _ = setrlimit(
             resource,
             Rlimit {
-                current: now.maximum,
-                maximum: now.maximum,
+                current: limit,
+                maximum: limit,
             },
         );
+    };
+
+    let limits = getrlimit(resource);
+    if limits.current != limits.maximum {
+        set_both(limits.maximum);
     }
-    if now.maximum.is_some_and(|maximum| maximum < wanted) {
-        let _ = setrlimit(
-            resource,
-            Rlimit {
-                current: Some(wanted),
-                maximum: Some(wanted),
-            },
-        );
+    if limits.maximum.is_some_and(|maximum| maximum < wanted) {
+        set_both(Some(wanted));
     }
 }
 
+/// Returns the number of file descriptors that the server needs without any connection.
 fn descriptors_reserved(needs: &HostRequirements) -> u64 {
     DESCRIPTORS_BASE + DESCRIPTORS_PER_EXECUTOR * needs.executors as u64
 }
@@ -221,12 +222,12 @@ fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Findi
 }
 
 fn check_directory((directory, problem): &(Directory, Option<DirectoryProblem>)) -> Option<Finding> {
-    let (wrong, mend) = problem.as_ref()?.explain(directory);
+    let problem = problem.as_ref()?;
     Some(Finding {
         severity: Severity::Stops,
         subject: FindingSubject::Directory,
-        wrong,
-        mend,
+        wrong: problem.describe(directory),
+        mend: problem.fix(directory),
     })
 }
 
@@ -234,18 +235,20 @@ impl HostFacts {
     /// Reads the current state from the kernel.
     pub fn read(needs: &HostRequirements) -> HostFacts {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let seccomp = text("/proc/self/status");
-        let seccomp = seccomp
+        let status = text("/proc/self/status");
+        let seccomp_mode = status
             .lines()
             .find_map(|line| line.strip_prefix("Seccomp:"))
             .unwrap_or("0");
-        let directories = needs.directories.iter();
-        let directories = directories.map(|directory| (directory.clone(), directory.problem(needs.create_directories)));
+        let directories = needs
+            .directories
+            .iter()
+            .map(|directory| (directory.clone(), directory.problem(needs.create_directories)));
         HostFacts {
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             io_uring_error: drivers::probe(needs),
             io_uring_disabled: text("/proc/sys/kernel/io_uring_disabled").trim().parse().ok(),
-            seccomp: seccomp.trim() != "0",
+            seccomp: seccomp_mode.trim() != "0",
             memlock_bytes: getrlimit(Resource::Memlock).current,
             descriptors: getrlimit(Resource::Nofile).current,
             directories: directories.collect(),

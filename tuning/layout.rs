@@ -43,11 +43,10 @@ impl FromStr for Layout {
             "auto" => Ok(Layout::Auto),
             "single" => Ok(Layout::Single),
             "dedicated" => Ok(Layout::Dedicated),
-            _ => text
-                .split('/')
-                .map(parse_group)
-                .collect::<Result<_, _>>()
-                .map(Layout::Explicit),
+            _ => {
+                let groups = text.split('/').map(parse_group).collect::<Result<_, _>>()?;
+                Ok(Layout::Explicit(groups))
+            }
         }
     }
 }
@@ -61,12 +60,9 @@ impl fmt::Display for Layout {
             Layout::Explicit(groups) => {
                 for (index, group) in groups.iter().enumerate() {
                     let separator = if index == 0 { "" } else { "/" };
-                    write!(
-                        f,
-                        "{separator}{}={}",
-                        joined(&group.roles, "+"),
-                        joined(&group.cpus, ",")
-                    )?;
+                    let roles = joined(&group.roles, "+");
+                    let cpus = joined(&group.cpus, ",");
+                    write!(f, "{separator}{roles}={cpus}")?;
                 }
                 Ok(())
             }

@@ -92,6 +92,14 @@ impl Executor {
     pub fn holds(&self, role: Role) -> bool {
         self.roles.contains(&role)
     }
+
+    /// Returns the CPU to which the executor is pinned, if any.
+    pub(crate) fn own_cpu(&self) -> Option<usize> {
+        match self.pin {
+            Pin::To(cpu) => Some(cpu),
+            Pin::Anywhere | Pin::Among(_) => None,
+        }
+    }
 }
 
 /// Which executor holds which roles, and where.
@@ -138,6 +146,7 @@ impl Plan {
         cpus.collect()
     }
 
+    /// Asserts the invariants in the module documentation.
     fn check(&self, machine: &Machine, has_peers: bool) {
         for role in [Role::Replica, Role::Log] {
             assert_eq!(self.holders(role).count(), 1, "{role} lives on exactly one executor");
@@ -167,22 +176,11 @@ impl Plan {
     fn disable_polling_on_shared_cpus(&mut self) {
         let cpus: Vec<usize> = self.executors.iter().filter_map(Executor::own_cpu).collect();
         for executor in &mut self.executors {
-            if executor
-                .own_cpu()
-                .is_some_and(|cpu| cpus.iter().filter(|&&other| other == cpu).count() > 1)
-            {
+            let Some(cpu) = executor.own_cpu() else { continue };
+            let executors_on_cpu = cpus.iter().filter(|&&other| other == cpu).count();
+            if executors_on_cpu > 1 {
                 executor.spin_us = 0;
             }
-        }
-    }
-}
-
-impl Executor {
-    /// Returns the CPU to which the executor is pinned, if any.
-    pub(crate) fn own_cpu(&self) -> Option<usize> {
-        match self.pin {
-            Pin::To(cpu) => Some(cpu),
-            Pin::Anywhere | Pin::Among(_) => None,
         }
     }
 }
@@ -244,13 +242,11 @@ pub enum PlanError {
 }
 
 fn serving_cores_allowed(max: usize, usable: usize) -> String {
-    match usable < DEDICATED_CPUS_MIN {
-        true => format!("1, because more need at least {DEDICATED_CPUS_MIN} CPUs, and this process can use {usable}"),
-        false => format!(
-            "at most {max}, because this process can use {usable} CPUs, and the other roles take {}",
-            usable - max
-        ),
+    if usable < DEDICATED_CPUS_MIN {
+        return format!("1, because more need at least {DEDICATED_CPUS_MIN} CPUs, and this process can use {usable}");
     }
+    let taken = usable - max;
+    format!("at most {max}, because this process can use {usable} CPUs, and the other roles take {taken}")
 }
 
 /// Computes the plan for a machine and a configuration.
@@ -259,23 +255,19 @@ fn serving_cores_allowed(max: usize, usable: usize) -> String {
 /// The layout is not possible on this machine. `auto` and `single` always are, unless the number of serving cores is
 /// set. The result is never an error because of [`PlanOptions::neighbors`].
 pub fn plan(machine: &Machine, options: &PlanOptions) -> Result<Plan, PlanError> {
+    if let Ok(plan) = plan_within_quota(machine, options) {
+        return Ok(plan);
+    }
+
     // The operator may have no control over a parent cgroup, so its quota never keeps the server from starting.
-    plan_within_quota(machine, options).or_else(|_| {
-        let mut plan = plan_within_quota(&machine.without_parent_quota(), options)?;
-        plan.reason += "; the configuration exceeds the quota of a parent control group";
-        Ok(plan)
-    })
+    let mut plan = plan_within_quota(&machine.without_parent_quota(), options)?;
+    plan.reason += "; the configuration exceeds the quota of a parent control group";
+    Ok(plan)
 }
 
 fn plan_within_quota(machine: &Machine, options: &PlanOptions) -> Result<Plan, PlanError> {
     let usable = machine.usable_cpus();
-    let limit = if machine.limited_by_quota() {
-        "allowed by the control group's quota"
-    } else {
-        "allowed"
-    };
-    let cpu_count_text = format!("{usable} CPU{} {limit}", if usable == 1 { "" } else { "s" });
-    let as_configured = format!("as configured; {cpu_count_text}");
+
     let layout = &options.layout;
     if *layout == Layout::Dedicated && usable < DEDICATED_CPUS_MIN {
         return Err(PlanError::TooFewCpus {
@@ -285,6 +277,9 @@ fn plan_within_quota(machine: &Machine, options: &PlanOptions) -> Result<Plan, P
         });
     }
     check_serving_cores(machine, options)?;
+
+    let cpu_count_text = describe_usable_cpus(machine);
+    let as_configured = format!("as configured; {cpu_count_text}");
     let mut plan = match layout {
         // Do not pin: several members may share a host and would pick the same CPU, and a quota does not reserve a CPU.
         Layout::Auto if usable < DEDICATED_CPUS_MIN && (options.has_peers || machine.limited_by_quota()) => {
@@ -297,13 +292,25 @@ fn plan_within_quota(machine: &Machine, options: &PlanOptions) -> Result<Plan, P
         Layout::Explicit(groups) => explicit(machine, options, groups, as_configured)?,
     };
     if let Some(spin_us) = options.spin_us {
-        for executor in plan.executors.iter_mut() {
+        for executor in &mut plan.executors {
             executor.spin_us = spin_us;
         }
     }
     plan.disable_polling_on_shared_cpus();
     plan.check(machine, options.has_peers);
     Ok(plan)
+}
+
+/// Describes how many CPUs a plan may use, and what limits them.
+fn describe_usable_cpus(machine: &Machine) -> String {
+    let usable = machine.usable_cpus();
+    let plural = if usable == 1 { "" } else { "s" };
+    let limit = if machine.limited_by_quota() {
+        "allowed by the control group's quota"
+    } else {
+        "allowed"
+    };
+    format!("{usable} CPU{plural} {limit}")
 }
 
 /// Returns the highest number of serving cores that [`plan`] accepts for this machine and layout.
@@ -352,12 +359,13 @@ fn roles(options: &PlanOptions) -> Vec<Role> {
 /// Plans one unpinned executor, since it may share its few CPUs with other servers. By default it sleeps as soon as it
 /// is idle, because polling would take a core from clients on the same host.
 fn single(machine: &Machine, options: &PlanOptions, reason: String) -> Plan {
+    let executor = Executor {
+        roles: roles(options),
+        pin: unpinned(machine, options),
+        spin_us: 0,
+    };
     Plan {
-        executors: vec![Executor {
-            roles: roles(options),
-            pin: unpinned(machine, options),
-            spin_us: 0,
-        }],
+        executors: vec![executor],
         reason,
     }
 }
@@ -373,8 +381,10 @@ fn unpinned(machine: &Machine, options: &PlanOptions) -> Pin {
 /// Plans one executor, pinned to a CPU other than CPU 0 if possible. The scheduler then puts other processes, such as a
 /// local client, on the remaining CPUs.
 fn single_pinned(machine: &Machine, options: &PlanOptions, reason: String) -> Plan {
+    let cpu = dedicated::by_preference(machine)[0];
+    let executor = pinned(roles(options), cpu.id, 0);
     Plan {
-        executors: vec![pinned(roles(options), dedicated::by_preference(machine)[0].id, 0)],
+        executors: vec![executor],
         reason,
     }
 }
@@ -387,6 +397,7 @@ fn pinned(roles: Vec<Role>, cpu: usize, spin_us: u32) -> Executor {
     }
 }
 
+/// Plans the groups of an explicit layout. A group that only serves gets one executor per CPU.
 fn explicit(machine: &Machine, options: &PlanOptions, groups: &[Group], reason: String) -> Result<Plan, PlanError> {
     let mut executors = Vec::new();
     for group in groups {
@@ -412,6 +423,7 @@ fn explicit(machine: &Machine, options: &PlanOptions, groups: &[Group], reason: 
     Ok(Plan { executors, reason })
 }
 
+/// Checks that the groups use only allowed CPUs, and place each role as often as it is needed.
 fn check_explicit(machine: &Machine, options: &PlanOptions, groups: &[Group]) -> Result<(), PlanError> {
     let mut cpus = groups.iter().flat_map(|group| &group.cpus).copied();
     if let Some(cpu) = cpus.find(|&cpu| machine.cpu(cpu).is_none()) {
@@ -424,7 +436,9 @@ fn check_explicit(machine: &Machine, options: &PlanOptions, groups: &[Group]) ->
             .filter(|&&placed| placed == role)
             .count();
         let is_optional = role == Role::Link && !options.has_peers;
-        if (found == 0 && !is_optional) || (role != Role::Serve && found > 1) {
+        let is_missing = found == 0 && !is_optional;
+        let is_repeated = found > 1 && role != Role::Serve;
+        if is_missing || is_repeated {
             return Err(PlanError::RoleCount { role, found });
         }
     }
@@ -434,26 +448,14 @@ fn check_explicit(machine: &Machine, options: &PlanOptions, groups: &[Group]) ->
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = self.executors.len();
-        write!(
-            f,
-            "{count} executor{} ({})",
-            if count == 1 { "" } else { "s" },
-            self.reason
-        )?;
-        let mut rest = self.executors.as_slice();
-        while let Some(first) = rest.first() {
-            let same = rest
-                .iter()
-                .take_while(|other| other.roles == first.roles && other.spin_us == first.spin_us);
-            let (run, after) = rest.split_at(same.count());
-            write!(
-                f,
-                "\n  {}: {}, {}",
-                joined(&first.roles, "+"),
-                describe_cpus(run),
-                describe_idling(first)
-            )?;
-            rest = after;
+        let plural = if count == 1 { "" } else { "s" };
+        write!(f, "{count} executor{plural} ({})", self.reason)?;
+
+        // Neighbouring executors that differ only in their CPU share a line.
+        let is_alike = |a: &Executor, b: &Executor| a.roles == b.roles && a.spin_us == b.spin_us;
+        for run in self.executors.chunk_by(is_alike) {
+            let roles = joined(&run[0].roles, "+");
+            write!(f, "\n  {roles}: {}, {}", describe_cpus(run), describe_idling(&run[0]))?;
         }
         Ok(())
     }
@@ -466,10 +468,10 @@ fn describe_cpus(run: &[Executor]) -> String {
         Pin::Among(cpus) if run.len() > 1 => format!("{} executors on any of CPUs {}", run.len(), joined(cpus, ",")),
         Pin::Among(cpus) => format!("any of CPUs {}", joined(cpus, ",")),
         Pin::To(cpu) if run.len() == 1 => format!("CPU {cpu}"),
-        Pin::To(_) => format!(
-            "CPUs {}",
-            joined(&run.iter().filter_map(Executor::own_cpu).collect::<Vec<_>>(), ",")
-        ),
+        Pin::To(_) => {
+            let cpus: Vec<usize> = run.iter().filter_map(Executor::own_cpu).collect();
+            format!("CPUs {}", joined(&cpus, ","))
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! The probes use plain system calls on their own threads, without a runtime. The results are therefore a lower bound
 //! for any server on this host.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::iter;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -65,10 +66,10 @@ impl Percentiles {
 
 /// Returns the number of samples to take with a pause of `pause` before each, at most `count`.
 fn sample_count(count: usize, pause: Duration) -> usize {
-    let in_time = PACED_TIME
-        .as_nanos()
-        .checked_div(pause.as_nanos())
-        .map_or(count, |times| times as usize);
+    if pause.is_zero() {
+        return count;
+    }
+    let in_time = (PACED_TIME.as_nanos() / pause.as_nanos()) as usize;
     in_time.max(PACED_MIN).min(count)
 }
 
@@ -87,35 +88,47 @@ pub fn sync(directory: &Path, files: usize, pause: Duration) -> io::Result<Perce
             .map(|_| scope.spawn(|| sync_one(directory, &barrier, pause)))
             .collect();
         let timed = sync_one(directory, &barrier, pause);
-        others
-            .into_iter()
-            .try_for_each(|other| other.join().expect("it does not panic").map(drop))?;
+        for other in others {
+            other.join().expect("it does not panic")?;
+        }
         timed
     })
 }
 
+/// Measures the syncs of one file, each at the same time as those of the other threads at `barrier`.
 fn sync_one(directory: &Path, barrier: &Barrier, pause: Duration) -> io::Result<Percentiles> {
     let syncs = sample_count(SYNCS, pause);
-    let offset = |sync: usize| (sync * SYNC_BYTES) as u64;
-    let mut file = tempfile::tempfile_in(directory).and_then(|file| {
-        (0..syncs).try_for_each(|sync| file.write_all_at(&[1; SYNC_BYTES], offset(sync)))?;
-        file.sync_all()?;
-        Ok(file)
-    });
+    let mut file = preallocate(directory, syncs);
     let mut times = Vec::new();
-    for sync in 0..syncs {
-        sleep(pause.saturating_sub(times.last().copied().unwrap_or_default()));
+    for block in 0..syncs {
+        let last_took = times.last().copied().unwrap_or_default();
+        sleep(pause.saturating_sub(last_took));
         // A thread that has failed must still reach the barrier, or the others would wait forever.
         barrier.wait();
+
         let begin = Instant::now();
         file = file.and_then(|file| {
-            file.write_all_at(&[2; SYNC_BYTES], offset(sync))?;
+            file.write_all_at(&[2; SYNC_BYTES], offset_of(block))?;
             file.sync_data()?;
             Ok(file)
         });
         times.push(begin.elapsed());
     }
     file.map(|_| Percentiles::of(times))
+}
+
+/// Creates a temporary file whose blocks are written and durable, so that overwriting them allocates nothing.
+fn preallocate(directory: &Path, blocks: usize) -> io::Result<File> {
+    let file = tempfile::tempfile_in(directory)?;
+    for block in 0..blocks {
+        file.write_all_at(&[1; SYNC_BYTES], offset_of(block))?;
+    }
+    file.sync_all()?;
+    Ok(file)
+}
+
+fn offset_of(block: usize) -> u64 {
+    (block * SYNC_BYTES) as u64
 }
 
 /// Sleeps unless `time` is zero, for which `thread::sleep` would still make a system call.
@@ -137,14 +150,15 @@ pub fn round_trip(pause: Duration) -> io::Result<Percentiles> {
     let (mut far, _) = listener.accept()?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
+
     // The thread ends when `near` is closed.
     let echo = thread::spawn(move || {
         let mut message = [0; MESSAGE_BYTES];
-        while far
-            .read_exact(&mut message)
-            .and_then(|()| far.write_all(&message))
-            .is_ok()
-        {}
+        while far.read_exact(&mut message).is_ok() {
+            if far.write_all(&message).is_err() {
+                break;
+            }
+        }
     });
     let mut message = [0; MESSAGE_BYTES];
     let times = (0..sample_count(ROUND_TRIPS, pause)).map(|_| {
@@ -155,6 +169,7 @@ pub fn round_trip(pause: Duration) -> io::Result<Percentiles> {
         Ok(begin.elapsed())
     });
     let times = times.collect::<io::Result<Vec<_>>>();
+
     drop(near);
     echo.join().expect("it does not panic");
     times.map(Percentiles::of)
@@ -176,14 +191,16 @@ pub fn fan_out(sockets: usize) -> io::Result<Percentiles> {
         Ok((near, far))
     };
     let mut connections = (0..sockets).map(connect).collect::<io::Result<Vec<_>>>()?;
-    let times = (0..FAN_OUTS).map(|_| {
+
+    let mut times = Vec::with_capacity(FAN_OUTS);
+    for _ in 0..FAN_OUTS {
         let begin = Instant::now();
-        connections
-            .iter_mut()
-            .try_for_each(|(near, _)| near.write_all(&[0; MESSAGE_BYTES]))?;
-        Ok(begin.elapsed())
-    });
-    times.collect::<io::Result<Vec<_>>>().map(Percentiles::of)
+        for (near, _) in &mut connections {
+            near.write_all(&[0; MESSAGE_BYTES])?;
+        }
+        times.push(begin.elapsed());
+    }
+    Ok(Percentiles::of(times))
 }
 
 /// The scheduling latencies of threads that become runnable.
@@ -199,20 +216,22 @@ pub struct WakeUps {
 pub fn wake_ups() -> WakeUps {
     let (sender, receiver) = mpsc::channel::<Instant>();
     let other = thread::spawn(move || receiver.iter().map(|sent| sent.elapsed()).collect());
-    let late = (0..WAKE_UPS).map(|_| {
+
+    let mut late = Vec::with_capacity(WAKE_UPS);
+    for _ in 0..WAKE_UPS {
         let begin = Instant::now();
         thread::sleep(SLEEP);
-        let late = begin.elapsed().saturating_sub(SLEEP);
+        late.push(begin.elapsed().saturating_sub(SLEEP));
         sender
             .send(Instant::now())
             .expect("the receiver runs until the sender is dropped");
-        late
-    });
-    let sleep_late = Percentiles::of(late.collect());
+    }
+
     drop(sender);
+    let woken = other.join().expect("it does not panic");
     WakeUps {
-        sleep_late,
-        thread: Percentiles::of(other.join().expect("it does not panic")),
+        sleep_late: Percentiles::of(late),
+        thread: Percentiles::of(woken),
     }
 }
 
@@ -247,15 +266,25 @@ pub fn stall_time(directory: &Path) -> io::Result<Duration> {
 
 /// Returns the sum of the long gaps between clock readings.
 fn sum_of_stalls(readings: impl Iterator<Item = Instant>) -> Duration {
-    let mut last = None;
-    let gaps = readings.map(|now| now.duration_since(last.replace(now).unwrap_or(now)));
-    gaps.filter(|gap| *gap >= STALL_MIN).sum()
+    let mut total = Duration::ZERO;
+    let mut previous = None;
+    for now in readings {
+        let gap = now.duration_since(previous.unwrap_or(now));
+        if gap >= STALL_MIN {
+            total += gap;
+        }
+        previous = Some(now);
+    }
+    total
 }
 
 /// Measures the average time to read the clock.
 pub fn clock() -> Duration {
     let begin = Instant::now();
-    let last = (0..CLOCK_READINGS).fold(begin, |_, _| Instant::now());
+    let mut last = begin;
+    for _ in 0..CLOCK_READINGS {
+        last = Instant::now();
+    }
     last.duration_since(begin) / CLOCK_READINGS
 }
 
@@ -270,13 +299,9 @@ mod tests {
     #[test]
     fn quantiles_are_of_what_was_timed() {
         let times = (1..=100).rev().map(Duration::from_millis).collect();
-        assert_eq!(
-            Percentiles::of(times),
-            Percentiles {
-                p50: Duration::from_millis(50),
-                p99: Duration::from_millis(99)
-            }
-        );
+        let percentiles = Percentiles::of(times);
+        assert_eq!(percentiles.p50, Duration::from_millis(50));
+        assert_eq!(percentiles.p99, Duration::from_millis(99));
     }
 
     #[test]

@@ -56,6 +56,11 @@ pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [ProfileFil
     cpus.extend(setup.isolated.iter().flatten());
     cpus.sort_unstable();
     cpus.dedup();
+    let rules = fill_template(
+        include_str!("profiles/ringkeeper.rules"),
+        &[("@disks@", disk_rules(setup))],
+    );
+
     [
         ProfileFile {
             name: "90-ringkeeper.conf",
@@ -66,10 +71,7 @@ pub fn files(service: &Service, setup: &Setup, machine: &Machine) -> [ProfileFil
         ProfileFile {
             name: "90-ringkeeper.rules",
             folder: "/etc/udev/rules.d",
-            text: fill_template(
-                include_str!("profiles/ringkeeper.rules"),
-                &[("@disks@", disk_rules(setup))],
-            ),
+            text: rules,
             activation: "udevadm control --reload && sudo udevadm trigger",
         },
         ProfileFile {
@@ -119,51 +121,51 @@ fn sysctl(accept_queue: u32, setup: &Setup) -> String {
     fill_template(include_str!("profiles/ringkeeper.conf"), &values)
 }
 
+/// Returns the systemd unit. `affinity` has the lines that bind it to CPUs, if any.
 fn unit(service: &Service, affinity: &str) -> String {
-    let list = |paths: &mut dyn Iterator<Item = String>| paths.collect::<Vec<_>>().join(" ");
-    let beside = service
-        .configuration
-        .iter()
-        .filter_map(|file| file.parent())
-        .filter(|folder| *folder != Path::new("/"));
-    let mut writable: Vec<&Path> = service.directories.iter().map(PathBuf::as_path).chain(beside).collect();
-    writable.dedup();
-    let uses = |places: &[&str]| {
-        let mut paths = writable
+    let writable = writable_paths(service);
+    let mut used = writable.clone();
+    used.push(&service.program);
+    used.push(&service.folder);
+    let uses_any = |places: &[&str]| {
+        places
             .iter()
-            .copied()
-            .chain([service.program.as_path(), &service.folder]);
-        paths.any(|path| places.iter().any(|place| path.starts_with(place)))
+            .any(|place| used.iter().any(|path| path.starts_with(place)))
     };
+    let protect_home = if uses_any(&["/home", "/root", "/run/user"]) {
+        "read-only"
+    } else {
+        "yes"
+    };
+    let private_tmp = if uses_any(&["/tmp", "/var/tmp"]) { "no" } else { "yes" };
+
+    let directories: Vec<String> = service.directories.iter().map(|path| systemd::path(path)).collect();
+    let writable: Vec<String> = writable.into_iter().map(systemd::optional_path).collect();
     let values = [
-        (
-            "@directories@",
-            list(&mut service.directories.iter().map(|path| systemd::path(path))),
-        ),
+        ("@directories@", directories.join(" ")),
         ("@folder@", systemd::folder(&service.folder)),
         ("@command@", systemd::command(&service.program, &service.arguments)),
         ("@reload@", reload(service)),
         ("@descriptors@", service.descriptors.to_string()),
         ("@affinity@", affinity.to_owned()),
-        (
-            "@writable@",
-            list(&mut writable.iter().map(|path| systemd::optional_path(path))),
-        ),
-        (
-            "@home@",
-            if uses(&["/home", "/root", "/run/user"]) {
-                "read-only"
-            } else {
-                "yes"
-            }
-            .to_owned(),
-        ),
-        (
-            "@tmp@",
-            if uses(&["/tmp", "/var/tmp"]) { "no" } else { "yes" }.to_owned(),
-        ),
+        ("@writable@", writable.join(" ")),
+        ("@home@", protect_home.to_owned()),
+        ("@tmp@", private_tmp.to_owned()),
     ];
     fill_template(include_str!("profiles/ringkeeper.service"), &values)
+}
+
+/// Returns the directories to which the server writes: its own, and that of zoo.cfg unless that is the root.
+fn writable_paths(service: &Service) -> Vec<&Path> {
+    let mut paths: Vec<&Path> = service.directories.iter().map(PathBuf::as_path).collect();
+    if let Some(file) = &service.configuration
+        && let Some(folder) = file.parent()
+        && folder != Path::new("/")
+    {
+        paths.push(folder);
+    }
+    paths.dedup();
+    paths
 }
 
 /// Returns the `ExecReload=` line. A server without a zoo.cfg has none, because SIGHUP would stop it.
@@ -197,9 +199,11 @@ fn fill_template(template: &str, values: &[(&str, String)]) -> String {
             "no value for {placeholder}"
         );
     }
-    values
-        .iter()
-        .fold(template.to_owned(), |text, (name, value)| text.replace(name, value))
+    let mut text = template.to_owned();
+    for (name, value) in values {
+        text = text.replace(name, value);
+    }
+    text
 }
 
 fn disk_rules(setup: &Setup) -> String {
@@ -297,12 +301,8 @@ mod tests {
     fn packaged_files_are_host_independent() {
         let [sysctl, unit] = packaged(4096);
         assert!(sysctl.text.contains("somaxconn = 4096\n"), "{}", sysctl.text);
-        assert!(
-            unit.text
-                .contains("ExecStart=/usr/bin/ringkeeper server /etc/ringkeeper/zoo.cfg\n"),
-            "{}",
-            unit.text
-        );
+        let command = "ExecStart=/usr/bin/ringkeeper server /etc/ringkeeper/zoo.cfg\n";
+        assert!(unit.text.contains(command), "{}", unit.text);
         assert!(!unit.text.contains("CPUAffinity"), "{}", unit.text);
     }
 

@@ -66,15 +66,10 @@ impl Choice {
     /// current value.
     fn parse(text: &str) -> Option<Choice> {
         let bare = |word: &str| word.trim_matches(['[', ']']).to_owned();
-        let chosen = text
-            .split_whitespace()
-            .find(|word| word.starts_with('['))
-            .or(Some(text.trim()))?;
+        let bracketed = text.split_whitespace().find(|word| word.starts_with('['));
+        let chosen = bare(bracketed.unwrap_or(text.trim()));
         let offered: Vec<String> = text.split_whitespace().map(bare).collect();
-        offered.contains(&bare(chosen)).then(|| Choice {
-            chosen: bare(chosen),
-            offered,
-        })
+        offered.contains(&chosen).then_some(Choice { chosen, offered })
     }
 }
 
@@ -83,34 +78,26 @@ impl Setup {
     /// its nearest existing parent is used.
     pub fn read(directories: &[PathBuf]) -> Setup {
         let cpus = Path::new("/sys/devices/system/cpu");
-        let clocks = Path::new("/sys/devices/system/clocksource/clocksource0");
+
         let online = read_cpus(&cpus.join("online")).unwrap_or_default();
-        let governor = |cpu: &usize| {
-            Some((
-                *cpu,
-                read_text(cpus.join(format!("cpu{cpu}/cpufreq/scaling_governor")))?,
-            ))
+        let governor = |&cpu: &usize| {
+            let name = read_text(cpus.join(format!("cpu{cpu}/cpufreq/scaling_governor")))?;
+            Some((cpu, name))
         };
         let mut volumes: Vec<Volume> = directories.iter().map(|directory| Volume::read(directory)).collect();
         volumes.dedup_by(|next, first| next.mount.is_some() && next.mount == first.mount);
+
         Setup {
             isolated: read_cpus(&cpus.join("isolated")),
             governors: online.iter().filter_map(governor).collect(),
-            halt_poll_ns: read_number("/sys/module/haltpoll/parameters/guest_halt_poll_ns")
-                .filter(|_| read_text(cpus.join("cpuidle/current_governor")).as_deref() == Some("haltpoll")),
+            halt_poll_ns: read_halt_poll_ns(),
             stolen_permille: read_text("/proc/stat").and_then(|text| parse_stolen(&text)),
             is_virtual: read_text("/proc/cpuinfo").and_then(|info| runs_under_hypervisor(&info)),
             interrupts: interrupt::read(),
             huge_pages: read_text("/sys/kernel/mm/transparent_hugepage/enabled").and_then(|text| Choice::parse(&text)),
             huge_pages_declined: read_text("/proc/self/status").is_some_and(|status| declines_huge_pages(&status)),
             swaps: read_text("/proc/swaps").map(|text| parse_swaps(&text)),
-            clock: read_text(clocks.join("current_clocksource")).map(|chosen| {
-                let offered = read_text(clocks.join("available_clocksource")).unwrap_or_default();
-                Choice {
-                    chosen,
-                    offered: offered.split_whitespace().map(str::to_owned).collect(),
-                }
-            }),
+            clock: read_clock_source(),
             accept_queue_max: read_number("/proc/sys/net/core/somaxconn"),
             syn_queue_max: read_number("/proc/sys/net/ipv4/tcp_max_syn_backlog"),
             syn_cookies: read_number("/proc/sys/net/ipv4/tcp_syncookies"),
@@ -133,16 +120,28 @@ fn read_cpus(path: &Path) -> Option<Vec<usize>> {
     read_text(path).map(|list| parse_cpu_list(&list))
 }
 
+/// Reads how long an idle CPU polls. The parameter has an effect only with the haltpoll governor.
+fn read_halt_poll_ns() -> Option<u32> {
+    let governor = read_text("/sys/devices/system/cpu/cpuidle/current_governor")?;
+    if governor != "haltpoll" {
+        return None;
+    }
+    read_number("/sys/module/haltpoll/parameters/guest_halt_poll_ns")
+}
+
+fn read_clock_source() -> Option<Choice> {
+    let folder = Path::new("/sys/devices/system/clocksource/clocksource0");
+    let chosen = read_text(folder.join("current_clocksource"))?;
+    let available = read_text(folder.join("available_clocksource")).unwrap_or_default();
+    let offered = available.split_whitespace().map(str::to_owned).collect();
+    Some(Choice { chosen, offered })
+}
+
 /// Computes the stolen share from the first line of /proc/stat. Its fields are user, nice, system, idle, iowait, irq,
 /// softirq, steal, and guest time, which is already included in user.
 fn parse_stolen(text: &str) -> Option<u32> {
-    let ticks: Vec<u64> = text
-        .strip_prefix("cpu ")?
-        .lines()
-        .next()?
-        .split_whitespace()
-        .flat_map(str::parse)
-        .collect();
+    let line = text.strip_prefix("cpu ")?.lines().next()?;
+    let ticks: Vec<u64> = line.split_whitespace().flat_map(str::parse).collect();
     let [user, nice, system, _, _, irq, softirq, stolen, ..] = ticks[..] else {
         return None;
     };

@@ -39,9 +39,8 @@ pub fn command(program: &Path, arguments: &[String]) -> String {
     } else {
         word(&name)
     };
-    let words: Vec<String> = std::iter::once(start)
-        .chain(arguments.iter().map(|text| argument(text)))
-        .collect();
+    let mut words = vec![start];
+    words.extend(arguments.iter().map(|text| argument(text)));
     words.join(" ")
 }
 
@@ -60,6 +59,7 @@ pub fn folder(path: &Path) -> String {
     }
 }
 
+/// Escapes one word of a list or a command line, and quotes it if necessary.
 fn word(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+,:@=%$".contains(&byte);
     let escaped = text.replace('%', "%%");
@@ -75,10 +75,10 @@ mod tests {
 
     #[test]
     fn each_value_has_its_own_rules() {
-        let nasty = Path::new("/it's 50%/$HOME\\\"");
-        assert_eq!(path(nasty), r#""/it's 50%%/$HOME\\\"""#);
+        let awkward = Path::new("/it's 50%/$HOME\\\"");
+        assert_eq!(path(awkward), r#""/it's 50%%/$HOME\\\"""#);
         assert_eq!(argument("/it's 50%/$HOME\\"), r#""/it's 50%%/$$HOME\\""#);
-        assert_eq!(folder(nasty), "/it's 50%%/$HOME\\\"");
+        assert_eq!(folder(awkward), "/it's 50%%/$HOME\\\"");
         assert_eq!(folder(Path::new("/a ")), "/a /");
         assert_eq!(folder(Path::new("/a\\")), "/a\\/");
         assert_eq!(

@@ -102,17 +102,13 @@ impl Machine {
 
     /// Creates a machine with `count` single-threaded cores, one cache and one node.
     pub fn uniform(count: usize) -> Machine {
-        Machine::new(
-            (0..count)
-                .map(|id| Cpu {
-                    id,
-                    core: id,
-                    cache: 0,
-                    node: 0,
-                })
-                .collect(),
-            None,
-        )
+        let cpus = (0..count).map(|id| Cpu {
+            id,
+            core: id,
+            cache: 0,
+            node: 0,
+        });
+        Machine::new(cpus.collect(), None)
     }
 
     /// Returns the allowed CPUs in ascending order.
@@ -125,11 +121,9 @@ impl Machine {
     /// Polling uses up the quota just as work does. An exhausted quota pauses every thread until the next period (100
     /// ms), so a layout for more CPUs than the quota would stall.
     pub fn usable_cpus(&self) -> usize {
-        [self.quota_cpus, self.parent_quota_cpus]
-            .into_iter()
-            .flatten()
-            .fold(self.cpus.len(), usize::min)
-            .max(1)
+        let own_quota = self.quota_cpus.unwrap_or(usize::MAX);
+        let parent_quota = self.parent_quota_cpus.unwrap_or(usize::MAX);
+        self.cpus.len().min(own_quota).min(parent_quota).max(1)
     }
 
     /// Returns this machine with only the quota of its own cgroup.
@@ -201,12 +195,10 @@ fn read_nodes() -> Vec<(usize, String)> {
 /// Reads the quota of this process's own cgroup. A container may see that group only as the root.
 fn read_cpu_max() -> String {
     let quotas = read_quotas();
-    quotas
-        .first()
-        .filter(|own| !own.trim().is_empty())
-        .or(quotas.last())
-        .cloned()
-        .unwrap_or_default()
+    match quotas.first() {
+        Some(own) if !own.trim().is_empty() => own.clone(),
+        _ => quotas.last().cloned().unwrap_or_default(),
+    }
 }
 
 /// Parses the kernel's CPU list format, such as `0-3,8`. Skips invalid parts, and numbers too large for a CPU set.
@@ -317,16 +309,11 @@ mod tests {
             ..PlanOptions::default()
         };
         assert!(plan(&machine, &options).is_ok());
-        assert!(
-            plan(
-                &Machine {
-                    quota_cpus: Some(2),
-                    ..machine
-                },
-                &options
-            )
-            .is_err()
-        );
+        let with_own_quota = Machine {
+            quota_cpus: Some(2),
+            ..machine
+        };
+        assert!(plan(&with_own_quota, &options).is_err());
     }
 
     #[test]

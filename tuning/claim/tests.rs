@@ -16,34 +16,46 @@ fn registry(prefix: &str) -> Registry<'_> {
     }
 }
 
-/// Starts a member, and returns its pinned CPUs and its claims.
-fn start(registry: Registry<'_>, machine: &Machine, layout: &str) -> (Vec<usize>, Claims) {
+/// A member that has planned its executors.
+struct Started {
+    pinned: Vec<usize>,
+    claims: Claims,
+}
+
+/// Starts a member, which claims its cores until the result is dropped.
+fn start(registry: Registry<'_>, machine: &Machine, layout: &str) -> Started {
     let options = PlanOptions {
         has_peers: true,
         layout: layout.parse().unwrap(),
         ..PlanOptions::default()
     };
     let (plan, claims) = registry.plan_and_claim(machine, &options).unwrap();
-    (pinned_cpus(&plan).collect(), claims)
+    Started {
+        pinned: pinned_cpus(&plan).collect(),
+        claims,
+    }
 }
 
 #[test]
 fn servers_take_different_cores_until_too_few_remain() {
     let prefix = prefix("in-turn");
     let machine = Machine::uniform(10);
-    let [first, second, third] = [(); 3].map(|()| start(registry(&prefix), &machine, "auto"));
-    assert_eq!(
-        [&first.0[..], &second.0, &third.0],
-        [&[1, 2, 3, 4][..], &[5, 6, 7, 8], &[]]
-    );
-    assert!(third.1.sockets.is_empty());
+
+    let first = start(registry(&prefix), &machine, "auto");
+    let second = start(registry(&prefix), &machine, "auto");
+    let third = start(registry(&prefix), &machine, "auto");
+
+    assert_eq!(first.pinned, [1, 2, 3, 4]);
+    assert_eq!(second.pinned, [5, 6, 7, 8]);
+    assert!(third.pinned.is_empty());
+    assert!(third.claims.sockets.is_empty());
 }
 
 #[test]
 fn released_cores_are_used_again() {
     let prefix = prefix("released");
     let machine = Machine::uniform(4);
-    let (cpus, claims) = start(registry(&prefix), &machine, "auto");
+    let Started { pinned, claims } = start(registry(&prefix), &machine, "auto");
     assert_eq!(claims.sockets.len(), 4);
     drop(claims);
     // If another test is starting a program, that process has copies of the sockets until it calls exec.
@@ -51,25 +63,25 @@ fn released_cores_are_used_again() {
     while (0..4).any(|core| registry(&prefix).is_claimed(core)) && Instant::now() < deadline {
         thread::yield_now();
     }
-    assert_eq!(start(registry(&prefix), &machine, "auto").0, cpus);
+    assert_eq!(start(registry(&prefix), &machine, "auto").pinned, pinned);
 }
 
 #[test]
 fn servers_that_start_together_get_whole_disjoint_sets() {
+    const SERVERS: usize = 6;
     let prefix = prefix("together");
     let machine = Machine::uniform(16);
-    let barrier = Barrier::new(6);
+    let barrier = Barrier::new(SERVERS);
+
     let started: Vec<_> = thread::scope(|scope| {
         let server = || {
             barrier.wait();
             start(registry(&prefix), &machine, "auto")
         };
-        [(); 6]
-            .map(|()| scope.spawn(server))
-            .map(|thread| thread.join().unwrap())
-            .into()
+        let threads: Vec<_> = (0..SERVERS).map(|_| scope.spawn(server)).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
-    let mut sets: Vec<&[usize]> = started.iter().map(|(cpus, _)| cpus.as_slice()).collect();
+    let mut sets: Vec<&[usize]> = started.iter().map(|server| server.pinned.as_slice()).collect();
     sets.sort_unstable();
     assert_eq!(
         sets,
@@ -93,26 +105,23 @@ fn a_lock_that_is_never_released_does_not_prevent_a_start() {
     };
     let _stuck = registry.lock().unwrap();
     assert!(registry.lock().is_none());
-    assert_eq!(start(registry, &Machine::uniform(8), "auto").0, [1, 2, 3, 4]);
+    assert_eq!(start(registry, &Machine::uniform(8), "auto").pinned, [1, 2, 3, 4]);
 }
 
 #[test]
 fn a_claim_covers_both_threads_of_a_core() {
     let prefix = prefix("threads");
-    let machine = Machine::new(
-        (0..8)
-            .map(|id| Cpu {
-                id,
-                core: id % 4,
-                cache: 0,
-                node: 0,
-            })
-            .collect(),
-        None,
-    );
+    let cpus = (0..8).map(|id| Cpu {
+        id,
+        core: id % 4,
+        cache: 0,
+        node: 0,
+    });
+    let machine = Machine::new(cpus.collect(), None);
+
     let first = start(registry(&prefix), &machine, "auto");
-    assert_eq!(first.0, [1, 2, 3, 0]);
-    assert_eq!(start(registry(&prefix), &machine, "auto").0, [] as [usize; 0]);
+    assert_eq!(first.pinned, [1, 2, 3, 0]);
+    assert_eq!(start(registry(&prefix), &machine, "auto").pinned, [] as [usize; 0]);
 }
 
 #[test]
@@ -121,14 +130,15 @@ fn an_explicit_layout_claims_its_cores_and_keeps_contested_ones() {
     let machine = Machine::uniform(8);
     let explicit = start(registry(&prefix), &machine, "replica+link=1/log=1/serve=3");
     assert_eq!(
-        explicit.1.contested_cpus(),
+        explicit.claims.contested_cpus(),
         [] as [usize; 0],
         "a server does not contest its own claim"
     );
     let auto = start(registry(&prefix), &machine, "auto");
-    assert_eq!(auto.0, [2, 4, 5, 6]);
-    let (cpus, claims) = start(registry(&prefix), &machine, "replica+link+log=2/serve=7");
-    assert_eq!((cpus.as_slice(), claims.contested_cpus()), (&[2, 7][..], &[2][..]));
+    assert_eq!(auto.pinned, [2, 4, 5, 6]);
+    let Started { pinned, claims } = start(registry(&prefix), &machine, "replica+link+log=2/serve=7");
+    assert_eq!(pinned, [2, 7]);
+    assert_eq!(claims.contested_cpus(), [2]);
 }
 
 #[test]
@@ -137,10 +147,7 @@ fn a_small_host_has_no_claims() {
     let (plan, claims) = registry(&prefix)
         .plan_and_claim(&Machine::uniform(2), &PlanOptions::default())
         .unwrap();
-    assert_eq!(
-        (pinned_cpus(&plan).collect::<Vec<_>>(), claims.sockets.len()),
-        (vec![1], 0)
-    );
+    assert_eq!((pinned_cpus(&plan).collect::<Vec<_>>(), claims.sockets.len()), ([1], 0));
 }
 
 #[test]
@@ -148,7 +155,7 @@ fn a_server_that_cannot_create_claims_starts_unpinned() {
     // A name that is too long for a socket address makes every bind fail.
     let prefix = "x".repeat(200);
     let machine = Machine::uniform(64);
-    assert_eq!(start(registry(&prefix), &machine, "auto").0, [] as [usize; 0]);
+    assert_eq!(start(registry(&prefix), &machine, "auto").pinned, [] as [usize; 0]);
 }
 
 #[test]

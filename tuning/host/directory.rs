@@ -15,6 +15,10 @@ use rustix::process::geteuid;
 
 use crate::shell::quoted;
 
+const ROOT_UID: u32 = 0;
+/// How many levels of the server's directory are checked: its own entries, and those of its subdirectories.
+const CHECKED_DEPTH: u32 = 2;
+
 /// A directory that the server needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Directory {
@@ -45,73 +49,70 @@ pub enum DirectoryProblem {
 }
 
 impl DirectoryProblem {
-    /// Returns a description of the problem, and its fix.
-    pub(super) fn explain(&self, directory: &Directory) -> (String, String) {
-        let Directory { configured, own } = directory;
-        let user = geteuid().as_raw().to_string();
+    /// Describes the problem in one line.
+    pub(super) fn describe(&self, directory: &Directory) -> String {
+        let configured = directory.configured.display();
+        let own = directory.own.display();
+        let user = geteuid().as_raw();
         match self {
-            DirectoryProblem::Missing => (
-                format!(
-                    "{} does not exist, and datadir.autocreate=false prevents creating it",
-                    own.display()
-                ),
-                format!(
-                    "mount its disk, or for a new server run: {}",
-                    create_command(own, &user)
-                ),
+            DirectoryProblem::Missing => {
+                format!("{own} does not exist, and datadir.autocreate=false prevents creating it")
+            }
+            DirectoryProblem::Dangling { link, target } => format!(
+                "{} is a link to {}, which does not exist",
+                link.display(),
+                target.display()
             ),
-            DirectoryProblem::Dangling { link, target } => (
-                format!(
-                    "{} is a link to {}, which does not exist",
-                    link.display(),
-                    target.display()
-                ),
-                format!(
-                    "mount the disk that it points to, or change the link; to inspect it: ls -ld {}",
-                    quoted(link)
-                ),
+            DirectoryProblem::NotADirectory(at) => directory.describe(at, "is not a directory"),
+            DirectoryProblem::Closed(at) => format!(
+                "{configured} is inside {}, which user {user} may not enter",
+                at.display()
             ),
-            DirectoryProblem::NotADirectory(at) => (
-                directory.describe(at, "is not a directory"),
-                format!(
-                    "configure another directory; to inspect this path: ls -ld {}",
-                    quoted(at)
-                ),
+            DirectoryProblem::NotWritable(at, Errno::ROFS) => {
+                format!("{} is on a file system mounted read-only", at.display())
+            }
+            DirectoryProblem::NotWritable(at, Errno::ACCESS) => {
+                directory.describe(at, &format!("is not writable for user {user}"))
+            }
+            DirectoryProblem::NotWritable(at, errno) => {
+                directory.describe(at, &format!("is not writable for user {user}, {errno}"))
+            }
+        }
+    }
+
+    /// Returns the steps or the command that fix the problem.
+    pub(super) fn fix(&self, directory: &Directory) -> String {
+        let user = geteuid().as_raw();
+        match self {
+            DirectoryProblem::Missing => {
+                let create = create_command(&directory.own, &user.to_string());
+                format!("mount its disk, or for a new server run: {create}")
+            }
+            DirectoryProblem::Dangling { link, .. } => format!(
+                "mount the disk that it points to, or change the link; to inspect it: ls -ld {}",
+                quoted(link)
             ),
-            DirectoryProblem::Closed(at) => (
-                format!(
-                    "{} is inside {}, which user {user} may not enter",
-                    configured.display(),
-                    at.display()
-                ),
-                format!(
-                    "configure another directory; to check the permissions: ls -ld {}",
-                    quoted(at)
-                ),
+            DirectoryProblem::NotADirectory(at) => format!(
+                "configure another directory; to inspect this path: ls -ld {}",
+                quoted(at)
             ),
-            DirectoryProblem::NotWritable(at, Errno::ROFS) => (
-                format!("{} is on a file system mounted read-only", at.display()),
-                format!(
-                    "under systemd, allow the service to write there (ReadWritePaths= in sudo systemctl edit \
-                         ringkeeper); otherwise check whether it was mounted read-only or became so after an error: \
-                         findmnt --target {} && sudo dmesg | tail",
-                    quoted(at)
-                ),
+            DirectoryProblem::Closed(at) => format!(
+                "configure another directory; to check the permissions: ls -ld {}",
+                quoted(at)
             ),
-            DirectoryProblem::NotWritable(at, errno) => (
-                match *errno {
-                    Errno::ACCESS => directory.describe(at, &format!("is not writable for user {user}")),
-                    errno => directory.describe(at, &format!("is not writable for user {user}, {errno}")),
-                },
-                match directory
-                    .owner()
-                    .filter(|owner| ![0, geteuid().as_raw()].contains(owner))
-                {
-                    // Do not suggest chown, which would take the data away from a server running as that user.
-                    Some(owner) => format!("run this as user {owner}, who owns the data"),
-                    None => directory.give_to(&user),
-                },
+            DirectoryProblem::NotWritable(at, Errno::ROFS) => format!(
+                "under systemd, allow the service to write there (ReadWritePaths= in sudo systemctl edit ringkeeper); \
+                 otherwise check whether it was mounted read-only or became so after an error: findmnt --target {} && \
+                 sudo dmesg | tail",
+                quoted(at)
             ),
+            DirectoryProblem::NotWritable(..) => match directory.owner() {
+                // Do not suggest chown, which would take the data away from a server running as that user.
+                Some(owner) if owner != ROOT_UID && owner != user => {
+                    format!("run this as user {owner}, who owns the data")
+                }
+                _ => directory.give_to(&user.to_string()),
+            },
         }
     }
 }
@@ -119,21 +120,24 @@ impl DirectoryProblem {
 impl Directory {
     /// Returns the command that lets `owner`, a user name or uid, use the directory.
     pub fn give_to(&self, owner: &str) -> String {
-        match (self.own.exists(), self.configured.exists()) {
+        if self.own.exists() {
             // `chown -R` does not follow symbolic links.
-            (true, _) => format!("sudo chown -R {owner} {}", quoted(&self.own)),
-            (false, true) => create_command(&self.own, owner),
-            (false, false) => create_command(&self.configured, owner),
+            format!("sudo chown -R {owner} {}", quoted(&self.own))
+        } else if self.configured.exists() {
+            create_command(&self.own, owner)
+        } else {
+            create_command(&self.configured, owner)
         }
     }
 
     /// Describes a problem with `at`. If `at` is a parent, first explains that the directory cannot be created.
     fn describe(&self, at: &Path, problem: &str) -> String {
-        let prefix = match at.starts_with(&self.configured) {
-            true => String::new(),
-            false => format!("cannot create {}: ", self.configured.display()),
-        };
-        format!("{prefix}{} {problem}", at.display())
+        let text = format!("{} {problem}", at.display());
+        if at.starts_with(&self.configured) {
+            text
+        } else {
+            format!("cannot create {}: {text}", self.configured.display())
+        }
     }
 
     /// Returns the uid of the directory's owner, if it exists.
@@ -147,35 +151,42 @@ impl Directory {
     /// Returns why the directory cannot be used, if there is a reason. For a missing directory, checks the nearest
     /// existing parent.
     pub(super) fn problem(&self, create: bool) -> Option<DirectoryProblem> {
+        let at = match self.nearest_existing() {
+            Ok(at) => at,
+            Err(problem) => return Some(problem),
+        };
+        let exists = at == self.own;
+
+        if rustix::fs::access(at, Access::EXEC_OK).is_err() {
+            return Some(DirectoryProblem::Closed(at.to_owned()));
+        }
+        if !exists && !create {
+            return Some(DirectoryProblem::Missing);
+        }
+        if let Err(errno) = rustix::fs::access(at, Access::WRITE_OK) {
+            return Some(DirectoryProblem::NotWritable(at.to_owned(), errno));
+        }
+        if exists { foreign_file(at, CHECKED_DEPTH) } else { None }
+    }
+
+    /// Returns the server's directory or its nearest parent that exists, unless something else is in the way.
+    fn nearest_existing(&self) -> Result<&Path, DirectoryProblem> {
         let mut at = self.own.as_path();
         loop {
             match fs::metadata(at) {
-                Ok(found) if found.is_dir() => break,
-                Ok(_) => return Some(DirectoryProblem::NotADirectory(at.to_owned())),
-                Err(_) => {
-                    if let Ok(target) = fs::read_link(at) {
-                        return Some(DirectoryProblem::Dangling {
-                            link: at.to_owned(),
-                            target,
-                        });
-                    }
-                }
+                Ok(found) if found.is_dir() => return Ok(at),
+                Ok(_) => return Err(DirectoryProblem::NotADirectory(at.to_owned())),
+                Err(_) => {}
+            }
+            if let Ok(target) = fs::read_link(at) {
+                let link = at.to_owned();
+                return Err(DirectoryProblem::Dangling { link, target });
             }
             at = match at.parent() {
                 Some(parent) if !parent.as_os_str().is_empty() => parent,
                 _ => Path::new("."),
             };
         }
-        let access = |wanted| rustix::fs::access(at, wanted).err();
-        if access(Access::EXEC_OK).is_some() {
-            return Some(DirectoryProblem::Closed(at.to_owned()));
-        }
-        if at != self.own && !create {
-            return Some(DirectoryProblem::Missing);
-        }
-        let refused = access(Access::WRITE_OK).map(|errno| (at.to_owned(), errno));
-        let refused = refused.or_else(|| if at == self.own { foreign_file(at, 2) } else { None });
-        refused.map(|(at, errno)| DirectoryProblem::NotWritable(at, errno))
     }
 }
 
@@ -185,26 +196,32 @@ fn create_command(path: &Path, owner: &str) -> String {
 
 /// Finds an entry in the server's directory that this process cannot write, as left by a server that ran as another
 /// user.
-fn foreign_file(folder: &Path, depth: u32) -> Option<(PathBuf, Errno)> {
+fn foreign_file(folder: &Path, depth: u32) -> Option<DirectoryProblem> {
     let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => return Some((folder.to_owned(), Errno::ACCESS)),
-        entries => entries.into_iter().flatten().flatten(),
+        Ok(entries) => entries,
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            return Some(DirectoryProblem::NotWritable(folder.to_owned(), Errno::ACCESS));
+        }
+        Err(_) => return None,
     };
-    entries
-        .filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()))
-        .find_map(|entry| {
-            let path = entry.path();
-            let refused = rustix::fs::access(&path, Access::WRITE_OK).err();
+
+    for entry in entries.flatten() {
+        let is_checked = entry.file_type().is_ok_and(|kind| !kind.is_symlink());
+        if !is_checked {
+            continue;
+        }
+        let path = entry.path();
+        match rustix::fs::access(&path, Access::WRITE_OK) {
             // It may have been purged since.
-            let refused = refused
-                .filter(|errno| *errno != Errno::NOENT)
-                .map(|errno| (path.clone(), errno));
-            refused.or_else(|| {
-                if depth > 1 && path.is_dir() {
-                    foreign_file(&path, depth - 1)
-                } else {
-                    None
-                }
-            })
-        })
+            Ok(()) | Err(Errno::NOENT) => {}
+            Err(errno) => return Some(DirectoryProblem::NotWritable(path, errno)),
+        }
+        if depth > 1
+            && path.is_dir()
+            && let Some(problem) = foreign_file(&path, depth - 1)
+        {
+            return Some(problem);
+        }
+    }
+    None
 }

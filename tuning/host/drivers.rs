@@ -30,7 +30,10 @@ const MEMLOCK_FIX: &str = "in a systemd unit, set LimitMEMLOCK=infinity; with do
 const KERNEL_FIX: &str = "install a newer kernel and reboot, on Ubuntu: sudo apt-get install linux-image-generic";
 
 /// A problem, and the steps that fix it.
-type Obstacle = (String, &'static str);
+struct Obstacle {
+    problem: String,
+    fix: &'static str,
+}
 
 /// Sets up a test ring like those of the executors, and returns the error.
 pub(super) fn probe(needs: &HostRequirements) -> Option<Errno> {
@@ -50,7 +53,9 @@ pub(super) fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Findin
     }
     let kernel = check_kernel(host, needs);
     // An old kernel rejects the flags of the test ring, which is not a second problem.
-    let io_uring = check_io_uring(host).filter(|_| kernel.is_none() || host.io_uring_error != Some(Errno::INVAL));
+    let is_explained = kernel.is_some() && host.io_uring_error == Some(Errno::INVAL);
+    let io_uring = if is_explained { None } else { check_io_uring(host) };
+
     let obstacles = [
         (FindingSubject::Kernel, kernel),
         (FindingSubject::LockedMemory, check_memlock(host, needs)),
@@ -62,19 +67,19 @@ pub(super) fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Findin
         .collect()
 }
 
-fn finding(subject: FindingSubject, (wrong, mend): Obstacle, configured: Option<Driver>) -> Finding {
+fn finding(subject: FindingSubject, Obstacle { problem, fix }: Obstacle, configured: Option<Driver>) -> Finding {
     match configured {
         Some(driver) => Finding {
             severity: Severity::Stops,
             subject,
-            wrong: format!("ringkeeper.runtime={driver} cannot be used: {wrong}"),
-            mend: format!("set ringkeeper.runtime=auto; or, to keep {driver}: {mend}"),
+            wrong: format!("ringkeeper.runtime={driver} cannot be used: {problem}"),
+            mend: format!("set ringkeeper.runtime=auto; or, to keep {driver}: {fix}"),
         },
         None => Finding {
             severity: Severity::Slows,
             subject,
-            wrong: format!("{wrong}, so the server falls back to another driver"),
-            mend: mend.to_owned(),
+            wrong: format!("{problem}, so the server falls back to another driver"),
+            mend: fix.to_owned(),
         },
     }
 }
@@ -100,36 +105,49 @@ fn check_kernel(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> 
     } else {
         return None;
     };
-    let wrong = format!(
+    let problem = format!(
         "kernel {} is older than {major}.{minor}, which the {driver} driver needs",
         host.kernel
     );
-    Some((wrong, KERNEL_FIX))
+    Some(Obstacle {
+        problem,
+        fix: KERNEL_FIX,
+    })
 }
 
 /// Parses the major and minor version of a release such as `6.1.0-13-amd64`. A release that does not parse is assumed
 /// to be recent enough.
 fn kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut parts = release.split(|c: char| !c.is_ascii_digit());
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+    let major = parts.next()?.parse().ok()?;
+    let minor = parts.next()?.parse().ok()?;
+    Some((major, minor))
 }
 
 fn check_memlock(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> {
     let allowed = host.memlock_bytes?;
     let executors = executors_on(Driver::Glommio, needs) as u64;
-    let charged = kernel_version(&host.kernel).is_some_and(|version| version < KERNEL_RINGS_UNCHARGED);
-    let needed = MEMLOCK_MIN_BYTES * if charged { executors } else { executors.min(1) };
-    let wrong = format!(
+    let are_rings_charged = kernel_version(&host.kernel).is_some_and(|version| version < KERNEL_RINGS_UNCHARGED);
+    let charged_executors = if are_rings_charged { executors } else { executors.min(1) };
+    let needed = MEMLOCK_MIN_BYTES * charged_executors;
+    if allowed >= needed {
+        return None;
+    }
+
+    let problem = format!(
         "locked memory is limited to {} KiB, glommio needs {} KiB",
         allowed / 1024,
         needed / 1024
     );
-    (allowed < needed).then_some((wrong, MEMLOCK_FIX))
+    Some(Obstacle {
+        problem,
+        fix: MEMLOCK_FIX,
+    })
 }
 
 fn check_io_uring(host: &HostFacts) -> Option<Obstacle> {
     let errno = host.io_uring_error?;
-    Some(match (errno, host.io_uring_disabled) {
+    let (problem, fix) = match (errno, host.io_uring_disabled) {
         (Errno::PERM, Some(value @ 1..)) => (
             format!("io_uring is disabled on this host (sysctl kernel.io_uring_disabled = {value})"),
             "sudo sysctl -w kernel.io_uring_disabled=0",
@@ -154,5 +172,6 @@ fn check_io_uring(host: &HostFacts) -> Option<Obstacle> {
             format!("io_uring cannot be set up ({errno})"),
             "check the kernel log: sudo dmesg | tail",
         ),
-    })
+    };
+    Some(Obstacle { problem, fix })
 }

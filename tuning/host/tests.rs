@@ -1,10 +1,10 @@
 //! Tests of the host checks, with synthetic host states.
 
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::*;
-use crate::shell;
+use crate::shell::quoted;
 
 fn needs() -> HostRequirements {
     HostRequirements {
@@ -53,27 +53,17 @@ fn only_finding(facts: HostFacts, needs: &HostRequirements) -> Finding {
 #[test]
 fn a_sound_host_has_no_findings() {
     assert_eq!(evaluate(&sound(), &needs()), []);
-    assert_eq!(
-        evaluate(
-            &HostFacts {
-                memlock_bytes: None,
-                descriptors: None,
-                ..sound()
-            },
-            &needs()
-        ),
-        []
-    );
-    assert_eq!(
-        evaluate(
-            &HostFacts {
-                kernel: "odd".to_owned(),
-                ..sound()
-            },
-            &needs()
-        ),
-        []
-    );
+    let host = HostFacts {
+        memlock_bytes: None,
+        descriptors: None,
+        ..sound()
+    };
+    assert_eq!(evaluate(&host, &needs()), []);
+    let host = HostFacts {
+        kernel: "odd".to_owned(),
+        ..sound()
+    };
+    assert_eq!(evaluate(&host, &needs()), []);
 }
 
 /// Returns a host whose kernel rejects the flags of the `uring` driver.
@@ -130,16 +120,11 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
         memlock_bytes: Some(0),
         ..old("3.10.0")
     };
-    assert_eq!(
-        evaluate(
-            &facts,
-            &HostRequirements {
-                polling_executors: 1,
-                ..configured(Driver::Epoll)
-            }
-        ),
-        []
-    );
+    let requirements = HostRequirements {
+        polling_executors: 1,
+        ..configured(Driver::Epoll)
+    };
+    assert_eq!(evaluate(&facts, &requirements), []);
     let findings = evaluate(&facts, &polling());
     assert_eq!(
         findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(),
@@ -149,13 +134,11 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
 
 #[test]
 fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
-    let found = only_finding(
-        HostFacts {
-            memlock_bytes: Some(64 << 10),
-            ..sound()
-        },
-        &configured(Driver::Glommio),
-    );
+    let host = HostFacts {
+        memlock_bytes: Some(64 << 10),
+        ..sound()
+    };
+    let found = only_finding(host, &configured(Driver::Glommio));
     assert!(
         found
             .wrong
@@ -171,13 +154,11 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
         ..configured(Driver::Glommio)
     };
     assert_eq!(evaluate(&sound(), &many), []);
-    let found = only_finding(
-        HostFacts {
-            kernel: "5.10.0".to_owned(),
-            ..sound()
-        },
-        &many,
-    );
+    let host = HostFacts {
+        kernel: "5.10.0".to_owned(),
+        ..sound()
+    };
+    let found = only_finding(host, &many);
     assert!(
         found
             .wrong
@@ -193,16 +174,11 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
         ..sound()
     };
     assert_eq!(evaluate(&facts, &needs()), []);
-    assert_eq!(
-        evaluate(
-            &facts,
-            &HostRequirements {
-                polling_executors: 1,
-                ..configured(Driver::Uring)
-            }
-        ),
-        []
-    );
+    let requirements = HostRequirements {
+        polling_executors: 1,
+        ..configured(Driver::Uring)
+    };
+    assert_eq!(evaluate(&facts, &requirements), []);
     let found = only_finding(facts, &polling());
     assert_eq!(
         (found.subject, found.severity),
@@ -257,13 +233,11 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
 
 #[test]
 fn descriptors_are_compared_with_the_connections_allowed() {
-    let found = only_finding(
-        HostFacts {
-            descriptors: Some(1024),
-            ..sound()
-        },
-        &needs(),
-    );
+    let host = HostFacts {
+        descriptors: Some(1024),
+        ..sound()
+    };
+    let found = only_finding(host, &needs());
     assert_eq!(found.severity, Severity::Warns);
     assert_eq!(
         found.wrong,
@@ -273,23 +247,16 @@ fn descriptors_are_compared_with_the_connections_allowed() {
         connections_max: Some(100),
         ..needs()
     };
-    assert_eq!(
-        evaluate(
-            &HostFacts {
-                descriptors: Some(1024),
-                ..sound()
-            },
-            &few
-        ),
-        []
-    );
-    let found = only_finding(
-        HostFacts {
-            descriptors: Some(90),
-            ..sound()
-        },
-        &few,
-    );
+    let host = HostFacts {
+        descriptors: Some(1024),
+        ..sound()
+    };
+    assert_eq!(evaluate(&host, &few), []);
+    let host = HostFacts {
+        descriptors: Some(90),
+        ..sound()
+    };
+    let found = only_finding(host, &few);
     assert_eq!(found.severity, Severity::Stops, "ten connections are below the minimum");
 }
 
@@ -349,13 +316,11 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
         DirectoryProblem::NotWritable(place.clone(), Errno::ACCESS),
     ];
     for problem in problems {
-        let found = only_finding(
-            HostFacts {
-                directories: vec![(directory(&place), Some(problem))],
-                ..sound()
-            },
-            &needs(),
-        );
+        let host = HostFacts {
+            directories: vec![(directory(&place), Some(problem))],
+            ..sound()
+        };
+        let found = only_finding(host, &needs());
         assert_eq!(
             (found.subject, found.severity),
             (FindingSubject::Directory, Severity::Stops)
@@ -369,18 +334,18 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
 fn a_fix_changes_only_the_servers_own_directory() {
     let root = tempfile::tempdir().unwrap();
     let place = directory(root.path().join("it's new"));
-    let paths = |path: &Path| shell::quoted(path);
+
     assert_eq!(
         place.give_to("zk"),
-        format!("sudo install -d -o zk {}", paths(&place.configured))
+        format!("sudo install -d -o zk {}", quoted(&place.configured))
     );
     fs::create_dir(&place.configured).unwrap();
     assert_eq!(
         place.give_to("zk"),
-        format!("sudo install -d -o zk {}", paths(&place.own))
+        format!("sudo install -d -o zk {}", quoted(&place.own))
     );
     fs::create_dir_all(&place.own).unwrap();
-    assert_eq!(place.give_to("zk"), format!("sudo chown -R zk {}", paths(&place.own)));
+    assert_eq!(place.give_to("zk"), format!("sudo chown -R zk {}", quoted(&place.own)));
 }
 
 #[test]

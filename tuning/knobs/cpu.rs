@@ -9,6 +9,7 @@ use crate::topology::Machine;
 /// The share of busy time that the hypervisor may steal. At this level, one commit in 200 is affected.
 const STOLEN_PERMILLE_MAX: u32 = 5;
 
+/// Checks the CPUs that `plan` uses, and returns one knob for each property.
 pub(super) fn evaluate(setup: &Setup, machine: &Machine, plan: &Plan) -> Vec<Knob> {
     vec![
         quota(machine),
@@ -22,6 +23,7 @@ pub(super) fn evaluate(setup: &Setup, machine: &Machine, plan: &Plan) -> Vec<Kno
     ]
 }
 
+/// Checks that no CPU quota is lower than the number of allowed CPUs.
 fn quota(machine: &Machine) -> Knob {
     let allowed = machine.cpus().len();
     let usable = machine.usable_cpus();
@@ -32,13 +34,11 @@ fn quota(machine: &Machine) -> Knob {
     let why = "when the quota is used up, every thread is paused until the next period, which is 100 ms by default";
     let fix = "systemctl set-property ringkeeper.service CPUQuota= (systemd; also for its slice); use --cpuset-cpus instead of --cpus (docker \
          run); remove limits.cpu, or request whole CPUs with the static CPU manager (Kubernetes)";
-    Knob::wrong(
-        "CPU quota",
-        found,
-        KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix),
-    )
+    let problem = KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix);
+    Knob::wrong("CPU quota", found, problem)
 }
 
+/// Checks that all executors run on one NUMA node.
 fn nodes(machine: &Machine, plan: &Plan) -> Knob {
     let used = plan.cpus(machine);
     let mut nodes: Vec<usize> = used
@@ -61,20 +61,21 @@ fn nodes(machine: &Machine, plan: &Plan) -> Knob {
     Knob::wrong("NUMA", found, KnobProblem::of_latency(why, ProbeMetric::WakeUp, fix))
 }
 
+/// Checks that the polling CPUs are isolated, and that the server may use all isolated CPUs.
 fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let name = "CPU isolation";
     let Some(isolated) = &setup.isolated else {
         return Knob::unknown(name, "/sys/devices/system/cpu/isolated cannot be read");
     };
-    let barred: Vec<usize> = isolated
+    let unusable: Vec<usize> = isolated
         .iter()
         .copied()
         .filter(|&cpu| machine.cpu(cpu).is_none())
         .collect();
-    if !barred.is_empty() {
+    if !unusable.is_empty() {
         let found = format!(
             "CPUs {} are isolated, and the server is not bound to them",
-            joined(&barred, ",")
+            joined(&unusable, ",")
         );
         let why = "a process runs on isolated CPUs only if it is bound to them, so the plan does not use them";
         let fix = format!(
@@ -106,6 +107,7 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
 }
 
+/// Checks that the server's CPUs keep their full frequency.
 fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let name = "frequency governor";
     let used = plan.cpus(machine);
@@ -121,11 +123,8 @@ fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
         Some((cpu, governor)) => {
             let why = "a core that was waiting for a message starts processing it at a low frequency";
             let fix = "echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor";
-            Knob::wrong(
-                name,
-                format!("{governor} on CPU {cpu}"),
-                KnobProblem::of_latency(why, ProbeMetric::WakeUp, fix),
-            )
+            let problem = KnobProblem::of_latency(why, ProbeMetric::WakeUp, fix);
+            Knob::wrong(name, format!("{governor} on CPU {cpu}"), problem)
         }
     }
 }
@@ -182,15 +181,9 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let Some(interrupts) = &setup.interrupts else {
         return Knob::unknown(name, "/proc/interrupts cannot be read");
     };
-    let numbers: Vec<u32> = setup
-        .volumes
-        .iter()
-        .flat_map(|volume| &volume.disks)
-        .flat_map(|disk| disk.interrupts.clone())
-        .collect();
     let disks: Vec<&Interrupt> = interrupts
         .iter()
-        .filter(|interrupt| numbers.contains(&interrupt.number))
+        .filter(|interrupt| is_from_data_disk(setup, interrupt))
         .collect();
     let log = plan
         .holders(Role::Log)
@@ -211,11 +204,8 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
         joined(&busiest.cpus, ",")
     );
     let why = "every sync completion has to be passed from one CPU to another";
-    Knob::wrong(
-        name,
-        found,
-        KnobProblem::of_latency(why, ProbeMetric::Sync, move_interrupt(busiest, &[log])),
-    )
+    let problem = KnobProblem::of_latency(why, ProbeMetric::Sync, move_interrupt(busiest, &[log]));
+    Knob::wrong(name, found, problem)
 }
 
 /// Checks that other devices do not interrupt the polling CPUs, if there are other CPUs to use.
@@ -234,42 +224,32 @@ fn other_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     if free.is_empty() {
         return Knob::right(name, "any CPU is fine, because all of them poll");
     }
-    let is_disk = |number: u32| {
-        setup
-            .volumes
-            .iter()
-            .flat_map(|volume| &volume.disks)
-            .any(|disk| disk.interrupts.contains(&number))
-    };
-    let disturbs =
-        |interrupt: &&Interrupt| !is_disk(interrupt.number) && interrupt.cpus.iter().any(|cpu| polling.contains(cpu));
-    match interrupts
+
+    let reaches_polling_cpu = |interrupt: &Interrupt| interrupt.cpus.iter().any(|cpu| polling.contains(cpu));
+    let busiest = interrupts
         .iter()
-        .filter(disturbs)
-        .max_by_key(|interrupt| interrupt.per_second)
-    {
-        None => Knob::right(name, "none reaches a CPU on which an executor polls"),
-        Some(worst) => {
-            let Interrupt {
-                name: device,
-                per_second,
-                cpus,
-                ..
-            } = worst;
-            let found = format!(
-                "{device} reaches CPU {}, {per_second} times a second",
-                joined(cpus, ",")
-            );
-            let why = "replica, link or log is paused while its CPU handles another device's interrupt";
-            Knob::wrong(
-                name,
-                found,
-                KnobProblem::of_latency(why, ProbeMetric::SleepLate, move_interrupt(worst, &free)),
-            )
-        }
-    }
+        .filter(|interrupt| !is_from_data_disk(setup, interrupt) && reaches_polling_cpu(interrupt))
+        .max_by_key(|interrupt| interrupt.per_second);
+    let Some(busiest) = busiest else {
+        return Knob::right(name, "none reaches a CPU on which an executor polls");
+    };
+
+    let cpus = joined(&busiest.cpus, ",");
+    let found = format!(
+        "{} reaches CPU {cpus}, {} times a second",
+        busiest.name, busiest.per_second
+    );
+    let why = "replica, link or log is paused while its CPU handles another device's interrupt";
+    let fix = move_interrupt(busiest, &free);
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
 }
 
+fn is_from_data_disk(setup: &Setup, interrupt: &Interrupt) -> bool {
+    let mut disks = setup.volumes.iter().flat_map(|volume| &volume.disks);
+    disks.any(|disk| disk.interrupts.contains(&interrupt.number))
+}
+
+/// Returns the command that directs an interrupt to `cpus`.
 fn move_interrupt(interrupt: &Interrupt, cpus: &[usize]) -> String {
     format!(
         "echo {} | sudo tee /proc/irq/{}/smp_affinity_list (after every boot; irqbalance, if it runs, moves it again)",

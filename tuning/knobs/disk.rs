@@ -32,20 +32,17 @@ const SUITABLE: [&str; 2] = ["ext4", "xfs"];
 /// The fix for an unsuitable file system.
 const MOVE_DATA: &str = "put dataDir and dataLogDir on an ext4 or xfs file system of a local disk";
 
+/// Checks the file system of a volume, its mount options, and each of its disks.
 pub(super) fn evaluate(volume: &Volume) -> Vec<Knob> {
     let Some(mount) = &volume.mount else {
-        return vec![Knob::unknown(
-            "file system",
-            format!("cannot determine the file system of {}", volume.directory.display()),
-        )];
+        let found = format!("cannot determine the file system of {}", volume.directory.display());
+        return vec![Knob::unknown("file system", found)];
     };
     let mut knobs = vec![file_system(volume, mount), barriers(mount), mount_options(mount)];
-    knobs.extend(
-        volume
-            .disks
-            .iter()
-            .flat_map(|disk| [scheduler(disk), write_cache(disk)]),
-    );
+    for disk in &volume.disks {
+        knobs.push(scheduler(disk));
+        knobs.push(write_cache(disk));
+    }
     knobs
 }
 
@@ -53,45 +50,37 @@ fn file_system(volume: &Volume, mount: &Mount) -> Knob {
     let name = "file system";
     let found = format!("{} is on {} ({})", volume.directory.display(), mount.kind, mount.source);
     // Match on the family, so that `fuse.sshfs` is treated as `fuse`.
-    let is = |kinds: &[&str]| {
-        mount
-            .kind
-            .split('.')
-            .next()
-            .is_some_and(|family| kinds.contains(&family))
-    };
-    if is(&IN_MEMORY) {
+    let family = mount.kind.split('.').next().unwrap_or_default();
+
+    if IN_MEMORY.contains(&family) {
         let why = "it is stored in memory: all acknowledged writes are lost on reboot";
         Knob::wrong(name, found, KnobProblem::of_data(why, MOVE_DATA))
-    } else if is(&CONTAINER_LAYERS) {
+    } else if CONTAINER_LAYERS.contains(&family) {
         let why = "it is the container's own layer: all acknowledged writes are lost when the container is replaced";
         let fix = format!(
             "docker run --volume /var/lib/ringkeeper:{}, or a persistent volume",
             volume.directory.display()
         );
         Knob::wrong(name, found, KnobProblem::of_data(why, fix))
-    } else if is(&NETWORK_OR_FUSE) {
+    } else if NETWORK_OR_FUSE.contains(&family) {
         let why = "every sync waits for another process or machine, and is durable only if that one really stores it";
         Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, MOVE_DATA))
-    } else if is(&OPTIONAL_COW) {
+    } else if OPTIONAL_COW.contains(&family) {
         let why = "every sync writes a tree of metadata. The server disables copy-on-write for its log (as chattr +C \
              does), but a file system snapshot enables it again: overwriting a block then needs free space, and a \
              nearly full disk rejects writes";
         let fix = format!("{MOVE_DATA}, or at least on a subvolume of their own that is never snapshotted");
         Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, fix))
-    } else if is(&ALWAYS_COW) {
+    } else if ALWAYS_COW.contains(&family) {
         let why = "the log overwrites preallocated blocks so that a sync changes no metadata, but this file system writes \
              every block to a new place and updates its metadata; a nearly full disk also rejects writes";
         Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, MOVE_DATA))
     } else if volume.journal == Some(false) {
         let why = "without a journal, a host crash can corrupt the file system, and repairing it can lose files";
         let fix = format!("sudo tune2fs -O has_journal {} while it is not mounted", mount.source);
-        Knob::wrong(
-            name,
-            format!("{found}, without a journal"),
-            KnobProblem::of_data(why, fix),
-        )
-    } else if is(&SUITABLE) {
+        let problem = KnobProblem::of_data(why, fix);
+        Knob::wrong(name, format!("{found}, without a journal"), problem)
+    } else if SUITABLE.contains(&family) {
         Knob::right(name, found)
     } else {
         Knob::unknown(name, format!("{found}, on which the server has not been measured"))
@@ -107,11 +96,8 @@ fn barriers(mount: &Mount) -> Knob {
     let why = "a sync reaches only the disk's cache: a power failure loses acknowledged writes and can corrupt the \
          remaining data";
     let fix = format!("sudo mount -o remount,barrier {point}, and remove nobarrier or barrier=0 from /etc/fstab");
-    Knob::wrong(
-        name,
-        format!("SWITCHED OFF for {point}"),
-        KnobProblem::of_data(why, fix),
-    )
+    let problem = KnobProblem::of_data(why, fix);
+    Knob::wrong(name, format!("SWITCHED OFF for {point}"), problem)
 }
 
 fn mount_options(mount: &Mount) -> Knob {
@@ -120,31 +106,22 @@ fn mount_options(mount: &Mount) -> Knob {
     if mount.has(&["sync"]) {
         let why = "every write waits for the disk, including snapshot writes, instead of only the log's syncs";
         let fix = format!("sudo mount -o remount,async {point}");
-        return Knob::wrong(
-            name,
-            format!("sync for {point}"),
-            KnobProblem::of_latency(why, ProbeMetric::Sync, fix),
-        );
+        let problem = KnobProblem::of_latency(why, ProbeMetric::Sync, fix);
+        return Knob::wrong(name, format!("sync for {point}"), problem);
     }
     if !mount.has(&["noatime", "relatime"]) {
         let why = "every read of the log, at startup or for a member that catches up, writes an access time";
         let fix = format!("sudo mount -o remount,noatime {point}");
-        return Knob::wrong(
-            name,
-            format!("strictatime for {point}"),
-            KnobProblem::of_latency(why, None, fix),
-        );
+        let problem = KnobProblem::of_latency(why, None, fix);
+        return Knob::wrong(name, format!("strictatime for {point}"), problem);
     }
     if mount.has(&["discard"]) {
         let why = "every freed block is discarded immediately, and the log's syncs have to wait for that";
         let fix = format!(
             "sudo mount -o remount,nodiscard {point}, and trim weekly instead: systemctl enable --now fstrim.timer"
         );
-        return Knob::wrong(
-            name,
-            format!("discard for {point}"),
-            KnobProblem::of_latency(why, None, fix),
-        );
+        let problem = KnobProblem::of_latency(why, None, fix);
+        return Knob::wrong(name, format!("discard for {point}"), problem);
     }
     Knob::right(name, format!("neither sync, strictatime nor discard for {point}"))
 }

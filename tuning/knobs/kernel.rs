@@ -12,6 +12,7 @@ const CHEAP_CLOCKS: [&str; 5] = [
     "riscv_clocksource",
 ];
 
+/// Checks the settings that apply to the whole host. `accept_queue` is the listen backlog of the server.
 pub(super) fn evaluate(setup: &Setup, accept_queue: u32) -> Vec<Knob> {
     vec![
         huge_pages(setup),
@@ -60,20 +61,15 @@ fn clock(setup: &Setup) -> Knob {
         return Knob::right(name, &clock.chosen);
     }
     let why = "every clock read is a system call, and the server reads the clock several times per request";
-    let fix = match CHEAP_CLOCKS
-        .iter()
-        .find(|cheap| clock.offered.iter().any(|offered| offered == *cheap))
-    {
+    let is_offered = |name: &&str| clock.offered.iter().any(|offered| offered == name);
+    let fix = match CHEAP_CLOCKS.into_iter().find(is_offered) {
         Some(cheap) => {
             format!("echo {cheap} | sudo tee /sys/devices/system/clocksource/clocksource0/current_clocksource")
         }
         None => "sudo dmesg | grep -i clocksource shows why the kernel distrusts the CPU's own counter".to_owned(),
     };
-    Knob::wrong(
-        name,
-        &clock.chosen,
-        KnobProblem::of_latency(why, ProbeMetric::Clock, fix),
-    )
+    let problem = KnobProblem::of_latency(why, ProbeMetric::Clock, fix);
+    Knob::wrong(name, &clock.chosen, problem)
 }
 
 fn accept_limit(setup: &Setup, accept_queue: u32) -> Knob {

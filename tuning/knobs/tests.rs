@@ -93,12 +93,12 @@ fn problem_on(machine: &Machine, setup: &Setup) -> (Knob, KnobProblem) {
     problems.remove(0)
 }
 
-fn problem(setup: &Setup) -> (Knob, KnobProblem) {
+fn only_problem(setup: &Setup) -> (Knob, KnobProblem) {
     problem_on(&Machine::uniform(8), setup)
 }
 
 fn volume_problem(volume: Volume) -> (Knob, KnobProblem) {
-    problem(&Setup {
+    only_problem(&Setup {
         volumes: vec![volume],
         ..sound()
     })
@@ -137,7 +137,7 @@ fn polling_cpus_should_be_isolated_if_there_are_enough() {
         isolated: Some(vec![1]),
         ..sound()
     };
-    let (knob, problem) = problem(&setup);
+    let (knob, problem) = only_problem(&setup);
     assert_eq!(
         (knob.name, problem.shows_in),
         ("CPU isolation", Some(ProbeMetric::SleepLate))
@@ -153,11 +153,8 @@ fn polling_cpus_should_be_isolated_if_there_are_enough() {
         ..sound()
     };
     let knobs = knobs_on(&Machine::uniform(2), &two);
-    assert!(
-        knobs
-            .iter()
-            .any(|knob| knob.name == "CPU isolation" && knob.verdict == KnobStatus::Right)
-    );
+    let isolation = knobs.iter().find(|knob| knob.name == "CPU isolation").unwrap();
+    assert_eq!(isolation.verdict, KnobStatus::Right);
 }
 
 #[test]
@@ -169,7 +166,8 @@ fn isolated_cpus_that_the_server_is_not_bound_to_are_named() {
         node: 0,
     });
     let interrupts = Some(vec![interrupt(NVME_INTERRUPT, "nvme0q1", &[6])]);
-    let (knob, problem) = problem_on(&Machine::new(cpus.to_vec(), None), &Setup { interrupts, ..sound() });
+    let setup = Setup { interrupts, ..sound() };
+    let (knob, problem) = problem_on(&Machine::new(cpus.to_vec(), None), &setup);
     assert_eq!(
         knob.found,
         "CPUs 1,2,3 are isolated, and the server is not bound to them"
@@ -185,7 +183,7 @@ fn isolated_cpus_that_the_server_is_not_bound_to_are_named() {
 fn a_governor_that_saves_power_is_slow_to_wake() {
     let mut setup = sound();
     setup.governors[2].1 = "powersave".to_owned();
-    let (knob, problem) = problem(&setup);
+    let (knob, problem) = only_problem(&setup);
     assert_eq!(
         (knob.found.as_str(), problem.shows_in),
         ("powersave on CPU 2", Some(ProbeMetric::WakeUp))
@@ -199,29 +197,19 @@ fn the_disk_interrupts_the_logs_cpu_and_no_other_device_does() {
             interrupt(NVME_INTERRUPT, "nvme0q1", &[disk]),
             interrupt(NETWORK_INTERRUPT, "eth0", &[network]),
         ];
-        problem(&Setup {
+        only_problem(&Setup {
             interrupts: Some(interrupts.to_vec()),
             ..sound()
         })
     };
     let (knob, problem) = moved(1, 0);
     assert_eq!(knob.found, "nvme0q1 reaches CPU 1, the log is on CPU 3");
-    assert!(
-        problem
-            .mend
-            .starts_with("echo 3 | sudo tee /proc/irq/40/smp_affinity_list"),
-        "{}",
-        problem.mend
-    );
+    let command = "echo 3 | sudo tee /proc/irq/40/smp_affinity_list";
+    assert!(problem.mend.starts_with(command), "{}", problem.mend);
     let (knob, problem) = moved(3, 2);
     assert_eq!(knob.found, "eth0 reaches CPU 2, 700 times a second");
-    assert!(
-        problem
-            .mend
-            .starts_with("echo 0,4,5,6,7 | sudo tee /proc/irq/50/smp_affinity_list"),
-        "{}",
-        problem.mend
-    );
+    let command = "echo 0,4,5,6,7 | sudo tee /proc/irq/50/smp_affinity_list";
+    assert!(problem.mend.starts_with(command), "{}", problem.mend);
 }
 
 #[test]
@@ -307,19 +295,17 @@ fn each_unsuitable_file_system_has_its_risk() {
         volumes: vec![mounted("f2fs", &["relatime"])],
         ..sound()
     };
-    assert!(
-        knobs_on(&Machine::uniform(8), &setup)
-            .iter()
-            .any(|knob| knob.verdict == KnobStatus::Unknown)
-    );
+    let knobs = knobs_on(&Machine::uniform(8), &setup);
+    assert!(knobs.iter().any(|knob| knob.verdict == KnobStatus::Unknown));
 }
 
 #[test]
 fn ext4_without_a_journal_endangers_data() {
-    let (knob, problem) = volume_problem(Volume {
+    let volume = Volume {
         journal: Some(false),
         ..mounted("ext4", &["relatime"])
-    });
+    };
+    let (knob, problem) = volume_problem(volume);
     assert_eq!((knob.name, problem.risk), ("file system", Risk::Data));
     assert!(problem.mend.contains("has_journal /dev/nvme0n1p2"), "{}", problem.mend);
 }
@@ -331,7 +317,8 @@ fn mount_options_that_write_more_are_named() {
         (&["rw"], "strictatime for /data"),
         (&["relatime", "discard"], "discard for /data"),
     ] {
-        assert_eq!(volume_problem(mounted("ext4", options)).0.found, found);
+        let (knob, _) = volume_problem(mounted("ext4", options));
+        assert_eq!(knob.found, found);
     }
 }
 
@@ -352,13 +339,11 @@ fn both_kinds_of_write_cache_are_explained() {
     ] {
         let mut volume = mounted("ext4", &["relatime"]);
         volume.disks[0].write_cache = Some(cache.to_owned());
-        let knobs = knobs_on(
-            &Machine::uniform(8),
-            &Setup {
-                volumes: vec![volume],
-                ..sound()
-            },
-        );
+        let setup = Setup {
+            volumes: vec![volume],
+            ..sound()
+        };
+        let knobs = knobs_on(&Machine::uniform(8), &setup);
         let knob = knobs
             .into_iter()
             .find(|knob| knob.name == "disk's write cache")
@@ -376,62 +361,63 @@ fn huge_pages_for_all_are_wrong_unless_the_server_declines() {
         huge_pages: choice("always", &["always", "never"]),
         ..sound()
     };
-    assert_eq!(problem(&setup).0.name, "huge pages");
-    let knobs = knobs_on(
-        &Machine::uniform(8),
-        &Setup {
-            huge_pages_declined: true,
-            ..setup
-        },
-    );
+    let (knob, _) = only_problem(&setup);
+    assert_eq!(knob.name, "huge pages");
+    let setup = Setup {
+        huge_pages_declined: true,
+        ..setup
+    };
+    let knobs = knobs_on(&Machine::uniform(8), &setup);
     assert!(knobs.iter().all(|knob| knob.verdict == KnobStatus::Right), "{knobs:?}");
 }
 
 #[test]
 fn swap_and_a_slow_clock_are_wrong() {
-    assert_eq!(
-        problem(&Setup {
-            swaps: Some(vec!["/swapfile".to_owned()]),
-            ..sound()
-        })
-        .0
-        .name,
-        "swap"
-    );
-    let (knob, slow) = problem(&Setup {
+    let setup = Setup {
+        swaps: Some(vec!["/swapfile".to_owned()]),
+        ..sound()
+    };
+    let (knob, _) = only_problem(&setup);
+    assert_eq!(knob.name, "swap");
+    let setup = Setup {
         clock: choice("hpet", &["tsc", "hpet"]),
         ..sound()
-    });
+    };
+    let (knob, slow) = only_problem(&setup);
     assert_eq!((knob.found.as_str(), slow.shows_in), ("hpet", Some(ProbeMetric::Clock)));
     assert!(slow.mend.starts_with("echo tsc | "), "{}", slow.mend);
-    let (_, distrusted) = problem(&Setup {
+    let setup = Setup {
         clock: choice("hpet", &["hpet"]),
         ..sound()
-    });
+    };
+    let (_, distrusted) = only_problem(&setup);
     assert!(distrusted.mend.contains("dmesg"), "{}", distrusted.mend);
 }
 
 #[test]
 fn queues_hold_what_the_listener_asks_for() {
-    let (knob, short) = problem(&Setup {
+    let setup = Setup {
         accept_queue_max: Some(128),
         ..sound()
-    });
+    };
+    let (knob, short) = only_problem(&setup);
     assert_eq!(knob.found, "128 connections, the server asks for 4096");
     assert_eq!(short.mend, "sudo sysctl -w net.core.somaxconn=4096");
-    let (knob, _) = problem(&Setup {
+    let setup = Setup {
         syn_cookies: Some(0),
         ..sound()
-    });
+    };
+    let (knob, _) = only_problem(&setup);
     assert_eq!(knob.found, "1024 handshakes, the server asks for 4096");
 }
 
 #[test]
 fn idle_virtual_cpus_should_poll_before_halting() {
-    let (knob, problem) = problem(&Setup {
+    let setup = Setup {
         halt_poll_ns: Some(0),
         ..sound()
-    });
+    };
+    let (knob, problem) = only_problem(&setup);
     assert!(
         knob.name == "idle CPUs" && problem.mend.contains("guest_halt_poll_ns"),
         "{problem:?}"
@@ -441,11 +427,9 @@ fn idle_virtual_cpus_should_poll_before_halting() {
         is_virtual: Some(false),
         ..sound()
     };
-    assert!(
-        knobs_on(&Machine::uniform(8), &physical)
-            .iter()
-            .all(|knob| !matches!(knob.verdict, KnobStatus::Wrong(_)))
-    );
+    for knob in knobs_on(&Machine::uniform(8), &physical) {
+        assert!(!matches!(knob.verdict, KnobStatus::Wrong(_)), "{knob:?}");
+    }
 }
 
 #[test]
@@ -454,20 +438,18 @@ fn high_steal_time_advises_against_polling() {
         stolen_permille: Some(12),
         ..sound()
     };
-    let (knob, polling) = problem(&stolen);
+    let (knob, polling) = only_problem(&stolen);
     assert_eq!(
         knob.found,
         "the hypervisor gave 1.2 % of the CPU time to other machines"
     );
     assert!(polling.mend.contains("ringkeeper.spin=0"), "{polling:?}");
-    let (_, sleeping) = problem_on(
-        &Machine::uniform(2),
-        &Setup {
-            online: vec![0, 1],
-            isolated: Some(vec![]),
-            ..stolen
-        },
-    );
+    let setup = Setup {
+        online: vec![0, 1],
+        isolated: Some(vec![]),
+        ..stolen
+    };
+    let (_, sleeping) = problem_on(&Machine::uniform(2), &setup);
     assert_eq!(
         sleeping.mend, "use a machine with dedicated CPUs",
         "one executor does not poll"

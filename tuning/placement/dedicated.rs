@@ -6,6 +6,8 @@
 //! Invariant: the number of executors depends on the machine and the settings, but not on other servers. A server
 //! therefore needs the same memory whenever it starts.
 
+use std::cmp::Reverse;
+
 use super::{DEDICATED_SPIN_US, Executor, Neighbors, Plan, PlanOptions, Role, pinned, roles, unpinned};
 use crate::layout::joined;
 use crate::topology::{Cpu, Machine};
@@ -15,6 +17,7 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, cpu_count_text: &st
     let serve_count = options.serving_cores.unwrap_or(1);
     let needed = polling_roles(options).len() + serve_count;
     let free = unclaimed(machine, options);
+
     // A server that finds no claims may use two threads of one core, as on a small virtual machine. Later ones may not.
     let is_first = free.len() == machine.cpus().len();
     let available = if is_first {
@@ -50,18 +53,9 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, cpu_count_text: &st
 /// Plans the `dedicated` layout, in which all remaining CPUs serve by default. It avoids claimed cores if it can.
 pub(super) fn configured(machine: &Machine, options: &PlanOptions, reason: &str) -> Plan {
     let polling_count = polling_roles(options).len();
-    let serve_count = options.serving_cores.unwrap_or_else(|| {
-        let cpus = by_preference(machine);
-        let (polling, others) = cpus.split_at(polling_count);
-        // With few cores, the siblings of polling CPUs are the only choice.
-        let on_other_cores = others.iter().filter(|cpu| !is_sibling(cpu, polling)).count();
-        (if on_other_cores == 0 {
-            others.len()
-        } else {
-            on_other_cores
-        })
-        .min(serving_cores_max(machine, options))
-    });
+    let serve_count = options
+        .serving_cores
+        .unwrap_or_else(|| default_serve_count(machine, options));
     let free = unclaimed(machine, options);
     let cpus = if free.len() < polling_count + serve_count {
         machine.cpus().to_vec()
@@ -69,6 +63,20 @@ pub(super) fn configured(machine: &Machine, options: &PlanOptions, reason: &str)
         free
     };
     place(machine, cpus, options, serve_count, reason)
+}
+
+/// Returns the number of serving executors of the `dedicated` layout: one per CPU whose core does not poll.
+fn default_serve_count(machine: &Machine, options: &PlanOptions) -> usize {
+    let cpus = by_preference(machine);
+    let (polling, others) = cpus.split_at(polling_roles(options).len());
+    let on_other_cores = others.iter().filter(|cpu| !is_sibling(cpu, polling)).count();
+    // With few cores, the siblings of polling CPUs are the only choice.
+    let count = if on_other_cores == 0 {
+        others.len()
+    } else {
+        on_other_cores
+    };
+    count.min(serving_cores_max(machine, options))
 }
 
 /// Returns the number of usable CPUs that replica, link and log leave.
@@ -86,9 +94,16 @@ pub(super) fn by_preference(machine: &Machine) -> Vec<Cpu> {
         .collect();
     let mut cpus = machine.cpus().to_vec();
     cpus.sort_by_cached_key(|cpu| {
-        let second_thread = !is_first_thread(machine, cpu);
-        let cores_beside = usize::MAX - first_threads.iter().filter(|first| first.cache == cpu.cache).count();
-        (second_thread, cores_beside, cpu.node, cpu.cache, cpu.id == 0, cpu.id)
+        let is_second_thread = !is_first_thread(machine, cpu);
+        let cores_in_cache = first_threads.iter().filter(|first| first.cache == cpu.cache).count();
+        (
+            is_second_thread,
+            Reverse(cores_in_cache),
+            cpu.node,
+            cpu.cache,
+            cpu.id == 0,
+            cpu.id,
+        )
     });
     cpus
 }
@@ -105,18 +120,21 @@ fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: 
     let roles = polling_roles(options);
     let mut polling = by_preference(&Machine::new(cpus, None));
     let mut serve = polling.split_off(roles.len());
+
     // The sibling hyperthreads of polling CPUs come last, because they would take half of the core. Before that, stay
     // on the replica's NUMA node.
     serve.sort_by_key(|cpu| (is_sibling(cpu, &polling), cpu.node != polling[0].node));
     serve.truncate(serve_count);
     serve.sort_by_key(|cpu| cpu.id);
-    let polling = roles
-        .iter()
-        .zip(&polling)
-        .map(|(&role, cpu)| pinned(vec![role], cpu.id, DEDICATED_SPIN_US));
-    let executors = polling
-        .chain(serve.iter().map(|cpu| pinned(vec![Role::Serve], cpu.id, 0)))
-        .collect();
+
+    let mut executors = Vec::new();
+    for (role, cpu) in roles.into_iter().zip(&polling) {
+        executors.push(pinned(vec![role], cpu.id, DEDICATED_SPIN_US));
+    }
+    for cpu in &serve {
+        executors.push(pinned(vec![Role::Serve], cpu.id, 0));
+    }
+
     let reason = match avoided[..] {
         [] => reason.to_owned(),
         _ => format!("{reason}; other servers have claimed {}", joined(&avoided, ",")),

@@ -4,16 +4,10 @@ use super::*;
 use crate::topology::Cpu;
 
 fn auto(machine: &Machine) -> Plan {
-    plan(
-        machine,
-        &PlanOptions {
-            has_peers: true,
-            ..PlanOptions::default()
-        },
-    )
-    .unwrap()
+    plan(machine, &member("auto")).unwrap()
 }
 
+/// Returns the options of an ensemble member with this layout.
 fn member(layout: &str) -> PlanOptions {
     PlanOptions {
         has_peers: true,
@@ -71,32 +65,27 @@ fn pins(plan: &Plan) -> Vec<usize> {
     plan.executors.iter().filter_map(Executor::own_cpu).collect()
 }
 
+/// Returns an executor that does not poll.
+fn sleeping(roles: &[Role], pin: Pin) -> Executor {
+    Executor {
+        roles: roles.to_vec(),
+        pin,
+        spin_us: 0,
+    }
+}
+
 #[test]
 fn on_one_cpu_one_executor_holds_every_role() {
     let plan = auto(&Machine::uniform(1));
-    assert_eq!(
-        plan.executors,
-        [Executor {
-            roles: Role::ALL.to_vec(),
-            pin: Pin::Anywhere,
-            spin_us: 0
-        }]
-    );
+    assert_eq!(plan.executors, [sleeping(&Role::ALL, Pin::Anywhere)]);
 }
 
 #[test]
 fn a_standalone_server_on_two_or_three_cpus_is_pinned_away_from_cpu_0() {
     for count in [2, 3] {
         let plan = plan(&Machine::uniform(count), &PlanOptions::default()).unwrap();
-        let roles = vec![Role::Replica, Role::Log, Role::Serve];
-        assert_eq!(
-            plan.executors,
-            [Executor {
-                roles,
-                pin: Pin::To(1),
-                spin_us: 0
-            }]
-        );
+        let roles = [Role::Replica, Role::Log, Role::Serve];
+        assert_eq!(plan.executors, [sleeping(&roles, Pin::To(1))]);
     }
 }
 
@@ -104,14 +93,7 @@ fn a_standalone_server_on_two_or_three_cpus_is_pinned_away_from_cpu_0() {
 fn a_member_on_two_or_three_cpus_is_one_executor_that_is_bound_to_none() {
     for count in [2, 3] {
         let plan = auto(&Machine::uniform(count));
-        assert_eq!(
-            plan.executors,
-            [Executor {
-                roles: Role::ALL.to_vec(),
-                pin: Pin::Anywhere,
-                spin_us: 0
-            }]
-        );
+        assert_eq!(plan.executors, [sleeping(&Role::ALL, Pin::Anywhere)]);
     }
 }
 
@@ -204,14 +186,11 @@ fn a_quota_counts_as_the_machines_size() {
 
 #[test]
 fn a_configured_spin_binds_the_single_executor_without_pinning_it() {
-    let plan = plan(
-        &Machine::uniform(2),
-        &PlanOptions {
-            spin_us: Some(50),
-            ..member("single")
-        },
-    )
-    .unwrap();
+    let options = PlanOptions {
+        spin_us: Some(50),
+        ..member("single")
+    };
+    let plan = plan(&Machine::uniform(2), &options).unwrap();
     assert_eq!(plan.executors[0].pin, Pin::Among(vec![0, 1]));
     assert_eq!(plan.executors[0].spin_us, 50);
 }
@@ -410,24 +389,33 @@ fn under_a_quota_the_default_is_unpinned() {
 
 #[test]
 fn in_a_container_the_default_is_pinned_only_in_a_cpu_set_with_no_room_for_a_second_server() {
-    let hidden = |machine: &Machine, has_cpu_set, layout| {
-        plan(
-            machine,
-            &PlanOptions {
-                neighbors: Neighbors::Hidden { has_cpu_set },
-                ..member(layout)
-            },
-        )
-        .unwrap()
+    let plan_among = |neighbors: &Neighbors, machine: Machine, layout| {
+        let options = PlanOptions {
+            neighbors: neighbors.clone(),
+            ..member(layout)
+        };
+        plan(&machine, &options).unwrap()
     };
-    assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(4), false, "auto")));
-    assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(8), true, "auto")));
-    assert_eq!(pins(&hidden(&Machine::uniform(7), true, "auto")), [1, 2, 3, 4]);
+
+    let all_cpus = Neighbors::Hidden { has_cpu_set: false };
+    assert!(is_unpinned_and_sleeps(&plan_among(
+        &all_cpus,
+        Machine::uniform(4),
+        "auto"
+    )));
+    assert_eq!(
+        pins(&plan_among(&all_cpus, Machine::uniform(4), "dedicated")),
+        [1, 2, 3, 0]
+    );
+
+    let cpu_set = Neighbors::Hidden { has_cpu_set: true };
+    let auto_in_set = |machine| plan_among(&cpu_set, machine, "auto");
+    assert!(is_unpinned_and_sleeps(&auto_in_set(Machine::uniform(8))));
+    assert_eq!(pins(&auto_in_set(Machine::uniform(7))), [1, 2, 3, 4]);
     assert!(
-        is_unpinned_and_sleeps(&hidden(&with_hyperthreads(7), true, "auto")),
+        is_unpinned_and_sleeps(&auto_in_set(with_hyperthreads(7))),
         "a pool that pods share"
     );
-    assert_eq!(pins(&hidden(&Machine::uniform(4), false, "dedicated")), [1, 2, 3, 0]);
 }
 
 #[test]
@@ -439,26 +427,30 @@ fn a_second_server_needs_whole_cores_not_their_hyperthreads() {
 
 #[test]
 fn every_allowed_number_of_serving_cores_is_planned_whatever_is_claimed() {
-    let machines = (1..=12).flat_map(|count| [Machine::uniform(count), with_hyperthreads(count)]);
-    for (machine, has_peers) in machines.flat_map(|machine| [(machine.clone(), false), (machine, true)]) {
-        let options = PlanOptions {
-            has_peers,
-            ..PlanOptions::default()
-        };
-        for count in 1..=serving_cores_max(&machine, &options) {
-            for taken in (0..=12).map(|last| (0..last).collect::<Vec<_>>()) {
-                let options = claimed(
-                    &taken,
-                    PlanOptions {
-                        serving_cores: Some(count),
-                        ..options.clone()
-                    },
-                );
-                let plan = plan(&machine, &options).unwrap();
-                assert_eq!(plan.holders(Role::Serve).count(), count, "{plan}");
-                let is_free = |&cpu: &usize| !taken.contains(&machine.cpu(cpu).unwrap().core);
-                assert!(plan.is_single() || pins(&plan).iter().all(is_free), "{plan}");
+    for size in 1..=12 {
+        for machine in [Machine::uniform(size), with_hyperthreads(size)] {
+            for has_peers in [false, true] {
+                let mut options = PlanOptions {
+                    has_peers,
+                    ..PlanOptions::default()
+                };
+                for count in 1..=serving_cores_max(&machine, &options) {
+                    options.serving_cores = Some(count);
+                    assert_planned_despite_claims(&machine, &options);
+                }
             }
         }
+    }
+}
+
+/// Asserts that a plan has the requested serving cores and avoids claimed ones, however many cores are claimed.
+fn assert_planned_despite_claims(machine: &Machine, options: &PlanOptions) {
+    for taken_count in 0..=12 {
+        let taken: Vec<usize> = (0..taken_count).collect();
+        let plan = plan(machine, &claimed(&taken, options.clone())).unwrap();
+
+        assert_eq!(Some(plan.holders(Role::Serve).count()), options.serving_cores, "{plan}");
+        let is_free = |&cpu: &usize| !taken.contains(&machine.cpu(cpu).unwrap().core);
+        assert!(plan.is_single() || pins(&plan).iter().all(is_free), "{plan}");
     }
 }

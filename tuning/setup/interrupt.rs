@@ -18,30 +18,34 @@ pub struct Interrupt {
 
 /// Returns the interrupts that average at least one per second, or `None` if they cannot be read.
 pub(super) fn read() -> Option<Vec<Interrupt>> {
-    let uptime_s = read_text("/proc/uptime")?
-        .split(['.', ' '])
-        .next()?
-        .parse::<u64>()
-        .ok()?
-        .max(1);
-    let busy = parse(&read_text("/proc/interrupts")?)
-        .into_iter()
-        .filter(|line| line.count >= uptime_s);
-    let interrupts = busy.map(|Line { number, name, count }| {
-        let folder = format!("/proc/irq/{number}");
-        let cpus =
-            read_text(format!("{folder}/effective_affinity_list")).or(read_text(format!("{folder}/smp_affinity_list")));
-        let cpus = parse_cpu_list(&cpus.unwrap_or_default());
-        Interrupt {
-            number,
-            name,
-            cpus,
-            per_second: count / uptime_s,
+    let uptime = read_text("/proc/uptime")?;
+    let whole_seconds: u64 = uptime.split(['.', ' ']).next()?.parse().ok()?;
+    let uptime_s = whole_seconds.max(1);
+
+    let mut interrupts = Vec::new();
+    for Line { number, name, count } in parse(&read_text("/proc/interrupts")?) {
+        let per_second = count / uptime_s;
+        if per_second > 0 {
+            let cpus = read_affinity(number);
+            interrupts.push(Interrupt {
+                number,
+                name,
+                cpus,
+                per_second,
+            });
         }
-    });
-    Some(interrupts.collect())
+    }
+    Some(interrupts)
 }
 
+/// Returns the CPUs that handle an interrupt, or those that may if the kernel does not report that.
+fn read_affinity(number: u32) -> Vec<usize> {
+    let read = |file: &str| read_text(format!("/proc/irq/{number}/{file}"));
+    let list = read("effective_affinity_list").or_else(|| read("smp_affinity_list"));
+    parse_cpu_list(&list.unwrap_or_default())
+}
+
+/// A numbered line of /proc/interrupts.
 #[derive(Debug, PartialEq, Eq)]
 struct Line {
     number: u32,

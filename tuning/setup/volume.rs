@@ -55,6 +55,7 @@ impl Mount {
 }
 
 impl Volume {
+    /// Finds the file system and the disks of `directory`, or of its nearest existing parent.
     pub(super) fn read(directory: &Path) -> Volume {
         let absolute = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
         let Some(directory) = absolute.ancestors().find_map(|path| fs::canonicalize(path).ok()) else {
@@ -65,10 +66,7 @@ impl Volume {
         };
         let mount = read_text("/proc/self/mountinfo").and_then(|table| mount_of(&directory, &table));
         let device = mount.as_ref().and_then(block_device);
-        let journal = device.as_ref().and_then(|device| {
-            let task = read_text(Path::new("/sys/fs/ext4").join(device.file_name()?).join("journal_task"))?;
-            Some(task != "<none>")
-        });
+        let journal = device.as_deref().and_then(has_journal);
         Volume {
             directory,
             mount,
@@ -76,6 +74,13 @@ impl Volume {
             disks: device.map(|device| disks_below(&device)).unwrap_or_default(),
         }
     }
+}
+
+/// Returns whether the file system on `device` has a journal, or `None` if it is not ext4.
+fn has_journal(device: &Path) -> Option<bool> {
+    let folder = Path::new("/sys/fs/ext4").join(device.file_name()?);
+    let task = read_text(folder.join("journal_task"))?;
+    Some(task != "<none>")
 }
 
 /// Returns the deepest mount that contains `directory`. Of several on the same mount point, the last one hides the
@@ -92,35 +97,39 @@ fn mount_of(directory: &Path, table: &str) -> Option<Mount> {
 fn parse_mount(line: &str) -> Option<Mount> {
     let (before, after) = line.split_once(" - ")?;
     let before: Vec<&str> = before.split(' ').collect();
-    let mut after = after.splitn(3, ' ');
-    let kind = after.next()?;
-    let source = after.next()?;
-    let super_options = after.next()?;
-    let options = before.get(5)?.split(',').chain(super_options.split(','));
+    let after: Vec<&str> = after.splitn(3, ' ').collect();
+    let [_id, _parent, device, _root, point, mount_options, ..] = before[..] else {
+        return None;
+    };
+    let [kind, source, super_options] = after[..] else {
+        return None;
+    };
+
+    let options = mount_options.split(',').chain(super_options.split(','));
     Some(Mount {
-        point: PathBuf::from(unescaped(before.get(4)?)),
+        point: PathBuf::from(unescaped(point)),
         kind: kind.to_owned(),
         source: unescaped(source),
-        device: (*before.get(2)?).to_owned(),
+        device: device.to_owned(),
         options: options.map(str::to_owned).collect(),
     })
 }
 
 /// Decodes the octal escapes that the kernel uses for spaces, tabs, newlines and backslashes.
 fn unescaped(text: &str) -> String {
-    [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
-        .iter()
-        .fold(text.to_owned(), |text, (escape, plain)| text.replace(escape, plain))
+    text.replace("\\040", " ")
+        .replace("\\011", "\t")
+        .replace("\\012", "\n")
+        .replace("\\134", "\\")
 }
 
 /// Returns the device's directory in /sys. btrfs uses its own device numbers, so it is found by its mount source.
 fn block_device(mount: &Mount) -> Option<PathBuf> {
-    let by_number = fs::canonicalize(Path::new("/sys/dev/block").join(&mount.device));
-    let by_source = || {
-        let source = fs::canonicalize(&mount.source).ok()?;
-        fs::canonicalize(Path::new("/sys/class/block").join(source.file_name()?)).ok()
-    };
-    by_number.ok().or_else(by_source)
+    if let Ok(by_number) = fs::canonicalize(Path::new("/sys/dev/block").join(&mount.device)) {
+        return Some(by_number);
+    }
+    let source = fs::canonicalize(&mount.source).ok()?;
+    fs::canonicalize(Path::new("/sys/class/block").join(source.file_name()?)).ok()
 }
 
 /// Returns the disks that hold `device`: the device itself, the disk of a partition, or the disks of a logical volume.
@@ -141,24 +150,29 @@ fn disks_below(device: &Path) -> Vec<Disk> {
 }
 
 fn read_disk(folder: &Path) -> Disk {
-    // The controller is the nearest parent device that has interrupts.
-    let controller = folder
-        .ancestors()
-        .find_map(|above| fs::read_dir(above.join("msi_irqs")).ok());
-    let numbers = controller.into_iter().flatten().flatten();
-    let mut interrupts: Vec<u32> = numbers
-        .filter_map(|entry| entry.file_name().to_str().and_then(|name| name.parse().ok()))
-        .collect();
-    interrupts.sort_unstable();
+    let name = folder.file_name().unwrap_or_default();
     Disk {
-        name: folder
-            .file_name()
-            .map(|name| name.to_string_lossy().into_owned())
-            .unwrap_or_default(),
+        name: name.to_string_lossy().into_owned(),
         scheduler: read_text(folder.join("queue/scheduler")).and_then(|text| Choice::parse(&text)),
         write_cache: read_text(folder.join("queue/write_cache")),
-        interrupts,
+        interrupts: controller_interrupts(folder),
     }
+}
+
+/// Returns the interrupt numbers of a disk's controller, which is the nearest parent device that has any.
+fn controller_interrupts(disk: &Path) -> Vec<u32> {
+    let Some(entries) = disk
+        .ancestors()
+        .find_map(|above| fs::read_dir(above.join("msi_irqs")).ok())
+    else {
+        return Vec::new();
+    };
+    let mut numbers: Vec<u32> = entries
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .collect();
+    numbers.sort_unstable();
+    numbers
 }
 
 #[cfg(test)]
