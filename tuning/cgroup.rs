@@ -118,14 +118,10 @@ mod tests {
     #[test]
     fn our_control_group_is_found_in_both_hierarchies() {
         let older = "9:name=systemd:/init\n3:cpuset:/sets\n2:cpuacct,cpu:/quotas/ours\n0::/\n";
-        assert_eq!(
-            (our_group(older, "cpu"), our_group(older, "")),
-            (Some("/quotas/ours"), Some("/"))
-        );
-        assert_eq!(
-            (our_group("0::/a.slice", "cpu"), our_group("0::/a.slice", "")),
-            (None, Some("/a.slice"))
-        );
+        assert_eq!(our_group(older, "cpu"), Some("/quotas/ours"));
+        assert_eq!(our_group(older, ""), Some("/"));
+        assert_eq!(our_group("0::/a.slice", "cpu"), None);
+        assert_eq!(our_group("0::/a.slice", ""), Some("/a.slice"));
     }
 
     #[test]

@@ -336,15 +336,9 @@ mod tests {
             .filter(|line| line.contains("queue/scheduler"))
             .collect();
         assert_eq!(of_disks.len(), 2, "{of_disks:?}");
-        assert!(
-            of_disks[0].contains("\"sda\"") && of_disks[0].ends_with("=\"none\""),
-            "{}",
-            of_disks[0]
-        );
-        assert!(
-            of_disks[1].contains("\"sdb\"") && of_disks[1].ends_with("=\"mq-deadline\""),
-            "{}",
-            of_disks[1]
-        );
+        assert!(of_disks[0].contains("\"sda\""), "{}", of_disks[0]);
+        assert!(of_disks[0].ends_with("=\"none\""), "{}", of_disks[0]);
+        assert!(of_disks[1].contains("\"sdb\""), "{}", of_disks[1]);
+        assert!(of_disks[1].ends_with("=\"mq-deadline\""), "{}", of_disks[1]);
     }
 }

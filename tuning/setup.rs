@@ -238,7 +238,8 @@ mod tests {
     fn reading_this_host_creates_no_files() {
         let missing = std::env::temp_dir().join("ringkeeper-not-there/data");
         let setup = Setup::read(&[missing.clone(), missing.clone()]);
-        assert!(!setup.online.is_empty() && !missing.exists());
+        assert!(!setup.online.is_empty());
+        assert!(!missing.exists());
         assert_eq!(
             setup.volumes.len(),
             1,

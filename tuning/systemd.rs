@@ -81,11 +81,10 @@ mod tests {
         assert_eq!(folder(awkward), "/it's 50%%/$HOME\\\"");
         assert_eq!(folder(Path::new("/a ")), "/a /");
         assert_eq!(folder(Path::new("/a\\")), "/a\\/");
-        assert_eq!(
-            (path(Path::new("/srv/zk-1")), argument("")),
-            ("/srv/zk-1".to_owned(), "\"\"".to_owned())
-        );
-        assert!(!fits("/a\nExecStartPre=/bin/true") && fits("/a b"));
+        assert_eq!(path(Path::new("/srv/zk-1")), "/srv/zk-1".to_owned());
+        assert_eq!(argument(""), "\"\"".to_owned());
+        assert!(!fits("/a\nExecStartPre=/bin/true"));
+        assert!(fits("/a b"));
     }
 
     /// In the program's path, systemd does not expand variables and does not allow quotes.

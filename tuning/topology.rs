@@ -303,7 +303,8 @@ mod tests {
             ..Machine::uniform(8)
         };
         let executors = plan(&machine, &PlanOptions::default()).unwrap().executors;
-        assert_eq!((executors.len(), executors[0].spin_us), (1, 0));
+        assert_eq!(executors.len(), 1);
+        assert_eq!(executors[0].spin_us, 0);
         let options = PlanOptions {
             serving_cores: Some(3),
             ..PlanOptions::default()

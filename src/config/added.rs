@@ -123,7 +123,8 @@ mod tests {
     fn values_are_read_as_they_were_validated() {
         assert_eq!(added("ringkeeper.connectionMemoryMb=64"), AddedSettings::new(&[]));
         let added = added("ringkeeper.dataMemoryMb = +3 \nringkeeper.leaderPriority=0");
-        assert_eq!((added.data_limit_bytes, added.leader_priority), (Some(3 << 20), 0));
+        assert_eq!(added.data_limit_bytes, Some(3 << 20));
+        assert_eq!(added.leader_priority, 0);
     }
 
     #[test]

@@ -249,7 +249,8 @@ mod tests {
     #[test]
     fn a_large_request_limit_does_not_lower_the_data_limit() {
         let large = limits(&["jute.maxbuffer=104857599"], 1, 1024, None);
-        assert_eq!((large.auto_data_bytes, large.connection_bytes), (556 * MIB, 800 * MIB));
+        assert_eq!(large.auto_data_bytes, 556 * MIB);
+        assert_eq!(large.connection_bytes, 800 * MIB);
     }
 
     #[test]
@@ -262,10 +263,8 @@ mod tests {
     #[test]
     fn the_data_leaves_room_on_its_volume_for_the_next_snapshot() {
         let small = limits(&[], 1, 1024, Some(600));
-        assert_eq!(
-            (small.auto_data_bytes, small.is_data_bound_by_volume),
-            (200 * MIB, true)
-        );
+        assert_eq!(small.auto_data_bytes, 200 * MIB);
+        assert!(small.is_data_bound_by_volume);
         assert!(!limits(&[], 1, 1024, Some(6000)).is_data_bound_by_volume);
     }
 

@@ -158,7 +158,7 @@ where
         let store = MemberStore {
             disk,
             paths: RefCell::new(paths),
-            options: options,
+            options,
             log: Rc::new(ServerLog::new(log)),
             register: RefCell::new(register.map(Rc::new)),
             record: Cell::new(record),

@@ -503,7 +503,8 @@ mod tests {
             for (entry, zxid) in entries.iter().zip(1..) {
                 log.append_or_queue(Zxid::from_u64(zxid), entry);
             }
-            assert_eq!((log.room(), log.log().last_seq()), (LogRoom::Soon, 1));
+            assert_eq!(log.room(), LogRoom::Soon);
+            assert_eq!(log.log().last_seq(), 1);
             log.sync().await.expect("the disk works");
             log.append_queued();
             // The long entry has requested a longer segment by now.
@@ -513,7 +514,8 @@ mod tests {
                 log.sync().await.expect("the disk works");
                 log.log().prepare_next().await.expect("the disk has room");
             }
-            assert_eq!((log.synced().upto, log.synced().taken.entries), (Zxid::from_u64(3), 3));
+            assert_eq!(log.synced().upto, Zxid::from_u64(3));
+            assert_eq!(log.synced().taken.entries, 3);
         });
     }
 }

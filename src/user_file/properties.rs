@@ -317,7 +317,8 @@ mod tests {
         let count = 250_000;
         let text = format!("a={}\n{}b", "\\".repeat(2 * count + 1), "\\\n".repeat(count));
         let (key, value) = pair(&text);
-        assert_eq!((key.as_str(), value.len()), ("a", count + 1));
+        assert_eq!(key.as_str(), "a");
+        assert_eq!(value.len(), count + 1);
         assert!(value.ends_with("\\b"));
     }
 
@@ -373,7 +374,10 @@ mod tests {
                 );
             }
         }
-        assert!(!is_utf16(b"") && !is_utf16(b"a") && !is_utf16(b"\0\0") && !is_utf16(b"a=b"));
+        assert!(!is_utf16(b""));
+        assert!(!is_utf16(b"a"));
+        assert!(!is_utf16(b"\0\0"));
+        assert!(!is_utf16(b"a=b"));
     }
 
     #[test]

@@ -147,7 +147,8 @@ fn a_small_host_has_no_claims() {
     let (plan, claims) = registry(&prefix)
         .plan_and_claim(&Machine::uniform(2), &PlanOptions::default())
         .unwrap();
-    assert_eq!((pinned_cpus(&plan).collect::<Vec<_>>(), claims.sockets.len()), ([1], 0));
+    assert_eq!(pinned_cpus(&plan).collect::<Vec<_>>(), [1]);
+    assert_eq!(claims.sockets.len(), 0);
 }
 
 #[test]
@@ -163,7 +164,8 @@ fn a_claim_accepts_no_datagrams() {
     let prefix = prefix("datagrams");
     let registry = registry(&prefix);
     let _claim = registry.bind("core/1").unwrap().unwrap();
-    assert!(registry.is_claimed(1) && !registry.is_claimed(2));
+    assert!(registry.is_claimed(1));
+    assert!(!registry.is_claimed(2));
     let sent = UnixDatagram::unbound()
         .unwrap()
         .send_to_addr(b"x", &registry.address("core/1").unwrap());

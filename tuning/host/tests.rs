@@ -93,7 +93,8 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
         (old("5.15.0"), needs(), Severity::Slows, "6.1"),
     ] {
         let found = only_finding(facts, &needs);
-        assert_eq!((found.subject, found.severity), (FindingSubject::Kernel, severity));
+        assert_eq!(found.subject, FindingSubject::Kernel);
+        assert_eq!(found.severity, severity);
         assert!(found.wrong.contains(&format!("older than {version}")), "{found}");
     }
     assert_eq!(
@@ -145,10 +146,8 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
             .ends_with("locked memory is limited to 64 KiB, glommio needs 512 KiB"),
         "{found}"
     );
-    assert!(
-        found.severity == Severity::Stops && found.mend.contains("prlimit"),
-        "{found:?}"
-    );
+    assert_eq!(found.severity, Severity::Stops, "{found:?}");
+    assert!(found.mend.contains("prlimit"), "{found:?}");
     let many = HostRequirements {
         executors: 64,
         ..configured(Driver::Glommio)
@@ -180,10 +179,8 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
     };
     assert_eq!(evaluate(&facts, &requirements), []);
     let found = only_finding(facts, &polling());
-    assert_eq!(
-        (found.subject, found.severity),
-        (FindingSubject::LockedMemory, Severity::Slows)
-    );
+    assert_eq!(found.subject, FindingSubject::LockedMemory);
+    assert_eq!(found.severity, Severity::Slows);
 }
 
 #[test]
@@ -220,7 +217,8 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
             (needs(), Severity::Slows),
         ] {
             let found = only_finding(facts.clone(), &needs);
-            assert_eq!((found.subject, found.severity), (FindingSubject::IoUring, severity));
+            assert_eq!(found.subject, FindingSubject::IoUring);
+            assert_eq!(found.severity, severity);
             assert!(found.mend.contains(command), "{errno}: {}", found.mend);
             assert_eq!(
                 found.mend.contains("ringkeeper.runtime=auto"),
@@ -321,11 +319,10 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
             ..sound()
         };
         let found = only_finding(host, &needs());
-        assert_eq!(
-            (found.subject, found.severity),
-            (FindingSubject::Directory, Severity::Stops)
-        );
-        assert!(found.wrong.contains("/data") && found.mend.contains("/data"), "{found}");
+        assert_eq!(found.subject, FindingSubject::Directory);
+        assert_eq!(found.severity, Severity::Stops);
+        assert!(found.wrong.contains("/data"), "{found}");
+        assert!(found.mend.contains("/data"), "{found}");
     }
 }
 
@@ -351,6 +348,7 @@ fn a_fix_changes_only_the_servers_own_directory() {
 #[test]
 fn this_host_can_be_checked() {
     for finding in check(&needs()) {
-        assert!(!finding.wrong.is_empty() && !finding.mend.is_empty(), "{finding:?}");
+        assert!(!finding.wrong.is_empty(), "{finding:?}");
+        assert!(!finding.mend.is_empty(), "{finding:?}");
     }
 }

@@ -138,10 +138,8 @@ fn polling_cpus_should_be_isolated_if_there_are_enough() {
         ..sound()
     };
     let (knob, problem) = only_problem(&setup);
-    assert_eq!(
-        (knob.name, problem.shows_in),
-        ("CPU isolation", Some(ProbeMetric::SleepLate))
-    );
+    assert_eq!(knob.name, "CPU isolation");
+    assert_eq!(problem.shows_in, Some(ProbeMetric::SleepLate));
     assert!(
         problem.mend.contains("isolcpus=managed_irq,domain,2,3 "),
         "{}",
@@ -184,10 +182,8 @@ fn a_governor_that_saves_power_is_slow_to_wake() {
     let mut setup = sound();
     setup.governors[2].1 = "powersave".to_owned();
     let (knob, problem) = only_problem(&setup);
-    assert_eq!(
-        (knob.found.as_str(), problem.shows_in),
-        ("powersave on CPU 2", Some(ProbeMetric::WakeUp))
-    );
+    assert_eq!(knob.found.as_str(), "powersave on CPU 2");
+    assert_eq!(problem.shows_in, Some(ProbeMetric::WakeUp));
 }
 
 #[test]
@@ -249,21 +245,16 @@ fn cpus_on_several_nodes_are_named() {
 fn a_quota_below_the_cpus_allowed_stops_threads() {
     let machine = Machine::new(Machine::uniform(8).cpus().to_vec(), Some(2));
     let (knob, problem) = problem_on(&machine, &sound());
-    assert_eq!(
-        (knob.name, problem.shows_in),
-        ("CPU quota", Some(ProbeMetric::SleepLate))
-    );
+    assert_eq!(knob.name, "CPU quota");
+    assert_eq!(problem.shows_in, Some(ProbeMetric::SleepLate));
 }
 
 #[test]
 fn disabled_barriers_are_a_data_risk() {
     for option in ["nobarrier", "barrier=0"] {
         let (knob, problem) = volume_problem(mounted("ext4", &["rw", "relatime", option]));
-        assert_eq!(
-            (knob.found.as_str(), problem.risk),
-            ("SWITCHED OFF for /data", Risk::Data),
-            "{option}"
-        );
+        assert_eq!(knob.found.as_str(), "SWITCHED OFF for /data", "{option}");
+        assert_eq!(problem.risk, Risk::Data, "{option}");
         assert!(
             problem.mend.starts_with("sudo mount -o remount,barrier /data"),
             "{}",
@@ -284,13 +275,12 @@ fn each_unsuitable_file_system_has_its_risk() {
     ];
     for (kind, risk) in cases {
         let (knob, problem) = volume_problem(mounted(kind, &["relatime"]));
-        assert_eq!((knob.name, problem.risk), ("file system", risk), "{kind}");
+        assert_eq!(knob.name, "file system", "{kind}");
+        assert_eq!(problem.risk, risk, "{kind}");
     }
     let (_, problem) = volume_problem(mounted("btrfs", &["relatime"]));
-    assert!(
-        problem.why.contains("chattr +C") && problem.mend.contains("subvolume of their own"),
-        "{problem:?}"
-    );
+    assert!(problem.why.contains("chattr +C"), "{problem:?}");
+    assert!(problem.mend.contains("subvolume of their own"), "{problem:?}");
     let setup = Setup {
         volumes: vec![mounted("f2fs", &["relatime"])],
         ..sound()
@@ -306,7 +296,8 @@ fn ext4_without_a_journal_endangers_data() {
         ..mounted("ext4", &["relatime"])
     };
     let (knob, problem) = volume_problem(volume);
-    assert_eq!((knob.name, problem.risk), ("file system", Risk::Data));
+    assert_eq!(knob.name, "file system");
+    assert_eq!(problem.risk, Risk::Data);
     assert!(problem.mend.contains("has_journal /dev/nvme0n1p2"), "{}", problem.mend);
 }
 
@@ -348,10 +339,8 @@ fn both_kinds_of_write_cache_are_explained() {
             .into_iter()
             .find(|knob| knob.name == "disk's write cache")
             .unwrap();
-        assert!(
-            knob.verdict == KnobStatus::Right && knob.found.contains(explanation),
-            "{knob:?}"
-        );
+        assert_eq!(knob.verdict, KnobStatus::Right, "{knob:?}");
+        assert!(knob.found.contains(explanation), "{knob:?}");
     }
 }
 
@@ -384,7 +373,8 @@ fn swap_and_a_slow_clock_are_wrong() {
         ..sound()
     };
     let (knob, slow) = only_problem(&setup);
-    assert_eq!((knob.found.as_str(), slow.shows_in), ("hpet", Some(ProbeMetric::Clock)));
+    assert_eq!(knob.found.as_str(), "hpet");
+    assert_eq!(slow.shows_in, Some(ProbeMetric::Clock));
     assert!(slow.mend.starts_with("echo tsc | "), "{}", slow.mend);
     let setup = Setup {
         clock: choice("hpet", &["hpet"]),
@@ -418,10 +408,8 @@ fn idle_virtual_cpus_should_poll_before_halting() {
         ..sound()
     };
     let (knob, problem) = only_problem(&setup);
-    assert!(
-        knob.name == "idle CPUs" && problem.mend.contains("guest_halt_poll_ns"),
-        "{problem:?}"
-    );
+    assert_eq!(knob.name, "idle CPUs", "{problem:?}");
+    assert!(problem.mend.contains("guest_halt_poll_ns"), "{problem:?}");
     let physical = Setup {
         halt_poll_ns: Some(0),
         is_virtual: Some(false),

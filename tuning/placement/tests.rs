@@ -380,7 +380,8 @@ fn dedicated_avoids_claimed_cores_if_it_can_and_is_always_pinned() {
 #[test]
 fn under_a_quota_the_default_is_unpinned() {
     let plan = auto(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(6)));
-    assert!(is_unpinned_and_sleeps(&plan) && plan.executors.len() == 4, "{plan}");
+    assert!(is_unpinned_and_sleeps(&plan), "{plan}");
+    assert_eq!(plan.executors.len(), 4, "{plan}");
     assert!(
         plan.reason.ends_with("not pinned, because a quota reserves no CPU"),
         "{plan}"

@@ -195,11 +195,12 @@ mod tests {
     #[test]
     fn a_directory_is_on_the_deepest_mount_above_it() {
         let root = mount("/var/lib/ringkeeper");
-        assert_eq!(
-            (root.kind.as_str(), root.source.as_str(), root.device.as_str()),
-            ("ext4", "/dev/vda", "254:0")
-        );
-        assert!(root.has(&["discard"]) && root.has(&["relatime"]) && !root.has(&["nobarrier"]));
+        assert_eq!(root.kind.as_str(), "ext4");
+        assert_eq!(root.source.as_str(), "/dev/vda");
+        assert_eq!(root.device.as_str(), "254:0");
+        assert!(root.has(&["discard"]));
+        assert!(root.has(&["relatime"]));
+        assert!(!root.has(&["nobarrier"]));
         assert_eq!(mount("/srv/the data/version-2").kind, "tmpfs");
         assert_eq!(
             mount("/srv/the database").kind,

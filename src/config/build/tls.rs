@@ -349,21 +349,18 @@ mod tests {
         assert!(warnings.is_empty(), "{warnings:?}");
         let local = &config.local;
         let tls = config.local.tls.clone().unwrap();
-        assert_eq!(
-            (local.client_port, &tls.port),
-            (0, &Some((vec![], 2281))),
-            "there is no plaintext port"
-        );
+        assert_eq!(local.client_port, 0, "there is no plaintext port");
+        assert_eq!(&tls.port, &Some((vec![], 2281)), "there is no plaintext port");
         let StoreContents { identities, trusted } = &*tls.stores.contents;
-        assert_eq!((identities.len(), trusted.len()), (1, 1));
+        assert_eq!(identities.len(), 1);
+        assert_eq!(trusted.len(), 1);
         assert_eq!(tls.stores.rules.versions, [true, true]);
         let old = format!("{STORES}secureClientPort=2281\nclientPort=2181\nssl.protocol=TLSv1.2\nssl.clientAuth=WANT");
         let LoadedConfig { config, .. } = loaded(&old).unwrap();
         let rules = config.local.tls.unwrap().stores.rules;
-        assert_eq!(
-            (config.local.client_port, rules.versions, rules.client_auth),
-            (2181, [true, false], ClientAuth::Want)
-        );
+        assert_eq!(config.local.client_port, 2181);
+        assert_eq!(rules.versions, [true, false]);
+        assert_eq!(rules.client_auth, ClientAuth::Want);
         for (line, revocation) in [
             ("", Revocation::Ignored),
             ("ssl.crl=true", Revocation::Lists),

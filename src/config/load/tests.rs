@@ -92,10 +92,9 @@ fn config(lines: &str, defines: &[&str]) -> Config {
 fn without_a_file_there_is_a_server_on_2181() {
     let loaded = load(None, &[]).unwrap();
     let local = loaded.config.local;
-    assert_eq!(
-        (local.client_port, local.client_addresses, local.file),
-        (2181, vec![], None)
-    );
+    assert_eq!(local.client_port, 2181);
+    assert!(local.client_addresses.is_empty());
+    assert_eq!(local.file, None);
     assert_eq!(local.data_dir, std::env::current_dir().unwrap().join("ringkeeper-data"));
     assert_eq!(local.data_log_dir, local.data_dir);
     assert_eq!(loaded.config.ensemble.tick_time_ms, 2000);
@@ -111,38 +110,38 @@ fn a_minimal_file_has_zookeepers_defaults() {
     } = config("", &[]);
     assert_eq!(membership, None);
     assert_eq!(ensemble.tick_time_ms, 3000);
-    assert_eq!(
-        (ensemble.session_timeout_min_ms, ensemble.session_timeout_max_ms),
-        (6000, 60_000)
-    );
+    assert_eq!(ensemble.session_timeout_min_ms, 6000);
+    assert_eq!(ensemble.session_timeout_max_ms, 60_000);
     assert_eq!(ensemble.jute_max_buffer_bytes, 0xfffff);
-    assert_eq!(
-        (local.max_client_cnxns, local.max_cnxns, local.global_outstanding_limit),
-        (60, 0, 1000)
-    );
+    assert_eq!(local.max_client_cnxns, 60);
+    assert_eq!(local.max_cnxns, 0);
+    assert_eq!(local.global_outstanding_limit, 1000);
     assert_eq!(local.listen_backlog, None);
     assert_eq!(local.whitelist, Whitelist::Only(vec!["srvr".into()]));
     assert_eq!(local.auth.digest_algorithm, DigestAlgorithm::Sha1);
     assert_eq!(local.auth.super_digest, None);
     assert_eq!(local.storage.snap_count, 100_000);
     assert_eq!(local.storage.snap_size_limit_kib, Some(4_194_304));
-    assert_eq!(
-        (local.storage.strategy, local.storage.segment_size_kib),
-        (LogStrategy::Auto, 65_536)
-    );
+    assert_eq!(local.storage.strategy, LogStrategy::Auto);
+    assert_eq!(local.storage.segment_size_kib, 65_536);
     assert!(local.storage.force_sync);
-    assert!(ensemble.digest_enabled && ensemble.close_session_txn);
-    assert!(!ensemble.skip_acl && !ensemble.extended_types && !ensemble.enforce_quota);
+    assert!(ensemble.digest_enabled);
+    assert!(ensemble.close_session_txn);
+    assert!(!ensemble.skip_acl);
+    assert!(!ensemble.extended_types);
+    assert!(!ensemble.enforce_quota);
     assert_eq!(ensemble.containers.never_used_interval_ms, None);
 }
 
 #[test]
 fn purging_is_on_unless_it_is_switched_off() {
     let retention = config("", &[]).local.storage.retention;
-    assert_eq!((retention.snapshots, retention.purge), (3, Purge::EverySnapshot));
+    assert_eq!(retention.snapshots, 3);
+    assert_eq!(retention.purge, Purge::EverySnapshot);
     let switched_off = config("autopurge.purgeInterval=0\nautopurge.snapRetainCount=7", &[]);
     let retention = switched_off.local.storage.retention;
-    assert_eq!((retention.snapshots, retention.purge), (7, Purge::Never));
+    assert_eq!(retention.snapshots, 7);
+    assert_eq!(retention.purge, Purge::Never);
 }
 
 #[test]
@@ -247,7 +246,8 @@ fn values_that_zookeeper_raises_are_raised_with_a_warning() {
     ];
     for (line, expected) in cases {
         let warnings = with(line).warnings(&[]);
-        assert!(warnings.len() == 1 && warnings[0].ends_with(expected), "{warnings:?}");
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].ends_with(expected), "{warnings:?}");
     }
     assert_eq!(config("snapCount=0", &[]).local.storage.snap_count, 2);
 }
@@ -255,7 +255,10 @@ fn values_that_zookeeper_raises_are_raised_with_a_warning() {
 #[test]
 fn the_whitelist_is_read_as_zookeeper_reads_it() {
     let list = config("4lw.commands.whitelist= ruok , mntr,,", &[]).local.whitelist;
-    assert!(list.allows("ruok") && list.allows("mntr") && list.allows("srvr") && !list.allows("stat"));
+    assert!(list.allows("ruok"));
+    assert!(list.allows("mntr"));
+    assert!(list.allows("srvr"));
+    assert!(!list.allows("stat"));
     assert_eq!(
         config("4lw.commands.whitelist=ruok, *", &[]).local.whitelist,
         Whitelist::All
@@ -280,7 +283,8 @@ fn secrets_are_compared_and_never_shown() {
         "{loaded:?}{}",
         loaded.effective.iter().map(ToString::to_string).collect::<String>()
     );
-    assert!(!shown.contains("aGFzaA") && !shown.contains("hunter2"), "{shown}");
+    assert!(!shown.contains("aGFzaA"), "{shown}");
+    assert!(!shown.contains("hunter2"), "{shown}");
     assert!(shown.contains("superDigest=<hidden>"));
 }
 
@@ -334,13 +338,12 @@ fn segments_do_not_grow_with_the_longest_request() {
 fn our_own_settings_work_in_a_file_and_as_defines() {
     let lines = "ringkeeper.layout=single\nringkeeper.spin=50\nringkeeper.log.strategy=direct";
     let local = config(lines, &[]).local;
-    assert_eq!((local.layout, local.spin_us), (tuning::Layout::Single, Some(50)));
+    assert_eq!(local.layout, tuning::Layout::Single);
+    assert_eq!(local.spin_us, Some(50));
     assert_eq!(local.storage.strategy, LogStrategy::Direct);
     let local = config("", &["ringkeeper.spin=0", "ringkeeper.log.strategy=direct-dsync"]).local;
-    assert_eq!(
-        (local.spin_us, local.storage.strategy),
-        (Some(0), LogStrategy::DirectDsync)
-    );
+    assert_eq!(local.spin_us, Some(0));
+    assert_eq!(local.storage.strategy, LogStrategy::DirectDsync);
     assert_eq!(config("", &[]).local.spin_us, None);
 }
 

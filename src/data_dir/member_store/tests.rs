@@ -284,7 +284,8 @@ fn an_adopted_state_replaces_the_old_one() {
         append_synced(&store, [zxid(2, 11)]);
         let (restarted, tree) = open_at(&disk.crash(), disks);
         assert_sessions(&tree, (8..=11).map(|counter| zxid(2, counter)));
-        assert_eq!((restarted.epochs(), restarted.paths().generation), (epochs(2, 2), 1));
+        assert_eq!(restarted.epochs(), epochs(2, 2));
+        assert_eq!(restarted.paths().generation, 1);
         let is_left = disk
             .paths()
             .iter()
@@ -432,7 +433,8 @@ fn the_log_is_read_part_by_part() {
             "a reader is cached until it reaches its end"
         );
     }
-    assert_eq!((after, reads), (zxid(1, 590), 6));
+    assert_eq!(after, zxid(1, 590));
+    assert_eq!(reads, 6);
     assert_eq!(
         block_on(store.read(LinkId(1), zxid(1, 600), zxid(1, 700))),
         Some(Vec::new())

@@ -265,6 +265,7 @@ mod tests {
         assert_eq!(origin_of(0, 5), DataOrigin::Unknown, "there is no data");
         assert!(origin_of(3, 5).decided().is_some());
         assert_eq!(origin_of(3, 5), origin_of(3, 5), "copies get the same id");
-        assert!(origin_of(3, 5) != origin_of(4, 5) && origin_of(3, 5) != origin_of(3, 6));
+        assert_ne!(origin_of(3, 5), origin_of(4, 5));
+        assert_ne!(origin_of(3, 5), origin_of(3, 6));
     }
 }

@@ -8,10 +8,8 @@ use super::*;
 fn the_server_list_may_name_the_client_port() {
     let folder = Folder::with("dataDir=/d\nserver.1=zoo1:2888:3888;127.0.0.1:2182");
     let local = folder.config(&[]).local;
-    assert_eq!(
-        (local.client_port, local.client_addresses),
-        (2182, vec![[127, 0, 0, 1].into()])
-    );
+    assert_eq!(local.client_port, 2182);
+    assert_eq!(local.client_addresses, [IpAddr::from([127, 0, 0, 1])]);
     let found = problems("server.1=zoo1:2888:3888;2182");
     assert_eq!(
         found,
@@ -53,7 +51,8 @@ fn a_host_name_resolves_to_all_its_addresses() {
         addresses("clientPortAddress=").iter().all(IpAddr::is_loopback),
         "an empty name means loopback, as in Java"
     );
-    assert!(addresses("clientPortAddress=0.0.0.0").is_empty() && addresses("clientPortAddress=::").is_empty());
+    assert!(addresses("clientPortAddress=0.0.0.0").is_empty());
+    assert!(addresses("clientPortAddress=::").is_empty());
 }
 
 /// Regression: Java writes the interface after an IPv6 address, and the resolver refused that.
@@ -109,7 +108,8 @@ fn a_dynamic_file_holds_the_server_list() {
     .unwrap();
     fs::write(&list, "server.1=zoo1:2888:3888:participant;0.0.0.0:2183").unwrap();
     let local = folder.config(&[]).local;
-    assert_eq!((local.client_port, local.client_addresses), (2183, vec![]));
+    assert_eq!(local.client_port, 2183);
+    assert!(local.client_addresses.is_empty());
     fs::write(&list, "server.1=zoo1:2888:3888;2183\nversion=1").unwrap();
     let found = folder.problems(&[]);
     assert!(

@@ -54,7 +54,9 @@ fn invalid_values_fall_back_as_in_zookeeper() {
         assert_eq!(warning(line), expected);
     }
     let Config { ensemble, local, .. } = config("skipACL=true\nenforceQuota=1\ndigest.enabled=on\nsnapCount=10k", &[]);
-    assert!(!ensemble.skip_acl && !ensemble.enforce_quota && !ensemble.digest_enabled);
+    assert!(!ensemble.skip_acl);
+    assert!(!ensemble.enforce_quota);
+    assert!(!ensemble.digest_enabled);
     assert_eq!(local.storage.snap_count, 100_000);
     assert_eq!(
         config("autopurge.purgeInterval=-1", &[]).local.storage.retention.purge,
@@ -88,10 +90,11 @@ fn out_of_range_numbers_fall_back_as_in_zookeeper() {
             .sync_warning_ms
     };
     assert_eq!(
-        (sync_warning_ms("99999999999"), sync_warning_ms("-1")),
-        (i32::MAX.unsigned_abs(), 0),
+        sync_warning_ms("99999999999"),
+        i32::MAX.unsigned_abs(),
         "Java reads this key as a long"
     );
+    assert_eq!(sync_warning_ms("-1"), 0, "Java reads this key as a long");
     assert_eq!(
         config("maxCnxns=99999999999", &[]).local.max_cnxns,
         0,
@@ -101,7 +104,8 @@ fn out_of_range_numbers_fall_back_as_in_zookeeper() {
         let define = format!("znode.container.maxNeverUsedIntervalMs={value}");
         config("", &[&define]).ensemble.containers.never_used_interval_ms
     };
-    assert_eq!((never_used_ms("-5"), never_used_ms("0")), (Some(1), None));
+    assert_eq!(never_used_ms("-5"), Some(1));
+    assert_eq!(never_used_ms("0"), None);
 }
 
 /// Covers keys that ZooKeeper knows by name, and values with which a server would start but could not serve clients.
@@ -285,10 +289,8 @@ fn common_encodings_and_line_endings_are_accepted() {
     let text =
         "# f\u{fc}r alle\r\ntickTime : 1500 \t\r\ndataDir = /d\u{e4}ta\r\n\tclientPort\t21\\\r\n   81\r\nfoo=bar";
     let expected = Folder::with(text).config(&[]);
-    assert_eq!(
-        (expected.ensemble.tick_time_ms, expected.local.client_port),
-        (1500, 2181)
-    );
+    assert_eq!(expected.ensemble.tick_time_ms, 1500);
+    assert_eq!(expected.local.client_port, 2181);
     assert_eq!(expected.local.data_dir, Path::new("/d\u{e4}ta"));
     let folder = Folder::with("");
     let utf16 = format!("\u{feff}{text}")

@@ -35,7 +35,8 @@ fn assert_refused(lines: &str, expected: &str) {
 #[test]
 fn one_voter_is_standalone() {
     let listed = config("server.1=zoo1:2888:3888", &[]);
-    assert_eq!((listed.local.client_port, listed.membership), (2181, None));
+    assert_eq!(listed.local.client_port, 2181);
+    assert_eq!(listed.membership, None);
     let several = config(
         "server.1=zoo1:2888:3888|zoo1b:2888:3888\nlocalSessionsEnabled=true",
         &[],
@@ -71,10 +72,9 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
     let sids: Vec<u64> = ensemble.members.iter().map(|member| member.sid.to_u64()).collect();
     assert_eq!(sids, [1, 2, 3, 10]);
     assert_eq!(ensemble.voters().count(), 3);
-    assert_eq!(
-        (ensemble.my_id, &*ensemble.me().host, ensemble.version),
-        (Sid::new(2), "zoo2", 0)
-    );
+    assert_eq!(ensemble.my_id, Sid::new(2));
+    assert_eq!(&*ensemble.me().host, "zoo2");
+    assert_eq!(ensemble.version, 0);
     let observer = Member {
         sid: Sid::new(3),
         is_observer: true,
@@ -85,36 +85,23 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
     };
     assert_eq!(ensemble.member(Sid::new(3)), Some(&observer));
     assert_eq!(ensemble.quorum, Quorum::Majority);
-    assert_eq!(
-        (ensemble.tick_time_ms, ensemble.init_limit_ms, ensemble.sync_limit_ms),
-        (3000, 30_000, 15_000)
-    );
-    assert_eq!(
-        (
-            ensemble.connect_limit_ms,
-            ensemble.epoch_limit_ms,
-            ensemble.connect_retry_ms
-        ),
-        (30_000, 30_000, 100)
-    );
-    assert_eq!(
-        (ensemble.election.connect_timeout_ms, ensemble.election.hello_timeout_ms),
-        (5000, 15_000)
-    );
-    assert_eq!(
-        (
-            ensemble.election.notification_min_ms,
-            ensemble.election.notification_max_ms
-        ),
-        (200, 60_000)
-    );
-    assert_eq!(
-        (ensemble.listen.bind_retries, ensemble.listen.on_all_addresses),
-        (Some(3), false)
-    );
-    assert!(ensemble.leader_serves && !ensemble.listen.keep_alive);
+    assert_eq!(ensemble.tick_time_ms, 3000);
+    assert_eq!(ensemble.init_limit_ms, 30_000);
+    assert_eq!(ensemble.sync_limit_ms, 15_000);
+    assert_eq!(ensemble.connect_limit_ms, 30_000);
+    assert_eq!(ensemble.epoch_limit_ms, 30_000);
+    assert_eq!(ensemble.connect_retry_ms, 100);
+    assert_eq!(ensemble.election.connect_timeout_ms, 5000);
+    assert_eq!(ensemble.election.hello_timeout_ms, 15_000);
+    assert_eq!(ensemble.election.notification_min_ms, 200);
+    assert_eq!(ensemble.election.notification_max_ms, 60_000);
+    assert_eq!(ensemble.listen.bind_retries, Some(3));
+    assert!(!ensemble.listen.on_all_addresses);
+    assert!(ensemble.leader_serves);
+    assert!(!ensemble.listen.keep_alive);
     assert_eq!(ensemble.packet_data_max_bytes, 2 * 0xf_ffff);
-    assert_eq!((ensemble.heartbeat_ms, ensemble.suspect_after_ms), (30, 500));
+    assert_eq!(ensemble.heartbeat_ms, 30);
+    assert_eq!(ensemble.suspect_after_ms, 500);
 }
 
 #[test]
@@ -123,17 +110,15 @@ fn ensemble_timeouts_and_limits_are_configurable() {
                  quorumCnxnTimeoutMs=8\nelectionPortBindRetry=0\nquorumListenOnAllIPs=true\nleaderServes=no\n\
                  ringkeeper.heartbeatMs=10\nringkeeper.suspectAfterMs=30";
     let ensemble = membership(&member(&format!("{THREE}{lines}"), "1"));
-    assert_eq!((ensemble.connect_limit_ms, ensemble.epoch_limit_ms), (3000, 77));
-    assert_eq!(
-        (ensemble.election.connect_timeout_ms, ensemble.election.hello_timeout_ms),
-        (9, 8)
-    );
-    assert_eq!(
-        (ensemble.listen.bind_retries, ensemble.listen.on_all_addresses),
-        (None, true)
-    );
+    assert_eq!(ensemble.connect_limit_ms, 3000);
+    assert_eq!(ensemble.epoch_limit_ms, 77);
+    assert_eq!(ensemble.election.connect_timeout_ms, 9);
+    assert_eq!(ensemble.election.hello_timeout_ms, 8);
+    assert_eq!(ensemble.listen.bind_retries, None);
+    assert!(ensemble.listen.on_all_addresses);
     assert!(!ensemble.leader_serves);
-    assert_eq!((ensemble.heartbeat_ms, ensemble.suspect_after_ms), (10, 30));
+    assert_eq!(ensemble.heartbeat_ms, 10);
+    assert_eq!(ensemble.suspect_after_ms, 30);
     let folder = member(THREE, "1");
     let loaded = folder
         .load(&["jute.maxbuffer=4000", "zookeeper.jute.maxbuffer.extrasize=2000"])
@@ -198,7 +183,8 @@ fn an_ensemble_needs_limits_and_a_server_id() {
     fs::write(folder.path().join("myid"), b"\xff\xfe").unwrap();
     assert!(folder.problems(&[])[0].contains("the file is UTF-16"));
     let wide = refused("extendedTypesEnabled=true\nserver.255=z:1:2", "255");
-    assert!(wide.len() == 1 && wide[0].contains("at most 254"), "{wide:?}");
+    assert_eq!(wide.len(), 1, "{wide:?}");
+    assert!(wide[0].contains("at most 254"), "{wide:?}");
 }
 
 #[test]
@@ -235,10 +221,8 @@ fn member_authentication_comes_from_the_login_file() {
         login.own,
         Some(MemberLoginMethod::Password("me".into(), password.clone()))
     );
-    assert_eq!(
-        (login.others, login.is_required),
-        (MemberVerifier::Users([("me".into(), password)].into()), false)
-    );
+    assert_eq!(login.others, MemberVerifier::Users([("me".into(), password)].into()));
+    assert!(!login.is_required);
     let warnings = member(&format!("{THREE}{lines}"), "1").warnings(&[&define]);
     assert!(
         warnings

@@ -96,7 +96,8 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
                 other => panic!("generation {other}: {at}"),
             }
         });
-        assert!(images > 50 && adopted > 5, "{images} {adopted}");
+        assert!(images > 50, "{images} {adopted}");
+        assert!(adopted > 5, "{images} {adopted}");
     }
 }
 
@@ -135,7 +136,8 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
             cut += 1;
         }
     });
-    assert!(whole > 5 && cut > 5, "{whole} {cut}");
+    assert!(whole > 5, "{whole} {cut}");
+    assert!(cut > 5, "{whole} {cut}");
 }
 
 /// Covers a crash while startup removes the leftovers of an earlier crash.
@@ -156,7 +158,8 @@ fn a_crash_during_startup_is_recoverable() {
         drop(open(&disk));
         disk.images(|image| {
             let found = start(&image.disk, Disks::Two);
-            assert_eq!((found.sessions, found.epochs), (expected, epochs), "{}", image.choice);
+            assert_eq!(found.sessions, expected, "{}", image.choice);
+            assert_eq!(found.epochs, epochs, "{}", image.choice);
         });
     }
 }

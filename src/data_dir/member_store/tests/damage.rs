@@ -59,10 +59,8 @@ fn an_unreadable_block_is_harmless_or_reported_as_damage() {
         }
     }
     println!("unreadable blocks: {harmless} harmless, {reported} reported");
-    assert!(
-        harmless > 10 && reported > 10,
-        "{harmless} harmless, {reported} reported"
-    );
+    assert!(harmless > 10, "{harmless} harmless, {reported} reported");
+    assert!(reported > 10, "{harmless} harmless, {reported} reported");
 }
 
 #[test]
@@ -79,7 +77,8 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
 
     let opening = MemberStore::open_damaged(disk.clone(), paths(Disks::Two), store_options(SEGMENT_LEN));
     let (store, tree, _) = block_on(opening).unwrap();
-    assert_eq!((store.epochs(), tree.last_zxid()), (epochs(2, 1), Zxid::ZERO));
+    assert_eq!(store.epochs(), epochs(2, 1));
+    assert_eq!(tree.last_zxid(), Zxid::ZERO);
     // The first leader fails during the transfer.
     assert!(stage(&store, &mut tree_of([zxid(1, 9)])));
     assert_eq!(block_on(store.reload()).unwrap().last_zxid(), Zxid::ZERO);
