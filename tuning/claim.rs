@@ -95,6 +95,7 @@ impl Registry<'_> {
         if needs_no_claims {
             return Ok((alone, Claims::default()));
         }
+
         let Neighbors::Visible { claimed_cores } = &options.neighbors else {
             return Ok((alone, Claims::default()));
         };
@@ -148,6 +149,7 @@ impl Registry<'_> {
                 None => claims.contested_cpus.push(cpu),
             }
         }
+
         claims.contested_cpus.sort_unstable();
         claims.contested_cpus.dedup();
         Ok(claims)

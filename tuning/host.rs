@@ -22,8 +22,9 @@ pub use directory::{Directory, DirectoryProblem};
 
 /// The minimum locked memory, in bytes, that glommio requires to create an executor.
 pub const MEMLOCK_MIN_BYTES: u64 = 512 * 1024;
-/// The oldest kernel on which the server runs, with epoll. It is the minimum of Rust's standard library and of glibc, so
-/// there is nothing to check. The newer calls that the server makes, such as `statx` and `getrandom`, have fallbacks.
+/// The oldest kernel on which the server runs, with epoll. It is the minimum of Rust's standard library and of glibc,
+/// so there is nothing to check. The newer calls that the server makes, such as `statx` and `getrandom`, have
+/// fallbacks.
 pub const KERNEL_MIN: (u32, u32) = (3, 2);
 /// The number of connections to plan for if `maxCnxns` is not set.
 pub const CONNECTIONS_EXPECTED: u64 = 10_000;
@@ -143,8 +144,8 @@ pub fn check(needs: &HostRequirements) -> Vec<Finding> {
     evaluate(&HostFacts::read(needs), needs)
 }
 
-/// Raises the limits of locked memory and file descriptors as far as permitted. Returns the limit of file descriptors, if
-/// there is one.
+/// Raises the limits of locked memory and file descriptors as far as permitted. Returns the limit of file descriptors,
+/// if there is one.
 pub fn raise_limits(executors: usize, descriptors_wanted: u64) -> Option<u64> {
     raise(Resource::Memlock, MEMLOCK_MIN_BYTES * executors.max(1) as u64);
     raise(Resource::Nofile, descriptors_wanted);
@@ -199,6 +200,7 @@ fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Findi
     if allowed >= wanted {
         return None;
     }
+
     let reserved = descriptors_reserved(needs);
     let connections = allowed.saturating_sub(reserved);
     let severity = if connections < CONNECTIONS_MIN {
@@ -207,16 +209,17 @@ fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Findi
         Severity::Warns
     };
     let expected = wanted - reserved;
+
     Some(Finding {
         severity,
         subject: FindingSubject::Descriptors,
         wrong: format!(
             "open files are limited to {allowed}, enough for {connections} connections; {wanted} are needed for \
-                 {expected} connections"
+             {expected} connections"
         ),
         mend: format!(
-            "in a systemd unit, set LimitNOFILE={wanted}; with docker, use run --ulimit \
-                 nofile={wanted}:{wanted}; for this shell: sudo prlimit --pid $$ --nofile={wanted}:{wanted}"
+            "in a systemd unit, set LimitNOFILE={wanted}; with docker, use run --ulimit nofile={wanted}:{wanted}; for \
+             this shell: sudo prlimit --pid $$ --nofile={wanted}:{wanted}"
         ),
     })
 }
@@ -244,6 +247,7 @@ impl HostFacts {
             .directories
             .iter()
             .map(|directory| (directory.clone(), directory.problem(needs.create_directories)));
+
         HostFacts {
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             io_uring_error: drivers::probe(needs),

@@ -104,6 +104,7 @@ mod tests {
         for text in ["auto", "single", "dedicated", "replica+log=2/link=3/serve=4,5,6"] {
             assert_eq!(text.parse::<Layout>().unwrap().to_string(), text);
         }
+
         for text in [
             "",
             "both",

@@ -161,6 +161,7 @@ impl Plan {
             "every executor has a role"
         );
         assert!(self.holders(Role::Serve).count() >= 1, "at least one executor serves");
+
         let mut pinned = self.executors.iter().filter_map(Executor::own_cpu);
         assert!(
             pinned.all(|cpu| machine.cpu(cpu).is_some()),
@@ -291,11 +292,13 @@ fn plan_within_quota(machine: &Machine, options: &PlanOptions) -> Result<Plan, P
         Layout::Dedicated => dedicated::configured(machine, options, &as_configured),
         Layout::Explicit(groups) => explicit(machine, options, groups, as_configured)?,
     };
+
     if let Some(spin_us) = options.spin_us {
         for executor in &mut plan.executors {
             executor.spin_us = spin_us;
         }
     }
+
     plan.disable_polling_on_shared_cpus();
     plan.check(machine, options.has_peers);
     Ok(plan)
@@ -418,6 +421,7 @@ fn explicit(machine: &Machine, options: &PlanOptions, groups: &[Group], reason: 
         let spin_us = if only_serves { 0 } else { DEDICATED_SPIN_US };
         executors.extend(group.cpus.iter().map(|&cpu| pinned(roles.clone(), cpu, spin_us)));
     }
+
     check_explicit(machine, options, groups)?;
     executors.sort_by_key(|executor| executor.roles == [Role::Serve]);
     Ok(Plan { executors, reason })

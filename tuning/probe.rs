@@ -331,6 +331,7 @@ mod tests {
         let sync = sync(&std::env::temp_dir(), 2, pause).unwrap();
         let round_trip = round_trip(pause).unwrap();
         let WakeUps { sleep_late, thread } = wake_ups();
+
         for times in [sync, round_trip, fan_out(10).unwrap(), sleep_late, thread] {
             assert!(Duration::ZERO < times.p99, "{times:?}");
             assert!(times.p50 <= times.p99, "{times:?}");

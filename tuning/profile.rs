@@ -199,6 +199,7 @@ fn fill_template(template: &str, values: &[(&str, String)]) -> String {
             "no value for {placeholder}"
         );
     }
+
     let mut text = template.to_owned();
     for (name, value) in values {
         text = text.replace(name, value);
@@ -215,6 +216,7 @@ fn disk_rules(setup: &Setup) -> String {
         .collect();
     rules.sort();
     rules.dedup();
+
     if rules.is_empty() {
         "# No disk with an I/O scheduler was found on this host.".to_owned()
     } else {
@@ -270,6 +272,7 @@ mod tests {
             ..Setup::default()
         };
         let [.., unit] = files(&service(), &setup, &Machine::uniform(2));
+
         for line in [
             "ExecStart=\"/opt/ring $keeper\" server -Da=50%%$$x /etc/zoo.cfg",
             "RequiresMountsFor=/srv/log \"/srv/the data\"",
@@ -290,6 +293,7 @@ mod tests {
             ..service()
         };
         let [.., unit] = files(&service, &Setup::default(), &Machine::uniform(2));
+
         assert!(
             unit.text.contains("\nProtectHome=read-only\nPrivateTmp=no\n"),
             "{}",
@@ -314,6 +318,7 @@ mod tests {
             ..Setup::default()
         };
         let [sysctl, ..] = files(&service(), &setup, &Machine::uniform(2));
+
         assert!(sysctl.text.contains("somaxconn = 4096\n"), "{}", sysctl.text);
         assert!(sysctl.text.contains("tcp_max_syn_backlog = 65536\n"), "{}", sysctl.text);
     }
@@ -335,6 +340,7 @@ mod tests {
             .lines()
             .filter(|line| line.contains("queue/scheduler"))
             .collect();
+
         assert_eq!(of_disks.len(), 2, "{of_disks:?}");
         assert!(of_disks[0].contains("\"sda\""), "{}", of_disks[0]);
         assert!(of_disks[0].ends_with("=\"none\""), "{}", of_disks[0]);

@@ -187,6 +187,7 @@ mod tests {
             })
         };
         let schedulers = ["none", "mq-deadline", "kyber"];
+
         assert_eq!(
             Choice::parse("none [mq-deadline] kyber \n"),
             choice("mq-deadline", &schedulers)

@@ -72,6 +72,7 @@ impl Machine {
         if allowed.is_empty() {
             allowed.push(0);
         }
+
         let cpus = allowed.iter().enumerate().map(|(index, &id)| {
             let texts = files.cpus.get(index).cloned().unwrap_or_default();
             let node = files.nodes.iter().find(|(_, list)| parse_cpu_list(list).contains(&id));
@@ -213,6 +214,7 @@ pub(crate) fn parse_cpu_list(text: &str) -> Vec<usize> {
             cpus.extend(first..=last);
         }
     }
+
     cpus.sort_unstable();
     cpus.dedup();
     cpus
@@ -268,6 +270,7 @@ mod tests {
             nodes: vec![(0, "0-3".into()), (1, "4-7".into())],
             cpu_max: "200000 100000".into(),
         });
+
         assert_eq!(
             machine.cpus(),
             [
@@ -303,13 +306,16 @@ mod tests {
             ..Machine::uniform(8)
         };
         let executors = plan(&machine, &PlanOptions::default()).unwrap().executors;
+
         assert_eq!(executors.len(), 1);
         assert_eq!(executors[0].spin_us, 0);
+
         let options = PlanOptions {
             serving_cores: Some(3),
             ..PlanOptions::default()
         };
         assert!(plan(&machine, &options).is_ok());
+
         let with_own_quota = Machine {
             quota_cpus: Some(2),
             ..machine

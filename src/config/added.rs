@@ -46,8 +46,8 @@ pub struct MultiReadLimits {
 }
 
 impl AddedSettings {
-    /// Reads the settings from those that [`load`](fn@crate::load) has validated. One that is not listed, or whose value
-    /// is not allowed, has its default.
+    /// Reads the settings from those that [`load`](fn@crate::load) has validated. One that is not listed, or whose
+    /// value is not allowed, has its default.
     pub fn new(settings: &[EffectiveSetting]) -> AddedSettings {
         let settings = Settings::from_effective(settings);
         let data_limit_mib = settings.int_if_set("ringkeeper.dataMemoryMb");
@@ -71,7 +71,8 @@ impl AddedSettings {
     }
 }
 
-/// Returns `ringkeeper.keeperExtensions`. It is not a public field, because that would make its type part of the stable API.
+/// Returns `ringkeeper.keeperExtensions`. It is not a public field, because that would make its type part of the stable
+/// API.
 pub fn keeper_extensions(added: &AddedSettings) -> Extensions {
     added.keeper_extensions
 }

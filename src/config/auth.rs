@@ -19,7 +19,8 @@ pub struct Auth {
     pub digest_enabled: bool,
     /// `DigestAuthenticationProvider.digestAlg`: the hash function of the digest scheme. Default SHA-1.
     pub digest_algorithm: DigestAlgorithm,
-    /// `enableEagerACLCheck`: writes are checked against the applied tree before they enter the pipeline. Default false.
+    /// `enableEagerACLCheck`: writes are checked against the applied tree before they enter the pipeline. Default
+    /// false.
     pub eager_acl_check: bool,
     /// `enforce.auth.enabled` with `enforce.auth.schemes`, or `sessionRequireClientSASLAuth` for the scheme `sasl`: a
     /// client must authenticate with one of these schemes. Otherwise its requests fail with

@@ -48,8 +48,8 @@ pub struct Copies {
     pub trees: u64,
 }
 
-/// The limits of a server. Except for the first two fields, a number in the settings takes precedence, and `u64::MAX` means no
-/// limit.
+/// The limits of a server. Except for the first two fields, a number in the settings takes precedence, and `u64::MAX`
+/// means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// What `ringkeeper.dataMemoryMb=auto` stands for.
@@ -108,7 +108,8 @@ impl Limits {
 
         // A program may have changed the field after loading it.
         let is_connection_auto = settings.auto_connection_mib == Some(local.connection_memory_mib);
-        // What `auto` adds for a large `jute.maxbuffer` is not taken from the data, because no such request may ever come.
+        // What `auto` adds for a large `jute.maxbuffer` is not taken from the data, because no such request may ever
+        // come.
         let mut connection_mib = u64::from(local.connection_memory_mib);
         let mut usual_connection_mib = connection_mib;
         if is_connection_auto {
@@ -177,9 +178,9 @@ impl WatchLimit {
 }
 
 impl LocalSettings {
-    /// Returns the memory for one copy of the tree in bytes, on a server with these numbers of frontends and trees whose
-    /// connections use all of theirs. `ringkeeper.dataMemoryMb=auto` is less on a small volume, and more with a large
-    /// `jute.maxbuffer`.
+    /// Returns the memory for one copy of the tree in bytes, on a server with these numbers of frontends and trees
+    /// whose connections use all of theirs. `ringkeeper.dataMemoryMb=auto` is less on a small volume, and more with a
+    /// large `jute.maxbuffer`.
     pub fn auto_data_limit_bytes(&self, frontends: usize, trees: usize) -> u64 {
         let memory_bytes = tuning::cgroup::memory_bytes();
         let shared_mib = shared_mib(self, memory_bytes, self.connection_memory_mib.into(), frontends as u64);
@@ -275,6 +276,7 @@ mod tests {
             [0, 200, 278, 999].map(|mib| auto.bytes(mib * MIB) / MIB),
             [556, 156, 128, 128]
         );
+
         let set = |define| limits(&[define], 2, 1024, None).watches.bytes(0);
         assert_eq!(
             [set("ringkeeper.watchMemoryMb=5"), set("ringkeeper.watchMemoryMb=0")],

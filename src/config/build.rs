@@ -92,6 +92,7 @@ pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<
         spin_us: settings.int_if_set("ringkeeper.spin"),
         driver: tuning::Driver::from_name(&settings.text("ringkeeper.runtime")),
     };
+
     Config {
         ensemble,
         membership,
@@ -147,6 +148,7 @@ fn ensemble(settings: &mut Settings, file: Option<&Path>) -> EnsembleSettings {
             "found 0; allowed: at least 1, because clients treat a timeout of 0 as an expired session",
         );
     }
+
     settings.resolve("tickTime", tick_time_ms);
     settings.resolve("minSessionTimeout", session_timeout_min_ms);
     settings.resolve("maxSessionTimeout", session_timeout_max_ms);

@@ -172,6 +172,7 @@ fn integer(key: &Key, text: &str, min: i64, max: i64) -> Option<Fallback> {
     let Some(number) = value::integer(key, text).filter(|number| java_range.contains(number)) else {
         return if is_strict { None } else { Some(Fallback::Default) };
     };
+
     match OUT_OF_RANGE.iter().find(|(name, _)| *name == key.name) {
         Some((_, OutOfRange::Error)) => None,
         Some((_, OutOfRange::Default)) => Some(Fallback::Default),

@@ -68,6 +68,7 @@ fn requests_other_behaviour(key: &Key, value: &Value) -> bool {
         Value::Text(text) if text.is_empty() => return false,
         _ => {}
     }
+
     // ZooKeeper's default value requests nothing new. The `admin.` keys are the exception and are always reported.
     let is_default = key
         .default

@@ -406,9 +406,11 @@ mod tests {
             ("connectionMaxTokens", "connection_throttle_tokens"),
             ("datadir", "dataDir"),
         ];
+
         for (written, meant) in cases {
             assert_eq!(resembling(written), Some(meant), "{written}");
         }
+
         for written in ["my.own.plugin.setting", "port", "foo", "tick", "colour"] {
             assert_eq!(resembling(written), None, "{written}");
         }

@@ -140,8 +140,8 @@ pub struct LocalSettings {
     /// `ringkeeper.slowRequestMs`: a request that takes longer than this is logged with the time of each stage, in ms;
     /// 0 disables it. Default 1,000, because clients start to time out not much later.
     pub slow_request_ms: u32,
-    /// `ringkeeper.rebalanceRate`: the most connections per second that a member closes while it has more than its share.
-    /// Default 0 (disabled), because clients notice the disconnection.
+    /// `ringkeeper.rebalanceRate`: the most connections per second that a member closes while it has more than its
+    /// share. Default 0 (disabled), because clients notice the disconnection.
     pub rebalance_rate: u32,
     /// `audit.enable`: logs each change and the client that made it. Default `None` (disabled).
     pub audit: Option<Audit>,

@@ -54,7 +54,8 @@ pub struct ConnectionThrottle {
     /// `connection_throttle_freeze_time`: the interval between changes of the drop probability, in ms. `None` (-1, the
     /// default) disables random dropping, so only the bucket applies.
     pub freeze_time_ms: Option<u32>,
-    /// `connection_throttle_drop_increase`: added to the drop probability when the bucket is empty. 0 to 1, default 0.02.
+    /// `connection_throttle_drop_increase`: added to the drop probability when the bucket is empty. 0 to 1, default
+    /// 0.02.
     pub drop_increase: f64,
     /// `connection_throttle_drop_decrease`: subtracted from the drop probability when the bucket has spare tokens. 0 to
     /// 1, default 0.002.

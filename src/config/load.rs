@@ -103,6 +103,7 @@ pub fn fuzz_zoo_cfg(bytes: &[u8]) {
         "properties come in the file's order"
     );
     let settings = Settings::merge(&[], Some((Path::new("zoo.cfg"), &properties)));
+
     for (name, text, origin) in settings.family("server.") {
         let _ = members::parse(name, text, origin);
     }

@@ -132,6 +132,7 @@ fn adopt_dynamic_lines(settings: &mut Settings, path: &Path) {
             settings.problems.push(remark);
         }
     }
+
     let Some(properties) = dynamic_properties(settings, path) else {
         return;
     };
@@ -159,6 +160,7 @@ fn dynamic_properties(settings: &mut Settings, path: &Path) -> Option<Vec<proper
             return None;
         }
     };
+
     match properties::parse(&bytes) {
         Ok(properties) => Some(properties),
         Err(error) => {
@@ -185,6 +187,7 @@ pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLin
     for address in servers.split('|') {
         addresses.push(parse_address(address.trim()).ok_or(LineError::Address)?);
     }
+
     let client = match client.filter(|client| !client.is_empty()) {
         Some(client) => Some(parse_client(client).ok_or(LineError::Address)?),
         None => None,
@@ -201,6 +204,7 @@ pub(super) fn parse(name: &str, text: &str, origin: &Origin) -> Result<ServerLin
         election_port: first.election_port,
         client,
     };
+
     Ok(ServerLine {
         member,
         has_more_addresses,
@@ -216,6 +220,7 @@ fn parse_group(name: &str, text: &str, origin: &Origin) -> Result<GroupLine, Lin
         let sid = number(part.trim()).ok_or(LineError::Members)?;
         members.push(Sid::new(sid));
     }
+
     Ok(GroupLine {
         id,
         members,
@@ -340,6 +345,7 @@ mod tests {
         ] {
             assert_eq!(parsed(text), None, "{text}");
         }
+
         for text in [
             ":1:2",
             "zoo1:0:2",
@@ -351,6 +357,7 @@ mod tests {
         ] {
             assert_eq!(parsed(text), None, "{text}");
         }
+
         let error = parse("x", "zoo1:1:2", &Origin::Default).unwrap_err();
         assert!(error.to_string().contains("server.x"));
     }

@@ -132,6 +132,7 @@ mod tests {
         assert_eq!(list, dir.path().join("zoo.cfg.dynamic.100000007"));
         let expected = "server.10=c:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3";
         assert_eq!(fs::read_to_string(&list).unwrap(), expected);
+
         let pointer = format!("dynamicConfigFile={}\n", list.display());
         assert_eq!(
             fs::read_to_string(&file).unwrap(),
@@ -167,6 +168,7 @@ mod tests {
         rewrite(&file, &voters, ClientPort::Listed).unwrap();
         let loaded = crate::load(Some(&file), &[]).unwrap();
         assert_eq!(loaded.config.local.client_port, 3);
+
         let membership = loaded.config.membership.unwrap();
         assert_eq!(membership.version, 0x1_0000_0007);
         assert_eq!(membership.text().lines().count(), 3);

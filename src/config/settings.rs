@@ -49,7 +49,8 @@ pub(super) struct Settings {
     set: BTreeMap<String, Setting>,
     /// Values derived from other settings. They are displayed instead of the given text.
     resolved: BTreeMap<&'static str, Resolved>,
-    /// The system properties that ZooKeeper's JVM would have: every `-D`, and lines of zoo.cfg with the prefix `zookeeper.`.
+    /// The system properties that ZooKeeper's JVM would have: every `-D`, and lines of zoo.cfg with the prefix
+    /// `zookeeper.`.
     pub system_properties: BTreeMap<String, String>,
     /// Values that are displayed with the settings but are not settings, such as `myid`.
     pub noted: Vec<EffectiveSetting>,

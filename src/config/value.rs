@@ -147,6 +147,7 @@ pub(super) fn allowed(kind: ValueKind) -> String {
             format!(" ({unit})")
         }
     };
+
     match kind {
         ValueKind::Int { min, max, unit } if min == max => format!("{min}{}", in_unit(unit)),
         ValueKind::Int {
@@ -207,6 +208,7 @@ mod tests {
             }
             checked += 1;
         }
+
         assert!(checked > 200, "the table has lost entries: {checked}");
     }
 
@@ -289,9 +291,11 @@ mod tests {
         for text in ["4194304", "+4194304", "0x400000", "0X400000", "#400000", "020000000"] {
             assert_eq!(parse(property, text), Ok(Value::Int(4_194_304)), "{text}");
         }
+
         let named = keys::find("tickTime").unwrap();
         assert_eq!(parse(named, "010"), Ok(Value::Int(10)));
         assert!(parse(named, "0x10").is_err());
+
         let allows_zero = keys::find("throttled_op_wait_time").unwrap();
         assert_eq!(parse(allows_zero, "0"), Ok(Value::Int(0)));
     }

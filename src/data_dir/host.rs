@@ -1,4 +1,5 @@
-//! What a server needs from its host besides the [`runtime`]: the disk, the configuration file, the CPUs and the memory.
+//! What a server needs from its host besides the [`runtime`]: the disk, the configuration file, the CPUs and the
+//! memory.
 //!
 //! The binary uses [`OsHost`]. The simulator implements [`Host`] too, and otherwise runs the same code.
 

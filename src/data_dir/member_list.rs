@@ -10,8 +10,8 @@
 //! may only have been proposed. An edit replaces both.
 //!
 //! Invariant: an edit replaces only the lists that the data had when the edit was first seen. An edited list keeps its
-//! own version, so a newer list that another member reports in an election still wins, as in ZooKeeper. One that is older
-//! than the replaced list does not: its members may have been removed, and could elect a second leader.
+//! own version, so a newer list that another member reports in an election still wins, as in ZooKeeper. One that is
+//! older than the replaced list does not: its members may have been removed, and could elect a second leader.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -48,8 +48,8 @@ pub async fn apply_edits(
     let configured = parse(membership);
     let last = config_in_tree(tree);
 
-    // No reconfiguration has produced such a list, so it is only an earlier configured one. A build that does not know the
-    // stored list records no edit of it.
+    // No reconfiguration has produced such a list, so it is only an earlier configured one. A build that does not know
+    // the stored list records no edit of it.
     let lacks_list = last.as_ref().is_none_or(|list| list.version() == 0);
     committed.take_if(|list| lacks_list && Zxid::from_u64(list.version()).counter() == 0);
 
@@ -83,6 +83,7 @@ pub async fn apply_edits(
         // A server must also start on a full disk.
         tracing::warn!("{problem}; later edits to the list may be ignored");
     }
+
     if let Some(replaced) = replaced {
         let stored = Zxid::from_u64(replaced);
         tracing::warn!(%stored, "the configured member list was edited: using it instead of the list in the data");
@@ -92,9 +93,9 @@ pub async fn apply_edits(
         }
     } else if let Some(stored) = stored {
         tracing::warn!(
-            "the data has a newer member list than the configuration, and no edit was detected: using the list in the data. To \
-             use another list, stop all members and set dynamicConfigFile to a file with that list, whose name ends in \
-             .dynamic.{stored:x}"
+            "the data has a newer member list than the configuration, and no edit was detected: using the list in the \
+             data. To use another list, stop all members and set dynamicConfigFile to a file with that list, whose \
+             name ends in .dynamic.{stored:x}"
         );
     }
     Ok(replaced.unwrap_or(0))
@@ -123,7 +124,8 @@ pub fn in_effect(
     unless_replaced(disk, config, committed).unwrap_or_else(|| Arc::new(parse(membership)))
 }
 
-/// Returns the minimum number of voters. With standalone mode enabled, a single one would restart as a standalone server.
+/// Returns the minimum number of voters. With standalone mode enabled, a single one would restart as a standalone
+/// server.
 pub fn voters_min(membership: &Membership) -> usize {
     if membership.standalone_enabled { 2 } else { 1 }
 }
@@ -145,6 +147,7 @@ pub async fn save<H: Host>(
     if let Err(error) = record(&H::disk(), &DataPaths::new(config), list, 0).await {
         tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
     }
+
     let client = if names_client {
         ClientPort::Listed
     } else {
@@ -234,6 +237,7 @@ impl Record {
                 replaced: u64::from_str_radix(replaced, 16).ok()?,
             })
         };
+
         match read {
             Ok(bytes) => Ok(parse(&bytes)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

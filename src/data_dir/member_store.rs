@@ -141,6 +141,7 @@ where
             Some((register, record)) => (Some(register), record),
             None => (None, None),
         };
+
         if let Some(register) = &register {
             register
                 .restore_redundancy()
@@ -216,6 +217,7 @@ where
             .await
             .map_err(MemberStoreError::Register)?;
         self.record.set(record);
+
         if !adopt {
             return Ok(None);
         }
@@ -223,6 +225,7 @@ where
         self.parked.take();
         let used = std::mem::replace(&mut self.paths.borrow_mut().generation, record.generation);
         tracing::info!(generation = record.generation, "adopted the leader's state");
+
         if self.is_damaged.take() {
             self.set_aside(before).await;
         }
@@ -240,6 +243,7 @@ where
         if let Some(register) = open {
             return Ok(register);
         }
+
         let path = self.paths.borrow().register();
         let (register, _) = Register::open(&self.disk, &path)
             .await

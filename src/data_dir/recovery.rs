@@ -81,6 +81,7 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     if data_paths::is_restore_pending(config) {
         return Ok(());
     }
+
     let paths = DataPaths::new(config);
     refuse_foreign_data(config, &paths)?;
     let disk = OsDisk::new();
@@ -133,8 +134,8 @@ pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> 
     recover_with::<OsHost>(config, paths, strategy, OnDamage::Fail).await
 }
 
-/// Like [`recover`], but a member that can fetch the state from its ensemble gets an empty one if its files are damaged.
-/// It must not vote or serve until a leader has replaced that.
+/// Like [`recover`], but a member that can fetch the state from its ensemble gets an empty one if its files are
+/// damaged. It must not vote or serve until a leader has replaced that.
 pub async fn recover_or_heal<H: Host>(
     config: &Config,
     paths: &DataPaths,
@@ -174,10 +175,12 @@ async fn recover_with<H: Host>(
         let damage = format!("{} has no log segment", paths.log().display());
         return start_empty::<H>(advice, identity_file, strategy, &damage).await;
     }
+
     if is_new {
         tracing::info!(dir = %config.local.data_dir.display(), "no data found: starting with an empty tree");
         identity_file.save(&disk, Identity::default()).await?;
     }
+
     let is_standalone = config.membership.is_none();
     if !is_standalone && let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
         if !heals {
@@ -189,6 +192,7 @@ async fn recover_with<H: Host>(
         );
         return start_empty::<H>(advice, identity_file, strategy, &damage).await;
     }
+
     // The log gets a handle of its own, so that it does not reject writes while the identity file waits for space.
     let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut identity_file, strategy).await {
         Ok(opened) => opened,
@@ -209,6 +213,7 @@ async fn recover_with<H: Host>(
     if !is_standalone {
         store.keep_identity(identity_file);
     }
+
     Ok(Recovery {
         tree,
         epochs: store.epochs(),
@@ -251,6 +256,7 @@ async fn record_identity<D: Disk>(
         _ => Zxid::ZERO,
     };
     let log = dir_check::log_id(disk, paths).await?;
+
     // A member records a zxid only while it has epochs.
     let records_end = member.is_none() || disk.exists(&paths.register());
     let identity = Identity {
@@ -260,6 +266,7 @@ async fn record_identity<D: Disk>(
         skip_to,
         other_dir: config.local.data_log_dir.clone(),
     };
+
     if paths.has_separate_log_dir() {
         let owner = Identity {
             reached: Zxid::ZERO,
@@ -269,6 +276,7 @@ async fn record_identity<D: Disk>(
         let mut owner_file = IdentityFile::open(disk, paths.owner()).await?;
         owner_file.save(disk, owner).await?;
     }
+
     identity_file.save(disk, identity).await?;
     copy::stamp(disk, paths).await;
     Ok(())
@@ -276,8 +284,8 @@ async fn record_identity<D: Disk>(
 
 /// Loads the state and opens its log.
 ///
-/// A log that ends before the newest snapshot has lost transactions. Only a standalone server's file copy starts from that
-/// snapshot. A member would vote without writes that it has acknowledged, and could erase them from its ensemble.
+/// A log that ends before the newest snapshot has lost transactions. Only a standalone server's file copy starts from
+/// that snapshot. A member would vote without writes that it has acknowledged, and could erase them from its ensemble.
 pub(crate) async fn open<H: Host>(
     disk: &H::Disk,
     advice: DirAdvice<'_>,
@@ -297,6 +305,7 @@ pub(crate) async fn open<H: Host>(
     if was_member || advice.config.membership.is_some() {
         return Err(RunError::Recovery(advice.on_short_member_copy().into()));
     }
+
     if repair::snapshot_of_copy(disk, advice, identity_file).await?.is_none() {
         return opened;
     }
@@ -318,13 +327,14 @@ async fn start_empty<H: Host>(
     damage: &str,
 ) -> Result<Recovery<H::Disk>, RunError> {
     tracing::error!(
-        "this member's data is damaged: {damage}. It fetches the state from a leader that the other members elect, and does \
-         not vote or serve until then"
+        "this member's data is damaged: {damage}. It fetches the state from a leader that the other members elect, and \
+         does not vote or serve until then"
     );
     let paths = advice.paths.with_generation(0);
     let options = store_options::<H>(advice.config, strategy);
     let (store, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
     store.keep_identity(identity_file);
+
     Ok(Recovery {
         tree,
         epochs: store.epochs(),

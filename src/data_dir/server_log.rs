@@ -326,8 +326,8 @@ impl<D: Disk> ServerLog<D> {
         self.request_purge(self.purge_deferred.take());
     }
 
-    /// Lowers the target of a purge to the oldest hold that is within the bound. A backup that is further behind needs a new
-    /// snapshot in any case, so nothing is kept for it.
+    /// Lowers the target of a purge to the oldest hold that is within the bound. A backup that is further behind needs
+    /// a new snapshot in any case, so nothing is kept for it.
     fn limit_purge(&self, log: &Log<D>, wanted: u64, idle: IdleHolds) -> u64 {
         let holds = self.holds.borrow();
         let idle = match idle {
@@ -373,6 +373,7 @@ impl<D: Disk> ServerLog<D> {
                 0
             }
         };
+
         if segments > 0 {
             tracing::info!(segments, below = %Zxid::from_u64(oldest), "log purged");
         }
@@ -381,8 +382,8 @@ impl<D: Disk> ServerLog<D> {
         if let Some(position) = holds.running.iter().chain(&holds.idle).find(is_lost) {
             tracing::warn!(
                 %position,
-                "the log that a backup has not fetched was purged, so the backup continues with a new snapshot; back up \
-                 more often, raise ringkeeper.backup.retainLogMb, or enlarge the volume"
+                "the log that a backup has not fetched was purged, so the backup continues with a new snapshot; back \
+                 up more often, raise ringkeeper.backup.retainLogMb, or enlarge the volume"
             );
         }
         segments

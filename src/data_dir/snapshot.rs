@@ -82,6 +82,7 @@ impl SnapshotBody<'_> {
         if self.is_returned {
             self.encoder.clear();
         }
+
         let encoder = &mut self.encoder;
         let step = self
             .tree

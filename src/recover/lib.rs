@@ -79,6 +79,7 @@ pub async fn recover<H: Host>(
             "this configuration is that of a standalone server, which needs no majority: start it",
         ));
     };
+
     let survivor = Survivor::<H>::open(config, membership).await?;
     let me = membership.my_id;
     if let Some(recovered) = outcome(survivor.epochs(), true) {
@@ -86,9 +87,11 @@ pub async fn recover<H: Host>(
     }
     if !survivor.electorate.may_lead(me) {
         return Err(refused(
-            "this member cannot lead, because it has no vote: list it as a participant on every member, and run recover again",
+            "this member cannot lead, because it has no vote: list it as a participant on every member, and run \
+             recover again",
         ));
     }
+
     let others = check_others(membership, &survivor, assumed_lost).await?;
     let plan = Plan {
         survivor: me,
@@ -96,6 +99,7 @@ pub async fn recover<H: Host>(
         nodes: survivor.nodes,
         others,
     };
+
     match decide(&plan) {
         Decision::Proceed => {}
         Decision::Recheck => {
@@ -160,6 +164,7 @@ async fn save(config: &Config, survivor: &Survivor<impl Host>, epochs: Epochs) -
             source,
         })?;
     }
+
     let record = |outcome| {
         if let Some(settings) = settings {
             audit::record_server_event(settings, "recover", outcome);

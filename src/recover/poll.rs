@@ -3,8 +3,8 @@
 //! The poll takes the stopped member's place: it uses that member's id, election port, certificate and login. A server
 //! outside the ensemble would only be sent the vote that won the last election.
 //!
-//! Each voter is asked twice. A vote in round 0 makes it reply with its current round. Its vote in that round may be for
-//! a member that has since been lost, so the second query starts the next round, in which it votes afresh.
+//! Each voter is asked twice. A vote in round 0 makes it reply with its current round. Its vote in that round may be
+//! for a member that has since been lost, so the second query starts the next round, in which it votes afresh.
 //!
 //! Invariant: the poll's vote loses to every other vote and is never changed, so it completes no quorum.
 
@@ -89,6 +89,7 @@ pub(super) async fn ask(membership: &Membership, lists: &Electorate) -> Result<B
             }
         }
     }
+
     links.take([ToLink::End].into_iter());
     // Let the link's tasks close the election port, because a prompt blocks this thread.
     runtime::sleep(TICK).await;
@@ -295,6 +296,7 @@ impl<'l> VoterPoll<'l> {
         if let Some(connection) = self.connections.get_mut(&socket) {
             connection.received.extend_from_slice(bytes);
         }
+
         if let Err(error) = self.read(socket) {
             self.send(ToLink::Close { socket, finish: false });
             self.on_closed(socket, error.to_string().into());
@@ -313,6 +315,7 @@ impl<'l> VoterPoll<'l> {
             }
             return self.drive(|conns, out| conns.on_dial_failed(sid, monotonic(), out));
         }
+
         if let Some(sid) = self.conns.sid_of(conn_of(socket))
             && let Some(voter) = self.voters.get_mut(&sid)
         {

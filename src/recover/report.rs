@@ -14,7 +14,8 @@ pub(super) struct Position(Epoch, Zxid);
 impl Position {
     /// Creates the position of a history that was adopted in `epoch` and ends at `last`.
     pub(super) fn new(epoch: Epoch, last: Zxid) -> Position {
-        // ZooKeeper may report the start of an epoch without transactions, where Ringkeeper reports the last transaction.
+        // ZooKeeper may report the start of an epoch without transactions, where Ringkeeper reports the last
+        // transaction.
         Position(epoch, last.max(Zxid::new(epoch, 0)))
     }
 }
@@ -57,6 +58,7 @@ impl Report {
         if has_no_data(&notification) {
             return Report::NoData;
         }
+
         let vote = notification.vote;
         let (Ok(epoch), Some(holder)) = (u32::try_from(vote.epoch), vote.leader()) else {
             return Report::NoData;
@@ -99,8 +101,8 @@ pub(super) fn has_no_data(notification: &Notification) -> bool {
     notification.vote.zxid <= 0 || (notification.is_ringkeeper && notification.holds == HeldData::Nothing)
 }
 
-/// Returns an objection if a member may be running and is not in `assumed_lost`. Even one that completes no quorum may be
-/// further ahead.
+/// Returns an objection if a member may be running and is not in `assumed_lost`. Even one that completes no quorum may
+/// be further ahead.
 pub(super) fn doubt(others: &[(Sid, Report)], assumed_lost: &[u64]) -> Option<String> {
     let mut ids = Vec::new();
     let mut reports = Vec::new();
@@ -111,6 +113,7 @@ pub(super) fn doubt(others: &[(Sid, Report)], assumed_lost: &[u64]) -> Option<St
             reports.push(format!("member {id} {report}"));
         }
     }
+
     if ids.is_empty() {
         return None;
     }
@@ -132,6 +135,7 @@ pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -
             .map(|(sid, _)| *sid)
             .collect()
     };
+
     if let Some(sid) = members_with(|report| *report == Report::HasLeader).first() {
         return Some(format!(
             "a quorum is alive, because member {} has a leader. Start this member to let it join. If that ensemble has \
@@ -139,13 +143,15 @@ pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -
             sid.to_u64()
         ));
     }
+
     if let Some(sid) = members_with(|report| *report == Report::Recovered).first() {
         return Some(format!(
-            "member {} already belongs to a recovered ensemble. To join it, move version-2 out of this member's dataDir \
-             and dataLogDir, and start this member",
+            "member {} already belongs to a recovered ensemble. To join it, move version-2 out of this member's \
+             dataDir and dataLogDir, and start this member",
             sid.to_u64()
         ));
     }
+
     let alive = members_with(|report| matches!(report, Report::NotAhead | Report::Ahead { .. }));
     if !alive.is_empty() && lists.is_quorum(|sid| sid == me || alive.contains(&sid)) {
         let ids: Vec<String> = alive.iter().map(|sid| sid.to_u64().to_string()).collect();
@@ -154,6 +160,7 @@ pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -
             ids.join(", ")
         ));
     }
+
     let ahead = others.iter().filter_map(|(_, report)| match report {
         Report::Ahead { holder, last } => Some((*last, holder.to_u64())),
         _ => None,
@@ -161,6 +168,6 @@ pub(super) fn objection(me: Sid, lists: &Electorate, others: &[(Sid, Report)]) -
     let (last, holder) = ahead.max()?;
     Some(format!(
         "member {holder} is further ahead, at zxid {last}. Stop it, and run recover there instead. If it runs \
-             ZooKeeper, run `ringkeeper import` there first"
+         ZooKeeper, run `ringkeeper import` there first"
     ))
 }

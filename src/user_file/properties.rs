@@ -73,6 +73,7 @@ pub fn without(bytes: &[u8], is_dropped: impl Fn(&str) -> bool) -> Result<Vec<u8
         number: 0,
     };
     let mut kept = String::with_capacity(text.len());
+
     loop {
         let before = lines.rest;
         let Some((number, line)) = lines.next() else { break };
@@ -102,6 +103,7 @@ fn decode(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = str::from_utf8(bytes) {
         return Cow::Borrowed(text);
     }
+
     // Decode each line separately, so that an old Latin-1 comment does not corrupt a UTF-8 path on another line.
     let lines = bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
     lines
@@ -232,6 +234,7 @@ fn unicode(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
     if !HIGH_SURROGATES.contains(&unit) {
         return Some(char::from_u32(u32::from(unit)).unwrap_or(char::REPLACEMENT_CHARACTER));
     }
+
     let mut ahead = chars.clone();
     if ahead.next() == Some('\\') && ahead.next() == Some('u') {
         let low = code_unit(&mut ahead)?;
@@ -287,6 +290,7 @@ mod tests {
         ] {
             assert_eq!(pair(text), owned("Truth", "Beauty"), "{text:?}");
         }
+
         assert_eq!(pair("a==b"), owned("a", "=b"));
         assert_eq!(pair("a = : b"), owned("a", ": b"));
         assert_eq!(pair("cheeses"), owned("cheeses", ""));
@@ -342,6 +346,7 @@ mod tests {
             .iter()
             .map(|property| property.line)
             .collect();
+
         assert_eq!(lines, [1, 3, 4, 6]);
     }
 
@@ -374,6 +379,7 @@ mod tests {
                 );
             }
         }
+
         assert!(!is_utf16(b""));
         assert!(!is_utf16(b"a"));
         assert!(!is_utf16(b"\0\0"));

@@ -57,12 +57,14 @@ fn released_cores_are_used_again() {
     let machine = Machine::uniform(4);
     let Started { pinned, claims } = start(registry(&prefix), &machine, "auto");
     assert_eq!(claims.sockets.len(), 4);
+
     drop(claims);
     // If another test is starting a program, that process has copies of the sockets until it calls exec.
     let deadline = Instant::now() + Duration::from_secs(60);
     while (0..4).any(|core| registry(&prefix).is_claimed(core)) && Instant::now() < deadline {
         thread::yield_now();
     }
+
     assert_eq!(start(registry(&prefix), &machine, "auto").pinned, pinned);
 }
 
@@ -83,6 +85,7 @@ fn servers_that_start_together_get_whole_disjoint_sets() {
     });
     let mut sets: Vec<&[usize]> = started.iter().map(|server| server.pinned.as_slice()).collect();
     sets.sort_unstable();
+
     assert_eq!(
         sets,
         [
@@ -104,6 +107,7 @@ fn a_lock_that_is_never_released_does_not_prevent_a_start() {
         lock_wait: Duration::from_millis(10),
     };
     let _stuck = registry.lock().unwrap();
+
     assert!(registry.lock().is_none());
     assert_eq!(start(registry, &Machine::uniform(8), "auto").pinned, [1, 2, 3, 4]);
 }
@@ -134,8 +138,10 @@ fn an_explicit_layout_claims_its_cores_and_keeps_contested_ones() {
         [] as [usize; 0],
         "a server does not contest its own claim"
     );
+
     let auto = start(registry(&prefix), &machine, "auto");
     assert_eq!(auto.pinned, [2, 4, 5, 6]);
+
     let Started { pinned, claims } = start(registry(&prefix), &machine, "replica+link+log=2/serve=7");
     assert_eq!(pinned, [2, 7]);
     assert_eq!(claims.contested_cpus(), [2]);
@@ -166,6 +172,7 @@ fn a_claim_accepts_no_datagrams() {
     let _claim = registry.bind("core/1").unwrap().unwrap();
     assert!(registry.is_claimed(1));
     assert!(!registry.is_claimed(2));
+
     let sent = UnixDatagram::unbound()
         .unwrap()
         .send_to_addr(b"x", &registry.address("core/1").unwrap());

@@ -163,6 +163,7 @@ impl Directory {
         if !exists && !create {
             return Some(DirectoryProblem::Missing);
         }
+
         if let Err(errno) = rustix::fs::access(at, Access::WRITE_OK) {
             return Some(DirectoryProblem::NotWritable(at.to_owned(), errno));
         }

@@ -19,14 +19,14 @@ const KERNEL_URING: (u32, u32) = (6, 1);
 /// From this kernel version on, rings are charged to the cgroup instead of the locked-memory limit.
 const KERNEL_RINGS_UNCHARGED: (u32, u32) = (5, 12);
 /// How to allow io_uring under seccomp. The profile is in the packages, the container image and `tuning/package`.
-const SECCOMP_FIX: &str = "with docker or podman, use run --security-opt seccomp=/usr/share/ringkeeper/seccomp.json; the package installs \
-     this file (to extract it from an image: docker run --rm IMAGE cat /usr/share/ringkeeper/seccomp.json); in \
-     Kubernetes, copy it to /var/lib/kubelet/seccomp/ringkeeper.json on each node, and set \
-     securityContext.seccompProfile to {type: Localhost, localhostProfile: ringkeeper.json}; in a systemd unit, set \
-     SystemCallFilter=@aio";
-const MEMLOCK_FIX: &str = "in a systemd unit, set LimitMEMLOCK=infinity; with docker or podman, use run --ulimit memlock=-1:-1; in \
-     Kubernetes, set LimitMEMLOCK=infinity in the unit of the node's containerd or cri-o; for this shell: sudo prlimit \
-     --pid $$ --memlock=unlimited:unlimited";
+const SECCOMP_FIX: &str = "with docker or podman, use run --security-opt seccomp=/usr/share/ringkeeper/seccomp.json; \
+     the package installs this file (to extract it from an image: docker run --rm IMAGE cat \
+     /usr/share/ringkeeper/seccomp.json); in Kubernetes, copy it to /var/lib/kubelet/seccomp/ringkeeper.json on each \
+     node, and set securityContext.seccompProfile to {type: Localhost, localhostProfile: ringkeeper.json}; in a \
+     systemd unit, set SystemCallFilter=@aio";
+const MEMLOCK_FIX: &str = "in a systemd unit, set LimitMEMLOCK=infinity; with docker or podman, use run --ulimit \
+     memlock=-1:-1; in Kubernetes, set LimitMEMLOCK=infinity in the unit of the node's containerd or cri-o; for this \
+     shell: sudo prlimit --pid $$ --memlock=unlimited:unlimited";
 const KERNEL_FIX: &str = "install a newer kernel and reboot, on Ubuntu: sudo apt-get install linux-image-generic";
 
 /// A problem, and the steps that fix it.
@@ -105,6 +105,7 @@ fn check_kernel(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> 
     } else {
         return None;
     };
+
     let problem = format!(
         "kernel {} is older than {major}.{minor}, which the {driver} driver needs",
         host.kernel

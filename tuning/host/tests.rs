@@ -58,11 +58,13 @@ fn a_sound_host_has_no_findings() {
         descriptors: None,
         ..sound()
     };
+
     assert_eq!(evaluate(&host, &needs()), []);
     let host = HostFacts {
         kernel: "odd".to_owned(),
         ..sound()
     };
+
     assert_eq!(evaluate(&host, &needs()), []);
 }
 
@@ -81,6 +83,7 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
         io_uring_error: None,
         ..old(kernel)
     };
+
     for (facts, needs, severity, version) in [
         (
             glommio_ring("5.4.0-150-generic"),
@@ -97,6 +100,7 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
         assert_eq!(found.severity, severity);
         assert!(found.wrong.contains(&format!("older than {version}")), "{found}");
     }
+
     assert_eq!(
         evaluate(&glommio_ring("5.10.0"), &configured(Driver::Glommio)),
         [],
@@ -125,6 +129,7 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
         polling_executors: 1,
         ..configured(Driver::Epoll)
     };
+
     assert_eq!(evaluate(&facts, &requirements), []);
     let findings = evaluate(&facts, &polling());
     assert_eq!(
@@ -140,6 +145,7 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
         ..sound()
     };
     let found = only_finding(host, &configured(Driver::Glommio));
+
     assert!(
         found
             .wrong
@@ -148,16 +154,19 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
     );
     assert_eq!(found.severity, Severity::Stops, "{found:?}");
     assert!(found.mend.contains("prlimit"), "{found:?}");
+
     let many = HostRequirements {
         executors: 64,
         ..configured(Driver::Glommio)
     };
     assert_eq!(evaluate(&sound(), &many), []);
+
     let host = HostFacts {
         kernel: "5.10.0".to_owned(),
         ..sound()
     };
     let found = only_finding(host, &many);
+
     assert!(
         found
             .wrong
@@ -173,11 +182,13 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
         ..sound()
     };
     assert_eq!(evaluate(&facts, &needs()), []);
+
     let requirements = HostRequirements {
         polling_executors: 1,
         ..configured(Driver::Uring)
     };
     assert_eq!(evaluate(&facts, &requirements), []);
+
     let found = only_finding(facts, &polling());
     assert_eq!(found.subject, FindingSubject::LockedMemory);
     assert_eq!(found.severity, Severity::Slows);
@@ -204,6 +215,7 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
         (Errno::MFILE, Some(0), false, "--nofile="),
         (Errno::INVAL, Some(0), false, "dmesg"),
     ];
+
     for (errno, disabled, seccomp, command) in cases {
         let facts = HostFacts {
             io_uring_error: Some(errno),
@@ -236,11 +248,13 @@ fn descriptors_are_compared_with_the_connections_allowed() {
         ..sound()
     };
     let found = only_finding(host, &needs());
+
     assert_eq!(found.severity, Severity::Warns);
     assert_eq!(
         found.wrong,
         "open files are limited to 1024, enough for 944 connections; 10080 are needed for 10000 connections"
     );
+
     let few = HostRequirements {
         connections_max: Some(100),
         ..needs()
@@ -249,12 +263,14 @@ fn descriptors_are_compared_with_the_connections_allowed() {
         descriptors: Some(1024),
         ..sound()
     };
+
     assert_eq!(evaluate(&host, &few), []);
     let host = HostFacts {
         descriptors: Some(90),
         ..sound()
     };
     let found = only_finding(host, &few);
+
     assert_eq!(found.severity, Severity::Stops, "ten connections are below the minimum");
 }
 
@@ -274,6 +290,7 @@ fn missing_directories_are_checked_through_their_parent() {
     let link = root.path().join("link");
     fs::write(&file, "").unwrap();
     symlink("nowhere", &link).unwrap();
+
     assert_eq!(directory(root.path()).problem(true), None);
     assert_eq!(directory(root.path().join("a/b")).problem(true), None);
     assert_eq!(
@@ -288,12 +305,14 @@ fn missing_directories_are_checked_through_their_parent() {
         directory(file.join("below")).problem(true),
         Some(DirectoryProblem::NotADirectory(file.clone()))
     );
+
     let dangling = DirectoryProblem::Dangling {
         link: link.clone(),
         target: "nowhere".into(),
     };
     assert_eq!(directory(&link).problem(true), Some(dangling.clone()));
     assert_eq!(directory(link.join("below")).problem(false), Some(dangling));
+
     let own = directory(root.path());
     fs::create_dir_all(&own.own).unwrap();
     assert_eq!(own.problem(false), None);
@@ -313,6 +332,7 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
         DirectoryProblem::NotWritable(place.clone(), Errno::ROFS),
         DirectoryProblem::NotWritable(place.clone(), Errno::ACCESS),
     ];
+
     for problem in problems {
         let host = HostFacts {
             directories: vec![(directory(&place), Some(problem))],
@@ -336,11 +356,13 @@ fn a_fix_changes_only_the_servers_own_directory() {
         place.give_to("zk"),
         format!("sudo install -d -o zk {}", quoted(&place.configured))
     );
+
     fs::create_dir(&place.configured).unwrap();
     assert_eq!(
         place.give_to("zk"),
         format!("sudo install -d -o zk {}", quoted(&place.own))
     );
+
     fs::create_dir_all(&place.own).unwrap();
     assert_eq!(place.give_to("zk"), format!("sudo chown -R zk {}", quoted(&place.own)));
 }

@@ -30,10 +30,12 @@ fn quota(machine: &Machine) -> Knob {
     if !machine.limited_by_quota() {
         return Knob::right("CPU quota", format!("none below the {allowed} CPUs allowed"));
     }
+
     let found = format!("{allowed} CPUs allowed, but the quota covers only {usable}");
     let why = "when the quota is used up, every thread is paused until the next period, which is 100 ms by default";
-    let fix = "systemctl set-property ringkeeper.service CPUQuota= (systemd; also for its slice); use --cpuset-cpus instead of --cpus (docker \
-         run); remove limits.cpu, or request whole CPUs with the static CPU manager (Kubernetes)";
+    let fix = "systemctl set-property ringkeeper.service CPUQuota= (systemd; also for its slice); use --cpuset-cpus \
+         instead of --cpus (docker run); remove limits.cpu, or request whole CPUs with the static CPU manager \
+         (Kubernetes)";
     let problem = KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix);
     Knob::wrong("CPU quota", found, problem)
 }
@@ -48,6 +50,7 @@ fn nodes(machine: &Machine, plan: &Plan) -> Knob {
         .collect();
     nodes.sort_unstable();
     nodes.dedup();
+
     if let [node] = nodes[..] {
         return Knob::right("NUMA", format!("all CPUs of the server are on node {node}"));
     }
@@ -55,8 +58,8 @@ fn nodes(machine: &Machine, plan: &Plan) -> Knob {
     let found = format!("the server's CPUs are on nodes {}", joined(&nodes, ", "));
     let why = "a request that is served on one node and ordered on the other crosses between them twice";
     let fix = format!(
-        "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if you need more \
-             serving cores than one node has"
+        "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if you need more serving cores \
+         than one node has"
     );
     Knob::wrong("NUMA", found, KnobProblem::of_latency(why, ProbeMetric::WakeUp, fix))
 }
@@ -67,6 +70,7 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let Some(isolated) = &setup.isolated else {
         return Knob::unknown(name, "/sys/devices/system/cpu/isolated cannot be read");
     };
+
     let unusable: Vec<usize> = isolated
         .iter()
         .copied()
@@ -79,12 +83,13 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
         );
         let why = "a process runs on isolated CPUs only if it is bound to them, so the plan does not use them";
         let fix = format!(
-            "taskset -c {} ringkeeper server, or set CPUAffinity= in its unit; run ringkeeper tune under the \
-                 same taskset to see the resulting plan",
+            "taskset -c {} ringkeeper server, or set CPUAffinity= in its unit; run ringkeeper tune under the same \
+             taskset to see the resulting plan",
             joined(&setup.online, ",")
         );
         return Knob::wrong(name, found, KnobProblem::of_latency(why, None, fix));
     }
+
     let polling = plan.polling_cpus();
     let shared: Vec<usize> = polling.iter().copied().filter(|cpu| !isolated.contains(cpu)).collect();
     if shared.is_empty() {
@@ -96,12 +101,13 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
             format!("none, and with {} CPUs none can be spared", setup.online.len()),
         );
     }
+
     let shared = joined(&shared, ",");
     let found = format!("CPUs {shared} are open to every task of this host");
     let why = "replica, link and log poll on these CPUs, so any other task that runs there delays every commit";
     let fix = format!(
-        "add isolcpus=managed_irq,domain,{shared} to the kernel's command line (GRUB_CMDLINE_LINUX in /etc/default/grub, \
-         then sudo update-grub and a reboot), and bind the server: CPUAffinity={} in its unit",
+        "add isolcpus=managed_irq,domain,{shared} to the kernel's command line (GRUB_CMDLINE_LINUX in \
+         /etc/default/grub, then sudo update-grub and a reboot), and bind the server: CPUAffinity={} in its unit",
         joined(&setup.online, ",")
     );
     Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
@@ -118,6 +124,7 @@ fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
             "the kernel reports none; on a virtual machine, the hypervisor controls the frequency",
         );
     }
+
     match governors.find(|(_, governor)| governor != "performance") {
         None => Knob::right(name, "performance"),
         Some((cpu, governor)) => {
@@ -140,13 +147,13 @@ fn idle(setup: &Setup) -> Knob {
         Some(0) => wrong(
             "halt immediately",
             "echo 1000000 | sudo tee /sys/module/haltpoll/parameters/guest_halt_poll_ns, which uses more of the \
-                 hypervisor's CPU time",
+             hypervisor's CPU time",
         ),
         Some(ns) => Knob::right(name, format!("poll for up to {} µs before they halt", ns / 1_000)),
         None => Knob::unknown(
             name,
             "the hypervisor decides whether they poll before they halt; to control it here, add \
-                 cpuidle_haltpoll.force=1 to the kernel's command line",
+             cpuidle_haltpoll.force=1 to the kernel's command line",
         ),
     }
 }
@@ -157,6 +164,7 @@ fn stolen(setup: &Setup, plan: &Plan) -> Knob {
     let Some(permille) = setup.stolen_permille else {
         return Knob::unknown(name, "not reported in /proc/stat");
     };
+
     let found = format!(
         "the hypervisor gave {}.{} % of the CPU time to other machines",
         permille / 10,
@@ -165,12 +173,13 @@ fn stolen(setup: &Setup, plan: &Plan) -> Knob {
     if permille < STOLEN_PERMILLE_MAX {
         return Knob::right(name, found);
     }
+
     let why = "threads are paused for milliseconds while their CPU is stolen";
     let fix = if plan.polling_cpus().is_empty() {
         "use a machine with dedicated CPUs"
     } else {
-        "use a machine with dedicated CPUs; on this one, set ringkeeper.spin=0 in zoo.cfg, because a polling \
-             CPU is descheduled sooner"
+        "use a machine with dedicated CPUs; on this one, set ringkeeper.spin=0 in zoo.cfg, because a polling CPU is \
+         descheduled sooner"
     };
     Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
 }
@@ -181,6 +190,7 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let Some(interrupts) = &setup.interrupts else {
         return Knob::unknown(name, "/proc/interrupts cannot be read");
     };
+
     let disks: Vec<&Interrupt> = interrupts
         .iter()
         .filter(|interrupt| is_from_data_disk(setup, interrupt))
@@ -192,12 +202,14 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let Some(log) = log else {
         return Knob::right(name, "any CPU is fine, because the log is not pinned");
     };
+
     let Some(busiest) = disks.iter().max_by_key(|interrupt| interrupt.per_second) else {
         return Knob::unknown(name, "the kernel does not show which interrupts are the disk's");
     };
     if disks.iter().any(|interrupt| interrupt.cpus.contains(&log)) {
         return Knob::right(name, format!("they reach CPU {log}, where the log waits for them"));
     }
+
     let found = format!(
         "{} reaches CPU {}, the log is on CPU {log}",
         busiest.name,
@@ -214,6 +226,7 @@ fn other_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let Some(interrupts) = &setup.interrupts else {
         return Knob::unknown(name, "/proc/interrupts cannot be read");
     };
+
     let polling = plan.polling_cpus();
     let free: Vec<usize> = setup
         .online

@@ -72,8 +72,8 @@ fn file_system(volume: &Volume, mount: &Mount) -> Knob {
         let fix = format!("{MOVE_DATA}, or at least on a subvolume of their own that is never snapshotted");
         Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, fix))
     } else if ALWAYS_COW.contains(&family) {
-        let why = "the log overwrites preallocated blocks so that a sync changes no metadata, but this file system writes \
-             every block to a new place and updates its metadata; a nearly full disk also rejects writes";
+        let why = "the log overwrites preallocated blocks so that a sync changes no metadata, but this file system \
+             writes every block to a new place and updates its metadata; a nearly full disk also rejects writes";
         Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, MOVE_DATA))
     } else if volume.journal == Some(false) {
         let why = "without a journal, a host crash can corrupt the file system, and repairing it can lose files";
@@ -109,12 +109,14 @@ fn mount_options(mount: &Mount) -> Knob {
         let problem = KnobProblem::of_latency(why, ProbeMetric::Sync, fix);
         return Knob::wrong(name, format!("sync for {point}"), problem);
     }
+
     if !mount.has(&["noatime", "relatime"]) {
         let why = "every read of the log, at startup or for a member that catches up, writes an access time";
         let fix = format!("sudo mount -o remount,noatime {point}");
         let problem = KnobProblem::of_latency(why, None, fix);
         return Knob::wrong(name, format!("strictatime for {point}"), problem);
     }
+
     if mount.has(&["discard"]) {
         let why = "every freed block is discarded immediately, and the log's syncs have to wait for that";
         let fix = format!(
@@ -138,10 +140,12 @@ fn scheduler(disk: &Disk) -> Knob {
     let (Some(now), Some(wanted)) = (&disk.scheduler, scheduler_for(disk)) else {
         return Knob::unknown(name, format!("cannot read the scheduler of {}", disk.name));
     };
+
     let found = format!("{} on {}", now.chosen, disk.name);
     if now.chosen == wanted {
         return Knob::right(name, found);
     }
+
     let why = "to share the disk fairly, bfq keeps it idle for a process that may write again, which delays the log";
     let fix = format!("echo {wanted} | sudo tee /sys/block/{}/queue/scheduler", disk.name);
     Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::Sync, fix))
@@ -156,15 +160,15 @@ fn write_cache(disk: &Disk) -> Knob {
         Some("write back") => Knob::right(
             name,
             format!(
-                "write back on {disk_name}: every sync flushes the cache, which a disk with power-loss \
-                     protection can skip"
+                "write back on {disk_name}: every sync flushes the cache, which a disk with power-loss protection can \
+                 skip"
             ),
         ),
         Some("write through") => Knob::right(
             name,
             format!(
-                "write through on {disk_name}: syncs do not flush the cache. Never set this by hand for a disk \
-                     that loses its cache in a power failure"
+                "write through on {disk_name}: syncs do not flush the cache. Never set this by hand for a disk that \
+                 loses its cache in a power failure"
             ),
         ),
         _ => Knob::unknown(name, format!("cannot read the write cache mode of {disk_name}")),

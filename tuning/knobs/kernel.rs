@@ -31,6 +31,7 @@ fn huge_pages(setup: &Setup) -> Knob {
     if choice.chosen != "always" {
         return Knob::right(name, format!("{}, and the server does not ask for them", choice.chosen));
     }
+
     if setup.huge_pages_declined {
         return Knob::right(name, "always, but the server disables them for itself");
     }
@@ -60,6 +61,7 @@ fn clock(setup: &Setup) -> Knob {
     if CHEAP_CLOCKS.contains(&clock.chosen.as_str()) {
         return Knob::right(name, &clock.chosen);
     }
+
     let why = "every clock read is a system call, and the server reads the clock several times per request";
     let is_offered = |name: &&str| clock.offered.iter().any(|offered| offered == name);
     let fix = match CHEAP_CLOCKS.into_iter().find(is_offered) {

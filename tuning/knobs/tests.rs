@@ -42,6 +42,7 @@ fn mounted(kind: &str, options: &[&str]) -> Volume {
         device: "259:2".to_owned(),
         options: options.iter().map(|&option| option.to_owned()).collect(),
     };
+
     Volume {
         directory: PathBuf::from("/data"),
         mount: Some(mount),
@@ -126,6 +127,7 @@ fn what_cannot_be_read_is_unknown_and_never_right() {
     let knobs = knobs_on(&Machine::uniform(8), &unreadable);
     // These need only the plan and the topology.
     let always_known = ["CPU quota", "NUMA"];
+
     for knob in knobs.iter().filter(|knob| !always_known.contains(&knob.name)) {
         assert_eq!(knob.verdict, KnobStatus::Unknown, "{knob:?}");
     }
@@ -138,6 +140,7 @@ fn polling_cpus_should_be_isolated_if_there_are_enough() {
         ..sound()
     };
     let (knob, problem) = only_problem(&setup);
+
     assert_eq!(knob.name, "CPU isolation");
     assert_eq!(problem.shows_in, Some(ProbeMetric::SleepLate));
     assert!(
@@ -145,6 +148,7 @@ fn polling_cpus_should_be_isolated_if_there_are_enough() {
         "{}",
         problem.mend
     );
+
     let two = Setup {
         online: vec![0, 1],
         isolated: Some(vec![]),
@@ -152,6 +156,7 @@ fn polling_cpus_should_be_isolated_if_there_are_enough() {
     };
     let knobs = knobs_on(&Machine::uniform(2), &two);
     let isolation = knobs.iter().find(|knob| knob.name == "CPU isolation").unwrap();
+
     assert_eq!(isolation.verdict, KnobStatus::Right);
 }
 
@@ -166,6 +171,7 @@ fn isolated_cpus_that_the_server_is_not_bound_to_are_named() {
     let interrupts = Some(vec![interrupt(NVME_INTERRUPT, "nvme0q1", &[6])]);
     let setup = Setup { interrupts, ..sound() };
     let (knob, problem) = problem_on(&Machine::new(cpus.to_vec(), None), &setup);
+
     assert_eq!(
         knob.found,
         "CPUs 1,2,3 are isolated, and the server is not bound to them"
@@ -199,11 +205,14 @@ fn the_disk_interrupts_the_logs_cpu_and_no_other_device_does() {
         })
     };
     let (knob, problem) = moved(1, 0);
+
     assert_eq!(knob.found, "nvme0q1 reaches CPU 1, the log is on CPU 3");
     let command = "echo 3 | sudo tee /proc/irq/40/smp_affinity_list";
     assert!(problem.mend.starts_with(command), "{}", problem.mend);
+
     let (knob, problem) = moved(3, 2);
     assert_eq!(knob.found, "eth0 reaches CPU 2, 700 times a second");
+
     let command = "echo 0,4,5,6,7 | sudo tee /proc/irq/50/smp_affinity_list";
     assert!(problem.mend.starts_with(command), "{}", problem.mend);
 }
@@ -237,6 +246,7 @@ fn cpus_on_several_nodes_are_named() {
             .filter(|knob| matches!(knob.verdict, KnobStatus::Wrong(_)));
         wrong.map(|knob| knob.found).collect::<Vec<_>>()
     };
+
     assert_eq!(numa(Some(5)), ["the server's CPUs are on nodes 0, 1"]);
     assert!(numa(None).is_empty(), "the default layout fits on one node");
 }
@@ -273,19 +283,23 @@ fn each_unsuitable_file_system_has_its_risk() {
         ("btrfs", Risk::Latency),
         ("zfs", Risk::Latency),
     ];
+
     for (kind, risk) in cases {
         let (knob, problem) = volume_problem(mounted(kind, &["relatime"]));
         assert_eq!(knob.name, "file system", "{kind}");
         assert_eq!(problem.risk, risk, "{kind}");
     }
+
     let (_, problem) = volume_problem(mounted("btrfs", &["relatime"]));
     assert!(problem.why.contains("chattr +C"), "{problem:?}");
     assert!(problem.mend.contains("subvolume of their own"), "{problem:?}");
+
     let setup = Setup {
         volumes: vec![mounted("f2fs", &["relatime"])],
         ..sound()
     };
     let knobs = knobs_on(&Machine::uniform(8), &setup);
+
     assert!(knobs.iter().any(|knob| knob.verdict == KnobStatus::Unknown));
 }
 
@@ -296,6 +310,7 @@ fn ext4_without_a_journal_endangers_data() {
         ..mounted("ext4", &["relatime"])
     };
     let (knob, problem) = volume_problem(volume);
+
     assert_eq!(knob.name, "file system");
     assert_eq!(problem.risk, Risk::Data);
     assert!(problem.mend.contains("has_journal /dev/nvme0n1p2"), "{}", problem.mend);
@@ -351,12 +366,14 @@ fn huge_pages_for_all_are_wrong_unless_the_server_declines() {
         ..sound()
     };
     let (knob, _) = only_problem(&setup);
+
     assert_eq!(knob.name, "huge pages");
     let setup = Setup {
         huge_pages_declined: true,
         ..setup
     };
     let knobs = knobs_on(&Machine::uniform(8), &setup);
+
     assert!(knobs.iter().all(|knob| knob.verdict == KnobStatus::Right), "{knobs:?}");
 }
 
@@ -367,20 +384,24 @@ fn swap_and_a_slow_clock_are_wrong() {
         ..sound()
     };
     let (knob, _) = only_problem(&setup);
+
     assert_eq!(knob.name, "swap");
     let setup = Setup {
         clock: choice("hpet", &["tsc", "hpet"]),
         ..sound()
     };
     let (knob, slow) = only_problem(&setup);
+
     assert_eq!(knob.found.as_str(), "hpet");
     assert_eq!(slow.shows_in, Some(ProbeMetric::Clock));
     assert!(slow.mend.starts_with("echo tsc | "), "{}", slow.mend);
+
     let setup = Setup {
         clock: choice("hpet", &["hpet"]),
         ..sound()
     };
     let (_, distrusted) = only_problem(&setup);
+
     assert!(distrusted.mend.contains("dmesg"), "{}", distrusted.mend);
 }
 
@@ -391,13 +412,16 @@ fn queues_hold_what_the_listener_asks_for() {
         ..sound()
     };
     let (knob, short) = only_problem(&setup);
+
     assert_eq!(knob.found, "128 connections, the server asks for 4096");
     assert_eq!(short.mend, "sudo sysctl -w net.core.somaxconn=4096");
+
     let setup = Setup {
         syn_cookies: Some(0),
         ..sound()
     };
     let (knob, _) = only_problem(&setup);
+
     assert_eq!(knob.found, "1024 handshakes, the server asks for 4096");
 }
 
@@ -408,13 +432,16 @@ fn idle_virtual_cpus_should_poll_before_halting() {
         ..sound()
     };
     let (knob, problem) = only_problem(&setup);
+
     assert_eq!(knob.name, "idle CPUs", "{problem:?}");
     assert!(problem.mend.contains("guest_halt_poll_ns"), "{problem:?}");
+
     let physical = Setup {
         halt_poll_ns: Some(0),
         is_virtual: Some(false),
         ..sound()
     };
+
     for knob in knobs_on(&Machine::uniform(8), &physical) {
         assert!(!matches!(knob.verdict, KnobStatus::Wrong(_)), "{knob:?}");
     }
@@ -427,17 +454,20 @@ fn high_steal_time_advises_against_polling() {
         ..sound()
     };
     let (knob, polling) = only_problem(&stolen);
+
     assert_eq!(
         knob.found,
         "the hypervisor gave 1.2 % of the CPU time to other machines"
     );
     assert!(polling.mend.contains("ringkeeper.spin=0"), "{polling:?}");
+
     let setup = Setup {
         online: vec![0, 1],
         isolated: Some(vec![]),
         ..stolen
     };
     let (_, sleeping) = problem_on(&Machine::uniform(2), &setup);
+
     assert_eq!(
         sleeping.mend, "use a machine with dedicated CPUs",
         "one executor does not poll"

@@ -44,6 +44,7 @@ pub(super) fn auto(machine: &Machine, options: &PlanOptions, cpu_count_text: &st
         pin: unpinned(machine, options),
         spin_us: 0,
     };
+
     Plan {
         executors: roles.map(executor).collect(),
         reason: format!("{cpu_count_text}; not pinned, because {obstacle}"),
@@ -108,8 +109,8 @@ pub(super) fn by_preference(machine: &Machine) -> Vec<Cpu> {
     cpus
 }
 
-/// Pins the executors to some of `cpus`, of which there must be enough. Replica, link and log share a cache if one spans
-/// enough cores, since they exchange the most messages.
+/// Pins the executors to some of `cpus`, of which there must be enough. Replica, link and log share a cache if one
+/// spans enough cores, since they exchange the most messages.
 fn place(machine: &Machine, cpus: Vec<Cpu>, options: &PlanOptions, serve_count: usize, reason: &str) -> Plan {
     let avoided: Vec<usize> = machine
         .cpus()

@@ -142,6 +142,7 @@ fn on_64_cpus_of_two_nodes_replica_link_and_log_share_a_cache_and_every_whole_co
     let machine = with_nodes(2, 32, 4);
     let plan = dedicated(&machine);
     assert_eq!(pins(&plan)[..3], [1, 2, 3], "one cache of node 0, without CPU 0");
+
     let idle: Vec<usize> = (0..64).filter(|cpu| !pins(&plan).contains(cpu)).collect();
     assert_eq!(idle, [33, 34, 35], "the sibling threads of the polling CPUs");
     assert_eq!(plan.polling_cpus(), [1, 2, 3]);
@@ -154,6 +155,7 @@ fn dedicated_roles_stay_on_one_node_when_no_cache_is_wide_enough() {
         .iter()
         .map(|&cpu| machine.cpu(cpu).unwrap().node)
         .collect();
+
     assert_eq!(nodes, [0, 0, 0]);
 }
 
@@ -174,6 +176,7 @@ fn dedicated_roles_share_a_cache_when_one_is_wide_enough() {
         node: 0,
     });
     let plan = auto(&Machine::new(cpus.collect(), None));
+
     assert_eq!(pins(&plan)[..3], [2, 3, 4]);
 }
 
@@ -191,6 +194,7 @@ fn a_configured_spin_binds_the_single_executor_without_pinning_it() {
         ..member("single")
     };
     let plan = plan(&Machine::uniform(2), &options).unwrap();
+
     assert_eq!(plan.executors[0].pin, Pin::Among(vec![0, 1]));
     assert_eq!(plan.executors[0].spin_us, 50);
 }
@@ -216,6 +220,7 @@ fn executors_that_share_a_cpu_do_not_poll() {
         ..member("replica=0/log+link=1/serve=1-2")
     };
     let plan = plan(&Machine::uniform(3), &options).unwrap();
+
     assert_eq!(pins(&plan), [0, 1, 1, 2]);
     let spins: Vec<u32> = plan.executors.iter().map(|executor| executor.spin_us).collect();
     assert_eq!(spins, [50, 0, 0, 50]);
@@ -233,9 +238,11 @@ fn without_peers_nothing_is_kept_for_the_link() {
         .iter()
         .map(|executor| executor.roles.as_slice())
         .collect();
+
     assert_eq!(roles, [[Role::Replica], [Role::Log], [Role::Serve], [Role::Serve]]);
     let single = plan(&Machine::uniform(1), &standalone("auto")).unwrap();
     assert_eq!(single.executors[0].roles, [Role::Replica, Role::Log, Role::Serve]);
+
     for layout in ["replica=0/log=1/link=2/serve=3", "replica=0/log=1/serve=3"] {
         let plan = plan(&Machine::uniform(4), &standalone(layout)).unwrap();
         assert_eq!(pins(&plan), [0, 1, 3], "{layout}");
@@ -262,14 +269,17 @@ fn impossible_layouts_are_rejected() {
         ),
         ("replica+link+log+serve=0-1", PlanError::GroupTooWide { cpus: 2 }),
     ];
+
     for (text, expected) in cases {
         assert_eq!(plan(&Machine::uniform(4), &member(text)), Err(expected), "{text}");
     }
+
     let too_few = PlanError::TooFewCpus {
         layout: Layout::Dedicated,
         needed: 4,
         usable: 2,
     };
+
     assert_eq!(plan(&Machine::uniform(2), &member("dedicated")), Err(too_few));
 }
 
@@ -297,6 +307,7 @@ fn from_four_cpus_on_the_default_is_one_core_per_role() {
             )
         );
     }
+
     assert_eq!(
         pins(&plan(&Machine::uniform(4), &PlanOptions::default()).unwrap()),
         [1, 2, 3],
@@ -324,6 +335,7 @@ fn serving_cores_are_limited_by_the_usable_cpus() {
         error(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(8)), 6),
         eight
     );
+
     let small = "found 2; allowed: 1, because more need at least 4 CPUs, and this process can use 3";
     assert_eq!(error(&Machine::uniform(3), 2), small);
     assert!(plan(&Machine::uniform(8), &serving(0, "auto")).is_err());

@@ -96,6 +96,7 @@ mod tests {
             line(36, "virtio1-req.0", 15_890_288),
             line(41, "virtio3-rx", 7_000),
         ];
+
         assert_eq!(parse(CAPTURED), expected);
         assert_eq!(parse(""), []);
     }

@@ -64,6 +64,7 @@ impl Volume {
                 ..Volume::default()
             };
         };
+
         let mount = read_text("/proc/self/mountinfo").and_then(|table| mount_of(&directory, &table));
         let device = mount.as_ref().and_then(block_device);
         let journal = device.as_deref().and_then(has_journal);
@@ -101,6 +102,7 @@ fn parse_mount(line: &str) -> Option<Mount> {
     let [_id, _parent, device, _root, point, mount_options, ..] = before[..] else {
         return None;
     };
+
     let [kind, source, super_options] = after[..] else {
         return None;
     };
@@ -143,6 +145,7 @@ fn disks_below(device: &Path) -> Vec<Disk> {
     if parts.is_empty() {
         return vec![read_disk(whole)];
     }
+
     let mut disks: Vec<Disk> = parts.iter().flat_map(|part| disks_below(part)).collect();
     disks.sort_by(|a, b| a.name.cmp(&b.name));
     disks.dedup();
@@ -167,6 +170,7 @@ fn controller_interrupts(disk: &Path) -> Vec<u32> {
     else {
         return Vec::new();
     };
+
     let mut numbers: Vec<u32> = entries
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())

@@ -90,7 +90,8 @@ fn needs_certificate(settings: &mut Settings) -> bool {
     const KEY: &str = "admin.needClientAuth";
     if settings.bool(KEY) && !settings.bool("admin.forceHttps") {
         let text = if settings.bool("admin.portUnification") {
-            "plain HTTP is still accepted, for health checks and statistics only; set admin.forceHttps=true to reject it"
+            "plain HTTP is still accepted, for health checks and statistics only; set admin.forceHttps=true to reject \
+             it"
         } else {
             "the admin port has no TLS, so it serves only health checks and statistics; set admin.forceHttps=true"
         };
@@ -107,6 +108,7 @@ fn address(settings: &mut Settings, host_key: &str, port_key: &str) -> Option<So
         Ok(address) => Some(SocketAddr::new(address, port)),
         Err(_) => (bare, port).to_socket_addrs().ok().and_then(|mut all| all.next()),
     };
+
     if found.is_none() {
         settings.warning(
             host_key,

@@ -35,16 +35,19 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Auth
     if digest_enabled {
         available.push("digest");
     }
+
     let has_tls = settings.is_on("secureClientPort") || settings.is_on("client.portUnification");
     if has_tls {
         available.push("x509");
     }
+
     available.extend(configured_schemes(settings, has_tls));
     let sasl = sasl::clients(settings, logins);
     let has_sasl_users = sasl.keytab.is_some() || sasl.users.as_ref().is_some_and(|users| !users.is_empty());
     if has_sasl_users {
         available.push("sasl");
     }
+
     let schemes = Schemes {
         available,
         has_sasl_users,
@@ -89,6 +92,7 @@ fn super_digest(settings: &mut Settings, algorithm: DigestAlgorithm) -> Option<S
         DigestAlgorithm::Sha3_384 => ("sha3-384", 48),
         DigestAlgorithm::Sha3_512 => ("sha3-512", 64),
     };
+
     if !value.is_empty() && hash.is_none_or(|hash| hash.len() != hash_len) {
         let text = format!(
             "matches no password: it must be USER:HASH, where HASH is the output of \
@@ -109,6 +113,7 @@ fn enforced_schemes(settings: &mut Settings, schemes: &Schemes) -> Vec<Box<str>>
     } else {
         return Vec::new();
     };
+
     if enforced.is_empty() {
         let text = "needs enforce.auth.schemes, as in enforce.auth.schemes=digest";
         settings.problem("enforce.auth.enabled", text);

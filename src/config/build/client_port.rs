@@ -83,6 +83,7 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
         settings.warning_at(origin, key, text);
         return vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     }
+
     let bare = bare_host(host);
     let found: BTreeSet<IpAddr> = if let Ok(address) = bare.parse() {
         BTreeSet::from([address])
@@ -91,6 +92,7 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
     } else {
         BTreeSet::new()
     };
+
     if found.is_empty() {
         let text = format!("found {host:?}; allowed: an address or name of this host");
         settings.problem_at(origin, key, text);
@@ -103,8 +105,8 @@ pub(super) fn resolve(settings: &mut Settings, origin: &Origin, key: &str, host:
     }
 }
 
-/// Removes the brackets of an IPv6 address, and a zone that it does not need. Java writes the loopback address as `::1%lo`,
-/// but the resolver accepts an interface's name only after a link-local address.
+/// Removes the brackets of an IPv6 address, and a zone that it does not need. Java writes the loopback address as
+/// `::1%lo`, but the resolver accepts an interface's name only after a link-local address.
 pub(super) fn bare_host(host: &str) -> &str {
     let host = host
         .strip_prefix('[')

@@ -31,11 +31,13 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Opti
         }
         return None;
     };
+
     let own = section(settings, logins, LEARNER_CONTEXT);
     let others = section(settings, logins, SERVER_CONTEXT);
     if matches!(own, Section::Passwords(_)) || matches!(others, Section::Passwords(_)) {
         check_passwords(settings);
     }
+
     let own = credentials(settings, logins, own);
     let others = verifier(settings, logins, others);
     let authenticates_itself = settings.bool("quorum.auth.learnerRequireSasl");
@@ -44,6 +46,7 @@ pub(super) fn build(settings: &mut Settings, logins: Option<&LoginFile>) -> Opti
         let text = "unauthenticated members are still accepted; set quorum.auth.serverRequireSasl=true to reject them";
         settings.warning(QUORUM_SASL, text);
     }
+
     Some(MemberLogin {
         own: if authenticates_itself { own } else { None },
         others,

@@ -242,12 +242,14 @@ fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
         }
         return;
     };
+
     if settings.bool("extendedTypesEnabled") && id > ID_EXTENDED_MAX {
         settings.problem(
             "myid",
             format!("found {id} in {path}; allowed: at most 254 with extendedTypesEnabled"),
         );
     }
+
     let Some(own_line) = own_line(listed, my_id) else {
         let known: Vec<String> = listed.iter().map(|line| line.member.sid.to_u64().to_string()).collect();
         let text = format!(
@@ -257,6 +259,7 @@ fn check_my_id(settings: &mut Settings, listed: &[ServerLine], my_id: &MyId) {
         settings.problem("myid", text);
         return;
     };
+
     let listed_type = own_line.peer_type();
     if settings.is_set("peerType") && !settings.text("peerType").eq_ignore_ascii_case(listed_type) {
         settings.warning(
@@ -285,6 +288,7 @@ fn election(settings: &mut Settings, sync_limit_ms: u64) -> ElectionTimes {
         let text = format!("found {notification_min_ms}; allowed: at most fastleader.maxNotificationInterval");
         settings.problem("fastleader.minNotificationInterval", text);
     }
+
     ElectionTimes {
         connect_timeout_ms: settings.u32("cnxTimeout"),
         hello_timeout_ms: settings.int_over_zero("quorumCnxnTimeoutMs").unwrap_or(sync_limit_ms),
@@ -315,6 +319,7 @@ fn local_sessions(settings: &mut Settings) -> LocalSessions {
         }
         return LocalSessions::Never;
     }
+
     if upgrades {
         LocalSessions::UntilEphemeral
     } else {
@@ -386,6 +391,7 @@ fn quorum(settings: &mut Settings, listed: &[ServerLine], given: Groups) -> Quor
     for (sid, group) in &group_of {
         groups.entry(*group).or_default().push(*sid);
     }
+
     Quorum::Groups {
         groups: groups.into_iter().collect(),
         weights: weights.into_iter().collect(),

@@ -18,6 +18,7 @@ pub(super) fn connection_memory_mib(settings: &mut Settings) -> u32 {
         settings.resolve_from(KEY, mib, Origin::Default);
         return u32::try_from(mib).unwrap_or(u32::MAX);
     };
+
     if mib < least_mib {
         let text = format!(
             "found {mib}; allowed: auto, or at least {least_mib} (room for eight requests of size jute.maxbuffer)"

@@ -35,6 +35,7 @@ pub(super) fn build(settings: &mut Settings, client_port: u16) -> ProxyProtocol 
             format!("found {port}, which is also {other}; allowed: a port of its own"),
         );
     }
+
     let mut senders = Vec::new();
     for text in listed {
         match parse_sender(&text) {
@@ -42,6 +43,7 @@ pub(super) fn build(settings: &mut Settings, client_port: u16) -> ProxyProtocol 
             Err(allowed) => settings.problem(SENDERS, format!("found {text:?}; allowed: {allowed}")),
         }
     }
+
     if let Some(all) = senders.iter().find(|block| block.prefix_len() == 0) {
         let text = format!("contains {all}, so any host can claim any identity; list only your load balancers");
         settings.warning(SENDERS, text);
@@ -90,6 +92,7 @@ mod tests {
         for address in ["10.0.0.5", "::ffff:10.0.0.5", "10.0.0.7", "10.1.0.255", "2001:db8::9"] {
             assert!(trusts(address), "{address}");
         }
+
         for address in ["10.0.0.6", "10.1.1.0", "2001:db8:0:1::", "127.0.0.1", "::1"] {
             assert!(!trusts(address), "{address}");
         }
@@ -111,6 +114,7 @@ mod tests {
             let problems = loaded(port, senders).unwrap_err().problems;
             assert!(problems[0].to_string().contains(expected), "{problems:?}");
         }
+
         for (port, senders, expected) in [(0, "::1", "has no effect"), (2183, "0.0.0.0/0", "any host can claim")] {
             let warnings = loaded(port, senders).unwrap().warnings;
             assert!(

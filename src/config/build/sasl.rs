@@ -52,6 +52,7 @@ impl LoginFile {
         if entries.is_empty() {
             return Section::Missing;
         }
+
         let options = entries.iter().flat_map(|entry| entry.options.clone()).collect();
         let is_kerberos = entries.iter().all(|entry| entry.class.ends_with("Krb5LoginModule"));
         if is_kerberos {
@@ -228,6 +229,7 @@ fn client_users(settings: &mut Settings, logins: &LoginFile) -> Option<Users> {
         Section::Kerberos(_) => return None,
     };
     let mut users = users(&options);
+
     if let Some(new_password) = settings.text_if_set(SUPER_PASSWORD) {
         if let Some(password) = users.get_mut("super") {
             *password = Secret::new(&new_password);
@@ -249,6 +251,7 @@ fn client_users(settings: &mut Settings, logins: &LoginFile) -> Option<Users> {
             format!("Java clients of version 3.9.4 or later use DIGEST-MD5 only {FIPS_ADVICE}"),
         );
     }
+
     if users.is_empty() {
         let text = format!("{path}: clients cannot authenticate: section {name} has no user_NAME=\"password\"");
         settings.warning(key, text);
@@ -371,6 +374,7 @@ mod tests {
                 "{reason}: {warnings:?}"
             );
         }
+
         let error = loaded("Server {\n oops }", &[]).unwrap_err();
         let problem = error.problems[0].to_string();
         assert!(problem.contains("jaas.conf: line 2: expected required"), "{problem}");

@@ -34,8 +34,8 @@ pub(super) fn size_kib(settings: &mut Settings) -> u32 {
     let size_kib = given.unwrap_or_else(|| default_kib(settings));
     if given.is_some() && size_kib < least_kib {
         let text = format!(
-            "found {size_kib}; allowed: at least {least_kib} (room for 16 requests of size jute.maxbuffer, \
-                 counted as at most 1 MiB each)"
+            "found {size_kib}; allowed: at least {least_kib} (room for 16 requests of size jute.maxbuffer, counted as \
+             at most 1 MiB each)"
         );
         settings.problem("ringkeeper.log.segmentSizeKb", text);
     }

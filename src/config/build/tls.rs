@@ -33,6 +33,7 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     if port == 0 && !is_plain_port_shared {
         return None;
     }
+
     let enabled_by = if port == 0 {
         "client.portUnification"
     } else {
@@ -41,17 +42,20 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     let host = settings.text_if_set("secureClientPortAddress");
     let origin = settings.origin("secureClientPortAddress");
     let addresses = client_port::resolve(settings, &origin, "secureClientPortAddress", host.as_deref());
+
     if &*settings.text("ssl.authProvider") != "x509" {
         settings.problem(
             "ssl.authProvider",
             "names a Java provider, which Ringkeeper cannot load; allowed: x509",
         );
     }
+
     let stores = stores(settings, "ssl.", enabled_by)?;
     if stores.rules.client_auth != ClientAuth::None && stores.trust_store.is_none() {
         let text = "needs ssl.trustStore.location to verify clients; without it, every client certificate is rejected";
         settings.warning(enabled_by, text);
     }
+
     Some(ClientTls {
         port: (port != 0).then_some((addresses, port)),
         is_plain_port_shared,
@@ -69,6 +73,7 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     if !dials && !takes_plain {
         return None;
     }
+
     let enabled_by = if dials { "sslQuorum" } else { "portUnification" };
     let stores = stores(settings, "ssl.quorum.", enabled_by)?;
     if stores.trust_store.is_none() {
@@ -77,6 +82,7 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
             "needs ssl.quorum.trustStore.location: the certificates that members use to verify each other",
         );
     }
+
     let checks_servers = settings.bool("ssl.quorum.hostnameVerification");
     let checks_clients = checks_servers && settings.bool("ssl.quorum.clientHostnameVerification");
     let reverse_dns = if !settings.bool("ssl.quorum.allowReverseDnsLookup") {
@@ -86,6 +92,7 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     } else {
         ReverseDns::Members
     };
+
     Some(MemberTls {
         dials,
         takes_plain,
@@ -103,6 +110,7 @@ pub(super) fn admin(settings: &mut Settings) -> Option<AdminTlsSettings> {
     if !is_forced && !settings.bool("admin.portUnification") {
         return None;
     }
+
     let enabled_by = if is_forced {
         "admin.forceHttps"
     } else {
@@ -126,6 +134,7 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
             "names a Java class, which Ringkeeper cannot load; remove the line",
         );
     }
+
     let Some(key_store) = store_file(settings, &format!("{prefix}keyStore")) else {
         let text = format!(
             "needs {prefix}keyStore.location: a PEM, PKCS12 or JKS file with a private key and its certificate"
@@ -133,6 +142,7 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
         settings.problem(enabled_by, text);
         return None;
     };
+
     let trust_store = store_file(settings, &format!("{prefix}trustStore"));
     let contents = match read(&key_store, trust_store.as_ref()) {
         Ok(contents) => contents,
@@ -146,6 +156,7 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
         }
     };
     let rules = rules(settings, prefix)?;
+
     match server(&contents, &rules, false) {
         Ok(_) => {}
         Err(error @ SettingsError::Ciphers(_)) => settings.problem(&format!("{prefix}ciphersuites"), error.to_string()),
@@ -160,6 +171,7 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) ->
     } else {
         Revocation::Ignored
     };
+
     Some(TlsStores {
         key_store,
         trust_store,
@@ -185,6 +197,7 @@ fn store_file(settings: &Settings, name: &str) -> Option<StoreFile> {
     };
     let kind = setting("type");
     let is_bcfks = kind.eq_ignore_ascii_case("BCFKS") || path.ends_with(".bcfks");
+
     Some(StoreFile {
         path: absolute(Path::new(&*path)),
         password,
@@ -310,13 +323,14 @@ fn server_certificate_problems(certificate: &CertificateDer<'_>) -> Vec<String> 
             "the certificate of {subject} has no subjectAltName: clients that verify the host name will reject it"
         ));
     }
+
     if let Ok(Some(usage)) = parsed.extended_key_usage()
         && !usage.value.server_auth
         && !usage.value.any
     {
         found.push(format!(
             "the certificate of {subject} is not a server certificate (extendedKeyUsage lacks serverAuth): clients \
-                 will reject it"
+             will reject it"
         ));
     }
     found
@@ -347,20 +361,24 @@ mod tests {
     fn a_tls_port_loads_its_stores() {
         let LoadedConfig { config, warnings, .. } = loaded(&format!("{STORES}secureClientPort=2281")).unwrap();
         assert!(warnings.is_empty(), "{warnings:?}");
+
         let local = &config.local;
         let tls = config.local.tls.clone().unwrap();
         assert_eq!(local.client_port, 0, "there is no plaintext port");
         assert_eq!(&tls.port, &Some((vec![], 2281)), "there is no plaintext port");
+
         let StoreContents { identities, trusted } = &*tls.stores.contents;
         assert_eq!(identities.len(), 1);
         assert_eq!(trusted.len(), 1);
         assert_eq!(tls.stores.rules.versions, [true, true]);
+
         let old = format!("{STORES}secureClientPort=2281\nclientPort=2181\nssl.protocol=TLSv1.2\nssl.clientAuth=WANT");
         let LoadedConfig { config, .. } = loaded(&old).unwrap();
         let rules = config.local.tls.unwrap().stores.rules;
         assert_eq!(config.local.client_port, 2181);
         assert_eq!(rules.versions, [true, false]);
         assert_eq!(rules.client_auth, ClientAuth::Want);
+
         for (line, revocation) in [
             ("", Revocation::Ignored),
             ("ssl.crl=true", Revocation::Lists),

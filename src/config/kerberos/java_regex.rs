@@ -185,7 +185,8 @@ fn split_braces(text: &str) -> Option<(&str, &str)> {
     text.strip_prefix('{')?.split_once('}')
 }
 
-/// Parses a replacement string. In Java, `$1_x` is group 1 followed by `_x`, `${name}` is a named group, and a backslash makes the next character a literal.
+/// Parses a replacement string. In Java, `$1_x` is group 1 followed by `_x`, `${name}` is a named group, and a
+/// backslash makes the next character a literal.
 fn parse_template(template: &str, pattern: &Regex) -> Option<Vec<Piece>> {
     let mut pieces = Vec::new();
     let mut chars = template.chars();

@@ -91,6 +91,7 @@ impl PrincipalMapping {
             rules.push(rule);
             rest = after.trim_start();
         }
+
         Ok(PrincipalMapping {
             rules,
             text: text.to_owned(),
@@ -131,6 +132,7 @@ impl PrincipalMapping {
         let Some(Outcome::Mapped(mut identity)) = outcome else {
             return Some(name.to_owned());
         };
+
         if let Some(host) = host
             && !self.removes_host
         {
@@ -152,6 +154,7 @@ pub fn fuzz_auth_to_local(bytes: &[u8]) {
     let Ok(names) = PrincipalMapping::new(lines.next().unwrap_or_default()) else {
         return;
     };
+
     let names = PrincipalMapping {
         removes_host: true,
         removes_realm: true,
@@ -196,6 +199,7 @@ mod tests {
             assert_eq!(keeping.identity(name).as_deref(), Some(full));
             assert_eq!(removing.identity(name).as_deref(), Some(short));
         }
+
         for name in ["", "a@b@c", "a/b/c@R", "@R", "a@"] {
             assert_eq!(removing.identity(name), None, "{name}");
         }
@@ -226,6 +230,7 @@ mod tests {
             let error = PrincipalMapping::new(&format!("RULE:[1:$1]s/{pattern}/x/")).unwrap_err();
             assert!(error.to_string().contains("not supported"), "{pattern}: {error}");
         }
+
         let defective = PrincipalMapping::new("RULE:[1:$2] DEFAULT RULE:[1:$1]s/a/$1/").unwrap();
         assert_eq!(defective.warnings().len(), 2);
     }
@@ -241,6 +246,7 @@ mod tests {
             Some("bob@OURS"),
             "a result that contains @ is rejected"
         );
+
         for wrong in [
             "default",
             "RULE:[1:$1",

@@ -145,8 +145,10 @@ mod tests {
         write("main.cfg", &main);
         write("a.conf.old", "[libdefaults]\ndefault_realm = OLD");
         assert_eq!(realm("main.cfg").unwrap().as_deref(), Some("MAIN"));
+
         write("b.conf", "[libdefaults]\ndefault_realm = INCLUDED");
         assert_eq!(realm("main.cfg").unwrap().as_deref(), Some("INCLUDED"));
+
         write("cycle.cfg", &format!("include {}/cycle.cfg", dir.path().display()));
         let error = realm("cycle.cfg").unwrap_err();
         assert!(error.to_string().contains("too many includes"));

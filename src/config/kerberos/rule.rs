@@ -4,8 +4,9 @@
 //! DEFAULT                                  the first component, for a principal of the default realm
 //! RULE:[n:format](regex)s/from/to/g/L      for a principal of n components; everything after ] is optional
 //! ```
-//! In `format`, `$0` is the realm, and `$1` and `$2` are the components. The rule applies if `regex` matches the whole formatted name.
-//! `/L` converts the result to lower case, as in Hadoop. ZooKeeper has no `/L`, and no parentheses inside `regex`.
+//! In `format`, `$0` is the realm, and `$1` and `$2` are the components. The rule applies if `regex` matches the whole
+//! formatted name. `/L` converts the result to lower case, as in Hadoop. ZooKeeper has no `/L`, and no parentheses
+//! inside `regex`.
 
 use regex::Regex;
 
@@ -88,7 +89,8 @@ impl Rule {
         is_invalid.then_some("has a $ or \\ in its replacement that refers to nothing")
     }
 
-    /// Applies the rule to a realm followed by the components of a principal. Returns `None` if the next rule is to be tried.
+    /// Applies the rule to a realm followed by the components of a principal. Returns `None` if the next rule is to be
+    /// tried.
     pub fn apply(&self, parts: &[&str], default_realm: Option<&str>) -> Option<Outcome> {
         match self {
             Rule::Default => {
@@ -108,6 +110,7 @@ impl Custom {
         let Some(format) = &self.format else {
             return Some(Outcome::Failed);
         };
+
         if parts.iter().any(|part| part.contains(JAVA_LINE_ENDS)) {
             return Some(Outcome::Failed);
         }

@@ -6,8 +6,8 @@ use super::{Key, ValueKind, int, key, natural, unset};
 const HTTP_VERSION: &str = "the HTTP version is chosen by the client";
 const METRICS: &str = "it configures a Java metrics provider, which Ringkeeper cannot load";
 const DEFAULT_METRICS: &str = "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider";
-const AUDIT: &str = "it names a Java class, which Ringkeeper cannot load; configure the audit log with ringkeeper.audit.file \
-         and ringkeeper.audit.format";
+const AUDIT: &str = "it names a Java class, which Ringkeeper cannot load; configure the audit log with \
+     ringkeeper.audit.file and ringkeeper.audit.format";
 const NO_JMX: &str = "Ringkeeper does not run on a JVM and has no JMX";
 const STANDARD_ERROR: &str = "the server logs to standard error; configure it with --log-level and --log-format";
 
@@ -18,7 +18,9 @@ pub(super) const KEYS: &[Key] = &[
         .about("The address of the metrics port, which is open only with the Prometheus provider."),
     key("metricsProvider.httpPort", File, int(0, 65_535, ""), "7000")
         .about("The metrics port, which is open only with the Prometheus provider."),
-    unset("metricsProvider.*", File, ValueKind::Text).never(METRICS).about("Any other option of the metrics provider."),
+    unset("metricsProvider.*", File, ValueKind::Text)
+        .never(METRICS)
+        .about("Any other option of the metrics provider."),
     key("admin.enableServer", Property, ValueKind::Bool, "true")
         .about("Opens the admin port, which serves commands, metrics, health checks and the web page over HTTP."),
     key("admin.serverAddress", Property, ValueKind::Text, "127.0.0.1")
@@ -42,8 +44,8 @@ pub(super) const KEYS: &[Key] = &[
     unset("ringkeeper.admin.hostNames", Own, ValueKind::Text)
         .about("Further host names that the admin port accepts in a request's `Host` header."),
     unset("ringkeeper.admin.balance.enabled", Own, ValueKind::Bool).about(
-        "Allows the admin commands that close client connections: `shed_connections`, `drain` and `rebalance`. They are \
-         allowed by default, unless both `admin.snapshot.enabled` and `admin.restore.enabled` are false.",
+        "Allows the admin commands that close client connections: `shed_connections`, `drain` and `rebalance`. They \
+         are allowed by default, unless both `admin.snapshot.enabled` and `admin.restore.enabled` are false.",
     ),
     key("admin.snapshot.enabled", Property, ValueKind::Bool, "true")
         .about("Lets a user with all permissions on the root znode download a snapshot from the admin port."),
@@ -56,8 +58,12 @@ pub(super) const KEYS: &[Key] = &[
     unset("audit.impl.class", Property, ValueKind::Text)
         .never(AUDIT)
         .about("The Java class that writes the audit log."),
-    unset("jmx.log4j.disable", Property, ValueKind::Text).never(NO_JMX).about("Disables the JMX bean for logging."),
-    unset("jmx.log4j.mbean", Property, ValueKind::Text).never(NO_JMX).about("The name of the JMX bean for logging."),
+    unset("jmx.log4j.disable", Property, ValueKind::Text)
+        .never(NO_JMX)
+        .about("Disables the JMX bean for logging."),
+    unset("jmx.log4j.mbean", Property, ValueKind::Text)
+        .never(NO_JMX)
+        .about("The name of the JMX bean for logging."),
     unset("log.dir", Property, ValueKind::Text)
         .never(STANDARD_ERROR)
         .about("The directory of the server's log output."),
@@ -73,6 +79,10 @@ pub(super) const KEYS: &[Key] = &[
     unset("root.logger", Property, ValueKind::Text)
         .never(STANDARD_ERROR)
         .about("The level and destinations of the root logger."),
-    unset("tracelog.dir", Property, ValueKind::Text).never(STANDARD_ERROR).about("The directory of the trace log."),
-    unset("tracelog.file", Property, ValueKind::Text).never(STANDARD_ERROR).about("The file name of the trace log."),
+    unset("tracelog.dir", Property, ValueKind::Text)
+        .never(STANDARD_ERROR)
+        .about("The directory of the trace log."),
+    unset("tracelog.file", Property, ValueKind::Text)
+        .never(STANDARD_ERROR)
+        .about("The file name of the trace log."),
 ];

@@ -76,8 +76,8 @@ pub(super) const KEYS: &[Key] = &[
         "auto",
     )
     .about(
-        "The number of ephemeral znodes that one session may have; `auto` is one per 4 KiB of the available memory \
-             but at most 500,000, and 0 means no limit.",
+        "The number of ephemeral znodes that one session may have; `auto` is one per 4 KiB of the available memory but \
+         at most 500,000, and 0 means no limit.",
     ),
     key("ringkeeper.resultBufferMb", Own, int(0, 65_536, "MiB"), "32")
         .about("The memory per serving core for recent results, which let a proxy move busy sessions; 0 disables it."),

@@ -108,6 +108,7 @@ fn a_minimal_file_has_zookeepers_defaults() {
         local,
         membership,
     } = config("", &[]);
+
     assert_eq!(membership, None);
     assert_eq!(ensemble.tick_time_ms, 3000);
     assert_eq!(ensemble.session_timeout_min_ms, 6000);
@@ -138,6 +139,7 @@ fn purging_is_on_unless_it_is_switched_off() {
     let retention = config("", &[]).local.storage.retention;
     assert_eq!(retention.snapshots, 3);
     assert_eq!(retention.purge, Purge::EverySnapshot);
+
     let switched_off = config("autopurge.purgeInterval=0\nautopurge.snapRetainCount=7", &[]);
     let retention = switched_off.local.storage.retention;
     assert_eq!(retention.snapshots, 7);
@@ -154,6 +156,7 @@ fn the_sample_file_of_zookeeper_is_read() {
         folder.path().join("zookeeper").display()
     );
     fs::write(folder.file(), text).unwrap();
+
     assert_eq!(folder.config(&[]).ensemble.session_timeout_max_ms, 40_000);
     assert_eq!(
         folder.warnings(&[]),
@@ -170,8 +173,8 @@ fn all_problems_are_reported_in_line_order() {
         found,
         [
             "zoo.cfg:1: tickTime: found \"0\"; allowed: a whole number from 1 to 107374182 (ms)",
-            "zoo.cfg:2: maxClientCnxns: found \"many\"; allowed: a whole number from 0 to 2147483647 \
-                 (connections per client address; 0 means no limit)",
+            "zoo.cfg:2: maxClientCnxns: found \"many\"; allowed: a whole number from 0 to 2147483647 (connections per \
+             client address; 0 means no limit)",
             "zoo.cfg:3: clientPort: found \"65536\"; allowed: a whole number from 0 to 65535 (0 means not set)",
             "zoo.cfg:4: ringkeeper.layuot: there is no such setting; did you mean ringkeeper.layout?",
             "dataDir: is not set in zoo.cfg; allowed: a directory, as in dataDir=/data",
@@ -229,10 +232,12 @@ fn checks_between_keys_refuse_what_zookeeper_refuses() {
         ),
         ("a=\\u00", "zoo.cfg:3: syntax: found a \\u escape"),
     ];
+
     for (lines, expected) in cases {
         let found = problems(lines);
         assert_only(&found, expected);
     }
+
     let alone = Folder::with("dataDir=/d\nclientPortAddress=127.0.0.1").problems(&[]);
     assert_eq!(alone, ["zoo.cfg:2: clientPortAddress: is set, but clientPort is not"]);
 }
@@ -244,11 +249,13 @@ fn values_that_zookeeper_raises_are_raised_with_a_warning() {
         ("snapCount=0", "found 0; using the minimum, 2"),
         ("maxClientCnxns=-1", "found -1; using the minimum, 0"),
     ];
+
     for (line, expected) in cases {
         let warnings = with(line).warnings(&[]);
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(warnings[0].ends_with(expected), "{warnings:?}");
     }
+
     assert_eq!(config("snapCount=0", &[]).local.storage.snap_count, 2);
 }
 
@@ -263,6 +270,7 @@ fn the_whitelist_is_read_as_zookeeper_reads_it() {
         config("4lw.commands.whitelist=ruok, *", &[]).local.whitelist,
         Whitelist::All
     );
+
     let warnings = with("4lw.commands.whitelist=rouk").warnings(&[]);
     assert_eq!(
         warnings,
@@ -279,6 +287,7 @@ fn secrets_are_compared_and_never_shown() {
         loaded.config.local.auth.super_digest.as_ref().unwrap().reveal(),
         "super:aGFzaA=="
     );
+
     let shown = format!(
         "{loaded:?}{}",
         loaded.effective.iter().map(ToString::to_string).collect::<String>()
@@ -292,6 +301,7 @@ fn secrets_are_compared_and_never_shown() {
 fn authentication_is_enforced_by_schemes_that_exist() {
     let auth = |lines: &str| config(lines, &[]).local.auth;
     assert!(auth("").enforced_schemes.is_empty());
+
     let named: Box<str> = "digest".into();
     assert_eq!(
         auth("enforce.auth.enabled=true\nenforce.auth.schemes=digest").enforced_schemes,
@@ -301,11 +311,13 @@ fn authentication_is_enforced_by_schemes_that_exist() {
         auth("enforce.auth.schemes=digest").enforced_schemes.is_empty(),
         "the switch is off"
     );
+
     let warnings = with("enforce.auth.enabled=true\nenforce.auth.schemes=digest").warnings(&[]);
     assert!(
         matches!(&warnings[..], [warning] if warning.contains("does not restrict access")),
         "{warnings:?}"
     );
+
     let provider = "authProvider.1=org.apache.zookeeper.server.auth.";
     let without_users = format!("{provider}SASLAuthenticationProvider\nsessionRequireClientSASLAuth=true");
     let warnings = with(&without_users).warnings(&[]);
@@ -313,6 +325,7 @@ fn authentication_is_enforced_by_schemes_that_exist() {
         matches!(&warnings[..], [warning] if warning.contains("locks out")),
         "{warnings:?}"
     );
+
     let ensemble = auth(&format!(
         "{provider}EnsembleAuthenticationProvider\nensembleAuthName=a, b"
     ));
@@ -328,8 +341,10 @@ fn segments_do_not_grow_with_the_longest_request() {
             .storage
             .segment_size_kib
     };
+
     assert!(segment_kib("") <= 64 * 1024);
     assert_eq!(segment_kib("ringkeeper.log.segmentSizeKb=65536"), 65_536);
+
     let found = with("ringkeeper.log.segmentSizeKb=1024").problems(&[]);
     assert!(found[0].contains("allowed: at least 17408"), "{found:?}");
 }
@@ -341,6 +356,7 @@ fn our_own_settings_work_in_a_file_and_as_defines() {
     assert_eq!(local.layout, tuning::Layout::Single);
     assert_eq!(local.spin_us, Some(50));
     assert_eq!(local.storage.strategy, LogStrategy::Direct);
+
     let local = config("", &["ringkeeper.spin=0", "ringkeeper.log.strategy=direct-dsync"]).local;
     assert_eq!(local.spin_us, Some(0));
     assert_eq!(local.storage.strategy, LogStrategy::DirectDsync);
@@ -364,6 +380,7 @@ fn the_runtime_setting_selects_a_driver() {
             Some(driver)
         );
     }
+
     let found = with("ringkeeper.runtime=tokio").problems(&[]);
     assert!(found[0].contains("allowed: auto, glommio, uring, epoll"), "{found:?}");
 }
@@ -373,6 +390,7 @@ fn relative_directories_become_absolute_with_a_warning() {
     let folder = Folder::with("dataDir=data\nclientPort=2181");
     assert!(folder.config(&[]).local.data_dir.is_absolute());
     assert!(folder.warnings(&[])[0].starts_with("zoo.cfg:1: dataDir: is relative to the server's working directory"));
+
     for windows in ["C:/data", "C:\\\\data", "c:data"] {
         let warning = &Folder::with(&format!("dataDir={windows}\nclientPort=2181")).warnings(&[])[0];
         assert!(
@@ -389,6 +407,7 @@ fn a_file_that_cannot_be_read_is_named() {
         error.starts_with("/no/such/zoo.cfg: cannot be read: No such file"),
         "{error}"
     );
+
     let huge = Folder::with(&"#\n".repeat(600_000));
     assert!(huge.problems(&[])[0].contains("the file is longer than 1048576 bytes"));
 }
@@ -414,6 +433,7 @@ proptest! {
             let name = names[index].replace('*', "1");
             text += &format!("{name}={value}\n");
         }
+
         fuzz_zoo_cfg(text.as_bytes());
     }
 }
@@ -423,6 +443,7 @@ fn connection_memory_follows_the_host_and_holds_a_few_requests() {
     assert!(config("", &[]).local.connection_memory_mib >= 64);
     let configured = config("ringkeeper.connectionMemoryMb=8", &[]);
     assert_eq!(configured.local.connection_memory_mib, 8);
+
     let refused = with("ringkeeper.connectionMemoryMb=31").problems(&["jute.maxbuffer=4194304"]);
     assert!(
         refused[0].contains("found 31; allowed: auto, or at least 33"),
@@ -449,5 +470,6 @@ fn effective_settings_are_as_in_the_golden_file() {
     if std::env::var("RINGKEEPER_GOLDEN").is_ok_and(|warning| warning == "write") {
         fs::write(&golden, &shown).unwrap();
     }
+
     assert_eq!(shown, fs::read_to_string(&golden).unwrap());
 }

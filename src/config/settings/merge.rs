@@ -162,6 +162,7 @@ impl Settings {
             self.problem_at(origin, name, format!("there is no such setting{hint}"));
             return;
         }
+
         let unprefixed = name
             .strip_prefix(SYSTEM_PREFIX)
             .filter(|rest| keys::find(rest).is_some());

@@ -42,8 +42,8 @@ where
         self.is_damaged.set(true);
     }
 
-    /// Keeps the files of a replaced generation for the operator, instead of those of an earlier one. If that fails, they
-    /// are removed like any replaced generation.
+    /// Keeps the files of a replaced generation for the operator, instead of those of an earlier one. If that fails,
+    /// they are removed like any replaced generation.
     pub(super) async fn set_aside(&self, generation: u64) {
         let paths = self.paths().with_generation(generation);
         let [snapshots, log] = paths.set_aside();
@@ -54,6 +54,7 @@ where
             move_generation(&self.disk, &paths.log(), &log).await
         }
         .await;
+
         match moved {
             Ok(()) => {
                 tracing::info!(snapshots = %snapshots.display(), log = %log.display(), "set the damaged files aside");

@@ -63,6 +63,7 @@ where
                 .map_err(|error| cannot("sync", &paths, &error))?;
             self.lists.borrow_mut().saved = Some(Arc::clone(list));
         }
+
         let logged = self.lists.borrow().logged.clone();
         let newest = match (logged, stored) {
             (Some(logged), Some(stored)) if logged.version() > stored.list.version() => Some(logged),
@@ -114,8 +115,8 @@ fn read_stored<D: Disk>(disk: &D, paths: &DataPaths) -> Result<Option<StoredList
         },
         Contents::Version(version) => format!("has format version {version}, which is unknown: use a newer release"),
         Contents::Damaged => {
-            "is damaged in both of its copies, so the member list in effect is unknown: copy that file \
-                              from a member that is serving, or let this server rejoin with empty directories"
+            "is damaged in both of its copies, so the member list in effect is unknown: copy that file from a member \
+             that is serving, or let this server rejoin with empty directories"
                 .to_owned()
         }
     };

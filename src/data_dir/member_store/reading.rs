@@ -163,6 +163,7 @@ where
                 return NOT_FOUND;
             }
         };
+
         if self.readers.damaged_after.get().is_some_and(|damaged| zxid <= damaged) {
             return NOT_FOUND;
         }
@@ -189,6 +190,7 @@ where
         let Some(newest) = snapshots.first() else {
             return Ok(false);
         };
+
         let limit = self.options.short_log_bytes.max(newest.len / SNAPSHOT_SIZE_DIVISOR);
         let mut cursor = log.read_after_async(zxid.to_u64()).await?;
         let mut len = 0;
@@ -218,6 +220,7 @@ where
             Ok(reader) => self.read_part(reader, upto).await,
             Err(error) => Err(error),
         };
+
         if self.readers.log_version.get() != log_version {
             // Neither the entries nor an error describe the current log.
             return None;
@@ -257,6 +260,7 @@ where
                 self.disk.rest(YIELD_PAUSE).await;
             }
         }
+
         // A learner that has caught up gets further entries from the leader's memory. A backup will read again.
         let has_caught_up = is_past_end || reader.after >= upto;
         let will_continue = !has_caught_up || reader.link == BACKUP_LINK;

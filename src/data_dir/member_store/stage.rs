@@ -114,6 +114,7 @@ where
         };
         let sync_guard = self.log.syncing.lock().await;
         self.log.sync_locked(&sync_guard).await?;
+
         let _purging = self.log.purging.lock().await;
         let before = self.switch(Rc::new(log), &sync_guard);
         self.parked.replace(Some(before));

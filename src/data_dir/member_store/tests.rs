@@ -217,6 +217,7 @@ fn epochs_are_derived_from_the_log_without_a_register() {
     let disk = new_disk();
     let (store, _) = open(&disk);
     assert_eq!(store.epochs(), epochs(0, 0));
+
     append_synced(&store, [zxid(4, 1)]);
     let (store, _) = open(&disk);
     assert_eq!(store.epochs().accepted, Epoch::new(4));
@@ -237,6 +238,7 @@ fn epochs_survive_a_crash() {
     let (store, _) = open(&disk);
     append(&store, in_epoch_1(1..=3));
     assert_eq!(save_epochs(&store, epochs(5, 1)).unwrap(), None);
+
     let (store, tree) = open(&disk.crash());
     assert_eq!(store.epochs(), epochs(5, 1));
     assert!(
@@ -252,8 +254,10 @@ fn a_failed_save_of_epochs_is_fatal() {
     save_epochs(&store, epochs(1, 1)).unwrap();
     disk.fail(Call::Sync, 0, 1, io::ErrorKind::Other);
     let failed = save_epochs(&store, epochs(2, 1));
+
     assert!(matches!(failed, Err(MemberStoreError::Register(_))));
     assert!(save_epochs(&store, epochs(2, 1)).is_err(), "the register stays closed");
+
     let (restarted, _) = open(&disk.crash());
     assert_eq!(restarted.epochs(), epochs(1, 1));
 }
@@ -267,6 +271,7 @@ fn a_record_of_another_format_is_refused() {
         register.save(&[9; 17]).await.unwrap();
     });
     let refused = try_open(&disk).map(|_| ()).unwrap_err();
+
     assert!(refused.to_string().contains("format 9"), "{refused}");
 }
 
@@ -300,8 +305,10 @@ fn another_state_is_staged_over_one_that_was_not_adopted() {
     let (store, _) = open(&disk);
     append_synced(&store, in_epoch_1(1..=3));
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
+
     append_synced(&store, [zxid(2, 2)]);
     assert!(stage(&store, &mut tree_of([zxid(3, 1)])));
+
     adopt_staged(&store, epochs(3, 3)).unwrap();
     let (restarted, tree) = open(&disk.crash());
     assert_eq!(sessions(&tree), [zxid(3, 1)]);
@@ -314,13 +321,16 @@ fn a_reload_discards_the_staged_state() {
     let (store, _) = open(&disk);
     append_synced(&store, in_epoch_1(1..=3));
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
+
     append(&store, [zxid(2, 2)]);
     let tree = block_on(store.reload()).unwrap();
     assert_sessions(&tree, in_epoch_1(1..=3));
+
     append_synced(&store, in_epoch_1(4..=4));
     let (store, tree) = open(&disk.crash());
     assert_sessions(&tree, in_epoch_1(1..=4));
     assert_eq!(store.paths().generation, 0);
+
     let files = disk.paths();
     let has_staged_files = files.iter().any(|path| path.to_string_lossy().contains("history"));
     assert!(!has_staged_files, "{files:?}");
@@ -358,6 +368,7 @@ fn purged_store() -> (MemDisk, MemberStore<MemDisk>) {
         block_on(store.log().sync()).unwrap();
         block_on(store.log().log().prepare_next()).unwrap();
     }
+
     store.log().request_purge(zxid(1, 20).to_u64());
     block_on(store.log().purge());
     assert!(store.log().log().oldest() > 0);
@@ -374,6 +385,7 @@ fn locate_finds_the_neighbours_of_a_zxid() {
         next,
         is_long: false,
     };
+
     assert_eq!(located(zxid(1, 25)), found(zxid(1, 25), Some(zxid(1, 26))));
     assert_eq!(
         located(oldest),
@@ -393,6 +405,7 @@ fn long_store() -> (MemDisk, MemberStore<MemDisk>) {
         store_options(16 << 20),
     ));
     let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
+
     for counter in 1..=600 {
         store.log().append(zxid(1, counter), &[7; 10_240]).unwrap();
     }
@@ -405,9 +418,11 @@ fn a_log_is_long_when_a_snapshot_is_cheaper_to_send() {
     let (disk, store) = long_store();
     let is_long = |counter| block_on(store.locate(zxid(1, counter))).is_long;
     assert!(!is_long(1), "there is no snapshot to send instead");
+
     write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
     assert!(is_long(1));
     assert!(!is_long(300), "3 MiB of log are always sent");
+
     let path = snapshot_path(zxid(1, 2));
     disk.corrupt(&path, |bytes| bytes.resize(20 << 20, 0));
     assert!(!is_long(1), "a snapshot of 20 MiB is longer");
@@ -433,6 +448,7 @@ fn the_log_is_read_part_by_part() {
             "a reader is cached until it reaches its end"
         );
     }
+
     assert_eq!(after, zxid(1, 590));
     assert_eq!(reads, 6);
     assert_eq!(
@@ -448,6 +464,7 @@ fn cached_readers_are_bounded_and_dropped_with_their_log() {
         block_on(store.read(LinkId(link), zxid(1, 1), zxid(1, 600))).unwrap();
     }
     assert_eq!(store.readers.len(), 8);
+
     let entries = block_on(store.read(LinkId(19), zxid(1, 7), zxid(1, 600))).unwrap();
     assert_eq!(
         entries[0].0,
@@ -467,6 +484,7 @@ fn cached_readers_are_bounded_and_dropped_with_their_log() {
 fn purged_entries_cannot_be_read() {
     let (_disk, store) = purged_store();
     assert_eq!(block_on(store.read(LinkId(1), zxid(1, 1), zxid(1, 30))), None);
+
     let entries = block_on(store.read(LinkId(1), zxid(1, 28), zxid(1, 30))).unwrap();
     assert_eq!(
         entries.iter().map(|(zxid, _)| *zxid).collect::<Vec<_>>(),
@@ -487,10 +505,12 @@ fn a_learner_that_reconnects_after_log_damage_is_sent_a_snapshot() {
     let mut after = zxid(1, 10);
     let last = zxid(1, 600);
     assert_eq!(block_on(store.locate(after)).floor, Some(after));
+
     while let Some(entries) = block_on(store.read(LinkId(1), after, last)) {
         after = entries.last().expect("the damage is before the end").0;
     }
     assert!(after > zxid(1, 100), "what is before the damage is sent: {after}");
+
     for at in [zxid(1, 10), after, zxid(1, 590)] {
         assert_eq!(block_on(store.locate(at)).floor, None, "{at}");
     }
@@ -509,12 +529,14 @@ fn startup_works_around_an_unreadable_page_or_reports_it() {
     for last in [2, 3] {
         write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=last)));
     }
+
     disk.lose_page(&snapshot_path(zxid(1, 3)), 4096);
     let (_, tree) = open(&disk);
     assert!(
         sessions(&tree).into_iter().eq(in_epoch_1(1..=3)),
         "recovered from the previous snapshot and the log"
     );
+
     disk.lose_page(&log_path(&store), 4096);
     let error = block_on(MemberStore::open(
         disk.clone(),
@@ -524,5 +546,6 @@ fn startup_works_around_an_unreadable_page_or_reports_it() {
     .err()
     .expect("no readable state remains");
     let expected = "segment.0000000000000001 at byte 4096: the disk cannot read this page";
+
     assert!(error.to_string().contains(expected), "{error}");
 }

@@ -198,6 +198,7 @@ where
             .map_async(&path)
             .await
             .map_err(|source| failed("map", source))?;
+
         if !reload {
             let path = path.clone();
             let verify = move || read_to_end(SnapshotReader::new(map, &path)?);
@@ -205,6 +206,7 @@ where
             verified.map_err(|source| failed("read", source))??;
             return Ok(None);
         }
+
         // The thread that keeps a tree must also allocate it (see `read_ahead`).
         let mut reader = SnapshotReader::new(map, &path)?;
         let options = &self.options;
@@ -227,6 +229,7 @@ where
             removed.map_err(|source| self.io("remove a snapshot in", source))?;
             is_changed = true;
         }
+
         if is_changed {
             self.disk
                 .sync_dir(&dir)

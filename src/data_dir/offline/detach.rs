@@ -64,6 +64,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
         }
         tracing::warn!("the copy's log ends at zxid {ends}, but the original had reached {reached}");
     }
+
     let mut tree = load(&disk, advice, &identity_file).await?;
     let last = tree.last_zxid();
     let epochs = match epochs::peek(&disk, &paths) {
@@ -77,6 +78,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
         };
         return Err(advice.refuse(&mismatch));
     }
+
     let went_on = Some(last.max(known.skip_to));
     let unfinished = import::begin(config)?;
     import::write(&OsDisk::new(), &unfinished, config, &mut tree, epochs, went_on, None).await?;

@@ -1,11 +1,11 @@
 //! Derives the first epoch after a restore or a recovery from the wall clock.
 //!
-//! Two restores of one backup share no file, so only the time can order them. The clock advances by one epoch per second,
-//! which is faster than an ensemble holds elections.
+//! Two restores of one backup share no file, so only the time can order them. The clock advances by one epoch per
+//! second, which is faster than an ensemble holds elections.
 //!
-//! The epochs that `zab::restored` skips can take data ahead of the clock, if it was itself restored or recovered a short
-//! time ago. A *lead* is then added to the clock. A backup records its time, so its lead is the same for every restore.
-//! Other data has a lead only while it needs one.
+//! The epochs that `zab::restored` skips can take data ahead of the clock, if it was itself restored or recovered a
+//! short time ago. A *lead* is then added to the clock. A backup records its time, so its lead is the same for every
+//! restore. Other data has a lead only while it needs one.
 //!
 //! Invariant: a later restore of the same backup begins in a later epoch. The clock only ever raises an epoch,
 //! so a wrong clock loses this order, but never that between the restored data and its original.
@@ -52,8 +52,9 @@ pub fn restored_epoch_min(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -
     identity.skip_to.epoch().max(by_clock)
 }
 
-/// Returns the lowest epoch in which a history that has reached `epoch` may continue. `at_ms` is when it was last known to
-/// be in that epoch, in milliseconds since 1970. The caller must call [`wait_for_next_epoch`] before it reports success.
+/// Returns the lowest epoch in which a history that has reached `epoch` may continue. `at_ms` is when it was last known
+/// to be in that epoch, in milliseconds since 1970. The caller must call [`wait_for_next_epoch`] before it reports
+/// success.
 pub fn next_epoch(epoch: Epoch, at_ms: Option<i64>) -> Epoch {
     let now_ms = now_ms();
     let reached = Reached {
@@ -161,6 +162,7 @@ mod tests {
             epoch: Epoch::new(7),
             at_ms: 0,
         };
+
         for time_ms in [i64::MIN, 0, 4_000_000_000_000, i64::MAX] {
             assert_eq!(backup.epoch_at(time_ms), None, "{time_ms}");
         }

@@ -2,9 +2,9 @@
 //!
 //! The tree is recovered as at startup, then written as a ZooKeeper snapshot together with the epoch files.
 //!
-//! An export has no log, and so looks like a ZooKeeper directory whose log is missing. A marker lists its files with their
-//! modification times, which lets `import` distinguish the two. ZooKeeper writes a snapshot or an epoch file before it
-//! logs a transaction, and the marker then no longer matches.
+//! An export has no log, and so looks like a ZooKeeper directory whose log is missing. A marker lists its files with
+//! their modification times, which lets `import` distinguish the two. ZooKeeper writes a snapshot or an epoch file
+//! before it logs a transaction, and the marker then no longer matches.
 //!
 //! Invariant: the snapshot gets its final name after it and the epoch files are durable.
 
@@ -58,6 +58,7 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
             dir.display()
         ));
     }
+
     if dir_check::check(&storage::OsDisk::new(), config, &paths).await?.is_new {
         return refuse(format!("there is no data in {}", config.local.data_dir.display()));
     }
@@ -68,6 +69,7 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
             "ZooKeeper cannot start with a node {ROOT_LIMITS}: delete it while the server runs, and export again"
         ));
     }
+
     let member = config.membership.as_ref().map(|membership| (membership.my_id, epochs));
     let written = as_caller(|| {
         write_member_files(dir, member)?;
@@ -75,6 +77,7 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
     });
     let snapshot = written
         .map_err(|error| RunError::DataDirectory(format!("cannot write to {}: {error}", dir.display()).into()))?;
+
     Ok(Exported {
         snapshot,
         last: tree.last_zxid(),
@@ -94,6 +97,7 @@ pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<Importe
     if !has_len || fs::read(&marker).ok()? != expected.as_bytes() {
         return None;
     }
+
     java_dir::read(&dir, &dir, options, Zxid::MAX)
         .ok()
         .filter(|found| found.is_digest_right != Some(false))

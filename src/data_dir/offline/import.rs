@@ -50,12 +50,14 @@ pub async fn import(
         );
         return Err(RunError::DataDirectory(text.into()));
     }
+
     let state = prepare(config, read).await?;
     let unfinished = paths.import_dir();
     if let Err(error) = replace_dir(&disk, &unfinished, &paths.base).await {
         let text = format!("cannot rename {}: {error}", unfinished.display());
         return Err(RunError::DataDirectory(text.into()));
     }
+
     if state.went_on.is_some() {
         epoch_clock::wait_for_next_epoch().await;
     }
@@ -152,7 +154,8 @@ pub async fn write(
     };
     if let Some(membership) = &config.membership {
         identity.member = Some(membership.my_id);
-        // The time of the restore must not be part of the epochs: a member that is restored late could not follow its leader.
+        // The time of the restore must not be part of the epochs: a member that is restored late could not follow its
+        // leader.
         let epochs = if went_on.is_some() {
             // The version of a later member list is a zxid, and must be above that of the configured one.
             let list_epoch = Zxid::from_u64(membership.version).epoch();
@@ -182,7 +185,8 @@ async fn write_epochs(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Re
     register.save(&record.encode()).await.map_err(refused)
 }
 
-/// Returns a zxid above those of the elections that followed `last`. A state in epoch 0 is a standalone server's, which has none.
+/// Returns a zxid above those of the elections that followed `last`. A state in epoch 0 is a standalone server's, which
+/// has none.
 fn after_later_elections(last: Zxid) -> Zxid {
     match last.epoch().to_u32() {
         0 => Zxid::ZERO,
@@ -209,6 +213,7 @@ async fn write_snapshot(disk: &impl Disk, paths: &DataPaths, tree: &mut Tree) ->
     let mut writer = SnapshotWriter::create(disk.clone(), &dir, head.zxid.to_u64())
         .await
         .map_err(refused)?;
+
     while let Some(bytes) = body.next_slice() {
         writer.write(bytes).await.map_err(refused)?;
     }

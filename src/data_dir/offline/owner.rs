@@ -1,7 +1,8 @@
-//! Lets a command that root has started work as the owner of a server's data, so that the server can open the new files.
+//! Lets a command that root has started work as the owner of a server's data, so that the server can open the new
+//! files.
 //!
-//! The process switches its user before it touches the data, and keeps root as its saved user id. [`as_caller`] returns to root
-//! for the files that the operator has named, such as a backup.
+//! The process switches its user before it touches the data, and keeps root as its saved user id. [`as_caller`] returns
+//! to root for the files that the operator has named, such as a backup.
 //!
 //! Nothing is passed to `chown`, because the owner could redirect that call to any file with a symbolic link.
 
@@ -28,8 +29,8 @@ const ROOT: Ids = Ids {
     gid: Gid::from_raw(0),
 };
 
-/// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, that is the nearest
-/// owner other than root up to `dataDir`, or the owner of the directory in which `dataDir` will be created.
+/// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, that is the
+/// nearest owner other than root up to `dataDir`, or the owner of the directory in which `dataDir` will be created.
 ///
 /// # Errors
 /// The process may not change its user, as in a container without capabilities.
@@ -41,6 +42,7 @@ pub fn switch(config: &Config) -> Result<(), RunError> {
     let Some((dir, metadata)) = existing.find(|(dir, metadata)| !is_skipped(dir, metadata.uid())) else {
         return Ok(());
     };
+
     if !Uid::effective().is_root() || metadata.uid() == 0 {
         return Ok(());
     }
@@ -54,6 +56,7 @@ pub fn switch(config: &Config) -> Result<(), RunError> {
         RunError::DataDirectory(text.into())
     };
     become_user(uid, Gid::from_raw(metadata.gid())).map_err(failed)?;
+
     // A copy in root's home directory keeps its owner, but no server can run there as that user.
     if dir.metadata().is_err() {
         tracing::warn!(
@@ -66,8 +69,8 @@ pub fn switch(config: &Config) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Runs `work` as root if [`switch`] has changed the user. This affects all threads, so no operation on the data may be in
-/// progress.
+/// Runs `work` as root if [`switch`] has changed the user. This affects all threads, so no operation on the data may be
+/// in progress.
 ///
 /// # Panics
 /// If the kernel refuses a change between the process's own user ids.
@@ -142,6 +145,7 @@ pub fn new_data_warning(config: &Config) -> Option<String> {
         };
         dirs.push(quoted(top));
     }
+
     dirs.dedup();
     if dirs.is_empty() {
         return None;

@@ -44,6 +44,7 @@ impl<H: Host> Survivor<H> {
         if check_directories(&disk, config, &paths).await?.is_new {
             return Err(no_data(config));
         }
+
         let locks = if H::NEEDS_LOCKS {
             lock(&paths, config)?
         } else {
@@ -53,6 +54,7 @@ impl<H: Host> Survivor<H> {
             paths, identity_file, ..
         } = check_directories(&disk, config, &paths).await?;
         let advice = DirAdvice { config, paths: &paths };
+
         if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
             return Err(advice.refuse(&DirMismatch::OldLog { ends, reached }));
         }
@@ -61,6 +63,7 @@ impl<H: Host> Survivor<H> {
         if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
             return Err(no_data(config));
         }
+
         if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
             return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
         }
@@ -72,6 +75,7 @@ impl<H: Host> Survivor<H> {
         let last = member_list::unless_replaced(&disk, config, config_in_tree(&tree));
         let in_effect = member_list::in_effect(&disk, config, membership, committed);
         let electorate = Electorate::new(in_effect, last);
+
         Ok(Survivor {
             last: tree.last_zxid(),
             nodes: tree.node_count(),
@@ -99,7 +103,8 @@ impl<H: Host> Survivor<H> {
 fn no_data(config: &Config) -> RunError {
     let dir = config.local.data_dir.display();
     let text = format!(
-        "there is no usable data in {dir}: run recover on a member that has data. If no member has any, restore a backup"
+        "there is no usable data in {dir}: run recover on a member that has data. If no member has any, restore a \
+         backup"
     );
     RunError::DataDirectory(text.into())
 }

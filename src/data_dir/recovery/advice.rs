@@ -32,22 +32,22 @@ impl DirAdvice<'_> {
             DirMismatch::Elsewhere { data_dir, log_dir } => self.on_elsewhere(data_dir, log_dir),
             DirMismatch::SharedLog { original } => self.on_shared_log(original),
             DirMismatch::OlderCopy { original } => format!(
-                "{data} is a copy of {0}, whose server is running or has later transactions. To use the latest data, set \
-                 dataDir={0} and its dataLogDir. To start an independent server from the copy, leaving the original as it \
-                 is: {1}",
+                "{data} is a copy of {0}, whose server is running or has later transactions. To use the latest data, \
+                 set dataDir={0} and its dataLogDir. To start an independent server from the copy, leaving the \
+                 original as it is: {1}",
                 original.display(),
                 self.command("detach")
             ),
             DirMismatch::CopyWithoutLog { original, log_dir } => self.on_copy_without_log(original, log_dir),
             DirMismatch::DifferentGeneration => format!(
-                "the data in {data} and the log in {log} belong to different generations: one of them is an \
-                     older copy. Restore the newer one{}",
+                "the data in {data} and the log in {log} belong to different generations: one of them is an older \
+                 copy. Restore the newer one{}",
                 self.or_fetch()
             ),
             DirMismatch::LogGone => format!(
-                "{data} holds a server's data, but its log is not in {log}: check that the disk is mounted and \
-                     that dataLogDir is correct. If the log is lost, this command reports what is missing and, after \
-                     you confirm, lets the server start from its newest snapshot: {repair}{}",
+                "{data} holds a server's data, but its log is not in {log}: check that the disk is mounted and that \
+                 dataLogDir is correct. If the log is lost, this command reports what is missing and, after you \
+                 confirm, lets the server start from its newest snapshot: {repair}{}",
                 self.or_fetch()
             ),
             DirMismatch::DataGone { last } => {
@@ -55,16 +55,16 @@ impl DirAdvice<'_> {
                     .as_ref()
                     .map_or(String::new(), |dir| format!(" (it was in {})", dir.display()));
                 format!(
-                    "{log} holds a server's log, but its data is not in {data}{last}: check that the disk is \
-                         mounted and that dataDir is correct. If the data is lost, this command checks whether the \
-                         log alone is sufficient: {repair}{}",
+                    "{log} holds a server's log, but its data is not in {data}{last}: check that the disk is mounted \
+                     and that dataDir is correct. If the data is lost, this command checks whether the log alone is \
+                     sufficient: {repair}{}",
                     self.or_fetch()
                 )
             }
             DirMismatch::OtherLog => format!(
-                "the log in {log} does not belong to the data in {data}: it is from another server, or from \
-                     before a repair. Replace it with the correct log. If that log is lost, move this one aside and \
-                     repair: {} && {repair}{}",
+                "the log in {log} does not belong to the data in {data}: it is from another server, or from before a \
+                 repair. Replace it with the correct log. If that log is lost, move this one aside and repair: {} && \
+                 {repair}{}",
                 self.move_log_aside(),
                 self.or_fetch()
             ),
@@ -74,7 +74,7 @@ impl DirAdvice<'_> {
                 let my_id = local.data_dir.join("myid");
                 format!(
                     "{data} holds the data of member {member}, but {} contains {me}. If the file was changed by \
-                         mistake, write it back: echo {member} > {}{}",
+                     mistake, write it back: echo {member} > {}{}",
                     my_id.display(),
                     quoted(&my_id),
                     self.or_fetch()
@@ -86,9 +86,9 @@ impl DirAdvice<'_> {
                 self.or_fetch()
             ),
             DirMismatch::OldLog { ends, reached } => format!(
-                "the log in {log} ends at zxid {ends}, but this server had already reached {reached}: the log \
-                     is an older copy, or its end was overwritten. Restore the newer one. If that is lost, this command \
-                     reports what is missing and, after you confirm, lets the server start: {repair}"
+                "the log in {log} ends at zxid {ends}, but this server had already reached {reached}: the log is an \
+                 older copy, or its end was overwritten. Restore the newer one. If that is lost, this command reports \
+                 what is missing and, after you confirm, lets the server start: {repair}"
             ),
         }
     }
@@ -104,10 +104,11 @@ impl DirAdvice<'_> {
         let repair = self.repair_command();
         if damage::can_heal(&storage::OsDisk::new(), self.config, self.paths) {
             return format!(
-                "Recommended: start this member, which then fetches its state from the others; only if their data is lost \
-                 too, repair it: {repair}"
+                "Recommended: start this member, which then fetches its state from the others; only if their data is \
+                 lost too, repair it: {repair}"
             );
         }
+
         match self.fetch_from_others() {
             Some(fetch) => format!("Recommended: {fetch}; only if their data is lost too, repair it: {repair}"),
             None => format!("To repair it: {repair}"),
@@ -120,8 +121,9 @@ impl DirAdvice<'_> {
             .fetch_from_others()
             .map(|fetch| format!("To rejoin the ensemble: {fetch}; otherwise, to"));
         format!(
-            "the data in {} is a file copy of a member, and its log ends before the newest snapshot, so it may lack writes \
-             that the member has acknowledged. {} start an independent server or ensemble from that snapshot: {}",
+            "the data in {} is a file copy of a member, and its log ends before the newest snapshot, so it may lack \
+             writes that the member has acknowledged. {} start an independent server or ensemble from that snapshot: \
+             {}",
             self.config.local.data_dir.display(),
             rejoin.as_deref().unwrap_or("To"),
             self.command("detach")
@@ -140,13 +142,14 @@ impl DirAdvice<'_> {
         let file = local.file.as_deref().unwrap_or(Path::new("zoo.cfg"));
         let mut text = format!(
             "the configuration has {}, but this server's data is in {} and its log is in {}. Starting with this \
-                 configuration would ignore them. Either change {} to {}",
+             configuration would ignore them. Either change {} to {}",
             lines(&local.data_dir, &local.data_log_dir),
             data_dir.display(),
             log_dir.display(),
             file.display(),
             lines(data_dir, log_dir),
         );
+
         if is_same_dir(data_dir, &local.data_dir) {
             let from = DataPaths::within(data_dir, log_dir)
                 .with_generation(self.paths.generation)
@@ -163,8 +166,8 @@ impl DirAdvice<'_> {
         let log = local.data_log_dir.display();
         let other = original.display();
         let text = format!(
-            "the log in {log} belongs to the server with dataDir={other}, not to the data in {data}. If {data} is a copy, \
-             copy the log directory too, and set dataLogDir to that copy"
+            "the log in {log} belongs to the server with dataDir={other}, not to the data in {data}. If {data} is a \
+             copy, copy the log directory too, and set dataLogDir to that copy"
         );
         if !is_same_dir(original, &local.data_log_dir) {
             return format!("{text}. If {data} replaces {other}, stop that server and rename its dataDir");
@@ -186,7 +189,8 @@ impl DirAdvice<'_> {
             .log();
         let to = quoted(self.paths.log());
         format!(
-            "{} is a copy of {}, but its log in {} was not copied. Copy it too: mkdir -p {to} && cp -p {}/segment.* {to}",
+            "{} is a copy of {}, but its log in {} was not copied. Copy it too: mkdir -p {to} && cp -p {}/segment.* \
+             {to}",
             self.config.local.data_dir.display(),
             original.display(),
             log_dir.display(),
@@ -197,9 +201,9 @@ impl DirAdvice<'_> {
     /// Returns the message for a member whose data lists `members`, none of which is in its configuration.
     pub fn on_other_members(self, members: &str) -> String {
         format!(
-            "the data in {} lists members at other addresses than the configuration ({members}), and with reconfigEnabled=true \
-             this server may connect to them. If that list is right, write it into the configuration. If the data is a copy \
-             for a new ensemble, run this on each new member: {}",
+            "the data in {} lists members at other addresses than the configuration ({members}), and with \
+             reconfigEnabled=true this server may connect to them. If that list is right, write it into the \
+             configuration. If the data is a copy for a new ensemble, run this on each new member: {}",
             self.config.local.data_dir.display(),
             self.command("detach")
         )
@@ -233,6 +237,7 @@ impl DirAdvice<'_> {
         if let Some(file) = &local.file {
             return format!("ringkeeper {words} {}", quoted(file));
         }
+
         // Name the directories explicitly, so that the command works from any working directory and without the
         // server's options.
         let mut command = format!("ringkeeper {words} -DdataDir={}", quoted(&local.data_dir));
@@ -252,8 +257,8 @@ impl DirAdvice<'_> {
             .map(|base| format!("mv -T {} {}", quoted(base), quoted(unused_sibling(base))))
             .collect();
         Some(format!(
-            "if the other members are healthy and up to date, let this one fetch its state from them by \
-                 starting it without data: {}",
+            "if the other members are healthy and up to date, let this one fetch its state from them by starting it \
+             without data: {}",
             moves.join(" && ")
         ))
     }
@@ -290,6 +295,7 @@ mod tests {
             config: &config,
             paths: &paths,
         };
+
         assert_eq!(
             advice.repair_command(),
             "ringkeeper repair -DdataDir='/my data' -DdataLogDir=/log"
@@ -303,6 +309,7 @@ mod tests {
         let file = dir.path().join("zoo.cfg");
         let data_dir = dir.path().display();
         std::fs::write(dir.path().join("myid"), "1").unwrap();
+
         for (members, is_sent_to_others) in [("", false), ("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n", true)] {
             let zoo_cfg = format!("dataDir={data_dir}\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n{members}");
             std::fs::write(&file, zoo_cfg).unwrap();

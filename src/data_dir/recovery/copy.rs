@@ -48,6 +48,7 @@ pub fn is_in_use(data_dir: &Path) -> bool {
     let (Ok(pid), Ok(metadata)) = (fs::read_to_string(&lock), lock.metadata()) else {
         return false;
     };
+
     // A line is `1: FLOCK  ADVISORY  WRITE <pid> <major>:<minor>:<inode> 0 EOF`.
     let holder = format!(" {} ", pid.trim());
     let inode = format!(":{} ", metadata.ino());
@@ -84,6 +85,7 @@ async fn write_stamp(disk: &impl Disk, path: &Path) -> io::Result<()> {
     let Some(created) = creation_time(disk, path) else {
         return Ok(());
     };
+
     let is_recorded = disk
         .read_text(path)
         .is_ok_and(|recorded| recorded == created.as_bytes());
@@ -146,11 +148,12 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
 
 /// Returns the same as [`other_members`], if the member would adopt that list and has another address in it.
 ///
-/// A list without this member is left alone: a reconfiguration that replaced all members looks like that, and must take effect.
-/// So is a list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
+/// A list without this member is left alone: a reconfiguration that replaced all members looks like that, and must take
+/// effect. So is a list that the operator has replaced, unless the data is a copy, which may be meant for a new
+/// ensemble.
 ///
-/// The operator may write the result into the configuration, where it is taken as committed. The list in the tree may only
-/// have been proposed, so a stored committed list is compared and returned instead of it.
+/// The operator may write the result into the configuration, where it is taken as committed. The list in the tree may
+/// only have been proposed, so a stored committed list is compared and returned instead of it.
 pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
     let membership = config.membership.as_ref()?;
     let committed = peek_members(disk, &DataPaths::new(config));
@@ -160,6 +163,7 @@ pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option
             None => Some(in_tree),
         };
     }
+
     // The tree has no list before the first snapshot or reconfiguration.
     let committed = member_list::unless_replaced(disk, config, committed)?;
     committed.member(membership.my_id)?;

@@ -99,6 +99,7 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, first_paths: &DataPaths) 
     };
     let mismatch = search.mismatch().await?;
     let is_new = identity_file.identity.is_none() && mismatch.is_none() && !search.has_data();
+
     Ok(DirCheck {
         identity_file,
         is_new,
@@ -107,8 +108,8 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, first_paths: &DataPaths) 
     })
 }
 
-/// Returns the end of a member's log and the zxid that it had reached, if the end is earlier. Call this before the log is
-/// opened, which would wipe the remains of a damaged end.
+/// Returns the end of a member's log and the zxid that it had reached, if the end is earlier. Call this before the log
+/// is opened, which would wipe the remains of a damaged end.
 pub async fn shortened_log<D: Disk>(
     disk: &D,
     paths: &DataPaths,
@@ -158,6 +159,7 @@ impl<D: Disk> Search<'_, D> {
         if had_epochs && me.is_some() && !self.disk.exists(&self.paths.register()) {
             return Ok(Some(DirMismatch::EpochsGone));
         }
+
         if self.identity.is_some_and(|identity| identity.log.is_none()) {
             return Ok(None);
         }
@@ -257,7 +259,8 @@ impl<D: Disk> Search<'_, D> {
         Ok(None)
     }
 
-    /// Returns whether `data_dir` holds the same member of the same ensemble. It has another log after a snapshot from its leader.
+    /// Returns whether `data_dir` holds the same member of the same ensemble. It has another log after a snapshot from
+    /// its leader.
     fn is_same_member(&self, data_dir: &Path) -> bool {
         let member = |paths: &DataPaths| {
             let sid = Identity::peek(self.disk, &paths.identity())?.member?;
@@ -283,6 +286,7 @@ impl<D: Disk> Search<'_, D> {
                 });
             }
         }
+
         // If the log's own directory exists, other generations are the leftovers of an interrupted transfer.
         let has_own_dir =
             self.disk.is_dir(&self.paths.log()) && self.identity.is_some_and(|identity| identity.member.is_some());
@@ -303,6 +307,7 @@ impl<D: Disk> Search<'_, D> {
             let is_data_there = self.paths.has_separate_log_dir() && has_data(self.disk, &swapped);
             return Ok(is_data_there.then(|| self.elsewhere(&local.data_log_dir, &local.data_log_dir)));
         }
+
         let log_dir = if has_log { &local.data_log_dir } else { &local.data_dir };
         let owner = IdentityFile::open(self.disk, DataPaths::within(log_dir, log_dir).owner()).await?;
         let last = owner
@@ -314,6 +319,7 @@ impl<D: Disk> Search<'_, D> {
         if !is_same_dir(&local.data_log_dir, &local.data_dir) {
             candidates.push(&local.data_log_dir);
         }
+
         let found = candidates
             .into_iter()
             .find(|dir| has_data(self.disk, &DataPaths::within(dir, dir)));

@@ -184,6 +184,7 @@ pub async fn open_register<D: Disk>(
     if is_missing {
         return Ok(None);
     }
+
     let (register, value) = Register::open(disk, &path).await.map_err(ReadEpochsError::Register)?;
     let record = match value {
         Some(value) => Some(EpochRecord::decode(&value).map_err(ReadEpochsError::Record)?),
@@ -230,6 +231,7 @@ mod tests {
         let id_bytes = [0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18];
         let bytes = [&[2, 1, 2, 3, 4, 7, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1, 3][..], &id_bytes].concat();
         assert_eq!(decided.encode(), bytes);
+
         for record in [
             decided,
             with_origin(DataOrigin::Tentative(id)),
@@ -244,6 +246,7 @@ mod tests {
         let mut bytes = with_origin(DataOrigin::Founder).encode();
         bytes[17] = 9;
         assert_eq!(EpochRecord::decode(&bytes), Err(RecordError::Origin(9)));
+
         bytes[0] = 3;
         let error = EpochRecord::decode(&bytes).unwrap_err();
         assert_eq!(error, RecordError::Format(3));

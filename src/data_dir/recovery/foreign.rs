@@ -27,22 +27,25 @@ pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), Run
     }
     if paths.import_dir().exists() {
         let text = format!(
-            "an import to {} was interrupted or is still running: run `ringkeeper import` again. To start with \
-                 no data instead, remove the partial import: rm -r {}",
+            "an import to {} was interrupted or is still running: run `ringkeeper import` again. To start with no data \
+             instead, remove the partial import: rm -r {}",
             config.local.data_dir.display(),
             quoted(paths.import_dir())
         );
         return Err(RunError::DataDirectory(text.into()));
     }
+
     let dirs = [&config.local.data_dir, &config.local.data_log_dir];
     let Some(file) = dirs.into_iter().find_map(|dir| foreign_file(dir)) else {
         return Ok(());
     };
+
     let data = quoted(&config.local.data_dir);
     let mut words = format!("import {data}");
     if !is_same_dir(&config.local.data_dir, &config.local.data_log_dir) {
         words += &format!(" --log {}", quoted(&config.local.data_log_dir));
     }
+
     let command = DirAdvice { config, paths }.command(&words);
     let text = format!(
         "{} was written by ZooKeeper. Starting here would serve an empty tree. Stop ZooKeeper and import its data, \

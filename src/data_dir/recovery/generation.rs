@@ -105,6 +105,7 @@ where
             "discarded a partial write at the end of the log; it was never acknowledged"
         );
     }
+
     let stats = RecoveryStats {
         took: runtime::since(started_at),
         snapshot_took,

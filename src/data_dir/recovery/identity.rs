@@ -37,8 +37,8 @@ pub struct Identity {
     /// The log that belongs to the data. `None` while it may be absent: at the first start, and after an operator has
     /// accepted its loss.
     pub log: Option<LogId>,
-    /// A zxid that was durable in that log, which must never end earlier. A standalone server records it when it starts.
-    /// A member also records it while it runs, and lowers it before a truncation.
+    /// A zxid that was durable in that log, which must never end earlier. A standalone server records it when it
+    /// starts. A member also records it while it runs, and lowers it before a truncation.
     pub reached: Zxid,
     /// Zxids below this may belong to lost transactions, and are not reused. A member has it only after a restore, and
     /// uses it if it becomes the first leader.
@@ -59,8 +59,8 @@ impl Identity {
         if applies { self.reached } else { Zxid::ZERO }
     }
 
-    /// Returns the zxid that the log must reach if it is that of a standalone server. A member's does not apply to a copy
-    /// of its files, because it changes while they are copied.
+    /// Returns the zxid that the log must reach if it is that of a standalone server. A member's does not apply to a
+    /// copy of its files, because it changes while they are copied.
     pub fn reached_as_standalone(&self) -> Zxid {
         if self.member.is_none() {
             self.reached
@@ -82,6 +82,7 @@ impl Identity {
         ] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
+
         assert_eq!(bytes.len(), PATH_OFFSET, "the layout in the module documentation");
         let path = self
             .other_dir
@@ -96,6 +97,7 @@ impl Identity {
         let [FORMAT, has_log, numbers @ ..] = head else {
             return None;
         };
+
         let (numbers, _) = numbers.as_chunks::<8>();
         let numbers: &[[u8; 8]; 5] = numbers.try_into().ok()?;
         let [member, generation, salt, reached, skip_to] = numbers.map(u64::from_le_bytes);
@@ -132,6 +134,7 @@ impl<D: Disk> IdentityFile<D> {
                 identity: None,
             });
         }
+
         let (register, value) = Register::open(disk, &path)
             .await
             .map_err(|error| to_run_error(error, &path))?;
@@ -139,6 +142,7 @@ impl<D: Disk> IdentityFile<D> {
             Some(value) => Some(Identity::decode(&value).ok_or_else(|| unknown_format(&path))?),
             None => None,
         };
+
         Ok(IdentityFile {
             path,
             register: Some(register),
@@ -231,6 +235,7 @@ mod tests {
             [2, 0, 0, 0, 0, 0, 0, 0],
             [1, 2, 3, 4, 5, 6, 7, 8],
         ];
+
         assert_eq!(bytes[..2], [1, 1]);
         assert_eq!(bytes[2..26], numbers.concat());
         assert_eq!(bytes[26], 4, "reached");
@@ -247,6 +252,7 @@ mod tests {
     fn a_path_that_is_too_long_is_not_kept_and_a_later_format_is_refused() {
         let mut bytes = identity(&"/long".repeat(50)).encode();
         assert_eq!(Identity::decode(&bytes), Some(identity("")));
+
         bytes[0] = 2;
         assert_eq!(Identity::decode(&bytes), None);
         assert_eq!(Identity::decode(&bytes[..20]), None);

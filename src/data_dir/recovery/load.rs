@@ -102,6 +102,7 @@ fn decode<M: DiskMap>(
         }
         progress(reader.payload_read(), total);
     }
+
     pass(&mut batch);
     if decoder.is_done() {
         Ok(())

@@ -107,6 +107,7 @@ mod tests {
             }
             "done"
         };
+
         for threads in [LoadThreads::One, LoadThreads::Two] {
             let take = |batch: &mut Vec<u32>| taken.extend(batch.iter());
             assert_eq!(read_ahead(threads, read, take).unwrap(), "done");

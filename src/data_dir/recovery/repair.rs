@@ -88,10 +88,12 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
         );
         RunError::Recovery(text.into())
     };
+
     // Check before locking, because locking would create files.
     if !first_paths.base.exists() && !first_paths.log_base.exists() {
         return Err(no_data());
     }
+
     let _locks = lock(&first_paths, config)?;
     let DirCheck {
         paths,
@@ -103,6 +105,7 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
         disk: &disk,
         advice: DirAdvice { config, paths: &paths },
     };
+
     match &mismatch {
         None if is_new => Err(no_data()),
         Some(DirMismatch::LogGone) => {
@@ -144,10 +147,12 @@ pub(crate) async fn snapshot_of_copy<D: Disk>(
     let Ok(LogPresence::Log(Some(summary))) = inspect::inspect(disk, &dir).await else {
         return Ok(None);
     };
+
     let repair = DirRepair { disk, advice };
     let Some(tree) = repair.load_newest_snapshot().await? else {
         return Ok(None);
     };
+
     // An error means that the last segment is full, and the next one was not copied.
     let ends = inspect::last_seq(disk, &dir, summary.prev_seq)
         .await
@@ -360,8 +365,8 @@ impl<D: Disk> DirRepair<'_, D> {
     fn unrecoverable_message(&self) -> String {
         let local = &self.advice.config.local;
         format!(
-            "the log in {} does not reach back to the first transaction, so it cannot be used without a \
-                 snapshot, and {} has none: restore that directory from a backup",
+            "the log in {} does not reach back to the first transaction, so it cannot be used without a snapshot, and \
+             {} has none: restore that directory from a backup",
             local.data_log_dir.display(),
             local.data_dir.display()
         )
@@ -378,6 +383,7 @@ impl<D: Disk> DirRepair<'_, D> {
         if !self.disk.exists(&self.advice.paths.snapshots()) {
             return Ok(None);
         }
+
         let fail = |error: storage::SnapshotError| RunError::Recovery(error.into());
         let options = StoreOptions::new(self.advice.config, Strategy::default());
         let snapshots = Snapshots::open(self.disk.clone(), &self.advice.paths.snapshots())

@@ -22,8 +22,8 @@ use crate::snapshot::config_in_tree;
 pub struct Replayed {
     /// The number of transactions whose digest differs from the tree's.
     pub mismatches: u64,
-    /// The last member list that is followed by another, or by a transaction of a later epoch. A leader proposes neither
-    /// before the list is committed.
+    /// The last member list that is followed by another, or by a transaction of a later epoch. A leader proposes
+    /// neither before the list is committed.
     pub committed_members: Option<Arc<EnsembleConfig>>,
 }
 

@@ -10,6 +10,7 @@ fn the_server_list_may_name_the_client_port() {
     let local = folder.config(&[]).local;
     assert_eq!(local.client_port, 2182);
     assert_eq!(local.client_addresses, [IpAddr::from([127, 0, 0, 1])]);
+
     let found = problems("server.1=zoo1:2888:3888;2182");
     assert_eq!(
         found,
@@ -18,10 +19,13 @@ fn the_server_list_may_name_the_client_port() {
              address, with port 2182"
         ]
     );
+
     let same_port = config("server.1=zoo1:2888:3888;2181", &[]);
     assert!(same_port.local.client_addresses.is_empty());
+
     let elsewhere = problems("clientPortAddress=127.0.0.1\nserver.1=zoo1:2888:3888;127.0.0.2:2181");
     assert_only(&elsewhere, "zoo.cfg:2: clientPort: found 2181,");
+
     let nowhere = problems("server.1=zoo1:2888:3888;no such host:2181");
     assert_eq!(
         nowhere,
@@ -39,8 +43,10 @@ fn a_host_name_resolves_to_all_its_addresses() {
         .collect();
     found.sort_unstable();
     found.dedup();
+
     assert_eq!(addresses("clientPortAddress=localhost"), found);
     assert_eq!(addresses("server.1=zoo1:2888:3888;localhost:2181"), found);
+
     let one_listed = format!("clientPortAddress=localhost\nserver.1=a:1:2;{}:2181", found[0]);
     assert_eq!(addresses(&one_listed), [found[0]]);
     assert_eq!(
@@ -63,6 +69,7 @@ fn an_ipv6_address_may_name_its_interface() {
         "clientPortAddress=[::1%1]",
         "server.1=a:1:2;[0:0:0:0:0:0:0:1%lo]:2181",
     ];
+
     for line in forms {
         assert_eq!(
             config(line, &[]).local.client_addresses,
@@ -88,6 +95,7 @@ fn a_value_has_the_origin_of_the_line_that_gives_it() {
             "{expected} is not among {shown:#?}"
         );
     };
+
     assert_shown("clientPort=2181", "dataLogDir=/d  (zoo.cfg:1)");
     assert_shown(server, "clientPort=2183  (zoo.cfg:2)");
     assert_shown(server, "clientPortAddress=127.0.0.1  (zoo.cfg:2)");
@@ -108,14 +116,17 @@ fn a_dynamic_file_holds_the_server_list() {
     .unwrap();
     fs::write(&list, "server.1=zoo1:2888:3888:participant;0.0.0.0:2183").unwrap();
     let local = folder.config(&[]).local;
+
     assert_eq!(local.client_port, 2183);
     assert!(local.client_addresses.is_empty());
+
     fs::write(&list, "server.1=zoo1:2888:3888;2183\nversion=1").unwrap();
     let found = folder.problems(&[]);
     assert!(
         found[0].starts_with("zoo.cfg.dynamic.100000000:2: version: does not belong"),
         "{found:?}"
     );
+
     fs::remove_file(&list).unwrap();
     let found = folder.problems(&[]);
     assert!(
@@ -131,11 +142,13 @@ fn myid_chooses_the_line_of_the_list() {
     fs::write(folder.file(), text).unwrap();
     fs::write(folder.path().join("myid"), "7\n").unwrap();
     assert_eq!(folder.config(&[]).local.client_port, 2184);
+
     fs::write(folder.path().join("myid"), "8\n").unwrap();
     assert!(
         folder.load(&[]).is_err(),
         "a list without this server's line gives it no client port"
     );
+
     fs::write(folder.path().join("myid"), "seven").unwrap();
     let found = folder.problems(&[]);
     assert!(

@@ -28,13 +28,13 @@ fn invalid_values_fall_back_as_in_zookeeper() {
         ),
         (
             "snapCount=100,000",
-            "snapCount: found \"100,000\"; using the default, 100000; allowed: a whole number from 2 to \
-                 2147483647 (transactions)",
+            "snapCount: found \"100,000\"; using the default, 100000; allowed: a whole number from 2 to 2147483647 \
+             (transactions)",
         ),
         (
             "autopurge.purgeInterval=-1",
-            "autopurge.purgeInterval: found \"-1\"; using 0; allowed: a whole number from 0 to 2147483647 \
-                 (hours; 0 disables purging)",
+            "autopurge.purgeInterval: found \"-1\"; using 0; allowed: a whole number from 0 to 2147483647 (hours; 0 \
+             disables purging)",
         ),
         (
             "enforceQuota=yes",
@@ -47,12 +47,14 @@ fn invalid_values_fall_back_as_in_zookeeper() {
         (
             "preAllocSize=64M",
             "preAllocSize: found \"64M\"; allowed: a whole number (KiB); it has no effect here: the size of \
-                 transaction log files is set by ringkeeper.log.segmentSizeKb",
+             transaction log files is set by ringkeeper.log.segmentSizeKb",
         ),
     ];
+
     for (line, expected) in cases {
         assert_eq!(warning(line), expected);
     }
+
     let Config { ensemble, local, .. } = config("skipACL=true\nenforceQuota=1\ndigest.enabled=on\nsnapCount=10k", &[]);
     assert!(!ensemble.skip_acl);
     assert!(!ensemble.enforce_quota);
@@ -83,12 +85,14 @@ fn out_of_range_numbers_fall_back_as_in_zookeeper() {
         104_857_600
     );
     assert_eq!(config("minSessionTimeout=-5", &[]).ensemble.session_timeout_min_ms, 0);
+
     let sync_warning_ms = |value: &str| {
         config(&format!("fsync.warningthresholdms={value}"), &[])
             .local
             .storage
             .sync_warning_ms
     };
+
     assert_eq!(
         sync_warning_ms("99999999999"),
         i32::MAX.unsigned_abs(),
@@ -100,6 +104,7 @@ fn out_of_range_numbers_fall_back_as_in_zookeeper() {
         0,
         "Java reads this key as an int"
     );
+
     let never_used_ms = |value: &str| {
         let define = format!("znode.container.maxNeverUsedIntervalMs={value}");
         config("", &[&define]).ensemble.containers.never_used_interval_ms
@@ -133,6 +138,7 @@ fn values_that_zookeeper_rejects_are_errors() {
             "{line} gave {found:?}"
         );
     }
+
     for define in ["jute.maxbuffer=0", "jute.maxbuffer=-1"] {
         assert!(with("").load(&[define]).is_err(), "{define}");
     }
@@ -171,6 +177,7 @@ fn every_invalid_value_is_reported_with_its_location_and_allowed_values() {
         assert!(diagnostics.iter().any(is_expected), "{}: {diagnostics:?}", key.name);
         checked += 1;
     }
+
     assert!(checked > 150, "the table has lost entries: {checked}");
 }
 
@@ -230,6 +237,7 @@ fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
     let mut checked = 0;
     // A TLS port without a key store is an error.
     let needs_no_key_store = |key: &&Key| key.name != "secureClientPort";
+
     for key in keys::all().filter(is_ineffective).filter(needs_no_key_store) {
         let [first, second] = two_values(key).map(|value| count_no_effect_warnings(key, value));
         let expected = if NEVER_WARN.contains(&key.name) { 0 } else { 1 };
@@ -241,6 +249,7 @@ fn every_key_without_effect_gets_exactly_one_warning_that_names_it() {
         );
         checked += 1;
     }
+
     assert!(checked > 80, "the table has lost entries: {checked}");
 }
 
@@ -260,9 +269,11 @@ fn settings_that_request_the_existing_behaviour_cause_no_warning() {
         "serializeLastProcessedZxid.enabled=true\nsyncEnabled=true\nlearner.asyncSending=true",
         "metricsProvider.className=org.apache.zookeeper.metrics.impl.DefaultMetricsProvider",
     ];
+
     for lines in lines {
         assert_eq!(with(lines).warnings(&["leader.nodelay=true"]), [""; 0], "{lines}");
     }
+
     for line in ["jvm.pause.monitor=true", "preAllocSize=131072"] {
         assert!(warning(line).contains("has no effect"), "{line}");
     }
@@ -292,12 +303,14 @@ fn common_encodings_and_line_endings_are_accepted() {
     assert_eq!(expected.ensemble.tick_time_ms, 1500);
     assert_eq!(expected.local.client_port, 2181);
     assert_eq!(expected.local.data_dir, Path::new("/d\u{e4}ta"));
+
     let folder = Folder::with("");
     let utf16 = format!("\u{feff}{text}")
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
         .collect::<Vec<u8>>();
     let latin1 = text.chars().map(|c| u8::try_from(c).unwrap()).collect();
+
     for bytes in [
         format!("\u{feff}{text}").into_bytes(),
         text.replace("\r\n", "\r").into_bytes(),

@@ -37,6 +37,7 @@ fn one_voter_is_standalone() {
     let listed = config("server.1=zoo1:2888:3888", &[]);
     assert_eq!(listed.local.client_port, 2181);
     assert_eq!(listed.membership, None);
+
     let several = config(
         "server.1=zoo1:2888:3888|zoo1b:2888:3888\nlocalSessionsEnabled=true",
         &[],
@@ -45,6 +46,7 @@ fn one_voter_is_standalone() {
         several.membership, None,
         "a standalone server ignores features that ensembles do not support"
     );
+
     let cases = [
         (
             "server.1=a:1:2\nserver.2=b:1:2:observer",
@@ -60,6 +62,7 @@ fn one_voter_is_standalone() {
             "zoo.cfg:3: server.1: found \"a\"; allowed: host:quorum port:election port",
         ),
     ];
+
     for (lines, expected) in cases {
         let found = problems(lines);
         assert_only(&found, expected);
@@ -75,6 +78,7 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
     assert_eq!(ensemble.my_id, Sid::new(2));
     assert_eq!(&*ensemble.me().host, "zoo2");
     assert_eq!(ensemble.version, 0);
+
     let observer = Member {
         sid: Sid::new(3),
         is_observer: true,
@@ -83,6 +87,7 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
         election_port: 3888,
         client: Some((Some("10.0.0.3".into()), 2183)),
     };
+
     assert_eq!(ensemble.member(Sid::new(3)), Some(&observer));
     assert_eq!(ensemble.quorum, Quorum::Majority);
     assert_eq!(ensemble.tick_time_ms, 3000);
@@ -119,6 +124,7 @@ fn ensemble_timeouts_and_limits_are_configurable() {
     assert!(!ensemble.leader_serves);
     assert_eq!(ensemble.heartbeat_ms, 10);
     assert_eq!(ensemble.suspect_after_ms, 30);
+
     let folder = member(THREE, "1");
     let loaded = folder
         .load(&["jute.maxbuffer=4000", "zookeeper.jute.maxbuffer.extrasize=2000"])
@@ -143,6 +149,7 @@ fn the_text_of_the_list_is_zookeepers() {
         .collect();
     // The type, the zxid and the length precede the list, and the length of the authentication data follows it.
     let list = &data[16..data.len() - 4];
+
     assert_eq!(ensemble.text().as_bytes(), list);
     let clients = membership(&member(THREE, "1")).text();
     assert!(
@@ -171,17 +178,21 @@ fn an_ensemble_needs_limits_and_a_server_id() {
         "initLimit: is required for an ensemble; allowed: 1 or more ticks, as in initLimit=10",
         "syncLimit: is required for an ensemble; allowed: 1 or more ticks, as in syncLimit=10",
     ];
+
     assert_eq!(found, expected);
     assert_eq!(
         refused("", "four"),
         ["myid: found \"four\" in myid; allowed: a number up to 2^63-1"]
     );
     assert_eq!(refused("", "9223372036854775808").len(), 1);
+
     let unlisted = "myid: found 4 in myid, which has no line in the server list; allowed: 1, 2, 3, 10";
     assert_eq!(refused("", "4"), [unlisted]);
+
     let folder = member(THREE, "1");
     fs::write(folder.path().join("myid"), b"\xff\xfe").unwrap();
     assert!(folder.problems(&[])[0].contains("the file is UTF-16"));
+
     let wide = refused("extendedTypesEnabled=true\nserver.255=z:1:2", "255");
     assert_eq!(wide.len(), 1, "{wide:?}");
     assert!(wide[0].contains("at most 254"), "{wide:?}");
@@ -195,6 +206,7 @@ fn unsupported_ensemble_settings_are_rejected_by_name() {
             &format!("zoo.cfg:9: {key}: needs ssl.quorum.keyStore.location"),
         );
     }
+
     assert_refused(
         "oraclePath=/o",
         "zoo.cfg:9: oraclePath: is set, but oracle quorums are not supported",
@@ -217,12 +229,14 @@ fn member_authentication_comes_from_the_login_file() {
     let lines = "quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\nfips-mode=false\n";
     let login = load_login(&format!("{server}{learner}"), lines).unwrap().unwrap();
     let password = Secret::new("x");
+
     assert_eq!(
         login.own,
         Some(MemberLoginMethod::Password("me".into(), password.clone()))
     );
     assert_eq!(login.others, MemberVerifier::Users([("me".into(), password)].into()));
     assert!(!login.is_required);
+
     let warnings = member(&format!("{THREE}{lines}"), "1").warnings(&[&define]);
     assert!(
         warnings
@@ -230,6 +244,7 @@ fn member_authentication_comes_from_the_login_file() {
             .any(|warning| warning.contains("unauthenticated members are still accepted")),
         "{warnings:?}"
     );
+
     let only_enabled = load_login(&format!("{server}{learner}"), "quorum.auth.enableSasl=true")
         .unwrap()
         .unwrap();
@@ -237,6 +252,7 @@ fn member_authentication_comes_from_the_login_file() {
         only_enabled.own, None,
         "the member does not send its own credentials yet"
     );
+
     for (text, lines, problem) in [
         (server, lines, "has no section QuorumLearner"),
         (
@@ -256,6 +272,7 @@ fn member_authentication_comes_from_the_login_file() {
             "{problem}: {problems:?}"
         );
     }
+
     assert_refused(
         "quorum.auth.enableSasl=true",
         "zoo.cfg:9: quorum.auth.enableSasl: needs a login file",
@@ -277,6 +294,7 @@ fn a_krb5_conf_that_the_system_library_ignores_causes_a_warning() {
             .iter()
             .any(|warning| warning.to_string().contains("needs KRB5_CONFIG=/opt/krb5.conf"))
     };
+
     assert!(warned("java.security.krb5.conf=/opt/krb5.conf"));
     assert!(!warned("java.security.krb5.conf=/etc/krb5.conf"));
 }
@@ -293,6 +311,7 @@ fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
         assert_refused(line, &format!("zoo.cfg:9: {key}: found "));
         assert!(with(line).warnings(&[])[0].starts_with(&format!("zoo.cfg:3: {key}: found ")));
     }
+
     let folder = member(&format!("{THREE}leaderServes=false"), "1");
     assert!(membership(&folder).leader_serves, "only \"no\" keeps clients away");
     assert_eq!(folder.warnings(&[]).len(), 1);
@@ -307,8 +326,10 @@ fn local_sessions_follow_their_two_settings() {
         with_lines("localSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true"),
         LocalSessions::UntilEphemeral
     );
+
     let alone = member(&format!("{THREE}localSessionsUpgradingEnabled=true"), "1");
     assert_eq!(membership(&alone).local_sessions, LocalSessions::Never);
+
     let warnings = alone.warnings(&[]);
     assert!(
         warnings[0].ends_with("has no effect without localSessionsEnabled=true"),
@@ -337,11 +358,12 @@ fn lines_that_contradict_each_other_are_refused() {
 fn risky_server_lists_cause_warnings() {
     let warnings = member(&format!("{THREE}server.300=z:1:2\npeerType=observer"), "1").warnings(&[]);
     let expected = [
-        "zoo.cfg:9: server.300: has an id above 255: session ids may collide between members whose ids have the \
-             same low byte",
+        "zoo.cfg:9: server.300: has an id above 255: session ids may collide between members whose ids have the same \
+         low byte",
         "zoo.cfg:9: server.300: is one of 4 voters, which tolerate no more failures than 3 would",
         "zoo.cfg:10: peerType: has no effect: the server list sets the role to participant",
     ];
+
     assert_eq!(warnings, expected);
     let two = "initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2";
     assert!(member(two, "1").warnings(&[])[0].contains("tolerate no failure"));
@@ -359,9 +381,11 @@ fn groups_and_weights_make_a_hierarchy() {
             .map(|(id, weight)| (Sid::new(id), weight))
             .to_vec(),
     };
+
     assert_eq!(membership(&folder).quorum, quorum);
     let text = membership(&folder).text();
     assert!(text.ends_with("group.1=1:2\ngroup.2=3:4\nweight.1=1\nweight.2=1\nweight.3=1\nweight.4=0\nversion=0"));
+
     for (lines, expected) in [
         (
             "group.1=1:2\ngroup.2=2:3:4",
@@ -395,6 +419,7 @@ fn a_dynamic_file_is_shown_line_by_line_and_names_the_version() {
     fs::write(&list, "server.1=a:1:2\nserver.2=b:1:2;2182\nserver.3=c:1:2\n").unwrap();
     fs::write(folder.path().join("myid"), "3").unwrap();
     let loaded = folder.load(&[]).unwrap();
+
     assert_eq!(loaded.config.membership.unwrap().version, 0x1a_0000_0005);
     let shown: Vec<String> = loaded.effective.iter().map(|setting| folder.strip(setting)).collect();
     for expected in [
@@ -409,6 +434,7 @@ fn a_dynamic_file_is_shown_line_by_line_and_names_the_version() {
             "{expected} is not among {shown:#?}"
         );
     }
+
     let alone = with("initLimit=10").load(&[]).unwrap();
     assert!(
         alone.effective.iter().all(|setting| setting.key != "initLimit"),

@@ -8,12 +8,14 @@ fn a_file_overrides_a_define_with_a_warning() {
     let folder = with("snapCount=5000");
     let snap_count = folder.config(&["zookeeper.snapCount=7000"]).local.storage.snap_count;
     assert_eq!(snap_count, 5000);
+
     let expected = "-Dzookeeper.snapCount: has no effect: line 3 of the file sets it too";
     assert_eq!(folder.warnings(&["zookeeper.snapCount=7000"]), [expected]);
     assert!(
         folder.warnings(&["zookeeper.snapCount=5000"]).is_empty(),
         "equal values cause no warning"
     );
+
     let defined_twice = config("", &["zookeeper.snapCount=7000", "zookeeper.snapCount=8000"]);
     assert_eq!(defined_twice.local.storage.snap_count, 8000);
 }
@@ -38,6 +40,7 @@ fn properties_without_prefix_work_where_java_has_them() {
             "fsync.warningthresholdms=20",
         ],
     );
+
     assert_eq!(config.ensemble.jute_max_buffer_bytes, 0x40_0000);
     assert_eq!(config.ensemble.containers.never_used_interval_ms, Some(5000));
     assert_eq!(config.ensemble.containers.check_interval_ms, 100);
@@ -76,15 +79,18 @@ fn a_property_in_the_wrong_form_is_ignored_with_the_right_form_named() {
             "-Djute.maxbufer: is not a known setting; did you mean jute.maxbuffer?",
         ),
     ];
+
     for (define, warning) in cases {
         assert_eq!(with("").warnings(&[define]), [warning]);
     }
+
     let silent = [
         "java.net.preferIPv4Stack=true",
         "com.sun.management.jmxremote",
         "zookeeper.my.plugin=1",
         "user.dir=/",
     ];
+
     assert!(
         with("").warnings(&silent).is_empty(),
         "unrelated properties cause no warning"
@@ -115,6 +121,7 @@ fn a_key_in_the_wrong_form_is_ignored_with_the_right_form_named() {
             "zoo.cfg:3: connectionMaxTokens: is not a known setting; did you mean connection_throttle_tokens?",
         ),
     ];
+
     for (line, warning) in cases {
         assert_eq!(with(line).warnings(&[]), [warning]);
     }
@@ -130,10 +137,12 @@ fn the_misspelling_check_is_limited_to_the_first_unknown_names() {
             .collect::<String>()
     };
     let last = unknown(COMPARED_MAX - 1) + "ticktime=5";
+
     assert_eq!(
         with(&last).warnings(&[]),
         ["zoo.cfg:1002: ticktime: is not a known setting; did you mean tickTime?"]
     );
+
     let beyond = unknown(COMPARED_MAX) + "ticktime=5\nsnapcount=5\ntickTime=7";
     let warning = "is unknown; only the first 1000 unknown names are checked for misspellings";
     assert_eq!(
@@ -145,6 +154,7 @@ fn the_misspelling_check_is_limited_to_the_first_unknown_names() {
         7,
         "known keys still apply after the limit"
     );
+
     let ours = unknown(COMPARED_MAX + 1) + "ringkeeper.layuot=single";
     assert_eq!(
         problems(&ours),

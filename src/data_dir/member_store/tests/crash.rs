@@ -112,11 +112,13 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
     for last in [2, 6, 8] {
         write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=last)));
     }
+
     save_epochs(&store, epochs(1, 1)).unwrap();
 
     let disk = recorded(&disk);
     let (store, _) = open(&disk);
     assert!(truncate(&store, zxid(1, 4)).is_some());
+
     disk.note(TRUNCATED);
     append_synced(&store, [zxid(2, 1)]);
     disk.note(CONTINUED);
@@ -136,6 +138,7 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
             cut += 1;
         }
     });
+
     assert!(whole > 5, "{whole} {cut}");
     assert!(cut > 5, "{whole} {cut}");
 }
@@ -148,6 +151,7 @@ fn a_crash_during_startup_is_recoverable() {
     append_synced(&store, in_epoch_1(1..=3));
     save_epochs(&store, epochs(1, 1)).unwrap();
     assert!(stage(&store, &mut tree_of([zxid(2, 7)])));
+
     let staged = recorded(&disk);
     adopt_staged(&store, epochs(2, 2)).unwrap();
     let adopted = recorded(&disk);

@@ -18,6 +18,7 @@ fn filled_disk() -> MemDisk {
         }
         append_synced(&store, [zxid(1, counter)]);
     }
+
     for upto in [100, 700] {
         write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=upto)));
     }
@@ -58,6 +59,7 @@ fn an_unreadable_block_is_harmless_or_reported_as_damage() {
             }
         }
     }
+
     println!("unreadable blocks: {harmless} harmless, {reported} reported");
     assert!(harmless > 10, "{harmless} harmless, {reported} reported");
     assert!(reported > 10, "{harmless} harmless, {reported} reported");
@@ -83,12 +85,14 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
     assert!(stage(&store, &mut tree_of([zxid(1, 9)])));
     assert_eq!(block_on(store.reload()).unwrap().last_zxid(), Zxid::ZERO);
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
+
     adopt_staged(&store, epochs(2, 2)).unwrap();
     disk.note(1);
     block_on(store.remove_stale());
 
     let set_aside = Path::new("/log/damaged").join(segment.file_name().unwrap());
     assert_eq!(disk.bytes(&set_aside), damaged);
+
     for path in disk.paths() {
         assert!(!path.starts_with("/log/log"), "{path:?}");
         assert!(!path.starts_with("/log/history-empty"), "{path:?}");

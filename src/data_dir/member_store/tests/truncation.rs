@@ -12,6 +12,7 @@ fn truncation_returns_the_tree_at_that_zxid() {
     for last in [2, 4, 7] {
         write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=last)));
     }
+
     let tree_at_5 = truncate(&store, zxid(1, 5)).expect("the truncation is possible");
     assert_sessions(&tree_at_5, in_epoch_1(1..=5));
     assert_eq!(tree_at_5.last_zxid(), zxid(1, 5));
@@ -20,6 +21,7 @@ fn truncation_returns_the_tree_at_that_zxid() {
         "this snapshot contains truncated transactions"
     );
     assert!(disk.bytes(&snapshot_path(zxid(1, 4))).is_some());
+
     append_synced(&store, [zxid(2, 1)]);
     let (_, tree) = open(&disk.crash());
     assert_sessions(&tree, in_epoch_1(1..=5).chain([zxid(2, 1)]));
@@ -30,6 +32,7 @@ fn the_log_can_be_truncated_back_to_its_base_snapshot() {
     let disk = new_disk();
     let (store, _) = open(&disk);
     assert!(stage(&store, &mut tree_of([zxid(1, 5)])));
+
     adopt_staged(&store, epochs(1, 1)).unwrap();
     append_synced(&store, in_epoch_1(6..=8));
     assert_eq!(sessions(&truncate(&store, zxid(1, 5)).unwrap()), [zxid(1, 5)]);
@@ -46,6 +49,7 @@ fn truncation_without_reload_returns_no_tree() {
     append_synced(&store, in_epoch_1(1..=3));
     let cut = block_on(store.truncate(zxid(1, 2), false)).unwrap().unwrap();
     assert!(cut.tree.is_none());
+
     let (_, tree) = open(&disk);
     assert_sessions(&tree, in_epoch_1(1..=2));
 }
@@ -58,14 +62,17 @@ fn an_impossible_truncation_changes_nothing() {
     write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
     let before = disk.paths();
     let flip_bit_in_body = |bytes: &mut Vec<u8>| bytes[4200] ^= 1;
+
     assert!(truncate(&store, zxid(1, 4)).is_none(), "no such record");
     assert!(truncate(&store, zxid(1, 7)).is_none(), "beyond the end");
+
     disk.corrupt(&snapshot_path(zxid(1, 2)), flip_bit_in_body);
     assert!(
         truncate(&store, zxid(1, 3)).is_none(),
         "the only snapshot is damaged: the next start would refuse"
     );
     assert_eq!(disk.paths(), before);
+
     disk.corrupt(&snapshot_path(zxid(1, 2)), flip_bit_in_body);
     let (_, tree) = open(&disk);
     assert!(
@@ -89,9 +96,11 @@ fn truncation_cancels_a_purge_that_relied_on_a_removed_snapshot() {
     block_on(store.log().log().prepare_next()).unwrap();
     write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=3)));
     store.log().request_purge(zxid(1, 3).to_u64());
+
     // After the truncation the log continues in a new segment. The purge would remove the first one, which holds all
     // the data.
     assert!(truncate(&store, zxid(1, 2)).is_some());
+
     append_synced(&store, [zxid(2, 1)]);
     block_on(store.log().purge());
     let (_, tree) = open(&disk);
@@ -115,6 +124,7 @@ fn truncation_waits_for_a_sync_in_flight() {
         assert_eq!(synced.unwrap().upto, zxid(1, 4));
         assert_eq!(cut.unwrap().unwrap().kept, zxid(1, 2));
     });
+
     assert_eq!(store.log().log().last_seq(), zxid(1, 2).to_u64());
 }
 
