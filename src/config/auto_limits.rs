@@ -228,60 +228,81 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn limits(defines: &[&str], trees: u64, memory_mib: u64, volume_mib: Option<u64>) -> Limits {
+    /// Returns a host with this much memory, and a volume without a size limit.
+    fn host(memory_mib: u64) -> Resources {
+        Resources {
+            memory_bytes: memory_mib * MIB,
+            volume_bytes: None,
+        }
+    }
+
+    const ONE_TREE: Copies = Copies { frontends: 1, trees: 1 };
+    const TWO_TREES: Copies = Copies { frontends: 1, trees: 2 };
+
+    fn limits(defines: &[&str], copies: Copies, resources: Resources) -> Limits {
         let defines: Vec<Define> = defines.iter().map(|define| Define::parse(define)).collect();
         let loaded = load(None, &defines).unwrap();
         let added = AddedSettings::new(&loaded.effective);
-        let resources = Resources {
-            memory_bytes: memory_mib * MIB,
-            volume_bytes: volume_mib.map(|mib| mib * MIB),
-        };
-        Limits::new(&loaded.config, &added, Copies { frontends: 1, trees }, resources)
+        Limits::new(&loaded.config, &added, copies, resources)
     }
 
     #[test]
     fn the_trees_share_what_connections_and_results_leave() {
-        let data_mib = |trees, memory_mib| limits(&[], trees, memory_mib, None).auto_data_bytes / MIB;
-        assert_eq!([data_mib(1, 1024), data_mib(2, 1024), data_mib(1, 256)], [556, 278, 83]);
-        assert_eq!(data_mib(1, 128), 16, "a small container can still store data");
+        let data_mib = |copies, resources| limits(&[], copies, resources).auto_data_bytes / MIB;
+        assert_eq!(data_mib(ONE_TREE, host(1024)), 556);
+        assert_eq!(data_mib(TWO_TREES, host(1024)), 278);
+        assert_eq!(data_mib(ONE_TREE, host(256)), 83);
+        assert_eq!(
+            data_mib(ONE_TREE, host(128)),
+            16,
+            "a small container can still store data"
+        );
     }
 
     /// Regression: room for eight such requests left an eighth of the memory for the data.
     #[test]
     fn a_large_request_limit_does_not_lower_the_data_limit() {
-        let large = limits(&["jute.maxbuffer=104857599"], 1, 1024, None);
+        let large = limits(&["jute.maxbuffer=104857599"], ONE_TREE, host(1024));
         assert_eq!(large.auto_data_bytes, 556 * MIB);
         assert_eq!(large.connection_bytes, 800 * MIB);
     }
 
     #[test]
     fn only_an_automatic_connection_limit_follows_the_memory() {
-        let connection_mib = |define| limits(&[define], 1, 4096, None).connection_bytes / MIB;
+        let connection_mib = |define| limits(&[define], ONE_TREE, host(4096)).connection_bytes / MIB;
         assert_eq!(connection_mib("ringkeeper.connectionMemoryMb=auto"), 512);
         assert_eq!(connection_mib("ringkeeper.connectionMemoryMb=64"), 64);
     }
 
     #[test]
     fn the_data_leaves_room_on_its_volume_for_the_next_snapshot() {
-        let small = limits(&[], 1, 1024, Some(600));
+        let with_volume = |volume_mib: u64| Resources {
+            volume_bytes: Some(volume_mib * MIB),
+            ..host(1024)
+        };
+
+        let small = limits(&[], ONE_TREE, with_volume(600));
         assert_eq!(small.auto_data_bytes, 200 * MIB);
         assert!(small.is_data_bound_by_volume);
-        assert!(!limits(&[], 1, 1024, Some(6000)).is_data_bound_by_volume);
+
+        let large = limits(&[], ONE_TREE, with_volume(6000));
+        assert!(!large.is_data_bound_by_volume);
     }
 
     #[test]
     fn watches_get_what_the_data_leaves() {
-        let auto = limits(&[], 2, 1024, None).watches;
-        assert_eq!(
-            [0, 200, 278, 999].map(|mib| auto.bytes(mib * MIB) / MIB),
-            [556, 156, 128, 128]
-        );
+        let auto = limits(&[], TWO_TREES, host(1024)).watches;
+        for (tree_mib, watch_mib) in [(0, 556), (200, 156), (278, 128), (999, 128)] {
+            assert_eq!(
+                auto.bytes(tree_mib * MIB) / MIB,
+                watch_mib,
+                "with a tree of {tree_mib} MiB"
+            );
+        }
 
-        let set = |define| limits(&[define], 2, 1024, None).watches.bytes(0);
-        assert_eq!(
-            [set("ringkeeper.watchMemoryMb=5"), set("ringkeeper.watchMemoryMb=0")],
-            [5 * MIB, u64::MAX]
-        );
+        let configured = |define| limits(&[define], TWO_TREES, host(1024)).watches.bytes(0);
+        assert_eq!(configured("ringkeeper.watchMemoryMb=5"), 5 * MIB);
+        assert_eq!(configured("ringkeeper.watchMemoryMb=0"), u64::MAX);
     }
 
     #[test]

@@ -48,10 +48,12 @@ pub async fn apply_edits(
     let configured = parse(membership);
     let last = config_in_tree(tree);
 
-    // No reconfiguration has produced such a list, so it is only an earlier configured one. A build that does not know
-    // the stored list records no edit of it.
-    let lacks_list = last.as_ref().is_none_or(|list| list.version() == 0);
-    committed.take_if(|list| lacks_list && Zxid::from_u64(list.version()).counter() == 0);
+    // A version with counter 0 does not come from a reconfiguration, so such a list is only an earlier configured one.
+    // It is dropped, because a build that does not know the stored list records no edit of it.
+    let tree_lacks_list = last.as_ref().is_none_or(|list| list.version() == 0);
+    if tree_lacks_list {
+        committed.take_if(|list| Zxid::from_u64(list.version()).counter() == 0);
+    }
 
     // The newer lists in the data matter only if one of them has other members than the configured one.
     let newer: Vec<_> = committed

@@ -420,7 +420,11 @@ mod tests {
     proptest! {
         #[test]
         fn what_was_escaped_is_read_back(entries in prop::collection::vec((".+", ".*"), 0..8)) {
-            let text: String = entries.iter().map(|(key, value)| format!("{}={}\n", escape(key), escape(value))).collect();
+            let mut text = String::new();
+            for (key, value) in &entries {
+                text += &format!("{}={}\n", escape(key), escape(value));
+            }
+
             // Skip input that starts with a byte order mark, which is dropped, or that has a zero byte that makes it
             // look like UTF-16.
             prop_assume!(!text.starts_with('\u{feff}') && !is_utf16(text.as_bytes()));

@@ -53,6 +53,7 @@ fn only_finding(facts: HostFacts, needs: &HostRequirements) -> Finding {
 #[test]
 fn a_sound_host_has_no_findings() {
     assert_eq!(evaluate(&sound(), &needs()), []);
+
     let host = HostFacts {
         memlock_bytes: None,
         descriptors: None,
@@ -60,6 +61,7 @@ fn a_sound_host_has_no_findings() {
     };
 
     assert_eq!(evaluate(&host, &needs()), []);
+
     let host = HostFacts {
         kernel: "odd".to_owned(),
         ..sound()
@@ -146,12 +148,8 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
     };
     let found = only_finding(host, &configured(Driver::Glommio));
 
-    assert!(
-        found
-            .wrong
-            .ends_with("locked memory is limited to 64 KiB, glommio needs 512 KiB"),
-        "{found}"
-    );
+    let expected = "locked memory is limited to 64 KiB, glommio needs 512 KiB";
+    assert!(found.wrong.ends_with(expected), "{found}");
     assert_eq!(found.severity, Severity::Stops, "{found:?}");
     assert!(found.mend.contains("prlimit"), "{found:?}");
 
@@ -167,12 +165,8 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
     };
     let found = only_finding(host, &many);
 
-    assert!(
-        found
-            .wrong
-            .ends_with("locked memory is limited to 8192 KiB, glommio needs 32768 KiB"),
-        "{found}"
-    );
+    let expected = "locked memory is limited to 8192 KiB, glommio needs 32768 KiB";
+    assert!(found.wrong.ends_with(expected), "{found}");
 }
 
 #[test]
@@ -196,33 +190,31 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
 
 #[test]
 fn each_reason_for_no_io_uring_has_its_own_command() {
+    let failing = |errno| HostFacts {
+        io_uring_error: Some(errno),
+        ..sound()
+    };
+    let disabled = HostFacts {
+        io_uring_disabled: Some(2),
+        ..failing(Errno::PERM)
+    };
+    let without_io_uring = HostFacts {
+        io_uring_disabled: None,
+        ..failing(Errno::NOSYS)
+    };
+    let filtered = |facts| HostFacts { seccomp: true, ..facts };
+    let allow_in_seccomp = "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json";
     let cases = [
-        (Errno::PERM, Some(2), false, "sudo sysctl -w kernel.io_uring_disabled=0"),
-        (
-            Errno::PERM,
-            Some(0),
-            true,
-            "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json",
-        ),
-        (
-            Errno::NOSYS,
-            None,
-            true,
-            "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json",
-        ),
-        (Errno::NOSYS, None, false, "CONFIG_IO_URING=y"),
-        (Errno::NOMEM, Some(0), false, "--memlock=unlimited"),
-        (Errno::MFILE, Some(0), false, "--nofile="),
-        (Errno::INVAL, Some(0), false, "dmesg"),
+        (disabled, "sudo sysctl -w kernel.io_uring_disabled=0"),
+        (filtered(failing(Errno::PERM)), allow_in_seccomp),
+        (filtered(without_io_uring.clone()), allow_in_seccomp),
+        (without_io_uring, "CONFIG_IO_URING=y"),
+        (failing(Errno::NOMEM), "--memlock=unlimited"),
+        (failing(Errno::MFILE), "--nofile="),
+        (failing(Errno::INVAL), "dmesg"),
     ];
 
-    for (errno, disabled, seccomp, command) in cases {
-        let facts = HostFacts {
-            io_uring_error: Some(errno),
-            io_uring_disabled: disabled,
-            seccomp,
-            ..sound()
-        };
+    for (facts, command) in cases {
         for (needs, severity) in [
             (configured(Driver::Glommio), Severity::Stops),
             (configured(Driver::Uring), Severity::Stops),
@@ -231,7 +223,7 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
             let found = only_finding(facts.clone(), &needs);
             assert_eq!(found.subject, FindingSubject::IoUring);
             assert_eq!(found.severity, severity);
-            assert!(found.mend.contains(command), "{errno}: {}", found.mend);
+            assert!(found.mend.contains(command), "{facts:?}: {}", found.mend);
             assert_eq!(
                 found.mend.contains("ringkeeper.runtime=auto"),
                 severity == Severity::Stops,
@@ -265,6 +257,7 @@ fn descriptors_are_compared_with_the_connections_allowed() {
     };
 
     assert_eq!(evaluate(&host, &few), []);
+
     let host = HostFacts {
         descriptors: Some(90),
         ..sound()

@@ -105,6 +105,11 @@ fn volume_problem(volume: Volume) -> (Knob, KnobProblem) {
     })
 }
 
+#[track_caller]
+fn assert_fix_starts_with(problem: &KnobProblem, command: &str) {
+    assert!(problem.mend.starts_with(command), "{}", problem.mend);
+}
+
 #[test]
 fn on_a_sound_host_every_knob_is_right() {
     for knob in knobs_on(&Machine::uniform(8), &sound()) {
@@ -176,11 +181,7 @@ fn isolated_cpus_that_the_server_is_not_bound_to_are_named() {
         knob.found,
         "CPUs 1,2,3 are isolated, and the server is not bound to them"
     );
-    assert!(
-        problem.mend.starts_with("taskset -c 0,1,2,3,4,5,6,7 "),
-        "{}",
-        problem.mend
-    );
+    assert_fix_starts_with(&problem, "taskset -c 0,1,2,3,4,5,6,7 ");
 }
 
 #[test]
@@ -188,13 +189,13 @@ fn a_governor_that_saves_power_is_slow_to_wake() {
     let mut setup = sound();
     setup.governors[2].1 = "powersave".to_owned();
     let (knob, problem) = only_problem(&setup);
-    assert_eq!(knob.found.as_str(), "powersave on CPU 2");
+    assert_eq!(knob.found, "powersave on CPU 2");
     assert_eq!(problem.shows_in, Some(ProbeMetric::WakeUp));
 }
 
 #[test]
 fn the_disk_interrupts_the_logs_cpu_and_no_other_device_does() {
-    let moved = |disk: usize, network: usize| {
+    let with_interrupts_on = |disk: usize, network: usize| {
         let interrupts = [
             interrupt(NVME_INTERRUPT, "nvme0q1", &[disk]),
             interrupt(NETWORK_INTERRUPT, "eth0", &[network]),
@@ -204,17 +205,17 @@ fn the_disk_interrupts_the_logs_cpu_and_no_other_device_does() {
             ..sound()
         })
     };
-    let (knob, problem) = moved(1, 0);
+    let (knob, problem) = with_interrupts_on(1, 0);
 
     assert_eq!(knob.found, "nvme0q1 reaches CPU 1, the log is on CPU 3");
     let command = "echo 3 | sudo tee /proc/irq/40/smp_affinity_list";
-    assert!(problem.mend.starts_with(command), "{}", problem.mend);
+    assert_fix_starts_with(&problem, command);
 
-    let (knob, problem) = moved(3, 2);
+    let (knob, problem) = with_interrupts_on(3, 2);
     assert_eq!(knob.found, "eth0 reaches CPU 2, 700 times a second");
 
     let command = "echo 0,4,5,6,7 | sudo tee /proc/irq/50/smp_affinity_list";
-    assert!(problem.mend.starts_with(command), "{}", problem.mend);
+    assert_fix_starts_with(&problem, command);
 }
 
 #[test]
@@ -234,7 +235,7 @@ fn cpus_on_several_nodes_are_named() {
         ..sound()
     };
     let machine = Machine::new(cpus, None);
-    let numa = |serving_cores| {
+    let wrong_knobs = |serving_cores| {
         let options = PlanOptions {
             has_peers: true,
             serving_cores,
@@ -247,8 +248,8 @@ fn cpus_on_several_nodes_are_named() {
         wrong.map(|knob| knob.found).collect::<Vec<_>>()
     };
 
-    assert_eq!(numa(Some(5)), ["the server's CPUs are on nodes 0, 1"]);
-    assert!(numa(None).is_empty(), "the default layout fits on one node");
+    assert_eq!(wrong_knobs(Some(5)), ["the server's CPUs are on nodes 0, 1"]);
+    assert!(wrong_knobs(None).is_empty(), "the default layout fits on one node");
 }
 
 #[test]
@@ -263,13 +264,9 @@ fn a_quota_below_the_cpus_allowed_stops_threads() {
 fn disabled_barriers_are_a_data_risk() {
     for option in ["nobarrier", "barrier=0"] {
         let (knob, problem) = volume_problem(mounted("ext4", &["rw", "relatime", option]));
-        assert_eq!(knob.found.as_str(), "SWITCHED OFF for /data", "{option}");
+        assert_eq!(knob.found, "SWITCHED OFF for /data", "{option}");
         assert_eq!(problem.risk, Risk::Data, "{option}");
-        assert!(
-            problem.mend.starts_with("sudo mount -o remount,barrier /data"),
-            "{}",
-            problem.mend
-        );
+        assert_fix_starts_with(&problem, "sudo mount -o remount,barrier /data");
     }
 }
 
@@ -368,6 +365,7 @@ fn huge_pages_for_all_are_wrong_unless_the_server_declines() {
     let (knob, _) = only_problem(&setup);
 
     assert_eq!(knob.name, "huge pages");
+
     let setup = Setup {
         huge_pages_declined: true,
         ..setup
@@ -386,15 +384,16 @@ fn swap_and_a_slow_clock_are_wrong() {
     let (knob, _) = only_problem(&setup);
 
     assert_eq!(knob.name, "swap");
+
     let setup = Setup {
         clock: choice("hpet", &["tsc", "hpet"]),
         ..sound()
     };
     let (knob, slow) = only_problem(&setup);
 
-    assert_eq!(knob.found.as_str(), "hpet");
+    assert_eq!(knob.found, "hpet");
     assert_eq!(slow.shows_in, Some(ProbeMetric::Clock));
-    assert!(slow.mend.starts_with("echo tsc | "), "{}", slow.mend);
+    assert_fix_starts_with(&slow, "echo tsc | ");
 
     let setup = Setup {
         clock: choice("hpet", &["hpet"]),

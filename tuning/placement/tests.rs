@@ -374,7 +374,8 @@ fn with_too_few_unclaimed_cores_the_executors_are_unpinned_and_sleep() {
     let plan = plan(&Machine::uniform(8), &claimed(&[1, 2, 3, 4], serving(2, "auto"))).unwrap();
     assert_eq!(
         plan.to_string(),
-        "5 executors (8 CPUs allowed; not pinned, because other servers leave 4 cores unclaimed, and this one needs 5)\n  \
+        "5 executors (8 CPUs allowed; not pinned, because other servers leave 4 cores unclaimed, and this one \
+         needs 5)\n  \
          replica: any CPU, sleeps when idle\n  \
          link: any CPU, sleeps when idle\n  \
          log: any CPU, sleeps when idle\n  \

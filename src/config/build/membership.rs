@@ -108,7 +108,8 @@ pub(super) fn build(
     let init_limit_ms = limit(settings, "initLimit", tick_time_ms);
     let sync_limit_ms = limit(settings, "syncLimit", tick_time_ms);
     let connect_limit_ticks = settings.int_over_zero("connectToLearnerMasterLimit");
-    let epoch_limit = u64::try_from(settings.int::<i64>("leader.maxTimeToWaitForEpoch"));
+    // -1 selects `initLimit`.
+    let epoch_limit_ms: i64 = settings.int("leader.maxTimeToWaitForEpoch");
     let mut members: Vec<Member> = listed.iter().map(|line| line.member.clone()).collect();
     members.sort_by_key(|member| member.sid);
 
@@ -123,7 +124,7 @@ pub(super) fn build(
         sync_limit_ms,
         connect_limit_ms: connect_limit_ticks.map_or(init_limit_ms, |ticks: u64| ticks * u64::from(tick_time_ms)),
         connect_retry_ms: settings.u32("leaderConnectDelayDuringRetryMs"),
-        epoch_limit_ms: epoch_limit.unwrap_or(init_limit_ms),
+        epoch_limit_ms: u64::try_from(epoch_limit_ms).unwrap_or(init_limit_ms),
         listen: PeerListen {
             on_all_addresses: settings.bool("quorumListenOnAllIPs"),
             bind_retries: settings.int_over_zero("electionPortBindRetry"),

@@ -13,7 +13,7 @@ const FOR_MEMBERS: &[&str] = &[
     "admin.forceHttps",
 ];
 const ONE_TLS: &str = "Ringkeeper has only one TLS implementation, rustls";
-const ONE_TIME: &str = "the handshake timeout is nio.sessionlessCnxnTimeout for clients, and 5 s for members";
+const FIXED_TIMEOUT: &str = "the handshake timeout is nio.sessionlessCnxnTimeout for clients, and 5 s for members";
 const ADDRESSES: &str = "a client's certificate is matched against its IP address, without a reverse DNS lookup";
 
 /// Defines the TLS keys, including those that exist under both prefixes.
@@ -76,7 +76,8 @@ macro_rules! both_sides {
                 key(concat!($prefix, "clientAuth"), Property, any_case_word(&["none", "want", "need"]), "need")
                     .with($switches)
                     .about("Whether a connecting peer's certificate is required, optional or not requested."),
-                key(concat!($prefix, "handshakeDetectionTimeoutMillis"), Property, natural("ms"), "5000").never(ONE_TIME)
+                key(concat!($prefix, "handshakeDetectionTimeoutMillis"), Property, natural("ms"), "5000")
+                    .never(FIXED_TIMEOUT)
                     .about("How long a unified port waits to detect whether a connection uses TLS."),
             )*
         ]

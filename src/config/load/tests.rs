@@ -114,6 +114,7 @@ fn a_minimal_file_has_zookeepers_defaults() {
     assert_eq!(ensemble.session_timeout_min_ms, 6000);
     assert_eq!(ensemble.session_timeout_max_ms, 60_000);
     assert_eq!(ensemble.jute_max_buffer_bytes, 0xfffff);
+
     assert_eq!(local.max_client_cnxns, 60);
     assert_eq!(local.max_cnxns, 0);
     assert_eq!(local.global_outstanding_limit, 1000);
@@ -121,11 +122,13 @@ fn a_minimal_file_has_zookeepers_defaults() {
     assert_eq!(local.whitelist, Whitelist::Only(vec!["srvr".into()]));
     assert_eq!(local.auth.digest_algorithm, DigestAlgorithm::Sha1);
     assert_eq!(local.auth.super_digest, None);
+
     assert_eq!(local.storage.snap_count, 100_000);
     assert_eq!(local.storage.snap_size_limit_kib, Some(4_194_304));
     assert_eq!(local.storage.strategy, LogStrategy::Auto);
     assert_eq!(local.storage.segment_size_kib, 65_536);
     assert!(local.storage.force_sync);
+
     assert!(ensemble.digest_enabled);
     assert!(ensemble.close_session_txn);
     assert!(!ensemble.skip_acl);
@@ -288,10 +291,8 @@ fn secrets_are_compared_and_never_shown() {
         "super:aGFzaA=="
     );
 
-    let shown = format!(
-        "{loaded:?}{}",
-        loaded.effective.iter().map(ToString::to_string).collect::<String>()
-    );
+    let effective: String = loaded.effective.iter().map(ToString::to_string).collect();
+    let shown = format!("{loaded:?}{effective}");
     assert!(!shown.contains("aGFzaA"), "{shown}");
     assert!(!shown.contains("hunter2"), "{shown}");
     assert!(shown.contains("superDigest=<hidden>"));
@@ -330,7 +331,9 @@ fn authentication_is_enforced_by_schemes_that_exist() {
         "{provider}EnsembleAuthenticationProvider\nensembleAuthName=a, b"
     ));
     assert_eq!(ensemble.ensemble_names, Some(vec!["a".into(), "b".into()]));
-    assert!(with("authProvider.1=com.example.Mine").warnings(&[])[0].contains("is a Java class"));
+
+    let warnings = with("authProvider.1=com.example.Mine").warnings(&[]);
+    assert!(warnings[0].contains("is a Java class"), "{warnings:?}");
 }
 
 #[test]
@@ -466,8 +469,9 @@ fn effective_settings_are_as_in_the_golden_file() {
         .iter()
         .map(|setting| folder.strip(setting) + "\n")
         .collect();
+
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("load/effective.golden");
-    if std::env::var("RINGKEEPER_GOLDEN").is_ok_and(|warning| warning == "write") {
+    if std::env::var("RINGKEEPER_GOLDEN").is_ok_and(|mode| mode == "write") {
         fs::write(&golden, &shown).unwrap();
     }
 

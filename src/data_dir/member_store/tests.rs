@@ -283,14 +283,17 @@ fn an_adopted_state_replaces_the_old_one() {
         append_synced(&store, in_epoch_1(1..=3));
         assert!(stage(&store, &mut tree_of([zxid(2, 8), zxid(2, 9)])));
         append_synced(&store, [zxid(2, 10)]);
+
         let snapshot_dir = adopt_staged(&store, epochs(2, 2)).unwrap();
         assert_eq!(snapshot_dir, Some("/data/history-1".into()));
+
         block_on(store.remove_stale());
         append_synced(&store, [zxid(2, 11)]);
         let (restarted, tree) = open_at(&disk.crash(), disks);
         assert_sessions(&tree, (8..=11).map(|counter| zxid(2, counter)));
         assert_eq!(restarted.epochs(), epochs(2, 2));
         assert_eq!(restarted.paths().generation, 1);
+
         let is_left = disk
             .paths()
             .iter()
@@ -348,6 +351,7 @@ fn a_state_that_cannot_be_written_changes_nothing() {
             let disk = new_disk();
             let (store, _) = open(&disk);
             append_synced(&store, in_epoch_1(1..=3));
+
             disk.fail(call, skip, 1, io::ErrorKind::StorageFull);
             assert!(!stage(&store, &mut tree_of([zxid(2, 1)])), "{call:?} {skip}");
             append_synced(&store, in_epoch_1(4..=4));
@@ -538,13 +542,7 @@ fn startup_works_around_an_unreadable_page_or_reports_it() {
     );
 
     disk.lose_page(&log_path(&store), 4096);
-    let error = block_on(MemberStore::open(
-        disk.clone(),
-        paths(Disks::Two),
-        store_options(SEGMENT_LEN),
-    ))
-    .err()
-    .expect("no readable state remains");
+    let error = try_open(&disk).err().expect("no readable state remains");
     let expected = "segment.0000000000000001 at byte 4096: the disk cannot read this page";
 
     assert!(error.to_string().contains(expected), "{error}");

@@ -61,7 +61,10 @@ pub fn activate(config: &Config) -> Result<(), RunError> {
     if is_restore_pending(config) {
         finish(config)?;
         let old = replaced(&DataPaths::new(config).base);
-        tracing::info!(old = %old.display(), "starting with the restored data; the old data is kept until the next restore");
+        tracing::info!(
+            old = %old.display(),
+            "starting with the restored data; the old data is kept until the next restore"
+        );
     }
     Ok(())
 }

@@ -90,16 +90,19 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
 
     assert_eq!(ensemble.member(Sid::new(3)), Some(&observer));
     assert_eq!(ensemble.quorum, Quorum::Majority);
+
     assert_eq!(ensemble.tick_time_ms, 3000);
     assert_eq!(ensemble.init_limit_ms, 30_000);
     assert_eq!(ensemble.sync_limit_ms, 15_000);
     assert_eq!(ensemble.connect_limit_ms, 30_000);
     assert_eq!(ensemble.epoch_limit_ms, 30_000);
     assert_eq!(ensemble.connect_retry_ms, 100);
+
     assert_eq!(ensemble.election.connect_timeout_ms, 5000);
     assert_eq!(ensemble.election.hello_timeout_ms, 15_000);
     assert_eq!(ensemble.election.notification_min_ms, 200);
     assert_eq!(ensemble.election.notification_max_ms, 60_000);
+
     assert_eq!(ensemble.listen.bind_retries, Some(3));
     assert!(!ensemble.listen.on_all_addresses);
     assert!(ensemble.leader_serves);
