@@ -92,6 +92,14 @@ impl Executor {
     pub fn holds(&self, role: Role) -> bool {
         self.roles.contains(&role)
     }
+
+    /// Returns the CPU to which the executor is pinned, if any.
+    pub(crate) fn own_cpu(&self) -> Option<usize> {
+        match self.pin {
+            Pin::To(cpu) => Some(cpu),
+            Pin::Anywhere | Pin::Among(_) => None,
+        }
+    }
 }
 
 /// Which executor holds which roles, and where.
@@ -138,6 +146,7 @@ impl Plan {
         cpus.collect()
     }
 
+    /// Asserts the invariants in the module documentation.
     fn check(&self, machine: &Machine, has_peers: bool) {
         for role in [Role::Replica, Role::Log] {
             assert_eq!(self.holders(role).count(), 1, "{role} lives on exactly one executor");
@@ -152,6 +161,7 @@ impl Plan {
             "every executor has a role"
         );
         assert!(self.holders(Role::Serve).count() >= 1, "at least one executor serves");
+
         let mut pinned = self.executors.iter().filter_map(Executor::own_cpu);
         assert!(
             pinned.all(|cpu| machine.cpu(cpu).is_some()),
@@ -167,22 +177,11 @@ impl Plan {
     fn disable_polling_on_shared_cpus(&mut self) {
         let cpus: Vec<usize> = self.executors.iter().filter_map(Executor::own_cpu).collect();
         for executor in &mut self.executors {
-            if executor
-                .own_cpu()
-                .is_some_and(|cpu| cpus.iter().filter(|&&other| other == cpu).count() > 1)
-            {
+            let Some(cpu) = executor.own_cpu() else { continue };
+            let executors_on_cpu = cpus.iter().filter(|&&other| other == cpu).count();
+            if executors_on_cpu > 1 {
                 executor.spin_us = 0;
             }
-        }
-    }
-}
-
-impl Executor {
-    /// Returns the CPU to which the executor is pinned, if any.
-    pub(crate) fn own_cpu(&self) -> Option<usize> {
-        match self.pin {
-            Pin::To(cpu) => Some(cpu),
-            Pin::Anywhere | Pin::Among(_) => None,
         }
     }
 }
@@ -244,13 +243,11 @@ pub enum PlanError {
 }
 
 fn serving_cores_allowed(max: usize, usable: usize) -> String {
-    match usable < DEDICATED_CPUS_MIN {
-        true => format!("1, because more need at least {DEDICATED_CPUS_MIN} CPUs, and this process can use {usable}"),
-        false => format!(
-            "at most {max}, because this process can use {usable} CPUs, and the other roles take {}",
-            usable - max
-        ),
+    if usable < DEDICATED_CPUS_MIN {
+        return format!("1, because more need at least {DEDICATED_CPUS_MIN} CPUs, and this process can use {usable}");
     }
+    let taken = usable - max;
+    format!("at most {max}, because this process can use {usable} CPUs, and the other roles take {taken}")
 }
 
 /// Computes the plan for a machine and a configuration.
@@ -258,25 +255,21 @@ fn serving_cores_allowed(max: usize, usable: usize) -> String {
 /// # Errors
 /// The layout is not possible on this machine. `auto` and `single` always are, unless the number of serving cores is
 /// set. The result is never an error because of [`PlanOptions::neighbors`].
-pub fn plan(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
+pub fn plan(machine: &Machine, options: &PlanOptions) -> Result<Plan, PlanError> {
+    if let Ok(plan) = plan_within_quota(machine, options) {
+        return Ok(plan);
+    }
+
     // The operator may have no control over a parent cgroup, so its quota never keeps the server from starting.
-    plan_within_quota(machine, wishes).or_else(|_| {
-        let mut plan = plan_within_quota(&machine.without_parent_quota(), wishes)?;
-        plan.reason += "; the configuration exceeds the quota of a parent control group";
-        Ok(plan)
-    })
+    let mut plan = plan_within_quota(&machine.without_parent_quota(), options)?;
+    plan.reason += "; the configuration exceeds the quota of a parent control group";
+    Ok(plan)
 }
 
-fn plan_within_quota(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
+fn plan_within_quota(machine: &Machine, options: &PlanOptions) -> Result<Plan, PlanError> {
     let usable = machine.usable_cpus();
-    let limit = if machine.limited_by_quota() {
-        "allowed by the control group's quota"
-    } else {
-        "allowed"
-    };
-    let counted = format!("{usable} CPU{} {limit}", if usable == 1 { "" } else { "s" });
-    let as_configured = format!("as configured; {counted}");
-    let layout = &wishes.layout;
+
+    let layout = &options.layout;
     if *layout == Layout::Dedicated && usable < DEDICATED_CPUS_MIN {
         return Err(PlanError::TooFewCpus {
             layout: layout.clone(),
@@ -284,26 +277,43 @@ fn plan_within_quota(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, Pl
             usable,
         });
     }
-    check_serving_cores(machine, wishes)?;
+    check_serving_cores(machine, options)?;
+
+    let cpu_count_text = describe_usable_cpus(machine);
+    let as_configured = format!("as configured; {cpu_count_text}");
     let mut plan = match layout {
         // Do not pin: several members may share a host and would pick the same CPU, and a quota does not reserve a CPU.
-        Layout::Auto if usable < DEDICATED_CPUS_MIN && (wishes.has_peers || machine.limited_by_quota()) => {
-            single(machine, wishes, counted)
+        Layout::Auto if usable < DEDICATED_CPUS_MIN && (options.has_peers || machine.limited_by_quota()) => {
+            single(machine, options, cpu_count_text)
         }
-        Layout::Auto if usable < DEDICATED_CPUS_MIN => bound(machine, wishes, counted),
-        Layout::Auto => dedicated::auto(machine, wishes, &counted),
-        Layout::Single => single(machine, wishes, as_configured),
-        Layout::Dedicated => dedicated::configured(machine, wishes, &as_configured),
-        Layout::Explicit(groups) => explicit(machine, wishes, groups, as_configured)?,
+        Layout::Auto if usable < DEDICATED_CPUS_MIN => single_pinned(machine, options, cpu_count_text),
+        Layout::Auto => dedicated::auto(machine, options, &cpu_count_text),
+        Layout::Single => single(machine, options, as_configured),
+        Layout::Dedicated => dedicated::configured(machine, options, &as_configured),
+        Layout::Explicit(groups) => explicit(machine, options, groups, as_configured)?,
     };
-    if let Some(spin_us) = wishes.spin_us {
-        for executor in plan.executors.iter_mut() {
+
+    if let Some(spin_us) = options.spin_us {
+        for executor in &mut plan.executors {
             executor.spin_us = spin_us;
         }
     }
+
     plan.disable_polling_on_shared_cpus();
-    plan.check(machine, wishes.has_peers);
+    plan.check(machine, options.has_peers);
     Ok(plan)
+}
+
+/// Describes how many CPUs a plan may use, and what limits them.
+fn describe_usable_cpus(machine: &Machine) -> String {
+    let usable = machine.usable_cpus();
+    let plural = if usable == 1 { "" } else { "s" };
+    let limit = if machine.limited_by_quota() {
+        "allowed by the control group's quota"
+    } else {
+        "allowed"
+    };
+    format!("{usable} CPU{plural} {limit}")
 }
 
 /// Returns the highest number of serving cores that [`plan`] accepts for this machine and layout.
@@ -342,29 +352,30 @@ fn check_serving_cores(machine: &Machine, options: &PlanOptions) -> Result<(), P
 }
 
 /// Returns the roles that the server needs.
-fn roles(wishes: &PlanOptions) -> Vec<Role> {
+fn roles(options: &PlanOptions) -> Vec<Role> {
     Role::ALL
         .into_iter()
-        .filter(|&role| role != Role::Link || wishes.has_peers)
+        .filter(|&role| role != Role::Link || options.has_peers)
         .collect()
 }
 
 /// Plans one unpinned executor, since it may share its few CPUs with other servers. By default it sleeps as soon as it
 /// is idle, because polling would take a core from clients on the same host.
-fn single(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
+fn single(machine: &Machine, options: &PlanOptions, reason: String) -> Plan {
+    let executor = Executor {
+        roles: roles(options),
+        pin: unpinned(machine, options),
+        spin_us: 0,
+    };
     Plan {
-        executors: vec![Executor {
-            roles: roles(wishes),
-            pin: floating(machine, wishes),
-            spin_us: 0,
-        }],
+        executors: vec![executor],
         reason,
     }
 }
 
 /// Returns the placement of an executor that may run on any CPU. It is bound to all of them if it has to poll.
-fn floating(machine: &Machine, wishes: &PlanOptions) -> Pin {
-    match wishes.spin_us {
+fn unpinned(machine: &Machine, options: &PlanOptions) -> Pin {
+    match options.spin_us {
         None | Some(0) => Pin::Anywhere,
         Some(_) => Pin::Among(machine.cpus().iter().map(|cpu| cpu.id).collect()),
     }
@@ -372,9 +383,11 @@ fn floating(machine: &Machine, wishes: &PlanOptions) -> Pin {
 
 /// Plans one executor, pinned to a CPU other than CPU 0 if possible. The scheduler then puts other processes, such as a
 /// local client, on the remaining CPUs.
-fn bound(machine: &Machine, wishes: &PlanOptions, reason: String) -> Plan {
+fn single_pinned(machine: &Machine, options: &PlanOptions, reason: String) -> Plan {
+    let cpu = dedicated::by_preference(machine)[0];
+    let executor = pinned(roles(options), cpu.id, 0);
     Plan {
-        executors: vec![pinned(roles(wishes), dedicated::by_preference(machine)[0].id, 0)],
+        executors: vec![executor],
         reason,
     }
 }
@@ -387,32 +400,35 @@ fn pinned(roles: Vec<Role>, cpu: usize, spin_us: u32) -> Executor {
     }
 }
 
-fn explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group], reason: String) -> Result<Plan, PlanError> {
+/// Plans the groups of an explicit layout. A group that only serves gets one executor per CPU.
+fn explicit(machine: &Machine, options: &PlanOptions, groups: &[Group], reason: String) -> Result<Plan, PlanError> {
     let mut executors = Vec::new();
     for group in groups {
-        let serve_alone = group.roles == [Role::Serve];
-        if !serve_alone && group.cpus.len() > 1 {
+        let only_serves = group.roles == [Role::Serve];
+        if !only_serves && group.cpus.len() > 1 {
             return Err(PlanError::GroupTooWide { cpus: group.cpus.len() });
         }
         let mut roles: Vec<Role> = group
             .roles
             .iter()
             .copied()
-            .filter(|&role| role != Role::Link || wishes.has_peers)
+            .filter(|&role| role != Role::Link || options.has_peers)
             .collect();
         roles.sort_unstable();
         if roles.is_empty() {
             continue;
         }
-        let spin_us = if serve_alone { 0 } else { DEDICATED_SPIN_US };
+        let spin_us = if only_serves { 0 } else { DEDICATED_SPIN_US };
         executors.extend(group.cpus.iter().map(|&cpu| pinned(roles.clone(), cpu, spin_us)));
     }
-    check_explicit(machine, wishes, groups)?;
+
+    check_explicit(machine, options, groups)?;
     executors.sort_by_key(|executor| executor.roles == [Role::Serve]);
     Ok(Plan { executors, reason })
 }
 
-fn check_explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group]) -> Result<(), PlanError> {
+/// Checks that the groups use only allowed CPUs, and place each role as often as it is needed.
+fn check_explicit(machine: &Machine, options: &PlanOptions, groups: &[Group]) -> Result<(), PlanError> {
     let mut cpus = groups.iter().flat_map(|group| &group.cpus).copied();
     if let Some(cpu) = cpus.find(|&cpu| machine.cpu(cpu).is_none()) {
         return Err(PlanError::CpuNotAllowed { cpu });
@@ -423,8 +439,10 @@ fn check_explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group]) -> 
             .flat_map(|group| &group.roles)
             .filter(|&&placed| placed == role)
             .count();
-        let may_miss = role == Role::Link && !wishes.has_peers;
-        if (found == 0 && !may_miss) || (role != Role::Serve && found > 1) {
+        let is_optional = role == Role::Link && !options.has_peers;
+        let is_missing = found == 0 && !is_optional;
+        let is_repeated = found > 1 && role != Role::Serve;
+        if is_missing || is_repeated {
             return Err(PlanError::RoleCount { role, found });
         }
     }
@@ -434,40 +452,34 @@ fn check_explicit(machine: &Machine, wishes: &PlanOptions, groups: &[Group]) -> 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = self.executors.len();
-        write!(
-            f,
-            "{count} executor{} ({})",
-            if count == 1 { "" } else { "s" },
-            self.reason
-        )?;
-        let mut rest = self.executors.as_slice();
-        while let Some(first) = rest.first() {
-            let same = rest
-                .iter()
-                .take_while(|other| other.roles == first.roles && other.spin_us == first.spin_us);
-            let (run, after) = rest.split_at(same.count());
-            write!(f, "\n  {}: {}, {}", joined(&first.roles, "+"), place(run), idle(first))?;
-            rest = after;
+        let plural = if count == 1 { "" } else { "s" };
+        write!(f, "{count} executor{plural} ({})", self.reason)?;
+
+        // Neighbouring executors that differ only in their CPU share a line.
+        let is_alike = |a: &Executor, b: &Executor| a.roles == b.roles && a.spin_us == b.spin_us;
+        for run in self.executors.chunk_by(is_alike) {
+            let roles = joined(&run[0].roles, "+");
+            write!(f, "\n  {roles}: {}, {}", describe_cpus(run), describe_idling(&run[0]))?;
         }
         Ok(())
     }
 }
 
-fn place(run: &[Executor]) -> String {
+fn describe_cpus(run: &[Executor]) -> String {
     match &run[0].pin {
         Pin::Anywhere if run.len() == 1 => "any CPU".to_owned(),
         Pin::Anywhere => format!("{} executors on any CPU", run.len()),
         Pin::Among(cpus) if run.len() > 1 => format!("{} executors on any of CPUs {}", run.len(), joined(cpus, ",")),
         Pin::Among(cpus) => format!("any of CPUs {}", joined(cpus, ",")),
         Pin::To(cpu) if run.len() == 1 => format!("CPU {cpu}"),
-        Pin::To(_) => format!(
-            "CPUs {}",
-            joined(&run.iter().filter_map(Executor::own_cpu).collect::<Vec<_>>(), ",")
-        ),
+        Pin::To(_) => {
+            let cpus: Vec<usize> = run.iter().filter_map(Executor::own_cpu).collect();
+            format!("CPUs {}", joined(&cpus, ","))
+        }
     }
 }
 
-fn idle(executor: &Executor) -> String {
+fn describe_idling(executor: &Executor) -> String {
     match executor.spin_us {
         0 => "sleeps when idle".to_owned(),
         spin_us => format!("polls {spin_us} µs before it sleeps"),

@@ -3,6 +3,7 @@
 //! The probes use plain system calls on their own threads, without a runtime. The results are therefore a lower bound
 //! for any server on this host.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::iter;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -22,7 +23,7 @@ const ROUND_TRIPS: usize = 2_000;
 const PACED_MIN: usize = 50;
 const PACED_TIME: Duration = Duration::from_secs(1);
 /// The longest pause between samples. A longer one does not change the results.
-const REST_MAX: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// The bytes sent in each direction: the size of a small request.
 const MESSAGE_BYTES: usize = 100;
 /// How many times each socket is written to. The data stays in the socket buffers.
@@ -63,59 +64,71 @@ impl Percentiles {
     }
 }
 
-/// Returns the number of samples to take with a pause of `rest` before each, at most `count`.
-fn paced(count: usize, rest: Duration) -> usize {
-    let in_time = PACED_TIME
-        .as_nanos()
-        .checked_div(rest.as_nanos())
-        .map_or(count, |times| times as usize);
+/// Returns the number of samples to take with a pause of `pause` before each, at most `count`.
+fn sample_count(count: usize, pause: Duration) -> usize {
+    if pause.is_zero() {
+        return count;
+    }
+    let in_time = (PACED_TIME.as_nanos() / pause.as_nanos()) as usize;
     in_time.max(PACED_MIN).min(count)
 }
 
 /// Measures a small overwrite followed by a sync, as the log does it.
 ///
-/// `files` files in `directory` are synced at the same time, to model several members on one disk. `rest` is the
+/// `files` files in `directory` are synced at the same time, to model several members on one disk. `pause` is the
 /// interval between syncs, which matters because an idle disk or CPU responds more slowly.
 ///
 /// # Errors
 /// A file cannot be created, written or synced.
-pub fn sync(directory: &Path, files: usize, rest: Duration) -> io::Result<Percentiles> {
-    let together = Barrier::new(files);
-    let rest = rest.min(REST_MAX);
+pub fn sync(directory: &Path, files: usize, pause: Duration) -> io::Result<Percentiles> {
+    let barrier = Barrier::new(files);
+    let pause = pause.min(PAUSE_MAX);
     thread::scope(|scope| {
         let others: Vec<_> = (1..files)
-            .map(|_| scope.spawn(|| sync_one(directory, &together, rest)))
+            .map(|_| scope.spawn(|| sync_one(directory, &barrier, pause)))
             .collect();
-        let timed = sync_one(directory, &together, rest);
-        others
-            .into_iter()
-            .try_for_each(|other| other.join().expect("it does not panic").map(drop))?;
+        let timed = sync_one(directory, &barrier, pause);
+        for other in others {
+            other.join().expect("it does not panic")?;
+        }
         timed
     })
 }
 
-fn sync_one(directory: &Path, together: &Barrier, rest: Duration) -> io::Result<Percentiles> {
-    let syncs = paced(SYNCS, rest);
-    let offset = |sync: usize| (sync * SYNC_BYTES) as u64;
-    let mut file = tempfile::tempfile_in(directory).and_then(|file| {
-        (0..syncs).try_for_each(|sync| file.write_all_at(&[1; SYNC_BYTES], offset(sync)))?;
-        file.sync_all()?;
-        Ok(file)
-    });
+/// Measures the syncs of one file, each at the same time as those of the other threads at `barrier`.
+fn sync_one(directory: &Path, barrier: &Barrier, pause: Duration) -> io::Result<Percentiles> {
+    let syncs = sample_count(SYNCS, pause);
+    let mut file = preallocate(directory, syncs);
     let mut times = Vec::new();
-    for sync in 0..syncs {
-        sleep(rest.saturating_sub(times.last().copied().unwrap_or_default()));
+    for block in 0..syncs {
+        let last_took = times.last().copied().unwrap_or_default();
+        sleep(pause.saturating_sub(last_took));
         // A thread that has failed must still reach the barrier, or the others would wait forever.
-        together.wait();
+        barrier.wait();
+
         let begin = Instant::now();
         file = file.and_then(|file| {
-            file.write_all_at(&[2; SYNC_BYTES], offset(sync))?;
+            file.write_all_at(&[2; SYNC_BYTES], offset_of(block))?;
             file.sync_data()?;
             Ok(file)
         });
         times.push(begin.elapsed());
     }
     file.map(|_| Percentiles::of(times))
+}
+
+/// Creates a temporary file whose blocks are written and durable, so that overwriting them allocates nothing.
+fn preallocate(directory: &Path, blocks: usize) -> io::Result<File> {
+    let file = tempfile::tempfile_in(directory)?;
+    for block in 0..blocks {
+        file.write_all_at(&[1; SYNC_BYTES], offset_of(block))?;
+    }
+    file.sync_all()?;
+    Ok(file)
+}
+
+fn offset_of(block: usize) -> u64 {
+    (block * SYNC_BYTES) as u64
 }
 
 /// Sleeps unless `time` is zero, for which `thread::sleep` would still make a system call.
@@ -125,36 +138,38 @@ fn sleep(time: Duration) {
     }
 }
 
-/// Measures a small round trip over loopback, between two threads that block while they wait. `rest` is the pause
+/// Measures a small round trip over loopback, between two threads that block while they wait. `pause` is the pause
 /// between round trips.
 ///
 /// # Errors
 /// A socket operation fails.
-pub fn round_trip(rest: Duration) -> io::Result<Percentiles> {
-    let rest = rest.min(REST_MAX);
+pub fn round_trip(pause: Duration) -> io::Result<Percentiles> {
+    let pause = pause.min(PAUSE_MAX);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let mut near = TcpStream::connect(listener.local_addr()?)?;
     let (mut far, _) = listener.accept()?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
+
     // The thread ends when `near` is closed.
     let echo = thread::spawn(move || {
         let mut message = [0; MESSAGE_BYTES];
-        while far
-            .read_exact(&mut message)
-            .and_then(|()| far.write_all(&message))
-            .is_ok()
-        {}
+        while far.read_exact(&mut message).is_ok() {
+            if far.write_all(&message).is_err() {
+                break;
+            }
+        }
     });
     let mut message = [0; MESSAGE_BYTES];
-    let times = (0..paced(ROUND_TRIPS, rest)).map(|_| {
-        sleep(rest);
+    let times = (0..sample_count(ROUND_TRIPS, pause)).map(|_| {
+        sleep(pause);
         let begin = Instant::now();
         near.write_all(&message)?;
         near.read_exact(&mut message)?;
         Ok(begin.elapsed())
     });
     let times = times.collect::<io::Result<Vec<_>>>();
+
     drop(near);
     echo.join().expect("it does not panic");
     times.map(Percentiles::of)
@@ -176,14 +191,16 @@ pub fn fan_out(sockets: usize) -> io::Result<Percentiles> {
         Ok((near, far))
     };
     let mut connections = (0..sockets).map(connect).collect::<io::Result<Vec<_>>>()?;
-    let times = (0..FAN_OUTS).map(|_| {
+
+    let mut times = Vec::with_capacity(FAN_OUTS);
+    for _ in 0..FAN_OUTS {
         let begin = Instant::now();
-        connections
-            .iter_mut()
-            .try_for_each(|(near, _)| near.write_all(&[0; MESSAGE_BYTES]))?;
-        Ok(begin.elapsed())
-    });
-    times.collect::<io::Result<Vec<_>>>().map(Percentiles::of)
+        for (near, _) in &mut connections {
+            near.write_all(&[0; MESSAGE_BYTES])?;
+        }
+        times.push(begin.elapsed());
+    }
+    Ok(Percentiles::of(times))
 }
 
 /// The scheduling latencies of threads that become runnable.
@@ -199,20 +216,22 @@ pub struct WakeUps {
 pub fn wake_ups() -> WakeUps {
     let (sender, receiver) = mpsc::channel::<Instant>();
     let other = thread::spawn(move || receiver.iter().map(|sent| sent.elapsed()).collect());
-    let late = (0..WAKE_UPS).map(|_| {
+
+    let mut late = Vec::with_capacity(WAKE_UPS);
+    for _ in 0..WAKE_UPS {
         let begin = Instant::now();
         thread::sleep(SLEEP);
-        let late = begin.elapsed().saturating_sub(SLEEP);
+        late.push(begin.elapsed().saturating_sub(SLEEP));
         sender
             .send(Instant::now())
             .expect("the receiver runs until the sender is dropped");
-        late
-    });
-    let sleep_late = Percentiles::of(late.collect());
+    }
+
     drop(sender);
+    let woken = other.join().expect("it does not panic");
     WakeUps {
-        sleep_late,
-        thread: Percentiles::of(other.join().expect("it does not panic")),
+        sleep_late: Percentiles::of(late),
+        thread: Percentiles::of(woken),
     }
 }
 
@@ -229,10 +248,10 @@ pub fn stall_time(directory: &Path) -> io::Result<Duration> {
     let begin = Instant::now();
     let is_over = || begin.elapsed() >= BUSY;
     // Leave one CPU for the disk writer. With more threads than CPUs, they would stall each other.
-    let watching = thread::available_parallelism()?.get().saturating_sub(1).max(1);
+    let watcher_count = thread::available_parallelism()?.get().saturating_sub(1).max(1);
     thread::scope(|scope| {
         let watch = || sum_of_stalls(iter::from_fn(|| (!is_over()).then(Instant::now)));
-        let watchers: Vec<_> = (0..watching).map(|_| scope.spawn(watch)).collect();
+        let watchers: Vec<_> = (0..watcher_count).map(|_| scope.spawn(watch)).collect();
         while !is_over() {
             file.write_all_at(&[1; SYNC_BYTES], 0)?;
             file.sync_data()?;
@@ -247,15 +266,25 @@ pub fn stall_time(directory: &Path) -> io::Result<Duration> {
 
 /// Returns the sum of the long gaps between clock readings.
 fn sum_of_stalls(readings: impl Iterator<Item = Instant>) -> Duration {
-    let mut last = None;
-    let gaps = readings.map(|now| now.duration_since(last.replace(now).unwrap_or(now)));
-    gaps.filter(|gap| *gap >= STALL_MIN).sum()
+    let mut total = Duration::ZERO;
+    let mut previous = None;
+    for now in readings {
+        let gap = now.duration_since(previous.unwrap_or(now));
+        if gap >= STALL_MIN {
+            total += gap;
+        }
+        previous = Some(now);
+    }
+    total
 }
 
 /// Measures the average time to read the clock.
 pub fn clock() -> Duration {
     let begin = Instant::now();
-    let last = (0..CLOCK_READINGS).fold(begin, |_, _| Instant::now());
+    let mut last = begin;
+    for _ in 0..CLOCK_READINGS {
+        last = Instant::now();
+    }
     last.duration_since(begin) / CLOCK_READINGS
 }
 
@@ -270,13 +299,9 @@ mod tests {
     #[test]
     fn quantiles_are_of_what_was_timed() {
         let times = (1..=100).rev().map(Duration::from_millis).collect();
-        assert_eq!(
-            Percentiles::of(times),
-            Percentiles {
-                p50: Duration::from_millis(50),
-                p99: Duration::from_millis(99)
-            }
-        );
+        let percentiles = Percentiles::of(times);
+        assert_eq!(percentiles.p50, Duration::from_millis(50));
+        assert_eq!(percentiles.p99, Duration::from_millis(99));
     }
 
     #[test]
@@ -294,20 +319,22 @@ mod tests {
 
     #[test]
     fn longer_pauses_mean_fewer_samples() {
-        assert_eq!(paced(SYNCS, Duration::ZERO), SYNCS);
-        assert_eq!(paced(SYNCS, Duration::from_millis(1)), SYNCS);
-        assert_eq!(paced(SYNCS, Duration::from_millis(10)), 100);
-        assert_eq!(paced(SYNCS, Duration::from_secs(10)), PACED_MIN);
+        assert_eq!(sample_count(SYNCS, Duration::ZERO), SYNCS);
+        assert_eq!(sample_count(SYNCS, Duration::from_millis(1)), SYNCS);
+        assert_eq!(sample_count(SYNCS, Duration::from_millis(10)), 100);
+        assert_eq!(sample_count(SYNCS, Duration::from_secs(10)), PACED_MIN);
     }
 
     #[test]
     fn every_probe_returns_measurements() {
-        let rest = Duration::from_micros(100);
-        let sync = sync(&std::env::temp_dir(), 2, rest).unwrap();
-        let round_trip = round_trip(rest).unwrap();
+        let pause = Duration::from_micros(100);
+        let sync = sync(&std::env::temp_dir(), 2, pause).unwrap();
+        let round_trip = round_trip(pause).unwrap();
         let WakeUps { sleep_late, thread } = wake_ups();
+
         for times in [sync, round_trip, fan_out(10).unwrap(), sleep_late, thread] {
-            assert!(Duration::ZERO < times.p99 && times.p50 <= times.p99, "{times:?}");
+            assert!(Duration::ZERO < times.p99, "{times:?}");
+            assert!(times.p50 <= times.p99, "{times:?}");
         }
         assert!(clock() > Duration::ZERO);
     }

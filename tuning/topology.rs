@@ -72,6 +72,7 @@ impl Machine {
         if allowed.is_empty() {
             allowed.push(0);
         }
+
         let cpus = allowed.iter().enumerate().map(|(index, &id)| {
             let texts = files.cpus.get(index).cloned().unwrap_or_default();
             let node = files.nodes.iter().find(|(_, list)| parse_cpu_list(list).contains(&id));
@@ -102,17 +103,13 @@ impl Machine {
 
     /// Creates a machine with `count` single-threaded cores, one cache and one node.
     pub fn uniform(count: usize) -> Machine {
-        Machine::new(
-            (0..count)
-                .map(|id| Cpu {
-                    id,
-                    core: id,
-                    cache: 0,
-                    node: 0,
-                })
-                .collect(),
-            None,
-        )
+        let cpus = (0..count).map(|id| Cpu {
+            id,
+            core: id,
+            cache: 0,
+            node: 0,
+        });
+        Machine::new(cpus.collect(), None)
     }
 
     /// Returns the allowed CPUs in ascending order.
@@ -125,11 +122,9 @@ impl Machine {
     /// Polling uses up the quota just as work does. An exhausted quota pauses every thread until the next period (100
     /// ms), so a layout for more CPUs than the quota would stall.
     pub fn usable_cpus(&self) -> usize {
-        [self.quota_cpus, self.parent_quota_cpus]
-            .into_iter()
-            .flatten()
-            .fold(self.cpus.len(), usize::min)
-            .max(1)
+        let own_quota = self.quota_cpus.unwrap_or(usize::MAX);
+        let parent_quota = self.parent_quota_cpus.unwrap_or(usize::MAX);
+        self.cpus.len().min(own_quota).min(parent_quota).max(1)
     }
 
     /// Returns this machine with only the quota of its own cgroup.
@@ -201,12 +196,10 @@ fn read_nodes() -> Vec<(usize, String)> {
 /// Reads the quota of this process's own cgroup. A container may see that group only as the root.
 fn read_cpu_max() -> String {
     let quotas = read_quotas();
-    quotas
-        .first()
-        .filter(|own| !own.trim().is_empty())
-        .or(quotas.last())
-        .cloned()
-        .unwrap_or_default()
+    match quotas.first() {
+        Some(own) if !own.trim().is_empty() => own.clone(),
+        _ => quotas.last().cloned().unwrap_or_default(),
+    }
 }
 
 /// Parses the kernel's CPU list format, such as `0-3,8`. Skips invalid parts, and numbers too large for a CPU set.
@@ -221,6 +214,7 @@ pub(crate) fn parse_cpu_list(text: &str) -> Vec<usize> {
             cpus.extend(first..=last);
         }
     }
+
     cpus.sort_unstable();
     cpus.dedup();
     cpus
@@ -276,6 +270,7 @@ mod tests {
             nodes: vec![(0, "0-3".into()), (1, "4-7".into())],
             cpu_max: "200000 100000".into(),
         });
+
         assert_eq!(
             machine.cpus(),
             [
@@ -311,22 +306,21 @@ mod tests {
             ..Machine::uniform(8)
         };
         let executors = plan(&machine, &PlanOptions::default()).unwrap().executors;
-        assert_eq!((executors.len(), executors[0].spin_us), (1, 0));
+
+        assert_eq!(executors.len(), 1);
+        assert_eq!(executors[0].spin_us, 0);
+
         let options = PlanOptions {
             serving_cores: Some(3),
             ..PlanOptions::default()
         };
         assert!(plan(&machine, &options).is_ok());
-        assert!(
-            plan(
-                &Machine {
-                    quota_cpus: Some(2),
-                    ..machine
-                },
-                &options
-            )
-            .is_err()
-        );
+
+        let with_own_quota = Machine {
+            quota_cpus: Some(2),
+            ..machine
+        };
+        assert!(plan(&with_own_quota, &options).is_err());
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub struct Resources {
     pub volume_bytes: Option<u64>,
 }
 
-/// How often a server keeps its state in memory.
+/// How many copies of its state a server keeps in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copies {
     /// The number of frontends, each of which keeps recent results.
@@ -48,8 +48,8 @@ pub struct Copies {
     pub trees: u64,
 }
 
-/// The limits of a server. Except for the first two fields, a number in the settings takes precedence, and `u64::MAX` means no
-/// limit.
+/// The limits of a server. Except for the first two fields, a number in the settings takes precedence, and `u64::MAX`
+/// means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// What `ringkeeper.dataMemoryMb=auto` stands for.
@@ -91,7 +91,7 @@ impl Copies {
         let trees = plan
             .executors
             .iter()
-            .filter(|it| it.holds(Role::Serve) || it.holds(Role::Replica));
+            .filter(|executor| executor.holds(Role::Serve) || executor.holds(Role::Replica));
         Copies {
             frontends: plan.holders(Role::Serve).count() as u64,
             trees: trees.count() as u64,
@@ -105,22 +105,26 @@ impl Limits {
         let local = &config.local;
         let settings = added.limits;
         let memory_bytes = resources.memory_bytes;
+
         // A program may have changed the field after loading it.
         let is_connection_auto = settings.auto_connection_mib == Some(local.connection_memory_mib);
-        // What `auto` adds for a large `jute.maxbuffer` is not taken from the data, because no such request may ever come.
-        let (connection_mib, usual_connection_mib) = match is_connection_auto {
-            true => (
-                auto_connection_mib(memory_bytes, config.ensemble.jute_max_buffer_bytes),
-                auto_connection_mib(memory_bytes, 0),
-            ),
-            false => (local.connection_memory_mib.into(), local.connection_memory_mib.into()),
-        };
+        // What `auto` adds for a large `jute.maxbuffer` is not taken from the data, because no such request may ever
+        // come.
+        let mut connection_mib = u64::from(local.connection_memory_mib);
+        let mut usual_connection_mib = connection_mib;
+        if is_connection_auto {
+            connection_mib = auto_connection_mib(memory_bytes, config.ensemble.jute_max_buffer_bytes);
+            usual_connection_mib = auto_connection_mib(memory_bytes, 0);
+        }
+
         let shared_mib = shared_mib(local, memory_bytes, usual_connection_mib, copies.frontends);
         let in_memory_mib = (shared_mib / copies.trees).max(1);
-        let purged_volume = resources
-            .volume_bytes
-            .filter(|_| local.storage.retention.purge != Purge::Never);
-        let on_volume_mib = purged_volume.map_or(u64::MAX, |bytes| ((bytes / VOLUME_DIVISOR) >> 20).max(1));
+        let is_purged = local.storage.retention.purge != Purge::Never;
+        let on_volume_mib = match resources.volume_bytes {
+            Some(bytes) if is_purged => ((bytes / VOLUME_DIVISOR) >> 20).max(1),
+            _ => u64::MAX,
+        };
+
         let watches = match settings.watch_mib {
             Some(mib) => WatchLimit::fixed(limit_of(mib << 20)),
             None => WatchLimit {
@@ -129,15 +133,16 @@ impl Limits {
                 trees: copies.trees,
             },
         };
+        let auto_sessions = memory_bytes / BYTES_PER_SESSION;
+        let auto_ephemerals = (memory_bytes / BYTES_PER_EPHEMERAL).min(EPHEMERALS_MAX);
+
         Limits {
             auto_data_bytes: in_memory_mib.min(on_volume_mib) << 20,
             is_data_bound_by_volume: on_volume_mib < in_memory_mib,
             connection_bytes: connection_mib << 20,
             watches,
-            sessions: settings.sessions.map_or(memory_bytes / BYTES_PER_SESSION, limit_of),
-            ephemerals: settings
-                .ephemerals
-                .map_or((memory_bytes / BYTES_PER_EPHEMERAL).min(EPHEMERALS_MAX), limit_of),
+            sessions: settings.sessions.map_or(auto_sessions, limit_of),
+            ephemerals: settings.ephemerals.map_or(auto_ephemerals, limit_of),
         }
     }
 
@@ -173,9 +178,9 @@ impl WatchLimit {
 }
 
 impl LocalSettings {
-    /// Returns the memory for one copy of the tree in bytes, on a server with these numbers of frontends and trees whose
-    /// connections use all of theirs. `ringkeeper.dataMemoryMb=auto` is less on a small volume, and more with a large
-    /// `jute.maxbuffer`.
+    /// Returns the memory for one copy of the tree in bytes, on a server with these numbers of frontends and trees
+    /// whose connections use all of theirs. `ringkeeper.dataMemoryMb=auto` is less on a small volume, and more with a
+    /// large `jute.maxbuffer`.
     pub fn auto_data_limit_bytes(&self, frontends: usize, trees: usize) -> u64 {
         let memory_bytes = tuning::cgroup::memory_bytes();
         let shared_mib = shared_mib(self, memory_bytes, self.connection_memory_mib.into(), frontends as u64);
@@ -223,67 +228,81 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn limits(defines: &[&str], trees: u64, memory_mib: u64, volume_mib: Option<u64>) -> Limits {
-        let loaded = load(
-            None,
-            &defines.iter().map(|define| Define::parse(define)).collect::<Vec<_>>(),
-        )
-        .unwrap();
-        let resources = Resources {
+    /// Returns a host with this much memory, and a volume without a size limit.
+    fn host(memory_mib: u64) -> Resources {
+        Resources {
             memory_bytes: memory_mib * MIB,
-            volume_bytes: volume_mib.map(|mib| mib * MIB),
-        };
-        Limits::new(
-            &loaded.config,
-            &AddedSettings::new(&loaded.effective),
-            Copies { frontends: 1, trees },
-            resources,
-        )
+            volume_bytes: None,
+        }
+    }
+
+    const ONE_TREE: Copies = Copies { frontends: 1, trees: 1 };
+    const TWO_TREES: Copies = Copies { frontends: 1, trees: 2 };
+
+    fn limits(defines: &[&str], copies: Copies, resources: Resources) -> Limits {
+        let defines: Vec<Define> = defines.iter().map(|define| Define::parse(define)).collect();
+        let loaded = load(None, &defines).unwrap();
+        let added = AddedSettings::new(&loaded.effective);
+        Limits::new(&loaded.config, &added, copies, resources)
     }
 
     #[test]
     fn the_trees_share_what_connections_and_results_leave() {
-        let data_mib = |trees, memory_mib| limits(&[], trees, memory_mib, None).auto_data_bytes / MIB;
-        assert_eq!([data_mib(1, 1024), data_mib(2, 1024), data_mib(1, 256)], [556, 278, 83]);
-        assert_eq!(data_mib(1, 128), 16, "a small container can still store data");
+        let data_mib = |copies, resources| limits(&[], copies, resources).auto_data_bytes / MIB;
+        assert_eq!(data_mib(ONE_TREE, host(1024)), 556);
+        assert_eq!(data_mib(TWO_TREES, host(1024)), 278);
+        assert_eq!(data_mib(ONE_TREE, host(256)), 83);
+        assert_eq!(
+            data_mib(ONE_TREE, host(128)),
+            16,
+            "a small container can still store data"
+        );
     }
 
     /// Regression: room for eight such requests left an eighth of the memory for the data.
     #[test]
     fn a_large_request_limit_does_not_lower_the_data_limit() {
-        let large = limits(&["jute.maxbuffer=104857599"], 1, 1024, None);
-        assert_eq!((large.auto_data_bytes, large.connection_bytes), (556 * MIB, 800 * MIB));
+        let large = limits(&["jute.maxbuffer=104857599"], ONE_TREE, host(1024));
+        assert_eq!(large.auto_data_bytes, 556 * MIB);
+        assert_eq!(large.connection_bytes, 800 * MIB);
     }
 
     #[test]
     fn only_an_automatic_connection_limit_follows_the_memory() {
-        let connection_mib = |define| limits(&[define], 1, 4096, None).connection_bytes / MIB;
+        let connection_mib = |define| limits(&[define], ONE_TREE, host(4096)).connection_bytes / MIB;
         assert_eq!(connection_mib("ringkeeper.connectionMemoryMb=auto"), 512);
         assert_eq!(connection_mib("ringkeeper.connectionMemoryMb=64"), 64);
     }
 
     #[test]
     fn the_data_leaves_room_on_its_volume_for_the_next_snapshot() {
-        let small = limits(&[], 1, 1024, Some(600));
-        assert_eq!(
-            (small.auto_data_bytes, small.is_data_bound_by_volume),
-            (200 * MIB, true)
-        );
-        assert!(!limits(&[], 1, 1024, Some(6000)).is_data_bound_by_volume);
+        let with_volume = |volume_mib: u64| Resources {
+            volume_bytes: Some(volume_mib * MIB),
+            ..host(1024)
+        };
+
+        let small = limits(&[], ONE_TREE, with_volume(600));
+        assert_eq!(small.auto_data_bytes, 200 * MIB);
+        assert!(small.is_data_bound_by_volume);
+
+        let large = limits(&[], ONE_TREE, with_volume(6000));
+        assert!(!large.is_data_bound_by_volume);
     }
 
     #[test]
     fn watches_get_what_the_data_leaves() {
-        let auto = limits(&[], 2, 1024, None).watches;
-        assert_eq!(
-            [0, 200, 278, 999].map(|mib| auto.bytes(mib * MIB) / MIB),
-            [556, 156, 128, 128]
-        );
-        let set = |define| limits(&[define], 2, 1024, None).watches.bytes(0);
-        assert_eq!(
-            [set("ringkeeper.watchMemoryMb=5"), set("ringkeeper.watchMemoryMb=0")],
-            [5 * MIB, u64::MAX]
-        );
+        let auto = limits(&[], TWO_TREES, host(1024)).watches;
+        for (tree_mib, watch_mib) in [(0, 556), (200, 156), (278, 128), (999, 128)] {
+            assert_eq!(
+                auto.bytes(tree_mib * MIB) / MIB,
+                watch_mib,
+                "with a tree of {tree_mib} MiB"
+            );
+        }
+
+        let configured = |define| limits(&[define], TWO_TREES, host(1024)).watches.bytes(0);
+        assert_eq!(configured("ringkeeper.watchMemoryMb=5"), 5 * MIB);
+        assert_eq!(configured("ringkeeper.watchMemoryMb=0"), u64::MAX);
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod tests;
 mod truncate;
 
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -77,6 +78,14 @@ pub struct MemberStore<D: Disk> {
     readers: Readers<D>,
 }
 
+/// A snapshot file of the current generation.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SnapshotEntry {
+    /// The last zxid that it contains.
+    seq: u64,
+    len: u64,
+}
+
 /// A failure of the [`MemberStore`] after which the server cannot continue.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -113,53 +122,44 @@ where
     pub async fn open(
         disk: D,
         paths: DataPaths,
-        recipe: StoreOptions,
+        options: StoreOptions,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        MemberStore::open_generation(disk, paths, recipe, None).await
+        MemberStore::open_generation(disk, paths, options, None).await
     }
 
     /// Loads the epochs, and the state of the generation that they name or of `substitute`.
     async fn open_generation(
         disk: D,
         paths: DataPaths,
-        recipe: StoreOptions,
+        options: StoreOptions,
         substitute: Option<u64>,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        let remembered = open_register(&disk, &paths)
+        let opened = open_register(&disk, &paths)
             .await
             .map_err(|error| RunError::Recovery(error.into()))?;
-        let (register, record) = remembered.unzip();
+        let (register, record) = match opened {
+            Some((register, record)) => (Some(register), record),
+            None => (None, None),
+        };
+
         if let Some(register) = &register {
             register
                 .restore_redundancy()
                 .await
                 .map_err(|error| RunError::Recovery(error.into()))?;
         }
-        let record = record.flatten();
+
         let paths = paths.with_generation(record.map_or(0, |record| record.generation));
-        let mut stale = Vec::new();
-        for generation in paths
-            .generation
-            .checked_sub(1)
-            .into_iter()
-            .chain([paths.generation + 1, EMPTY_GENERATION])
-        {
-            if let Err(error) = remove(&disk, &paths.with_generation(generation)).await {
-                tracing::warn!(
-                    generation,
-                    "cannot remove a leftover generation: {}",
-                    with_cause(&error)
-                );
-                stale.push(generation);
-            }
-        }
+        let stale = remove_leftovers(&disk, &paths).await;
+
         let paths = paths.with_generation(substitute.unwrap_or(paths.generation));
-        let (tree, log, cost, logged_members) = generation::read(&disk, &paths, &recipe).await?;
+        let (tree, log, stats, logged_members) = generation::read(&disk, &paths, &options).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
+
         let store = MemberStore {
             disk,
             paths: RefCell::new(paths),
-            options: recipe,
+            options,
             log: Rc::new(ServerLog::new(log)),
             register: RefCell::new(register.map(Rc::new)),
             record: Cell::new(record),
@@ -173,7 +173,7 @@ where
             removing: Mutex::default(),
             readers: Readers::default(),
         };
-        Ok((store, tree, cost))
+        Ok((store, tree, stats))
     }
 
     /// Returns the log. The underlying log is replaced when a state is staged, adopted or reloaded.
@@ -208,16 +208,16 @@ where
             !adopt || self.is_staged(),
             "a state must be completely staged before it is adopted"
         );
-        let record = EpochRecord {
-            epochs,
-            generation: before + u64::from(adopt),
-        };
-        self.register()
-            .await?
+
+        let generation = if adopt { before + 1 } else { before };
+        let record = EpochRecord { epochs, generation };
+        let register = self.register().await?;
+        register
             .save(&record.encode())
             .await
             .map_err(MemberStoreError::Register)?;
         self.record.set(record);
+
         if !adopt {
             return Ok(None);
         }
@@ -225,20 +225,25 @@ where
         self.parked.take();
         let used = std::mem::replace(&mut self.paths.borrow_mut().generation, record.generation);
         tracing::info!(generation = record.generation, "adopted the leader's state");
+
         if self.is_damaged.take() {
             self.set_aside(before).await;
         }
-        self.stale
-            .borrow_mut()
-            .extend([before].into_iter().chain((used != before).then_some(used)));
+        self.stale.borrow_mut().push(before);
+        if used != before {
+            // A member that started with damaged files has used the empty generation.
+            self.stale.borrow_mut().push(used);
+        }
         Ok(Some(self.paths.borrow().snapshots()))
     }
 
+    /// Returns the register of the epochs, and creates it on first use.
     async fn register(&self) -> Result<Rc<Register<D>>, MemberStoreError> {
         let open = self.register.borrow().clone();
         if let Some(register) = open {
             return Ok(register);
         }
+
         let path = self.paths.borrow().register();
         let (register, _) = Register::open(&self.disk, &path)
             .await
@@ -253,10 +258,10 @@ where
     /// # Errors
     /// The state cannot be loaded, or a sync failed. The process must exit.
     pub async fn reload(&self) -> Result<Tree, MemberStoreError> {
-        let pass = self.log.syncing.lock().await;
-        self.log.sync_locked(&pass).await?;
+        let sync_guard = self.log.syncing.lock().await;
+        self.log.sync_locked(&sync_guard).await?;
         let _purging = self.log.purging.lock().await;
-        self.drop_staged(&pass).await;
+        self.drop_staged(&sync_guard).await;
         // Only one log at a time may create segments in a directory.
         let _preparing = self.log.stop_preparing().await;
         self.readers.clear();
@@ -264,7 +269,7 @@ where
         let (tree, log, ..) = generation::read(&self.disk, &paths, &self.options)
             .await
             .map_err(MemberStoreError::Reload)?;
-        self.switch(Rc::new(log), &pass);
+        self.switch(Rc::new(log), &sync_guard);
         Ok(tree)
     }
 
@@ -285,39 +290,57 @@ where
         }
     }
 
-    /// Returns the seq and length of each snapshot in the current generation, newest first.
-    async fn snapshots(&self) -> io::Result<Vec<(u64, u64)>> {
+    /// Returns the snapshots of the current generation, newest first.
+    async fn snapshots(&self) -> io::Result<Vec<SnapshotEntry>> {
         let dir = self.paths.borrow().snapshots();
-        let entries = self.disk.list(&dir).await?;
-        let found = entries
-            .iter()
-            .filter_map(|entry| Some((storage::snapshot::seq_of(&entry.name)?, entry.len)));
-        let mut snapshots: Vec<(u64, u64)> = found.collect();
-        snapshots.sort_unstable_by(|one, other| other.cmp(one));
+        let mut snapshots = Vec::new();
+        for entry in self.disk.list(&dir).await? {
+            if let Some(seq) = storage::snapshot::seq_of(&entry.name) {
+                snapshots.push(SnapshotEntry { seq, len: entry.len });
+            }
+        }
+        snapshots.sort_unstable_by_key(|&snapshot| Reverse(snapshot));
         Ok(snapshots)
     }
 
-    fn switch(&self, log: Rc<Log<D>>, pass: &MutexGuard<'_>) -> Rc<Log<D>> {
+    /// Directs new entries and reads to `log`, and returns the previous log.
+    fn switch(&self, log: Rc<Log<D>>, sync_guard: &MutexGuard<'_>) -> Rc<Log<D>> {
         self.readers.clear();
-        self.log.switch(log, pass)
+        self.log.switch(log, sync_guard)
     }
+}
+
+/// Removes the generations that a crash may have left next to the current one, and returns those that remain.
+async fn remove_leftovers<D: Disk>(disk: &D, current: &DataPaths) -> Vec<u64> {
+    let mut leftovers = vec![current.generation + 1, EMPTY_GENERATION];
+    if let Some(previous) = current.generation.checked_sub(1) {
+        leftovers.insert(0, previous);
+    }
+
+    let mut remaining = Vec::new();
+    for generation in leftovers {
+        if let Err(error) = remove(disk, &current.with_generation(generation)).await {
+            tracing::warn!(
+                generation,
+                "cannot remove a leftover generation: {}",
+                with_cause(&error)
+            );
+            remaining.push(generation);
+        }
+    }
+    remaining
 }
 
 /// Removes a generation durably. Succeeds if it does not exist.
 async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
-    let snapshots = paths.snapshots();
-    let log = paths.log();
-    for dir in [Some(&snapshots), (log != snapshots).then_some(&log)]
-        .into_iter()
-        .flatten()
-    {
-        if disk
-            .list(dir)
-            .await
-            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-        {
+    let mut dirs = vec![paths.snapshots(), paths.log()];
+    dirs.dedup();
+    for dir in &dirs {
+        let listing = disk.list(dir).await;
+        if listing.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             continue;
         }
+
         remove_generation(disk, dir).await?;
         let parent = dir.parent().unwrap_or(Path::new("/"));
         let fail = |source| storage::GenerationError {

@@ -1,10 +1,10 @@
 //! Tests of the host checks, with synthetic host states.
 
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::*;
-use crate::shell;
+use crate::shell::quoted;
 
 fn needs() -> HostRequirements {
     HostRequirements {
@@ -44,7 +44,7 @@ fn sound() -> HostFacts {
     }
 }
 
-fn only(facts: HostFacts, needs: &HostRequirements) -> Finding {
+fn only_finding(facts: HostFacts, needs: &HostRequirements) -> Finding {
     let findings = evaluate(&facts, needs);
     assert_eq!(findings.len(), 1, "{findings:?}");
     findings.into_iter().next().unwrap()
@@ -53,27 +53,21 @@ fn only(facts: HostFacts, needs: &HostRequirements) -> Finding {
 #[test]
 fn a_sound_host_has_no_findings() {
     assert_eq!(evaluate(&sound(), &needs()), []);
-    assert_eq!(
-        evaluate(
-            &HostFacts {
-                memlock_bytes: None,
-                descriptors: None,
-                ..sound()
-            },
-            &needs()
-        ),
-        []
-    );
-    assert_eq!(
-        evaluate(
-            &HostFacts {
-                kernel: "odd".to_owned(),
-                ..sound()
-            },
-            &needs()
-        ),
-        []
-    );
+
+    let host = HostFacts {
+        memlock_bytes: None,
+        descriptors: None,
+        ..sound()
+    };
+
+    assert_eq!(evaluate(&host, &needs()), []);
+
+    let host = HostFacts {
+        kernel: "odd".to_owned(),
+        ..sound()
+    };
+
+    assert_eq!(evaluate(&host, &needs()), []);
 }
 
 /// Returns a host whose kernel rejects the flags of the `uring` driver.
@@ -91,6 +85,7 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
         io_uring_error: None,
         ..old(kernel)
     };
+
     for (facts, needs, severity, version) in [
         (
             glommio_ring("5.4.0-150-generic"),
@@ -102,10 +97,12 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
         (old("5.15.0"), configured(Driver::Uring), Severity::Stops, "6.1"),
         (old("5.15.0"), needs(), Severity::Slows, "6.1"),
     ] {
-        let found = only(facts, &needs);
-        assert_eq!((found.subject, found.severity), (FindingSubject::Kernel, severity));
+        let found = only_finding(facts, &needs);
+        assert_eq!(found.subject, FindingSubject::Kernel);
+        assert_eq!(found.severity, severity);
         assert!(found.wrong.contains(&format!("older than {version}")), "{found}");
     }
+
     assert_eq!(
         evaluate(&glommio_ring("5.10.0"), &configured(Driver::Glommio)),
         [],
@@ -130,16 +127,12 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
         memlock_bytes: Some(0),
         ..old("3.10.0")
     };
-    assert_eq!(
-        evaluate(
-            &facts,
-            &HostRequirements {
-                polling_executors: 1,
-                ..configured(Driver::Epoll)
-            }
-        ),
-        []
-    );
+    let requirements = HostRequirements {
+        polling_executors: 1,
+        ..configured(Driver::Epoll)
+    };
+
+    assert_eq!(evaluate(&facts, &requirements), []);
     let findings = evaluate(&facts, &polling());
     assert_eq!(
         findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(),
@@ -149,41 +142,31 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
 
 #[test]
 fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
-    let found = only(
-        HostFacts {
-            memlock_bytes: Some(64 << 10),
-            ..sound()
-        },
-        &configured(Driver::Glommio),
-    );
-    assert!(
-        found
-            .wrong
-            .ends_with("locked memory is limited to 64 KiB, glommio needs 512 KiB"),
-        "{found}"
-    );
-    assert!(
-        found.severity == Severity::Stops && found.mend.contains("prlimit"),
-        "{found:?}"
-    );
+    let host = HostFacts {
+        memlock_bytes: Some(64 << 10),
+        ..sound()
+    };
+    let found = only_finding(host, &configured(Driver::Glommio));
+
+    let expected = "locked memory is limited to 64 KiB, glommio needs 512 KiB";
+    assert!(found.wrong.ends_with(expected), "{found}");
+    assert_eq!(found.severity, Severity::Stops, "{found:?}");
+    assert!(found.mend.contains("prlimit"), "{found:?}");
+
     let many = HostRequirements {
         executors: 64,
         ..configured(Driver::Glommio)
     };
     assert_eq!(evaluate(&sound(), &many), []);
-    let found = only(
-        HostFacts {
-            kernel: "5.10.0".to_owned(),
-            ..sound()
-        },
-        &many,
-    );
-    assert!(
-        found
-            .wrong
-            .ends_with("locked memory is limited to 8192 KiB, glommio needs 32768 KiB"),
-        "{found}"
-    );
+
+    let host = HostFacts {
+        kernel: "5.10.0".to_owned(),
+        ..sound()
+    };
+    let found = only_finding(host, &many);
+
+    let expected = "locked memory is limited to 8192 KiB, glommio needs 32768 KiB";
+    assert!(found.wrong.ends_with(expected), "{found}");
 }
 
 #[test]
@@ -193,59 +176,54 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
         ..sound()
     };
     assert_eq!(evaluate(&facts, &needs()), []);
-    assert_eq!(
-        evaluate(
-            &facts,
-            &HostRequirements {
-                polling_executors: 1,
-                ..configured(Driver::Uring)
-            }
-        ),
-        []
-    );
-    let found = only(facts, &polling());
-    assert_eq!(
-        (found.subject, found.severity),
-        (FindingSubject::LockedMemory, Severity::Slows)
-    );
+
+    let requirements = HostRequirements {
+        polling_executors: 1,
+        ..configured(Driver::Uring)
+    };
+    assert_eq!(evaluate(&facts, &requirements), []);
+
+    let found = only_finding(facts, &polling());
+    assert_eq!(found.subject, FindingSubject::LockedMemory);
+    assert_eq!(found.severity, Severity::Slows);
 }
 
 #[test]
 fn each_reason_for_no_io_uring_has_its_own_command() {
+    let failing = |errno| HostFacts {
+        io_uring_error: Some(errno),
+        ..sound()
+    };
+    let disabled = HostFacts {
+        io_uring_disabled: Some(2),
+        ..failing(Errno::PERM)
+    };
+    let without_io_uring = HostFacts {
+        io_uring_disabled: None,
+        ..failing(Errno::NOSYS)
+    };
+    let filtered = |facts| HostFacts { seccomp: true, ..facts };
+    let allow_in_seccomp = "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json";
     let cases = [
-        (Errno::PERM, Some(2), false, "sudo sysctl -w kernel.io_uring_disabled=0"),
-        (
-            Errno::PERM,
-            Some(0),
-            true,
-            "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json",
-        ),
-        (
-            Errno::NOSYS,
-            None,
-            true,
-            "--security-opt seccomp=/usr/share/ringkeeper/seccomp.json",
-        ),
-        (Errno::NOSYS, None, false, "CONFIG_IO_URING=y"),
-        (Errno::NOMEM, Some(0), false, "--memlock=unlimited"),
-        (Errno::MFILE, Some(0), false, "--nofile="),
-        (Errno::INVAL, Some(0), false, "dmesg"),
+        (disabled, "sudo sysctl -w kernel.io_uring_disabled=0"),
+        (filtered(failing(Errno::PERM)), allow_in_seccomp),
+        (filtered(without_io_uring.clone()), allow_in_seccomp),
+        (without_io_uring, "CONFIG_IO_URING=y"),
+        (failing(Errno::NOMEM), "--memlock=unlimited"),
+        (failing(Errno::MFILE), "--nofile="),
+        (failing(Errno::INVAL), "dmesg"),
     ];
-    for (errno, disabled, seccomp, command) in cases {
-        let facts = HostFacts {
-            io_uring_error: Some(errno),
-            io_uring_disabled: disabled,
-            seccomp,
-            ..sound()
-        };
+
+    for (facts, command) in cases {
         for (needs, severity) in [
             (configured(Driver::Glommio), Severity::Stops),
             (configured(Driver::Uring), Severity::Stops),
             (needs(), Severity::Slows),
         ] {
-            let found = only(facts.clone(), &needs);
-            assert_eq!((found.subject, found.severity), (FindingSubject::IoUring, severity));
-            assert!(found.mend.contains(command), "{errno}: {}", found.mend);
+            let found = only_finding(facts.clone(), &needs);
+            assert_eq!(found.subject, FindingSubject::IoUring);
+            assert_eq!(found.severity, severity);
+            assert!(found.mend.contains(command), "{facts:?}: {}", found.mend);
             assert_eq!(
                 found.mend.contains("ringkeeper.runtime=auto"),
                 severity == Severity::Stops,
@@ -257,39 +235,35 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
 
 #[test]
 fn descriptors_are_compared_with_the_connections_allowed() {
-    let found = only(
-        HostFacts {
-            descriptors: Some(1024),
-            ..sound()
-        },
-        &needs(),
-    );
+    let host = HostFacts {
+        descriptors: Some(1024),
+        ..sound()
+    };
+    let found = only_finding(host, &needs());
+
     assert_eq!(found.severity, Severity::Warns);
     assert_eq!(
         found.wrong,
         "open files are limited to 1024, enough for 944 connections; 10080 are needed for 10000 connections"
     );
+
     let few = HostRequirements {
         connections_max: Some(100),
         ..needs()
     };
-    assert_eq!(
-        evaluate(
-            &HostFacts {
-                descriptors: Some(1024),
-                ..sound()
-            },
-            &few
-        ),
-        []
-    );
-    let found = only(
-        HostFacts {
-            descriptors: Some(90),
-            ..sound()
-        },
-        &few,
-    );
+    let host = HostFacts {
+        descriptors: Some(1024),
+        ..sound()
+    };
+
+    assert_eq!(evaluate(&host, &few), []);
+
+    let host = HostFacts {
+        descriptors: Some(90),
+        ..sound()
+    };
+    let found = only_finding(host, &few);
+
     assert_eq!(found.severity, Severity::Stops, "ten connections are below the minimum");
 }
 
@@ -309,6 +283,7 @@ fn missing_directories_are_checked_through_their_parent() {
     let link = root.path().join("link");
     fs::write(&file, "").unwrap();
     symlink("nowhere", &link).unwrap();
+
     assert_eq!(directory(root.path()).problem(true), None);
     assert_eq!(directory(root.path().join("a/b")).problem(true), None);
     assert_eq!(
@@ -323,12 +298,14 @@ fn missing_directories_are_checked_through_their_parent() {
         directory(file.join("below")).problem(true),
         Some(DirectoryProblem::NotADirectory(file.clone()))
     );
+
     let dangling = DirectoryProblem::Dangling {
         link: link.clone(),
         target: "nowhere".into(),
     };
     assert_eq!(directory(&link).problem(true), Some(dangling.clone()));
     assert_eq!(directory(link.join("below")).problem(false), Some(dangling));
+
     let own = directory(root.path());
     fs::create_dir_all(&own.own).unwrap();
     assert_eq!(own.problem(false), None);
@@ -337,7 +314,7 @@ fn missing_directories_are_checked_through_their_parent() {
 #[test]
 fn every_directory_problem_is_fatal_and_names_the_path() {
     let place = PathBuf::from("/data");
-    let faults = [
+    let problems = [
         DirectoryProblem::Missing,
         DirectoryProblem::Dangling {
             link: place.clone(),
@@ -348,19 +325,17 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
         DirectoryProblem::NotWritable(place.clone(), Errno::ROFS),
         DirectoryProblem::NotWritable(place.clone(), Errno::ACCESS),
     ];
-    for fault in faults {
-        let found = only(
-            HostFacts {
-                directories: vec![(directory(&place), Some(fault))],
-                ..sound()
-            },
-            &needs(),
-        );
-        assert_eq!(
-            (found.subject, found.severity),
-            (FindingSubject::Directory, Severity::Stops)
-        );
-        assert!(found.wrong.contains("/data") && found.mend.contains("/data"), "{found}");
+
+    for problem in problems {
+        let host = HostFacts {
+            directories: vec![(directory(&place), Some(problem))],
+            ..sound()
+        };
+        let found = only_finding(host, &needs());
+        assert_eq!(found.subject, FindingSubject::Directory);
+        assert_eq!(found.severity, Severity::Stops);
+        assert!(found.wrong.contains("/data"), "{found}");
+        assert!(found.mend.contains("/data"), "{found}");
     }
 }
 
@@ -369,23 +344,26 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
 fn a_fix_changes_only_the_servers_own_directory() {
     let root = tempfile::tempdir().unwrap();
     let place = directory(root.path().join("it's new"));
-    let paths = |path: &Path| shell::quoted(path);
+
     assert_eq!(
         place.give_to("zk"),
-        format!("sudo install -d -o zk {}", paths(&place.configured))
+        format!("sudo install -d -o zk {}", quoted(&place.configured))
     );
+
     fs::create_dir(&place.configured).unwrap();
     assert_eq!(
         place.give_to("zk"),
-        format!("sudo install -d -o zk {}", paths(&place.own))
+        format!("sudo install -d -o zk {}", quoted(&place.own))
     );
+
     fs::create_dir_all(&place.own).unwrap();
-    assert_eq!(place.give_to("zk"), format!("sudo chown -R zk {}", paths(&place.own)));
+    assert_eq!(place.give_to("zk"), format!("sudo chown -R zk {}", quoted(&place.own)));
 }
 
 #[test]
 fn this_host_can_be_checked() {
     for finding in check(&needs()) {
-        assert!(!finding.wrong.is_empty() && !finding.mend.is_empty(), "{finding:?}");
+        assert!(!finding.wrong.is_empty(), "{finding:?}");
+        assert!(!finding.mend.is_empty(), "{finding:?}");
     }
 }

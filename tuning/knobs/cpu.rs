@@ -9,6 +9,7 @@ use crate::topology::Machine;
 /// The share of busy time that the hypervisor may steal. At this level, one commit in 200 is affected.
 const STOLEN_PERMILLE_MAX: u32 = 5;
 
+/// Checks the CPUs that `plan` uses, and returns one knob for each property.
 pub(super) fn evaluate(setup: &Setup, machine: &Machine, plan: &Plan) -> Vec<Knob> {
     vec![
         quota(machine),
@@ -22,23 +23,24 @@ pub(super) fn evaluate(setup: &Setup, machine: &Machine, plan: &Plan) -> Vec<Kno
     ]
 }
 
+/// Checks that no CPU quota is lower than the number of allowed CPUs.
 fn quota(machine: &Machine) -> Knob {
     let allowed = machine.cpus().len();
     let usable = machine.usable_cpus();
     if !machine.limited_by_quota() {
         return Knob::right("CPU quota", format!("none below the {allowed} CPUs allowed"));
     }
+
     let found = format!("{allowed} CPUs allowed, but the quota covers only {usable}");
     let why = "when the quota is used up, every thread is paused until the next period, which is 100 ms by default";
-    let mend = "systemctl set-property ringkeeper.service CPUQuota= (systemd; also for its slice); use --cpuset-cpus instead of --cpus (docker \
-         run); remove limits.cpu, or request whole CPUs with the static CPU manager (Kubernetes)";
-    Knob::wrong(
-        "CPU quota",
-        found,
-        KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend),
-    )
+    let fix = "systemctl set-property ringkeeper.service CPUQuota= (systemd; also for its slice); use --cpuset-cpus \
+         instead of --cpus (docker run); remove limits.cpu, or request whole CPUs with the static CPU manager \
+         (Kubernetes)";
+    let problem = KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix);
+    Knob::wrong("CPU quota", found, problem)
 }
 
+/// Checks that all executors run on one NUMA node.
 fn nodes(machine: &Machine, plan: &Plan) -> Knob {
     let used = plan.cpus(machine);
     let mut nodes: Vec<usize> = used
@@ -48,42 +50,46 @@ fn nodes(machine: &Machine, plan: &Plan) -> Knob {
         .collect();
     nodes.sort_unstable();
     nodes.dedup();
+
     if let [node] = nodes[..] {
         return Knob::right("NUMA", format!("all CPUs of the server are on node {node}"));
     }
     let first = used.first().and_then(|&cpu| machine.cpu(cpu)).map_or(0, |cpu| cpu.node);
     let found = format!("the server's CPUs are on nodes {}", joined(&nodes, ", "));
     let why = "a request that is served on one node and ordered on the other crosses between them twice";
-    let mend = format!(
-        "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if you need more \
-             serving cores than one node has"
+    let fix = format!(
+        "numactl --cpunodebind={first} --membind={first} ringkeeper server; skip this if you need more serving cores \
+         than one node has"
     );
-    Knob::wrong("NUMA", found, KnobProblem::of_latency(why, ProbeMetric::WakeUp, mend))
+    Knob::wrong("NUMA", found, KnobProblem::of_latency(why, ProbeMetric::WakeUp, fix))
 }
 
+/// Checks that the polling CPUs are isolated, and that the server may use all isolated CPUs.
 fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let name = "CPU isolation";
     let Some(isolated) = &setup.isolated else {
         return Knob::unknown(name, "/sys/devices/system/cpu/isolated cannot be read");
     };
-    let barred: Vec<usize> = isolated
+
+    let unusable: Vec<usize> = isolated
         .iter()
         .copied()
         .filter(|&cpu| machine.cpu(cpu).is_none())
         .collect();
-    if !barred.is_empty() {
+    if !unusable.is_empty() {
         let found = format!(
             "CPUs {} are isolated, and the server is not bound to them",
-            joined(&barred, ",")
+            joined(&unusable, ",")
         );
         let why = "a process runs on isolated CPUs only if it is bound to them, so the plan does not use them";
-        let mend = format!(
-            "taskset -c {} ringkeeper server, or set CPUAffinity= in its unit; run ringkeeper tune under the \
-                 same taskset to see the resulting plan",
+        let fix = format!(
+            "taskset -c {} ringkeeper server, or set CPUAffinity= in its unit; run ringkeeper tune under the same \
+             taskset to see the resulting plan",
             joined(&setup.online, ",")
         );
-        return Knob::wrong(name, found, KnobProblem::of_latency(why, None, mend));
+        return Knob::wrong(name, found, KnobProblem::of_latency(why, None, fix));
     }
+
     let polling = plan.polling_cpus();
     let shared: Vec<usize> = polling.iter().copied().filter(|cpu| !isolated.contains(cpu)).collect();
     if shared.is_empty() {
@@ -95,17 +101,19 @@ fn isolation(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
             format!("none, and with {} CPUs none can be spared", setup.online.len()),
         );
     }
+
     let shared = joined(&shared, ",");
     let found = format!("CPUs {shared} are open to every task of this host");
     let why = "replica, link and log poll on these CPUs, so any other task that runs there delays every commit";
-    let mend = format!(
-        "add isolcpus=managed_irq,domain,{shared} to the kernel's command line (GRUB_CMDLINE_LINUX in /etc/default/grub, \
-         then sudo update-grub and a reboot), and bind the server: CPUAffinity={} in its unit",
+    let fix = format!(
+        "add isolcpus=managed_irq,domain,{shared} to the kernel's command line (GRUB_CMDLINE_LINUX in \
+         /etc/default/grub, then sudo update-grub and a reboot), and bind the server: CPUAffinity={} in its unit",
         joined(&setup.online, ",")
     );
-    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend))
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
 }
 
+/// Checks that the server's CPUs keep their full frequency.
 fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
     let name = "frequency governor";
     let used = plan.cpus(machine);
@@ -116,16 +124,14 @@ fn governor(setup: &Setup, machine: &Machine, plan: &Plan) -> Knob {
             "the kernel reports none; on a virtual machine, the hypervisor controls the frequency",
         );
     }
+
     match governors.find(|(_, governor)| governor != "performance") {
         None => Knob::right(name, "performance"),
         Some((cpu, governor)) => {
             let why = "a core that was waiting for a message starts processing it at a low frequency";
-            let mend = "echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor";
-            Knob::wrong(
-                name,
-                format!("{governor} on CPU {cpu}"),
-                KnobProblem::of_latency(why, ProbeMetric::WakeUp, mend),
-            )
+            let fix = "echo performance | sudo tee /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor";
+            let problem = KnobProblem::of_latency(why, ProbeMetric::WakeUp, fix);
+            Knob::wrong(name, format!("{governor} on CPU {cpu}"), problem)
         }
     }
 }
@@ -135,19 +141,19 @@ fn idle(setup: &Setup) -> Knob {
     let name = "idle CPUs";
     let why = "the hypervisor deschedules a CPU as soon as it is idle, and is slow to resume it";
     let wrong =
-        |found: &str, mend: &str| Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend));
+        |found: &str, fix: &str| Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix));
     match setup.halt_poll_ns {
         _ if setup.is_virtual == Some(false) => Knob::right(name, "physical CPUs, not virtual"),
         Some(0) => wrong(
             "halt immediately",
             "echo 1000000 | sudo tee /sys/module/haltpoll/parameters/guest_halt_poll_ns, which uses more of the \
-                 hypervisor's CPU time",
+             hypervisor's CPU time",
         ),
         Some(ns) => Knob::right(name, format!("poll for up to {} µs before they halt", ns / 1_000)),
         None => Knob::unknown(
             name,
             "the hypervisor decides whether they poll before they halt; to control it here, add \
-                 cpuidle_haltpoll.force=1 to the kernel's command line",
+             cpuidle_haltpoll.force=1 to the kernel's command line",
         ),
     }
 }
@@ -158,6 +164,7 @@ fn stolen(setup: &Setup, plan: &Plan) -> Knob {
     let Some(permille) = setup.stolen_permille else {
         return Knob::unknown(name, "not reported in /proc/stat");
     };
+
     let found = format!(
         "the hypervisor gave {}.{} % of the CPU time to other machines",
         permille / 10,
@@ -166,14 +173,15 @@ fn stolen(setup: &Setup, plan: &Plan) -> Knob {
     if permille < STOLEN_PERMILLE_MAX {
         return Knob::right(name, found);
     }
+
     let why = "threads are paused for milliseconds while their CPU is stolen";
-    let mend = if plan.polling_cpus().is_empty() {
+    let fix = if plan.polling_cpus().is_empty() {
         "use a machine with dedicated CPUs"
     } else {
-        "use a machine with dedicated CPUs; on this one, set ringkeeper.spin=0 in zoo.cfg, because a polling \
-             CPU is descheduled sooner"
+        "use a machine with dedicated CPUs; on this one, set ringkeeper.spin=0 in zoo.cfg, because a polling CPU is \
+         descheduled sooner"
     };
-    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend))
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
 }
 
 /// Checks that the data disk interrupts the log's CPU, which waits for it. A disk with one queue per CPU always does.
@@ -182,15 +190,10 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let Some(interrupts) = &setup.interrupts else {
         return Knob::unknown(name, "/proc/interrupts cannot be read");
     };
-    let numbers: Vec<u32> = setup
-        .volumes
-        .iter()
-        .flat_map(|volume| &volume.disks)
-        .flat_map(|disk| disk.interrupts.clone())
-        .collect();
+
     let disks: Vec<&Interrupt> = interrupts
         .iter()
-        .filter(|interrupt| numbers.contains(&interrupt.number))
+        .filter(|interrupt| is_from_data_disk(setup, interrupt))
         .collect();
     let log = plan
         .holders(Role::Log)
@@ -199,23 +202,22 @@ fn disk_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let Some(log) = log else {
         return Knob::right(name, "any CPU is fine, because the log is not pinned");
     };
+
     let Some(busiest) = disks.iter().max_by_key(|interrupt| interrupt.per_second) else {
         return Knob::unknown(name, "the kernel does not show which interrupts are the disk's");
     };
     if disks.iter().any(|interrupt| interrupt.cpus.contains(&log)) {
         return Knob::right(name, format!("they reach CPU {log}, where the log waits for them"));
     }
+
     let found = format!(
         "{} reaches CPU {}, the log is on CPU {log}",
         busiest.name,
         joined(&busiest.cpus, ",")
     );
     let why = "every sync completion has to be passed from one CPU to another";
-    Knob::wrong(
-        name,
-        found,
-        KnobProblem::of_latency(why, ProbeMetric::Sync, move_interrupt(busiest, &[log])),
-    )
+    let problem = KnobProblem::of_latency(why, ProbeMetric::Sync, move_interrupt(busiest, &[log]));
+    Knob::wrong(name, found, problem)
 }
 
 /// Checks that other devices do not interrupt the polling CPUs, if there are other CPUs to use.
@@ -224,6 +226,7 @@ fn other_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     let Some(interrupts) = &setup.interrupts else {
         return Knob::unknown(name, "/proc/interrupts cannot be read");
     };
+
     let polling = plan.polling_cpus();
     let free: Vec<usize> = setup
         .online
@@ -234,42 +237,32 @@ fn other_interrupts(setup: &Setup, plan: &Plan) -> Knob {
     if free.is_empty() {
         return Knob::right(name, "any CPU is fine, because all of them poll");
     }
-    let is_disk = |number: u32| {
-        setup
-            .volumes
-            .iter()
-            .flat_map(|volume| &volume.disks)
-            .any(|disk| disk.interrupts.contains(&number))
-    };
-    let disturbs =
-        |interrupt: &&Interrupt| !is_disk(interrupt.number) && interrupt.cpus.iter().any(|cpu| polling.contains(cpu));
-    match interrupts
+
+    let reaches_polling_cpu = |interrupt: &Interrupt| interrupt.cpus.iter().any(|cpu| polling.contains(cpu));
+    let busiest = interrupts
         .iter()
-        .filter(disturbs)
-        .max_by_key(|interrupt| interrupt.per_second)
-    {
-        None => Knob::right(name, "none reaches a CPU on which an executor polls"),
-        Some(worst) => {
-            let Interrupt {
-                name: device,
-                per_second,
-                cpus,
-                ..
-            } = worst;
-            let found = format!(
-                "{device} reaches CPU {}, {per_second} times a second",
-                joined(cpus, ",")
-            );
-            let why = "replica, link or log is paused while its CPU handles another device's interrupt";
-            Knob::wrong(
-                name,
-                found,
-                KnobProblem::of_latency(why, ProbeMetric::SleepLate, move_interrupt(worst, &free)),
-            )
-        }
-    }
+        .filter(|interrupt| !is_from_data_disk(setup, interrupt) && reaches_polling_cpu(interrupt))
+        .max_by_key(|interrupt| interrupt.per_second);
+    let Some(busiest) = busiest else {
+        return Knob::right(name, "none reaches a CPU on which an executor polls");
+    };
+
+    let cpus = joined(&busiest.cpus, ",");
+    let found = format!(
+        "{} reaches CPU {cpus}, {} times a second",
+        busiest.name, busiest.per_second
+    );
+    let why = "replica, link or log is paused while its CPU handles another device's interrupt";
+    let fix = move_interrupt(busiest, &free);
+    Knob::wrong(name, found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, fix))
 }
 
+fn is_from_data_disk(setup: &Setup, interrupt: &Interrupt) -> bool {
+    let mut disks = setup.volumes.iter().flat_map(|volume| &volume.disks);
+    disks.any(|disk| disk.interrupts.contains(&interrupt.number))
+}
+
+/// Returns the command that directs an interrupt to `cpus`.
 fn move_interrupt(interrupt: &Interrupt, cpus: &[usize]) -> String {
     format!(
         "echo {} | sudo tee /proc/irq/{}/smp_affinity_list (after every boot; irqbalance, if it runs, moves it again)",

@@ -4,17 +4,11 @@ use super::*;
 use crate::topology::Cpu;
 
 fn auto(machine: &Machine) -> Plan {
-    plan(
-        machine,
-        &PlanOptions {
-            has_peers: true,
-            ..PlanOptions::default()
-        },
-    )
-    .unwrap()
+    plan(machine, &member("auto")).unwrap()
 }
 
-fn wish(layout: &str) -> PlanOptions {
+/// Returns the options of an ensemble member with this layout.
+fn member(layout: &str) -> PlanOptions {
     PlanOptions {
         has_peers: true,
         layout: layout.parse().unwrap(),
@@ -23,13 +17,13 @@ fn wish(layout: &str) -> PlanOptions {
 }
 
 fn dedicated(machine: &Machine) -> Plan {
-    plan(machine, &wish("dedicated")).unwrap()
+    plan(machine, &member("dedicated")).unwrap()
 }
 
 fn serving(count: usize, layout: &str) -> PlanOptions {
     PlanOptions {
         serving_cores: Some(count),
-        ..wish(layout)
+        ..member(layout)
     }
 }
 
@@ -71,32 +65,27 @@ fn pins(plan: &Plan) -> Vec<usize> {
     plan.executors.iter().filter_map(Executor::own_cpu).collect()
 }
 
+/// Returns an executor that does not poll.
+fn sleeping(roles: &[Role], pin: Pin) -> Executor {
+    Executor {
+        roles: roles.to_vec(),
+        pin,
+        spin_us: 0,
+    }
+}
+
 #[test]
 fn on_one_cpu_one_executor_holds_every_role() {
     let plan = auto(&Machine::uniform(1));
-    assert_eq!(
-        plan.executors,
-        [Executor {
-            roles: Role::ALL.to_vec(),
-            pin: Pin::Anywhere,
-            spin_us: 0
-        }]
-    );
+    assert_eq!(plan.executors, [sleeping(&Role::ALL, Pin::Anywhere)]);
 }
 
 #[test]
 fn a_standalone_server_on_two_or_three_cpus_is_pinned_away_from_cpu_0() {
     for count in [2, 3] {
         let plan = plan(&Machine::uniform(count), &PlanOptions::default()).unwrap();
-        let roles = vec![Role::Replica, Role::Log, Role::Serve];
-        assert_eq!(
-            plan.executors,
-            [Executor {
-                roles,
-                pin: Pin::To(1),
-                spin_us: 0
-            }]
-        );
+        let roles = [Role::Replica, Role::Log, Role::Serve];
+        assert_eq!(plan.executors, [sleeping(&roles, Pin::To(1))]);
     }
 }
 
@@ -104,14 +93,7 @@ fn a_standalone_server_on_two_or_three_cpus_is_pinned_away_from_cpu_0() {
 fn a_member_on_two_or_three_cpus_is_one_executor_that_is_bound_to_none() {
     for count in [2, 3] {
         let plan = auto(&Machine::uniform(count));
-        assert_eq!(
-            plan.executors,
-            [Executor {
-                roles: Role::ALL.to_vec(),
-                pin: Pin::Anywhere,
-                spin_us: 0
-            }]
-        );
+        assert_eq!(plan.executors, [sleeping(&Role::ALL, Pin::Anywhere)]);
     }
 }
 
@@ -160,6 +142,7 @@ fn on_64_cpus_of_two_nodes_replica_link_and_log_share_a_cache_and_every_whole_co
     let machine = with_nodes(2, 32, 4);
     let plan = dedicated(&machine);
     assert_eq!(pins(&plan)[..3], [1, 2, 3], "one cache of node 0, without CPU 0");
+
     let idle: Vec<usize> = (0..64).filter(|cpu| !pins(&plan).contains(cpu)).collect();
     assert_eq!(idle, [33, 34, 35], "the sibling threads of the polling CPUs");
     assert_eq!(plan.polling_cpus(), [1, 2, 3]);
@@ -172,6 +155,7 @@ fn dedicated_roles_stay_on_one_node_when_no_cache_is_wide_enough() {
         .iter()
         .map(|&cpu| machine.cpu(cpu).unwrap().node)
         .collect();
+
     assert_eq!(nodes, [0, 0, 0]);
 }
 
@@ -192,6 +176,7 @@ fn dedicated_roles_share_a_cache_when_one_is_wide_enough() {
         node: 0,
     });
     let plan = auto(&Machine::new(cpus.collect(), None));
+
     assert_eq!(pins(&plan)[..3], [2, 3, 4]);
 }
 
@@ -204,21 +189,19 @@ fn a_quota_counts_as_the_machines_size() {
 
 #[test]
 fn a_configured_spin_binds_the_single_executor_without_pinning_it() {
-    let plan = plan(
-        &Machine::uniform(2),
-        &PlanOptions {
-            spin_us: Some(50),
-            ..wish("single")
-        },
-    )
-    .unwrap();
+    let options = PlanOptions {
+        spin_us: Some(50),
+        ..member("single")
+    };
+    let plan = plan(&Machine::uniform(2), &options).unwrap();
+
     assert_eq!(plan.executors[0].pin, Pin::Among(vec![0, 1]));
     assert_eq!(plan.executors[0].spin_us, 50);
 }
 
 #[test]
 fn explicit_layouts_are_followed() {
-    let plan = plan(&Machine::uniform(8), &wish("serve=4-6,0/log+replica=2/link=3")).unwrap();
+    let plan = plan(&Machine::uniform(8), &member("serve=4-6,0/log+replica=2/link=3")).unwrap();
     assert_eq!(plan.executors[0].roles, [Role::Replica, Role::Log]);
     assert_eq!(pins(&plan), [2, 3, 0, 4, 5, 6]);
     assert_eq!(
@@ -232,11 +215,12 @@ fn explicit_layouts_are_followed() {
 
 #[test]
 fn executors_that_share_a_cpu_do_not_poll() {
-    let wishes = PlanOptions {
+    let options = PlanOptions {
         spin_us: Some(50),
-        ..wish("replica=0/log+link=1/serve=1-2")
+        ..member("replica=0/log+link=1/serve=1-2")
     };
-    let plan = plan(&Machine::uniform(3), &wishes).unwrap();
+    let plan = plan(&Machine::uniform(3), &options).unwrap();
+
     assert_eq!(pins(&plan), [0, 1, 1, 2]);
     let spins: Vec<u32> = plan.executors.iter().map(|executor| executor.spin_us).collect();
     assert_eq!(spins, [50, 0, 0, 50]);
@@ -244,21 +228,23 @@ fn executors_that_share_a_cpu_do_not_poll() {
 
 #[test]
 fn without_peers_nothing_is_kept_for_the_link() {
-    let alone = |layout: &str| PlanOptions {
+    let standalone = |layout: &str| PlanOptions {
         has_peers: false,
-        ..wish(layout)
+        ..member(layout)
     };
-    let dedicated = plan(&Machine::uniform(4), &alone("dedicated")).unwrap();
+    let dedicated = plan(&Machine::uniform(4), &standalone("dedicated")).unwrap();
     let roles: Vec<_> = dedicated
         .executors
         .iter()
         .map(|executor| executor.roles.as_slice())
         .collect();
+
     assert_eq!(roles, [[Role::Replica], [Role::Log], [Role::Serve], [Role::Serve]]);
-    let single = plan(&Machine::uniform(1), &alone("auto")).unwrap();
+    let single = plan(&Machine::uniform(1), &standalone("auto")).unwrap();
     assert_eq!(single.executors[0].roles, [Role::Replica, Role::Log, Role::Serve]);
+
     for layout in ["replica=0/log=1/link=2/serve=3", "replica=0/log=1/serve=3"] {
-        let plan = plan(&Machine::uniform(4), &alone(layout)).unwrap();
+        let plan = plan(&Machine::uniform(4), &standalone(layout)).unwrap();
         assert_eq!(pins(&plan), [0, 1, 3], "{layout}");
     }
 }
@@ -283,15 +269,18 @@ fn impossible_layouts_are_rejected() {
         ),
         ("replica+link+log+serve=0-1", PlanError::GroupTooWide { cpus: 2 }),
     ];
+
     for (text, expected) in cases {
-        assert_eq!(plan(&Machine::uniform(4), &wish(text)), Err(expected), "{text}");
+        assert_eq!(plan(&Machine::uniform(4), &member(text)), Err(expected), "{text}");
     }
+
     let too_few = PlanError::TooFewCpus {
         layout: Layout::Dedicated,
         needed: 4,
         usable: 2,
     };
-    assert_eq!(plan(&Machine::uniform(2), &wish("dedicated")), Err(too_few));
+
+    assert_eq!(plan(&Machine::uniform(2), &member("dedicated")), Err(too_few));
 }
 
 #[test]
@@ -299,7 +288,7 @@ fn every_size_of_machine_gets_a_plan() {
     for count in 1..=130 {
         for machine in [Machine::uniform(count), with_hyperthreads(count)] {
             assert_eq!(auto(&machine).holders(Role::Serve).count(), 1);
-            plan(&machine, &wish("single")).unwrap();
+            plan(&machine, &member("single")).unwrap();
         }
     }
 }
@@ -318,6 +307,7 @@ fn from_four_cpus_on_the_default_is_one_core_per_role() {
             )
         );
     }
+
     assert_eq!(
         pins(&plan(&Machine::uniform(4), &PlanOptions::default()).unwrap()),
         [1, 2, 3],
@@ -345,6 +335,7 @@ fn serving_cores_are_limited_by_the_usable_cpus() {
         error(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(8)), 6),
         eight
     );
+
     let small = "found 2; allowed: 1, because more need at least 4 CPUs, and this process can use 3";
     assert_eq!(error(&Machine::uniform(3), 2), small);
     assert!(plan(&Machine::uniform(8), &serving(0, "auto")).is_err());
@@ -355,7 +346,10 @@ fn serving_cores_are_limited_by_the_usable_cpus() {
 fn serving_cores_must_agree_with_a_layout_that_fixes_their_number() {
     let machine = Machine::uniform(8);
     for (layout, placed) in [("single", 1), ("replica+link+log+serve=1/serve=2,3", 3)] {
-        assert_eq!(plan(&machine, &serving(placed, layout)), plan(&machine, &wish(layout)));
+        assert_eq!(
+            plan(&machine, &serving(placed, layout)),
+            plan(&machine, &member(layout))
+        );
         let conflict = PlanError::ServingCoresConflict {
             asked: 2,
             layout: layout.parse().unwrap(),
@@ -367,7 +361,7 @@ fn serving_cores_must_agree_with_a_layout_that_fixes_their_number() {
 
 #[test]
 fn claimed_cores_are_avoided() {
-    let plan = plan(&with_hyperthreads(8), &claimed(&[1, 2, 3, 4], wish("auto"))).unwrap();
+    let plan = plan(&with_hyperthreads(8), &claimed(&[1, 2, 3, 4], member("auto"))).unwrap();
     assert_eq!(pins(&plan), [5, 6, 7, 0]);
     assert_eq!(
         plan.reason,
@@ -380,7 +374,8 @@ fn with_too_few_unclaimed_cores_the_executors_are_unpinned_and_sleep() {
     let plan = plan(&Machine::uniform(8), &claimed(&[1, 2, 3, 4], serving(2, "auto"))).unwrap();
     assert_eq!(
         plan.to_string(),
-        "5 executors (8 CPUs allowed; not pinned, because other servers leave 4 cores unclaimed, and this one needs 5)\n  \
+        "5 executors (8 CPUs allowed; not pinned, because other servers leave 4 cores unclaimed, and this one \
+         needs 5)\n  \
          replica: any CPU, sleeps when idle\n  \
          link: any CPU, sleeps when idle\n  \
          log: any CPU, sleeps when idle\n  \
@@ -392,13 +387,14 @@ fn with_too_few_unclaimed_cores_the_executors_are_unpinned_and_sleep() {
 fn dedicated_avoids_claimed_cores_if_it_can_and_is_always_pinned() {
     let pinned = |options| pins(&plan(&Machine::uniform(8), &claimed(&[1, 2, 3, 4], options)).unwrap());
     assert_eq!(pinned(serving(1, "dedicated")), [5, 6, 7, 0]);
-    assert_eq!(pinned(wish("dedicated")), [1, 2, 3, 0, 4, 5, 6, 7]);
+    assert_eq!(pinned(member("dedicated")), [1, 2, 3, 0, 4, 5, 6, 7]);
 }
 
 #[test]
 fn under_a_quota_the_default_is_unpinned() {
     let plan = auto(&Machine::new(Machine::uniform(64).cpus().to_vec(), Some(6)));
-    assert!(is_unpinned_and_sleeps(&plan) && plan.executors.len() == 4, "{plan}");
+    assert!(is_unpinned_and_sleeps(&plan), "{plan}");
+    assert_eq!(plan.executors.len(), 4, "{plan}");
     assert!(
         plan.reason.ends_with("not pinned, because a quota reserves no CPU"),
         "{plan}"
@@ -407,55 +403,68 @@ fn under_a_quota_the_default_is_unpinned() {
 
 #[test]
 fn in_a_container_the_default_is_pinned_only_in_a_cpu_set_with_no_room_for_a_second_server() {
-    let hidden = |machine: &Machine, has_cpu_set, layout| {
-        plan(
-            machine,
-            &PlanOptions {
-                neighbors: Neighbors::Hidden { has_cpu_set },
-                ..wish(layout)
-            },
-        )
-        .unwrap()
+    let plan_among = |neighbors: &Neighbors, machine: Machine, layout| {
+        let options = PlanOptions {
+            neighbors: neighbors.clone(),
+            ..member(layout)
+        };
+        plan(&machine, &options).unwrap()
     };
-    assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(4), false, "auto")));
-    assert!(is_unpinned_and_sleeps(&hidden(&Machine::uniform(8), true, "auto")));
-    assert_eq!(pins(&hidden(&Machine::uniform(7), true, "auto")), [1, 2, 3, 4]);
+
+    let all_cpus = Neighbors::Hidden { has_cpu_set: false };
+    assert!(is_unpinned_and_sleeps(&plan_among(
+        &all_cpus,
+        Machine::uniform(4),
+        "auto"
+    )));
+    assert_eq!(
+        pins(&plan_among(&all_cpus, Machine::uniform(4), "dedicated")),
+        [1, 2, 3, 0]
+    );
+
+    let cpu_set = Neighbors::Hidden { has_cpu_set: true };
+    let auto_in_set = |machine| plan_among(&cpu_set, machine, "auto");
+    assert!(is_unpinned_and_sleeps(&auto_in_set(Machine::uniform(8))));
+    assert_eq!(pins(&auto_in_set(Machine::uniform(7))), [1, 2, 3, 4]);
     assert!(
-        is_unpinned_and_sleeps(&hidden(&with_hyperthreads(7), true, "auto")),
+        is_unpinned_and_sleeps(&auto_in_set(with_hyperthreads(7))),
         "a pool that pods share"
     );
-    assert_eq!(pins(&hidden(&Machine::uniform(4), false, "dedicated")), [1, 2, 3, 0]);
 }
 
 #[test]
 fn a_second_server_needs_whole_cores_not_their_hyperthreads() {
-    let second = |cores| plan(&with_hyperthreads(cores), &claimed(&[0, 1, 2, 3], wish("auto"))).unwrap();
+    let second = |cores| plan(&with_hyperthreads(cores), &claimed(&[0, 1, 2, 3], member("auto"))).unwrap();
     assert!(is_unpinned_and_sleeps(&second(6)));
     assert_eq!(pins(&second(8)), [4, 5, 6, 7]);
 }
 
 #[test]
 fn every_allowed_number_of_serving_cores_is_planned_whatever_is_claimed() {
-    let machines = (1..=12).flat_map(|count| [Machine::uniform(count), with_hyperthreads(count)]);
-    for (machine, has_peers) in machines.flat_map(|machine| [(machine.clone(), false), (machine, true)]) {
-        let options = PlanOptions {
-            has_peers,
-            ..PlanOptions::default()
-        };
-        for count in 1..=serving_cores_max(&machine, &options) {
-            for taken in (0..=12).map(|last| (0..last).collect::<Vec<_>>()) {
-                let options = claimed(
-                    &taken,
-                    PlanOptions {
-                        serving_cores: Some(count),
-                        ..options.clone()
-                    },
-                );
-                let plan = plan(&machine, &options).unwrap();
-                assert_eq!(plan.holders(Role::Serve).count(), count, "{plan}");
-                let is_free = |&cpu: &usize| !taken.contains(&machine.cpu(cpu).unwrap().core);
-                assert!(plan.is_single() || pins(&plan).iter().all(is_free), "{plan}");
+    for size in 1..=12 {
+        for machine in [Machine::uniform(size), with_hyperthreads(size)] {
+            for has_peers in [false, true] {
+                let mut options = PlanOptions {
+                    has_peers,
+                    ..PlanOptions::default()
+                };
+                for count in 1..=serving_cores_max(&machine, &options) {
+                    options.serving_cores = Some(count);
+                    assert_planned_despite_claims(&machine, &options);
+                }
             }
         }
+    }
+}
+
+/// Asserts that a plan has the requested serving cores and avoids claimed ones, however many cores are claimed.
+fn assert_planned_despite_claims(machine: &Machine, options: &PlanOptions) {
+    for taken_count in 0..=12 {
+        let taken: Vec<usize> = (0..taken_count).collect();
+        let plan = plan(machine, &claimed(&taken, options.clone())).unwrap();
+
+        assert_eq!(Some(plan.holders(Role::Serve).count()), options.serving_cores, "{plan}");
+        let is_free = |&cpu: &usize| !taken.contains(&machine.cpu(cpu).unwrap().core);
+        assert!(plan.is_single() || pins(&plan).iter().all(is_free), "{plan}");
     }
 }

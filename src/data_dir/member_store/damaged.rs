@@ -26,10 +26,10 @@ where
         paths: DataPaths,
         options: StoreOptions,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        let opened = MemberStore::open_generation(disk, paths, options, Some(EMPTY_GENERATION)).await?;
+        let (store, tree, stats) = MemberStore::open_generation(disk, paths, options, Some(EMPTY_GENERATION)).await?;
         Probe::MemberStartsDamaged.reach();
-        opened.0.mark_damaged();
-        Ok(opened)
+        store.mark_damaged();
+        Ok((store, tree, stats))
     }
 
     /// Returns whether the current generation is damaged.
@@ -42,8 +42,8 @@ where
         self.is_damaged.set(true);
     }
 
-    /// Keeps the files of a replaced generation for the operator, instead of those of an earlier one. If that fails, they
-    /// are removed like any replaced generation.
+    /// Keeps the files of a replaced generation for the operator, instead of those of an earlier one. If that fails,
+    /// they are removed like any replaced generation.
     pub(super) async fn set_aside(&self, generation: u64) {
         let paths = self.paths().with_generation(generation);
         let [snapshots, log] = paths.set_aside();
@@ -54,9 +54,10 @@ where
             move_generation(&self.disk, &paths.log(), &log).await
         }
         .await;
+
         match moved {
             Ok(()) => {
-                tracing::info!(snapshots = %snapshots.display(), log = %log.display(), "set the damaged files aside")
+                tracing::info!(snapshots = %snapshots.display(), log = %log.display(), "set the damaged files aside");
             }
             Err(error) => tracing::warn!("cannot set the damaged files aside: {}", with_cause(&error)),
         }

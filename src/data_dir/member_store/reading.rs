@@ -33,7 +33,7 @@ const SNAPSHOT_SIZE_DIVISOR: u64 = 3;
 pub const BACKUP_LINK: LinkId = LinkId(u64::MAX);
 
 /// Bytes to read with one call to the disk, and before yielding to other tasks.
-const TURN_BYTES: u64 = 256 << 10;
+const SLICE_BYTES: u64 = 256 << 10;
 
 /// The result of `locate` for a zxid that the log cannot be read up to, or from.
 const NOT_FOUND: LogLookup = LogLookup {
@@ -61,7 +61,7 @@ struct Reader<D: Disk> {
     cursor: LogCursor<D>,
     /// The last entry that was returned.
     after: Zxid,
-    /// Entries that were read but not yet returned: at most [`TURN_BYTES`] and one entry.
+    /// Entries that were read but not yet returned: at most [`SLICE_BYTES`] and one entry.
     ahead: VecDeque<(Zxid, Bytes)>,
 }
 
@@ -76,6 +76,7 @@ impl<D: Disk> Default for Readers<D> {
 }
 
 impl<D: Disk> Readers<D> {
+    /// Forgets all readers and known damage, because the log was replaced or truncated.
     pub(super) fn clear(&self) {
         self.log_version.set(self.log_version.get() + 1);
         self.idle.borrow_mut().clear();
@@ -89,6 +90,7 @@ impl<D: Disk> Readers<D> {
         readers.remove(at).filter(|reader| reader.after == after)
     }
 
+    /// Caches a reader of the current log, instead of an earlier one of its link.
     fn put(&self, reader: Reader<D>) {
         if reader.log_version != self.log_version.get() {
             return;
@@ -101,6 +103,13 @@ impl<D: Disk> Readers<D> {
         readers.push_back(reader);
     }
 
+    /// Records that a read from `after` ran into damage.
+    fn note_damage(&self, after: Zxid) {
+        let latest = self.damaged_after.get().max(Some(after));
+        self.damaged_after.set(latest);
+    }
+
+    /// Returns the number of cached readers.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.idle.borrow().len()
@@ -121,12 +130,11 @@ impl<D: Disk> Reader<D> {
 
     async fn next(&mut self) -> Result<Option<(Zxid, Bytes)>, ReadError> {
         if self.ahead.is_empty() {
-            let records = self.cursor.next_records(TURN_BYTES as usize).await?;
-            self.ahead.extend(
-                records
-                    .into_iter()
-                    .map(|(seq, entry)| (Zxid::from_u64(seq), Bytes::from(entry))),
-            );
+            let records = self.cursor.next_records(SLICE_BYTES as usize).await?;
+            let entries = records
+                .into_iter()
+                .map(|(seq, entry)| (Zxid::from_u64(seq), Bytes::from(entry)));
+            self.ahead.extend(entries);
         }
         Ok(self.ahead.pop_front())
     }
@@ -155,7 +163,8 @@ where
                 return NOT_FOUND;
             }
         };
-        if self.readers.damaged_after.get().is_some_and(|place| zxid <= place) {
+
+        if self.readers.damaged_after.get().is_some_and(|damaged| zxid <= damaged) {
             return NOT_FOUND;
         }
         let floor = Zxid::from_u64(located.at_or_below);
@@ -178,14 +187,15 @@ where
         let Ok(snapshots) = self.snapshots().await else {
             return Ok(false);
         };
-        let Some((_, snapshot_len)) = snapshots.first() else {
+        let Some(newest) = snapshots.first() else {
             return Ok(false);
         };
-        let limit = self.options.short_log_bytes.max(snapshot_len / SNAPSHOT_SIZE_DIVISOR);
+
+        let limit = self.options.short_log_bytes.max(newest.len / SNAPSHOT_SIZE_DIVISOR);
         let mut cursor = log.read_after_async(zxid.to_u64()).await?;
         let mut len = 0;
         while len <= limit {
-            let records = cursor.next_records(TURN_BYTES as usize).await?;
+            let records = cursor.next_records(SLICE_BYTES as usize).await?;
             if records.is_empty() {
                 return Ok(false);
             }
@@ -207,9 +217,10 @@ where
             None => Reader::new(&log, log_version, link, after).await,
         };
         let read = match reader {
-            Ok(reader) => self.read_on(reader, upto).await,
+            Ok(reader) => self.read_part(reader, upto).await,
             Err(error) => Err(error),
         };
+
         if self.readers.log_version.get() != log_version {
             // Neither the entries nor an error describe the current log.
             return None;
@@ -219,39 +230,41 @@ where
             Err(error) => {
                 tracing::warn!(%after, "cannot read the log from this zxid: {}", with_cause(&error));
                 if is_damage(&error) {
-                    self.readers
-                        .damaged_after
-                        .set(self.readers.damaged_after.get().max(Some(after)));
+                    self.readers.note_damage(after);
                 }
                 None
             }
         }
     }
 
-    async fn read_on(&self, mut reader: Reader<D>, upto: Zxid) -> Result<Entries, ReadError> {
+    /// Reads one part, and caches the reader if another read will follow.
+    async fn read_part(&self, mut reader: Reader<D>, upto: Zxid) -> Result<Entries, ReadError> {
         let mut entries = Vec::new();
         let mut len = 0;
-        let mut turn = 0;
-        let mut is_behind = false;
+        let mut len_at_yield = 0;
+        let mut is_past_end = false;
         while reader.after < upto
             && let Some((zxid, entry)) = reader.next().await?
         {
-            is_behind = zxid > upto;
-            if is_behind || len > 0 && len + entry.len() > self.options.part_max_bytes {
+            is_past_end = zxid > upto;
+            let is_part_full = len > 0 && len + entry.len() > self.options.part_max_bytes;
+            if is_past_end || is_part_full {
                 reader.ahead.push_front((zxid, entry));
                 break;
             }
             len += entry.len();
             reader.after = zxid;
             entries.push((zxid, entry));
-            if (len - turn) as u64 > TURN_BYTES {
-                turn = len;
+            if (len - len_at_yield) as u64 > SLICE_BYTES {
+                len_at_yield = len;
                 self.disk.rest(YIELD_PAUSE).await;
             }
         }
+
         // A learner that has caught up gets further entries from the leader's memory. A backup will read again.
-        let goes_on = !is_behind && reader.after < upto || reader.link == BACKUP_LINK;
-        if goes_on && !entries.is_empty() {
+        let has_caught_up = is_past_end || reader.after >= upto;
+        let will_continue = !has_caught_up || reader.link == BACKUP_LINK;
+        if will_continue && !entries.is_empty() {
             self.readers.put(reader);
         }
         Ok(entries)

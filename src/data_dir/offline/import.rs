@@ -50,16 +50,18 @@ pub async fn import(
         );
         return Err(RunError::DataDirectory(text.into()));
     }
-    let found = prepare(config, read).await?;
-    replace_dir(&disk, &paths.import_dir(), &paths.base)
-        .await
-        .map_err(|error| {
-            RunError::DataDirectory(format!("cannot rename {}: {error}", paths.import_dir().display()).into())
-        })?;
-    if found.went_on.is_some() {
+
+    let state = prepare(config, read).await?;
+    let unfinished = paths.import_dir();
+    if let Err(error) = replace_dir(&disk, &unfinished, &paths.base).await {
+        let text = format!("cannot rename {}: {error}", unfinished.display());
+        return Err(RunError::DataDirectory(text.into()));
+    }
+
+    if state.went_on.is_some() {
         epoch_clock::wait_for_next_epoch().await;
     }
-    Ok(found)
+    Ok(state)
 }
 
 /// Writes the state that `read` returns to a temporary directory next to the one that the server uses.
@@ -75,8 +77,8 @@ pub async fn prepare(
         digest: true,
         ..tree_options(&config.ensemble)
     };
-    let mut found = match read(options) {
-        Ok(found) => found,
+    let mut state = match read(options) {
+        Ok(state) => state,
         Err(UnreadableData { path, problem }) => {
             fs::remove_dir_all(&unfinished.base).map_err(|error| cannot("remove", &unfinished, &error))?;
             return Err(RunError::Recovery(
@@ -88,13 +90,13 @@ pub async fn prepare(
         &OsDisk::new(),
         &unfinished,
         config,
-        &mut found.tree,
-        found.epochs,
-        found.went_on,
-        found.went_on_at_ms,
+        &mut state.tree,
+        state.epochs,
+        state.went_on,
+        state.went_on_at_ms,
     )
     .await?;
-    Ok(found)
+    Ok(state)
 }
 
 /// Creates the empty temporary directory for a new state.
@@ -108,8 +110,8 @@ pub(super) fn begin(config: &Config) -> Result<DataPaths, RunError> {
     Ok(unfinished)
 }
 
-fn cannot(doing: &str, paths: &DataPaths, error: &io::Error) -> RunError {
-    RunError::DataDirectory(format!("cannot {doing} {}: {error}", paths.base.display()).into())
+fn cannot(action: &str, paths: &DataPaths, error: &io::Error) -> RunError {
+    RunError::DataDirectory(format!("cannot {action} {}: {error}", paths.base.display()).into())
 }
 
 /// Writes a server's state to `paths`. `epochs`, `went_on` and `went_on_at_ms` are as in [`ImportedState`].
@@ -135,58 +137,56 @@ pub async fn write(
         copy::clear_members(tree);
     }
     write_snapshot(disk, paths, tree).await?;
+
     // Otherwise clients that have seen later zxids would be rejected until the server reaches those zxids again.
     let skip_to = went_on.map_or(Zxid::ZERO, first_unused_zxid);
-    let after_earlier_restores = went_on.map_or(Zxid::ZERO, |went_on| {
-        Zxid::new(epoch_clock::next_epoch(went_on.epoch().max(accepted), went_on_at_ms), 1)
-    });
-    let Some(membership) = &config.membership else {
-        let skip_to = went_on.map_or(Zxid::ZERO, |_| skip_to.max(after_later_elections(tree.last_zxid())));
-        return IdentityFile::open(disk, paths.identity())
-            .await?
-            .save(
-                disk,
-                Identity {
-                    skip_to: skip_to.max(after_earlier_restores),
-                    ..Identity::default()
-                },
-            )
-            .await;
+    let after_earlier_restores = match went_on {
+        Some(went_on) => {
+            let reached = went_on.epoch().max(accepted);
+            Zxid::new(epoch_clock::next_epoch(reached, went_on_at_ms), 1)
+        }
+        None => Zxid::ZERO,
     };
-    let epochs = match went_on {
-        // The version of a later member list is a zxid, and must be above that of the configured one.
-        Some(_) => restored_epochs(
-            tree,
-            accepted
-                .max(skip_to.epoch())
-                .max(Zxid::from_u64(membership.version).epoch()),
-        ),
-        // ZooKeeper stores no ensemble id: the next leader provides it.
-        None => Epochs {
-            accepted,
-            current,
-            origin: DataOrigin::Unknown,
-        },
-    };
-    let refused = |error: RegisterError| RunError::DataDirectory(error.into());
-    let (register, _) = Register::open(disk, &paths.register()).await.map_err(refused)?;
-    register
-        .save(&EpochRecord { epochs, generation: 0 }.encode())
-        .await
-        .map_err(refused)?;
-    // The time of the restore must not be part of the epochs: a member that is restored late could not follow its leader.
-    let identity = Identity {
-        member: Some(membership.my_id),
+
+    let mut identity = Identity {
         skip_to: after_earlier_restores,
         ..Identity::default()
     };
-    IdentityFile::open(disk, paths.identity())
-        .await?
-        .save(disk, identity)
-        .await
+    if let Some(membership) = &config.membership {
+        identity.member = Some(membership.my_id);
+        // The time of the restore must not be part of the epochs: a member that is restored late could not follow its
+        // leader.
+        let epochs = if went_on.is_some() {
+            // The version of a later member list is a zxid, and must be above that of the configured one.
+            let list_epoch = Zxid::from_u64(membership.version).epoch();
+            restored_epochs(tree, accepted.max(skip_to.epoch()).max(list_epoch))
+        } else {
+            // ZooKeeper stores no ensemble id: the next leader provides it.
+            Epochs {
+                accepted,
+                current,
+                origin: DataOrigin::Unknown,
+            }
+        };
+        write_epochs(disk, paths, epochs).await?;
+    } else if went_on.is_some() {
+        let unused = skip_to.max(after_later_elections(tree.last_zxid()));
+        identity.skip_to = identity.skip_to.max(unused);
+    }
+
+    let mut identity_file = IdentityFile::open(disk, paths.identity()).await?;
+    identity_file.save(disk, identity).await
 }
 
-/// Returns a zxid above those of the elections that followed `last`. A state in epoch 0 is a standalone server's, which has none.
+async fn write_epochs(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Result<(), RunError> {
+    let refused = |error: RegisterError| RunError::DataDirectory(error.into());
+    let (register, _) = Register::open(disk, &paths.register()).await.map_err(refused)?;
+    let record = EpochRecord { epochs, generation: 0 };
+    register.save(&record.encode()).await.map_err(refused)
+}
+
+/// Returns a zxid above those of the elections that followed `last`. A state in epoch 0 is a standalone server's, which
+/// has none.
 fn after_later_elections(last: Zxid) -> Zxid {
     match last.epoch().to_u32() {
         0 => Zxid::ZERO,
@@ -213,10 +213,12 @@ async fn write_snapshot(disk: &impl Disk, paths: &DataPaths, tree: &mut Tree) ->
     let mut writer = SnapshotWriter::create(disk.clone(), &dir, head.zxid.to_u64())
         .await
         .map_err(refused)?;
+
     while let Some(bytes) = body.next_slice() {
         writer.write(bytes).await.map_err(refused)?;
     }
-    writer.finish(&metadata(&head)).await.map(drop).map_err(refused)
+    writer.finish(&metadata(&head)).await.map_err(refused)?;
+    Ok(())
 }
 
 /// Renames `from` to `to`, replacing a directory that contains only locks.
@@ -224,6 +226,6 @@ async fn replace_dir(disk: &OsDisk, from: &Path, to: &Path) -> io::Result<()> {
     disk.sync_dir(from).await?;
     fs::remove_dir_all(to)?;
     fs::rename(from, to)?;
-    disk.sync_dir(to.parent().expect("it is below the data directory"))
-        .await
+    let parent = to.parent().expect("it is below the data directory");
+    disk.sync_dir(parent).await
 }

@@ -8,6 +8,7 @@
 //! It is stored little-endian in a register. The `identity` file next to the data is authoritative. If the log has a
 //! separate directory, an `owner` file there records where the data was, for use in messages only.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use ids::{Sid, Zxid};
@@ -16,7 +17,7 @@ use storage::register::VALUE_LEN_MAX;
 use storage::{Disk, Register, RegisterError};
 
 const FORMAT: u8 = 1;
-const PATH_AT: usize = 42;
+const PATH_OFFSET: usize = 42;
 const NO_MEMBER: u64 = u64::MAX;
 
 /// Identifies the log that belongs to the data.
@@ -36,8 +37,8 @@ pub struct Identity {
     /// The log that belongs to the data. `None` while it may be absent: at the first start, and after an operator has
     /// accepted its loss.
     pub log: Option<LogId>,
-    /// A zxid that was durable in that log, which must never end earlier. A standalone server records it when it starts.
-    /// A member also records it while it runs, and lowers it before a truncation.
+    /// A zxid that was durable in that log, which must never end earlier. A standalone server records it when it
+    /// starts. A member also records it while it runs, and lowers it before a truncation.
     pub reached: Zxid,
     /// Zxids below this may belong to lost transactions, and are not reused. A member has it only after a restore, and
     /// uses it if it becomes the first leader.
@@ -58,8 +59,8 @@ impl Identity {
         if applies { self.reached } else { Zxid::ZERO }
     }
 
-    /// Returns the zxid that the log must reach if it is that of a standalone server. A member's does not apply to a copy
-    /// of its files, because it changes while they are copied.
+    /// Returns the zxid that the log must reach if it is that of a standalone server. A member's does not apply to a
+    /// copy of its files, because it changes while they are copied.
     pub fn reached_as_standalone(&self) -> Zxid {
         if self.member.is_none() {
             self.reached
@@ -69,46 +70,43 @@ impl Identity {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mark = self.log.unwrap_or(LogId { generation: 0, salt: 0 });
+        let log = self.log.unwrap_or(LogId { generation: 0, salt: 0 });
         let mut bytes = vec![FORMAT, u8::from(self.log.is_some())];
         let member = self.member.map_or(NO_MEMBER, Sid::to_u64);
         for number in [
             member,
-            mark.generation,
-            mark.salt,
+            log.generation,
+            log.salt,
             self.reached.to_u64(),
             self.skip_to.to_u64(),
         ] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
-        assert_eq!(bytes.len(), PATH_AT, "the layout in the module documentation");
+
+        assert_eq!(bytes.len(), PATH_OFFSET, "the layout in the module documentation");
         let path = self
             .other_dir
             .to_str()
-            .filter(|path| PATH_AT + path.len() <= VALUE_LEN_MAX);
+            .filter(|path| PATH_OFFSET + path.len() <= VALUE_LEN_MAX);
         bytes.extend_from_slice(path.unwrap_or_default().as_bytes());
         bytes
     }
 
     fn decode(bytes: &[u8]) -> Option<Identity> {
-        let (head, path) = bytes.split_at_checked(PATH_AT)?;
+        let (head, path) = bytes.split_at_checked(PATH_OFFSET)?;
         let [FORMAT, has_log, numbers @ ..] = head else {
             return None;
         };
-        let mut numbers = numbers
-            .as_chunks::<8>()
-            .0
-            .iter()
-            .map(|bytes| u64::from_le_bytes(*bytes));
-        let mut next = || numbers.next();
-        let member = next()?;
-        let generation = next()?;
-        let salt = next()?;
+
+        let (numbers, _) = numbers.as_chunks::<8>();
+        let numbers: &[[u8; 8]; 5] = numbers.try_into().ok()?;
+        let [member, generation, salt, reached, skip_to] = numbers.map(u64::from_le_bytes);
+
         Some(Identity {
             member: (member != NO_MEMBER).then(|| Sid::new(member)),
             log: (*has_log != 0).then_some(LogId { generation, salt }),
-            reached: Zxid::from_u64(next()?),
-            skip_to: Zxid::from_u64(next()?),
+            reached: Zxid::from_u64(reached),
+            skip_to: Zxid::from_u64(skip_to),
             other_dir: PathBuf::from(str::from_utf8(path).ok()?),
         })
     }
@@ -128,23 +126,23 @@ impl<D: Disk> IdentityFile<D> {
     /// # Errors
     /// If the file exists but cannot be read.
     pub async fn open(disk: &D, path: PathBuf) -> Result<IdentityFile<D>, RunError> {
-        if disk
-            .map(&path)
-            .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
-        {
+        let is_missing = disk.map(&path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        if is_missing {
             return Ok(IdentityFile {
                 path,
                 register: None,
                 identity: None,
             });
         }
+
         let (register, value) = Register::open(disk, &path)
             .await
-            .map_err(|error| explain(error, &path))?;
+            .map_err(|error| to_run_error(error, &path))?;
         let identity = match value {
             Some(value) => Some(Identity::decode(&value).ok_or_else(|| unknown_format(&path))?),
             None => None,
         };
+
         Ok(IdentityFile {
             path,
             register: Some(register),
@@ -157,62 +155,59 @@ impl<D: Disk> IdentityFile<D> {
     /// # Errors
     /// If the file cannot be written.
     pub async fn save(&mut self, disk: &D, identity: Identity) -> Result<(), RunError> {
-        if self
-            .identity
-            .as_ref()
-            .is_some_and(|known| known.encode() == identity.encode())
-        {
-            let Some(register) = &self.register else { return Ok(()) };
-            let restored = register
-                .restore_redundancy()
-                .await
-                .map_err(|error| explain(error, &self.path));
-            // The register is closed after an error. A server must also start on a full disk.
-            self.register.take_if(|_| restored.is_err());
-            return restored.or_else(|error| if error.is_out_of_space() { Ok(()) } else { Err(error) });
+        let encoded = identity.encode();
+        let is_unchanged = self.identity.as_ref().is_some_and(|known| known.encode() == encoded);
+        if is_unchanged {
+            return self.restore_redundancy().await;
         }
+
+        let failed = |error| to_run_error(error, &self.path);
         let register = match self.register.take() {
             Some(register) => register,
             None => {
-                Register::open(disk, &self.path)
-                    .await
-                    .map_err(|error| explain(error, &self.path))?
-                    .0
+                let (register, _) = Register::open(disk, &self.path).await.map_err(failed)?;
+                register
             }
         };
-        register
-            .save(&identity.encode())
-            .await
-            .map_err(|error| explain(error, &self.path))?;
+        register.save(&encoded).await.map_err(failed)?;
         self.register = Some(register);
         self.identity = Some(identity);
         Ok(())
     }
+
+    /// Rewrites a damaged slot. A full disk is not an error, because a server must also start on one.
+    async fn restore_redundancy(&mut self) -> Result<(), RunError> {
+        let Some(register) = &self.register else { return Ok(()) };
+        let Err(error) = register.restore_redundancy().await else {
+            return Ok(());
+        };
+
+        // The register is closed after an error.
+        self.register = None;
+        let error = to_run_error(error, &self.path);
+        if error.is_out_of_space() { Ok(()) } else { Err(error) }
+    }
 }
 
 fn unknown_format(path: &Path) -> RunError {
-    RunError::DataDirectory(
-        format!(
-            "{} was written by a newer version of Ringkeeper: use that version",
-            path.display()
-        )
-        .into(),
-    )
+    let text = format!(
+        "{} was written by a newer version of Ringkeeper: use that version",
+        path.display()
+    );
+    RunError::DataDirectory(text.into())
 }
 
-fn explain(error: RegisterError, path: &Path) -> RunError {
-    match error {
-        RegisterError::Damaged { .. } => RunError::DataDirectory(
-            format!(
-                "{} is damaged. It records which log belongs to the data. If dataDir and dataLogDir are both \
-                     correct, remove it, and the next start recreates it: rm {}",
-                path.display(),
-                tuning::shell::quoted(path)
-            )
-            .into(),
-        ),
-        error => RunError::DataDirectory(error.into()),
-    }
+fn to_run_error(error: RegisterError, path: &Path) -> RunError {
+    let RegisterError::Damaged { .. } = error else {
+        return RunError::DataDirectory(error.into());
+    };
+    let text = format!(
+        "{} is damaged. It records which log belongs to the data. If dataDir and dataLogDir are both correct, remove \
+         it, and the next start recreates it: rm {}",
+        path.display(),
+        tuning::shell::quoted(path)
+    );
+    RunError::DataDirectory(text.into())
 }
 
 #[cfg(test)]
@@ -240,9 +235,12 @@ mod tests {
             [2, 0, 0, 0, 0, 0, 0, 0],
             [1, 2, 3, 4, 5, 6, 7, 8],
         ];
+
         assert_eq!(bytes[..2], [1, 1]);
         assert_eq!(bytes[2..26], numbers.concat());
-        assert_eq!((bytes[26], bytes[34], &bytes[42..]), (4, 5, &b"/b"[..]));
+        assert_eq!(bytes[26], 4, "reached");
+        assert_eq!(bytes[34], 5, "skip to");
+        assert_eq!(&bytes[42..], b"/b");
         assert_eq!(Identity::decode(&bytes), Some(identity("/b")));
         assert_eq!(
             Identity::decode(&Identity::default().encode()),
@@ -254,6 +252,7 @@ mod tests {
     fn a_path_that_is_too_long_is_not_kept_and_a_later_format_is_refused() {
         let mut bytes = identity(&"/long".repeat(50)).encode();
         assert_eq!(Identity::decode(&bytes), Some(identity("")));
+
         bytes[0] = 2;
         assert_eq!(Identity::decode(&bytes), None);
         assert_eq!(Identity::decode(&bytes[..20]), None);

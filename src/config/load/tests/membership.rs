@@ -12,39 +12,32 @@ const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=zoo1:2888:3888\nserver.
 /// Creates a directory with a zoo.cfg and this `myid`. It is also the dataDir.
 fn member(lines: &str, my_id: &str) -> Folder {
     let folder = Folder::with("");
-    fs::write(
-        folder.file(),
-        format!("dataDir={}\nclientPort=2181\n{lines}\n", folder.path().display()),
-    )
-    .unwrap();
+    let text = format!("dataDir={}\nclientPort=2181\n{lines}\n", folder.path().display());
+    fs::write(folder.file(), text).unwrap();
     fs::write(folder.path().join("myid"), my_id).unwrap();
     folder
 }
 
 fn membership(folder: &Folder) -> Membership {
-    folder.load(&[]).unwrap().config.membership.unwrap()
+    folder.config(&[]).membership.unwrap()
 }
 
 /// Returns the problems of [`THREE`] with these lines added.
 fn refused(lines: &str, my_id: &str) -> Vec<String> {
-    member(&format!("{THREE}{lines}"), my_id)
-        .load(&[])
-        .map(|_| ())
-        .unwrap_err()
+    member(&format!("{THREE}{lines}"), my_id).problems(&[])
 }
 
-fn is_refused(lines: &str, expected: &str) {
+fn assert_refused(lines: &str, expected: &str) {
     let found = refused(lines, "1");
-    assert!(
-        found.len() == 1 && found[0].starts_with(expected),
-        "{lines:?} gave {found:?}"
-    );
+    assert_only(&found, expected);
 }
 
 #[test]
 fn one_voter_is_standalone() {
     let listed = config("server.1=zoo1:2888:3888", &[]);
-    assert_eq!((listed.local.client_port, listed.membership), (2181, None));
+    assert_eq!(listed.local.client_port, 2181);
+    assert_eq!(listed.membership, None);
+
     let several = config(
         "server.1=zoo1:2888:3888|zoo1b:2888:3888\nlocalSessionsEnabled=true",
         &[],
@@ -53,6 +46,7 @@ fn one_voter_is_standalone() {
         several.membership, None,
         "a standalone server ignores features that ensembles do not support"
     );
+
     let cases = [
         (
             "server.1=a:1:2\nserver.2=b:1:2:observer",
@@ -68,12 +62,10 @@ fn one_voter_is_standalone() {
             "zoo.cfg:3: server.1: found \"a\"; allowed: host:quorum port:election port",
         ),
     ];
+
     for (lines, expected) in cases {
         let found = problems(lines);
-        assert!(
-            found.len() == 1 && found[0].starts_with(expected),
-            "{lines:?} gave {found:?}"
-        );
+        assert_only(&found, expected);
     }
 }
 
@@ -83,10 +75,10 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
     let sids: Vec<u64> = ensemble.members.iter().map(|member| member.sid.to_u64()).collect();
     assert_eq!(sids, [1, 2, 3, 10]);
     assert_eq!(ensemble.voters().count(), 3);
-    assert_eq!(
-        (ensemble.my_id, &*ensemble.me().host, ensemble.version),
-        (Sid::new(2), "zoo2", 0)
-    );
+    assert_eq!(ensemble.my_id, Sid::new(2));
+    assert_eq!(&*ensemble.me().host, "zoo2");
+    assert_eq!(ensemble.version, 0);
+
     let observer = Member {
         sid: Sid::new(3),
         is_observer: true,
@@ -95,38 +87,29 @@ fn an_ensemble_has_its_members_and_zookeepers_defaults() {
         election_port: 3888,
         client: Some((Some("10.0.0.3".into()), 2183)),
     };
+
     assert_eq!(ensemble.member(Sid::new(3)), Some(&observer));
     assert_eq!(ensemble.quorum, Quorum::Majority);
-    assert_eq!(
-        (ensemble.tick_time_ms, ensemble.init_limit_ms, ensemble.sync_limit_ms),
-        (3000, 30_000, 15_000)
-    );
-    assert_eq!(
-        (
-            ensemble.connect_limit_ms,
-            ensemble.epoch_limit_ms,
-            ensemble.connect_retry_ms
-        ),
-        (30_000, 30_000, 100)
-    );
-    assert_eq!(
-        (ensemble.election.connect_timeout_ms, ensemble.election.hello_timeout_ms),
-        (5000, 15_000)
-    );
-    assert_eq!(
-        (
-            ensemble.election.notification_min_ms,
-            ensemble.election.notification_max_ms
-        ),
-        (200, 60_000)
-    );
-    assert_eq!(
-        (ensemble.listen.bind_retries, ensemble.listen.on_all_addresses),
-        (Some(3), false)
-    );
-    assert!(ensemble.leader_serves && !ensemble.listen.keep_alive);
+
+    assert_eq!(ensemble.tick_time_ms, 3000);
+    assert_eq!(ensemble.init_limit_ms, 30_000);
+    assert_eq!(ensemble.sync_limit_ms, 15_000);
+    assert_eq!(ensemble.connect_limit_ms, 30_000);
+    assert_eq!(ensemble.epoch_limit_ms, 30_000);
+    assert_eq!(ensemble.connect_retry_ms, 100);
+
+    assert_eq!(ensemble.election.connect_timeout_ms, 5000);
+    assert_eq!(ensemble.election.hello_timeout_ms, 15_000);
+    assert_eq!(ensemble.election.notification_min_ms, 200);
+    assert_eq!(ensemble.election.notification_max_ms, 60_000);
+
+    assert_eq!(ensemble.listen.bind_retries, Some(3));
+    assert!(!ensemble.listen.on_all_addresses);
+    assert!(ensemble.leader_serves);
+    assert!(!ensemble.listen.keep_alive);
     assert_eq!(ensemble.packet_data_max_bytes, 2 * 0xf_ffff);
-    assert_eq!((ensemble.heartbeat_ms, ensemble.suspect_after_ms), (30, 500));
+    assert_eq!(ensemble.heartbeat_ms, 30);
+    assert_eq!(ensemble.suspect_after_ms, 500);
 }
 
 #[test]
@@ -135,17 +118,16 @@ fn ensemble_timeouts_and_limits_are_configurable() {
                  quorumCnxnTimeoutMs=8\nelectionPortBindRetry=0\nquorumListenOnAllIPs=true\nleaderServes=no\n\
                  ringkeeper.heartbeatMs=10\nringkeeper.suspectAfterMs=30";
     let ensemble = membership(&member(&format!("{THREE}{lines}"), "1"));
-    assert_eq!((ensemble.connect_limit_ms, ensemble.epoch_limit_ms), (3000, 77));
-    assert_eq!(
-        (ensemble.election.connect_timeout_ms, ensemble.election.hello_timeout_ms),
-        (9, 8)
-    );
-    assert_eq!(
-        (ensemble.listen.bind_retries, ensemble.listen.on_all_addresses),
-        (None, true)
-    );
+    assert_eq!(ensemble.connect_limit_ms, 3000);
+    assert_eq!(ensemble.epoch_limit_ms, 77);
+    assert_eq!(ensemble.election.connect_timeout_ms, 9);
+    assert_eq!(ensemble.election.hello_timeout_ms, 8);
+    assert_eq!(ensemble.listen.bind_retries, None);
+    assert!(ensemble.listen.on_all_addresses);
     assert!(!ensemble.leader_serves);
-    assert_eq!((ensemble.heartbeat_ms, ensemble.suspect_after_ms), (10, 30));
+    assert_eq!(ensemble.heartbeat_ms, 10);
+    assert_eq!(ensemble.suspect_after_ms, 30);
+
     let folder = member(THREE, "1");
     let loaded = folder
         .load(&["jute.maxbuffer=4000", "zookeeper.jute.maxbuffer.extrasize=2000"])
@@ -168,7 +150,10 @@ fn the_text_of_the_list_is_zookeepers() {
         .chunks(2)
         .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
         .collect();
-    assert_eq!(ensemble.text().as_bytes(), &data[16..data.len() - 4]);
+    // The type, the zxid and the length precede the list, and the length of the authentication data follows it.
+    let list = &data[16..data.len() - 4];
+
+    assert_eq!(ensemble.text().as_bytes(), list);
     let clients = membership(&member(THREE, "1")).text();
     assert!(
         clients.contains("server.2=zoo2:2888:3888:participant;0.0.0.0:2181\n"),
@@ -190,67 +175,71 @@ fn one_voter_may_be_an_ensemble_of_one() {
 fn an_ensemble_needs_limits_and_a_server_id() {
     let folder = member("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2", "1");
     fs::remove_file(folder.path().join("myid")).unwrap();
-    let found = folder.load(&[]).map(|_| ()).unwrap_err();
+    let found = folder.problems(&[]);
     let expected = [
         "myid: myid is missing; create it with this server's id, the N of its server.N line",
         "initLimit: is required for an ensemble; allowed: 1 or more ticks, as in initLimit=10",
         "syncLimit: is required for an ensemble; allowed: 1 or more ticks, as in syncLimit=10",
     ];
+
     assert_eq!(found, expected);
     assert_eq!(
         refused("", "four"),
         ["myid: found \"four\" in myid; allowed: a number up to 2^63-1"]
     );
     assert_eq!(refused("", "9223372036854775808").len(), 1);
+
     let unlisted = "myid: found 4 in myid, which has no line in the server list; allowed: 1, 2, 3, 10";
     assert_eq!(refused("", "4"), [unlisted]);
+
     let folder = member(THREE, "1");
     fs::write(folder.path().join("myid"), b"\xff\xfe").unwrap();
-    assert!(folder.load(&[]).map(|_| ()).unwrap_err()[0].contains("the file is UTF-16"));
+    assert!(folder.problems(&[])[0].contains("the file is UTF-16"));
+
     let wide = refused("extendedTypesEnabled=true\nserver.255=z:1:2", "255");
-    assert!(wide.len() == 1 && wide[0].contains("at most 254"), "{wide:?}");
+    assert_eq!(wide.len(), 1, "{wide:?}");
+    assert!(wide[0].contains("at most 254"), "{wide:?}");
 }
 
 #[test]
 fn unsupported_ensemble_settings_are_rejected_by_name() {
     for key in ["sslQuorum", "portUnification"] {
-        is_refused(
+        assert_refused(
             &format!("{key}=true"),
             &format!("zoo.cfg:9: {key}: needs ssl.quorum.keyStore.location"),
         );
     }
-    is_refused(
+
+    assert_refused(
         "oraclePath=/o",
         "zoo.cfg:9: oraclePath: is set, but oracle quorums are not supported",
     );
-    is_refused("server.4=a:1:2|b:1:2", "zoo.cfg:9: server.4: has several addresses");
+    assert_refused("server.4=a:1:2|b:1:2", "zoo.cfg:9: server.4: has several addresses");
 }
 
 #[test]
 fn member_authentication_comes_from_the_login_file() {
     let dir = tempfile::TempDir::new().unwrap();
     let file = dir.path().join("jaas.conf");
-    let with = |text: &str, lines: &str| {
+    let define = format!("java.security.auth.login.config={}", file.display());
+    let load_login = |text: &str, lines: &str| {
         fs::write(&file, text).unwrap();
-        let define = format!("java.security.auth.login.config={}", file.display());
-        member(&format!("{THREE}{lines}"), "1")
-            .load(&[&define])
-            .map(|loaded| loaded.config.membership.unwrap().login)
+        let loaded = member(&format!("{THREE}{lines}"), "1").load(&[&define]);
+        loaded.map(|loaded| loaded.config.membership.unwrap().login)
     };
     let server = "QuorumServer { a.B required user_me=\"x\"; };";
     let learner = "QuorumLearner { a.B required username=\"me\" password=\"x\"; };";
     let lines = "quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\nfips-mode=false\n";
-    let login = with(&format!("{server}{learner}"), lines).unwrap().unwrap();
+    let login = load_login(&format!("{server}{learner}"), lines).unwrap().unwrap();
     let password = Secret::new("x");
+
     assert_eq!(
         login.own,
         Some(MemberLoginMethod::Password("me".into(), password.clone()))
     );
-    assert_eq!(
-        (login.others, login.is_required),
-        (MemberVerifier::Users([("me".into(), password)].into()), false)
-    );
-    let define = format!("java.security.auth.login.config={}", file.display());
+    assert_eq!(login.others, MemberVerifier::Users([("me".into(), password)].into()));
+    assert!(!login.is_required);
+
     let warnings = member(&format!("{THREE}{lines}"), "1").warnings(&[&define]);
     assert!(
         warnings
@@ -258,13 +247,15 @@ fn member_authentication_comes_from_the_login_file() {
             .any(|warning| warning.contains("unauthenticated members are still accepted")),
         "{warnings:?}"
     );
-    let only_enabled = with(&format!("{server}{learner}"), "quorum.auth.enableSasl=true")
+
+    let only_enabled = load_login(&format!("{server}{learner}"), "quorum.auth.enableSasl=true")
         .unwrap()
         .unwrap();
     assert_eq!(
         only_enabled.own, None,
         "the member does not send its own credentials yet"
     );
+
     for (text, lines, problem) in [
         (server, lines, "has no section QuorumLearner"),
         (
@@ -278,13 +269,14 @@ fn member_authentication_comes_from_the_login_file() {
             "forbids DIGEST-MD5",
         ),
     ] {
-        let problems = with(text, lines).unwrap_err();
+        let problems = load_login(text, lines).unwrap_err();
         assert!(
             problems.iter().any(|found| found.contains(problem)),
             "{problem}: {problems:?}"
         );
     }
-    is_refused(
+
+    assert_refused(
         "quorum.auth.enableSasl=true",
         "zoo.cfg:9: quorum.auth.enableSasl: needs a login file",
     );
@@ -297,17 +289,15 @@ fn a_krb5_conf_that_the_system_library_ignores_causes_a_warning() {
     fs::write(&file, "QuorumLearner { a.Krb5LoginModule required keyTab=\"/no\"; };").unwrap();
     let login = format!("java.security.auth.login.config={}", file.display());
     let folder = member(&format!("{THREE}quorum.auth.enableSasl=true"), "1");
-    let warned = |realm: &str| {
-        let error = load(
-            Some(&folder.path().join("zoo.cfg")),
-            &[&*login, realm].map(Define::parse),
-        )
-        .unwrap_err();
+    let warned = |krb5_conf: &str| {
+        let defines = [Define::parse(&login), Define::parse(krb5_conf)];
+        let error = load(Some(&folder.file()), &defines).unwrap_err();
         error
             .warnings
             .iter()
             .any(|warning| warning.to_string().contains("needs KRB5_CONFIG=/opt/krb5.conf"))
     };
+
     assert!(warned("java.security.krb5.conf=/opt/krb5.conf"));
     assert!(!warned("java.security.krb5.conf=/etc/krb5.conf"));
 }
@@ -321,9 +311,10 @@ fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
         "leader.maxConcurrentSnapSyncs=0",
     ] {
         let (key, _) = line.split_once('=').unwrap();
-        is_refused(line, &format!("zoo.cfg:9: {key}: found "));
+        assert_refused(line, &format!("zoo.cfg:9: {key}: found "));
         assert!(with(line).warnings(&[])[0].starts_with(&format!("zoo.cfg:3: {key}: found ")));
     }
+
     let folder = member(&format!("{THREE}leaderServes=false"), "1");
     assert!(membership(&folder).leader_serves, "only \"no\" keeps clients away");
     assert_eq!(folder.warnings(&[]).len(), 1);
@@ -331,15 +322,17 @@ fn an_invalid_member_setting_is_an_error_only_in_an_ensemble() {
 
 #[test]
 fn local_sessions_follow_their_two_settings() {
-    let of = |lines: &str| membership(&member(&format!("{THREE}{lines}"), "1")).local_sessions;
-    assert_eq!(of(""), LocalSessions::Never);
-    assert_eq!(of("localSessionsEnabled=true"), LocalSessions::Always);
+    let with_lines = |lines: &str| membership(&member(&format!("{THREE}{lines}"), "1")).local_sessions;
+    assert_eq!(with_lines(""), LocalSessions::Never);
+    assert_eq!(with_lines("localSessionsEnabled=true"), LocalSessions::Always);
     assert_eq!(
-        of("localSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true"),
+        with_lines("localSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true"),
         LocalSessions::UntilEphemeral
     );
+
     let alone = member(&format!("{THREE}localSessionsUpgradingEnabled=true"), "1");
     assert_eq!(membership(&alone).local_sessions, LocalSessions::Never);
+
     let warnings = alone.warnings(&[]);
     assert!(
         warnings[0].ends_with("has no effect without localSessionsEnabled=true"),
@@ -349,16 +342,16 @@ fn local_sessions_follow_their_two_settings() {
 
 #[test]
 fn lines_that_contradict_each_other_are_refused() {
-    is_refused("server.01=zoo9:2888:3888", "zoo.cfg:5: server.1: is listed twice");
-    is_refused(
+    assert_refused("server.01=zoo9:2888:3888", "zoo.cfg:5: server.1: is listed twice");
+    assert_refused(
         "server.4=zoo1:3888:3889",
         "zoo.cfg:9: server.4: zoo1:3888 is already used by another server",
     );
-    is_refused(
+    assert_refused(
         "fastleader.minNotificationInterval=70000",
         "zoo.cfg:9: fastleader.minNotificationInterval: found 70000",
     );
-    is_refused(
+    assert_refused(
         "ringkeeper.suspectAfterMs=80",
         "zoo.cfg:9: ringkeeper.suspectAfterMs: found 80; allowed: at least three",
     );
@@ -368,11 +361,12 @@ fn lines_that_contradict_each_other_are_refused() {
 fn risky_server_lists_cause_warnings() {
     let warnings = member(&format!("{THREE}server.300=z:1:2\npeerType=observer"), "1").warnings(&[]);
     let expected = [
-        "zoo.cfg:9: server.300: has an id above 255: session ids may collide between members whose ids have the \
-             same low byte",
+        "zoo.cfg:9: server.300: has an id above 255: session ids may collide between members whose ids have the same \
+         low byte",
         "zoo.cfg:9: server.300: is one of 4 voters, which tolerate no more failures than 3 would",
         "zoo.cfg:10: peerType: has no effect: the server list sets the role to participant",
     ];
+
     assert_eq!(warnings, expected);
     let two = "initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2";
     assert!(member(two, "1").warnings(&[])[0].contains("tolerate no failure"));
@@ -381,8 +375,8 @@ fn risky_server_lists_cause_warnings() {
 #[test]
 fn groups_and_weights_make_a_hierarchy() {
     let voters: String = (1..=4).map(|id| format!("server.{id}=zoo{id}:1:2\n")).collect();
-    let of = |lines: &str| member(&format!("initLimit=1\nsyncLimit=1\n{voters}{lines}"), "1");
-    let folder = of("group.2=3:4\ngroup.1=1:2\nweight.4=0");
+    let with_lines = |lines: &str| member(&format!("initLimit=1\nsyncLimit=1\n{voters}{lines}"), "1");
+    let folder = with_lines("group.2=3:4\ngroup.1=1:2\nweight.4=0");
     let sids = |ids: [u64; 2]| ids.map(Sid::new).to_vec();
     let quorum = Quorum::Groups {
         groups: vec![(1, sids([1, 2])), (2, sids([3, 4]))],
@@ -390,9 +384,11 @@ fn groups_and_weights_make_a_hierarchy() {
             .map(|(id, weight)| (Sid::new(id), weight))
             .to_vec(),
     };
+
     assert_eq!(membership(&folder).quorum, quorum);
     let text = membership(&folder).text();
     assert!(text.ends_with("group.1=1:2\ngroup.2=3:4\nweight.1=1\nweight.2=1\nweight.3=1\nweight.4=0\nversion=0"));
+
     for (lines, expected) in [
         (
             "group.1=1:2\ngroup.2=2:3:4",
@@ -405,7 +401,7 @@ fn groups_and_weights_make_a_hierarchy() {
         ),
         ("group.1=1:2:3:4\nweight.1=-1", "zoo.cfg:10: weight.1: found \"-1\""),
     ] {
-        let found = of(lines).load(&[]).map(|_| ()).unwrap_err();
+        let found = with_lines(lines).problems(&[]);
         assert!(
             found.iter().any(|problem| problem.starts_with(expected)),
             "{lines:?} gave {found:?}"
@@ -426,6 +422,7 @@ fn a_dynamic_file_is_shown_line_by_line_and_names_the_version() {
     fs::write(&list, "server.1=a:1:2\nserver.2=b:1:2;2182\nserver.3=c:1:2\n").unwrap();
     fs::write(folder.path().join("myid"), "3").unwrap();
     let loaded = folder.load(&[]).unwrap();
+
     assert_eq!(loaded.config.membership.unwrap().version, 0x1a_0000_0005);
     let shown: Vec<String> = loaded.effective.iter().map(|setting| folder.strip(setting)).collect();
     for expected in [
@@ -440,6 +437,7 @@ fn a_dynamic_file_is_shown_line_by_line_and_names_the_version() {
             "{expected} is not among {shown:#?}"
         );
     }
+
     let alone = with("initLimit=10").load(&[]).unwrap();
     assert!(
         alone.effective.iter().all(|setting| setting.key != "initLimit"),
