@@ -5,21 +5,20 @@
 //! 1. `requests.rs` receives it from a frontend. A follower or observer forwards it to the leader (`learning.rs`).
 //! 2. `leading.rs` checks it against the tree and the outstanding changes, and turns it into a transaction.
 //! 3. `database.rs` passes the transaction to the log role. A leader also proposes it to its followers (`member.rs`).
-//! 4. A follower receives it (`driver/packets.rs`), logs it and acknowledges it (`driver.rs`). A quorum commits it.
+//! 4. A follower receives it (`zab_handler/packets.rs`), logs it and acknowledges it (`zab_handler.rs`). A quorum commits it.
 //! 5. On every member, `announce.rs` then sends it to every frontend, in order.
 //!
 //! `requests/resume.rs` has all steps of a session that resumes on another connection.
 //!
-//! The state is divided by its lifetime. The `Role` ends with its term, the `Clients` survive an election, and the
+//! The state is divided by its lifetime. The `ReplicaState` ends with its term, the `Clients` survive an election, and the
 //! `Database` lasts as long as the process. A *handler*, such as `Leading`, borrows the parts that it needs for one event.
-//! Only the `Driver`, which executes Zab's actions, changes the role.
+//! Only the `ZabHandler`, which executes Zab's actions, changes the state.
 
 mod announce;
 mod clients;
 mod control;
 mod database;
 mod digests;
-mod driver;
 mod frontends;
 mod leading;
 mod learning;
@@ -29,9 +28,10 @@ pub mod member;
 #[cfg(test)]
 mod replay_tests;
 mod requests;
-mod role;
 mod sessions;
 pub mod snapshots;
+mod state;
+mod zab_handler;
 
 use std::cell::RefCell;
 use std::path::PathBuf;
@@ -63,16 +63,16 @@ use clients::Clients;
 use clients::syncs::SyncWaiter;
 use control::Controls;
 use database::Database;
-use driver::{Driver, DriverState};
 use frontends::Frontends;
 use leading::{Leading, Sequencer};
 use log_port::LogPort;
 use looking::Looking;
 use member::{Member, MemberParts};
 use requests::Requests;
-use role::Role;
 use sessions::local::LocalSessionSet;
 use snapshots::SnapshotControl;
+use state::ReplicaState;
+use zab_handler::{ZabHandler, ZabState};
 
 /// The arguments of [`Replica::new`].
 pub struct ReplicaParts {
@@ -105,13 +105,13 @@ pub struct ReplicaParts {
 
 /// The replica role: orders writes and tracks sessions.
 pub struct Replica {
-    role: Role,
+    state: ReplicaState,
     clients: Clients,
     db: Database,
     announcer: Announcer,
     controls: Controls,
     /// `None` on a standalone server.
-    member: Option<Box<(Member, DriverState)>>,
+    member: Option<Box<(Member, ZabState)>>,
     shared: Arc<Shared>,
     /// The replica's metrics.
     pub metrics: Metrics,
@@ -130,17 +130,17 @@ impl Replica {
             member,
             ..
         } = parts;
-        let (role, rule) = match &member {
-            Some(member) => (Role::Looking(Looking::default()), member.local_sessions),
+        let (state, rule) = match &member {
+            Some(member) => (ReplicaState::Looking(Looking::default()), member.local_sessions),
             None => (
-                Role::Standalone(Sequencer::new(&db, tick_ms, now)),
+                ReplicaState::Standalone(Sequencer::new(&db, tick_ms, now)),
                 LocalSessions::Never,
             ),
         };
         let member = member.map(|parts| {
             db.snapshots().set_durable(db.announced());
-            let driver = DriverState::new(&parts, Arc::clone(&shared), now);
-            Box::new((Member::new(parts, &db.tree().borrow(), &shared, now), driver))
+            let zab = ZabState::new(&parts, Arc::clone(&shared), now);
+            Box::new((Member::new(parts, &db.tree().borrow(), &shared, now), zab))
         });
         let clients = Clients::new(
             Frontends::new(frontends),
@@ -149,7 +149,7 @@ impl Replica {
         );
         let (announcer, controls) = Default::default();
         Replica {
-            role,
+            state,
             clients,
             db,
             announcer,
@@ -221,13 +221,13 @@ impl Replica {
                 self.db.commit_durable(upto);
             }
         }
-        self.drive(now, |driver| driver.on_log(report));
+        self.with_zab(now, |zab| zab.on_log(report));
     }
 
     /// Handles messages from the link role, with at most one slice of work per connection. The rest is left for
     /// [`announce`](Replica::announce).
     pub fn on_link(&mut self, messages: impl Iterator<Item = FromLink>, now: Now) {
-        self.drive(now, |driver| messages.for_each(|message| driver.on_link(message)));
+        self.with_zab(now, |zab| messages.for_each(|message| zab.on_link(message)));
     }
 
     /// Returns how long a member may sleep before its next tick, unless its alarm is notified.
@@ -239,15 +239,13 @@ impl Replica {
 
     /// Runs a member's timers.
     pub fn on_member_tick(&mut self, now: Now) {
-        self.drive(now, |driver| driver.on_tick());
+        self.with_zab(now, |zab| zab.on_tick());
     }
 
     /// Marks every session that has timed out as closing, and closes the first of them. [`announce`](Replica::announce)
     /// closes the rest. Expiry is postponed while the log has no room, and during and shortly after a stall.
     pub fn expire(&mut self, now: Now) {
-        let horizon = self
-            .drive(now, |driver| driver.expiry_horizon())
-            .unwrap_or(now.monotonic);
+        let horizon = self.with_zab(now, |zab| zab.expiry_horizon()).unwrap_or(now.monotonic);
         self.metrics.count(
             Counter::StaleSessionsExpired,
             self.clients.sessions.expire_local(horizon),
@@ -267,30 +265,30 @@ impl Replica {
     ///
     /// Returns `None` if the caller has to try again, because leadership is being handed over.
     pub(crate) fn begin_backup_sync(&mut self, now: Now) -> Option<oneshot::Receiver<Zxid>> {
-        let (sender, receiver) = (!self.role.is_paused()).then(oneshot::channel)?;
+        let (sender, receiver) = (!self.state.is_paused()).then(oneshot::channel)?;
         self.with_requests(now, |requests, _| requests.sync(SyncWaiter::Backup(sender)));
         Some(receiver)
     }
 
     /// Makes a member stop serving and reload its tree from disk, because a snapshot has found the tree corrupt.
     pub fn reload_corrupt_tree(&mut self, now: Now) {
-        self.drive(now, |driver| driver.reload_corrupt_tree());
+        self.with_zab(now, |zab| zab.reload_corrupt_tree());
     }
 
     /// Makes a member stop serving, and fetch the state from a leader that the other members elect or keep.
     pub fn replace_diverged_tree(&mut self, now: Now) {
-        self.drive(now, |driver| driver.replace_diverged_tree());
+        self.with_zab(now, |zab| zab.replace_diverged_tree());
     }
 
     /// Whether [`announce`](Replica::announce) may have anything to do. Between terms, it may begin the next one.
     pub(crate) fn may_announce(&self) -> bool {
-        !self.role.is_serving() || self.has_backlog()
+        !self.state.is_serving() || self.has_backlog()
     }
 
     /// Continues with the work that earlier turns have left over, and announces committed transactions. It does at most
     /// one slice of each kind of work. Returns whether there is more.
     pub fn announce(&mut self, now: Now) -> bool {
-        if self.role.is_preparing() {
+        if self.state.is_preparing() {
             self.continue_write(now);
         } else {
             self.resume_input(now);
@@ -313,17 +311,17 @@ impl Replica {
             self.db.announced(),
             "what is announced is applied in the same turn"
         );
-        self.role.on_applied(upto, &mut self.metrics);
-        self.drive(now, |driver| driver.begin_term_if_applied());
+        self.state.on_applied(upto, &mut self.metrics);
+        self.with_zab(now, |zab| zab.begin_term_if_applied());
     }
 
     /// Sends the messages posted in this turn.
     pub fn dispatch(&mut self, now: Now) {
-        self.drive(now, |driver| driver.end_turn());
+        self.with_zab(now, |zab| zab.end_turn());
         self.db.dispatch();
         self.update_backpressure();
         self.clients.frontends.outlets().for_each(Outlet::dispatch);
-        monitor::notify(|_| self.role.check(&self.clients, &self.db));
+        monitor::notify(|_| self.state.check(&self.clients, &self.db));
     }
 
     /// Whether the log or a mailbox is so far behind that requests from frontends must wait.
@@ -337,12 +335,12 @@ impl Replica {
     /// Gives up leadership before a planned stop, handing it over if another member can take it. Local requests are
     /// held meanwhile, and then forwarded to the new leader.
     pub fn leave(&mut self, now: Now) {
-        self.drive(now, |driver| driver.leave());
+        self.with_zab(now, |zab| zab.leave());
     }
 
     /// Whether client requests are waiting for a new leader.
     pub fn is_handing_over(&self) -> bool {
-        self.role.is_paused() || (!self.role.leads() && !self.clients.held.is_empty())
+        self.state.is_paused() || (!self.state.leads() && !self.clients.held.is_empty())
     }
 
     /// Stops accepting writes for shutdown. Held writes are refused too, in slices.
@@ -355,11 +353,11 @@ impl Replica {
     /// Whether local clients are waiting for results that are expected soon. False for a member that lost its leader,
     /// because its logged transactions may never commit.
     pub fn is_busy(&self) -> bool {
-        let has_left = self.member.as_deref().is_some_and(|(_, driver)| driver.is_stopping());
+        let has_left = self.member.as_deref().is_some_and(|(_, zab)| zab.is_stopping());
         let awaits_leader = has_left && (!self.clients.forwarded.is_empty() || self.clients.syncs.len() > 0);
         self.can_resume_held()
-            || if self.role.leads() {
-                self.outstanding() > 0 || self.role.is_preparing()
+            || if self.state.leads() {
+                self.outstanding() > 0 || self.state.is_preparing()
             } else {
                 awaits_leader
             }
@@ -367,7 +365,7 @@ impl Replica {
 
     /// Leaves the ensemble, and sends `End` to every frontend, the link and the log, after all other messages.
     pub fn end(&mut self, now: Now) {
-        self.drive(now, |driver| driver.resign());
+        self.with_zab(now, |zab| zab.resign());
         self.clients.frontends.post_to_all(|| ToFrontend::End);
         for member in self.member().iter() {
             member.link().post(ToLink::End);
@@ -384,20 +382,20 @@ impl Replica {
             && self.member().is_none_or(|member| member.link().is_drained())
     }
 
-    /// Returns the replica's role and the progress of its writes in one line, for the thread dump.
+    /// Returns the replica's state and the progress of its writes in one line, for the thread dump.
     pub fn status_line(&self) -> String {
-        let role = self.member().map_or("alone", |member| member.peer().state_name());
+        let state = self.member().map_or("alone", |member| member.peer().state_name());
         let txns = self.outstanding();
         let held = self.clients.held.len();
         let progress = self.db.progress();
-        format!("{role}, {txns} transactions in flight, {held} messages waiting for room in the log, {progress}")
+        format!("{state}, {txns} transactions in flight, {held} messages waiting for room in the log, {progress}")
     }
 
     /// Runs `act` on the handler of requests, and then executes the resulting actions of Zab.
     #[inline]
     fn with_requests(&mut self, now: Now, act: impl FnOnce(&mut Requests<'_>, &mut Controls)) {
         let Replica {
-            role,
+            state,
             clients,
             db,
             controls,
@@ -408,7 +406,7 @@ impl Replica {
         let member = member.as_deref_mut().map(|(member, _)| member);
         act(
             &mut Requests {
-                role,
+                state,
                 clients,
                 db,
                 member,
@@ -417,7 +415,7 @@ impl Replica {
             },
             controls,
         );
-        self.drive(now, |driver| driver.run_actions());
+        self.with_zab(now, |zab| zab.run_actions());
     }
 
     /// Runs `act` if this server orders writes.
@@ -427,9 +425,9 @@ impl Replica {
 
     /// Runs `act` if this server is a member of an ensemble.
     #[inline]
-    fn drive<R>(&mut self, now: Now, act: impl FnOnce(&mut Driver<'_>) -> R) -> Option<R> {
+    fn with_zab<R>(&mut self, now: Now, act: impl FnOnce(&mut ZabHandler<'_>) -> R) -> Option<R> {
         let Replica {
-            role,
+            state,
             clients,
             db,
             controls,
@@ -437,11 +435,11 @@ impl Replica {
             metrics,
             ..
         } = self;
-        let (member, state) = member.as_deref_mut()?;
-        Some(act(&mut Driver {
-            state,
+        let (member, zab) = member.as_deref_mut()?;
+        Some(act(&mut ZabHandler {
+            zab,
             member,
-            role,
+            state,
             clients,
             db,
             controls,
@@ -452,25 +450,25 @@ impl Replica {
 
     /// Whether held requests wait only for their slice.
     fn can_resume_held(&self) -> bool {
-        !self.clients.held.is_empty() && !self.role.must_hold(&self.db)
+        !self.clients.held.is_empty() && !self.state.must_hold(&self.db)
     }
 
     /// Prepares the next slice of a write. Once it is ordered, expired sessions go first, because the next write may be as long.
     fn continue_write(&mut self, now: Now) {
         self.lead(now, |leading| leading.continue_write());
-        if !self.role.is_preparing() {
+        if !self.state.is_preparing() {
             self.lead(now, |leading| leading.close_expired());
-            self.drive(now, |driver| driver.resume_learners_in_turn());
+            self.with_zab(now, |zab| zab.resume_learners_in_turn());
         }
     }
 
     /// Handles one slice of the packets and one of the requests that had to wait.
     fn resume_input(&mut self, now: Now) {
-        self.drive(now, |driver| driver.resume_deferred());
+        self.with_zab(now, |zab| zab.resume_deferred());
         if self.can_resume_held() {
             self.with_requests(now, |requests, _| requests.handle_held());
-            if self.clients.held.is_empty() && self.role.leads() {
-                self.drive(now, |driver| driver.resume_learners());
+            if self.clients.held.is_empty() && self.state.leads() {
+                self.with_zab(now, |zab| zab.resume_learners());
             }
         }
     }
@@ -479,7 +477,7 @@ impl Replica {
     fn announce_committed(&mut self, now: Now) -> bool {
         self.update_backpressure();
         let Replica {
-            role,
+            state,
             clients,
             db,
             announcer,
@@ -489,23 +487,23 @@ impl Replica {
         } = self;
         let member = member.as_deref_mut().map(|(member, _)| member);
         announcer.announce_slice(&mut Requests {
-            role,
+            state,
             clients,
             db,
             member,
             metrics,
             now,
         });
-        self.drive(now, |driver| driver.begin_term_if_applied());
+        self.with_zab(now, |zab| zab.begin_term_if_applied());
         self.has_backlog()
     }
 
     fn has_backlog(&self) -> bool {
         self.db.committed_txns().next().is_some()
-            || self.role.is_preparing()
+            || self.state.is_preparing()
             || self.can_resume_held()
-            || (self.role.sequencer().is_some_and(Sequencer::has_expired)
-                && !self.role.is_paused()
+            || (self.state.sequencer().is_some_and(Sequencer::has_expired)
+                && !self.state.is_paused()
                 && self.db.has_room())
             || self.member().is_some_and(|member| member.connections.has_deferred())
     }
@@ -528,7 +526,7 @@ impl Replica {
 
     /// Sends the replica's part of a status query to the frontend that started it, and asks every frontend for its own.
     fn start_status_query(&mut self, query: StatusQueryId, command: FourLetterCommand, now: Now) {
-        let ensemble = self.drive(now, |driver| driver.status(command));
+        let ensemble = self.with_zab(now, |zab| zab.status(command));
         let locals = self.tracker(SessionScope::Local);
         let status = RoleStatus::Replica(ReplicaStatus {
             metrics: command.needs_metrics().then(|| self.metrics.clone()),
@@ -562,12 +560,12 @@ impl Replica {
         }
     }
 
-    /// Returns a session tracker, if this server uses it in its current role.
+    /// Returns a session tracker, if this server uses it in its current state.
     fn tracker(&self, scope: SessionScope) -> Option<&SessionTracker> {
         let locals = self.clients.sessions.locals();
         match scope {
-            SessionScope::Global => self.role.sequencer().map(Sequencer::tracker),
-            SessionScope::Local => (locals.are_enabled() || self.role.is_read_only()).then(|| locals.tracker()),
+            SessionScope::Global => self.state.sequencer().map(Sequencer::tracker),
+            SessionScope::Local => (locals.are_enabled() || self.state.is_read_only()).then(|| locals.tracker()),
         }
     }
 }

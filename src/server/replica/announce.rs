@@ -13,7 +13,7 @@ use runtime::work;
 
 use super::database::OUTSTANDING_KEPT_MAX;
 use super::requests::Requests;
-use super::role::Role;
+use super::state::ReplicaState;
 use crate::mailbox::messages::{Committed, FromLog};
 use crate::monitor;
 use sync_history::{CompletedSync, SyncHistory};
@@ -92,11 +92,11 @@ impl Announcer {
             monitor::notify(|monitor| monitor.on_announced(&committed.txn));
             let timing = self.time(&mut committed, requests.now);
             if let Some((timing, len)) = run.take_if(|(previous, _)| *previous != timing) {
-                timing.record(len, requests.role, requests.metrics, requests.now);
+                timing.record(len, requests.state, requests.metrics, requests.now);
             }
             run.get_or_insert((timing, 0)).1 += 1;
             if requests.db.apply(&committed) {
-                requests.role.on_applied(committed.txn.zxid, requests.metrics);
+                requests.state.on_applied(committed.txn.zxid, requests.metrics);
             }
             requests.clients.frontends.gather(committed);
             // Answer syncs before announcing the next transaction, which may be a later request of the same client.
@@ -107,12 +107,12 @@ impl Announcer {
             }
         }
         if let Some((timing, len)) = run {
-            timing.record(len, requests.role, requests.metrics, requests.now);
+            timing.record(len, requests.state, requests.metrics, requests.now);
         }
         requests.clients.frontends.post_gathered();
         requests.db.shrink_if_empty();
         if requests.member.is_some() {
-            let commits = if requests.role.leads() {
+            let commits = if requests.state.leads() {
                 Counter::Commits
             } else {
                 Counter::LearnerCommits
@@ -147,7 +147,7 @@ impl Announcer {
 
 impl CommitTiming {
     /// Records the latencies of `count` committed transactions.
-    fn record(self, count: u64, role: &Role, metrics: &mut Metrics, now: Now) {
+    fn record(self, count: u64, state: &ReplicaState, metrics: &mut Metrics, now: Now) {
         let CommitTiming {
             prepared,
             sync,
@@ -165,7 +165,7 @@ impl CommitTiming {
         let mut time = |latency, ms| metrics.time_many(latency, Duration::from_millis(ms), count);
         time(Latency::LogWait, on_disk.saturating_sub(sync.took).as_millis() as u64);
         // The remaining latencies do not cover transactions that are received while catching up.
-        if !role.is_serving() {
+        if !state.is_serving() {
             return;
         }
         let ms_since = |then: Instant| now.instant.saturating_duration_since(then).as_millis() as u64;
@@ -175,10 +175,10 @@ impl CommitTiming {
         if has_local_client {
             time(Latency::WriteCommit, here_ms);
         }
-        match role {
-            Role::Leader(..) => time(Latency::QuorumAck, here_ms),
-            Role::Learner(..) => time(Latency::ProposalArrival, made_ms.saturating_sub(here_ms)),
-            Role::Standalone(_) | Role::Looking(_) => return,
+        match state {
+            ReplicaState::Leader(..) => time(Latency::QuorumAck, here_ms),
+            ReplicaState::Learner(..) => time(Latency::ProposalArrival, made_ms.saturating_sub(here_ms)),
+            ReplicaState::Standalone(_) | ReplicaState::Looking(_) => return,
         }
         time(Latency::AckCreation, made_ms.saturating_sub(ms_since(sync.at)));
     }

@@ -123,7 +123,7 @@ impl Controls {
                     .member
                     .as_ref()
                     .expect("a standalone server refuses this request");
-                let plan = transfer::plan(member, requests.role, successor, draining, unchecked)?;
+                let plan = transfer::plan(member, requests.state, successor, draining, unchecked)?;
                 // The reply must leave before the handover closes the links.
                 self.route(requests, envelope.answer(plan.clone()));
                 if let (ControlReply::TransferLeader { leader, successor, .. }, false) = (plan, is_dry_run)
@@ -160,7 +160,7 @@ impl Controls {
             (&ControlRequest::CloseSession { session: id, .. }, Some(member)) => {
                 let session = SessionId::new(id);
                 if requests.db.tree().borrow().has_session(session) {
-                    return if requests.role.follows_zookeeper() {
+                    return if requests.state.follows_zookeeper() {
                         Ok(own)
                     } else {
                         leader_id(member)
@@ -279,13 +279,13 @@ fn close_session(
     is_dry_run: bool,
 ) -> Result<ControlReply, String> {
     let tree = requests.db.tree().borrow();
-    let role = &requests.role;
+    let state = &requests.state;
     if !requests.clients.sessions.is_local(session) {
         if !tree.has_session(session) {
             return Err("there is no such session; it may have expired".to_owned());
-        } else if role.leads() && requests.db.refuses_writes() {
+        } else if state.leads() && requests.db.refuses_writes() {
             return Err("the leader is stopping, or its disk is full".to_owned());
-        } else if role.is_paused() || !(role.leads() || role.follows_zookeeper()) {
+        } else if state.is_paused() || !(state.leads() || state.follows_zookeeper()) {
             return Err("the leader or the session is changing; try again".to_owned());
         }
     }

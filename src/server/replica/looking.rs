@@ -5,7 +5,7 @@
 //! 1. The frontends stop reading, so clients get no replies, not even to pings.
 //! 2. It catches up with the next leader, but applies nothing until a quorum has adopted that leader's history.
 //! 3. It applies that history. Watches fire as usual, and forwarded writes that the history contains get their replies.
-//! 4. It claims its sessions and forwards the remaining requests again (`driver/terms.rs`). The frontends continue.
+//! 4. It claims its sessions and forwards the remaining requests again (`zab_handler/terms.rs`). The frontends continue.
 //!
 //! When these steps cannot give every client its true answers and events, the connections are closed instead.
 //!

@@ -1,9 +1,9 @@
 //! This server as a member of an ensemble: its Zab peer, the member list, and the connections of the quorum port.
 //!
-//! Handlers give the peer its inputs here. The resulting actions are queued, and `driver.rs` executes them.
+//! Handlers give the peer its inputs here. The resulting actions are queued, and `zab_handler.rs` executes them.
 //!
 //! Invariant: actions are executed in order, except that those which an action causes come before the remaining ones. An
-//! input that can end the term is its handler's last, because the role changes only when the actions are executed.
+//! input that can end the term is its handler's last, because the state changes only when the actions are executed.
 
 pub(super) mod connections;
 mod reconfig;

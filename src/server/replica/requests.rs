@@ -1,4 +1,4 @@
-//! Handles the requests of this server's clients in order, and passes each to the handler of the current role.
+//! Handles the requests of this server's clients in order, and passes each to the handler of the current state.
 //!
 //! Invariant: once a request is held, all later ones are held too.
 
@@ -20,12 +20,12 @@ use super::database::Database;
 use super::leading::{Leading, RequestSource, with_decoded};
 use super::learning::Learning;
 use super::member::Member;
-use super::role::Role;
+use super::state::ReplicaState;
 use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend, ToReplica, Write};
 
 /// The handler of clients' requests.
 pub struct Requests<'a> {
-    pub role: &'a mut Role,
+    pub state: &'a mut ReplicaState,
     pub clients: &'a mut Clients,
     pub db: &'a mut Database,
     /// `None` on a standalone server.
@@ -38,10 +38,10 @@ impl Requests<'_> {
     /// Returns the handler of a standalone server or a leader.
     #[inline]
     pub fn leading(&mut self) -> Option<Leading<'_>> {
-        let is_paused = self.role.is_paused();
+        let is_paused = self.state.is_paused();
         let now = self.now;
         let Requests {
-            role,
+            state,
             clients: Clients {
                 sessions, frontends, ..
             },
@@ -50,7 +50,7 @@ impl Requests<'_> {
             metrics,
             ..
         } = self;
-        let (Role::Standalone(sequencer) | Role::Leader(_, sequencer, _)) = role else {
+        let (ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _)) = state else {
             return None;
         };
         Some(Leading {
@@ -67,7 +67,7 @@ impl Requests<'_> {
 
     /// Returns the handler of a follower or an observer.
     fn learning(&mut self) -> Option<Learning<'_>> {
-        let Role::Learner(_, revalidations) = self.role else {
+        let ReplicaState::Learner(_, revalidations) = self.state else {
             return None;
         };
         Some(Learning {
@@ -80,11 +80,11 @@ impl Requests<'_> {
     /// Handles a request, or holds it until the log has room or there is a new leader.
     #[inline]
     pub fn handle(&mut self, message: ToReplica) {
-        if let Role::Looking(looking) = self.role
+        if let ReplicaState::Looking(looking) = self.state
             && let Some(suspension) = looking.suspension()
         {
             suspension.hold(message, self.clients);
-        } else if !self.clients.held.is_empty() || self.role.must_hold(self.db) {
+        } else if !self.clients.held.is_empty() || self.state.must_hold(self.db) {
             self.clients.held.push_back(message);
         } else {
             self.execute(message);
@@ -94,7 +94,7 @@ impl Requests<'_> {
     /// Resumes one slice of the held requests.
     pub fn handle_held(&mut self) {
         let slice = Slice::begin();
-        while !self.role.must_hold(self.db)
+        while !self.state.must_hold(self.db)
             && !slice.is_used_up()
             && let Some(message) = self.clients.held.pop_front()
         {
@@ -150,7 +150,7 @@ impl Requests<'_> {
         let Some(member) = &mut self.member else {
             return self.complete_sync(waiter);
         };
-        if self.role.leads() {
+        if self.state.leads() {
             // If the term has just ended, no round confirms the sync. It is then repeated or discarded with the others.
             let round = member.input(|peer, _, out| peer.on_own_sync(out)).unwrap_or(u64::MAX);
             self.clients
@@ -193,10 +193,12 @@ impl Requests<'_> {
         } = committed.txn
         {
             self.clients.sessions.on_closed(session, self.now.monotonic);
-            match self.role {
-                Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) => sequencer.on_closed(session),
-                Role::Learner(_, revalidations) => revalidations.on_closed(session),
-                Role::Looking(_) => {}
+            match self.state {
+                ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _) => {
+                    sequencer.on_closed(session)
+                }
+                ReplicaState::Learner(_, revalidations) => revalidations.on_closed(session),
+                ReplicaState::Looking(_) => {}
             }
         }
     }
@@ -215,7 +217,7 @@ impl Requests<'_> {
         let sessions = &self.clients.sessions;
         match message {
             // The client's connection is being closed.
-            _ if !self.role.is_serving() && !self.role.is_read_only() => {}
+            _ if !self.state.is_serving() && !self.state.is_read_only() => {}
             ToReplica::Open {
                 reply_to,
                 timeout_ms,
@@ -226,7 +228,7 @@ impl Requests<'_> {
                 self.close_local(reply_to, session)
             }
             ToReplica::Write(write) if sessions.is_local(write.session) => self.write_as_local(write),
-            ToReplica::Sync { reply_to, .. } if self.role.leads() => self.sync(SyncWaiter::Client(reply_to)),
+            ToReplica::Sync { reply_to, .. } if self.state.leads() => self.sync(SyncWaiter::Client(reply_to)),
             message => self.order_or_forward(message),
         }
     }
@@ -244,12 +246,12 @@ impl Requests<'_> {
 
     /// Whether a new request can reach the leader. A learner that is stopping forwards none.
     fn reaches_leader(&self) -> bool {
-        self.role.leads() || self.db.is_accepting()
+        self.state.leads() || self.db.is_accepting()
     }
 
     /// Starts a session. A global one exists when its transaction is committed.
     fn open(&mut self, reply_to: ReplyTo, timeout_ms: i32, seen: Zxid) {
-        let is_local = self.role.is_read_only() || self.clients.sessions.locals().are_enabled();
+        let is_local = self.state.is_read_only() || self.clients.sessions.locals().are_enabled();
         if (!is_local && !self.reaches_leader()) || self.reject_if_ahead(reply_to.origin, seen) {
             return;
         }
@@ -277,7 +279,7 @@ impl Requests<'_> {
     fn reject_if_ahead(&self, origin: ClientConn, seen: Zxid) -> bool {
         // A member enters an epoch only when its log has all earlier transactions. A serving member has also applied
         // them, but one without a leader may not have.
-        let is_applied = self.role.is_serving() || self.db.outstanding().is_empty();
+        let is_applied = self.state.is_serving() || self.db.outstanding().is_empty();
         let epoch_start = if is_applied {
             Zxid::new(self.epoch(), 0)
         } else {
@@ -313,7 +315,7 @@ impl Requests<'_> {
     /// Handles a write of a local session. Creating an ephemeral requires a global session, so an upgrade is ordered first.
     fn write_as_local(&mut self, write: Write) {
         let session = write.session;
-        let is_refused_anyway = self.role.leads() && self.db.refuses_writes();
+        let is_refused_anyway = self.state.leads() && self.db.refuses_writes();
         if self.clients.sessions.is_owner(session, write.reply_to.origin)
             && !is_refused_anyway
             && makes_ephemeral(&write)
@@ -348,7 +350,7 @@ impl Requests<'_> {
             }
             Match::Oldest(request) => *reply_to = request,
             Match::None if txn.is_fence() => self.on_fence(txn),
-            Match::None if matches!(self.role, Role::Looking(looking) if looking.shows_move(txn)) => {
+            Match::None if matches!(self.state, ReplicaState::Looking(looking) if looking.shows_move(txn)) => {
                 self.clients.abandon(session)
             }
             Match::None => {}

@@ -14,19 +14,19 @@ use zab::leader::Priority;
 
 use super::{leader_id, wire_id};
 use crate::replica::member::Member;
-use crate::replica::role::Role;
+use crate::replica::state::ReplicaState;
 
 /// Returns the handover that a request would start, or why it is refused.
 pub fn plan(
     member: &Member,
-    role: &Role,
+    state: &ReplicaState,
     wanted: i64,
     draining: &[i64],
     unchecked: &[i64],
 ) -> Result<ControlReply, String> {
     let leader = leader_id(member)?;
     let epoch = member.peer().epochs().current.to_u32().into();
-    if role.is_paused() {
+    if state.is_paused() {
         return Err("a handover is in progress; try again".to_owned());
     }
     if wanted == leader {
@@ -37,7 +37,7 @@ pub fn plan(
             zookeeper_members: Vec::new(),
         });
     }
-    if !role.leads() || member.peer().electorate().proposed().is_some() {
+    if !state.leads() || member.peer().electorate().proposed().is_some() {
         return Err("the leader or the member list is changing; try again".to_owned());
     }
     let successor = choose_successor(member, wanted, draining, unchecked)?;

@@ -39,9 +39,9 @@ use crate::mailbox::messages::{ClientConn, Resume, ToFrontend};
 use crate::replica::clients::syncs::SyncWaiter;
 use crate::replica::leading::RequestSource;
 use crate::replica::learning::Learning;
-use crate::replica::role::Role;
 use crate::replica::sessions::Owner;
 use crate::replica::sessions::pending::{Fences, Resumption, Revalidated};
+use crate::replica::state::ReplicaState;
 
 impl Requests<'_> {
     /// Handles the handshake of a client of this server.
@@ -59,7 +59,7 @@ impl Requests<'_> {
             timeout_ms,
             moved_after,
         };
-        let is_local = self.role.is_read_only() || self.clients.sessions.is_local(session);
+        let is_local = self.state.is_read_only() || self.clients.sessions.is_local(session);
         let is_lost = |seen| !is_local && self.db.tree().borrow().has_lost(seen, self.epoch());
         if is_password_right && is_lost(seen) {
             Probe::ResumeAfterLostWrite.reach();
@@ -77,7 +77,7 @@ impl Requests<'_> {
             Probe::ResumeSuperseded.reach_if(is_password_right);
             return self.reject(origin, session);
         }
-        if self.role.leads() && self.may_have_forgotten_resume(resumption) {
+        if self.state.leads() && self.may_have_forgotten_resume(resumption) {
             // After a disconnect, the proxy tries another member, which may know more.
             let has_learner = self
                 .member
@@ -97,17 +97,17 @@ impl Requests<'_> {
                 .renew(session, timeout_ms, self.now.monotonic)
         {
             sessions.transfer(session, Owner::Here(origin));
-        } else if let Role::Learner(..) = self.role {
+        } else if let ReplicaState::Learner(..) = self.state {
             return self.ask_leader(origin, self.vouch_for(resumption));
         } else if !self.change_owner(resumption, Owner::Here(origin)) {
             return self.reject_unknown(origin, session);
         }
-        let after = match self.role {
-            Role::Leader(.., fences) => fences.last(),
+        let after = match self.state {
+            ReplicaState::Leader(.., fences) => fences.last(),
             // A client that reconnects and syncs must see all writes of its previous connection that will ever be applied.
             // In an ensemble, the sync waits for them. A standalone server answers it at once, so the handshake waits.
-            Role::Standalone(_) => self.last_outstanding(session),
-            Role::Looking(_) | Role::Learner(..) => None,
+            ReplicaState::Standalone(_) => self.last_outstanding(session),
+            ReplicaState::Looking(_) | ReplicaState::Learner(..) => None,
         };
         self.clients.sessions.grant_after(after, session, origin);
     }
@@ -217,7 +217,7 @@ impl Requests<'_> {
     }
 
     fn next_reply(&mut self) -> Option<Revalidated> {
-        let Role::Leader(.., fences) = self.role else {
+        let ReplicaState::Leader(.., fences) = self.state else {
             return None;
         };
         let member = self.member.as_deref()?;
@@ -276,7 +276,7 @@ impl Requests<'_> {
     /// Handles a fence that is about to be announced. The session's former member closes its connection.
     pub(super) fn on_fence(&mut self, fence: &Txn) {
         let own_cxid = self.member.as_ref().map(|member| fence_cxid(member.me()));
-        if own_cxid != Some(fence.cxid.to_i32() & !FENCE_MOVE_BIT) && !self.role.leads() {
+        if own_cxid != Some(fence.cxid.to_i32() & !FENCE_MOVE_BIT) && !self.state.leads() {
             self.clients.abandon(fence.session);
         }
         if let Some(fences) = self.fences() {
@@ -312,14 +312,14 @@ impl Requests<'_> {
     /// Under a ZooKeeper leader, a sync takes the place of the fence. A write of the previous connection could otherwise
     /// commit after the handshake, and answer a new request that has the same xid.
     pub fn on_revalidated(&mut self, session: SessionId, is_valid: bool) {
-        match matches!(self.role, Role::Learner(_, revalidations) if revalidations.is_unfenced()) {
+        match matches!(self.state, ReplicaState::Learner(_, revalidations) if revalidations.is_unfenced()) {
             true => self.sync(SyncWaiter::Revalidated { session, is_valid }),
             false => self.finish_revalidation(session, is_valid),
         }
     }
 
     pub(super) fn finish_revalidation(&mut self, session: SessionId, is_valid: bool) {
-        let Role::Learner(_, revalidations) = self.role else {
+        let ReplicaState::Learner(_, revalidations) = self.state else {
             return;
         };
         let Some((origin, timeout_ms, may_have_session)) = revalidations.pop(session) else {
@@ -381,7 +381,8 @@ impl Requests<'_> {
 
     /// Rejects a session once a quorum has confirmed the leader. A deposed one does not know the sessions of its successor.
     fn reject_unknown(&mut self, origin: ClientConn, session: SessionId) {
-        let can_confirm = matches!(self.role, Role::Leader(..) | Role::Learner(..)) && !self.role.follows_zookeeper();
+        let can_confirm = matches!(self.state, ReplicaState::Leader(..) | ReplicaState::Learner(..))
+            && !self.state.follows_zookeeper();
         if can_confirm {
             self.sync(SyncWaiter::Refusal(origin, session));
         } else {
@@ -396,7 +397,7 @@ impl Requests<'_> {
     }
 
     fn fences(&mut self) -> Option<&mut Fences> {
-        if let Role::Leader(.., fences) = self.role {
+        if let ReplicaState::Leader(.., fences) = self.state {
             Some(fences)
         } else {
             None

@@ -1,4 +1,4 @@
-//! Begins and ends a member's terms. This is the only place where the role changes.
+//! Begins and ends a member's terms. This is the only place where the state changes.
 //!
 //! A leader hands over when it stops, is drained, runs out of zxids, or has a follower with a higher priority.
 //! Ringkeeper members then keep their clients and hold their requests. If that fails, or the leader is lost, the clients
@@ -18,7 +18,7 @@ use status::roles::Mode;
 use zab::origin::EnsembleId;
 use zab::outbox::ServingState;
 
-use super::{Driver, priority};
+use super::{ZabHandler, priority};
 use crate::mailbox::messages::{ToFrontend, ToReplica};
 use crate::replica::clients::Clients;
 use crate::replica::clients::forwarded::ForwardedOp;
@@ -26,21 +26,23 @@ use crate::replica::digests::DigestPoll;
 use crate::replica::leading::Sequencer;
 use crate::replica::member::ROLL_OVER_AT;
 use crate::replica::requests::Requests;
-use crate::replica::role::{Role, Term};
 use crate::replica::sessions::pending::{Fences, Revalidations};
+use crate::replica::state::{ReplicaState, Term};
 
 /// The most sessions claimed in one packet. At 12 bytes each, this stays far below the default packet limit.
 const CLAIMS_PER_PACKET: usize = 4096;
 
-impl Driver<'_> {
+impl ZabHandler<'_> {
     /// Begins the term once the tree has every transaction that was committed when this member joined the leader. It checks
     /// the tree, because the frontend may not have applied an announced transaction yet.
     pub fn begin_term_if_applied(&mut self) {
         // A single voter elects itself again after it has resigned, but its log has ended.
-        if self.state.has_resigned {
+        if self.zab.has_resigned {
             return;
         }
-        let Role::Looking(looking) = self.role else { return };
+        let ReplicaState::Looking(looking) = self.state else {
+            return;
+        };
         let applied = self.db.tree().borrow().last_zxid();
         let Some((_, is_paused)) = looking.joined().filter(|(committed, _)| *committed <= applied) else {
             return;
@@ -56,7 +58,7 @@ impl Driver<'_> {
             ServingState::Learning { .. } => self.learn(term),
             standing => unreachable!("a member that is {standing:?} has not joined a leader"),
         };
-        self.state.stats.on_serving(mode, self.member, self.metrics);
+        self.zab.stats.on_serving(mode, self.member, self.metrics);
         self.serve_as(mode);
         // The next tick reads the learners whose requests had to wait.
         self.member.alarm.notify();
@@ -65,40 +67,40 @@ impl Driver<'_> {
 
     /// Starts a handover before a planned stop, if this member leads.
     pub fn leave(&mut self) {
-        if self.role.leads() {
-            self.state.is_stopping = true;
+        if self.state.leads() {
+            self.zab.is_stopping = true;
             self.drive(|peer, clock, out| peer.hand_over(true, clock, out));
         }
     }
 
     /// Leaves the ensemble for shutdown. If leadership could not be handed over, it ends here.
     pub fn resign(&mut self) {
-        self.state.is_stopping = true;
+        self.zab.is_stopping = true;
         self.while_looking(|waiting| waiting.abandon("the server is stopping"));
         self.drive(|peer, clock, out| peer.resign(clock, out));
-        self.state.has_resigned = true;
+        self.zab.has_resigned = true;
     }
 
     /// Starts a handover if a drain has asked for it, the epoch is almost used up, or a follower has a higher priority.
     pub(super) fn hand_over_if_due(&mut self) {
-        let successors = self.state.shared.shedding.take_successors();
-        if !successors.is_empty() && self.role.leads() {
+        let successors = self.zab.shared.shedding.take_successors();
+        if !successors.is_empty() && self.state.leads() {
             self.drive(|peer, clock, out| peer.hand_over_to(&successors, clock, out));
         }
-        if self.role.leads() && !self.role.is_paused() && self.db.prepared().counter() >= ROLL_OVER_AT {
+        if self.state.leads() && !self.state.is_paused() && self.db.prepared().counter() >= ROLL_OVER_AT {
             Probe::HandoverBeforeCounterOverflow.reach();
             tracing::warn!("the zxid counter is about to overflow; starting a new epoch");
             self.drive(|peer, clock, out| peer.hand_over(false, clock, out));
         }
-        if self.role.leads() {
-            priority::hand_over_if_outranked(self.member, &mut self.state.probes, self.metrics);
+        if self.state.leads() {
+            priority::hand_over_if_outranked(self.member, &mut self.zab.probes, self.metrics);
             self.run_actions();
         }
     }
 
     /// Starts holding client requests, because the leader is about to hand over.
     pub(super) fn pause(&mut self) {
-        match self.role.term() {
+        match self.state.term() {
             Some(term) => term.is_paused = true,
             None => self.while_looking(|waiting| waiting.pause()),
         }
@@ -107,11 +109,11 @@ impl Driver<'_> {
     /// Handles the peer's report that it has joined or left a leader.
     pub(super) fn set_standing(&mut self, standing: ServingState) {
         self.member.alarm.notify();
-        self.state
+        self.zab
             .stats
             .on_standing(standing, self.member.clock_read_at().monotonic);
         let before = self.member.replace_standing(standing);
-        let ended = self.role.end_term();
+        let ended = self.state.end_term();
         self.while_looking(|waiting| waiting.leave());
         // The next leader may know these sessions.
         for origin in self.clients.syncs.take_refusals() {
@@ -120,14 +122,14 @@ impl Driver<'_> {
         match (standing, ended) {
             (ServingState::Idle, _) if before == ServingState::Idle => {}
             (ServingState::Idle, ended) => self.on_leader_lost(matches!(before, ServingState::Leading { .. }), ended),
-            (ServingState::HandingOver, Some(Role::Leader(_, sequencer, _))) => {
+            (ServingState::HandingOver, Some(ReplicaState::Leader(_, sequencer, _))) => {
                 assert!(
                     self.db.outstanding().len() == self.db.committed_txns().count(),
                     "no write or fence is lost"
                 );
                 self.clients.sessions.on_handed_over(sequencer.tracker());
             }
-            (ServingState::HandingOver, Some(Role::Learner(_, waiting))) if !waiting.is_unfenced() => {
+            (ServingState::HandingOver, Some(ReplicaState::Learner(_, waiting))) if !waiting.is_unfenced() => {
                 waiting.disconnect_all(&self.clients.frontends)
             }
             (ServingState::HandingOver, None) => {}
@@ -135,7 +137,7 @@ impl Driver<'_> {
             (ServingState::Leading { .. } | ServingState::Learning { .. }, ended) => {
                 assert!(ended.is_none(), "a term ends before the next one begins");
                 // The priority must precede the reply to a PAUSE, which may be the next packet.
-                self.state.priority.update(self.member);
+                self.zab.priority.update(self.member);
                 let committed = self.member.peer().history().committed();
                 self.while_looking(|waiting| waiting.join(committed));
                 self.begin_term_if_applied();
@@ -145,11 +147,11 @@ impl Driver<'_> {
 
     /// Starts read-only mode if there has been no leader for long enough, unless this member's state is damaged.
     pub(super) fn start_read_only_if_due(&mut self) {
-        if let (Role::Looking(looking), Some(after_ms)) = (&mut self.role, self.state.read_only_after_ms)
+        if let (ReplicaState::Looking(looking), Some(after_ms)) = (&mut self.state, self.zab.read_only_after_ms)
             && self.member.peer().has_usable_state()
             && self.member.peer().is_looking()
             && looking.is_read_only_due(after_ms, self.member.clock())
-            && !self.state.is_stopping
+            && !self.zab.is_stopping
         {
             self.while_looking(|waiting| waiting.start_read_only());
             self.serve_as(Mode::ReadOnly);
@@ -157,19 +159,19 @@ impl Driver<'_> {
     }
 
     /// Suspends or disconnects the clients. A deposed leader is usually cut off, so another member serves its clients better.
-    fn on_leader_lost(&mut self, has_led: bool, ended: Option<Role>) {
-        let is_suspended = if let Role::Looking(looking) = self.role {
+    fn on_leader_lost(&mut self, has_led: bool, ended: Option<ReplicaState>) {
+        let is_suspended = if let ReplicaState::Looking(looking) = self.state {
             looking.suspension().is_some()
         } else {
             false
         };
-        let leaves = self.state.is_stopping || self.member.config().member(self.member.me()).is_none();
+        let leaves = self.zab.is_stopping || self.member.config().member(self.member.me()).is_none();
         if (has_led && !is_suspended) || leaves || self.member.peer().is_damaged() {
             return self.while_looking(|waiting| waiting.drop_clients());
         }
         let sessions = self.clients.sessions.len();
         let now = self.now.monotonic;
-        if let Some(Role::Learner(_, revalidations)) = ended {
+        if let Some(ReplicaState::Learner(_, revalidations)) = ended {
             // Without fences, any connection may have been abandoned, even one whose write is still in the network.
             if revalidations.is_unfenced() {
                 tracing::info!(sessions, "closing the clients' connections: the leader ran ZooKeeper");
@@ -181,13 +183,13 @@ impl Driver<'_> {
     }
 
     fn lead(&mut self, term: Term) -> Mode {
-        self.db.begin_epoch(Zxid::new(term.epoch, self.state.first_counter));
+        self.db.begin_epoch(Zxid::new(term.epoch, self.zab.first_counter));
         let now = self.member.clock_read_at().monotonic;
-        let mut sequencer = Sequencer::new(self.db, self.state.tick_ms, now);
+        let mut sequencer = Sequencer::new(self.db, self.zab.tick_ms, now);
         // A leader tracks its clients itself, with the timeouts of their connections.
         sequencer.renew_all(self.clients.sessions.stop_reporting(), now);
         tracing::info!(sessions = sequencer.tracker().len(), "leading");
-        *self.role = Role::Leader(term, sequencer, Fences::default());
+        *self.state = ReplicaState::Leader(term, sequencer, Fences::default());
         Mode::Leader
     }
 
@@ -201,7 +203,7 @@ impl Driver<'_> {
                 touched: touched.to_vec(),
             });
         }
-        *self.role = Role::Learner(term, Revalidations::new(self.member.is_leader_ringkeeper));
+        *self.state = ReplicaState::Learner(term, Revalidations::new(self.member.is_leader_ringkeeper));
         if self.member.peer().is_observer() {
             Mode::Observer
         } else {
@@ -217,15 +219,15 @@ impl Driver<'_> {
         // Proxies get the ensemble id. Only a leader that stores ids makes its members agree on a tentative one. A leader
         // does not announce that it stores ids, but every build with this capability does.
         let stores_ids = |link| member.connections.supports(link, Capabilities::RELAYS_CONTROL);
-        let id = if member.leader_link().map_or(self.role.leads(), stores_ids) {
+        let id = if member.leader_link().map_or(self.state.leads(), stores_ids) {
             origin.id()
         } else {
             origin.decided()
         };
         // The first leader after a restore replaces the seed.
         let id = id.filter(|id| !id.is_seed()).map_or(0, EnsembleId::to_u64);
-        self.state.shared.ensemble_id.store(id, Ordering::Relaxed);
-        self.state
+        self.zab.shared.ensemble_id.store(id, Ordering::Relaxed);
+        self.zab
             .shared
             .leader_lacks_extensions
             .store(member.leader_lacks_extensions(), Ordering::Relaxed);

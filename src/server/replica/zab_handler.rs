@@ -1,10 +1,10 @@
 //! Drives a member's Zab peer: gives it the timers and the log's reports, and executes its actions.
 //!
-//! `packets.rs` gives it the packets of other members, and `terms.rs` changes the role. The other files each own one
-//! part of the work. The driver uses only mailboxes, not sockets or files.
+//! `packets.rs` gives it the packets of other members, and `terms.rs` changes the state. The other files each own one
+//! part of the work. The handler uses only mailboxes, not sockets or files.
 //!
-//! Invariant: all actions are executed before the next event, so that the role agrees with the peer. After shutdown has
-//! ended the log, a single voter's peer can lead again, but its role stays `Looking`.
+//! Invariant: all actions are executed before the next event, so that the state agrees with the peer. After shutdown has
+//! ended the log, a single voter's peer can lead again, but its state stays `Looking`.
 
 mod election_port;
 mod event_log;
@@ -46,8 +46,8 @@ use super::digests::{self, DigestPoll, Diverged};
 use super::looking::Waiting;
 use super::member::{Member, MemberParts};
 use super::requests::Requests;
-use super::role::Role;
 use super::snapshots::WriteError;
+use super::state::ReplicaState;
 use crate::link::messages::SocketId;
 use crate::mailbox::messages::{Committed, FromLog, ToFrontend, ToLog};
 use election_port::ElectionPort;
@@ -66,7 +66,7 @@ use stats::MemberStats;
 const PIECE_TIMEOUT_MS: i64 = 10_000;
 
 /// The part of a member's state that no handler of requests needs.
-pub struct DriverState {
+pub struct ZabState {
     election: ElectionPort,
     heartbeats: Heartbeats,
     priority: PriorityReport,
@@ -91,9 +91,9 @@ pub struct DriverState {
     shared: Arc<Shared>,
 }
 
-impl DriverState {
-    pub fn new(parts: &MemberParts, shared: Arc<Shared>, now: Millis) -> DriverState {
-        DriverState {
+impl ZabState {
+    pub fn new(parts: &MemberParts, shared: Arc<Shared>, now: Millis) -> ZabState {
+        ZabState {
             election: ElectionPort::new(parts, now),
             heartbeats: Heartbeats::new(&parts.limits, now),
             priority: PriorityReport::default(),
@@ -121,10 +121,10 @@ impl DriverState {
 }
 
 /// The handler of a member's events. An action may concern any part of the replica.
-pub struct Driver<'a> {
-    pub state: &'a mut DriverState,
+pub struct ZabHandler<'a> {
+    pub zab: &'a mut ZabState,
     pub member: &'a mut Member,
-    pub role: &'a mut Role,
+    pub state: &'a mut ReplicaState,
     pub clients: &'a mut Clients,
     pub db: &'a mut Database,
     pub controls: &'a mut Controls,
@@ -132,7 +132,7 @@ pub struct Driver<'a> {
     pub now: Now,
 }
 
-impl Driver<'_> {
+impl ZabHandler<'_> {
     /// Executes the queued actions.
     pub fn run_actions(&mut self) {
         while let Some(action) = self.member.next_action() {
@@ -143,14 +143,12 @@ impl Driver<'_> {
     /// Runs the member's timers.
     pub fn on_tick(&mut self) {
         let now = self.now.monotonic;
-        self.state.shared.replica_ticks.fetch_add(1, Ordering::Relaxed);
+        self.zab.shared.replica_ticks.fetch_add(1, Ordering::Relaxed);
         self.advance_clock();
         self.with_election(ElectionPort::update_looking);
         self.close_unidentified();
         self.with_election(ElectionPort::on_tick);
-        self.state
-            .heartbeats
-            .on_tick(self.member, &mut self.state.election, now);
+        self.zab.heartbeats.on_tick(self.member, &mut self.zab.election, now);
         self.run_actions();
         self.dial_leader_if_due();
         self.drive(|peer, clock, out| peer.on_tick(clock, out));
@@ -159,10 +157,10 @@ impl Driver<'_> {
         self.start_read_only_if_due();
         self.advance_transfers();
         self.retry_blocked();
-        self.state.stats.log_changes(self.member, self.metrics, now);
+        self.zab.stats.log_changes(self.member, self.metrics, now);
         self.compare_digests(DigestPoll::on_tick);
-        self.state.priority.update(self.member);
-        self.state.probes.on_tick(self.member);
+        self.zab.priority.update(self.member);
+        self.zab.probes.on_tick(self.member);
         self.hand_over_if_due();
     }
 
@@ -183,7 +181,7 @@ impl Driver<'_> {
             FromLog::Located { link, located } => self.drive(|peer, _, out| peer.on_located(link, located, out)),
             FromLog::Read { link, entries } => {
                 let progress =
-                    self.state
+                    self.zab
                         .sending
                         .on_read(link, entries.unwrap_or_default(), &mut self.member.connections);
                 self.on_progress(progress);
@@ -199,7 +197,7 @@ impl Driver<'_> {
     pub fn end_turn(&mut self) {
         self.member.input(|peer, _, out| peer.flush(out));
         self.run_actions();
-        if matches!(self.role, Role::Leader(.., fences) if fences.has_replies()) {
+        if matches!(self.state, ReplicaState::Leader(.., fences) if fences.has_replies()) {
             self.with_requests(|requests, _| requests.answer_learners());
         }
         self.member.connections.flush();
@@ -208,12 +206,12 @@ impl Driver<'_> {
 
     /// See [`Heartbeats::expiry_horizon`].
     pub fn expiry_horizon(&mut self) -> Millis {
-        self.state.heartbeats.expiry_horizon(self.member, self.now.monotonic)
+        self.zab.heartbeats.expiry_horizon(self.member, self.now.monotonic)
     }
 
     pub fn status(&mut self, command: FourLetterCommand) -> EnsembleStatus {
         let status = self
-            .state
+            .zab
             .stats
             .status(self.member, self.clients.syncs.len(), self.now.monotonic);
         if command == FourLetterCommand::Mntr {
@@ -236,7 +234,7 @@ impl Driver<'_> {
         tracing::error!(
             "this member's tree differs from a quorum's: it stops serving, and fetches the state from a leader"
         );
-        self.state.shared.set_damaged(true);
+        self.zab.shared.set_damaged(true);
         self.db.log().post(ToLog::Damaged);
         self.drive(|peer, clock, out| peer.on_damage(clock, out));
     }
@@ -252,7 +250,7 @@ impl Driver<'_> {
     /// the configured one. That cannot wait for a tick, because a notification may elect this member at once.
     fn advance_clock(&mut self) {
         self.member.advance_clock(self.now);
-        if !std::mem::replace(&mut self.state.has_started, true) {
+        if !std::mem::replace(&mut self.zab.has_started, true) {
             let peer = self.member.peer();
             let committed = Arc::clone(peer.config());
             let proposed = peer.electorate().proposed().cloned();
@@ -263,9 +261,9 @@ impl Driver<'_> {
 
     /// Runs `act` on the handler of requests, and executes the resulting actions.
     fn with_requests(&mut self, act: impl FnOnce(&mut Requests<'_>, &mut Controls)) {
-        let Driver {
+        let ZabHandler {
             member,
-            role,
+            state,
             clients,
             db,
             controls,
@@ -275,7 +273,7 @@ impl Driver<'_> {
         } = self;
         act(
             &mut Requests {
-                role,
+                state,
                 clients,
                 db,
                 member: Some(member),
@@ -289,14 +287,14 @@ impl Driver<'_> {
 
     /// Runs `act` on the election port, and executes the resulting actions.
     fn with_election(&mut self, act: impl FnOnce(&mut ElectionPort, &mut Member)) {
-        act(&mut self.state.election, self.member);
+        act(&mut self.zab.election, self.member);
         self.run_actions();
     }
 
     /// Runs `act` if this member is between two terms.
     fn while_looking(&mut self, act: impl FnOnce(&mut Waiting<'_>)) {
-        if let Driver {
-            role: Role::Looking(looking),
+        if let ZabHandler {
+            state: ReplicaState::Looking(looking),
             clients,
             db,
             member,
@@ -313,17 +311,16 @@ impl Driver<'_> {
     }
 
     fn run_action(&mut self, action: Action) {
-        let state = &mut *self.state;
+        let zab = &mut *self.zab;
         let member = &mut *self.member;
         match action {
             // A member that is stopping must not be elected.
-            Action::Notify { .. } if state.is_stopping => {}
+            Action::Notify { .. } if zab.is_stopping => {}
             Action::Notify { to, notification } => {
-                state
-                    .election
+                zab.election
                     .drive(member, |conns, clock, out| conns.on_send(to, *notification, clock, out));
             }
-            Action::ConnectAll => state.election.drive(member, ElectionConnManager::connect_all),
+            Action::ConnectAll => zab.election.drive(member, ElectionConnManager::connect_all),
             Action::Connect { to, link } => self.dial_leader(to, link),
             Action::Send { link, packet } => self.send(link, packet),
             Action::Close { link, reason } => self.close_link(link, &reason),
@@ -345,11 +342,11 @@ impl Driver<'_> {
                     Probe::SuspensionEndsForSnapshot.reach_if(it.looking.suspension().is_some());
                     it.abandon("this member needs the leader's snapshot, so they would miss events")
                 });
-                self.state.receiving = Some(IncomingSnapshot::begin(link, last, self.member, self.db));
+                self.zab.receiving = Some(IncomingSnapshot::begin(link, last, self.member, self.db));
                 self.discard_tree();
             }
             Action::Reload => {
-                state.receiving = None;
+                zab.receiving = None;
                 self.while_looking(|waiting| waiting.drop_clients());
                 self.db.replace_on_disk(ToLog::Reload);
                 self.discard_tree();
@@ -360,19 +357,19 @@ impl Driver<'_> {
                 after,
                 upto,
                 as_inform,
-            } => state.sending.send_log(link, after, upto, as_inform, self.db.log()),
+            } => zab.sending.send_log(link, after, upto, as_inform, self.db.log()),
             Action::SendSnapshot { link } => {
-                state.sending.queue_snapshot(link);
+                zab.sending.queue_snapshot(link);
                 self.advance_transfers();
             }
             Action::Members { committed, proposed } => {
                 member.save_committed_config(self.db.log(), false);
                 member.set_config(&committed);
-                state.election.drive(member, |conns, clock, out| {
+                zab.election.drive(member, |conns, clock, out| {
                     conns.on_config(&committed, proposed.as_deref(), clock, out)
                 });
             }
-            Action::Deliver { upto } if self.role.is_serving() => self.db.commit(upto),
+            Action::Deliver { upto } if self.state.is_serving() => self.db.commit(upto),
             Action::Deliver { upto } => self.while_looking(|waiting| waiting.deliver(upto)),
             Action::Confirmed { round } => self.with_requests(|requests, _| requests.on_confirmed(round)),
             Action::Pause => self.pause(),
@@ -385,9 +382,9 @@ impl Driver<'_> {
     }
 
     fn on_event(&mut self, event: &ZabEvent) {
-        self.state.stats.on_event(event, self.member, self.metrics);
+        self.zab.stats.on_event(event, self.member, self.metrics);
         if let ZabEvent::Healed = event {
-            self.state.shared.set_damaged(false);
+            self.zab.shared.set_damaged(false);
         }
         event_log::log_event(event);
         if let ZabEvent::Elected { .. } = event {
@@ -396,17 +393,17 @@ impl Driver<'_> {
     }
 
     fn refuse_to_join(&self, reason: String) {
-        self.state.stop.set(StopReason::DataDirectory(reason));
+        self.zab.stop.set(StopReason::DataDirectory(reason));
     }
 
     /// Appends a proposal to the log, whether it is our own or the leader's. It then waits for its commit.
     fn append(&mut self, zxid: Zxid, entry: Bytes) {
-        if let Some(txn) = self.state.staged.take() {
+        if let Some(txn) = self.zab.staged.take() {
             assert_eq!(txn.zxid, zxid, "a packet leads to one entry");
             self.db.push(Committed::new(txn, None, None, self.now.instant));
         } else {
             assert!(
-                self.role.leads(),
+                self.state.leads(),
                 "a learner appends only transactions that it received in a packet"
             );
         }
@@ -422,8 +419,8 @@ impl Driver<'_> {
         &mut self,
         step: impl FnOnce(&mut DigestPoll, &mut Member, DigestCheck) -> Result<(), Diverged>,
     ) {
-        let own = digests::own_check(&self.db.tree().borrow(), &self.state.shared);
-        if let Some(Err(Diverged)) = self.role.term().map(|term| step(&mut term.digests, self.member, own)) {
+        let own = digests::own_check(&self.db.tree().borrow(), &self.zab.shared);
+        if let Some(Err(Diverged)) = self.state.term().map(|term| step(&mut term.digests, self.member, own)) {
             self.replace_diverged_tree();
         }
     }
@@ -431,21 +428,21 @@ impl Driver<'_> {
     /// Posts deferred commands, checks transfers for timeouts, and starts the next transfer.
     fn advance_transfers(&mut self) {
         self.db.post_deferred([]);
-        self.on_progress(self.state.sending.check_timeout(self.member.clock()));
-        if let Some(snapshot) = &mut self.state.receiving
+        self.on_progress(self.zab.sending.check_timeout(self.member.clock()));
+        if let Some(snapshot) = &mut self.zab.receiving
             && let Some((link, for_ms)) = snapshot.check_timeout(self.db, self.member.clock())
         {
             self.on_progress(Progress::Failed(link, CloseReason::Silent { for_ms }));
         }
         if self
-            .state
+            .zab
             .receiving
             .take_if(|snapshot| snapshot.is_lost(&self.member.connections))
             .is_some()
         {
             self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
         }
-        let progress = self.state.sending.begin_next(self.member, self.db);
+        let progress = self.zab.sending.begin_next(self.member, self.db);
         self.on_progress(progress);
     }
 
@@ -469,7 +466,7 @@ impl Driver<'_> {
 
     /// Called when the log has stored the leader's snapshot, or has failed to.
     fn end_receiving(&mut self, is_stored: bool) {
-        let Some(snapshot) = self.state.receiving.take() else {
+        let Some(snapshot) = self.zab.receiving.take() else {
             return;
         };
         self.db
@@ -502,7 +499,7 @@ impl Driver<'_> {
     }
 
     fn on_reloaded(&mut self, tree: Tree) {
-        let superseded = self.state.shared.superseded_config.load(Ordering::Relaxed);
+        let superseded = self.zab.shared.superseded_config.load(Ordering::Relaxed);
         let last = tree.last_zxid();
         let seen = config_in_tree(&tree).filter(|seen| seen.version() > superseded);
         tracing::info!(zxid = %last, "reloaded the state from disk");
@@ -518,10 +515,10 @@ impl Driver<'_> {
     /// before it takes part in an election, unless another tree arrives.
     fn discard_tree(&mut self) {
         assert!(
-            !self.role.is_serving() && !self.role.is_read_only(),
+            !self.state.is_serving() && !self.state.is_read_only(),
             "clients would see an empty tree"
         );
-        self.state.sending.cancel_snapshot(self.db);
+        self.zab.sending.cancel_snapshot(self.db);
         self.clients.frontends.post_to_all(|| ToFrontend::Discard);
         self.db.discard_tree();
     }
@@ -529,10 +526,10 @@ impl Driver<'_> {
     /// Replaces the tree here and on every frontend.
     fn replace_tree(&mut self, tree: Tree) {
         assert!(
-            !self.role.is_serving() && !self.role.is_read_only(),
+            !self.state.is_serving() && !self.state.is_read_only(),
             "clients would see the state change under them"
         );
-        self.state.sending.cancel_snapshot(self.db);
+        self.zab.sending.cancel_snapshot(self.db);
         self.db.replace_tree(self.clients.frontends.distribute(tree));
     }
 }

@@ -1,4 +1,4 @@
-//! What the replica currently does for its clients. Each variant owns the state that exists only in that role.
+//! What the replica currently does for its clients. Each variant owns the state that exists only in that state.
 
 use ids::{Epoch, Zxid};
 use metrics::{Counter, Metrics};
@@ -10,8 +10,8 @@ use super::leading::Sequencer;
 use super::looking::Looking;
 use super::sessions::pending::{Fences, Revalidations};
 
-/// The replica's role. A member is a leader or a learner only once it has applied the history of its term.
-pub enum Role {
+/// The replica's state. A member is a leader or a learner only once it has applied the history of its term.
+pub enum ReplicaState {
     Standalone(Sequencer),
     Looking(Looking),
     Leader(Term, Sequencer, Fences),
@@ -26,15 +26,15 @@ pub struct Term {
     pub digests: DigestPoll,
 }
 
-impl Role {
+impl ReplicaState {
     /// Ends the term, if there is one, and returns its state.
-    pub fn end_term(&mut self) -> Option<Role> {
+    pub fn end_term(&mut self) -> Option<ReplicaState> {
         let looking = self.term().map(|term| Looking::after(term.epoch, term.is_paused))?;
-        Some(std::mem::replace(self, Role::Looking(looking)))
+        Some(std::mem::replace(self, ReplicaState::Looking(looking)))
     }
 
     pub fn term(&mut self) -> Option<&mut Term> {
-        if let Role::Leader(term, ..) | Role::Learner(term, _) = self {
+        if let ReplicaState::Leader(term, ..) | ReplicaState::Learner(term, _) = self {
             Some(term)
         } else {
             None
@@ -42,7 +42,7 @@ impl Role {
     }
 
     pub fn sequencer(&self) -> Option<&Sequencer> {
-        if let Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) = self {
+        if let ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _) = self {
             Some(sequencer)
         } else {
             None
@@ -56,23 +56,23 @@ impl Role {
 
     /// Whether this server is standalone, or in sync with a leader.
     pub fn is_serving(&self) -> bool {
-        !matches!(self, Role::Looking(_))
+        !matches!(self, ReplicaState::Looking(_))
     }
 
     pub fn is_read_only(&self) -> bool {
-        matches!(self, Role::Looking(looking) if looking.is_read_only())
+        matches!(self, ReplicaState::Looking(looking) if looking.is_read_only())
     }
 
     pub fn follows_zookeeper(&self) -> bool {
-        matches!(self, Role::Learner(_, revalidations) if revalidations.is_unfenced())
+        matches!(self, ReplicaState::Learner(_, revalidations) if revalidations.is_unfenced())
     }
 
     /// Whether client requests are held because of a handover.
     pub fn is_paused(&self) -> bool {
         match self {
-            Role::Standalone(_) => false,
-            Role::Looking(looking) => looking.is_paused(),
-            Role::Leader(term, ..) | Role::Learner(term, _) => term.is_paused,
+            ReplicaState::Standalone(_) => false,
+            ReplicaState::Looking(looking) => looking.is_paused(),
+            ReplicaState::Leader(term, ..) | ReplicaState::Learner(term, _) => term.is_paused,
         }
     }
 
@@ -90,22 +90,26 @@ impl Role {
 
     /// Called when the tree has the transactions up to `upto`.
     pub fn on_applied(&mut self, upto: Zxid, metrics: &mut Metrics) {
-        if let Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) = self {
+        if let ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _) = self {
             metrics.count(Counter::ChangesRemoved, sequencer.on_applied(upto));
         }
     }
 
-    /// Checks that the longer-lived state fits this role. Only the simulator calls this.
+    /// Checks that the longer-lived state fits this state. Only the simulator calls this.
     pub fn check(&self, clients: &Clients, db: &Database) {
         db.check();
         clients.sessions.check(self.sequencer().map(Sequencer::tracker));
         match self {
-            Role::Standalone(_) => assert!(clients.forwarded.is_empty() && clients.syncs.len() == 0),
-            Role::Looking(looking) => {
+            ReplicaState::Standalone(_) => assert!(clients.forwarded.is_empty() && clients.syncs.len() == 0),
+            ReplicaState::Looking(looking) => {
                 assert!(looking.has_clients() || (clients.sessions.len() + clients.held.len() == 0))
             }
-            Role::Leader(term, ..) => assert_eq!(db.prepared().epoch(), term.epoch, "a leader proposes in its epoch"),
-            Role::Learner(term, _) => assert!(db.prepared().epoch() <= term.epoch, "a later leader has proposed"),
+            ReplicaState::Leader(term, ..) => {
+                assert_eq!(db.prepared().epoch(), term.epoch, "a leader proposes in its epoch")
+            }
+            ReplicaState::Learner(term, _) => {
+                assert!(db.prepared().epoch() <= term.epoch, "a later leader has proposed")
+            }
         }
     }
 }

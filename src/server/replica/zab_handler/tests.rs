@@ -136,10 +136,10 @@ impl Harness {
         }
     }
 
-    fn driver(&mut self) -> Driver<'_> {
+    fn zab_handler(&mut self) -> ZabHandler<'_> {
         let now = self.now();
         let Replica {
-            role,
+            state,
             clients,
             db,
             controls,
@@ -147,11 +147,11 @@ impl Harness {
             metrics,
             ..
         } = &mut self.replica;
-        let (member, state) = member.as_deref_mut().expect("it is a member");
-        Driver {
-            state,
+        let (member, zab) = member.as_deref_mut().expect("it is a member");
+        ZabHandler {
+            zab,
             member,
-            role,
+            state,
             clients,
             db,
             controls,
@@ -161,17 +161,17 @@ impl Harness {
     }
 
     fn handler(&mut self) -> Requests<'_> {
-        let Driver {
+        let ZabHandler {
             member,
-            role,
+            state,
             clients,
             db,
             metrics,
             now,
             ..
-        } = self.driver();
+        } = self.zab_handler();
         Requests {
-            role,
+            state,
             clients,
             db,
             member: Some(member),
@@ -181,10 +181,10 @@ impl Harness {
     }
 
     fn member(&mut self) -> &mut Member {
-        self.driver().member
+        self.zab_handler().member
     }
 
-    /// Changes the role as a handover does, without the peer's knowledge.
+    /// Changes the state as a handover does, without the peer's knowledge.
     fn hand_over(&mut self, next: ServingState) {
         self.member().is_leader_ringkeeper = true;
         for action in [
@@ -192,7 +192,7 @@ impl Harness {
             Action::Stand(ServingState::HandingOver),
             Action::Stand(next),
         ] {
-            self.driver().run_action(action);
+            self.zab_handler().run_action(action);
         }
         assert!(matches!(self.to_frontends.pop(), Some(ToFrontend::SetMode { .. })));
     }
@@ -216,7 +216,7 @@ impl Harness {
 
     fn settle(&mut self) {
         let now = self.now();
-        self.driver().run_actions();
+        self.zab_handler().run_actions();
         loop {
             self.replica.dispatch(now);
             let Some(order) = self.to_log.pop() else { break };
@@ -592,7 +592,7 @@ fn without_a_leader_the_last_state_is_served_read_only() {
         "{sent:?}"
     );
     bench
-        .driver()
+        .zab_handler()
         .run_action(Action::Tell(ZabEvent::Elected { leader: Sid::new(2) }));
     bench.settle();
     let sent: Vec<ToFrontend> = std::iter::from_fn(|| bench.to_frontends.pop()).collect();
@@ -770,9 +770,9 @@ fn silent_connections_time_out_on_both_ports() {
     bench.replica.on_link(accepted.into_iter(), now);
     let mut stand = |ms| {
         bench.pass(ms);
-        let Driver { state, member, .. } = bench.driver();
+        let ZabHandler { zab, member, .. } = bench.zab_handler();
         (
-            state.election.owns(&FromLink::Opened(connection)),
+            zab.election.owns(&FromLink::Opened(connection)),
             member.connections.get_mut(learner).is_some(),
         )
     };
@@ -788,6 +788,6 @@ fn the_stored_list_applies_before_the_peer_handles_anything() {
     let mut bench = Harness::with(THREE, |parts| {
         (parts.is_dynamic, parts.committed) = (true, Some(Arc::clone(&stored)))
     });
-    bench.driver().drive(|_, _, _| {});
+    bench.zab_handler().drive(|_, _, _| {});
     assert_eq!(*bench.member().config_text().to_owned(), stored.to_text());
 }

@@ -16,27 +16,27 @@ use process::shared::LogRoom;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
 
-use super::Driver;
+use super::ZabHandler;
 use super::election_port::{ElectionPort, HANGS_UP, Received};
 use crate::link::LinkError;
 use crate::link::messages::{FromLink, MemberPort, SocketId};
 use crate::replica::control::wire_id;
 use crate::replica::digests;
 use crate::replica::member::connections::QuorumConnection;
-use crate::replica::role::Role;
 use crate::replica::sessions::pending::Resumption;
+use crate::replica::state::ReplicaState;
 
 /// The minimum interval between unsolicited pongs, in ms. Below the default heartbeat interval, so that a pong follows
 /// every tick.
 const KEEPALIVE_INTERVAL_MS: i64 = 20;
 
-impl Driver<'_> {
+impl ZabHandler<'_> {
     /// Handles a message from the link role.
     pub fn on_link(&mut self, message: FromLink) {
         self.advance_clock();
         match message {
-            message if self.state.election.owns(&message) => self.on_election_message(message),
-            message if self.state.probes.owns(&message) => self.state.probes.on_link(self.member, &message),
+            message if self.zab.election.owns(&message) => self.on_election_message(message),
+            message if self.zab.probes.owns(&message) => self.zab.probes.on_link(self.member, &message),
             FromLink::Accepted { socket, from, .. } => {
                 let (link, clock) = self.member.input(|peer, clock, _| (peer.new_link(), clock));
                 let connection =
@@ -54,7 +54,7 @@ impl Driver<'_> {
                 connection.was_established = true;
                 let link = connection.link;
                 let name = connection.name.clone();
-                if !self.state.redial.has_hung_up() {
+                if !self.zab.redial.has_hung_up() {
                     self.member.connections.unreached.on_reached(&name);
                 }
                 self.drive(|peer, clock, out| peer.on_connected(link, clock, out));
@@ -72,7 +72,7 @@ impl Driver<'_> {
                 let Some(&mut QuorumConnection { link, .. }) = self.member.connections.get_mut(socket) else {
                     return;
                 };
-                let progress = self.state.sending.on_drained(link, self.member, self.db);
+                let progress = self.zab.sending.on_drained(link, self.member, self.db);
                 self.on_progress(progress);
             }
             FromLink::Closed { socket, reason } => self.on_closed(socket, &reason),
@@ -83,7 +83,7 @@ impl Driver<'_> {
     /// Handles the next slice of every connection that has packets left over.
     pub fn resume_deferred(&mut self) {
         if self.member.connections.has_deferred() {
-            let ends = self.member.connections.take_deferred(&mut self.state.blocked);
+            let ends = self.member.connections.take_deferred(&mut self.zab.blocked);
             self.resume_learners();
             for end in ends {
                 self.on_link(end);
@@ -99,14 +99,14 @@ impl Driver<'_> {
 
     /// Continues after a write that took several slices. Another learner goes first each time, so that none starves.
     pub fn resume_learners_in_turn(&mut self) {
-        if !self.state.blocked.is_empty() {
-            self.state.blocked.rotate_left(1);
+        if !self.zab.blocked.is_empty() {
+            self.zab.blocked.rotate_left(1);
             self.resume_learners();
         }
     }
 
     pub(super) fn retry_blocked(&mut self) {
-        for socket in std::mem::take(&mut self.state.blocked) {
+        for socket in std::mem::take(&mut self.zab.blocked) {
             self.advance_clock();
             self.process(socket);
         }
@@ -143,13 +143,13 @@ impl Driver<'_> {
             .connections
             .add(socket, link, Direction::FromLeader, name)
             .sid = Some(to);
-        self.state.redial.dial(to, socket, dial);
+        self.zab.redial.dial(to, socket, dial);
         self.dial_leader_if_due();
     }
 
     /// Passes the dial to the link role once its backoff has ended, unless its term has ended first.
     pub(super) fn dial_leader_if_due(&mut self) {
-        if let Some((socket, command)) = self.state.redial.take_due(self.member.clock())
+        if let Some((socket, command)) = self.zab.redial.take_due(self.member.clock())
             && self.member.connections.get_mut(socket).is_some()
         {
             self.member.link().post(command);
@@ -162,8 +162,8 @@ impl Driver<'_> {
         let Some(connection) = self.member.connections.close(link, finish) else {
             return;
         };
-        self.state.stats.on_close(connection.sid, reason, self.member.clock());
-        self.state.sending.on_closed(link, self.db);
+        self.zab.stats.on_close(connection.sid, reason, self.member.clock());
+        self.zab.sending.on_closed(link, self.db);
     }
 
     /// Closes the quorum connections whose peers have not identified themselves in time, or exceed the limit. This is logged
@@ -179,13 +179,13 @@ impl Driver<'_> {
     }
 
     fn on_election_message(&mut self, message: FromLink) {
-        let readable = self.state.election.on_link(self.member, message);
+        let readable = self.zab.election.on_link(self.member, message);
         self.run_actions();
-        while let Some(received) = readable.and_then(|socket| self.state.election.read(self.member, socket)) {
+        while let Some(received) = readable.and_then(|socket| self.zab.election.read(self.member, socket)) {
             match received {
-                Received::Introduction(sid) => self.state.redial.on_introduced(sid),
+                Received::Introduction(sid) => self.zab.redial.on_introduced(sid),
                 Received::Heartbeat(from, term, stall) => {
-                    self.state.heartbeats.on_heartbeat(self.member, from, term, stall)
+                    self.zab.heartbeats.on_heartbeat(self.member, from, term, stall)
                 }
                 Received::Other => {}
             }
@@ -201,7 +201,7 @@ impl Driver<'_> {
         };
         let address = &*connection.name;
         let reason = &*error.to_string();
-        let is_hangup = connection.was_established && self.state.redial.on_closed(socket, self.member.clock());
+        let is_hangup = connection.was_established && self.zab.redial.on_closed(socket, self.member.clock());
         match connection.sid {
             Some(sid) if is_hangup => self.member.log_unreachable(sid, "quorum", address, HANGS_UP),
             Some(sid) if !connection.was_established => self.member.log_unreachable(sid, "quorum", address, reason),
@@ -217,7 +217,7 @@ impl Driver<'_> {
     }
 
     fn on_link_lost(&mut self, link: LinkId) {
-        self.state.sending.on_closed(link, self.db);
+        self.zab.sending.on_closed(link, self.db);
         self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
     }
 
@@ -236,7 +236,7 @@ impl Driver<'_> {
 
     /// Handles the buffered input of a connection, until it is used up or must wait.
     fn process(&mut self, socket: SocketId) {
-        while !self.state.has_resigned
+        while !self.zab.has_resigned
             && let Some(&mut QuorumConnection {
                 link,
                 direction,
@@ -245,8 +245,8 @@ impl Driver<'_> {
             }) = self.member.connections.get_mut(socket)
         {
             if self.is_blocked(link, direction, is_raw) {
-                if !self.state.blocked.contains(&socket) {
-                    self.state.blocked.push(socket);
+                if !self.zab.blocked.contains(&socket) {
+                    self.zab.blocked.push(socket);
                 }
                 return self.keep_alive(link);
             }
@@ -267,22 +267,22 @@ impl Driver<'_> {
     /// Whether a connection's next packet must wait, for the protocol or for room in the log.
     fn is_blocked(&self, link: LinkId, direction: Direction, is_raw: bool) -> bool {
         let log = self.db.log();
-        match (direction, &*self.role) {
+        match (direction, &*self.state) {
             _ if is_raw => !self
-                .state
+                .zab
                 .receiving
                 .as_ref()
                 .is_some_and(|snapshot| snapshot.takes_more(self.db)),
             _ if !self.member.peer().takes_packets(link) => true,
             (Direction::FromLeader, _) => log.room() != LogRoom::Free || log.is_full() || self.db.outruns_volume(),
             // Requests wait until the new leader has applied its history.
-            (Direction::FromLearner, Role::Looking(looking)) => looking.joined().is_some(),
-            (Direction::FromLearner, role) if role.is_preparing() => true,
+            (Direction::FromLearner, ReplicaState::Looking(looking)) => looking.joined().is_some(),
+            (Direction::FromLearner, state) if state.is_preparing() => true,
             // During a handover, local requests are held but forwarded ones are still processed.
-            (Direction::FromLearner, Role::Leader(term, ..)) => {
+            (Direction::FromLearner, ReplicaState::Leader(term, ..)) => {
                 self.db.lacks_room() || log.is_full() || (!self.clients.held.is_empty() && !term.is_paused)
             }
-            (Direction::FromLearner, Role::Learner(..) | Role::Standalone(_)) => false,
+            (Direction::FromLearner, ReplicaState::Learner(..) | ReplicaState::Standalone(_)) => false,
         }
     }
 
@@ -304,13 +304,13 @@ impl Driver<'_> {
     /// Handles the buffered bytes of a snapshot. Returns false if there are none.
     fn read_snapshot(&mut self, link: LinkId) -> bool {
         let snapshot = self
-            .state
+            .zab
             .receiving
             .as_mut()
             .expect("the connection would be blocked otherwise");
         snapshot.read(link, self.member, self.db).unwrap_or_else(|error| {
             tracing::error!("cannot decode the leader's snapshot: {error}");
-            self.state.receiving = None;
+            self.zab.receiving = None;
             self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
             true
         })
@@ -372,7 +372,7 @@ impl Driver<'_> {
                 }
             }
             PeerPacket::DigestQuery => {
-                let own = digests::own_check(&self.db.tree().borrow(), &self.state.shared);
+                let own = digests::own_check(&self.db.tree().borrow(), &self.zab.shared);
                 digests::send(self.member, link, &PeerPacket::DigestReport(own));
             }
             PeerPacket::DigestReport(check) => {
@@ -380,17 +380,17 @@ impl Driver<'_> {
             }
             PeerPacket::Diverged => self.replace_diverged_tree(),
             PeerPacket::Priority(priority) => self.member.input(|peer, _, _| peer.on_priority(link, priority)),
-            PeerPacket::Probe(target) => self.state.probes.dial(self.member, target),
+            PeerPacket::Probe(target) => self.zab.probes.dial(self.member, target),
             PeerPacket::Probed { target, is_reached } => {
                 if let Some(voter) = self.member.learner(link).map(|handler| handler.sid) {
-                    self.state.probes.on_result(self.member, voter, target, is_reached);
+                    self.zab.probes.on_result(self.member, voter, target, is_reached);
                 }
             }
         }
     }
 
     fn on_zab_packet(&mut self, link: LinkId, packet: Packet) {
-        self.state.stats.on_packet(&packet, self.metrics, self.now.monotonic);
+        self.zab.stats.on_packet(&packet, self.metrics, self.now.monotonic);
         if let Packet::Hello(hello) = &packet
             && let Some(connection) = self.member.connections.on_link(link)
         {
@@ -399,14 +399,14 @@ impl Driver<'_> {
         }
         if let Packet::LeaderInfo { is_ringkeeper, .. } = packet {
             self.member.is_leader_ringkeeper = is_ringkeeper;
-            self.state.redial.on_reply();
+            self.zab.redial.on_reply();
         }
         match packet.entry().map(|entry| codec::txn::decode(entry, Some(entry))) {
-            Some(Ok(txn)) => self.state.staged.insert(txn).op.adopt_large_data(),
+            Some(Ok(txn)) => self.zab.staged.insert(txn).op.adopt_large_data(),
             Some(Err(error)) => return self.disconnect_peer(link, &format!("a malformed transaction: {error}")),
             None => {}
         }
         self.drive(|peer, clock, out| peer.on_packet(link, packet, clock, out));
-        self.state.staged = None;
+        self.zab.staged = None;
     }
 }

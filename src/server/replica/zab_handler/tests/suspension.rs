@@ -72,7 +72,7 @@ impl Harness {
                 is_ringkeeper: false,
                 holds: HeldData::Nothing,
             };
-            self.driver()
+            self.zab_handler()
                 .drive(|peer, at, out| peer.on_notification(Sid::new(from), &notification, at, out));
         }
         self.settle();
@@ -412,8 +412,8 @@ fn nothing_beyond_a_truncation_is_applied_when_the_clients_give_up() {
     bench.elect(2, EPOCH + 2);
     let last = Zxid::new(Epoch::new(EPOCH), 1);
     let now = bench.now();
-    bench.driver().run_action(Action::Truncate { last });
-    bench.driver().while_looking(|waiting| waiting.abandon("the test"));
+    bench.zab_handler().run_action(Action::Truncate { last });
+    bench.zab_handler().while_looking(|waiting| waiting.abandon("the test"));
     bench.replica.announce(now);
     assert_eq!(bench.sent(), ["close all"]);
 }
