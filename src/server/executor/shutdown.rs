@@ -4,7 +4,7 @@
 //! `End`.
 
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use data_dir::host::Host;
 use process::error::RunError;
@@ -38,16 +38,22 @@ impl<H: Host> ExecutorState<H> {
         };
         let drain_max = self.context.config.local.request_throttle.shutdown_timeout_ms;
         let drain_max = Duration::from_millis(drain_max.into());
-        if let Some(roles) = self.roles.as_ref().filter(|roles| roles.has_replica()) {
+        if let Some(roles) = &self.roles
+            && roles.has_replica()
+        {
             self.end_replica(roles, signal, drain_max).await?;
         }
-        if let Some(roles) = self.roles.as_ref().filter(|roles| roles.has_frontend()) {
+
+        if let Some(roles) = &self.roles
+            && roles.has_frontend()
+        {
             let wakeups = Rc::clone(&roles.frontend().context().wakeups);
             self.wait_for_replica_end(&wakeups.ended, drain_max).await?;
             // The last replies have been passed to the kernel. Give slow clients time to read them.
             sleep(LAST_REPLIES_GRACE).await;
             roles.frontend().finish_all();
         }
+
         if let Some(links) = &self.links {
             self.end_link(links, drain_max).await?;
         }
@@ -57,55 +63,50 @@ impl<H: Host> ExecutorState<H> {
         }
     }
 
+    /// Hands leadership over, answers the requests in flight, and sends `End` to the other roles.
     async fn end_replica(&self, roles: &Roles, signal: &str, drain_max: Duration) -> Result<(), RunError> {
         let in_flight = roles.replica().outstanding();
         tracing::info!(signal, in_flight, "stopping: no longer accepting requests");
         let deadline = runtime::now() + drain_max;
+
         let now = Now::read();
         roles.with_replica(now, |replica| replica.leave(now));
-        while roles.replica().is_handing_over() && runtime::now() < deadline {
-            self.check_fatal()?;
-            sleep(DRAIN_PAUSE).await;
-        }
+        self.wait_while(deadline, || roles.replica().is_handing_over()).await?;
+
         let now = Now::read();
         roles.with_replica(now, |replica| replica.stop_accepting(now));
-        while roles.replica().is_busy() && runtime::now() < deadline {
-            self.check_fatal()?;
-            sleep(DRAIN_PAUSE).await;
-        }
+        self.wait_while(deadline, || roles.replica().is_busy()).await?;
+
         let now = Now::read();
         roles.with_replica(now, |replica| replica.end(now));
-        while !roles.replica().is_drained() && runtime::now() < deadline + END_MARGIN {
-            self.check_fatal()?;
-            sleep(DRAIN_PAUSE).await;
-        }
-        Ok(())
+        self.wait_while(deadline + END_MARGIN, || !roles.replica().is_drained())
+            .await
     }
 
-    async fn end_log(&self, log: &LogRole<H::Disk>, drain_max: Duration) -> Result<(), RunError> {
-        self.wait_for_replica_end(&log.ended, drain_max).await?;
+    /// Waits until the log is synced, and records its end.
+    async fn end_log(&self, role: &LogRole<H::Disk>, drain_max: Duration) -> Result<(), RunError> {
+        self.wait_for_replica_end(&role.ended, drain_max).await?;
         // With `forceSync=no`, replies do not wait for the disk, but shutdown does.
         let deadline = runtime::now() + drain_max;
-        while log.log.log().pending() > 0 && runtime::now() < deadline {
-            self.check_fatal()?;
-            sleep(DRAIN_PAUSE).await;
-        }
-        if log.log.log().pending() > 0 {
+        let has_unsynced = || role.log.log().pending() > 0;
+        self.wait_while(deadline, has_unsynced).await?;
+        if has_unsynced() {
             let reason = "stopped before the log was synced: timed out waiting for the disk";
             return Err(RunError::Fatal(reason.to_owned()));
         }
+
         // Without the mark, later damage to the last writes would look like a write that a crash interrupted.
-        if let Some(Err(error)) = timeout(drain_max, log.log.mark()).await {
+        if let Some(Err(error)) = timeout(drain_max, role.log.mark()).await {
             return Err(RunError::Fatal(error.to_string()));
         }
-        timeout(drain_max, log.store.record_durable_end())
+        timeout(drain_max, role.store.record_durable_end())
             .await
             .unwrap_or(Ok(()))
     }
 
     /// Waits until the replica has sent `End` and all connections are closed.
     async fn end_link(&self, links: &Links, drain_max: Duration) -> Result<(), RunError> {
-        self.wait_for_replica_end(&links.ended, drain_max).await?;
+        self.wait_for_replica_end(links.ended(), drain_max).await?;
         let deadline = runtime::now() + FINISH_MAX;
         while !links.has_no_connections() && runtime::now() < deadline {
             sleep(DRAIN_PAUSE).await;
@@ -124,6 +125,15 @@ impl<H: Host> ExecutorState<H> {
             }
         }
         self.check_fatal()
+    }
+
+    /// Waits while `is_pending` returns true, at most until `deadline`. Fails if another executor has failed.
+    async fn wait_while(&self, deadline: Instant, is_pending: impl Fn() -> bool) -> Result<(), RunError> {
+        while is_pending() && runtime::now() < deadline {
+            self.check_fatal()?;
+            sleep(DRAIN_PAUSE).await;
+        }
+        Ok(())
     }
 
     fn check_fatal(&self) -> Result<(), RunError> {

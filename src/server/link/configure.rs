@@ -16,10 +16,11 @@ use super::{ACCEPTED_MAX, Endpoint, LinkSettings, LinkTls, ObserverMasterSetting
 pub fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> {
     let tls = match &membership.tls {
         Some(rules) => {
-            let certificates = Certificates::start(rules.stores.clone(), "members");
+            let started = Certificates::start(rules.stores.clone(), "members");
+            let certificates = started.map_err(|error| RunError::Fatal(error.to_string()))?;
             Some(LinkTls {
                 rules: rules.clone(),
-                certificates: certificates.map_err(|error| RunError::Fatal(error.to_string()))?,
+                certificates,
             })
         }
         None => None,

@@ -11,6 +11,7 @@ use super::messages::SocketId;
 /// Keeps a connection counted.
 pub type Slot = Rc<()>;
 
+/// The counters of one port or of a whole link. A count is the number of slots that have been handed out.
 #[derive(Default)]
 pub struct Counts {
     next_accepted: Cell<u64>,
@@ -25,30 +26,33 @@ impl Counts {
     pub fn admit(&self, from: SocketAddr, limit: usize) -> Option<Slot> {
         let connections = Rc::strong_count(&self.incoming) - 1;
         let is_full = connections >= limit;
-        if !self.has_logged_limit.replace(is_full) && is_full {
+        let was_full = self.has_logged_limit.replace(is_full);
+        if is_full && !was_full {
             tracing::warn!(%from, connections, "too many incoming connections on the member ports: closing new ones");
         }
         (!is_full).then(|| Rc::clone(&self.incoming))
     }
 
+    /// Counts a connection that is handed to the replica.
     pub fn establish(&self) -> Slot {
         Rc::clone(&self.established)
     }
 
+    /// Returns the number of connections that were handed to the replica and are not closed yet.
     pub fn established(&self) -> usize {
         Rc::strong_count(&self.established) - 1
     }
 
     /// Returns the id for the next incoming connection.
     pub fn next_id(&self) -> SocketId {
-        SocketId::accepted(self.next_accepted.replace(self.next_accepted.get() + 1))
+        let number = self.next_accepted.get();
+        self.next_accepted.set(number + 1);
+        SocketId::accepted(number)
     }
 
+    /// Numbers the incoming connections from `first`, so that they differ from those of another link.
     pub fn start_ids_at(&self, first: u64) {
-        assert_eq!(
-            self.next_accepted.replace(first),
-            0,
-            "no connection has been accepted yet"
-        );
+        assert_eq!(self.next_accepted.get(), 0, "no connection has been accepted yet");
+        self.next_accepted.set(first);
     }
 }

@@ -32,18 +32,18 @@ pub(super) struct DialTarget {
 /// # Cancel safety
 /// If cancelled, no connection remains.
 pub(super) async fn dial(
-    call: &DialTarget,
+    target: &DialTarget,
     names: &Resolver,
     options: ConnectionOptions,
     pool: &Rc<Pool>,
 ) -> Result<Connection, LinkError> {
-    let deadline = runtime::now() + call.timeout;
+    let deadline = runtime::now() + target.timeout;
     let too_late = async {
-        sleep(call.timeout).await;
+        sleep(target.timeout).await;
         Err(LookupError::Unavailable("timed out".into()))
     };
-    let addresses = future::or(names.resolve(&call.host, call.port), too_late).await?;
-    let mut last = LinkError::TIMED_OUT;
+    let addresses = future::or(names.resolve(&target.host, target.port), too_late).await?;
+    let mut last_error = LinkError::TIMED_OUT;
     for (tried, address) in addresses.iter().enumerate() {
         let left = deadline.saturating_duration_since(runtime::now());
         let share = left / u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
@@ -52,10 +52,10 @@ pub(super) async fn dial(
         }
         match Connection::connect(canonical(*address), share, options, pool).await {
             Ok(connection) => return Ok(connection),
-            Err(error) => last = error.into(),
+            Err(error) => last_error = error.into(),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4. A resolver may return one, and a host without IPv6 cannot reach it.
@@ -68,9 +68,9 @@ fn canonical(mut address: SocketAddr) -> SocketAddr {
 pub(super) async fn with_handshake_timeout<T>(
     work: impl Future<Output = Result<T, LinkError>>,
 ) -> Result<T, LinkError> {
-    future::or(work, async {
+    let too_late = async {
         sleep(HANDSHAKE_TIMEOUT).await;
         Err(LinkError::HandshakeTimedOut)
-    })
-    .await
+    };
+    future::or(work, too_late).await
 }

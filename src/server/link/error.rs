@@ -1,5 +1,6 @@
 //! Why a connection to another member was lost or could not be established.
 
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
 
 use net::dns::LookupError;
@@ -27,6 +28,11 @@ pub enum LinkError {
 impl LinkError {
     pub(super) const TIMED_OUT: LinkError = LinkError::Unreachable("timed out");
 
+    /// Wraps a cause that callers only report.
+    pub(super) fn other(cause: impl Display) -> LinkError {
+        LinkError::Other(cause.to_string())
+    }
+
     /// Returns whether nothing listens at the address. A failure of TLS, Kerberos or the resolver does not show that.
     pub fn is_unreachable(&self) -> bool {
         matches!(
@@ -45,7 +51,7 @@ impl From<io::Error> for LinkError {
             ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
                 LinkError::Unreachable("no route to the host")
             }
-            _ => error.to_string().into(),
+            _ => LinkError::other(error),
         }
     }
 }
@@ -65,27 +71,37 @@ impl From<&str> for LinkError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustix::io::Errno;
 
     #[test]
     fn common_errors_have_short_descriptions() {
-        let text = |raw| LinkError::from(io::Error::from_raw_os_error(raw)).to_string();
-        assert_eq!(
-            [111, 110, 104, 113].map(text),
-            ["refused", "timed out", "reset by the peer", "no route to the host"]
+        let text = |errno: Errno| LinkError::from(io::Error::from(errno)).to_string();
+        assert_eq!(text(Errno::CONNREFUSED), "refused");
+        assert_eq!(text(Errno::TIMEDOUT), "timed out");
+        assert_eq!(text(Errno::CONNRESET), "reset by the peer");
+        assert_eq!(text(Errno::HOSTUNREACH), "no route to the host");
+        assert!(
+            text(Errno::NOBUFS).contains("105"),
+            "anything else is the kernel's own text"
         );
-        assert!(text(105).contains("105"), "anything else is the kernel's own text");
     }
 
     #[test]
     fn an_unknown_host_differs_from_a_resolver_failure() {
-        let [unknown, down] = ["Name or service not known", "Temporary failure in name resolution"].map(|detail| {
-            LinkError::Lookup(io::Error::other(format!("failed to lookup address information: {detail}")).into())
-        });
+        let lookup_error = |detail: &str| {
+            let error = io::Error::other(format!("failed to lookup address information: {detail}"));
+            LinkError::Lookup(error.into())
+        };
+
+        let unknown = lookup_error("Name or service not known");
         assert_eq!(unknown.to_string(), "no such host name: Name or service not known");
+        assert!(unknown.is_unreachable());
+
+        let down = lookup_error("Temporary failure in name resolution");
         assert_eq!(
             down.to_string(),
             "cannot resolve the host name: Temporary failure in name resolution"
         );
-        assert!(unknown.is_unreachable() && !down.is_unreachable());
+        assert!(!down.is_unreachable());
     }
 }

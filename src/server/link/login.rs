@@ -56,27 +56,32 @@ pub(super) enum SaslInput {
 impl SaslConnection<'_> {
     /// Waits for more bytes. Returns `false` at the end of the connection.
     async fn receive(&mut self) -> Result<bool, LinkError> {
-        let bytes = self.connection.receive_bytes(self.blocks, PIECE_LEN_MAX).await;
-        let bytes = bytes?;
+        let bytes = self.connection.receive_bytes(self.blocks, PIECE_LEN_MAX).await?;
         self.received.extend_from_slice(&bytes);
         Ok(!bytes.is_empty())
     }
 
+    /// Waits for the next SASL packet, and removes it from the received bytes.
     pub(super) async fn next(&mut self) -> Result<SaslInput, LinkError> {
         loop {
-            let (status, token, len) = match packet::split(&self.received) {
-                Split::Whole { status, token, len } => (status, token.to_vec(), len),
+            match packet::split(&self.received) {
+                Split::Whole { status, token, len } => {
+                    let token = token.to_vec();
+                    drop(self.received.split_to(len));
+                    return Ok(SaslInput::Packet(status, token));
+                }
                 Split::Foreign => return Ok(SaslInput::Other),
-                Split::Partial => match self.receive().await? {
-                    true => continue,
-                    false => return Ok(SaslInput::Other),
-                },
-            };
-            drop(self.received.split_to(len));
-            return Ok(SaslInput::Packet(status, token));
+                Split::Partial => {
+                    let is_open = self.receive().await?;
+                    if !is_open {
+                        return Ok(SaslInput::Other);
+                    }
+                }
+            }
         }
     }
 
+    /// Sends one SASL packet, and waits until the socket has accepted it.
     pub(super) async fn send(&self, status: Status, token: &[u8]) -> Result<(), LinkError> {
         self.connection.outbox().raw(&packet::encode(status, token));
         self.connection.flush().await.map_err(LinkError::from)
@@ -89,6 +94,7 @@ impl SaslConnection<'_> {
         let SaslInput::Packet(Status::InProgress, challenge) = self.next().await? else {
             return Err(refused());
         };
+
         let cnonce = random::nonce()?;
         let (answer, expected) = digest_md5::answer(MEMBERS, &challenge, user, password.reveal(), &cnonce)
             .ok_or("the peer does not use DIGEST-MD5")?;
@@ -104,24 +110,26 @@ impl SaslConnection<'_> {
     async fn authenticate_peer(&mut self, login: &MemberLogin) -> Result<(), LinkError> {
         let silence = async {
             // A peer that does not authenticate may be waiting for us to send first.
-            match login.is_required {
-                true => future::pending().await,
-                false => sleep(SILENCE_MAX).await,
+            if login.is_required {
+                future::pending::<()>().await;
             }
+            sleep(SILENCE_MAX).await;
             Ok(SaslInput::Other)
         };
-        let SaslInput::Packet(_, first) = future::or(self.next(), silence).await? else {
-            return match login.is_required {
-                true => Err("the peer does not authenticate: check quorum.auth.learnerRequireSasl on the peer".into()),
-                false => Ok(()),
-            };
+        let SaslInput::Packet(_, first_token) = future::or(self.next(), silence).await? else {
+            if !login.is_required {
+                return Ok(());
+            }
+            return Err("the peer does not authenticate: check quorum.auth.learnerRequireSasl on the peer".into());
         };
         let verified = match &login.others {
-            MemberVerifier::Users(users) => self.verify_password(users, &first).await,
-            MemberVerifier::Tickets(reader) => self.verify_ticket(reader, first).await.map(|()| String::new()),
+            MemberVerifier::Users(users) => self.verify_password(users, &first_token).await,
+            MemberVerifier::Tickets(verifier) => {
+                self.verify_ticket(verifier, first_token).await.map(|()| String::new())
+            }
         };
         match verified {
-            Ok(last) => self.send(Status::Done, last.as_bytes()).await,
+            Ok(last_token) => self.send(Status::Done, last_token.as_bytes()).await,
             Err(reason) => {
                 // The peer may be gone. Report why authentication failed, not the send error.
                 let _ = self.send(Status::Failed, b"").await;
@@ -139,14 +147,15 @@ impl SaslConnection<'_> {
                     .into(),
             );
         }
+
         let exchange = Exchange::new(MEMBERS, random::nonce()?);
         self.send(Status::InProgress, exchange.challenge().as_bytes()).await?;
-        let known = match &self.next().await? {
+        let verified = match &self.next().await? {
             SaslInput::Packet(_, token) => exchange.verify(token, |user| users.get(user).map(Secret::reveal)),
             SaslInput::Other => None,
         };
         let refused = "the user is not in the QuorumServer section of our login file, or the password is wrong";
-        known.map(|known| known.token).ok_or_else(|| refused.into())
+        verified.map(|verified| verified.token).ok_or_else(|| refused.into())
     }
 
     /// Waits for the initial message of an election connection, and removes it from the received bytes.
@@ -155,7 +164,7 @@ impl SaslConnection<'_> {
             match split_initial(&self.received) {
                 Ok(Initial::Whole { len, .. }) => return Ok(self.received.split_to(len)),
                 Ok(Initial::Partial { .. }) => {}
-                Err(error) => return Err(error.to_string().into()),
+                Err(error) => return Err(LinkError::other(error)),
             }
             if !self.receive().await? {
                 return Err(LinkError::Closed);
@@ -207,19 +216,20 @@ impl Peers {
         let Some(login) = &self.settings.login else {
             return Ok(received);
         };
+
         let mut sasl = SaslConnection {
             peers: self,
             blocks,
             connection,
             received: received.into(),
         };
-        let mut begun = if port == MemberPort::Election {
+        let mut for_replica = if port == MemberPort::Election {
             sasl.initial_message().await?
         } else {
             BytesMut::new()
         };
         sasl.authenticate_peer(login).await?;
-        begun.unsplit(sasl.received);
-        Ok(begun.freeze())
+        for_replica.unsplit(sasl.received);
+        Ok(for_replica.freeze())
     }
 }

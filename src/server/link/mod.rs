@@ -3,28 +3,33 @@
 //! It moves bytes and handles TLS and authentication. The replica interprets the bytes.
 //!
 //! ```text
-//! links      all connections, and the replica's commands for them
-//! heartbeat  the thread that owns the election port, and sends heartbeats while the replica is stalled
-//! stalls     the time limits for heartbeats and session expiry during a stall
-//! socket     one established connection: reading, sending and closing
-//! dial       connects to a host
-//! peers      the hosts of the other members, and the state for authenticating them
-//! listen     the ports that other members connect to
-//! ports      the current addresses of those ports
-//! error      why a connection has failed
-//! tls        TLS between members
-//! login      SASL authentication between members
-//! tickets    Kerberos authentication between members
-//! messages   the messages between the replica and this role
+//! links            executes the replica's commands, and runs the task of each connection
+//! table            the connections by their id
+//! socket           one established connection: reading, sending and closing
+//! counts           the limit on incoming connections
+//! dial             connects to a host
+//! ports            the ports that other members connect to
+//! listen           the task of each port
+//! observer_master  relays the ZooKeeper observers that connect to `observerMasterPort`
+//! heartbeat        the thread that owns the election port, and sends heartbeats while the replica is stalled
+//! heartbeat_slot   the heartbeat that it sends
+//! election_relay   passes messages between the replica and that thread
+//! stalls           the time limits for heartbeats and session expiry during a stall
+//! peers            the hosts of the other members, and the state for authenticating them
+//! tls              TLS between members
+//! login            SASL authentication between members
+//! tickets          Kerberos authentication between members
+//! error            why a connection has failed
+//! messages         the messages between the replica and this role
 //! ```
-//!
-//! `observer_master` relays the ZooKeeper observers that connect to `observerMasterPort`.
 
 pub mod configure;
 mod counts;
 mod dial;
+mod election_relay;
 mod error;
 pub mod heartbeat;
+mod heartbeat_slot;
 pub mod links;
 mod listen;
 mod login;
@@ -34,6 +39,7 @@ mod peers;
 mod ports;
 mod socket;
 pub mod stalls;
+mod table;
 mod tickets;
 mod tls;
 

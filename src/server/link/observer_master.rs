@@ -1,10 +1,12 @@
 //! The observer master port (`observerMasterPort`). A ZooKeeper observer with that setting connects to no quorum port.
 //!
-//! A leader serves such an observer as on its quorum port. A follower opens a connection to its leader for each observer,
-//! and copies the bytes. The leader therefore still has one link per observer, which session ownership depends on.
+//! A leader serves such an observer as on its quorum port. A follower opens a connection to its leader for each
+//! observer, and copies the bytes. The leader therefore still has one link per observer, which session ownership
+//! depends on.
 //!
-//! Invariant: the leader receives nothing from a peer that has not passed the TLS and SASL checks of the quorum port, or
-//! whose first packet is not OBSERVERINFO. A relay holds one piece per direction, and ends when this member leaves the leader.
+//! Invariant: the leader receives nothing from a peer that has not passed the TLS and SASL checks of the quorum port,
+//! or whose first packet is not OBSERVERINFO. A relay holds one piece per direction, and ends when this member leaves
+//! the leader.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -13,14 +15,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_lite::future;
 use net::buffer::Blocks;
-use net::conn::{Connection, ConnectionOptions};
+use net::conn::Connection;
 use proto::quorum::kind;
 use runtime::notify::Notify;
 use runtime::sleep;
 use zab::config::MemberAddress;
 
 use super::counts::Counts;
-use super::dial::{DialTarget, dial, with_handshake_timeout};
+use super::dial::{DialTarget, with_handshake_timeout};
 use super::messages::{MemberPort, ObserverRoute};
 use super::peers::Peers;
 use super::{LinkError, ObserverMasterSettings};
@@ -40,13 +42,13 @@ pub(super) struct ObserverMaster {
 }
 
 impl ObserverMaster {
+    /// Creates the state of a port that is still closed.
     pub(super) fn new(settings: ObserverMasterSettings, peers: Rc<Peers>) -> ObserverMaster {
-        let route = RefCell::new(ObserverRoute::PortClosed);
         ObserverMaster {
             settings,
             counts: Counts::default(),
             peers,
-            route,
+            route: RefCell::new(ObserverRoute::PortClosed),
             hangups: RefCell::default(),
         }
     }
@@ -89,16 +91,16 @@ impl ObserverMaster {
                 piece => received.extend_from_slice(&piece),
             }
         }
-        match received.starts_with(&EXPECTED) {
-            true => Ok(Some(received.freeze())),
-            false => Err(
-                "observerMasterPort accepts only observers: check the peer's port, sslQuorum and \
-                          quorum.auth settings"
-                    .into(),
-            ),
+
+        if !received.starts_with(&EXPECTED) {
+            let reason = "observerMasterPort accepts only observers: check the peer's port, sslQuorum and \
+             quorum.auth settings";
+            return Err(reason.into());
         }
+        Ok(Some(received.freeze()))
     }
 
+    /// Returns the notification that ends a new relay, and forgets those of relays that have ended.
     fn new_hangup(&self) -> Rc<Notify> {
         let hangup = Rc::default();
         let mut hangups = self.hangups.borrow_mut();
@@ -124,10 +126,10 @@ impl ObserverMaster {
         let stall_max = self.settings.stall_max;
         let to_leader = copy(observer, &leader, from_observer, blocks, stall_max);
         let to_observer = copy(&leader, observer, from_leader, blocks, stall_max);
-        let reason = future::or(to_leader, to_observer)
-            .await
-            .err()
-            .unwrap_or(LinkError::Closed);
+        let reason = match future::or(to_leader, to_observer).await {
+            Ok(()) => LinkError::Closed,
+            Err(reason) => reason,
+        };
         tracing::info!(%from, "stopped relaying an observer: {reason}");
     }
 
@@ -141,11 +143,7 @@ impl ObserverMaster {
             port: leader.quorum_port,
             timeout,
         };
-        let options = ConnectionOptions {
-            keepalive: peers.settings.keepalive,
-        };
-        let connection = dial(&target, &peers.names, options, &peers.pool).await?;
-        with_handshake_timeout(peers.secure_dialled(&connection, &leader.host)).await?;
+        let connection = peers.connect(&target).await?;
         let received = match credentials {
             Some(credentials) => with_handshake_timeout(peers.log_in(&connection, blocks, credentials)).await?,
             None => Bytes::new(),
@@ -169,7 +167,8 @@ async fn copy(
             sleep(stall_max).await;
             Err(format!("{} has stopped reading", to.peer_addr()).into())
         };
-        future::or(async { to.flush().await.map_err(LinkError::from) }, stalled).await?;
+        let flushed = async { to.flush().await.map_err(LinkError::from) };
+        future::or(flushed, stalled).await?;
         piece = from.receive_bytes(blocks, PIECE_LEN_MAX).await?;
         if piece.is_empty() {
             return Ok(());

@@ -9,7 +9,7 @@ use std::time::Duration;
 use config::{MemberLoginMethod, MemberTicket};
 use futures_lite::future;
 use net::buffer::Pool;
-use net::conn::Handshakes;
+use net::conn::{Connection, ConnectionOptions, Handshakes};
 use net::dns::Resolver;
 use output::log_throttle::LogThrottle;
 use runtime::blocking::ThreadPool;
@@ -17,7 +17,7 @@ use runtime::notify::Notify;
 use runtime::{clock, sleep};
 use sasl::gssapi::GssContext;
 
-use super::dial::with_handshake_timeout;
+use super::dial::{DialTarget, dial, with_handshake_timeout};
 use super::{LinkError, LinkSettings};
 
 /// Concurrent calls to the resolver, or to Kerberos. A call can hang long after its caller has timed out.
@@ -49,6 +49,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
+    /// Creates the state without any hosts. The replica sends them later.
     pub(super) fn new(settings: LinkSettings, pool: Rc<Pool>) -> Peers {
         Peers {
             hosts: RefCell::default(),
@@ -66,20 +67,39 @@ impl Peers {
         }
     }
 
+    /// Replaces the hosts of the members, and looks up their addresses soon.
+    pub(super) fn set_hosts(&self, hosts: Box<[Box<str>]>) {
+        self.hosts.replace(hosts);
+        self.names_outdated.notify();
+    }
+
+    /// Returns the socket options of all connections between members.
+    pub(super) fn connection_options(&self) -> ConnectionOptions {
+        ConnectionOptions {
+            keepalive: self.settings.keepalive,
+        }
+    }
+
+    /// Connects, and performs the TLS handshake if TLS is enabled.
+    pub(super) async fn connect(&self, target: &DialTarget) -> Result<Connection, LinkError> {
+        let connection = dial(target, &self.names, self.connection_options(), &self.pool).await?;
+        with_handshake_timeout(self.secure_dialled(&connection, &target.host)).await?;
+        Ok(connection)
+    }
+
     /// Keeps the last known addresses of the members current.
     pub(super) async fn refresh_names(self: Rc<Self>) {
         loop {
-            let names = self
-                .hosts
-                .borrow()
-                .iter()
-                .filter(|host| self.names.refresh(host))
-                .count();
-            if names == 0 {
-                self.names_outdated.wait().await;
-            } else {
+            let mut has_names = false;
+            for host in self.hosts.borrow().iter() {
+                has_names |= self.names.refresh(host);
+            }
+
+            if has_names {
                 sleep(REFRESH_PAUSE_MIN).await;
                 future::or(self.names_outdated.wait(), sleep(REFRESH_PAUSE_MAX)).await;
+            } else {
+                self.names_outdated.wait().await;
             }
         }
     }
@@ -90,15 +110,13 @@ impl Peers {
         let Some(MemberLoginMethod::Ticket(ticket)) = own else {
             return;
         };
+
         loop {
             sleep(CHECK_INTERVAL).await;
             let hosts: BTreeSet<Box<str>> = self.hosts.borrow().iter().cloned().collect();
             for host in hosts {
                 if let Err(reason) = self.ticket(ticket, &host).await
-                    && self
-                        .failed_logins
-                        .borrow_mut()
-                        .on_failed(&host, &reason.to_string(), clock::monotonic())
+                    && self.should_log_for(&host, &reason)
                 {
                     tracing::warn!("{host} may be unreachable if the leader fails: {reason}");
                 }
@@ -113,14 +131,13 @@ impl Peers {
     pub(super) async fn ticket(&self, ticket: &MemberTicket, host: &str) -> Result<GssContext, LinkError> {
         let ticket = ticket.clone();
         let host = host.to_owned();
-        let begun = self.ticket_requests.run(move || {
-            let begun = GssContext::begin(&ticket.client, &ticket.service, &host);
-            begun.map_err(|error| error.to_string())
-        });
+        let begin = move || GssContext::begin(&ticket.client, &ticket.service, &host);
+        let pending = self.ticket_requests.run(begin);
         let requested = async {
-            Ok(begun
-                .await
-                .map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??)
+            match pending.await {
+                Ok(begun) => begun.map_err(LinkError::other),
+                Err(error) => Err(format!("cannot get a Kerberos ticket: {error}").into()),
+            }
         };
         with_handshake_timeout(requested).await.map_err(|reason| match reason {
             LinkError::HandshakeTimedOut => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
@@ -130,8 +147,11 @@ impl Peers {
 
     /// Whether this failure should be logged, because it was not logged recently.
     pub(super) fn should_log(&self, peer: SocketAddr, reason: &LinkError) -> bool {
-        self.failed_logins
-            .borrow_mut()
-            .on_failed(&peer.ip().to_string(), &reason.to_string(), clock::monotonic())
+        self.should_log_for(&peer.ip().to_string(), reason)
+    }
+
+    fn should_log_for(&self, host: &str, reason: &LinkError) -> bool {
+        let mut failed_logins = self.failed_logins.borrow_mut();
+        failed_logins.on_failed(host, &reason.to_string(), clock::monotonic())
     }
 }

@@ -3,8 +3,8 @@
 //! The socket's task calls `read` in a loop, with at most `UNREAD_MAX_BYTES` in flight to the replica. `push` queues
 //! outgoing bytes, and `flush` sends them. The replica bounds that queue.
 //!
-//! Invariant: nothing is reported for a socket after the replica has closed it or after `Closed`. A flush sends what the
-//! socket accepts immediately, and at most one task sends the rest.
+//! Invariant: nothing is reported for a socket after the replica has closed it or after `Closed`. A flush sends what
+//! the socket accepts immediately, and at most one task sends the rest.
 //!
 //! A failed send does not end the connection, because bytes that the peer sent before closing may still be unread. For
 //! example, a member that only asks to be called back writes one message and closes. The reader reports the end after
@@ -36,7 +36,7 @@ pub(super) struct Socket {
     /// Whether the reader is waiting for the replica to catch up.
     is_full: Cell<bool>,
     /// Wakes the reader so that it rechecks its state.
-    pub(super) wake_reader: Notify,
+    wake_reader: Notify,
     /// Whether the socket is in the list of sockets to flush.
     pub(super) is_listed: Cell<bool>,
     /// Whether a task is sending the bytes left over from an earlier flush.
@@ -91,13 +91,13 @@ impl Socket {
     ///
     /// # Cancel safety
     /// If cancelled, nothing has been read.
-    pub(super) async fn read(&self, blocks: &Blocks, is_choked: impl Fn() -> bool) -> ReadOutcome {
+    pub(super) async fn read(&self, blocks: &Blocks, is_congested: impl Fn() -> bool) -> ReadOutcome {
         loop {
             if let Phase::Closed { finish } = self.phase.get() {
                 return ReadOutcome::Closed { finish };
             }
             let room = UNREAD_MAX_BYTES - self.unread.get();
-            if room == 0 || is_choked() {
+            if room == 0 || is_congested() {
                 if let Some(reason) = self.broken.take() {
                     return self.gone(reason);
                 }
@@ -106,17 +106,19 @@ impl Socket {
                 self.is_full.set(false);
                 continue;
             }
+
             let receive = async { Some(self.connection.receive_bytes(blocks, room).await) };
-            let look_around = async {
+            let woken = async {
                 self.wake_reader.wait().await;
                 None
             };
-            let Some(received) = future::or(receive, look_around).await else {
+            let Some(received) = future::or(receive, woken).await else {
                 continue;
             };
             if !self.is_open() {
                 continue;
             }
+
             match received {
                 Ok(bytes) if bytes.is_empty() => return self.gone(LinkError::Closed),
                 Ok(bytes) => {
@@ -170,8 +172,10 @@ impl Socket {
     /// Sends what the socket accepts without blocking. Returns `None` if a task is already sending, or if a send has
     /// failed.
     pub(super) fn flush(&self) -> Option<io::Result<Flushed>> {
-        let is_idle = !self.is_flushing.get() && self.broken.borrow().is_none();
-        is_idle.then(|| self.connection.try_flush())
+        if self.is_flushing.get() || self.broken.borrow().is_some() {
+            return None;
+        }
+        Some(self.connection.try_flush())
     }
 
     /// Records a failed send.

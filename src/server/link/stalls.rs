@@ -1,8 +1,8 @@
 //! The rules for a stalled member: how long it sends heartbeats, which of them a partner accepts, and how far session
 //! expiry is postponed. They take the time as an argument and do no I/O.
 //!
-//! A *long stall* is a gap between ticks of more than `suspectAfterMs`. Long stalls with less than that time between them
-//! form one *series*, which is treated as a single stall.
+//! A *long stall* is a gap between ticks of more than `suspectAfterMs`. Long stalls with less than that time between
+//! them form one *series*, which is treated as a single stall.
 
 use ids::Millis;
 
@@ -70,16 +70,13 @@ pub struct StallSeries {
 impl StallSeries {
     /// Returns the stall that follows the tick at `ticked_at`.
     pub fn begin(&self, ticked_at: Millis, timing: &HeartbeatTiming) -> Stall {
-        match self
-            .last
-            .filter(|(_, ended_at)| since(*ended_at, ticked_at) < timing.suspect_ms)
-        {
-            Some((last, ended_at)) => Stall {
+        match self.last {
+            Some((last, ended_at)) if since(ended_at, ticked_at) < timing.suspect_ms => Stall {
                 id: last.id,
                 began_at: ticked_at,
                 used_ms: last.used_ms + since(last.began_at, ended_at),
             },
-            None => Stall {
+            _ => Stall {
                 id: ticked_at,
                 began_at: ticked_at,
                 used_ms: 0,
@@ -173,18 +170,20 @@ mod tests {
         HeartbeatTiming::new(30, 500, 10_000)
     }
 
-    /// Runs turns of the given lengths with one tick between them. Returns whether heartbeats lasted to the end of each.
+    /// Runs turns of the given lengths with one tick between them. Returns whether heartbeats lasted to the end of
+    /// each.
     fn bridged(turns_ms: &[i64]) -> Vec<bool> {
         let timing = usual();
         let mut series = StallSeries::default();
         let mut now = at(0);
-        let run = |turn_ms: &i64| {
+        let mut lasted = Vec::new();
+        for turn_ms in turns_ms {
             let stall = series.begin(now, &timing);
             now = now.plus(*turn_ms);
             series.end(stall, now, &timing);
-            stall.has_budget(now, &timing)
-        };
-        turns_ms.iter().map(run).collect()
+            lasted.push(stall.has_budget(now, &timing));
+        }
+        lasted
     }
 
     #[test]
@@ -198,10 +197,9 @@ mod tests {
                 );
             }
         }
-        assert_eq!(
-            (usual().until_ms, HeartbeatTiming::new(30, 500, 1000).until_ms),
-            (9000, 250)
-        );
+
+        assert_eq!(usual().until_ms, 9000);
+        assert_eq!(HeartbeatTiming::new(30, 500, 1000).until_ms, 250);
     }
 
     #[test]
@@ -213,29 +211,31 @@ mod tests {
 
     #[test]
     fn a_busy_member_keeps_its_whole_budget() {
-        assert!(!bridged(&[[200; 100].as_slice(), &[8900]].concat()).contains(&false));
+        let mut turns_ms = vec![200; 100];
+        turns_ms.push(8900);
+        assert!(!bridged(&turns_ms).contains(&false));
     }
 
     #[test]
     fn only_the_stalls_of_a_series_share_an_id() {
         let timing = usual();
         let mut series = StallSeries::default();
-        series.end(series.begin(at(0), &timing), at(200), &timing);
-        series.end(series.begin(at(200), &timing), at(2000), &timing);
-        assert_eq!(
-            [2000, 2500].map(|ms| series.begin(at(ms), &timing).id),
-            [at(200), at(2500)]
-        );
+        let short = series.begin(at(0), &timing);
+        series.end(short, at(200), &timing);
+        let long = series.begin(at(200), &timing);
+        series.end(long, at(2000), &timing);
+
+        assert_eq!(series.begin(at(2000), &timing).id, at(200), "it continues the series");
+        assert_eq!(series.begin(at(2500), &timing).id, at(2500), "it begins a new series");
     }
 
     #[test]
     fn repeated_stalls_do_not_keep_a_dead_connection_alive() {
         let mut filter = StallFilter::default();
         let accepts = |filter: &mut StallFilter, id, now| filter.accepts(Stalled::Partner, at(id), at(now), &usual());
-        assert_eq!(
-            [0, 300, 600, 900].map(|id| accepts(&mut filter, id, id + 125)),
-            [true, true, false, false]
-        );
+        for (id, is_accepted) in [(0, true), (300, true), (600, false), (900, false)] {
+            assert_eq!(accepts(&mut filter, id, id + 125), is_accepted, "stall {id}");
+        }
         filter.on_received(at(1200));
         assert!(accepts(&mut filter, 1200, 1325));
         assert!(filter.accepts(Stalled::OwnLink, at(7), at(1400), &usual()));

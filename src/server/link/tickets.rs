@@ -16,14 +16,14 @@ use super::login::{SaslConnection, SaslInput};
 
 impl SaslConnection<'_> {
     /// Authenticates to the peer with a ticket.
-    pub(super) async fn log_in_with_ticket(&mut self, introduction: GssContext) -> Result<(), LinkError> {
+    pub(super) async fn log_in_with_ticket(&mut self, context: GssContext) -> Result<(), LinkError> {
         let refused =
             || "the peer rejected our Kerberos ticket: check its log, and that its member list names our host".into();
-        self.send(Status::InProgress, &introduction.ticket).await?;
+        self.send(Status::InProgress, &context.ticket).await?;
         let SaslInput::Packet(Status::InProgress, offer) = self.next().await? else {
             return Err(refused());
         };
-        let choice = introduction.accept_offer(&offer).map_err(|error| error.to_string())?;
+        let choice = context.accept_offer(&offer).map_err(LinkError::other)?;
         self.send(Status::InProgress, &choice).await?;
         match self.next().await? {
             SaslInput::Packet(Status::Done, _) => Ok(()),
@@ -32,36 +32,38 @@ impl SaslConnection<'_> {
     }
 
     /// Verifies the Kerberos ticket of a peer whose first token was `token`.
-    pub(super) async fn verify_ticket(&mut self, reader: &TicketVerifier, mut token: Vec<u8>) -> Result<(), LinkError> {
+    pub(super) async fn verify_ticket(
+        &mut self,
+        verifier: &TicketVerifier,
+        mut token: Vec<u8>,
+    ) -> Result<(), LinkError> {
         if token.is_empty() {
             return Err(
                 "the peer uses a password, but QuorumServer in our login file is configured for Kerberos".into(),
             );
         }
+
         let mut exchange = Exchange::default();
         loop {
-            let reader = reader.clone();
+            let verifier = verifier.clone();
             let hosts = self.peers.hosts.borrow().clone();
             let verify = move || {
-                let answer = match exchange.step(&reader.keytab, &token) {
-                    Ok(GssStep::Known(peer)) if !names_one_of(&peer, &hosts, reader.is_canonical) => {
-                        Err(format!("principal {peer} names no host in the member list"))
+                let answer = match exchange.step(&verifier.keytab, &token) {
+                    Ok(GssStep::Known(peer)) if !names_one_of(&peer, &hosts, verifier.is_canonical) => {
+                        Err(format!("principal {peer} names no host in the member list").into())
                     }
-                    answer => answer.map_err(|error| error.to_string()),
+                    answer => answer.map_err(LinkError::other),
                 };
                 (exchange, answer)
             };
-            let (next, answer) = self
-                .peers
-                .ticket_checks
-                .run(verify)
-                .await
-                .map_err(|error| error.to_string())?;
+            let verified = self.peers.ticket_checks.run(verify).await;
+            let (next, answer) = verified.map_err(LinkError::other)?;
             exchange = next;
             match answer? {
                 GssStep::Known(_) => return Ok(()),
                 GssStep::Said(answer) => self.send(Status::InProgress, &answer).await?,
             }
+
             let SaslInput::Packet(_, answer) = self.next().await? else {
                 return Err("the peer abandoned its login".into());
             };
@@ -72,15 +74,18 @@ impl SaslConnection<'_> {
 
 /// Whether `principal` is a service principal of one of `hosts`.
 fn names_one_of(principal: &str, hosts: &[Box<str>], is_canonical: bool) -> bool {
-    let own = principal
-        .split_once('@')
-        .and_then(|(name, _)| name.split_once('/'))
-        .map(|(_, host)| host);
-    own.is_some_and(|own| {
-        hosts
-            .iter()
-            .any(|host| own.eq_ignore_ascii_case(host) || (is_canonical && own.eq_ignore_ascii_case(&canonical(host))))
-    })
+    // A service principal is `service/host@REALM`.
+    let Some((name, _realm)) = principal.split_once('@') else {
+        return false;
+    };
+    let Some((_service, named)) = name.split_once('/') else {
+        return false;
+    };
+
+    let is_named = |host: &str| named.eq_ignore_ascii_case(host);
+    hosts
+        .iter()
+        .any(|host| is_named(host) || (is_canonical && is_named(&canonical(host))))
 }
 
 #[cfg(test)]

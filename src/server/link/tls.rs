@@ -33,18 +33,17 @@ impl Peers {
         };
         let address = connection.peer_addr().ip();
         let name = ServerName::try_from(host.to_owned()).unwrap_or(ServerName::IpAddress(address.into()));
-        let session = Session::client(tls.certificates.client(), name).map_err(|error| error.to_string())?;
-        self.tls_handshake(connection, session, ReceiveBuffer::new(&self.pool))
-            .await?;
-        tls.certificates
-            .check_for(connection.peer_certificates(), Purpose::Server)
-            .await?;
+        let session = Session::client(tls.certificates.client(), name).map_err(LinkError::other)?;
+        let first = ReceiveBuffer::new(&self.pool);
+        self.tls_handshake(connection, session, first).await?;
+
+        let chain = connection.peer_certificates();
+        tls.certificates.check_for(chain, Purpose::Server).await?;
         if tls.rules.checks_servers {
             self.verify_host(connection, &[host.into()], tls.rules.reverse_dns)
-                .await
-        } else {
-            Ok(())
+                .await?;
         }
+        Ok(())
     }
 
     /// Performs the TLS handshake on an incoming connection. If the peer uses plaintext and that is allowed, returns
@@ -57,15 +56,16 @@ impl Peers {
         if connection.receive(&mut first).await? == 0 {
             return Err(LinkError::Closed);
         }
+
         if first.bytes().first() != Some(&FIRST_BYTE) {
-            return match tls.rules.takes_plain {
-                true => Ok(Bytes::copy_from_slice(first.bytes())),
-                false => Err(
-                    "the peer does not use TLS: check sslQuorum on the peer, or set portUnification=true here".into(),
-                ),
-            };
+            if tls.rules.takes_plain {
+                return Ok(Bytes::copy_from_slice(first.bytes()));
+            }
+            let reason = "the peer does not use TLS: check sslQuorum on the peer, or set portUnification=true here";
+            return Err(reason.into());
         }
-        let session = Session::server(tls.certificates.server(first.bytes())).map_err(|error| error.to_string())?;
+
+        let session = Session::server(tls.certificates.server(first.bytes())).map_err(LinkError::other)?;
         self.tls_handshake(connection, session, first).await?;
         tls.certificates.check(connection.peer_certificates()).await?;
         if tls.rules.checks_clients {
@@ -84,22 +84,20 @@ impl Peers {
         hosts: &[Box<str>],
         reverse_dns: ReverseDns,
     ) -> Result<(), LinkError> {
-        let Some(own) = connection
-            .peer_certificates()
-            .and_then(|chain| chain.into_iter().next())
-        else {
+        let chain = connection.peer_certificates().unwrap_or_default();
+        let Some(certificate) = chain.first() else {
             return Ok(());
         };
+        let names = |host: &str| name::is_for(certificate, host);
+
         let address = connection.peer_addr().ip().to_canonical();
-        if name::is_for(&own, &address.to_string()) || hosts.iter().any(|host| name::is_for(&own, host)) {
+        if names(&address.to_string()) || hosts.iter().any(|host| names(host)) {
             return Ok(());
         }
+
         if reverse_dns != ReverseDns::Off
-            && self
-                .names
-                .confirmed_name(address)
-                .await
-                .is_some_and(|host| name::is_for(&own, &host))
+            && let Some(reverse_name) = self.names.confirmed_name(address).await
+            && names(&reverse_name)
         {
             for host in hosts {
                 if reverse_dns == ReverseDns::All || self.names.has_address(host, address).await {
@@ -107,7 +105,8 @@ impl Peers {
                 }
             }
         }
-        let subject = name::of(&own).unwrap_or_default();
+
+        let subject = name::of(certificate).unwrap_or_default();
         Err(format!(
             "TLS: the peer's certificate names no member ({subject:?} at {address}); add the member's host to \
                  its subjectAltName, or set ssl.quorum.hostnameVerification=false"
@@ -121,12 +120,12 @@ impl Peers {
         session: Session,
         first: ReceiveBuffer,
     ) -> Result<(), LinkError> {
-        self.handshakes
-            .secure(connection, session, first)
-            .await
-            .map_err(|error| match error.get_ref().and_then(|error| error.downcast_ref()) {
-                Some(error) => format!("TLS: {}", verify::explain(error, "ssl.quorum.")).into(),
-                None => error.into(),
-            })
+        let Err(error) = self.handshakes.secure(connection, session, first).await else {
+            return Ok(());
+        };
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(cause) => Err(format!("TLS: {}", verify::explain(cause, "ssl.quorum.")).into()),
+            None => Err(error.into()),
+        }
     }
 }

@@ -9,30 +9,24 @@ fn a_failed_dial_reports_the_reason() {
         let (deaf, _socket) = unlistened_port();
         let socket = member.dial(1, deaf);
         assert_eq!(member.expect_closed(socket).await, "refused");
+
         let socket = SocketId::dialled(2);
-        member.command([ToLink::Dial {
-            socket,
-            member_port: MemberPort::Quorum,
-            host: "no\0name".into(),
-            port: 1,
-            timeout_ms: 20_000,
-        }]);
+        member.command([dial_command(socket, "no\0name", 1, TIMEOUT)]);
         let reason = member.expect_closed(socket).await;
         assert!(reason.starts_with("no such host name"), "{reason}");
+
         let (full, _socket, _queued) = full_listener();
         let begun = Instant::now();
         let socket = member.dial_for(3, full, Duration::from_millis(100));
         assert_eq!(member.expect_closed(socket).await, "timed out");
         assert!(begun.elapsed() >= Duration::from_millis(100));
+
         let socket = member.dial_for(4, full, Duration::ZERO);
         assert_eq!(member.expect_closed(socket).await, "timed out");
         // None of these connections exists any more.
         for number in 1..5 {
             member.send(SocketId::dialled(number), "nobody hears");
-            member.command([ToLink::Close {
-                socket: SocketId::dialled(number),
-                finish: true,
-            }]);
+            member.finish(SocketId::dialled(number));
         }
         member.expect_nothing().await;
         assert!(member.links.has_no_connections());
@@ -47,13 +41,7 @@ fn a_host_name_is_dialled_and_queued_bytes_are_sent() {
         let socket = SocketId::dialled(1);
         let port = right.address(MemberPort::Election).port();
         left.command([
-            ToLink::Dial {
-                socket,
-                member_port: MemberPort::Quorum,
-                host: "localhost".into(),
-                port,
-                timeout_ms: 20_000,
-            },
+            dial_command(socket, "localhost", port, TIMEOUT),
             ToLink::Send {
                 socket,
                 bytes: Bytes::from_static(b"hello"),
@@ -61,6 +49,7 @@ fn a_host_name_is_dialled_and_queued_bytes_are_sent() {
         ]);
         left.expect_opened(socket).await;
         left.expect_drained(socket).await;
+
         let accepted = right.expect_accepted().await;
         assert_eq!(right.expect_bytes(accepted, 5).await, b"hello");
     });
@@ -73,23 +62,14 @@ fn an_aborted_dial_reports_nothing() {
         let (full, listener, queued) = full_listener();
         let socket = member.dial(1, full);
         sleep(Duration::from_millis(20)).await;
-        member.command([ToLink::Close { socket, finish: false }]);
+        member.abort(socket);
         let at_once = member.dial(2, full);
-        member.command([ToLink::Close {
-            socket: at_once,
-            finish: true,
-        }]);
-        let name = SocketId::dialled(3);
+        member.finish(at_once);
+        let by_name = SocketId::dialled(3);
         member.command([
-            ToLink::Dial {
-                socket: name,
-                member_port: MemberPort::Quorum,
-                host: "localhost".into(),
-                port: full.port(),
-                timeout_ms: 20_000,
-            },
+            dial_command(by_name, "localhost", full.port(), TIMEOUT),
             ToLink::Close {
-                socket: name,
+                socket: by_name,
                 finish: false,
             },
         ]);

@@ -18,7 +18,7 @@ fn turns_that_are_ready_together_share_one_flush() {
         let mut left = Member {
             links,
             inlet,
-            heard: VecDeque::new(),
+            received: VecDeque::new(),
             stop,
         };
         let mut right = Member::listening().await;
@@ -34,6 +34,7 @@ fn turns_that_are_ready_together_share_one_flush() {
             left.links.receive_from_near_replica();
         }
         assert_eq!(right.expect_bytes(accepted, 11).await, b"firstsecond");
+
         // Each flush reports `Drained` once.
         left.expect_drained(socket).await;
         left.expect_nothing().await;

@@ -26,8 +26,9 @@ fn patient() -> LinkSettings {
     settings(0, TIMEOUT * 10)
 }
 
+/// Starts a link with an open observer master port.
 async fn voter(settings: LinkSettings, route: ObserverRoute) -> Member {
-    let member = Member::of(settings);
+    let member = Member::new(settings);
     member.command([ToLink::RouteObservers(route)]);
     member.until(|links| links.listening().len() == 3).await;
     member
@@ -42,6 +43,7 @@ fn relay_to(leader: &Member) -> ObserverRoute {
     }))
 }
 
+/// Connects a new observer to `voter`, and sends its `first` bytes.
 async fn connect(voter: &Member, first: &[u8]) -> (Member, SocketId) {
     let mut observer = Member::listening().await;
     let socket = observer.dial(1, voter.address(MemberPort::ObserverMaster));
@@ -80,13 +82,16 @@ fn a_follower_relays_both_directions_until_any_party_leaves() {
             let follower = voter(patient(), relay_to(&leader)).await;
             let (mut observer, dialled) = connect(&follower, HELLO).await;
             let accepted = expect_observer(&mut leader).await;
+
             // A reconfiguration repeats the route.
             follower.command([ToLink::RouteObservers(relay_to(&leader))]);
-            let [(_, up), (_, down)] = [3, 5].map(|seed| pieces(seed, 1 << 20));
+            let (_, up) = pieces(3, 1 << 20);
+            let (_, down) = pieces(5, 1 << 20);
             observer.send(dialled, up.clone());
             leader.send(accepted, down.clone());
             assert!(leader.expect_bytes(accepted, up.len()).await == up);
             assert!(observer.expect_bytes(dialled, down.len()).await == down);
+
             match leaving {
                 "observer" => observer.command([ToLink::End]),
                 "leader" => leader.command([ToLink::End]),
@@ -110,8 +115,8 @@ fn a_relay_does_not_buffer_for_an_observer_that_stops_reading() {
         let _observer = connect(&follower, HELLO).await;
         let socket = expect_observer(&mut leader).await;
         leader.send(socket, vec![0; FLOOD_BYTES * 2]);
-        let heard = leader.recv().await;
-        assert!(matches!(heard, FromLink::Closed { .. }), "{heard:?}");
+        let received = leader.recv().await;
+        assert!(matches!(received, FromLink::Closed { .. }), "{received:?}");
     });
 }
 
@@ -119,20 +124,19 @@ fn a_relay_does_not_buffer_for_an_observer_that_stops_reading() {
 fn only_an_authenticated_observer_of_a_serving_voter_reaches_the_leader() {
     run(|| async {
         let mut leader = voter(patient(), ObserverRoute::Serve).await;
-        for member in [&leader, &voter(patient(), relay_to(&leader)).await] {
+        let follower = voter(patient(), relay_to(&leader)).await;
+        for member in [&leader, &follower] {
             expect_refused(member, &kind::FOLLOWER_INFO.to_be_bytes()).await;
         }
-        expect_refused(&voter(patient(), ObserverRoute::Refuse).await, HELLO).await;
+        let leaderless = voter(patient(), ObserverRoute::Refuse).await;
+        expect_refused(&leaderless, HELLO).await;
         let login = Some(MemberLogin {
             own: None,
             others: MemberVerifier::Users(BTreeMap::new()),
             is_required: true,
         });
-        expect_refused(
-            &voter(LinkSettings { login, ..patient() }, relay_to(&leader)).await,
-            &HELLO.repeat(4),
-        )
-        .await;
+        let guarded = voter(LinkSettings { login, ..patient() }, relay_to(&leader)).await;
+        expect_refused(&guarded, &HELLO.repeat(4)).await;
         leader.expect_nothing().await;
     });
 }
@@ -141,14 +145,11 @@ fn only_an_authenticated_observer_of_a_serving_voter_reaches_the_leader() {
 fn relays_are_limited_separately_from_the_quorum_port() {
     run(|| async {
         let mut leader = Member::listening().await;
-        let mut follower = voter(
-            LinkSettings {
-                accepted_max: 1,
-                ..patient()
-            },
-            relay_to(&leader),
-        )
-        .await;
+        let one_connection = LinkSettings {
+            accepted_max: 1,
+            ..patient()
+        };
+        let mut follower = voter(one_connection, relay_to(&leader)).await;
         let _observer = connect(&follower, HELLO).await;
         expect_observer(&mut leader).await;
         expect_refused(&follower, HELLO).await;
@@ -161,7 +162,7 @@ fn relays_are_limited_separately_from_the_quorum_port() {
 fn a_voter_waits_for_the_port_until_its_owner_stops_voting() {
     run(|| async {
         let owner = voter(patient(), ObserverRoute::Refuse).await;
-        let mut other = Member::of(settings(owner.address(MemberPort::ObserverMaster).port(), TIMEOUT));
+        let mut other = Member::new(settings(owner.address(MemberPort::ObserverMaster).port(), TIMEOUT));
         other.command([ToLink::RouteObservers(ObserverRoute::Refuse)]);
         other.expect_nothing().await;
         owner.command([ToLink::RouteObservers(ObserverRoute::PortClosed)]);

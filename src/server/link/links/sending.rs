@@ -1,0 +1,92 @@
+//! Sends the replica's bytes, and reports `Drained` when a socket has accepted all of them.
+//!
+//! Invariant: a flush never blocks. At most one task per socket sends the bytes that did not fit.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use net::conn::Flushed;
+use runtime::sleep;
+
+use super::Links;
+use crate::link::messages::{FromLink, SocketId, ToLink};
+use crate::link::socket::{READ_GRACE, Socket};
+
+impl Links {
+    /// Queues bytes for the next flush, or passes them to the heartbeat thread if the socket is not this link's.
+    pub(super) fn send(&self, id: SocketId, bytes: Bytes) {
+        if let Err(bytes) = self.sockets.push(id, bytes) {
+            self.forward(ToLink::Send { socket: id, bytes });
+        }
+    }
+
+    /// Sends bytes that are not the replica's, unless earlier bytes are still queued.
+    pub(in crate::link) fn send_if_idle(self: &Rc<Self>, id: SocketId, bytes: &Bytes) {
+        if let Some(socket) = self.sockets.get_open(id)
+            && socket.connection.pending_bytes() == 0
+        {
+            socket.push(bytes.clone());
+            // Normally skip `Drained`, which would only fill the mailbox of a stalled replica.
+            if !matches!(socket.flush(), Some(Ok(Flushed::All))) {
+                self.flush(&socket);
+            }
+        }
+    }
+
+    /// Sends the bytes that a replica on the same executor has queued.
+    pub(super) async fn flush_when_wanted(self: Rc<Self>) {
+        loop {
+            self.flush_wanted.wait().await;
+            self.flush_unsent();
+        }
+    }
+
+    /// Flushes each socket that has got bytes, and sends the resulting reports to the replica.
+    pub(super) fn flush_unsent(self: &Rc<Self>) {
+        self.sockets.flush_unsent(|socket| self.flush(socket));
+        self.to_replica.dispatch();
+    }
+
+    /// Sends what the socket accepts now, and spawns a task for the rest.
+    pub(super) fn flush(self: &Rc<Self>, socket: &Rc<Socket>) {
+        match socket.flush() {
+            Some(Ok(Flushed::All)) => self.report_if_drained(socket),
+            Some(Ok(Flushed::Remainder)) => {
+                socket.is_flushing.set(true);
+                runtime::spawn(Rc::clone(self).flush_rest(Rc::clone(socket))).detach();
+            }
+            Some(Err(error)) => self.on_send_error(socket, error),
+            Some(Ok(Flushed::Underway)) | None => {}
+        }
+    }
+
+    /// Sends the bytes that the socket did not accept during a turn.
+    async fn flush_rest(self: Rc<Self>, socket: Rc<Socket>) {
+        let flushed = socket.connection.flush().await;
+        socket.is_flushing.set(false);
+        match flushed {
+            Ok(()) => self.report_if_drained(&socket),
+            Err(error) => self.on_send_error(&socket, error),
+        }
+        self.to_replica.dispatch();
+    }
+
+    /// Reports `Drained` if the socket has nothing left to send.
+    fn report_if_drained(&self, socket: &Socket) {
+        if socket.is_open() && socket.connection.pending_bytes() == 0 {
+            self.to_replica.post(FromLink::Drained(socket.id));
+        }
+    }
+
+    /// Handles a send error. The socket stays open for a short time, so that the reader can get what the peer already
+    /// sent.
+    fn on_send_error(&self, socket: &Rc<Socket>, error: std::io::Error) {
+        socket.note_broken(error);
+        let socket = Rc::clone(socket);
+        runtime::spawn(async move {
+            sleep(READ_GRACE).await;
+            socket.connection.close();
+        })
+        .detach();
+    }
+}
