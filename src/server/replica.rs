@@ -5,14 +5,15 @@
 //! 1. `requests.rs` receives it from a frontend. A follower or observer forwards it to the leader (`learning.rs`).
 //! 2. `leading.rs` checks it against the tree and the outstanding changes, and turns it into a transaction.
 //! 3. `database.rs` passes the transaction to the log role. A leader also proposes it to its followers (`member.rs`).
-//! 4. A follower receives it (`zab_handler/packets.rs`), logs it and acknowledges it (`zab_handler.rs`). A quorum commits it.
+//! 4. A follower receives it (`zab_handler/packets.rs`), logs it and acknowledges it (`zab_handler.rs`). A quorum
+//!    commits it.
 //! 5. On every member, `announce.rs` then sends it to every frontend, in order.
 //!
 //! `requests/resume.rs` has all steps of a session that resumes on another connection.
 //!
-//! The state is divided by its lifetime. The `ReplicaState` ends with its term, the `Clients` survive an election, and the
-//! `Database` lasts as long as the process. A *handler*, such as `Leading`, borrows the parts that it needs for one event.
-//! Only the `ZabHandler`, which executes Zab's actions, changes the state.
+//! The replica's data is divided by its lifetime. The `ReplicaState` ends with its term, the `Clients` survive an
+//! election, and the `Database` lasts as long as the process. A *handler*, such as `Leading`, borrows the parts that it
+//! needs for one event. Only the `ZabHandler`, which executes Zab's actions, changes the `ReplicaState`.
 
 mod announce;
 mod clients;
@@ -27,8 +28,10 @@ mod looking;
 pub mod member;
 #[cfg(test)]
 mod replay_tests;
+mod reporting;
 mod requests;
 mod sessions;
+mod shutdown;
 pub mod snapshots;
 mod state;
 mod zab_handler;
@@ -43,20 +46,16 @@ use config::LocalSessions;
 use futures_channel::oneshot;
 use ids::{Millis, SessionId, Zxid};
 use metrics::{Counter, Metrics};
-use process::shared::{LogRoom, Shared};
+use process::shared::Shared;
 use runtime::clock::Now;
 use runtime::notify::Notify;
-use status::command::FourLetterCommand;
-use status::roles::{ReplicaStatus, RoleStatus, StatusQueryId};
-use status::scan::{Page, Scan, SessionScope};
 use tree::prep::PrepSettings;
 use tree::reaper::ReaperSweep;
-use tree::session::SessionTracker;
 use tree::tree::Tree;
 
-use crate::link::messages::{FromLink, ToLink};
+use crate::link::messages::FromLink;
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{FromLog, PageRequest, ToFrontend, ToLog, ToReplica};
+use crate::mailbox::messages::{FromLog, ToFrontend, ToReplica};
 use crate::monitor;
 use announce::Announcer;
 use clients::Clients;
@@ -92,7 +91,6 @@ pub struct ReplicaParts {
     pub force_sync: bool,
     /// The number of unsynced log bytes above which the server stops reading from clients.
     pub behind_bytes: u64,
-
     /// The id of the first new session.
     pub first_session: SessionId,
     /// The granularity of session expiry in ms.
@@ -111,10 +109,16 @@ pub struct Replica {
     announcer: Announcer,
     controls: Controls,
     /// `None` on a standalone server.
-    member: Option<Box<(Member, ZabState)>>,
+    ensemble: Option<Box<Ensemble>>,
     shared: Arc<Shared>,
     /// The replica's metrics.
     pub metrics: Metrics,
+}
+
+/// The parts of the replica that only a member of an ensemble has.
+struct Ensemble {
+    member: Member,
+    zab: ZabState,
 }
 
 impl Replica {
@@ -130,31 +134,29 @@ impl Replica {
             member,
             ..
         } = parts;
-        let (state, rule) = match &member {
-            Some(member) => (ReplicaState::Looking(Looking::default()), member.local_sessions),
-            None => (
-                ReplicaState::Standalone(Sequencer::new(&db, tick_ms, now)),
-                LocalSessions::Never,
-            ),
+        let state = match member {
+            Some(_) => ReplicaState::Looking(Looking::default()),
+            None => ReplicaState::Standalone(Sequencer::new(&db, tick_ms, now)),
         };
-        let member = member.map(|parts| {
+        let local_sessions = member
+            .as_ref()
+            .map_or(LocalSessions::Never, |member| member.local_sessions);
+
+        let ensemble = member.map(|parts| {
             db.snapshots().set_durable(db.announced());
             let zab = ZabState::new(&parts, Arc::clone(&shared), now);
-            Box::new((Member::new(parts, &db.tree().borrow(), &shared, now), zab))
+            let member = Member::new(parts, &db.tree().borrow(), &shared, now);
+            Box::new(Ensemble { member, zab })
         });
-        let clients = Clients::new(
-            Frontends::new(frontends),
-            first_session,
-            LocalSessionSet::new(rule, tick_ms),
-        );
-        let (announcer, controls) = Default::default();
+        let locals = LocalSessionSet::new(local_sessions, tick_ms);
+
         Replica {
             state,
-            clients,
+            clients: Clients::new(Frontends::new(frontends), first_session, locals),
             db,
-            announcer,
-            controls,
-            member,
+            announcer: Announcer::default(),
+            controls: Controls::default(),
+            ensemble,
             shared,
             metrics: Metrics::new(),
         }
@@ -172,10 +174,10 @@ impl Replica {
 
     /// Returns the ensemble state, or `None` on a standalone server.
     pub fn member(&self) -> Option<&Member> {
-        self.member.as_deref().map(|(member, _)| member)
+        self.ensemble.as_deref().map(|ensemble| &ensemble.member)
     }
 
-    /// Is notified when [`announce`](Replica::announce) has work that no event will trigger.
+    /// Returns the notification that [`announce`](Replica::announce) has work that no event will trigger.
     pub(crate) fn backlog(&self) -> &Rc<Notify> {
         self.db.backlog()
     }
@@ -187,16 +189,15 @@ impl Replica {
 
     /// Prefetches the nodes that `messages` will access. See [`Tree::prefetch`].
     pub fn prefetch_requests(&self, messages: &[ToReplica]) {
-        self.tree()
-            .borrow()
-            .prefetch(messages.iter().filter_map(|message| match message {
-                ToReplica::Write(write) => codec::request::peek_path(&write.body),
-                _ => None,
-            }));
+        let paths = messages.iter().filter_map(|message| match message {
+            ToReplica::Write(write) => codec::request::peek_path(&write.body),
+            _ => None,
+        });
+        self.tree().borrow().prefetch(paths);
     }
 
-    /// Handles a message from a frontend. Heartbeats, status queries and control requests need no ordering, so they still
-    /// work while writes wait.
+    /// Handles a message from a frontend. Heartbeats, status queries and control requests need no ordering, so they
+    /// still work while writes wait.
     pub fn handle(&mut self, message: ToReplica, now: Now) {
         monitor::notify(|monitor| monitor.on_request(&message));
         match message {
@@ -206,7 +207,7 @@ impl Replica {
             ToReplica::ReadPage(request) => self.read_page(request),
             ToReplica::Control(call) => self.with_requests(now, |requests, controls| controls.start(requests, call)),
             ToReplica::Described(reply) => {
-                self.with_requests(now, |requests, controls| controls.route(requests, *reply))
+                self.with_requests(now, |requests, controls| controls.route(requests, *reply));
             }
             message => self.with_requests(now, |requests, _| requests.handle(message)),
         }
@@ -217,7 +218,7 @@ impl Replica {
         self.announcer.on_log(&report, &mut self.metrics, now);
         if let FromLog::Durable { upto, synced_bytes, .. } = report {
             self.db.on_synced(synced_bytes);
-            if self.member.is_none() {
+            if self.ensemble.is_none() {
                 self.db.commit_durable(upto);
             }
         }
@@ -227,14 +228,19 @@ impl Replica {
     /// Handles messages from the link role, with at most one slice of work per connection. The rest is left for
     /// [`announce`](Replica::announce).
     pub fn on_link(&mut self, messages: impl Iterator<Item = FromLink>, now: Now) {
-        self.with_zab(now, |zab| messages.for_each(|message| zab.on_link(message)));
+        self.with_zab(now, |zab| {
+            for message in messages {
+                zab.on_link(message);
+            }
+        });
     }
 
     /// Returns how long a member may sleep before its next tick, unless its alarm is notified.
     pub fn time_to_next_tick(&mut self, now: Now) -> Duration {
-        self.member
-            .as_deref_mut()
-            .map_or(Duration::MAX, |(member, _)| member.time_to_next_tick(now))
+        match &mut self.ensemble {
+            Some(ensemble) => ensemble.member.time_to_next_tick(now),
+            None => Duration::MAX,
+        }
     }
 
     /// Runs a member's timers.
@@ -246,13 +252,12 @@ impl Replica {
     /// closes the rest. Expiry is postponed while the log has no room, and during and shortly after a stall.
     pub fn expire(&mut self, now: Now) {
         let horizon = self.with_zab(now, |zab| zab.expiry_horizon()).unwrap_or(now.monotonic);
-        self.metrics.count(
-            Counter::StaleSessionsExpired,
-            self.clients.sessions.expire_local(horizon),
-        );
-        self.shared
-            .client_limits
-            .set_local_sessions(self.clients.sessions.locals().tracker().len());
+
+        let expired = self.clients.sessions.expire_local(horizon);
+        self.metrics.count(Counter::StaleSessionsExpired, expired);
+        let remaining = self.clients.sessions.locals().tracker().len();
+        self.shared.client_limits.set_local_sessions(remaining);
+
         self.lead(now, |leading| leading.expire(horizon));
     }
 
@@ -261,11 +266,15 @@ impl Replica {
         self.lead(now, |leading| leading.delete_container(path, sweep));
     }
 
-    /// Starts a sync for a backup. The receiver gets the last applied zxid, or is cancelled if this member has or gets no leader.
+    /// Starts a sync for a backup. The receiver gets the last applied zxid, or is cancelled if this member has or gets
+    /// no leader.
     ///
     /// Returns `None` if the caller has to try again, because leadership is being handed over.
     pub(crate) fn begin_backup_sync(&mut self, now: Now) -> Option<oneshot::Receiver<Zxid>> {
-        let (sender, receiver) = (!self.state.is_paused()).then(oneshot::channel)?;
+        if self.state.is_paused() {
+            return None;
+        }
+        let (sender, receiver) = oneshot::channel();
         self.with_requests(now, |requests, _| requests.sync(SyncWaiter::Backup(sender)));
         Some(receiver)
     }
@@ -297,8 +306,8 @@ impl Replica {
         self.announce_committed(now)
     }
 
-    /// Like [`announce`](Replica::announce), but closes no expired sessions. Closing a slice of them after every tick and every
-    /// message from another member would delay acknowledgements and heartbeats.
+    /// Like [`announce`](Replica::announce), but closes no expired sessions. Closing a slice of them after every tick
+    /// and every message from another member would delay acknowledgements and heartbeats.
     pub(crate) fn announce_without_expiry(&mut self, now: Now) -> bool {
         self.resume_input(now);
         self.announce_committed(now)
@@ -320,7 +329,9 @@ impl Replica {
         self.with_zab(now, |zab| zab.end_turn());
         self.db.dispatch();
         self.update_backpressure();
-        self.clients.frontends.outlets().for_each(Outlet::dispatch);
+        for outlet in self.clients.frontends.outlets() {
+            outlet.dispatch();
+        }
         monitor::notify(|_| self.state.check(&self.clients, &self.db));
     }
 
@@ -332,120 +343,47 @@ impl Replica {
             || self.clients.frontends.outlets().any(Outlet::is_full)
     }
 
-    /// Gives up leadership before a planned stop, handing it over if another member can take it. Local requests are
-    /// held meanwhile, and then forwarded to the new leader.
-    pub fn leave(&mut self, now: Now) {
-        self.with_zab(now, |zab| zab.leave());
-    }
-
-    /// Whether client requests are waiting for a new leader.
-    pub fn is_handing_over(&self) -> bool {
-        self.state.is_paused() || (!self.state.leads() && !self.clients.held.is_empty())
-    }
-
-    /// Stops accepting writes for shutdown. Held writes are refused too, in slices.
-    pub fn stop_accepting(&mut self, now: Now) {
-        self.db.stop_accepting();
-        self.with_requests(now, |requests, _| requests.handle_held());
-        self.backlog().notify();
-    }
-
-    /// Whether local clients are waiting for results that are expected soon. False for a member that lost its leader,
-    /// because its logged transactions may never commit.
-    pub fn is_busy(&self) -> bool {
-        let has_left = self.member.as_deref().is_some_and(|(_, zab)| zab.is_stopping());
-        let awaits_leader = has_left && (!self.clients.forwarded.is_empty() || self.clients.syncs.len() > 0);
-        self.can_resume_held()
-            || if self.state.leads() {
-                self.outstanding() > 0 || self.state.is_preparing()
-            } else {
-                awaits_leader
-            }
-    }
-
-    /// Leaves the ensemble, and sends `End` to every frontend, the link and the log, after all other messages.
-    pub fn end(&mut self, now: Now) {
-        self.with_zab(now, |zab| zab.resign());
-        self.clients.frontends.post_to_all(|| ToFrontend::End);
-        for member in self.member().iter() {
-            member.link().post(ToLink::End);
-        }
-        self.dispatch(now);
-        self.db.log().post(ToLog::End);
-        self.db.log().dispatch();
-    }
-
-    /// Whether all posted messages have been sent.
-    pub fn is_drained(&self) -> bool {
-        self.db.log().is_drained()
-            && self.clients.frontends.outlets().all(Outlet::is_drained)
-            && self.member().is_none_or(|member| member.link().is_drained())
-    }
-
-    /// Returns the replica's state and the progress of its writes in one line, for the thread dump.
-    pub fn status_line(&self) -> String {
-        let state = self.member().map_or("alone", |member| member.peer().state_name());
-        let txns = self.outstanding();
-        let held = self.clients.held.len();
-        let progress = self.db.progress();
-        format!("{state}, {txns} transactions in flight, {held} messages waiting for room in the log, {progress}")
-    }
-
     /// Runs `act` on the handler of requests, and then executes the resulting actions of Zab.
     #[inline]
     fn with_requests(&mut self, now: Now, act: impl FnOnce(&mut Requests<'_>, &mut Controls)) {
-        let Replica {
-            state,
-            clients,
-            db,
-            controls,
-            member,
-            metrics,
-            ..
-        } = self;
-        let member = member.as_deref_mut().map(|(member, _)| member);
-        act(
-            &mut Requests {
-                state,
-                clients,
-                db,
-                member,
-                metrics,
-                now,
-            },
-            controls,
-        );
+        let mut requests = Requests {
+            state: &mut self.state,
+            clients: &mut self.clients,
+            db: &mut self.db,
+            member: self.ensemble.as_deref_mut().map(|ensemble| &mut ensemble.member),
+            metrics: &mut self.metrics,
+            now,
+        };
+        act(&mut requests, &mut self.controls);
         self.with_zab(now, |zab| zab.run_actions());
     }
 
     /// Runs `act` if this server orders writes.
     fn lead(&mut self, now: Now, act: impl FnOnce(&mut Leading<'_>)) {
-        self.with_requests(now, |requests, _| _ = requests.leading().as_mut().map(act));
+        self.with_requests(now, |requests, _| requests.if_leading(act));
     }
 
     /// Runs `act` if this server is a member of an ensemble.
     #[inline]
     fn with_zab<R>(&mut self, now: Now, act: impl FnOnce(&mut ZabHandler<'_>) -> R) -> Option<R> {
-        let Replica {
-            state,
-            clients,
-            db,
-            controls,
-            member,
-            metrics,
-            ..
-        } = self;
-        let (member, zab) = member.as_deref_mut()?;
-        Some(act(&mut ZabHandler {
+        let mut handler = self.zab_handler(now)?;
+        Some(act(&mut handler))
+    }
+
+    /// Returns the handler of a member's events, or `None` on a standalone server.
+    #[inline]
+    fn zab_handler(&mut self, now: Now) -> Option<ZabHandler<'_>> {
+        let Ensemble { member, zab } = self.ensemble.as_deref_mut()?;
+        Some(ZabHandler {
             zab,
             member,
-            state,
-            clients,
-            db,
-            controls,
-            metrics,
+            state: &mut self.state,
+            clients: &mut self.clients,
+            db: &mut self.db,
+            controls: &mut self.controls,
+            metrics: &mut self.metrics,
             now,
-        }))
+        })
     }
 
     /// Whether held requests wait only for their slice.
@@ -453,7 +391,8 @@ impl Replica {
         !self.clients.held.is_empty() && !self.state.must_hold(&self.db)
     }
 
-    /// Prepares the next slice of a write. Once it is ordered, expired sessions go first, because the next write may be as long.
+    /// Prepares the next slice of a write. Once it is ordered, expired sessions go first, because the next write may be
+    /// as long.
     fn continue_write(&mut self, now: Now) {
         self.lead(now, |leading| leading.continue_write());
         if !self.state.is_preparing() {
@@ -476,36 +415,33 @@ impl Replica {
     /// Announces one slice of the committed transactions. Returns whether work of any kind is left.
     fn announce_committed(&mut self, now: Now) -> bool {
         self.update_backpressure();
-        let Replica {
-            state,
-            clients,
-            db,
-            announcer,
-            member,
-            metrics,
-            ..
-        } = self;
-        let member = member.as_deref_mut().map(|(member, _)| member);
-        announcer.announce_slice(&mut Requests {
-            state,
-            clients,
-            db,
-            member,
-            metrics,
+        let mut requests = Requests {
+            state: &mut self.state,
+            clients: &mut self.clients,
+            db: &mut self.db,
+            member: self.ensemble.as_deref_mut().map(|ensemble| &mut ensemble.member),
+            metrics: &mut self.metrics,
             now,
-        });
+        };
+        self.announcer.announce_slice(&mut requests);
         self.with_zab(now, |zab| zab.begin_term_if_applied());
         self.has_backlog()
     }
 
+    /// Whether work of any kind waits only for its slice.
     fn has_backlog(&self) -> bool {
         self.db.committed_txns().next().is_some()
             || self.state.is_preparing()
             || self.can_resume_held()
-            || (self.state.sequencer().is_some_and(Sequencer::has_expired)
-                && !self.state.is_paused()
-                && self.db.has_room())
+            || self.can_close_expired()
             || self.member().is_some_and(|member| member.connections.has_deferred())
+    }
+
+    /// Whether expired sessions wait only for their slice.
+    #[inline]
+    fn can_close_expired(&self) -> bool {
+        let has_expired = self.state.sequencer().is_some_and(Sequencer::has_expired);
+        has_expired && !self.state.is_paused() && self.db.has_room()
     }
 
     /// Whether the log must catch up before more is read from clients.
@@ -521,51 +457,6 @@ impl Replica {
             if !is_behind {
                 self.clients.frontends.post_to_all(|| ToFrontend::LogCaughtUp);
             }
-        }
-    }
-
-    /// Sends the replica's part of a status query to the frontend that started it, and asks every frontend for its own.
-    fn start_status_query(&mut self, query: StatusQueryId, command: FourLetterCommand, now: Now) {
-        let ensemble = self.with_zab(now, |zab| zab.status(command));
-        let locals = self.tracker(SessionScope::Local);
-        let status = RoleStatus::Replica(ReplicaStatus {
-            metrics: command.needs_metrics().then(|| self.metrics.clone()),
-            local_sessions: locals.map_or(0, SessionTracker::len),
-            outstanding: self.outstanding(),
-            has_room: self.db.log().room() != LogRoom::Out,
-            ensemble,
-            expiries: self.tracker(SessionScope::Global).map(|_| Vec::new()),
-            local_expiries: locals.map(|_| Vec::new()),
-        });
-        if command == FourLetterCommand::Srst {
-            self.metrics.reset();
-        }
-        self.clients
-            .frontends
-            .post_to_all(|| ToFrontend::QueryStatus(query, command));
-        self.clients
-            .frontends
-            .post(query.frontend, ToFrontend::Status(query, Box::new(status)));
-    }
-
-    fn read_page(&self, request: Box<PageRequest>) {
-        let Scan::Expiries(scope, first) = request.scan else {
-            return self
-                .clients
-                .frontends
-                .post(request.frontend, ToFrontend::ReadPage(request));
-        };
-        if let Some(tracker) = self.tracker(scope) {
-            drop(request.reply.send(Page::of_expiries(tracker, scope, first)));
-        }
-    }
-
-    /// Returns a session tracker, if this server uses it in its current state.
-    fn tracker(&self, scope: SessionScope) -> Option<&SessionTracker> {
-        let locals = self.clients.sessions.locals();
-        match scope {
-            SessionScope::Global => self.state.sequencer().map(Sequencer::tracker),
-            SessionScope::Local => (locals.are_enabled() || self.state.is_read_only()).then(|| locals.tracker()),
         }
     }
 }

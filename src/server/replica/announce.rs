@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use metrics::{Counter, Latency, Metrics, Summary};
 use runtime::clock::Now;
 use runtime::work;
+use storage::Wait;
 
 use super::database::OUTSTANDING_KEPT_MAX;
 use super::requests::Requests;
@@ -38,6 +39,12 @@ struct CommitTiming {
     has_local_client: bool,
 }
 
+/// Consecutive transactions with the same timing, which are recorded together.
+struct TimingRun {
+    timing: CommitTiming,
+    len: u64,
+}
+
 impl Announcer {
     /// Records the result of a sync.
     pub fn on_log(&mut self, report: &FromLog, metrics: &mut Metrics, now: Now) {
@@ -53,15 +60,12 @@ impl Announcer {
                 metrics.record(Summary::SyncBatch, batch);
                 metrics.record(Summary::SyncQueue, batch.saturating_sub(1));
                 metrics.count(Counter::SyncQueued, batch);
-                metrics.count(
-                    if wait == storage::Wait::Blocking {
-                        Counter::SyncsBlocking
-                    } else {
-                        Counter::SyncsAsync
-                    },
-                    1,
-                );
-                self.syncs.note(upto, CompletedSync { at: now.instant, took });
+                let syncs = match wait {
+                    Wait::Blocking => Counter::SyncsBlocking,
+                    Wait::Async => Counter::SyncsAsync,
+                };
+                metrics.count(syncs, 1);
+                self.syncs.record(upto, CompletedSync { at: now.instant, took });
             }
             FromLog::Failed => metrics.count(Counter::UnrecoverableErrors, 1),
             _ => {}
@@ -72,17 +76,14 @@ impl Announcer {
     pub fn announce_slice(&mut self, requests: &mut Requests<'_>) {
         // They are applied to this tree in the same turn.
         let due = requests.db.committed_txns().take(ANNOUNCE_TURN_MAX);
-        requests
-            .db
-            .tree()
-            .borrow()
-            .prefetch_txns(due.map(|next| (&next.txn, &next.hashes)));
+        let due = due.map(|next| (&next.txn, &next.hashes));
+        requests.db.tree().borrow().prefetch_txns(due);
+
         // A learner that is catching up must apply transactions as fast as it receives them.
         let is_catching_up = requests.db.outstanding().len() > OUTSTANDING_KEPT_MAX;
         let mut count = 0_usize;
         let mut units = 0;
-        // Consecutive transactions with the same timing, which are recorded together.
-        let mut run: Option<(CommitTiming, u64)> = None;
+        let mut run: Option<TimingRun> = None;
         while (count < ANNOUNCE_TURN_MAX || is_catching_up)
             && !work::fills_slice(units)
             && let Some(mut committed) = requests.db.pop_committed()
@@ -90,12 +91,15 @@ impl Announcer {
             units += committed.work_units();
             requests.before_announcing(&mut committed);
             monitor::notify(|monitor| monitor.on_announced(&committed.txn));
+
             let timing = self.time(&mut committed, requests.now);
-            if let Some((timing, len)) = run.take_if(|(previous, _)| *previous != timing) {
-                timing.record(len, requests.state, requests.metrics, requests.now);
+            if let Some(ended) = run.take_if(|run| run.timing != timing) {
+                ended.record(requests.state, requests.metrics, requests.now);
             }
-            run.get_or_insert((timing, 0)).1 += 1;
-            if requests.db.apply(&committed) {
+            run.get_or_insert(TimingRun { timing, len: 0 }).len += 1;
+
+            let is_applied = requests.db.apply(&committed);
+            if is_applied {
                 requests.state.on_applied(committed.txn.zxid, requests.metrics);
             }
             requests.clients.frontends.gather(committed);
@@ -106,8 +110,9 @@ impl Announcer {
                 requests.clients.frontends.post_gathered();
             }
         }
-        if let Some((timing, len)) = run {
-            timing.record(len, requests.state, requests.metrics, requests.now);
+
+        if let Some(run) = run {
+            run.record(requests.state, requests.metrics, requests.now);
         }
         requests.clients.frontends.post_gathered();
         requests.db.shrink_if_empty();
@@ -122,45 +127,41 @@ impl Announcer {
         }
     }
 
-    fn time(
-        &mut self,
-        Committed {
-            txn, stages, reply_to, ..
-        }: &mut Committed,
-        now: Now,
-    ) -> CommitTiming {
+    /// Completes the stage times of a transaction, and returns the inputs to its latency metrics.
+    fn time(&mut self, committed: &mut Committed, now: Now) -> CommitTiming {
         // A quorum may have committed it before our own disk has it.
-        let sync = self.syncs.of(txn.zxid).unwrap_or(CompletedSync {
+        let not_yet = CompletedSync {
             at: now.instant,
             took: Duration::ZERO,
-        });
-        stages.synced = sync.at;
-        stages.committed = now.instant;
+        };
+        let sync = self.syncs.find(committed.txn.zxid).unwrap_or(not_yet);
+        committed.stages.synced = sync.at;
+        committed.stages.committed = now.instant;
+
         CommitTiming {
-            prepared: stages.prepared,
+            prepared: committed.stages.prepared,
             sync,
-            txn_time_ms: txn.time,
-            has_local_client: reply_to.is_some(),
+            txn_time_ms: committed.txn.time,
+            has_local_client: committed.reply_to.is_some(),
         }
     }
 }
 
-impl CommitTiming {
-    /// Records the latencies of `count` committed transactions.
-    fn record(self, count: u64, state: &ReplicaState, metrics: &mut Metrics, now: Now) {
+impl TimingRun {
+    /// Records the latencies of the run's transactions.
+    fn record(self, state: &ReplicaState, metrics: &mut Metrics, now: Now) {
         let CommitTiming {
             prepared,
             sync,
             txn_time_ms,
             has_local_client,
-        } = self;
+        } = self.timing;
+        let count = self.len;
         let on_disk = sync.at.saturating_duration_since(prepared);
         metrics.time_many(Latency::StageSync, on_disk, count);
-        metrics.time_many(
-            Latency::StageQuorum,
-            now.instant.saturating_duration_since(sync.at),
-            count,
-        );
+        let for_quorum = now.instant.saturating_duration_since(sync.at);
+        metrics.time_many(Latency::StageQuorum, for_quorum, count);
+
         // The other latencies are reported in whole milliseconds.
         let mut time = |latency, ms| metrics.time_many(latency, Duration::from_millis(ms), count);
         time(Latency::LogWait, on_disk.saturating_sub(sync.took).as_millis() as u64);
@@ -168,18 +169,23 @@ impl CommitTiming {
         if !state.is_serving() {
             return;
         }
+
         let ms_since = |then: Instant| now.instant.saturating_duration_since(then).as_millis() as u64;
-        let here_ms = ms_since(prepared);
-        let made_ms = (now.wall.to_i64() - txn_time_ms).max(0).unsigned_abs();
-        time(Latency::Propagation, made_ms);
+        let since_prepared_ms = ms_since(prepared);
+        let since_created_ms = (now.wall.to_i64() - txn_time_ms).max(0).unsigned_abs();
+        time(Latency::Propagation, since_created_ms);
         if has_local_client {
-            time(Latency::WriteCommit, here_ms);
+            time(Latency::WriteCommit, since_prepared_ms);
         }
+
         match state {
-            ReplicaState::Leader(..) => time(Latency::QuorumAck, here_ms),
-            ReplicaState::Learner(..) => time(Latency::ProposalArrival, made_ms.saturating_sub(here_ms)),
+            ReplicaState::Leader(..) => time(Latency::QuorumAck, since_prepared_ms),
+            ReplicaState::Learner(..) => time(
+                Latency::ProposalArrival,
+                since_created_ms.saturating_sub(since_prepared_ms),
+            ),
             ReplicaState::Standalone(_) | ReplicaState::Looking(_) => return,
         }
-        time(Latency::AckCreation, made_ms.saturating_sub(ms_since(sync.at)));
+        time(Latency::AckCreation, since_created_ms.saturating_sub(ms_since(sync.at)));
     }
 }

@@ -28,16 +28,16 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// Creates the state of a server without clients. `first_session` is the id of the first new session.
     pub fn new(frontends: Frontends, first_session: SessionId, locals: LocalSessionSet) -> Clients {
         let frontends = Rc::new(frontends);
-        let (forwarded, syncs, held) = Default::default();
         let sessions = Sessions::new(Rc::clone(&frontends), first_session, locals);
         Clients {
             frontends,
             sessions,
-            forwarded,
-            syncs,
-            held,
+            forwarded: Forwarded::default(),
+            syncs: Syncs::default(),
+            held: VecDeque::new(),
         }
     }
 
@@ -52,7 +52,9 @@ impl Clients {
 
     /// Closes all connections and discards their requests.
     pub fn disconnect_all(&mut self) {
-        (self.forwarded, self.syncs, self.held) = Default::default();
+        self.forwarded = Forwarded::default();
+        self.syncs = Syncs::default();
+        self.held = VecDeque::new();
         self.sessions.release_all();
         self.frontends.post_to_all(|| ToFrontend::SetMode {
             mode: Mode::Idle,

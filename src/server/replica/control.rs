@@ -1,13 +1,14 @@
 //! Routes the operators' control requests to the member that must handle them, and closes sessions on request.
 //!
-//! The client's member chooses that member and waits for its reply. A learner sends an envelope to its leader, which handles
-//! it or passes it to another learner without keeping any state. A request that cannot travel further is refused with the
-//! reason, and a reply is dropped. A frontend reports the status (`frontend/control.rs`).
+//! The client's member chooses that member and waits for its reply. A learner sends an envelope to its leader, which
+//! handles it or passes it to another learner without keeping any state. A request that cannot travel further is
+//! refused with the reason, and a reply is dropped. A frontend reports the status (`frontend/control.rs`).
 //!
-//! Invariant: every request gets exactly one reply, at the latest after [`REPLY_TIMEOUT_MS`]. A request is never repeated.
-//! Every member that a change passes through checks the client's permission. An envelope is sent only to a member that has
-//! announced the capability, because any other would disconnect.
+//! Invariant: every request gets exactly one reply, at the latest after [`REPLY_TIMEOUT_MS`]. A request is never
+//! repeated. Every member that a change passes through checks the client's permission. An envelope is sent only to a
+//! member that has announced the capability, because any other would disconnect.
 
+mod refusal;
 mod transfer;
 
 use codec::quorum::PeerPacket;
@@ -21,7 +22,9 @@ use tree::acl::perms;
 use super::frontends::Frontends;
 use super::member::Member;
 use super::requests::Requests;
+use super::sessions::local::is_created_by;
 use crate::mailbox::messages::{ControlCall, ToFrontend};
+use refusal::{Program, Refusal};
 
 /// How long a member waits for another member's reply, in ms.
 const REPLY_TIMEOUT_MS: i64 = 3_000;
@@ -32,8 +35,17 @@ const STATUS_REQUESTS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub struct Controls {
     last_number: i64,
-    /// Each request's number and deadline, oldest first.
-    waiting: Vec<(i64, Millis, Box<ControlCall>)>,
+    /// The requests, oldest first.
+    waiting: Vec<PendingCall>,
+}
+
+/// A request that waits for its reply.
+#[derive(Debug)]
+struct PendingCall {
+    /// The number in its envelope, which the reply repeats.
+    number: i64,
+    deadline: Millis,
+    call: Box<ControlCall>,
 }
 
 impl Controls {
@@ -44,7 +56,7 @@ impl Controls {
         let now = requests.now;
         let to = match self.destination(requests, &call.request) {
             Ok(to) => to,
-            Err(reason) => return reply_to_client(frontends, call, ControlReply::Refused { reason }),
+            Err(refusal) => return reply_to_client(frontends, call, refused(&refusal)),
         };
         let message = ControlMessage::Request {
             request: call.request.clone(),
@@ -52,9 +64,9 @@ impl Controls {
         };
         // Another member would close the link on a packet that is too large.
         if to != from && proto::jute::encode(&message).len() > call.list_len_max as usize {
-            let reason = "the request is too large for another member; pass fewer credentials".to_owned();
-            return reply_to_client(frontends, call, ControlReply::Refused { reason });
+            return reply_to_client(frontends, call, refused(&Refusal::TooLarge));
         }
+
         // Starting from the clock keeps a reply to an earlier process from matching a request of this one.
         self.last_number = now.wall.to_i64().max(self.last_number + 1);
         let envelope = ControlEnvelope {
@@ -64,23 +76,26 @@ impl Controls {
             list_len_max: call.list_len_max,
             message,
         };
-        self.waiting
-            .push((self.last_number, now.monotonic.plus(REPLY_TIMEOUT_MS), call));
+        self.waiting.push(PendingCall {
+            number: self.last_number,
+            deadline: now.monotonic.plus(REPLY_TIMEOUT_MS),
+            call,
+        });
         self.route(requests, envelope);
     }
 
     /// Handles an envelope for this member, or passes it on.
     pub fn route(&mut self, requests: &mut Requests<'_>, envelope: ControlEnvelope) {
-        if let Err(reason) = self.try_route(requests, &envelope)
+        if let Err(refusal) = self.try_route(requests, &envelope)
             && let ControlMessage::Request { .. } = envelope.message
         {
-            self.route(requests, envelope.answer(ControlReply::Refused { reason }));
+            self.route(requests, envelope.answer(refused(&refusal)));
         }
     }
 
     /// Fails the requests that another member has not answered in time.
     pub fn expire(&mut self, frontends: &Frontends, now: Millis) {
-        for (.., call) in self.waiting.extract_if(.., |(_, deadline, _)| *deadline <= now) {
+        for PendingCall { call, .. } in self.waiting.extract_if(.., |pending| pending.deadline <= now) {
             let reason = format!("the member did not reply within {} s", REPLY_TIMEOUT_MS / 1000);
             let reply = match call.request {
                 ControlRequest::Status { .. } => ControlReply::Refused { reason },
@@ -92,27 +107,29 @@ impl Controls {
         }
     }
 
-    /// Returns the reason for a refusal as the error.
-    fn try_route(&mut self, requests: &mut Requests<'_>, envelope: &ControlEnvelope) -> Result<(), String> {
+    /// Like [`route`](Controls::route), but returns a refusal instead of sending it.
+    fn try_route(&mut self, requests: &mut Requests<'_>, envelope: &ControlEnvelope) -> Result<(), Refusal> {
         check_permission(requests, &envelope.message)?;
         if envelope.to != own_id(requests) {
             return relay(requests.member.as_mut().expect("only a member knows others"), envelope);
         }
+
         let request = match &envelope.message {
             ControlMessage::Request { request, .. } => request,
             ControlMessage::Reply { reply } => {
                 // The request may have timed out.
-                for (.., call) in self.waiting.extract_if(.., |(number, ..)| *number == envelope.number) {
-                    reply_to_client(&requests.clients.frontends, call, reply.clone());
+                let is_answered = |pending: &mut PendingCall| pending.number == envelope.number;
+                for pending in self.waiting.extract_if(.., is_answered) {
+                    reply_to_client(&requests.clients.frontends, pending.call, reply.clone());
                 }
                 return Ok(());
             }
         };
         match *request {
-            ControlRequest::Status { .. } => requests
-                .clients
-                .frontends
-                .post(0, ToFrontend::Describe(Box::new(envelope.clone()))),
+            ControlRequest::Status { .. } => {
+                let describe = ToFrontend::Describe(Box::new(envelope.clone()));
+                requests.clients.frontends.post(0, describe);
+            }
             ControlRequest::TransferLeader {
                 successor,
                 ref draining,
@@ -126,7 +143,8 @@ impl Controls {
                 let plan = transfer::plan(member, requests.state, successor, draining, unchecked)?;
                 // The reply must leave before the handover closes the links.
                 self.route(requests, envelope.answer(plan.clone()));
-                if let (ControlReply::TransferLeader { leader, successor, .. }, false) = (plan, is_dry_run)
+                if !is_dry_run
+                    && let ControlReply::TransferLeader { leader, successor, .. } = plan
                     && successor != leader
                 {
                     log_execution(requests, envelope);
@@ -142,45 +160,49 @@ impl Controls {
     }
 
     /// Returns the member that must handle a request.
-    fn destination(&self, requests: &Requests<'_>, request: &ControlRequest) -> Result<i64, String> {
+    fn destination(&self, requests: &Requests<'_>, request: &ControlRequest) -> Result<i64, Refusal> {
         let own = own_id(requests);
         match (request, &requests.member) {
             (ControlRequest::Status { .. }, _) if self.waiting.len() >= STATUS_REQUESTS_MAX => {
-                Err("too many status requests are in progress; try again".to_owned())
+                Err(Refusal::TooManyStatusRequests)
             }
             (ControlRequest::Status { member: NO_MEMBER, .. }, _) | (ControlRequest::CloseSession { .. }, None) => {
                 Ok(own)
             }
-            (_, None) => Err("the server is standalone, not part of an ensemble".to_owned()),
+            (_, None) => Err(Refusal::Standalone),
             (ControlRequest::Status { member, .. }, _) => Ok(*member),
             // Any member can confirm that the leader stays, which also works under a ZooKeeper leader.
             (ControlRequest::TransferLeader { successor, .. }, Some(member)) => {
-                leader_id(member).map(|leader| if leader == *successor { own } else { leader })
+                let leader = leader_id(member)?;
+                Ok(if leader == *successor { own } else { leader })
             }
-            (&ControlRequest::CloseSession { session: id, .. }, Some(member)) => {
-                let session = SessionId::new(id);
-                if requests.db.tree().borrow().has_session(session) {
-                    return if requests.state.follows_zookeeper() {
-                        Ok(own)
-                    } else {
-                        leader_id(member)
-                    };
-                }
-                // A local session is known only to the member that created it, whose id is the top byte of the session's.
-                let may_be_local = requests
-                    .clients
-                    .sessions
-                    .locals()
-                    .may_be_elsewhere(session, member.me());
-                let creator = member
-                    .config()
-                    .members()
-                    .keys()
-                    .find(|sid| sid.to_u64() as u8 == id.to_be_bytes()[0]);
-                Ok(creator.filter(|_| may_be_local).map_or(own, |sid| wire_id(*sid)))
+            (ControlRequest::CloseSession { session, .. }, Some(member)) => {
+                closer_of(requests, member, SessionId::new(*session))
             }
         }
     }
+}
+
+/// Returns the member that can close `session`.
+fn closer_of(requests: &Requests<'_>, member: &Member, session: SessionId) -> Result<i64, Refusal> {
+    let own = wire_id(member.me());
+    let is_global = requests.db.tree().borrow().has_session(session);
+    if is_global && requests.state.follows_zookeeper() {
+        return Ok(own);
+    }
+    if is_global {
+        return leader_id(member);
+    }
+
+    let locals = requests.clients.sessions.locals();
+    if !locals.may_be_elsewhere(session, member.me()) {
+        return Ok(own);
+    }
+
+    // A local session is known only to the member that created it.
+    let mut members = member.config().members().keys();
+    let creator = members.find(|sid| is_created_by(session, **sid));
+    Ok(creator.map_or(own, |sid| wire_id(*sid)))
 }
 
 /// Returns a member's id in control requests.
@@ -195,37 +217,35 @@ fn own_id(requests: &Requests<'_>) -> i64 {
         .map_or(NO_MEMBER, |member| wire_id(member.me()))
 }
 
-fn leader_id(member: &Member) -> Result<i64, String> {
-    Ok(wire_id(
-        member
-            .peer()
-            .leader()
-            .ok_or("this member has no leader; try again after the election")?,
-    ))
+fn leader_id(member: &Member) -> Result<i64, Refusal> {
+    let leader = member.peer().leader().ok_or(Refusal::NoLeader)?;
+    Ok(wire_id(leader))
+}
+
+fn refused(refusal: &Refusal) -> ControlReply {
+    ControlReply::Refused {
+        reason: refusal.to_string(),
+    }
 }
 
 fn reply_to_client(frontends: &Frontends, call: Box<ControlCall>, reply: ControlReply) {
-    frontends.post(
-        call.reply_to.origin.frontend,
-        ToFrontend::Controlled(call, Box::new(reply)),
-    );
+    let frontend = call.reply_to.origin.frontend;
+    frontends.post(frontend, ToFrontend::Controlled(call, Box::new(reply)));
 }
 
 /// Checks the permission for a change. The client's member may have an outdated ACL, or `skipACL=yes`.
-fn check_permission(requests: &Requests<'_>, message: &ControlMessage) -> Result<(), String> {
+fn check_permission(requests: &Requests<'_>, message: &ControlMessage) -> Result<(), Refusal> {
     let ControlMessage::Request { request, caller } = message else {
         return Ok(());
     };
     let tree = requests.db.tree().borrow();
     let schemes = &requests.db.settings().schemes;
-    let id = own_id(requests);
     if matches!(request, ControlRequest::Status { .. }) || is_allowed(caller, perms::WRITE, &tree, schemes) {
         return Ok(());
     }
-    Err(format!(
-        "no permission to write /zookeeper/config at member {id}: the credentials are missing, wrong or \
-         insufficient; check --auth"
-    ))
+    Err(Refusal::NoPermission {
+        member: own_id(requests),
+    })
 }
 
 /// Logs the user of a change that another member has sent, because the reply may never reach that member.
@@ -233,42 +253,40 @@ fn log_execution(requests: &Requests<'_>, envelope: &ControlEnvelope) {
     if let ControlMessage::Request { request, caller } = &envelope.message
         && envelope.from != own_id(requests)
     {
-        requests
-            .clients
-            .frontends
-            .post(0, ToFrontend::Executing(Box::new((request.clone(), caller.clone()))));
+        let executing = ToFrontend::Executing(Box::new((request.clone(), caller.clone())));
+        requests.clients.frontends.post(0, executing);
     }
 }
 
 /// Sends an envelope towards another member.
-fn relay(member: &mut Member, envelope: &ControlEnvelope) -> Result<(), String> {
+fn relay(member: &mut Member, envelope: &ControlEnvelope) -> Result<(), Refusal> {
     let leader = leader_id(member)?;
     let id = envelope.to.cast_unsigned();
     let learner = member.peer().handlers().find(|(_, learner)| learner.sid.to_u64() == id);
     let (link, is_ringkeeper) = match (member.leader_link(), learner) {
         (Some(link), _) => (link, member.is_leader_ringkeeper),
         (None, Some((link, learner))) if learner.is_serving => (link, learner.is_ringkeeper),
-        (None, Some(_)) => return Err(format!("member {id} is catching up with the leader")),
-        (None, None) => return Err(format!("member {id} is down")),
+        (None, Some(_)) => return Err(Refusal::MemberCatchingUp { member: id }),
+        (None, None) => return Err(Refusal::MemberDown { member: id }),
     };
     if member.connections.supports(link, Capabilities::RELAYS_CONTROL) {
-        member
-            .connections
-            .send(link, &PeerPacket::Control(Box::new(envelope.clone())));
+        let packet = PeerPacket::Control(Box::new(envelope.clone()));
+        member.connections.send(link, &packet);
         return Ok(());
     }
+
     let program = if is_ringkeeper {
-        "an older version of Ringkeeper"
+        Program::OlderRingkeeper
     } else {
-        "ZooKeeper"
+        Program::ZooKeeper
     };
-    Err(if leader == wire_id(member.me()) {
-        format!("member {id} runs {program}, which does not support this request")
+    if leader == wire_id(member.me()) {
+        Err(Refusal::UnsupportedByMember { member: id, program })
     } else if leader == envelope.to {
-        format!("the leader, member {id}, runs {program}, which does not support this request")
+        Err(Refusal::UnsupportedByLeader { member: id, program })
     } else {
-        format!("the leader runs {program}, which cannot relay this request; pass member {id} with --server")
-    })
+        Err(Refusal::LeaderCannotRelay { member: id, program })
+    }
 }
 
 /// Ends a session as if it had expired, and lists its ephemeral znodes.
@@ -277,18 +295,12 @@ fn close_session(
     envelope: &ControlEnvelope,
     session: SessionId,
     is_dry_run: bool,
-) -> Result<ControlReply, String> {
-    let tree = requests.db.tree().borrow();
-    let state = &requests.state;
+) -> Result<ControlReply, Refusal> {
     if !requests.clients.sessions.is_local(session) {
-        if !tree.has_session(session) {
-            return Err("there is no such session; it may have expired".to_owned());
-        } else if state.leads() && requests.db.refuses_writes() {
-            return Err("the leader is stopping, or its disk is full".to_owned());
-        } else if state.is_paused() || !(state.leads() || state.follows_zookeeper()) {
-            return Err("the leader or the session is changing; try again".to_owned());
-        }
+        check_global_close(requests, session)?;
     }
+
+    let tree = requests.db.tree().borrow();
     let ephemeral_count = tree.ephemerals_of(session, "").count();
     let ephemerals = envelope.fit(tree.ephemerals_of(session, "")).collect();
     drop(tree);
@@ -298,8 +310,25 @@ fn close_session(
         log_execution(requests, envelope);
         requests.end_session(session);
     }
+
     Ok(ControlReply::CloseSession {
         ephemeral_count: ephemeral_count as i64,
         ephemerals,
     })
+}
+
+/// Checks that a global session exists, and that this server can close it now.
+fn check_global_close(requests: &Requests<'_>, session: SessionId) -> Result<(), Refusal> {
+    let state = &requests.state;
+    if !requests.db.tree().borrow().has_session(session) {
+        return Err(Refusal::NoSuchSession);
+    }
+    if state.leads() && requests.db.refuses_writes() {
+        return Err(Refusal::LeaderRefusesWrites);
+    }
+    let may_close = state.leads() || state.follows_zookeeper();
+    if state.is_paused() || !may_close {
+        return Err(Refusal::SessionChanging);
+    }
+    Ok(())
 }

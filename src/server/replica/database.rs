@@ -38,7 +38,9 @@ pub struct Database {
     snapshots: Rc<SnapshotControl>,
     /// Messages for the log that wait until no snapshot is being written.
     deferred: VecDeque<ToLog>,
+    /// The transactions that are prepared or received, but not yet announced.
     outstanding: VecDeque<Committed>,
+    /// The last transaction that has reached each stage. Only a standalone server advances `durable`.
     prepared: Zxid,
     durable: Zxid,
     committed: Zxid,
@@ -55,6 +57,7 @@ pub struct Database {
 }
 
 impl Database {
+    /// Creates the database with the recovered tree, all of whose transactions count as announced.
     pub fn new(parts: &ReplicaParts) -> Database {
         let last = parts.tree.borrow().last_zxid();
         Database {
@@ -80,10 +83,12 @@ impl Database {
         }
     }
 
+    /// Returns the tree, which a frontend on this executor shares.
     pub fn tree(&self) -> &Rc<RefCell<Tree>> {
         &self.tree
     }
 
+    /// Returns the settings with which writes are checked.
     pub fn settings(&self) -> &PrepSettings {
         &self.settings
     }
@@ -98,38 +103,47 @@ impl Database {
         self.shared.client_limits.ephemerals_max()
     }
 
+    /// Returns the interface to the log role.
     pub fn log(&self) -> &LogPort {
         &self.log
     }
 
+    /// Returns the state that is shared with the task that writes snapshots.
     pub fn snapshots(&self) -> &Rc<SnapshotControl> {
         &self.snapshots
     }
 
+    /// Returns the notification that the replica has work that no event will trigger.
     pub fn backlog(&self) -> &Rc<Notify> {
         &self.backlog
     }
 
+    /// Returns the transactions that are not announced yet, oldest first.
     pub fn outstanding(&self) -> &VecDeque<Committed> {
         &self.outstanding
     }
 
+    /// Returns the last zxid that was prepared here or received from the leader.
     pub fn prepared(&self) -> Zxid {
         self.prepared
     }
 
+    /// Returns the last zxid that may be announced.
     pub fn committed(&self) -> Zxid {
         self.committed
     }
 
+    /// Returns the last zxid that was announced to the frontends.
     pub fn announced(&self) -> Zxid {
         self.announced
     }
 
+    /// Returns the total size of the entries given to the log since startup.
     pub fn logged_bytes(&self) -> u64 {
         self.logged_bytes
     }
 
+    /// Describes how far each stage has come, for the thread dump.
     pub fn progress(&self) -> String {
         let Database {
             prepared,
@@ -146,6 +160,7 @@ impl Database {
         self.is_accepting
     }
 
+    /// Refuses all further writes, because the server is stopping.
     pub fn stop_accepting(&mut self) {
         self.is_accepting = false;
     }
@@ -172,16 +187,15 @@ impl Database {
         self.logged_bytes - self.synced_bytes > self.behind_bytes
     }
 
-    /// Whether a learner must let its log catch up. A snapshot waits for the entries that its tree has, so they must fit too.
+    /// Whether a learner must let its log catch up. A snapshot waits for the entries that its tree has, so they must
+    /// fit too.
     pub fn outruns_volume(&self) -> bool {
+        if !self.is_behind() {
+            return false;
+        }
         let unsynced_bytes = self.logged_bytes - self.synced_bytes;
-        self.is_behind()
-            && self
-                .snapshots
-                .space
-                .log_bytes_max
-                .get()
-                .is_some_and(|bytes| unsynced_bytes > bytes / 2)
+        let bytes_max = self.snapshots.space.log_bytes_max.get();
+        bytes_max.is_some_and(|bytes_max| unsynced_bytes > bytes_max / 2)
     }
 
     /// Makes a leader's first transaction follow `start`.
@@ -204,6 +218,7 @@ impl Database {
         self.snapshots.count(1, entry_len as u64);
     }
 
+    /// Records the total size of the entries that the log has synced.
     pub fn on_synced(&mut self, synced_bytes: u64) {
         assert!(
             synced_bytes <= self.logged_bytes,
@@ -223,6 +238,7 @@ impl Database {
         self.commit(upto);
     }
 
+    /// Allows the transactions up to `upto` to be announced.
     pub fn commit(&mut self, upto: Zxid) {
         self.committed = self.committed.max(upto);
     }
@@ -244,6 +260,13 @@ impl Database {
             .take_while(|next| next.txn.zxid <= self.committed)
     }
 
+    /// Returns the zxid of the last transaction that is committed but not yet announced.
+    pub fn last_committed_outstanding(&self) -> Option<Zxid> {
+        let count = self.outstanding.partition_point(|next| next.txn.zxid <= self.committed);
+        let last = count.checked_sub(1)?;
+        Some(self.outstanding[last].txn.zxid)
+    }
+
     /// Takes the next transaction to announce.
     #[inline]
     pub fn pop_committed(&mut self) -> Option<Committed> {
@@ -256,6 +279,7 @@ impl Database {
         Some(next)
     }
 
+    /// Releases the memory of a long queue of outstanding transactions, once it is empty.
     pub fn shrink_if_empty(&mut self) {
         if self.outstanding.is_empty() {
             self.outstanding.shrink_to(OUTSTANDING_KEPT_MAX);
@@ -275,13 +299,14 @@ impl Database {
     }
 
     /// Sets `/zookeeper/config`, unless a frontend shares the tree.
-    pub fn set_config(&self, (version, text, time): &(Zxid, Arc<str>, i64)) {
+    pub fn set_config(&self, version: Zxid, text: &str, time_ms: i64) {
         if self.effects.is_some() {
-            self.tree.borrow_mut().set_config(text, *version, *time);
+            self.tree.borrow_mut().set_config(text, version, time_ms);
         }
     }
 
-    /// Stops announcing after `last`, and tells the log to remove the later entries. Returns whether it also loads another tree.
+    /// Stops announcing after `last`, and tells the log to remove the later entries. Returns whether it also loads
+    /// another tree.
     pub fn begin_truncation(&mut self, last: Zxid) -> bool {
         if last < self.committed {
             self.committed = last.max(self.announced);
@@ -296,6 +321,7 @@ impl Database {
         reload
     }
 
+    /// Drops the outstanding transactions that the log no longer has. `kept` is its last one.
     pub fn on_truncated(&mut self, kept: Zxid) {
         assert!(
             self.tree.borrow().last_zxid() <= kept,
@@ -314,6 +340,7 @@ impl Database {
         }
     }
 
+    /// Whether the tree is empty, because its replacement has not arrived yet.
     pub fn is_tree_discarded(&self) -> bool {
         self.is_tree_discarded
     }
@@ -345,12 +372,17 @@ impl Database {
     /// Posts a command that replaces the state on disk. Any snapshot being written is abandoned first.
     pub fn replace_on_disk(&mut self, command: ToLog) {
         self.snapshots.abandon();
-        self.post_deferred([command]);
+        self.post_after_snapshot(command);
     }
 
-    /// Posts the deferred commands and then `more`, unless a snapshot is still being written.
-    pub fn post_deferred(&mut self, more: impl IntoIterator<Item = ToLog>) {
-        self.deferred.extend(more);
+    /// Posts a command after the deferred ones. It is deferred too while a snapshot is being written.
+    pub fn post_after_snapshot(&mut self, command: ToLog) {
+        self.deferred.push_back(command);
+        self.post_deferred();
+    }
+
+    /// Posts the deferred commands, unless a snapshot is still being written.
+    pub fn post_deferred(&mut self) {
         if !self.snapshots.is_writing() {
             for command in self.deferred.drain(..) {
                 self.log.post(command);
@@ -363,6 +395,7 @@ impl Database {
         self.deferred.is_empty() && !self.log.is_full()
     }
 
+    /// Asserts this type's invariant. Only the simulator calls this.
     pub fn check(&self) {
         assert!(
             self.tree.borrow().last_zxid() <= self.announced,
@@ -372,15 +405,11 @@ impl Database {
             self.announced <= self.committed,
             "only committed transactions are announced"
         );
-        assert!(
-            self.outstanding
-                .front()
-                .is_none_or(|first| first.txn.zxid > self.announced)
-        );
-        assert!(
-            self.outstanding
-                .back()
-                .is_none_or(|last| last.txn.zxid <= self.prepared)
-        );
+        if let Some(first) = self.outstanding.front() {
+            assert!(first.txn.zxid > self.announced);
+        }
+        if let Some(last) = self.outstanding.back() {
+            assert!(last.txn.zxid <= self.prepared);
+        }
     }
 }

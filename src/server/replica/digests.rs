@@ -1,8 +1,8 @@
 //! Finds out which member is wrong when the digests of their trees differ, and makes it replace its tree.
 //!
-//! Every transaction carries the leader's digest. A learner whose own differs reports that, and the leader then polls the
-//! other learners. If a quorum has the same tree, every member with another one is treated as damaged. That can be the
-//! leader itself.
+//! Every transaction carries the leader's digest. A learner whose own differs reports that, and the leader then polls
+//! the other learners. If a quorum has the same tree, every member with another one is treated as damaged. That can be
+//! the leader itself.
 //!
 //! Invariant: a member gives up its tree only if a quorum without it agrees on another. Otherwise all members keep
 //! serving, and the leader logs an error. ZooKeeper members and earlier builds are not polled.
@@ -67,16 +67,15 @@ impl DigestPoll {
         link: LinkId,
         check: DigestCheck,
     ) -> Result<(), Diverged> {
-        match member
-            .learner(link)
-            .filter(|learner| learner.is_serving)
-            .map(|learner| learner.sid)
-        {
-            Some(sid) if check.difference != 0 || !self.reports.is_empty() => {
-                self.poll(member, own, Some((sid, check)))
-            }
-            _ => Ok(()),
+        let sid = match member.learner(link) {
+            Some(learner) if learner.is_serving => learner.sid,
+            _ => return Ok(()),
+        };
+        let is_polling = !self.reports.is_empty();
+        if check.difference == 0 && !is_polling {
+            return Ok(());
         }
+        self.poll(member, own, Some((sid, check)))
     }
 
     /// Adds a report to the poll, which starts if none is running, and acts on the result so far.
@@ -90,15 +89,20 @@ impl DigestPoll {
         let learners: Vec<_> = learners.map(|(link, learner)| (learner.sid, link)).collect();
         if self.reports.is_empty() {
             self.ends_at = member.clock().plus(POLL_MS);
-            for (_, link) in learners.iter() {
+            for (_, link) in &learners {
                 send(member, *link, &PeerPacket::DigestQuery);
             }
         }
-        self.reports.extend(report.into_iter().chain([(member.me(), own)]));
+
+        if let Some((sid, check)) = report {
+            self.reports.insert(sid, check);
+        }
+        self.reports.insert(member.me(), own);
         let outliers = outliers(&self.reports, member.config().verifier()).unwrap_or_default();
         if outliers.contains(&member.me()) {
             return Err(Diverged);
         }
+
         for (sid, link) in learners.into_iter().filter(|(sid, _)| outliers.contains(sid)) {
             tracing::error!(
                 member = sid.to_u64(),
@@ -135,7 +139,8 @@ pub fn send(member: &mut Member, link: LinkId, packet: &PeerPacket) {
     }
 }
 
-/// Returns how this member's trees compare. A frontend on another executor has its own tree, which can be the only wrong one.
+/// Returns how this member's trees compare. A frontend on another executor has its own tree, which can be the only
+/// wrong one.
 pub fn own_check(tree: &Tree, shared: &Shared) -> DigestCheck {
     let check = tree.digest_check();
     let difference = shared.digest_difference.load(Ordering::Relaxed);
@@ -151,20 +156,14 @@ fn outliers(reports: &BTreeMap<Sid, DigestCheck>, quorum: &QuorumVerifier) -> Op
     // A member that has not applied the transaction with which the difference began only seems to agree.
     let since = reports.values().map(|check| check.since).max()?;
     let difference = |sid: Sid| {
-        reports
-            .get(&sid)
-            .filter(|check| check.zxid >= since)
-            .map(|check| check.difference)
+        let check = reports.get(&sid)?;
+        (check.zxid >= since).then_some(check.difference)
     };
-    let mut differences = reports.keys().filter_map(|sid| difference(*sid));
-    let agreed = differences.find(|value| quorum.is_quorum(|sid| difference(sid) == Some(*value)))?;
-    Some(
-        reports
-            .keys()
-            .copied()
-            .filter(|sid| difference(*sid).is_some_and(|value| value != agreed))
-            .collect(),
-    )
+
+    let has_quorum = |value: &u64| quorum.is_quorum(|sid| difference(sid) == Some(*value));
+    let agreed = reports.keys().filter_map(|sid| difference(*sid)).find(has_quorum)?;
+    let differs = |sid: &Sid| difference(*sid).is_some_and(|value| value != agreed);
+    Some(reports.keys().copied().filter(differs).collect())
 }
 
 #[cfg(test)]
@@ -175,24 +174,23 @@ mod tests {
 
     /// Decides for three voters. A report is the server id, the last zxid, and the difference, which began at zxid 5.
     fn decide(reports: &[(u64, u64, u64)]) -> Option<Vec<u64>> {
-        let report = |&(sid, zxid, difference): &(u64, u64, u64)| {
+        let mut checks = BTreeMap::new();
+        for &(sid, zxid, difference) in reports {
+            let zxid = Zxid::from_u64(zxid);
             let since = Zxid::from_u64(if difference == 0 { 0 } else { 5 });
-            (
+            checks.insert(
                 Sid::new(sid),
                 DigestCheck {
-                    zxid: Zxid::from_u64(zxid),
+                    zxid,
                     difference,
                     since,
                 },
-            )
-        };
+            );
+        }
+
         let quorum = QuorumVerifier::majority([1, 2, 3].map(Sid::new).into());
-        Some(
-            outliers(&reports.iter().map(report).collect(), &quorum)?
-                .into_iter()
-                .map(Sid::to_u64)
-                .collect(),
-        )
+        let outliers = outliers(&checks, &quorum)?;
+        Some(outliers.into_iter().map(Sid::to_u64).collect())
     }
 
     #[test]

@@ -20,6 +20,7 @@ pub struct Frontends {
 }
 
 impl Frontends {
+    /// Wraps the mailboxes, which must be in the order of the frontends.
     pub fn new(outlets: Vec<Outlet<ToFrontend>>) -> Frontends {
         Frontends {
             outlets,
@@ -27,6 +28,10 @@ impl Frontends {
         }
     }
 
+    /// Iterates over the mailboxes.
+    ///
+    /// # Panics
+    /// If gathered transactions have not been posted, because a message could then overtake them.
     pub fn outlets(&self) -> impl Iterator<Item = &Outlet<ToFrontend>> {
         assert!(
             self.gathered.borrow().is_empty(),
@@ -35,6 +40,7 @@ impl Frontends {
         self.outlets.iter()
     }
 
+    /// Adds an announced transaction to the next message for all frontends.
     #[inline]
     pub fn gather(&self, committed: Committed) {
         self.gathered.borrow_mut().push(committed);
@@ -45,17 +51,19 @@ impl Frontends {
         let gathered = &mut *self.gathered.borrow_mut();
         if !gathered.is_empty() {
             let batch: Arc<[Committed]> = gathered.drain(..).collect();
-            for outlet in self.outlets.iter() {
+            for outlet in &self.outlets {
                 outlet.post(ToFrontend::Committed(Arc::clone(&batch)));
             }
         }
     }
 
+    /// Posts a message to one frontend, after the gathered transactions.
     pub fn post(&self, frontend: u16, message: ToFrontend) {
         self.post_gathered();
         self.outlets[usize::from(frontend)].post(message);
     }
 
+    /// Posts a message to every frontend. `message` is called once for each.
     pub fn post_to_all(&self, message: impl Fn() -> ToFrontend) {
         monitor::notify(|monitor| monitor.on_broadcast(&message()));
         for outlet in self.outlets() {
@@ -63,15 +71,19 @@ impl Frontends {
         }
     }
 
-    pub fn refuse(&self, ReplyTo { origin, request_id }: ReplyTo, code: Code) {
+    /// Answers a request with an error.
+    pub fn refuse(&self, reply_to: ReplyTo, code: Code) {
+        let ReplyTo { origin, request_id } = reply_to;
         self.post(origin.frontend, ToFrontend::Refused(origin.conn, request_id, code));
     }
 
     /// Gives up a request without a reply. Its connection closes after the earlier replies.
-    pub fn drop_request(&self, ReplyTo { origin, request_id }: ReplyTo) {
+    pub fn drop_request(&self, reply_to: ReplyTo) {
+        let ReplyTo { origin, request_id } = reply_to;
         self.post(origin.frontend, ToFrontend::Dropped(origin.conn, request_id));
     }
 
+    /// Closes a connection without a reply.
     pub fn disconnect(&self, origin: ClientConn) {
         self.post(origin.frontend, ToFrontend::Disconnect(origin.conn));
     }
@@ -87,11 +99,12 @@ impl Frontends {
         monitor::notify(|monitor| monitor.on_tree_replaced(&tree));
         let tree = Arc::new(tree);
         for outlet in self.outlets() {
-            outlet.post(if outlet.is_near() {
+            let message = if outlet.is_near() {
                 ToFrontend::Replaced
             } else {
                 ToFrontend::Replace(Arc::clone(&tree))
-            });
+            };
+            outlet.post(message);
         }
         Arc::unwrap_or_clone(tree)
     }

@@ -3,20 +3,18 @@
 //! A standalone server appends the transaction to its log, and a leader proposes it. Once it is committed, the path
 //! continues in `announce.rs`. This server also tracks all global sessions, and closes those that time out.
 //!
-//! Invariant: only the owner of an open session writes. Every forwarded write produces a transaction, even if it is
-//! rejected, because the learner has no other way to get the result.
+//! Invariant: only the owner of an open session writes.
 
+mod forwarded;
 mod sliced;
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use codec::quorum::ForwardedRequest;
 use ids::{Millis, SessionId, Xid, Zxid};
 use metrics::{Counter, Latency, Metrics};
 use probe::Probe;
 use proto::error::DecodeError;
-use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use proto::record as wire;
 use proto::record::ReconfigRequest;
@@ -30,7 +28,6 @@ use tree::reaper::ReaperSweep;
 use tree::request::Request;
 use tree::session::{SessionState, SessionTracker};
 use tree::txn::TxnOp;
-use zab::message::LinkId;
 
 use super::database::Database;
 use super::frontends::Frontends;
@@ -85,6 +82,7 @@ impl Sequencer {
         }
     }
 
+    /// Returns the timeouts and states of all global sessions.
     pub fn tracker(&self) -> &SessionTracker {
         &self.tracker
     }
@@ -105,6 +103,7 @@ impl Sequencer {
         self.prep.applied(upto)
     }
 
+    /// Stops tracking a session whose close has been committed.
     pub fn on_closed(&mut self, session: SessionId) {
         self.tracker.remove(session);
     }
@@ -112,15 +111,17 @@ impl Sequencer {
 
 /// The sender of a request being ordered, and where to reply.
 pub struct RequestSource<'a> {
+    /// `None` unless a client of this server waits for the result.
     pub reply_to: Option<ReplyTo>,
     pub session: SessionId,
     pub cxid: Xid,
     pub identities: &'a [Identity],
+    /// The request's body, whose memory the transaction may share.
     pub frame: Option<&'a Bytes>,
 }
 
 impl RequestSource<'_> {
-    /// For a request that the server itself issues.
+    /// Returns the source of a request that the server itself issues for `session`.
     pub fn by_server(session: SessionId) -> RequestSource<'static> {
         RequestSource {
             reply_to: None,
@@ -181,11 +182,12 @@ impl Leading<'_> {
                 cxid,
             } => {
                 if self.admit(reply_to, session) {
-                    self.close_session(&RequestSource {
+                    let source = RequestSource {
                         reply_to: Some(reply_to),
                         cxid,
                         ..RequestSource::by_server(session)
-                    });
+                    };
+                    self.close_session(&source);
                 }
             }
             // A leader keeps the last owner, so that it can reject stale requests that a learner forwards late.
@@ -195,37 +197,15 @@ impl Leading<'_> {
         }
     }
 
-    /// Handles a request that a learner has forwarded.
-    pub fn on_request(&mut self, link: LinkId, request: &ForwardedRequest) {
-        if self.is_leaving(link) {
-            return;
-        }
-        let ForwardedRequest {
-            session,
-            cxid,
-            ref body,
-            ..
-        } = *request;
-        let identities = request.identities.as_deref().unwrap_or_default();
-        let source = RequestSource {
-            reply_to: None,
-            session,
-            cxid,
-            identities,
-            frame: Some(body),
-        };
-        if let Err(code) = self.order_forwarded(link, request.opcode, body, &source) {
-            self.order(&Request::Refused(code), &source);
-        }
-    }
-
     /// Turns a request into the next transaction.
     pub fn order(&mut self, request: &Request<'_>, source: &RequestSource<'_>) {
-        let is_ordered = self.order_slice(request, source, self.now.wall, &mut 0);
+        let mut steps = 0;
+        let is_ordered = self.order_slice(request, source, self.now.wall, &mut steps);
         assert!(is_ordered, "only a recursive delete takes steps");
     }
 
-    /// Returns false if `steps` were not enough to finish the transaction. `time` becomes its timestamp.
+    /// Prepares a transaction, and logs or proposes it. Returns false if `steps` were not enough to finish it. `time`
+    /// becomes its timestamp.
     fn order_slice(
         &mut self,
         request: &Request<'_>,
@@ -238,55 +218,36 @@ impl Leading<'_> {
             "no transaction overtakes a partly prepared one"
         );
         self.protect_java_members(request);
-        let &RequestSource {
-            reply_to,
-            session,
-            cxid,
-            identities,
-            frame,
-        } = source;
-        // A standalone server has no epochs. As in ZooKeeper, the counter overflows into the high half.
-        let zxid = match self.member {
-            Some(_) => self
-                .db
-                .prepared()
-                .next()
-                .expect("a leader starts a new epoch long before the counter overflows"),
-            None => Zxid::from_u64(self.db.prepared().to_u64() + 1),
-        };
-        // An admitted session that is not tracked here is local to some server.
-        let is_local = self.sessions.locals().are_enabled() && self.state(session) == SessionState::Unknown;
-        let standing = if is_local {
-            SessionState::Local
-        } else {
-            SessionState::Open
-        };
+
+        let zxid = self.next_zxid();
+        let standing = self.standing(source.session);
         let Sequencer { prep, settings, .. } = &mut *self.sequencer;
-        let time = time.to_i64();
         settings.data_limit_bytes = self.db.data_limit_bytes();
         settings.ephemerals_max = self.db.ephemerals_max();
         let context = PrepContext {
-            session,
+            session: source.session,
             standing,
-            cxid,
+            cxid: source.cxid,
             zxid,
-            time,
-            identities,
-            frame,
+            time: time.to_i64(),
+            identities: source.identities,
+            frame: source.frame,
             settings,
         };
-        let closing = matches!(request, Request::CloseSession).then(runtime::now);
-        let touched = prep.touched();
+
+        let close_began = matches!(request, Request::CloseSession).then(runtime::now);
+        let touched_before = prep.touched();
         let txn = prep.prepare_slice(&self.db.tree().borrow(), &context, request, steps);
-        self.metrics.count(Counter::ChangesQueued, prep.touched() - touched);
+        let touched = prep.touched() - touched_before;
+        self.metrics.count(Counter::ChangesQueued, touched);
         let Some(mut txn) = txn else { return false };
         self.metrics.count(Counter::PrepQueued, 1);
-        if let Some(began) = closing {
+        if let Some(began) = close_began {
             self.metrics.time(Latency::ClosePrep, runtime::since(began));
         }
+
         if txn.op == TxnOp::Error(Code::QuotaExceeded.to_i32()) {
-            let path = frame.and_then(|frame| str::from_utf8(codec::request::peek_path(frame)?).ok());
-            self.metrics.over_quota(path.unwrap_or_default());
+            self.metrics.over_quota(path_of(source).unwrap_or_default());
         }
         if let Some(member) = &mut self.member {
             let entry = self.db.log().encode(&mut txn);
@@ -294,11 +255,36 @@ impl Leading<'_> {
             member.advance_clock(self.now);
             member.input(|peer, clock, out| peer.propose(zxid, entry, clock, out));
         } else {
-            self.db.on_logged(self.db.log().append(&mut txn));
+            let entry_len = self.db.log().append(&mut txn);
+            self.db.on_logged(entry_len);
         }
-        self.db
-            .push(Committed::new(txn, prep.hashes(), reply_to, self.now.instant));
+
+        let committed = Committed::new(txn, prep.hashes(), source.reply_to, self.now.instant);
+        self.db.push(committed);
         true
+    }
+
+    /// Returns the zxid of the next transaction.
+    #[inline]
+    fn next_zxid(&self) -> Zxid {
+        let last = self.db.prepared();
+        match self.member {
+            Some(_) => last
+                .next()
+                .expect("a leader starts a new epoch long before the counter overflows"),
+            // A standalone server has no epochs. As in ZooKeeper, the counter overflows into the high half.
+            None => Zxid::from_u64(last.to_u64() + 1),
+        }
+    }
+
+    /// Returns whether an admitted session is open or local. One that is not tracked here is local to some server.
+    #[inline]
+    fn standing(&self, session: SessionId) -> SessionState {
+        if self.sessions.locals().are_enabled() && self.state(session) == SessionState::Unknown {
+            SessionState::Local
+        } else {
+            SessionState::Open
+        }
     }
 
     /// Returns whether a write is rejected, and sends the client an error if so.
@@ -314,12 +300,7 @@ impl Leading<'_> {
         is_rejected
     }
 
-    /// Whether the learner on `link` is about to lose this leader, so that its requests are dropped. A Java learner
-    /// cannot be paused, and would keep a handover from finishing.
-    pub fn is_leaving(&self, link: LinkId) -> bool {
-        self.is_paused && !self.member.as_ref().is_some_and(|member| member.is_ringkeeper(link))
-    }
-
+    /// Starts tracking the source's session, and orders the transaction that creates it.
     pub fn create_session(&mut self, timeout_ms: i32, source: &RequestSource<'_>) {
         self.sequencer
             .tracker
@@ -327,6 +308,7 @@ impl Leading<'_> {
         self.order(&Request::CreateSession { timeout_ms }, source);
     }
 
+    /// Restarts the timeout of an open session.
     pub fn touch(&mut self, session: SessionId) {
         self.sequencer.tracker.touch(session, self.now.monotonic);
     }
@@ -334,23 +316,6 @@ impl Leading<'_> {
     /// Gives an open session a new timeout. Returns false if it is closing or gone.
     pub fn renew(&mut self, session: SessionId, timeout_ms: i32) -> bool {
         self.sequencer.tracker.renew(session, timeout_ms, self.now.monotonic)
-    }
-
-    /// Handles a learner's report of active sessions.
-    pub fn on_touched(&mut self, link: LinkId, touched: &[(SessionId, i32)]) {
-        for &(session, timeout_ms) in touched {
-            if self.state(session) != SessionState::Open {
-                continue;
-            }
-            self.touch(session);
-            let is_first_claim = self.sessions.owner(session).is_none();
-            if !self.sessions.claim(session, link) {
-                self.member().dismiss(link, session);
-            } else if is_first_claim && timeout_ms > 0 {
-                // The tree has only a session's first timeout. A later report may be older than a resume under this leader.
-                self.renew(session, timeout_ms);
-            }
-        }
     }
 
     /// Ends the sessions that have timed out by `horizon`, if the log has room.
@@ -383,12 +348,11 @@ impl Leading<'_> {
         }
     }
 
+    /// Deletes a container or TTL node that `sweep` has found, if it is still due. A later sweep retries a skipped one.
     pub fn delete_container(&mut self, path: &str, sweep: &ReaperSweep) {
         if self.may_order() && sweep.is_still_due(&self.db.tree().borrow(), &self.sequencer.prep, path) {
-            self.order(
-                &Request::DeleteContainer { path },
-                &RequestSource::by_server(SessionId::NONE),
-            );
+            let source = RequestSource::by_server(SessionId::NONE);
+            self.order(&Request::DeleteContainer { path }, &source);
         }
     }
 
@@ -396,53 +360,13 @@ impl Leading<'_> {
     fn admit(&self, reply_to: ReplyTo, session: SessionId) -> bool {
         if self.state(session) != SessionState::Open && !self.sessions.is_local(session) {
             self.frontends.drop_request(reply_to);
-        } else if !self.sessions.is_owner(session, reply_to.origin) {
+            return false;
+        }
+        if !self.sessions.is_owner(session, reply_to.origin) {
             self.frontends.reject_former_owner(reply_to);
-        } else {
-            return !self.reject_if_unavailable(reply_to);
+            return false;
         }
-        false
-    }
-
-    fn order_forwarded(
-        &mut self,
-        link: LinkId,
-        opcode: i32,
-        body: &Bytes,
-        source: &RequestSource<'_>,
-    ) -> Result<(), Code> {
-        let session = source.session;
-        let me = self.member().me();
-        match OpCode::from_wire(opcode) {
-            Some(OpCode::Sync) => self.member().input(|peer, _, out| peer.on_sync(link, out)),
-            Some(OpCode::CreateSession) => {
-                let timeout_ms = i32::from_be_bytes(*body.first_chunk().ok_or(Code::MarshallingError)?);
-                self.sessions.transfer(session, Owner::There(link));
-                self.create_session(timeout_ms, source);
-            }
-            // ZooKeeper accepts a close from any member, so a late close can end a session that has moved. We reject it.
-            Some(OpCode::CloseSession) if !self.sessions.claim(session, link) => return Err(Code::SessionMoved),
-            Some(OpCode::CloseSession) => self.close_session(source),
-            op => {
-                let state = self.state(session);
-                if state != SessionState::Unknown || !self.sessions.locals().may_be_elsewhere(session, me) {
-                    state.check()?;
-                    self.sessions
-                        .claim(session, link)
-                        .then_some(())
-                        .ok_or(Code::SessionMoved)?;
-                    // The learner's next ping reports this too, but the session might expire before then.
-                    self.touch(session);
-                }
-                match KeeperOp::forwarded(opcode) {
-                    Some(op) => self.order_extension(op, body, source),
-                    None => {
-                        self.order_write(op.filter(|op| op.is_write()).ok_or(Code::Unimplemented)?, body, source)?
-                    }
-                }
-            }
-        }
-        Ok(())
+        !self.reject_if_unavailable(reply_to)
     }
 
     /// Decodes and orders a client's write. For a reconfig, computes the new configuration first.
@@ -475,6 +399,7 @@ impl Leading<'_> {
                 self.frontends.post(owner.frontend, ToFrontend::Expiring(owner.conn));
             }
         }
+
         self.sequencer.expired.extend(sessions);
         self.close_expired();
         if self.sequencer.has_expired() && self.has_room() {
@@ -491,6 +416,7 @@ impl Leading<'_> {
         let Some(path) = crashes_java(&self.db.tree().borrow(), request) else {
             return;
         };
+
         // The request does not show which nodes a recursive delete reaches.
         let is_recursive = |op: &Request<'_>| matches!(op, Request::RemoveRecursive { .. });
         let is_misuse = misuses_quota_node(&self.db.tree().borrow(), request).is_some()
@@ -506,7 +432,9 @@ impl Leading<'_> {
         } else {
             member.has_java_members()
         };
-        if settings.spares_java && java_warning_at.is_none_or(|at| now >= at.plus(JAVA_WARNING_INTERVAL_MS)) {
+
+        let may_warn = java_warning_at.is_none_or(|at| now >= at.plus(JAVA_WARNING_INTERVAL_MS));
+        if settings.spares_java && may_warn {
             *java_warning_at = Some(now);
             tracing::warn!(
                 path = path.chars().take(PATH_SHOWN_MAX).collect::<String>(),
@@ -528,10 +456,6 @@ impl Leading<'_> {
     fn state(&self, session: SessionId) -> SessionState {
         self.sequencer.tracker.state(session)
     }
-
-    fn member(&mut self) -> &mut Member {
-        self.member.as_mut().expect("only a member has learners")
-    }
 }
 
 /// Decodes a client's write and passes it to `act`. A reconfig comes with its record, which only a leader can evaluate.
@@ -544,17 +468,21 @@ pub fn with_decoded<R>(
     let decoded = wire::Request::decode(op, body).ok_or(Code::Unimplemented)?;
     let request = match &decoded {
         Ok(record) => codec::request::to_tree(record).ok_or(Code::Unimplemented)?,
-        // In ZooKeeper a malformed multi consumes a zxid, which clients can observe. Other malformed requests do not, and
-        // neither does a multi with a null ACL list (`CreateOptions` throws an exception that its caller does not catch).
+        // In ZooKeeper a malformed multi consumes a zxid, which clients can observe. Other malformed requests do not,
+        // and neither does a multi with a null ACL list (`CreateOptions` throws an exception that its caller does not
+        // catch).
         Err(error) if op == OpCode::Multi && *error != DecodeError::NullAcl => Request::MultiUndecodable,
         Err(_) => return Err(Code::MarshallingError),
     };
-    Ok(act(
-        &request,
-        if let Ok(wire::Request::Reconfig(record)) = &decoded {
-            Some(record)
-        } else {
-            None
-        },
-    ))
+    let reconfig = match &decoded {
+        Ok(wire::Request::Reconfig(record)) => Some(record),
+        _ => None,
+    };
+    Ok(act(&request, reconfig))
+}
+
+/// Returns the path at the start of a request's body.
+fn path_of<'a>(source: &RequestSource<'a>) -> Option<&'a str> {
+    let path = codec::request::peek_path(source.frame?)?;
+    str::from_utf8(path).ok()
 }

@@ -21,6 +21,8 @@ use super::member::Member;
 use super::sessions::pending::Revalidations;
 use crate::mailbox::messages::{ReplyTo, ToReplica, Write};
 
+/// The body of a sync request for the path "/".
+const SYNC_ROOT: &[u8] = b"\0\0\0\x01/";
 /// The handler of a follower or an observer.
 pub struct Learning<'a> {
     pub revalidations: &'a mut Revalidations,
@@ -43,15 +45,11 @@ impl Learning<'_> {
                 self.clients.frontends.drop_request(write.reply_to);
             }
             ToReplica::Write(write) => {
-                let session = write.session;
-                let cxid = write.cxid;
-                let body = write.body.clone();
-                let opcode = write.extension.map_or(write.op.to_wire(), KeeperOp::to_wire);
                 let request = ForwardedRequest {
-                    session,
-                    cxid,
-                    opcode,
-                    body,
+                    session: write.session,
+                    cxid: write.cxid,
+                    opcode: write.extension.map_or(write.op.to_wire(), KeeperOp::to_wire),
+                    body: write.body.clone(),
                     identities: Some(Arc::clone(&write.identities)),
                 };
                 self.member.send_to_leader(&PeerPacket::Request(request));
@@ -80,15 +78,11 @@ impl Learning<'_> {
         }
     }
 
+    /// Asks the leader to create a session. `reply_to` is the handshake to answer, unless the session was local.
     pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
         self.clients.sessions.report(session, timeout_ms);
-        self.send(
-            session,
-            Xid::new(0),
-            OpCode::CreateSession,
-            timeout_ms.to_be_bytes().to_vec().into(),
-            None,
-        );
+        let body = timeout_ms.to_be_bytes().to_vec().into();
+        self.send(session, Xid::new(0), OpCode::CreateSession, body, None);
         self.await_result(session, ForwardedOp::CreateSession { reply_to, timeout_ms });
     }
 
@@ -99,33 +93,29 @@ impl Learning<'_> {
 
     /// Sends a sync of the path "/" that belongs to no session. Leaders of both kinds answer it.
     pub fn sync(&mut self, waiter: SyncWaiter) {
-        self.send(
-            SessionId::NONE,
-            Xid::new(0),
-            OpCode::Sync,
-            Bytes::from_static(b"\0\0\0\x01/"),
-            Some(Arc::default()),
-        );
+        let body = Bytes::from_static(SYNC_ROOT);
+        let no_identities = Some(Arc::default());
+        self.send(SessionId::NONE, Xid::new(0), OpCode::Sync, body, no_identities);
         self.clients.syncs.forwarded.push_back(waiter);
     }
 
     fn send(&mut self, session: SessionId, cxid: Xid, op: OpCode, body: Bytes, identities: Option<Arc<[Identity]>>) {
-        let opcode = op.to_wire();
-        self.member.send_to_leader(&PeerPacket::Request(ForwardedRequest {
+        let request = ForwardedRequest {
             session,
             cxid,
-            opcode,
+            opcode: op.to_wire(),
             body,
             identities,
-        }));
+        };
+        self.member.send_to_leader(&PeerPacket::Request(request));
     }
 
+    /// Remembers a forwarded request until its transaction is announced.
     fn await_result(&mut self, session: SessionId, op: ForwardedOp) {
         if !matches!(op, ForwardedOp::CreateSession { .. }) {
-            self.revalidations.set_queued(session, true);
+            self.revalidations.mark_queued(session);
         }
-        self.clients
-            .forwarded
-            .push(session, op, self.member.clock_read_at().monotonic);
+        let now = self.member.clock_read_at().monotonic;
+        self.clients.forwarded.push(session, op, now);
     }
 }

@@ -20,6 +20,8 @@ use crate::monitor;
 
 /// The size of the blocks that a leader's entries share. The history frees them in order, so none stays half used.
 const BLOCK_BYTES: usize = 32 * 1024;
+/// A longer entry gets an allocation of its own, so that little of a block is wasted.
+const SHARED_ENTRY_MAX_BYTES: usize = BLOCK_BYTES / 8;
 
 /// A log on the replica's executor. The trait hides its disk, so that the replica needs no type parameter.
 pub trait DirectLog {
@@ -63,15 +65,14 @@ impl LogPort {
         shared: Arc<Shared>,
         record_len_max: usize,
     ) -> LogPort {
-        let (scratch, block, gathered) = Default::default();
         LogPort {
             log,
             to_log,
             shared,
             record_len_max,
-            scratch,
-            block,
-            gathered,
+            scratch: RefCell::default(),
+            block: RefCell::default(),
+            gathered: RefCell::default(),
         }
     }
 
@@ -80,10 +81,8 @@ impl LogPort {
         monitor::notify(|monitor| monitor.on_appended(txn));
         let Some(log) = &self.log else {
             let zxid = txn.zxid;
-            return self
-                .gathered
-                .borrow_mut()
-                .push(zxid, |out| encode_within(self.record_len_max, txn, out));
+            let mut gathered = self.gathered.borrow_mut();
+            return gathered.push(zxid, |out| encode_within(self.record_len_max, txn, out));
         };
         let scratch = &mut *self.scratch.borrow_mut();
         scratch.clear();
@@ -97,7 +96,7 @@ impl LogPort {
         let scratch = &mut *self.scratch.borrow_mut();
         scratch.clear();
         encode_within(self.record_len_max, txn, scratch);
-        if scratch.len() > BLOCK_BYTES / 8 {
+        if scratch.len() > SHARED_ENTRY_MAX_BYTES {
             return Bytes::copy_from_slice(scratch);
         }
         let block = &mut *self.block.borrow_mut();
@@ -134,9 +133,10 @@ impl LogPort {
     /// If the log is reached through its mailbox, the value may be slightly stale. A write that does not fit then waits
     /// at the log until there is room, and is neither lost nor acknowledged.
     pub fn room(&self) -> LogRoom {
-        self.log
-            .as_ref()
-            .map_or_else(|| self.shared.log_room(), |log| log.room())
+        match &self.log {
+            Some(log) => log.room(),
+            None => self.shared.log_room(),
+        }
     }
 
     /// Whether the mailbox to the log is full.
@@ -182,23 +182,22 @@ mod tests {
         let paths = (0..100)
             .map(|number| format!("/ephemeral-{number}").into_boxed_str())
             .collect();
-        let op = TxnOp::CloseSession { paths: Some(paths) };
-        let session = SessionId::new(1);
-        let cxid = Xid::new(0);
-        let zxid = Zxid::from_u64(1);
         let mut txn = Txn {
-            session,
-            cxid,
-            zxid,
+            session: SessionId::new(1),
+            cxid: Xid::new(0),
+            zxid: Zxid::from_u64(1),
             time: 0,
-            op,
+            op: TxnOp::CloseSession { paths: Some(paths) },
             digest: None,
         };
+
+        // Earlier entries in the buffer do not count.
         let mut out = vec![0; 4_000];
         encode_within(4_000, &mut txn, &mut out);
         assert!(matches!(txn.op, TxnOp::CloseSession { paths: Some(_) }));
         let before = out.len();
         encode_within(1_000, &mut txn, &mut out);
-        assert!(out.len() - before < 1_000 && txn.op == TxnOp::CloseSession { paths: None });
+        assert!(out.len() - before < 1_000);
+        assert_eq!(txn.op, TxnOp::CloseSession { paths: None });
     }
 }

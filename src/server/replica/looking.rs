@@ -5,17 +5,18 @@
 //! 1. The frontends stop reading, so clients get no replies, not even to pings.
 //! 2. It catches up with the next leader, but applies nothing until a quorum has adopted that leader's history.
 //! 3. It applies that history. Watches fire as usual, and forwarded writes that the history contains get their replies.
-//! 4. It claims its sessions and forwards the remaining requests again (`zab_handler/terms.rs`). The frontends continue.
+//! 4. It claims its sessions and forwards the remaining requests again (`zab_handler/terms.rs`). The frontends
+//!    continue.
 //!
 //! When these steps cannot give every client its true answers and events, the connections are closed instead.
 //!
 //! Invariant: a write takes effect at most once. The history of earlier epochs is final once a leader is active, so a
-//! write that is missing from it will never commit. A fence keeps a connection that its client has abandoned from writing.
-//! A ZooKeeper leader logs no fence, so no connection outlives such a leader.
+//! write that is missing from it will never commit. A fence keeps a connection that its client has abandoned from
+//! writing. A ZooKeeper leader logs no fence, so no connection outlives such a leader.
 //!
 //! With `readonlymode.enabled`, a member that finds no leader serves its last state to clients that allow this. After a
-//! restart that is the whole log, as in ZooKeeper. The mode ends as soon as a leader is elected, whether or not that leader
-//! succeeds, so no client is served while the tree is replaced.
+//! restart that is the whole log, as in ZooKeeper. The mode ends as soon as a leader is elected, whether or not that
+//! leader succeeds, so no client is served while the tree is replaced.
 
 use std::cmp::Reverse;
 
@@ -41,12 +42,20 @@ pub struct Looking {
     /// Whether client requests are held for a handover.
     is_paused: bool,
     suspension: Option<Suspension>,
-    /// Set once this member has joined an active leader: the zxid that it must apply before the term begins, and whether
-    /// that leader is already handing over.
-    joined: Option<(Zxid, bool)>,
+    /// Set once this member has joined an active leader.
+    joined: Option<Joined>,
     /// When the current election began, by the protocol's clock.
     electing_since: Option<Millis>,
     is_read_only: bool,
+}
+
+/// What a member knows between joining an active leader and the start of its term.
+#[derive(Clone, Copy, Debug)]
+pub struct Joined {
+    /// The zxid that the member must apply before the term begins.
+    pub committed: Zxid,
+    /// Whether the leader is already handing over.
+    pub is_paused: bool,
 }
 
 /// The state of a member whose clients wait for the next leader.
@@ -74,10 +83,12 @@ impl Looking {
         }
     }
 
+    /// Whether client requests are held for a handover.
     pub fn is_paused(&self) -> bool {
         self.is_paused
     }
 
+    /// Whether read-only clients are served.
     pub fn is_read_only(&self) -> bool {
         self.is_read_only
     }
@@ -87,27 +98,35 @@ impl Looking {
         self.is_paused || self.suspension.is_some() || self.is_read_only
     }
 
-    pub fn joined(&self) -> Option<(Zxid, bool)> {
+    /// Returns the conditions of the next term, once this member has joined an active leader.
+    pub fn joined(&self) -> Option<Joined> {
         self.joined
     }
 
+    /// Returns the suspension, if clients wait for the next leader.
     pub fn suspension(&mut self) -> Option<&mut Suspension> {
         self.suspension.as_mut()
+    }
+
+    /// Whether clients wait for the next leader.
+    pub fn is_suspended(&self) -> bool {
+        self.suspension.is_some()
     }
 
     /// Whether `txn`, which matches no forwarded request, was written through another member since the leader was lost.
     /// This detects a move under a new leader that runs ZooKeeper.
     pub fn shows_move(&self, txn: &Txn) -> bool {
+        let Some(suspension) = &self.suspension else {
+            return false;
+        };
         // The server's own transactions, such as the upgrade of a local session, have cxid 0.
-        self.suspension
-            .as_ref()
-            .is_some_and(|suspension| txn.zxid > suspension.committed)
-            && txn.cxid != Xid::new(0)
+        txn.zxid > suspension.committed && txn.cxid != Xid::new(0)
     }
 
     /// Whether read-only mode should start, because the election has lasted `after_ms`.
     pub fn is_read_only_due(&mut self, after_ms: i64, now: Millis) -> bool {
-        now >= self.electing_since.get_or_insert(now).plus(after_ms) && !self.is_read_only
+        let electing_since = *self.electing_since.get_or_insert(now);
+        !self.is_read_only && now >= electing_since.plus(after_ms)
     }
 
     /// Returns the requests that arrived during a suspension, or `None` if there is no suspension.
@@ -142,41 +161,49 @@ impl Waiting<'_> {
     /// Makes the clients wait, because this member has lost its leader.
     pub fn suspend(&mut self, now: Millis) {
         self.looking.is_paused = false;
-        if self.looking.suspension.is_some() {
+        if self.looking.is_suspended() {
             return;
         }
+
         for session in self.clients.forwarded.opening() {
             self.clients.abandon(session);
         }
-        // A request that was already unanswered counts towards the wait.
-        let since = |session| self.clients.forwarded.waiting_since(session).unwrap_or(now);
-        let deadline =
-            |(session, timeout_ms)| (since(session).plus(i64::from(timeout_ms) / WAITS_PER_TIMEOUT), session);
-        let mut deadlines: Vec<(Millis, SessionId)> = self.clients.sessions.timeouts().map(deadline).collect();
-        deadlines.sort_unstable_by_key(|(deadline, session)| Reverse((*deadline, session.to_i64())));
+        let deadlines = self.deadlines(now);
         if deadlines.is_empty() {
             return self.drop_clients();
         }
+
         Probe::ClientsSuspended.reach();
         tracing::info!(
             sessions = deadlines.len(),
             "keeping the clients connected until there is a new leader"
         );
         let committed = self.db.committed();
-        let logged_bytes = self.db.logged_bytes();
-        let requests = Vec::new();
         let mut suspension = Suspension {
             committed,
             withheld: committed,
-            logged_bytes,
+            logged_bytes: self.db.logged_bytes(),
             deadlines,
-            requests,
+            requests: Vec::new(),
         };
         for message in std::mem::take(&mut self.clients.held) {
             suspension.hold(message, self.clients);
         }
         self.looking.suspension = Some(suspension);
         self.clients.frontends.post_to_all(|| ToFrontend::Suspend);
+    }
+
+    /// Returns how long each session's connection may wait from `now` on. The earliest deadline is last.
+    fn deadlines(&self, now: Millis) -> Vec<(Millis, SessionId)> {
+        let mut deadlines = Vec::new();
+        for (session, timeout_ms) in self.clients.sessions.timeouts() {
+            // A request that was already unanswered counts towards the wait.
+            let since = self.clients.forwarded.waiting_since(session).unwrap_or(now);
+            let deadline = since.plus(i64::from(timeout_ms) / WAITS_PER_TIMEOUT);
+            deadlines.push((deadline, session));
+        }
+        deadlines.sort_unstable_by_key(|(deadline, session)| Reverse((*deadline, session.to_i64())));
+        deadlines
     }
 
     /// Handles Zab's report that the transactions up to `upto` may be applied.
@@ -210,10 +237,13 @@ impl Waiting<'_> {
     /// Called when this member has joined an active leader, which has committed everything up to `committed`.
     pub fn join(&mut self, committed: Zxid) {
         self.check_epoch();
-        for suspension in self.looking.suspension.iter() {
+        if let Some(suspension) = &self.looking.suspension {
             self.db.commit(suspension.withheld);
         }
-        self.looking.joined = Some((committed, false));
+        self.looking.joined = Some(Joined {
+            committed,
+            is_paused: false,
+        });
     }
 
     /// Called when the joined leader, if any, is gone before this member's term has begun.
@@ -223,11 +253,11 @@ impl Waiting<'_> {
 
     /// Called when the joined leader starts a handover.
     pub fn pause(&mut self) {
-        Probe::SuspensionEndsForHandover.reach_if(self.looking.suspension.is_some());
+        Probe::SuspensionEndsForHandover.reach_if(self.looking.is_suspended());
         self.abandon("the new leader is already handing over");
         self.looking.is_paused = true;
-        for (_, is_paused) in self.looking.joined.iter_mut() {
-            *is_paused = true;
+        if let Some(joined) = &mut self.looking.joined {
+            joined.is_paused = true;
         }
     }
 
@@ -240,11 +270,12 @@ impl Waiting<'_> {
             Probe::SuspendedClientTimesOut.reach();
             self.clients.sessions.evict(session);
         }
-        if self.clients.sessions.len() == 0 {
+        if self.clients.sessions.is_empty() {
             self.abandon("no client is waiting any more");
         }
     }
 
+    /// Starts read-only mode, and closes the connections of any waiting clients.
     pub fn start_read_only(&mut self) {
         Probe::ReadOnlyModeStarts.reach();
         self.abandon("read-only mode is starting");
@@ -264,7 +295,7 @@ impl Waiting<'_> {
 
     /// Closes all client connections, if they are suspended.
     pub fn abandon(&mut self, reason: &str) {
-        if self.looking.suspension.is_some() {
+        if self.looking.is_suspended() {
             let sessions = self.clients.sessions.len();
             tracing::info!(sessions, reason, "closing the connections of the waiting clients");
             self.drop_clients();
@@ -274,7 +305,7 @@ impl Waiting<'_> {
     /// Closes all client connections and discards their requests.
     pub fn drop_clients(&mut self) {
         self.looking.is_paused = false;
-        for suspension in self.looking.suspension.take().iter() {
+        if let Some(suspension) = self.looking.suspension.take() {
             self.db.commit(suspension.withheld);
         }
         self.clients.disconnect_all();
@@ -284,13 +315,13 @@ impl Waiting<'_> {
     fn check_epoch(&mut self) {
         match self.accepted.to_u32().checked_sub(self.looking.served_epoch.to_u32()) {
             Some(0) => {
-                Probe::SuspensionEndsUnderSameLeader.reach_if(self.looking.suspension.is_some());
-                self.abandon("the leader is unchanged, and may still execute their unanswered requests")
+                Probe::SuspensionEndsUnderSameLeader.reach_if(self.looking.is_suspended());
+                self.abandon("the leader is unchanged, and may still execute their unanswered requests");
             }
             Some(1) => {}
             _ => {
-                Probe::SuspensionEndsAfterSkippedEpoch.reach_if(self.looking.suspension.is_some());
-                self.abandon("there may have been another leader in between")
+                Probe::SuspensionEndsAfterSkippedEpoch.reach_if(self.looking.is_suspended());
+                self.abandon("there may have been another leader in between");
             }
         }
     }
@@ -303,14 +334,13 @@ mod tests {
     #[test]
     fn time_without_a_leader_counts_from_the_last_election_that_ended() {
         let mut looking = Looking::default();
-        assert_eq!(
-            [100, 2099, 2100].map(|ms| looking.is_read_only_due(2000, Millis::new(ms))),
-            [false, false, true]
-        );
+        let after_ms = 2000;
+        assert!(!looking.is_read_only_due(after_ms, Millis::new(100)));
+        assert!(!looking.is_read_only_due(after_ms, Millis::new(2099)));
+        assert!(looking.is_read_only_due(after_ms, Millis::new(2100)));
+
         looking.electing_since = None;
-        assert_eq!(
-            [2200, 4200].map(|ms| looking.is_read_only_due(2000, Millis::new(ms))),
-            [false, true]
-        );
+        assert!(!looking.is_read_only_due(after_ms, Millis::new(2200)));
+        assert!(looking.is_read_only_due(after_ms, Millis::new(4200)));
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Handlers give the peer its inputs here. The resulting actions are queued, and `zab_handler.rs` executes them.
 //!
-//! Invariant: actions are executed in order, except that those which an action causes come before the remaining ones. An
-//! input that can end the term is its handler's last, because the state changes only when the actions are executed.
+//! Invariant: actions are executed in order, except that those which an action causes come before the remaining ones.
+//! An input that can end the term is its handler's last, because the state changes only when the actions are executed.
 
 pub(super) mod connections;
 mod reconfig;
@@ -26,7 +26,7 @@ use runtime::clock::Now;
 use runtime::notify::Notify;
 use status::roles::{LearnerStatus, MemberState};
 use tree::tree::Tree;
-use zab::config::{EnsembleConfig, MemberSpec};
+use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
 use zab::election::ElectionSettings;
 use zab::electorate::ConfigReader;
 use zab::leader::{LAGGING_AFTER_MS, LearnerHandler, Priority};
@@ -39,6 +39,7 @@ use zab::settings::ZabLimits;
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use connections::QuorumConnections;
+pub(super) use reconfig::SaveUrgency;
 
 /// The most that the protocol's clock advances between two readings. If this process was paused for longer, it was not
 /// listening, so that time must not count as silence of its peers.
@@ -118,39 +119,32 @@ pub struct Member {
 impl Member {
     /// Creates a member with its recovered tree.
     pub(super) fn new(parts: MemberParts, tree: &Tree, shared: &Arc<Shared>, now: Millis) -> Member {
-        let MemberParts {
-            me,
-            election,
-            limits,
-            epochs,
-            first_counter,
-            new_id,
-            may_begin,
-            ..
-        } = parts;
         let reader: Option<ConfigReader> = parts.is_dynamic.then_some(read_config);
-        let committed = parts
-            .committed
-            .filter(|committed| committed.version() > parts.config.version());
-        let config = committed.unwrap_or_else(|| Arc::clone(&parts.config));
-        let last = tree.last_zxid();
-        let seen = config_in_tree(tree);
+        let config = match parts.committed {
+            Some(committed) if committed.version() > parts.config.version() => committed,
+            _ => Arc::clone(&parts.config),
+        };
         let mut peer = Peer::new(PeerInit {
-            me,
+            me: parts.me,
             config,
-            seen,
+            seen: config_in_tree(tree),
             reader,
-            election,
-            limits,
-            epochs,
-            last,
-            first_counter,
-            new_id,
-            may_begin,
+            election: parts.election,
+            limits: parts.limits,
+            epochs: parts.epochs,
+            last: tree.last_zxid(),
+            first_counter: parts.first_counter,
+            new_id: parts.new_id,
+            may_begin: parts.may_begin,
         });
         if shared.is_damaged() {
             peer.start_damaged();
         }
+
+        let own = parts
+            .config
+            .member(parts.me)
+            .expect("the initial configuration contains this server");
         Member {
             peer,
             actions: VecDeque::new(),
@@ -163,11 +157,7 @@ impl Member {
                 ..Now::read()
             },
             config_text: parts.config.to_text().into(),
-            own: parts
-                .config
-                .member(me)
-                .expect("the initial configuration contains this server")
-                .clone(),
+            own: own.clone(),
             config: parts.config,
             voters_min: parts.voters_min,
             shared: Arc::clone(shared),
@@ -191,6 +181,7 @@ impl Member {
         self.route_observers();
     }
 
+    /// Returns this member's server id.
     pub(super) fn me(&self) -> Sid {
         self.peer.me()
     }
@@ -210,24 +201,29 @@ impl Member {
         }
     }
 
+    /// Returns the mailbox to the link role.
     pub(super) fn link(&self) -> &Outlet<ToLink> {
         self.connections.link()
     }
 
+    /// Returns the protocol's clock, which counts only time in which this member was running.
     pub(super) fn clock(&self) -> Millis {
         self.clock
     }
 
+    /// Returns the time at which the protocol's clock was last advanced.
     pub(super) fn clock_read_at(&self) -> Now {
         self.clock_read_at
     }
 
+    /// Advances the protocol's clock by the time since the last call, but at most by [`CLOCK_STEP_MAX_MS`].
     pub(super) fn advance_clock(&mut self, now: Now) {
         let passed = now.monotonic.to_i64() - self.clock_read_at.monotonic.to_i64();
         self.clock = self.clock.plus(passed.clamp(0, CLOCK_STEP_MAX_MS));
         self.clock_read_at = now;
     }
 
+    /// Returns how long the peer's timers allow this member to sleep.
     pub(super) fn time_to_next_tick(&mut self, now: Now) -> Duration {
         self.advance_clock(now);
         Duration::from_millis(self.peer.pause_ms(self.clock).unsigned_abs())
@@ -237,24 +233,28 @@ impl Member {
     pub(super) fn input<R>(&mut self, input: impl FnOnce(&mut Peer, Millis, &mut Outbox) -> R) -> R {
         let result = input(&mut self.peer, self.clock, &mut self.outbox);
         for action in self.outbox.drain(..) {
-            match self.new_actions == self.actions.len() {
-                true => self.actions.push_back(action),
-                false => self.actions.insert(self.new_actions, action),
+            if self.new_actions == self.actions.len() {
+                self.actions.push_back(action);
+            } else {
+                self.actions.insert(self.new_actions, action);
             }
             self.new_actions += 1;
         }
         result
     }
 
+    /// Takes the next action to execute. Those that it causes are queued before the remaining ones.
     pub(super) fn next_action(&mut self) -> Option<Action> {
         self.new_actions = 0;
         self.actions.pop_front()
     }
 
+    /// Returns whether this member leads or follows, as far as the executed actions have reported.
     pub(super) fn standing(&self) -> ServingState {
         self.standing
     }
 
+    /// Sets the standing, updates the route of the observer master port, and returns the previous standing.
     pub(super) fn replace_standing(&mut self, standing: ServingState) -> ServingState {
         let before = std::mem::replace(&mut self.standing, standing);
         self.route_observers();
@@ -276,9 +276,13 @@ impl Member {
             .is_some_and(|link| !self.connections.supports(link, Capabilities::PREPARES_KEEPER_WRITES))
     }
 
+    /// Queues a packet for the leader.
+    ///
+    /// # Panics
+    /// If this member is not in sync with a leader.
     pub(super) fn send_to_leader(&mut self, packet: &PeerPacket) {
-        self.connections
-            .send(self.leader_link().expect("a learner has a leader"), packet);
+        let link = self.leader_link().expect("a learner has a leader");
+        self.connections.send(link, packet);
     }
 
     /// Returns this leader's view of the learner on `link`.
@@ -289,11 +293,23 @@ impl Member {
             .map(|(_, learner)| learner)
     }
 
+    /// Returns this leader's view of the learner with the server id `sid`.
+    pub(super) fn learner_with_id(&self, sid: Sid) -> Option<&LearnerHandler> {
+        let mut learners = self.peer.handlers().map(|(_, learner)| learner);
+        learners.find(|learner| learner.sid == sid)
+    }
+
+    /// Returns the address at which the other members reach `sid`.
+    pub(super) fn address_of(&self, sid: Sid) -> Option<&MemberAddress> {
+        self.config.member(sid)?.addresses.first()
+    }
+
     /// Whether the learner on `link` is up to date, so that it may forward requests.
     pub(super) fn is_serving(&self, link: LinkId) -> bool {
         self.learner(link).is_some_and(|learner| learner.is_serving)
     }
 
+    /// Whether the learner on `link` runs Ringkeeper.
     pub(super) fn is_ringkeeper(&self, link: LinkId) -> bool {
         self.learner(link).is_some_and(|learner| learner.is_ringkeeper)
     }
@@ -327,7 +343,7 @@ impl Member {
 
     fn disconnected_members(&self) -> impl Iterator<Item = Sid> {
         let others = self.config.members().keys().copied().filter(|sid| *sid != self.me());
-        others.filter(|sid| !self.peer.handlers().any(|(_, handler)| handler.sid == *sid))
+        others.filter(|sid| self.learner_with_id(*sid).is_none())
     }
 
     /// Returns the status of every other member. Empty unless this member is the leader.
@@ -335,58 +351,55 @@ impl Member {
         if !matches!(self.standing, ServingState::Leading { .. }) {
             return Vec::new();
         }
-        let history = self.peer.history();
-        let clock = self.clock.to_i64();
-        let handler_of = |sid| {
-            self.peer
-                .handlers()
-                .map(|(_, handler)| handler)
-                .find(|handler| handler.sid == sid)
-        };
-        let members = self.config.members();
-        let listed = members
-            .iter()
-            .filter(|(sid, _)| **sid != self.me())
-            .map(|(sid, spec)| (*sid, spec.is_observer));
+
+        let listed = self.config.members();
+        let mut statuses = Vec::new();
+        for (&sid, spec) in listed {
+            if sid != self.me() {
+                statuses.push(self.status_of(sid, spec.is_observer));
+            }
+        }
+
         // Include learners that are not members yet, so that an operator can see their progress before a reconfig.
-        let joiners = self
-            .peer
-            .handlers()
-            .map(|(_, handler)| (handler.sid, handler.is_observer));
-        let status = listed
-            .chain(joiners.filter(|(sid, _)| !members.contains_key(sid)))
-            .map(|(sid, is_observer)| {
-                let Some(handler) = handler_of(sid) else {
-                    return LearnerStatus::down(sid, is_observer);
-                };
-                // An observer sends no ACKs, so use the last zxid sent to it.
-                let last = if is_observer {
-                    handler.sent
-                } else {
-                    handler.acked.max(handler.last.min(handler.sent))
-                };
-                let lag_zxids = lag(last, history.last());
-                let lag_ms = handler.behind_ms(self.clock);
-                let is_behind = !handler.is_serving || handler.is_window_full() || lag_ms > LAGGING_AFTER_MS;
-                LearnerStatus {
-                    sid,
-                    is_observer,
-                    is_joining: !members.contains_key(&sid),
-                    is_serving: handler.is_serving,
-                    state: if is_behind {
-                        MemberState::Lagging
-                    } else {
-                        MemberState::Up
-                    },
-                    last,
-                    lag_zxids,
-                    lag_ms,
-                    seen_ms: clock - handler.heard.to_i64(),
-                    priority: handler.is_serving.then_some(handler.priority.to_i32()),
-                    is_reachable: handler.unreached_by.is_none(),
-                }
-            });
-        status.collect()
+        for (_, learner) in self.peer.handlers() {
+            if !listed.contains_key(&learner.sid) {
+                statuses.push(self.status_of(learner.sid, learner.is_observer));
+            }
+        }
+        statuses
+    }
+
+    fn status_of(&self, sid: Sid, is_observer: bool) -> LearnerStatus {
+        let Some(handler) = self.learner_with_id(sid) else {
+            return LearnerStatus::down(sid, is_observer);
+        };
+        // An observer sends no ACKs, so use the last zxid sent to it.
+        let last = if is_observer {
+            handler.sent
+        } else {
+            handler.acked.max(handler.last.min(handler.sent))
+        };
+        let lag_ms = handler.behind_ms(self.clock);
+        let is_behind = !handler.is_serving || handler.is_window_full() || lag_ms > LAGGING_AFTER_MS;
+        let state = if is_behind {
+            MemberState::Lagging
+        } else {
+            MemberState::Up
+        };
+
+        LearnerStatus {
+            sid,
+            is_observer,
+            is_joining: !self.config.members().contains_key(&sid),
+            is_serving: handler.is_serving,
+            state,
+            last,
+            lag_zxids: lag(last, self.peer.history().last()),
+            lag_ms,
+            seen_ms: self.clock.to_i64() - handler.heard.to_i64(),
+            priority: handler.is_serving.then_some(handler.priority.to_i32()),
+            is_reachable: handler.unreached_by.is_none(),
+        }
     }
 
     /// Logs a failed connection attempt, with throttling. Servers outside the current configuration are not logged.

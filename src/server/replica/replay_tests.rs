@@ -15,6 +15,7 @@ const SEED: u64 = 7;
 
 const FILE_HEADER_LEN: usize = 16;
 
+/// Returns the tree that results from the captured transactions, and checks the digest of each.
 fn replayed() -> Tree {
     let mut tree = Tree::new(SEED, TreeOptions::default());
     let mut effects = Effects::new();
@@ -28,7 +29,8 @@ fn replayed() -> Tree {
 }
 
 fn loaded(body: &[u8]) -> Tree {
-    received(body).0
+    let (tree, _) = received(body);
+    tree
 }
 
 /// Loads a snapshot body as if received from a leader. Also returns the bytes after it.
@@ -50,6 +52,7 @@ fn received(stream: &[u8]) -> (Tree, Vec<u8>) {
         }
     }
     assert!(decoder.is_done());
+
     let body_len = usize::try_from(decoder.decoded_bytes()).unwrap();
     assert_eq!(decoder.rest(), &stream[body_len..]);
     let tree = loader.finish(ids::Zxid::from_wire(0x1_0000_0010));
@@ -64,26 +67,25 @@ fn contents(tree: &mut Tree) -> Vec<String> {
     let mut lists = std::collections::HashMap::new();
     let mut seen = Vec::new();
     tree.begin_snapshot();
-    while !tree
-        .snapshot_step(100, |item| match item {
-            SnapshotItem::Session { id, timeout_ms } => seen.push(format!("{id} {timeout_ms}")),
-            SnapshotItem::Acl { key, list } => drop(lists.insert(key, list.clone())),
-            SnapshotItem::Node {
-                path: "/zookeeper/config",
-                ..
-            } => {}
-            SnapshotItem::Node {
-                path,
-                data,
-                acl_key,
-                stat,
-            } => {
-                let data = data.map(|data| data.as_slice().to_vec());
-                seen.push(format!("{path} {data:?} {:?} {stat:?}", lists[&acl_key]));
-            }
-        })
-        .done
-    {}
+    let mut describe = |item: SnapshotItem<'_>| match item {
+        SnapshotItem::Session { id, timeout_ms } => seen.push(format!("{id} {timeout_ms}")),
+        SnapshotItem::Acl { key, list } => drop(lists.insert(key, list.clone())),
+        SnapshotItem::Node {
+            path: "/zookeeper/config",
+            ..
+        } => {}
+        SnapshotItem::Node {
+            path,
+            data,
+            acl_key,
+            stat,
+        } => {
+            let data = data.map(|data| data.as_slice().to_vec());
+            seen.push(format!("{path} {data:?} {:?} {stat:?}", lists[&acl_key]));
+        }
+    };
+    while !tree.snapshot_step(100, &mut describe).done {}
+
     seen.sort_unstable();
     seen
 }

@@ -11,11 +11,11 @@ use proto::opcode::OpCode;
 use runtime::clock::Now;
 use runtime::work::{self, Slice};
 use tree::code::Code;
-use tree::txn::{Txn, TxnOp};
+use tree::txn::TxnOp;
 
 use super::clients::Clients;
 use super::clients::forwarded::Match;
-use super::clients::syncs::SyncWaiter;
+use super::clients::syncs::{SyncWaiter, UnconfirmedSync};
 use super::database::Database;
 use super::leading::{Leading, RequestSource, with_decoded};
 use super::learning::Learning;
@@ -39,30 +39,25 @@ impl Requests<'_> {
     #[inline]
     pub fn leading(&mut self) -> Option<Leading<'_>> {
         let is_paused = self.state.is_paused();
-        let now = self.now;
-        let Requests {
-            state,
-            clients: Clients {
-                sessions, frontends, ..
-            },
-            db,
-            member,
-            metrics,
-            ..
-        } = self;
-        let (ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _)) = state else {
-            return None;
-        };
+        let sequencer = self.state.sequencer_mut()?;
         Some(Leading {
             sequencer,
-            sessions,
-            frontends,
-            db,
-            member: member.as_deref_mut(),
-            metrics,
+            sessions: &mut self.clients.sessions,
+            frontends: &self.clients.frontends,
+            db: self.db,
+            member: self.member.as_deref_mut(),
+            metrics: self.metrics,
             is_paused,
-            now,
+            now: self.now,
         })
+    }
+
+    /// Runs `act` if this server orders writes.
+    #[inline]
+    pub fn if_leading(&mut self, act: impl FnOnce(&mut Leading<'_>)) {
+        if let Some(mut leading) = self.leading() {
+            act(&mut leading);
+        }
     }
 
     /// Returns the handler of a follower or an observer.
@@ -106,11 +101,8 @@ impl Requests<'_> {
     /// Restarts the timeout of `session`. Has no effect if it is closing or gone.
     pub fn touch(&mut self, session: SessionId) {
         if self.clients.sessions.is_local(session) {
-            self.clients
-                .sessions
-                .locals_mut()
-                .tracker_mut()
-                .touch(session, self.now.monotonic);
+            let tracker = self.clients.sessions.locals_mut().tracker_mut();
+            tracker.touch(session, self.now.monotonic);
         } else if let Some(mut leading) = self.leading() {
             leading.touch(session);
         } else {
@@ -133,13 +125,11 @@ impl Requests<'_> {
     pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
         Probe::LocalSessionUpgraded.reach_if(reply_to.is_none());
         if let Some(mut leading) = self.leading() {
-            leading.create_session(
-                timeout_ms,
-                &RequestSource {
-                    reply_to,
-                    ..RequestSource::by_server(session)
-                },
-            );
+            let source = RequestSource {
+                reply_to,
+                ..RequestSource::by_server(session)
+            };
+            leading.create_session(timeout_ms, &source);
         } else if let Some(mut learning) = self.learning() {
             learning.create_session(session, timeout_ms, reply_to);
         }
@@ -153,10 +143,12 @@ impl Requests<'_> {
         if self.state.leads() {
             // If the term has just ended, no round confirms the sync. It is then repeated or discarded with the others.
             let round = member.input(|peer, _, out| peer.on_own_sync(out)).unwrap_or(u64::MAX);
-            self.clients
-                .syncs
-                .unconfirmed
-                .push_back((round, self.db.prepared(), waiter));
+            let sync = UnconfirmedSync {
+                round,
+                upto: self.db.prepared(),
+                waiter,
+            };
+            self.clients.syncs.unconfirmed.push_back(sync);
         } else if let Some(mut learning) = self.learning() {
             learning.sync(waiter);
         }
@@ -164,16 +156,17 @@ impl Requests<'_> {
 
     /// Called when a quorum has confirmed this leader in `round`.
     pub fn on_confirmed(&mut self, round: u64) {
-        while let Some((_, upto, waiter)) = self.clients.syncs.unconfirmed.pop_front_if(|sync| sync.0 <= round) {
-            match waiter {
+        while let Some(sync) = self.clients.syncs.unconfirmed.pop_front_if(|sync| sync.round <= round) {
+            match sync.waiter {
                 // It needs no commit, so none piles up while the disks are stalled.
-                SyncWaiter::Refusal(..) => self.complete_sync(waiter),
-                waiter => self.complete_sync_after(upto, waiter),
+                SyncWaiter::Refusal(..) => self.complete_sync(sync.waiter),
+                waiter => self.complete_sync_after(sync.upto, waiter),
             }
         }
     }
 
-    /// Handles the leader's reply to the oldest forwarded sync. All transactions committed before it have been received.
+    /// Handles the leader's reply to the oldest forwarded sync. All transactions committed before it have been
+    /// received.
     pub fn on_synced(&mut self) {
         if let Some(waiter) = self.clients.syncs.forwarded.pop_front() {
             self.complete_sync_after(self.db.committed(), waiter);
@@ -186,16 +179,12 @@ impl Requests<'_> {
         if self.member.is_some() {
             self.match_forwarded(committed);
         }
-        if let Txn {
-            op: TxnOp::CloseSession { .. },
-            session,
-            ..
-        } = committed.txn
-        {
+        if let TxnOp::CloseSession { .. } = committed.txn.op {
+            let session = committed.txn.session;
             self.clients.sessions.on_closed(session, self.now.monotonic);
             match self.state {
                 ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _) => {
-                    sequencer.on_closed(session)
+                    sequencer.on_closed(session);
                 }
                 ReplicaState::Learner(_, revalidations) => revalidations.on_closed(session),
                 ReplicaState::Looking(_) => {}
@@ -213,6 +202,7 @@ impl Requests<'_> {
         self.clients.sessions.on_announced(announced);
     }
 
+    /// Handles a request that need not be held.
     fn execute(&mut self, message: ToReplica) {
         let sessions = &self.clients.sessions;
         match message {
@@ -225,7 +215,7 @@ impl Requests<'_> {
             } => self.open(reply_to, timeout_ms, seen),
             ToReplica::Resume(request) => self.resume(request),
             ToReplica::Close { reply_to, session, .. } if sessions.is_local(session) => {
-                self.close_local(reply_to, session)
+                self.close_local(reply_to, session);
             }
             ToReplica::Write(write) if sessions.is_local(write.session) => self.write_as_local(write),
             ToReplica::Sync { reply_to, .. } if self.state.leads() => self.sync(SyncWaiter::Client(reply_to)),
@@ -252,30 +242,34 @@ impl Requests<'_> {
     /// Starts a session. A global one exists when its transaction is committed.
     fn open(&mut self, reply_to: ReplyTo, timeout_ms: i32, seen: Zxid) {
         let is_local = self.state.is_read_only() || self.clients.sessions.locals().are_enabled();
-        if (!is_local && !self.reaches_leader()) || self.reject_if_ahead(reply_to.origin, seen) {
+        if !is_local && !self.reaches_leader() {
             return;
         }
-        if is_local {
-            let session = self.clients.sessions.create(reply_to.origin);
-            self.clients
-                .sessions
-                .locals_mut()
-                .tracker_mut()
-                .track(session, timeout_ms, self.now.monotonic);
-            self.clients.sessions.grant_after(None, session, reply_to.origin);
-        } else if !self
-            .leading()
-            .is_some_and(|leading| leading.reject_if_unavailable(reply_to))
-        {
-            let session = self.clients.sessions.create(reply_to.origin);
-            self.create_session(session, timeout_ms, Some(reply_to));
+        if self.reject_if_ahead(reply_to.origin, seen) {
+            return;
         }
+
+        if is_local {
+            let sessions = &mut self.clients.sessions;
+            let session = sessions.create(reply_to.origin);
+            let tracker = sessions.locals_mut().tracker_mut();
+            tracker.track(session, timeout_ms, self.now.monotonic);
+            return sessions.grant(session, reply_to.origin);
+        }
+
+        if let Some(leading) = self.leading()
+            && leading.reject_if_unavailable(reply_to)
+        {
+            return;
+        }
+        let session = self.clients.sessions.create(reply_to.origin);
+        self.create_session(session, timeout_ms, Some(reply_to));
     }
 
     /// Rejects a client that has seen a later zxid than this server has. It must connect to another server.
     ///
-    /// No transaction has an epoch's first zxid. But a Java leader reports it to clients until the first write, and they
-    /// present it to the next server. It counts as announced once all earlier transactions are.
+    /// No transaction has an epoch's first zxid. But a Java leader reports it to clients until the first write, and
+    /// they present it to the next server. It counts as announced once all earlier transactions are.
     fn reject_if_ahead(&self, origin: ClientConn, seen: Zxid) -> bool {
         // A member enters an epoch only when its log has all earlier transactions. A serving member has also applied
         // them, but one without a leader may not have.
@@ -301,7 +295,9 @@ impl Requests<'_> {
             .map_or(Epoch::default(), |member| member.peer().epochs().current)
     }
 
-    fn close_local(&mut self, ReplyTo { origin, request_id }: ReplyTo, session: SessionId) {
+    /// Closes a local session, which needs no transaction.
+    fn close_local(&mut self, reply_to: ReplyTo, session: SessionId) {
+        let ReplyTo { origin, request_id } = reply_to;
         if !self.clients.sessions.is_owner(session, origin) {
             return self.clients.frontends.disconnect(origin);
         }
@@ -312,47 +308,45 @@ impl Requests<'_> {
             .post(origin.frontend, ToFrontend::Closed(origin.conn, request_id));
     }
 
-    /// Handles a write of a local session. Creating an ephemeral requires a global session, so an upgrade is ordered first.
+    /// Handles a write of a local session. Creating an ephemeral requires a global session, so an upgrade is ordered
+    /// first.
     fn write_as_local(&mut self, write: Write) {
         let session = write.session;
         let is_refused_anyway = self.state.leads() && self.db.refuses_writes();
-        if self.clients.sessions.is_owner(session, write.reply_to.origin)
-            && !is_refused_anyway
-            && makes_ephemeral(&write)
-        {
+        let is_owner = self.clients.sessions.is_owner(session, write.reply_to.origin);
+        if is_owner && !is_refused_anyway && makes_ephemeral(&write) {
             match self.clients.sessions.locals_mut().upgrade(session) {
                 Some(timeout_ms) => self.create_session(session, timeout_ms, None),
                 // The reply to a multi must identify the failed operation, so the leader rejects it instead.
                 None if write.op == OpCode::Multi => {}
                 None => {
-                    return self
-                        .clients
+                    self.clients
                         .frontends
                         .refuse(write.reply_to, Code::EphemeralOnLocalSession);
+                    return;
                 }
             }
         }
         self.order_or_forward(ToReplica::Write(write));
     }
 
-    /// Looks for the forwarded request that a transaction answers. If there is none, checks whether the transaction shows
-    /// that a local client has moved.
-    fn match_forwarded(&mut self, Committed { txn, reply_to, .. }: &mut Committed) {
+    /// Looks for the forwarded request that a transaction answers. If there is none, checks whether the transaction
+    /// shows that a local client has moved.
+    fn match_forwarded(&mut self, committed: &mut Committed) {
+        let Committed { txn, reply_to, .. } = committed;
         let session = txn.session;
         match self.clients.forwarded.take_match(session, txn.cxid) {
             // The refusal may be for a late write of the client's previous connection, which had the same cxid.
             Match::Oldest(request) if is_refused_as_moved(&txn.op) => {
                 Probe::ForwardedWriteRejectedAsMoved.reach();
                 self.clients.abandon(session);
-                for request in request {
+                if let Some(request) = request {
                     self.clients.frontends.reject_former_owner(request);
                 }
             }
             Match::Oldest(request) => *reply_to = request,
             Match::None if txn.is_fence() => self.on_fence(txn),
-            Match::None if matches!(self.state, ReplicaState::Looking(looking) if looking.shows_move(txn)) => {
-                self.clients.abandon(session)
-            }
+            Match::None if self.state.shows_move(txn) => self.clients.abandon(session),
             Match::None => {}
             // A client that moves may start its xids again, and a ZooKeeper leader logs no fence.
             Match::OutOfOrder => {
@@ -395,7 +389,8 @@ fn makes_ephemeral(write: &Write) -> bool {
     may_create && with_decoded(write.op, &write.body, |request, _| request.makes_ephemeral()).unwrap_or(false)
 }
 
-/// A ZooKeeper leader refuses a multi by failing its operations.
+/// Whether a write has failed because its session has moved. A ZooKeeper leader refuses a multi by failing its
+/// operations.
 fn is_refused_as_moved(op: &TxnOp) -> bool {
     match op {
         TxnOp::Multi(ops) => ops.iter().any(is_refused_as_moved),

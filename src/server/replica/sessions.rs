@@ -43,16 +43,16 @@ pub struct Sessions {
 }
 
 impl Sessions {
+    /// Creates the state without any owners. `first` is the id of the first new session.
     pub fn new(frontends: Rc<Frontends>, first: SessionId, locals: LocalSessionSet) -> Sessions {
-        let (owners, handshakes, reported, touched) = Default::default();
         Sessions {
             frontends,
-            owners,
-            handshakes,
+            owners: HashMap::default(),
+            handshakes: VecDeque::new(),
             next_id: first.to_i64(),
             locals,
-            reported,
-            touched,
+            reported: HashMap::default(),
+            touched: HashMap::default(),
         }
     }
 
@@ -61,6 +61,12 @@ impl Sessions {
         self.owners.len()
     }
 
+    /// Whether no session has an owner.
+    pub fn is_empty(&self) -> bool {
+        self.owners.is_empty()
+    }
+
+    /// Returns the owner of a session, if this server knows one.
     pub fn owner(&self, session: SessionId) -> Option<Owner> {
         self.owners.get(&session).copied()
     }
@@ -78,10 +84,13 @@ impl Sessions {
         session
     }
 
-    /// Gives a session to `owner`, and returns the previous one. If that is another learner, the caller must dismiss it.
+    /// Gives a session to `owner`, and returns the previous one. If that is another learner, the caller must dismiss
+    /// it.
     pub fn transfer(&mut self, session: SessionId, owner: Owner) -> Option<Owner> {
         let previous = self.owners.insert(session, owner);
-        if let Some(Owner::Here(origin)) = previous.filter(|previous| *previous != owner) {
+        if previous != Some(owner)
+            && let Some(Owner::Here(origin)) = previous
+        {
             self.frontends.disconnect(origin);
         }
         previous
@@ -92,30 +101,37 @@ impl Sessions {
         *self.owners.entry(session).or_insert(Owner::There(link)) == Owner::There(link)
     }
 
+    /// Completes a handshake now.
+    pub fn grant(&self, session: SessionId, origin: ClientConn) {
+        assert!(self.is_owner(session, origin), "a session is granted only to its owner");
+        let granted = ToFrontend::SessionGranted(origin.conn, session);
+        self.frontends.post(origin.frontend, granted);
+    }
+
     /// Completes a handshake once the transaction with `zxid`, if any, has been announced.
     pub fn grant_after(&mut self, zxid: Option<Zxid>, session: SessionId, origin: ClientConn) {
-        assert!(self.is_owner(session, origin), "a session is granted only to its owner");
         let Some(zxid) = zxid else {
-            return self
-                .frontends
-                .post(origin.frontend, ToFrontend::SessionGranted(origin.conn, session));
+            return self.grant(session, origin);
         };
+        assert!(self.is_owner(session, origin), "a session is granted only to its owner");
+
         // Clients may reconnect any number of times while the disk is stalled.
         if self.handshakes.len() > 2 * self.owners.len() {
             self.handshakes
                 .retain(|(_, session, origin)| self.owners.get(session) == Some(&Owner::Here(*origin)));
         }
-        let at = self.handshakes.partition_point(|(other, ..)| *other <= zxid);
-        self.handshakes.insert(at, (zxid, session, origin));
+        let index = self.handshakes.partition_point(|(earlier, ..)| *earlier <= zxid);
+        self.handshakes.insert(index, (zxid, session, origin));
     }
 
     /// Completes the handshakes that wait for the transactions up to `announced`.
     #[inline]
     pub fn on_announced(&mut self, announced: Zxid) {
         while let Some((_, session, origin)) = self.handshakes.pop_front_if(|(zxid, ..)| *zxid <= announced) {
-            match self.is_owner(session, origin) {
-                true => self.grant_after(None, session, origin),
-                false => self.frontends.disconnect(origin),
+            if self.is_owner(session, origin) {
+                self.grant(session, origin);
+            } else {
+                self.frontends.disconnect(origin);
             }
         }
     }
@@ -135,7 +151,8 @@ impl Sessions {
         self.touched = HashMap::default();
     }
 
-    /// Closes the local connection that owns `session`. Its requests that are not ordered or forwarded yet are rejected.
+    /// Closes the local connection that owns `session`. Its requests that are not ordered or forwarded yet are
+    /// rejected.
     pub fn evict(&mut self, session: SessionId) {
         if let Some(Owner::Here(origin)) = self.remove(session) {
             self.frontends.disconnect(origin);
@@ -151,11 +168,11 @@ impl Sessions {
     /// Keeps only the local owners of a leader that has handed over. It must now report their sessions.
     pub fn on_handed_over(&mut self, tracker: &SessionTracker) {
         self.owners.retain(|_, owner| matches!(owner, Owner::Here(_)));
-        self.reported.extend(
-            self.owners
-                .keys()
-                .filter_map(|&session| Some((session, tracker.timeout_ms(session)?))),
-        );
+        for &session in self.owners.keys() {
+            if let Some(timeout_ms) = tracker.timeout_ms(session) {
+                self.reported.insert(session, timeout_ms);
+            }
+        }
     }
 
     /// Starts reporting the activity of a global session to the leader.
@@ -172,9 +189,12 @@ impl Sessions {
 
     /// Includes a session in the next report.
     pub fn touch(&mut self, session: SessionId) {
-        self.touched.extend(self.reported.get_key_value(&session));
+        if let Some(&timeout_ms) = self.reported.get(&session) {
+            self.touched.insert(session, timeout_ms);
+        }
     }
 
+    /// Includes every reported session in the next report.
     pub fn touch_all(&mut self) {
         self.touched.clone_from(&self.reported);
     }
@@ -188,21 +208,21 @@ impl Sessions {
 
     /// Iterates over the sessions that a learner's connections own, with their timeouts in ms.
     pub fn timeouts(&self) -> impl Iterator<Item = (SessionId, i32)> {
-        let timeout_ms = |id| {
-            self.reported
-                .get(&id)
-                .copied()
-                .or_else(|| self.locals.tracker().timeout_ms(id))
-        };
-        self.owners
-            .keys()
-            .map(move |&session| (session, timeout_ms(session).unwrap_or(0)))
+        self.owners.keys().map(|&session| {
+            let timeout_ms = match self.reported.get(&session) {
+                Some(&timeout_ms) => timeout_ms,
+                None => self.locals.tracker().timeout_ms(session).unwrap_or(0),
+            };
+            (session, timeout_ms)
+        })
     }
 
+    /// Returns the sessions that only this server knows.
     pub fn locals(&self) -> &LocalSessionSet {
         &self.locals
     }
 
+    /// Like [`locals`](Sessions::locals), for changing them.
     pub fn locals_mut(&mut self) -> &mut LocalSessionSet {
         &mut self.locals
     }

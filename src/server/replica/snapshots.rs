@@ -32,8 +32,8 @@ use crate::mailbox::messages::ToLog;
 const PAUSE_AFTER_BYTES: usize = 256 * 1024;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// If the log has grown by this much more than the snapshot, the writer does not pause, and its slices are [`CATCH_UP_FACTOR`]
-/// times as large. Otherwise a restart would spend far longer on the log than on the snapshot.
+/// If the log has grown by this much more than the snapshot, the writer does not pause, and its slices are
+/// [`CATCH_UP_FACTOR`] times as large. Otherwise a restart would spend far longer on the log than on the snapshot.
 const LOG_LEAD_MAX_BYTES: u64 = 64 << 20;
 const CATCH_UP_FACTOR: usize = 8;
 /// The writer also catches up while the tree keeps more than this for it, in earlier states of changed znodes.
@@ -75,9 +75,10 @@ pub struct SnapshotControl {
     /// The snapshot directory. It changes when a new generation is adopted.
     dir: RefCell<PathBuf>,
     log: Rc<LogPort>,
-    /// Transactions and log bytes since the last snapshot began, and the thresholds for the next one.
-    counted: Cell<(u64, u64)>,
-    thresholds: Cell<Option<(u64, u64)>>,
+    /// How much the log has grown since the last snapshot began.
+    counted: Cell<LogGrowth>,
+    /// The growth at which the next snapshot is due, while the writer waits for that.
+    thresholds: Cell<Option<LogGrowth>>,
     due: Notify,
     is_suspended: Cell<bool>,
     /// Whether the tree is reserved for sending a snapshot to a learner.
@@ -91,6 +92,13 @@ pub struct SnapshotControl {
     /// Whether old snapshots are being removed because space is short. A snapshot may be written meanwhile.
     is_trimming: Cell<bool>,
     pub(crate) space: SpaceNeeds,
+}
+
+/// An amount of log.
+#[derive(Clone, Copy, Default)]
+struct LogGrowth {
+    txns: u64,
+    bytes: u64,
 }
 
 /// What the writer of snapshots and the task that frees disk space tell each other.
@@ -127,14 +135,17 @@ impl SpaceNeeds {
         }
     }
 
+    /// Waits until the writer calls [`check`](SpaceNeeds::check).
     pub async fn until_check_is_due(&self) {
         self.check_due.wait().await;
     }
 
+    /// Whether the writer waits in [`check`](SpaceNeeds::check).
     pub fn is_check_due(&self) -> bool {
         self.is_check_due.get()
     }
 
+    /// Lets the writer continue, because no more space can or need be freed.
     pub fn end_check(&self) {
         self.is_check_due.set(false);
         self.checked.notify();
@@ -142,12 +153,17 @@ impl SpaceNeeds {
 }
 
 /// Marks the removal of old snapshots as in progress until dropped.
-pub(crate) struct TrimGuard<'c>(&'c SnapshotControl);
+pub(crate) struct TrimGuard<'c> {
+    control: &'c SnapshotControl,
+}
 
 /// Marks snapshot work as in progress until dropped.
-pub struct SnapshotGuard<'c>(&'c SnapshotControl);
+pub struct SnapshotGuard<'c> {
+    control: &'c SnapshotControl,
+}
 
 impl SnapshotControl {
+    /// Creates the state for the snapshots in `dir`. Purges are reported to `log`.
     pub(super) fn new(dir: PathBuf, log: Rc<LogPort>) -> SnapshotControl {
         SnapshotControl {
             dir: RefCell::new(dir),
@@ -169,10 +185,14 @@ impl SnapshotControl {
     /// Counts transactions and log bytes towards the next snapshot.
     #[inline]
     pub(crate) fn count(&self, txns: u64, bytes: u64) {
-        let txns = self.counted.get().0 + txns;
-        let bytes = self.counted.get().1 + bytes;
-        self.counted.set((txns, bytes));
-        if self.thresholds.get().is_some_and(|at| txns >= at.0 || bytes >= at.1) {
+        let before = self.counted.get();
+        let txns = before.txns + txns;
+        let bytes = before.bytes + bytes;
+        self.counted.set(LogGrowth { txns, bytes });
+
+        if let Some(due_at) = self.thresholds.get()
+            && (txns >= due_at.txns || bytes >= due_at.bytes)
+        {
             self.request();
         }
     }
@@ -201,7 +221,8 @@ impl SnapshotControl {
 
     /// Waits for this many transactions or log bytes since the last snapshot began, or for a request.
     pub(crate) async fn wait_until_due(&self, txns: u64, bytes: u64) {
-        self.thresholds.set(Some((txns, bytes)));
+        self.thresholds.set(Some(LogGrowth { txns, bytes }));
+        // The thresholds may be reached already.
         self.count(0, 0);
         self.due.wait().await;
     }
@@ -217,7 +238,7 @@ impl SnapshotControl {
             return None;
         }
         assert!(!self.is_trimming.replace(true), "one task frees space");
-        Some(TrimGuard(self))
+        Some(TrimGuard { control: self })
     }
 
     /// Asks the snapshot in progress to stop, and suspends writing and purging until [`allow`](SnapshotControl::allow).
@@ -234,7 +255,9 @@ impl SnapshotControl {
 
     /// Resumes snapshots after [`abandon`](SnapshotControl::abandon), in `dir` if a new generation was adopted.
     pub fn allow(&self, dir: Option<PathBuf>) {
-        _ = dir.map(|dir| self.dir.replace(dir));
+        if let Some(dir) = dir {
+            self.dir.replace(dir);
+        }
         self.is_suspended.set(false);
         self.opened.notify();
     }
@@ -273,53 +296,61 @@ impl SnapshotControl {
             self.opened.wait().await;
         }
         assert!(!self.is_busy.replace(true), "one task works on snapshots");
-        SnapshotGuard(self)
+        SnapshotGuard { control: self }
     }
 }
 
 impl TrimGuard<'_> {
+    /// Returns the snapshot directory, which does not change while this guard exists.
     pub(crate) fn dir(&self) -> PathBuf {
-        self.0.dir.borrow().clone()
+        self.control.dir.borrow().clone()
     }
 
     /// Whether a snapshot is being written, or the purge after it is running.
     pub(crate) fn is_snapshot_in_progress(&self) -> bool {
-        self.0.is_busy.get()
+        self.control.is_busy.get()
     }
 }
 
 impl Drop for TrimGuard<'_> {
     fn drop(&mut self) {
-        self.0.is_trimming.set(false);
+        self.control.is_trimming.set(false);
     }
 }
 
 impl SnapshotGuard<'_> {
+    /// Returns the snapshot directory, which does not change while this guard exists.
     pub(crate) fn dir(&self) -> PathBuf {
-        self.0.dir.borrow().clone()
+        self.control.dir.borrow().clone()
     }
 
     /// Waits until the log is durable up to `zxid`. Returns `false` if the snapshot was abandoned meanwhile.
     ///
     /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end.
     async fn wait_for_log(&self, zxid: Zxid) -> bool {
-        while self.0.durable.get().is_some_and(|durable| durable < zxid) && !self.is_abandoned() {
-            self.0.space.awaits_log.set(true);
-            self.0.wake_writer.wait().await;
+        while self.control.durable.get().is_some_and(|durable| durable < zxid) && !self.is_abandoned() {
+            self.control.space.awaits_log.set(true);
+            self.control.wake_writer.wait().await;
         }
-        self.0.space.awaits_log.set(false);
+        self.control.space.awaits_log.set(false);
         !self.is_abandoned()
+    }
+
+    /// Whether the writer, which has written `written_bytes`, must work at full speed.
+    fn must_hurry(&self, tree: &Tree, written_bytes: u64) -> bool {
+        let log_leads = self.control.counted.get().bytes > written_bytes + LOG_LEAD_MAX_BYTES;
+        log_leads || tree.snapshot_backlog_bytes() > BACKLOG_MAX_BYTES || self.control.space.is_short.get()
     }
 
     /// Whether the work should stop.
     pub fn is_abandoned(&self) -> bool {
-        self.0.is_suspended.get() || self.0.is_lent.get()
+        self.control.is_suspended.get() || self.control.is_lent.get()
     }
 }
 
 impl Drop for SnapshotGuard<'_> {
     fn drop(&mut self) {
-        self.0.is_busy.set(false);
+        self.control.is_busy.set(false);
     }
 }
 
@@ -332,14 +363,14 @@ pub async fn write<D: Disk>(
     disk: D,
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
-    work: &SnapshotGuard<'_>,
+    guard: &SnapshotGuard<'_>,
 ) -> Result<Option<SnapshotHead>, WriteError> {
-    work.0.counted.set((0, 0));
-    work.0.thresholds.set(None);
-    let space = &work.0.space;
+    guard.control.counted.set(LogGrowth::default());
+    guard.control.thresholds.set(None);
+    let space = &guard.control.space;
     space.is_wanted.set(false);
     let head = tree.borrow_mut().begin_snapshot();
-    let written = write_body(disk, tree, dir, &head, work).await;
+    let written = write_body(disk, tree, dir, &head, guard).await;
     space.written_bytes.set(0);
     space.failed_at.set(written.is_err().then(runtime::now));
     if !matches!(written, Ok(true)) {
@@ -348,26 +379,27 @@ pub async fn write<D: Disk>(
     written.map(|is_written| is_written.then_some(head))
 }
 
+/// Writes the file of the tree's running snapshot. Returns `false` if it was abandoned.
 async fn write_body<D: Disk>(
     disk: D,
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
     head: &SnapshotHead,
-    work: &SnapshotGuard<'_>,
+    guard: &SnapshotGuard<'_>,
 ) -> Result<bool, WriteError> {
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
     let mut encoder = Encoder::new(head.sessions);
-    let mut unrested = 0;
+    let mut since_pause = 0;
     let mut written = 0;
     loop {
-        if work.is_abandoned() {
+        if guard.is_abandoned() {
             writer.abandon().await;
             return Ok(false);
         }
-        let is_behind = work.0.counted.get().1 > written + LOG_LEAD_MAX_BYTES
-            || tree.borrow().snapshot_backlog_bytes() > BACKLOG_MAX_BYTES
-            || work.0.space.is_short.get();
-        let nodes = work::slice_len(SLICE_NODES) * if is_behind { CATCH_UP_FACTOR } else { 1 };
+
+        let is_behind = guard.must_hurry(&tree.borrow(), written);
+        let factor = if is_behind { CATCH_UP_FACTOR } else { 1 };
+        let nodes = work::slice_len(SLICE_NODES) * factor;
         let progress = tree
             .borrow_mut()
             .snapshot_step(nodes, |item| encode(item, &mut encoder));
@@ -382,23 +414,25 @@ async fn write_body<D: Disk>(
             writer.abandon().await;
             return Err(error.into());
         }
-        unrested += encoder.bytes().len();
+
+        since_pause += encoder.bytes().len();
         written += encoder.bytes().len() as u64;
-        work.0.space.written_bytes.set(written);
+        guard.control.space.written_bytes.set(written);
         encoder.clear();
-        if unrested >= PAUSE_AFTER_BYTES && !is_behind {
-            unrested = 0;
+        if since_pause >= PAUSE_AFTER_BYTES && !is_behind {
+            since_pause = 0;
             disk.rest(PAUSE).await;
         } else {
             disk.rest(YIELD_TIME).await;
         }
     }
+
     encoder.end();
     if let Err(error) = writer.write(encoder.bytes()).await {
         writer.abandon().await;
         return Err(error.into());
     }
-    if !work.wait_for_log(head.zxid).await {
+    if !guard.wait_for_log(head.zxid).await {
         writer.abandon().await;
         return Ok(false);
     }
@@ -407,7 +441,7 @@ async fn write_body<D: Disk>(
 }
 
 /// Removes all but the newest `kept` snapshots in `dir`, and tells the log to purge what only they needed.
-pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, work: &SnapshotGuard<'_>) {
+pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, guard: &SnapshotGuard<'_>) {
     // List the directory each time, because the log role may have removed snapshots or switched to another directory.
     let purged = match Snapshots::open(disk, dir).await {
         Ok(mut snapshots) => snapshots.purge(kept).await.map_err(|error| with_cause(&error)),
@@ -415,8 +449,8 @@ pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, work: &SnapshotGua
     };
     match purged {
         Ok(Some(oldest)) => {
-            work.0.log.post(ToLog::PurgeBefore(oldest));
-            work.0.log.dispatch();
+            guard.control.log.post(ToLog::PurgeBefore(oldest));
+            guard.control.log.dispatch();
         }
         Ok(None) => {}
         Err(error) => tracing::warn!("cannot purge snapshots: {error}"),

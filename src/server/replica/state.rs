@@ -1,7 +1,8 @@
-//! What the replica currently does for its clients. Each variant owns the state that exists only in that state.
+//! What the replica currently does for its clients. Each variant owns the data that ends with it.
 
 use ids::{Epoch, Zxid};
 use metrics::{Counter, Metrics};
+use tree::txn::Txn;
 
 use super::clients::Clients;
 use super::database::Database;
@@ -12,9 +13,13 @@ use super::sessions::pending::{Fences, Revalidations};
 
 /// The replica's state. A member is a leader or a learner only once it has applied the history of its term.
 pub enum ReplicaState {
+    /// A server that is not part of an ensemble. It never changes its state.
     Standalone(Sequencer),
+    /// A member between two terms.
     Looking(Looking),
+    /// The member that orders the ensemble's writes.
     Leader(Term, Sequencer, Fences),
+    /// A follower or an observer.
     Learner(Term, Revalidations),
 }
 
@@ -29,10 +34,12 @@ pub struct Term {
 impl ReplicaState {
     /// Ends the term, if there is one, and returns its state.
     pub fn end_term(&mut self) -> Option<ReplicaState> {
-        let looking = self.term().map(|term| Looking::after(term.epoch, term.is_paused))?;
+        let term = self.term()?;
+        let looking = Looking::after(term.epoch, term.is_paused);
         Some(std::mem::replace(self, ReplicaState::Looking(looking)))
     }
 
+    /// Returns the current term of a leader or a learner.
     pub fn term(&mut self) -> Option<&mut Term> {
         if let ReplicaState::Leader(term, ..) | ReplicaState::Learner(term, _) = self {
             Some(term)
@@ -41,11 +48,29 @@ impl ReplicaState {
         }
     }
 
+    /// Returns the sequencer, if this server orders writes.
     pub fn sequencer(&self) -> Option<&Sequencer> {
         if let ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _) = self {
             Some(sequencer)
         } else {
             None
+        }
+    }
+
+    /// Like [`sequencer`](ReplicaState::sequencer), for changing it.
+    #[inline]
+    pub fn sequencer_mut(&mut self) -> Option<&mut Sequencer> {
+        match self {
+            ReplicaState::Standalone(sequencer) | ReplicaState::Leader(_, sequencer, _) => Some(sequencer),
+            ReplicaState::Looking(_) | ReplicaState::Learner(..) => None,
+        }
+    }
+
+    /// Returns the fences, if this member is the leader.
+    pub fn fences_mut(&mut self) -> Option<&mut Fences> {
+        match self {
+            ReplicaState::Leader(.., fences) => Some(fences),
+            _ => None,
         }
     }
 
@@ -59,12 +84,25 @@ impl ReplicaState {
         !matches!(self, ReplicaState::Looking(_))
     }
 
+    /// Whether this member has no leader, and serves read-only clients.
     pub fn is_read_only(&self) -> bool {
         matches!(self, ReplicaState::Looking(looking) if looking.is_read_only())
     }
 
+    /// Whether this member is a learner whose leader runs ZooKeeper.
     pub fn follows_zookeeper(&self) -> bool {
         matches!(self, ReplicaState::Learner(_, revalidations) if revalidations.is_unfenced())
+    }
+
+    /// Whether clients wait for the next leader.
+    pub fn is_suspended(&self) -> bool {
+        matches!(self, ReplicaState::Looking(looking) if looking.is_suspended())
+    }
+
+    /// Whether `txn` shows that a suspended client has moved to another member. See [`Looking::shows_move`].
+    #[inline]
+    pub fn shows_move(&self, txn: &Txn) -> bool {
+        matches!(self, ReplicaState::Looking(looking) if looking.shows_move(txn))
     }
 
     /// Whether client requests are held because of a handover.
@@ -95,20 +133,25 @@ impl ReplicaState {
         }
     }
 
-    /// Checks that the longer-lived state fits this state. Only the simulator calls this.
+    /// Checks that the longer-lived data fits this state. Only the simulator calls this.
     pub fn check(&self, clients: &Clients, db: &Database) {
         db.check();
         clients.sessions.check(self.sequencer().map(Sequencer::tracker));
         match self {
-            ReplicaState::Standalone(_) => assert!(clients.forwarded.is_empty() && clients.syncs.len() == 0),
-            ReplicaState::Looking(looking) => {
-                assert!(looking.has_clients() || (clients.sessions.len() + clients.held.len() == 0))
+            ReplicaState::Standalone(_) => {
+                assert!(clients.forwarded.is_empty());
+                assert!(clients.syncs.is_empty());
+            }
+            ReplicaState::Looking(looking) if looking.has_clients() => {}
+            ReplicaState::Looking(_) => {
+                assert!(clients.sessions.is_empty());
+                assert!(clients.held.is_empty());
             }
             ReplicaState::Leader(term, ..) => {
-                assert_eq!(db.prepared().epoch(), term.epoch, "a leader proposes in its epoch")
+                assert_eq!(db.prepared().epoch(), term.epoch, "a leader proposes in its epoch");
             }
             ReplicaState::Learner(term, _) => {
-                assert!(db.prepared().epoch() <= term.epoch, "a later leader has proposed")
+                assert!(db.prepared().epoch() <= term.epoch, "a later leader has proposed");
             }
         }
     }

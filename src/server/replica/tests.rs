@@ -14,6 +14,8 @@ use crate::mailbox::messages::{ClientConn, ConnId, ReplyTo, Resume, Write};
 use crate::mailbox::{Inlet, near};
 
 const RECORD_LEN_MAX: usize = 64 << 10;
+const FIRST_SESSION: SessionId = SessionId::new(1);
+const TIMEOUT_MS: i32 = 10_000;
 
 fn now(wall_ms: i64, monotonic_ms: i64) -> Now {
     Now {
@@ -21,6 +23,42 @@ fn now(wall_ms: i64, monotonic_ms: i64) -> Now {
         monotonic: Millis::new(monotonic_ms),
         instant: Instant::now(),
     }
+}
+
+fn conn(slot: u32) -> ClientConn {
+    ClientConn {
+        frontend: 0,
+        conn: ConnId { slot, generation: 0 },
+    }
+}
+
+/// Returns a handshake for a new session, on the connection in slot 0.
+fn open() -> ToReplica {
+    ToReplica::Open {
+        reply_to: ReplyTo {
+            origin: conn(0),
+            request_id: 1,
+        },
+        timeout_ms: TIMEOUT_MS,
+        seen: Zxid::ZERO,
+    }
+}
+
+/// Returns a request of that connection to delete `/a`.
+fn delete(received: Instant) -> ToReplica {
+    ToReplica::Write(Write {
+        reply_to: ReplyTo {
+            origin: conn(0),
+            request_id: 1,
+        },
+        session: FIRST_SESSION,
+        cxid: Xid::new(1),
+        op: OpCode::Delete,
+        extension: None,
+        body: bytes::Bytes::from_static(b"\0\0\0\x02/a\0\0\0\0"),
+        identities: Arc::from([]),
+        received,
+    })
 }
 
 async fn replica(dir: &std::path::Path) -> (Replica, Inlet<ToFrontend>) {
@@ -35,21 +73,18 @@ async fn replica(dir: &std::path::Path) -> (Replica, Inlet<ToFrontend>) {
     let (serve, to_frontends) = near(Rc::default());
     let (to_log, _) = near(Rc::default());
     let shared = Arc::new(Shared::new(1, 0));
+    let direct_log = Rc::new(ServerLog::new(log));
+    let log = LogPort::new(to_log, Some(direct_log), Arc::clone(&shared), RECORD_LEN_MAX);
     let parts = ReplicaParts {
         tree: Rc::new(RefCell::new(Tree::new(7, TreeOptions::default()))),
         applies: true,
-        log: Rc::new(LogPort::new(
-            to_log,
-            Some(Rc::new(ServerLog::new(log))),
-            Arc::clone(&shared),
-            RECORD_LEN_MAX,
-        )),
+        log: Rc::new(log),
         frontends: vec![serve],
         shared,
         settings: PrepSettings::default(),
         force_sync: true,
         behind_bytes: 1 << 20,
-        first_session: SessionId::new(1),
+        first_session: FIRST_SESSION,
         tick_ms: 2_000,
         snapshot_dir: PathBuf::new(),
         member: None,
@@ -64,19 +99,7 @@ fn a_wall_clock_jump_expires_no_session() {
     let dir = tempfile::tempdir().expect("a directory");
     Executor::new(None).unwrap().run(async move {
         let (mut replica, _) = replica(dir.path()).await;
-        let origin = ClientConn {
-            frontend: 0,
-            conn: ConnId { slot: 0, generation: 0 },
-        };
-        let reply_to = ReplyTo { origin, request_id: 1 };
-        replica.handle(
-            ToReplica::Open {
-                reply_to,
-                timeout_ms: 10_000,
-                seen: Zxid::ZERO,
-            },
-            now(TODAY, 1_000),
-        );
+        replica.handle(open(), now(TODAY, 1_000));
         assert_eq!(replica.outstanding(), 1, "the session's transaction");
         for (wall, monotonic) in [(TODAY + YEAR, 2_000), (TODAY - YEAR, 3_000), (0, 4_000), (TODAY, 9_000)] {
             replica.expire(now(wall, monotonic));
@@ -87,69 +110,32 @@ fn a_wall_clock_jump_expires_no_session() {
     });
 }
 
-/// Regression: a client could reconnect, sync and read while a write of its previous connection still waited for the disk.
-/// A proxy would then send that write a second time.
+/// Regression: a client could reconnect, sync and read while a write of its previous connection still waited for the
+/// disk. A proxy would then send that write a second time.
 #[test]
 fn a_session_is_resumed_only_after_the_writes_of_its_previous_connection() {
     let dir = tempfile::tempdir().expect("a directory");
     Executor::new(None).unwrap().run(async move {
         let (mut replica, to_frontends) = replica(dir.path()).await;
-        let [old, new] = [0, 1].map(|slot| ClientConn {
-            frontend: 0,
-            conn: ConnId { slot, generation: 0 },
-        });
-        let session = SessionId::new(1);
-        let timeout_ms = 10_000;
-        let seen = Zxid::ZERO;
         let now = now(0, 0);
         let commit = |replica: &mut Replica| {
             replica.db.commit(replica.db.prepared());
             replica.announce(now);
             std::iter::from_fn(|| to_frontends.pop()).collect::<Vec<_>>()
         };
-        let reply_to = ReplyTo {
-            origin: old,
-            request_id: 1,
-        };
-        let delete = || {
-            let body = bytes::Bytes::from_static(b"\0\0\0\x02/a\0\0\0\0");
-            let identities = Arc::from([]);
-            let cxid = Xid::new(1);
-            let op = OpCode::Delete;
-            let received = now.instant;
-            ToReplica::Write(Write {
-                reply_to,
-                session,
-                cxid,
-                op,
-                extension: None,
-                body,
-                identities,
-                received,
-            })
-        };
-        replica.handle(
-            ToReplica::Open {
-                reply_to,
-                timeout_ms,
-                seen,
-            },
-            now,
-        );
+        replica.handle(open(), now);
         commit(&mut replica);
 
-        replica.handle(delete(), now);
-        replica.handle(
-            ToReplica::Resume(Resume {
-                origin: new,
-                session,
-                timeout_ms,
-                seen,
-                is_password_right: true,
-                moved_after: None,
-            }),
-            now,
-        );
+        replica.handle(delete(now.instant), now);
+        let resume = Resume {
+            origin: conn(1),
+            session: FIRST_SESSION,
+            timeout_ms: TIMEOUT_MS,
+            seen: Zxid::ZERO,
+            is_password_right: true,
+            moved_after: None,
+        };
+        replica.handle(ToReplica::Resume(resume), now);
         let sent = commit(&mut replica);
         assert!(
             matches!(
@@ -162,7 +148,8 @@ fn a_session_is_resumed_only_after_the_writes_of_its_previous_connection() {
             ),
             "{sent:?}"
         );
-        replica.handle(delete(), now);
+
+        replica.handle(delete(now.instant), now);
         assert_eq!(
             replica.outstanding(),
             0,

@@ -1,10 +1,10 @@
-//! Drives a member's Zab peer: gives it the timers and the log's reports, and executes its actions.
+//! Runs a member's Zab peer: gives it the timers and the log's reports, and executes its actions.
 //!
-//! `packets.rs` gives it the packets of other members, and `terms.rs` changes the state. The other files each own one
-//! part of the work. The handler uses only mailboxes, not sockets or files.
+//! `packets.rs` gives it the packets of other members, and `terms.rs` changes the `ReplicaState`. The other files each
+//! own one part of the work. The handler uses only mailboxes, not sockets or files.
 //!
-//! Invariant: all actions are executed before the next event, so that the state agrees with the peer. After shutdown has
-//! ended the log, a single voter's peer can lead again, but its state stays `Looking`.
+//! Invariant: all actions are executed before the next event, so that the `ReplicaState` agrees with the peer. After
+//! shutdown has ended the log, a single voter's peer can lead again, but the replica stays `Looking`.
 
 mod election_port;
 mod event_log;
@@ -15,6 +15,7 @@ mod probes;
 mod receiving;
 mod redial;
 mod sending;
+mod state;
 mod stats;
 mod terms;
 
@@ -27,16 +28,15 @@ use data_dir::snapshot::config_in_tree;
 use ids::{Millis, Zxid};
 use metrics::Metrics;
 use probe::Probe;
-use process::shared::Shared;
-use process::signals::{Stop, StopReason};
+use process::signals::StopReason;
 use runtime::clock::Now;
 use status::command::FourLetterCommand;
 use status::roles::EnsembleStatus;
 use tree::digest::DigestCheck;
 use tree::tree::Tree;
-use tree::txn::Txn;
 use zab::election_conns::ElectionConnManager;
-use zab::outbox::{Action, CloseReason, Outbox, ZabEvent};
+use zab::message::LinkId;
+use zab::outbox::{Action, CloseReason, Epochs, Outbox, ZabEvent};
 use zab::peer::Peer;
 
 use super::clients::Clients;
@@ -44,81 +44,21 @@ use super::control::Controls;
 use super::database::Database;
 use super::digests::{self, DigestPoll, Diverged};
 use super::looking::Waiting;
-use super::member::{Member, MemberParts};
+use super::member::{Member, SaveUrgency};
 use super::requests::Requests;
 use super::snapshots::WriteError;
 use super::state::ReplicaState;
-use crate::link::messages::SocketId;
 use crate::mailbox::messages::{Committed, FromLog, ToFrontend, ToLog};
 use election_port::ElectionPort;
-use heartbeats::Heartbeats;
-use priority::PriorityReport;
-use probes::Probes;
 use receiving::IncomingSnapshot;
-use redial::Redial;
-use sending::{LearnerTransfers, Progress};
-use stats::MemberStats;
+use sending::Progress;
+pub use state::ZabState;
 
 /// The timeout for one piece of a snapshot transfer, on both sides.
 ///
 /// A stalled learner must be dropped, because only one snapshot is sent at a time, and changes made during it are kept
 /// in memory. A leader that sends nothing for this long is considered lost.
 const PIECE_TIMEOUT_MS: i64 = 10_000;
-
-/// The part of a member's state that no handler of requests needs.
-pub struct ZabState {
-    election: ElectionPort,
-    heartbeats: Heartbeats,
-    priority: PriorityReport,
-    probes: Probes,
-    redial: Redial,
-    sending: LearnerTransfers,
-    receiving: Option<IncomingSnapshot>,
-    stats: MemberStats,
-    /// Connections whose next packet cannot be handled yet.
-    blocked: Vec<SocketId>,
-    /// The transaction decoded from the packet being handled, for the `Append` action that may follow.
-    staged: Option<Txn>,
-    /// Whether the member lists with which the peer started have been applied.
-    has_started: bool,
-    is_stopping: bool,
-    /// Whether it has left the ensemble for shutdown. It then handles no more packets and begins no term, because its log is about to end.
-    has_resigned: bool,
-    first_counter: u32,
-    tick_ms: i64,
-    read_only_after_ms: Option<i64>,
-    stop: Stop,
-    shared: Arc<Shared>,
-}
-
-impl ZabState {
-    pub fn new(parts: &MemberParts, shared: Arc<Shared>, now: Millis) -> ZabState {
-        ZabState {
-            election: ElectionPort::new(parts, now),
-            heartbeats: Heartbeats::new(&parts.limits, now),
-            priority: PriorityReport::default(),
-            probes: Probes::default(),
-            redial: Redial::default(),
-            sending: LearnerTransfers::default(),
-            receiving: None,
-            stats: MemberStats::default(),
-            blocked: Vec::new(),
-            staged: None,
-            has_started: false,
-            is_stopping: false,
-            has_resigned: false,
-            first_counter: parts.first_counter,
-            tick_ms: parts.limits.tick_ms,
-            read_only_after_ms: parts.read_only_after_ms,
-            stop: parts.stop.clone(),
-            shared,
-        }
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping
-    }
-}
 
 /// The handler of a member's events. An action may concern any part of the replica.
 pub struct ZabHandler<'a> {
@@ -145,6 +85,8 @@ impl ZabHandler<'_> {
         let now = self.now.monotonic;
         self.zab.shared.replica_ticks.fetch_add(1, Ordering::Relaxed);
         self.advance_clock();
+
+        // The connections come first, because a heartbeat can keep the peer from suspecting a member.
         self.with_election(ElectionPort::update_looking);
         self.close_unidentified();
         self.with_election(ElectionPort::on_tick);
@@ -152,13 +94,16 @@ impl ZabHandler<'_> {
         self.run_actions();
         self.dial_leader_if_due();
         self.drive(|peer, clock, out| peer.on_tick(clock, out));
+
         self.while_looking(|waiting| waiting.expire(now));
         self.controls.expire(&self.clients.frontends, now);
         self.start_read_only_if_due();
+
         self.advance_transfers();
         self.retry_blocked();
         self.zab.stats.log_changes(self.member, self.metrics, now);
         self.compare_digests(DigestPoll::on_tick);
+
         self.zab.priority.update(self.member);
         self.zab.probes.on_tick(self.member);
         self.hand_over_if_due();
@@ -180,10 +125,8 @@ impl ZabHandler<'_> {
             FromLog::Truncated { kept, tree } => self.on_truncated(kept, tree),
             FromLog::Located { link, located } => self.drive(|peer, _, out| peer.on_located(link, located, out)),
             FromLog::Read { link, entries } => {
-                let progress =
-                    self.zab
-                        .sending
-                        .on_read(link, entries.unwrap_or_default(), &mut self.member.connections);
+                let entries = entries.unwrap_or_default();
+                let progress = self.zab.sending.on_read(link, entries, &mut self.member.connections);
                 self.on_progress(progress);
             }
             FromLog::StateReady { is_ready } => self.end_receiving(is_ready),
@@ -204,16 +147,15 @@ impl ZabHandler<'_> {
         self.member.link().dispatch();
     }
 
-    /// See [`Heartbeats::expiry_horizon`].
+    /// Returns the monotonic time up to which sessions may be expired. A stall postpones it.
     pub fn expiry_horizon(&mut self) -> Millis {
         self.zab.heartbeats.expiry_horizon(self.member, self.now.monotonic)
     }
 
+    /// Returns this member's part of a status query.
     pub fn status(&mut self, command: FourLetterCommand) -> EnsembleStatus {
-        let status = self
-            .zab
-            .stats
-            .status(self.member, self.clients.syncs.len(), self.now.monotonic);
+        let pending_syncs = self.clients.syncs.len();
+        let status = self.zab.stats.status(self.member, pending_syncs, self.now.monotonic);
         if command == FourLetterCommand::Mntr {
             // The timer may not have sampled a learner since it joined, or since a reset: its series would be missing.
             stats::record_lag(&status.members, self.metrics);
@@ -230,6 +172,7 @@ impl ZabHandler<'_> {
         self.member.alarm.notify();
     }
 
+    /// Marks this member's data as damaged, so that it stops serving and fetches the state from a leader.
     pub fn replace_diverged_tree(&mut self) {
         tracing::error!(
             "this member's tree differs from a quorum's: it stops serving, and fetches the state from a leader"
@@ -246,11 +189,12 @@ impl ZabHandler<'_> {
         self.run_actions();
     }
 
-    /// Advances the protocol's clock. The first call applies the lists with which the peer started, which may be newer than
-    /// the configured one. That cannot wait for a tick, because a notification may elect this member at once.
+    /// Advances the protocol's clock. The first call applies the lists with which the peer started, which may be newer
+    /// than the configured one. That cannot wait for a tick, because a notification may elect this member at once.
     fn advance_clock(&mut self) {
         self.member.advance_clock(self.now);
-        if !std::mem::replace(&mut self.zab.has_started, true) {
+        if !self.zab.has_started {
+            self.zab.has_started = true;
             let peer = self.member.peer();
             let committed = Arc::clone(peer.config());
             let proposed = peer.electorate().proposed().cloned();
@@ -261,27 +205,15 @@ impl ZabHandler<'_> {
 
     /// Runs `act` on the handler of requests, and executes the resulting actions.
     fn with_requests(&mut self, act: impl FnOnce(&mut Requests<'_>, &mut Controls)) {
-        let ZabHandler {
-            member,
-            state,
-            clients,
-            db,
-            controls,
-            metrics,
-            now,
-            ..
-        } = self;
-        act(
-            &mut Requests {
-                state,
-                clients,
-                db,
-                member: Some(member),
-                metrics,
-                now: *now,
-            },
-            controls,
-        );
+        let mut requests = Requests {
+            state: self.state,
+            clients: self.clients,
+            db: self.db,
+            member: Some(self.member),
+            metrics: self.metrics,
+            now: self.now,
+        };
+        act(&mut requests, self.controls);
         self.run_actions();
     }
 
@@ -293,21 +225,16 @@ impl ZabHandler<'_> {
 
     /// Runs `act` if this member is between two terms.
     fn while_looking(&mut self, act: impl FnOnce(&mut Waiting<'_>)) {
-        if let ZabHandler {
-            state: ReplicaState::Looking(looking),
-            clients,
-            db,
-            member,
-            ..
-        } = self
-        {
-            act(&mut Waiting {
-                looking,
-                clients,
-                db,
-                accepted: member.peer().epochs().accepted,
-            });
-        }
+        let ReplicaState::Looking(looking) = self.state else {
+            return;
+        };
+        let mut waiting = Waiting {
+            looking,
+            clients: self.clients,
+            db: self.db,
+            accepted: self.member.peer().epochs().accepted,
+        };
+        act(&mut waiting);
     }
 
     fn run_action(&mut self, action: Action) {
@@ -317,8 +244,9 @@ impl ZabHandler<'_> {
             // A member that is stopping must not be elected.
             Action::Notify { .. } if zab.is_stopping => {}
             Action::Notify { to, notification } => {
-                zab.election
-                    .drive(member, |conns, clock, out| conns.on_send(to, *notification, clock, out));
+                zab.election.drive(member, |manager, clock, out| {
+                    manager.on_send(to, *notification, clock, out);
+                });
             }
             Action::ConnectAll => zab.election.drive(member, ElectionConnManager::connect_all),
             Action::Connect { to, link } => self.dial_leader(to, link),
@@ -326,31 +254,10 @@ impl ZabHandler<'_> {
             Action::Close { link, reason } => self.close_link(link, &reason),
             Action::Append { zxid, entry } => self.append(zxid, entry),
             Action::SaveEpochs { epochs, adopt: false } => self.db.log().post(ToLog::Save { epochs, adopt: false }),
-            Action::SaveEpochs { epochs, adopt } => {
-                // The snapshot may contain a later list.
-                member.save_committed_config(self.db.log(), true);
-                self.db.replace_on_disk(ToLog::Save { epochs, adopt });
-            }
-            Action::Truncate { last } => {
-                self.while_looking(|waiting| waiting.on_truncation(last));
-                if self.db.begin_truncation(last) {
-                    self.discard_tree();
-                }
-            }
-            Action::ReceiveSnapshot { link, last } => {
-                self.while_looking(|it| {
-                    Probe::SuspensionEndsForSnapshot.reach_if(it.looking.suspension().is_some());
-                    it.abandon("this member needs the leader's snapshot, so they would miss events")
-                });
-                self.zab.receiving = Some(IncomingSnapshot::begin(link, last, self.member, self.db));
-                self.discard_tree();
-            }
-            Action::Reload => {
-                zab.receiving = None;
-                self.while_looking(|waiting| waiting.drop_clients());
-                self.db.replace_on_disk(ToLog::Reload);
-                self.discard_tree();
-            }
+            Action::SaveEpochs { epochs, adopt: true } => self.adopt_snapshot(epochs),
+            Action::Truncate { last } => self.begin_truncation(last),
+            Action::ReceiveSnapshot { link, last } => self.begin_receiving(link, last),
+            Action::Reload => self.begin_reload(),
             Action::LookUp { link, zxid } => self.db.log().post(ToLog::Locate { link, zxid }),
             Action::SendHistory {
                 link,
@@ -363,10 +270,10 @@ impl ZabHandler<'_> {
                 self.advance_transfers();
             }
             Action::Members { committed, proposed } => {
-                member.save_committed_config(self.db.log(), false);
+                member.save_committed_config(self.db.log(), SaveUrgency::IfRoom);
                 member.set_config(&committed);
-                zab.election.drive(member, |conns, clock, out| {
-                    conns.on_config(&committed, proposed.as_deref(), clock, out)
+                zab.election.drive(member, |manager, clock, out| {
+                    manager.on_config(&committed, proposed.as_deref(), clock, out);
                 });
             }
             Action::Deliver { upto } if self.state.is_serving() => self.db.commit(upto),
@@ -379,6 +286,37 @@ impl ZabHandler<'_> {
             Action::Stand(standing) => self.set_standing(standing),
             Action::Tell(event) => self.on_event(&event),
         }
+    }
+
+    /// Saves the epochs, and makes the received snapshot the current generation.
+    fn adopt_snapshot(&mut self, epochs: Epochs) {
+        // The snapshot may contain a later list.
+        self.member.save_committed_config(self.db.log(), SaveUrgency::Required);
+        self.db.replace_on_disk(ToLog::Save { epochs, adopt: true });
+    }
+
+    fn begin_truncation(&mut self, last: Zxid) {
+        self.while_looking(|waiting| waiting.on_truncation(last));
+        let reloads_tree = self.db.begin_truncation(last);
+        if reloads_tree {
+            self.discard_tree();
+        }
+    }
+
+    fn begin_receiving(&mut self, link: LinkId, last: Zxid) {
+        self.while_looking(|waiting| {
+            Probe::SuspensionEndsForSnapshot.reach_if(waiting.looking.is_suspended());
+            waiting.abandon("this member needs the leader's snapshot, so they would miss events");
+        });
+        self.zab.receiving = Some(IncomingSnapshot::begin(link, last, self.member, self.db));
+        self.discard_tree();
+    }
+
+    fn begin_reload(&mut self) {
+        self.zab.receiving = None;
+        self.while_looking(|waiting| waiting.drop_clients());
+        self.db.replace_on_disk(ToLog::Reload);
+        self.discard_tree();
     }
 
     fn on_event(&mut self, event: &ZabEvent) {
@@ -400,6 +338,7 @@ impl ZabHandler<'_> {
     fn append(&mut self, zxid: Zxid, entry: Bytes) {
         if let Some(txn) = self.zab.staged.take() {
             assert_eq!(txn.zxid, zxid, "a packet leads to one entry");
+            // It was not prepared here, so it has no hashes, and its request is found when it is announced.
             self.db.push(Committed::new(txn, None, None, self.now.instant));
         } else {
             assert!(
@@ -407,41 +346,45 @@ impl ZabHandler<'_> {
                 "a learner appends only transactions that it received in a packet"
             );
         }
+
         if read_config(&entry).is_some() {
-            self.member.save_committed_config(self.db.log(), true);
+            self.member.save_committed_config(self.db.log(), SaveUrgency::Required);
         }
         let entry_len = entry.len();
         self.db.log().post(ToLog::Entry { zxid, bytes: entry });
         self.db.on_logged(entry_len);
     }
 
+    /// Runs a `step` of the term's digest poll, and replaces the tree if that finds it wrong.
     fn compare_digests(
         &mut self,
         step: impl FnOnce(&mut DigestPoll, &mut Member, DigestCheck) -> Result<(), Diverged>,
     ) {
         let own = digests::own_check(&self.db.tree().borrow(), &self.zab.shared);
-        if let Some(Err(Diverged)) = self.state.term().map(|term| step(&mut term.digests, self.member, own)) {
+        let Some(term) = self.state.term() else { return };
+        if let Err(Diverged) = step(&mut term.digests, self.member, own) {
             self.replace_diverged_tree();
         }
     }
 
     /// Posts deferred commands, checks transfers for timeouts, and starts the next transfer.
     fn advance_transfers(&mut self) {
-        self.db.post_deferred([]);
-        self.on_progress(self.zab.sending.check_timeout(self.member.clock()));
+        self.db.post_deferred();
+        let progress = self.zab.sending.check_timeout(self.member.clock());
+        self.on_progress(progress);
+
         if let Some(snapshot) = &mut self.zab.receiving
             && let Some((link, for_ms)) = snapshot.check_timeout(self.db, self.member.clock())
         {
             self.on_progress(Progress::Failed(link, CloseReason::Silent { for_ms }));
         }
-        if self
-            .zab
-            .receiving
-            .take_if(|snapshot| snapshot.is_lost(&self.member.connections))
-            .is_some()
+        if let Some(snapshot) = &self.zab.receiving
+            && snapshot.is_lost(&self.member.connections)
         {
+            self.zab.receiving = None;
             self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
         }
+
         let progress = self.zab.sending.begin_next(self.member, self.db);
         self.on_progress(progress);
     }
@@ -469,11 +412,8 @@ impl ZabHandler<'_> {
         let Some(snapshot) = self.zab.receiving.take() else {
             return;
         };
-        self.db
-            .snapshots()
-            .space
-            .incoming_bytes
-            .set(if is_stored { 0 } else { snapshot.body_len() });
+        let unstored_bytes = if is_stored { 0 } else { snapshot.body_len() };
+        self.db.snapshots().space.incoming_bytes.set(unstored_bytes);
         let tree = snapshot.end(&mut self.member.connections).filter(|_| is_stored);
         let last = tree.as_ref().map(Tree::last_zxid);
         if let Some(tree) = tree {
@@ -511,8 +451,8 @@ impl ZabHandler<'_> {
         });
     }
 
-    /// Frees the tree here and on every frontend, so that its memory can hold the next one. Zab reloads the state from disk
-    /// before it takes part in an election, unless another tree arrives.
+    /// Frees the tree here and on every frontend, so that its memory can hold the next one. Zab reloads the state from
+    /// disk before it takes part in an election, unless another tree arrives.
     fn discard_tree(&mut self) {
         assert!(
             !self.state.is_serving() && !self.state.is_read_only(),
@@ -530,7 +470,8 @@ impl ZabHandler<'_> {
             "clients would see the state change under them"
         );
         self.zab.sending.cancel_snapshot(self.db);
-        self.db.replace_tree(self.clients.frontends.distribute(tree));
+        let tree = self.clients.frontends.distribute(tree);
+        self.db.replace_tree(tree);
     }
 }
 

@@ -22,7 +22,7 @@ pub struct CompletedSync {
 
 impl SyncHistory {
     /// Records that `sync` made all transactions up to `upto` durable.
-    pub fn note(&mut self, upto: Zxid, sync: CompletedSync) {
+    pub fn record(&mut self, upto: Zxid, sync: CompletedSync) {
         // After a truncation, the log continues from a lower zxid.
         while self.0.back().is_some_and(|(last, _)| *last >= upto) {
             self.0.pop_back();
@@ -31,7 +31,7 @@ impl SyncHistory {
     }
 
     /// Returns the sync that made `zxid` durable, or `None` if there is none yet. Must be called in zxid order.
-    pub fn of(&mut self, zxid: Zxid) -> Option<CompletedSync> {
+    pub fn find(&mut self, zxid: Zxid) -> Option<CompletedSync> {
         while self.0.front().is_some_and(|(upto, _)| *upto < zxid) {
             self.0.pop_front();
         }
@@ -51,9 +51,9 @@ mod tests {
             took: Duration::ZERO,
         };
         let mut syncs = SyncHistory::default();
-        syncs.note(Zxid::from_u64(3), at(1));
-        syncs.note(Zxid::from_u64(5), at(2));
-        let found = [1, 3, 4, 5, 6].map(|zxid| syncs.of(Zxid::from_u64(zxid)));
+        syncs.record(Zxid::from_u64(3), at(1));
+        syncs.record(Zxid::from_u64(5), at(2));
+        let found = [1, 3, 4, 5, 6].map(|zxid| syncs.find(Zxid::from_u64(zxid)));
         assert_eq!(found, [Some(at(1)), Some(at(1)), Some(at(2)), Some(at(2)), None]);
     }
 
@@ -64,19 +64,17 @@ mod tests {
         let start = Instant::now();
         for round in 0..100 {
             for zxid in [3, 5, 7] {
-                syncs.note(
-                    Zxid::from_u64(zxid),
-                    CompletedSync {
-                        at: start + Duration::from_secs(round),
-                        took: Duration::ZERO,
-                    },
-                );
+                let at = start + Duration::from_secs(round);
+                let sync = CompletedSync {
+                    at,
+                    took: Duration::ZERO,
+                };
+                syncs.record(Zxid::from_u64(zxid), sync);
             }
         }
         assert_eq!(syncs.0.len(), 3);
-        assert_eq!(
-            syncs.of(Zxid::from_u64(6)).map(|sync| sync.at),
-            Some(start + Duration::from_secs(99))
-        );
+
+        let found = syncs.find(Zxid::from_u64(6)).unwrap();
+        assert_eq!(found.at, start + Duration::from_secs(99));
     }
 }

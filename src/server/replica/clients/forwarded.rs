@@ -60,10 +60,12 @@ pub enum Match {
 pub struct Forwarded(HashMap<SessionId, VecDeque<(Millis, ForwardedOp)>>);
 
 impl Forwarded {
+    /// Whether no request waits for its transaction.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    /// Records that `op` was forwarded at `now`, after the session's earlier requests.
     pub fn push(&mut self, session: SessionId, op: ForwardedOp, now: Millis) {
         self.0.entry(session).or_default().push_back((now, op));
     }
@@ -84,23 +86,20 @@ impl Forwarded {
 
     /// Returns the sessions whose handshake waits for their creation.
     pub fn opening(&self) -> Vec<SessionId> {
-        let is_handshake = |op: &ForwardedOp| matches!(op, ForwardedOp::CreateSession { reply_to: Some(_), .. });
-        let opening = self
-            .0
-            .iter()
-            .filter(|(_, ops)| ops.front().is_some_and(|(_, op)| is_handshake(op)));
-        let mut opening: Vec<SessionId> = opening.map(|(session, _)| *session).collect();
+        let mut opening = Vec::new();
+        for (session, ops) in &self.0 {
+            if let Some((_, ForwardedOp::CreateSession { reply_to: Some(_), .. })) = ops.front() {
+                opening.push(*session);
+            }
+        }
         opening.sort_unstable_by_key(|session| session.to_i64());
         opening
     }
 
     /// Forgets the requests of a session, and returns those that a client waits for.
     pub fn discard(&mut self, session: SessionId) -> impl Iterator<Item = ReplyTo> + use<> {
-        self.0
-            .remove(&session)
-            .into_iter()
-            .flatten()
-            .filter_map(|(_, op)| op.reply_to())
+        let ops = self.0.remove(&session).unwrap_or_default();
+        ops.into_iter().filter_map(|(_, op)| op.reply_to())
     }
 
     /// Looks up a transaction among the forwarded requests, and removes its request if that is the session's oldest.
@@ -109,11 +108,8 @@ impl Forwarded {
             return Match::None;
         };
         let Some((_, op)) = waiting.pop_front_if(|(_, op)| op.cxid() == cxid) else {
-            return if waiting.iter().any(|(_, op)| op.cxid() == cxid) {
-                Match::OutOfOrder
-            } else {
-                Match::None
-            };
+            let is_later = waiting.iter().any(|(_, op)| op.cxid() == cxid);
+            return if is_later { Match::OutOfOrder } else { Match::None };
         };
         if waiting.is_empty() {
             self.0.remove(&session);
@@ -124,11 +120,9 @@ impl Forwarded {
     /// Returns the cxids of a session's forwarded requests, oldest first.
     #[cfg(test)]
     pub fn cxids(&self, session: SessionId) -> Vec<i32> {
-        self.0
-            .get(&session)
-            .into_iter()
-            .flatten()
-            .map(|(_, op)| op.cxid().to_i32())
-            .collect()
+        let Some(ops) = self.0.get(&session) else {
+            return Vec::new();
+        };
+        ops.iter().map(|(_, op)| op.cxid().to_i32()).collect()
     }
 }

@@ -29,20 +29,36 @@ pub enum SyncWaiter {
     Refusal(ClientConn, SessionId),
 }
 
+/// A sync that waits until a quorum has confirmed the leader.
+#[derive(Debug)]
+pub struct UnconfirmedSync {
+    /// The confirmation round that it waits for.
+    pub round: u64,
+    /// The last proposal at its arrival.
+    pub upto: Zxid,
+    pub waiter: SyncWaiter,
+}
+
 /// The syncs in each stage, oldest first.
 #[derive(Debug, Default)]
 pub struct Syncs {
     /// On a learner, those that wait for the leader's reply.
     pub forwarded: VecDeque<SyncWaiter>,
-    /// On the leader, those that wait for a confirmation round, each with the last proposal at its arrival.
-    pub unconfirmed: VecDeque<(u64, Zxid, SyncWaiter)>,
+    /// On the leader, those that wait for a confirmation round.
+    pub unconfirmed: VecDeque<UnconfirmedSync>,
     /// Those that wait until the given zxid is announced.
     pub applying: VecDeque<(Zxid, SyncWaiter)>,
 }
 
 impl Syncs {
+    /// Returns the number of syncs in all stages.
     pub fn len(&self) -> usize {
         self.forwarded.len() + self.unconfirmed.len() + self.applying.len()
+    }
+
+    /// Whether no sync is unanswered.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
     }
 
     /// Removes the refusals when their term ends, and returns their connections.
@@ -56,7 +72,7 @@ impl Syncs {
             false
         };
         self.forwarded.retain(&mut stays);
-        self.unconfirmed.retain(|(.., waiter)| stays(waiter));
+        self.unconfirmed.retain(|sync| stays(&sync.waiter));
         self.applying.retain(|(_, waiter)| stays(waiter));
         origins
     }
@@ -70,8 +86,7 @@ impl Syncs {
             applying,
         } = std::mem::take(self);
         let applying = applying.into_iter().map(|(_, waiter)| waiter);
-        applying
-            .chain(unconfirmed.into_iter().map(|(.., waiter)| waiter))
-            .chain(forwarded)
+        let unconfirmed = unconfirmed.into_iter().map(|sync| sync.waiter);
+        applying.chain(unconfirmed).chain(forwarded)
     }
 }

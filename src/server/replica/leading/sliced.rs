@@ -1,7 +1,8 @@
-//! Orders ClickHouse Keeper's writes. A recursive delete is prepared in slices, between which reads and heartbeats continue.
+//! Orders ClickHouse Keeper's writes. A recursive delete is prepared in slices, between which reads and heartbeats
+//! continue.
 //!
-//! Invariant: meanwhile, the requests of local clients are held, and learners are not read. The write therefore keeps its place
-//! in the order. A handover waits for it too, because it needs replies from the learners.
+//! Invariant: meanwhile, the requests of local clients are held, and learners are not read. The write therefore keeps
+//! its place in the order. A handover waits for it too, because it needs replies from the learners.
 
 use bytes::Bytes;
 use codec::request::with_keeper_write;
@@ -12,6 +13,7 @@ use tree::acl::Identity;
 
 use super::{Leading, RequestSource};
 use crate::mailbox::messages::ReplyTo;
+use crate::replica::member::Member;
 
 /// Each slice decodes the request again. A long request gets longer slices, so that this does not dominate.
 const DECODED_BYTES_PER_STEP: usize = 64;
@@ -33,63 +35,48 @@ impl Leading<'_> {
         let Some(write) = self.sequencer.unfinished.take() else {
             return;
         };
-        let SlicedWrite {
-            op,
-            ref body,
-            reply_to,
-            session,
-            cxid,
-            ref identities,
-            time,
-        } = *write;
-        if !self.step(
-            op,
-            body,
-            &RequestSource {
-                reply_to,
-                session,
-                cxid,
-                identities,
-                frame: Some(body),
-            },
-            time,
-        ) {
+        let source = RequestSource {
+            reply_to: write.reply_to,
+            session: write.session,
+            cxid: write.cxid,
+            identities: &write.identities,
+            frame: Some(&write.body),
+        };
+        let is_ordered = self.step(write.op, &write.body, &source, write.time);
+        if !is_ordered {
             self.sequencer.unfinished = Some(write);
         }
     }
 
+    /// Orders one of Keeper's writes, or keeps it for [`continue_write`](Leading::continue_write) if one slice is not
+    /// enough.
     pub(super) fn order_extension(&mut self, op: KeeperOp, body: &Bytes, source: &RequestSource<'_>) {
         // The request does not show which nodes a recursive delete reaches.
-        self.sequencer.settings.spares_java = self
-            .member
-            .as_ref()
-            .is_some_and(|member| member.may_have_java_members());
-        let &RequestSource {
-            reply_to,
-            session,
-            cxid,
-            identities,
-            ..
-        } = source;
+        self.sequencer.settings.spares_java = self.member.as_deref().is_some_and(Member::may_have_java_members);
+
         let time = self.now.wall;
-        if !self.step(op, body, source, time) {
-            let write = SlicedWrite {
-                op,
-                body: body.clone(),
-                reply_to,
-                session,
-                cxid,
-                identities: identities.into(),
-                time,
-            };
-            self.sequencer.unfinished = Some(Box::new(write));
-            self.db.backlog().notify();
+        let is_ordered = self.step(op, body, source, time);
+        if is_ordered {
+            return;
         }
+
+        let write = SlicedWrite {
+            op,
+            body: body.clone(),
+            reply_to: source.reply_to,
+            session: source.session,
+            cxid: source.cxid,
+            identities: source.identities.into(),
+            time,
+        };
+        self.sequencer.unfinished = Some(Box::new(write));
+        self.db.backlog().notify();
     }
 
     /// Prepares one slice, and returns whether the write is ordered.
     fn step(&mut self, op: KeeperOp, body: &[u8], source: &RequestSource<'_>, time: Millis) -> bool {
-        let steps = work::slice_len((work::SLICE_UNITS as usize).max(body.len() / DECODED_BYTES_PER_STEP));
+        let decoding_steps = body.len() / DECODED_BYTES_PER_STEP;
+        let steps = work::slice_len(decoding_steps.max(work::SLICE_UNITS as usize));
         let mut steps_left = steps;
         let is_ordered = with_keeper_write(op, body, |request| {
             self.order_slice(request, source, time, &mut steps_left)

@@ -12,12 +12,12 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use codec::quorum::{self, Direction, PeerPacket};
+use codec::quorum::{self, Direction, PacketError, PeerPacket};
 use ids::{Millis, Sid};
 use output::cause::with_cause;
 use output::log_throttle::LogThrottle;
 use proto::quorum::payload::Capabilities;
-use proto::quorum::{Decoder, Limits};
+use proto::quorum::{Decoder, FramingError, Limits};
 use runtime::work::{self, Slice};
 use zab::message::LinkId;
 
@@ -65,6 +65,7 @@ pub struct QuorumConnection {
     fresh: BytesMut,
     /// The bytes being decoded. Complete packets are slices of this buffer.
     current: Bytes,
+    /// The number of received bytes that have not been acknowledged to the link.
     untaken: usize,
     /// The work since this connection's first packet of the turn.
     slice: Option<Slice>,
@@ -72,8 +73,30 @@ pub struct QuorumConnection {
     is_deferred: bool,
     /// The link's report that the connection has ended, if it arrived meanwhile.
     end: Option<FromLink>,
+    /// Encoded packets that follow the pieces in `ready`.
     out: Vec<u8>,
+    /// The pieces to send at the end of this turn.
     ready: Vec<Bytes>,
+}
+
+/// An outgoing connection that has not been passed to the link role yet.
+pub struct NewDial {
+    pub socket: SocketId,
+    /// The peer's address, for logs.
+    pub name: Box<str>,
+    /// The command that opens the connection.
+    pub command: ToLink,
+}
+
+/// Why received bytes are not a packet.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidPacket {
+    /// The bytes are not a complete packet within the limits.
+    #[error(transparent)]
+    Framing(#[from] FramingError),
+    /// The packet's type or contents are invalid.
+    #[error("{}", with_cause(.0))]
+    Contents(#[from] PacketError),
 }
 
 /// All connections of the quorum port.
@@ -88,52 +111,48 @@ pub struct QuorumConnections {
     pub unreached: LogThrottle,
     /// Connections with bytes to send in this turn.
     dirty: Vec<SocketId>,
+    /// The number of outgoing connections so far, from which each gets its id.
     dials: u64,
 }
 
 impl QuorumConnections {
     /// Creates an empty set of connections.
     pub fn new(limits: Limits, link: Outlet<ToLink>, dial_timeout_ms: u32) -> QuorumConnections {
-        let by_socket = BTreeMap::new();
-        let by_link = BTreeMap::new();
-        let unreached = LogThrottle::of_members();
         QuorumConnections {
             link,
             dial_timeout_ms,
             limits,
-            by_socket,
-            by_link,
-            unreached,
+            by_socket: BTreeMap::new(),
+            by_link: BTreeMap::new(),
+            unreached: LogThrottle::of_members(),
             dirty: Vec::new(),
             dials: 0,
         }
     }
 
+    /// Returns the mailbox to the link role.
     pub fn link(&self) -> &Outlet<ToLink> {
         &self.link
     }
 
-    /// Returns the id and the name of a new outgoing connection to either port, and the command that opens it.
-    pub fn dial(&mut self, member_port: MemberPort, host: Box<str>, port: u16) -> (SocketId, Box<str>, ToLink) {
+    /// Prepares an outgoing connection to either port. The caller posts its command.
+    pub fn dial(&mut self, member_port: MemberPort, host: Box<str>, port: u16) -> NewDial {
         self.dials += 1;
         let socket = SocketId::dialled(self.dials);
-        let timeout_ms = self.dial_timeout_ms;
-        (
+        let name = format!("{host}:{port}").into();
+        let command = ToLink::Dial {
             socket,
-            format!("{host}:{port}").into(),
-            ToLink::Dial {
-                socket,
-                member_port,
-                host,
-                port,
-                timeout_ms,
-            },
-        )
+            member_port,
+            host,
+            port,
+            timeout_ms: self.dial_timeout_ms,
+        };
+        NewDial { socket, name, command }
     }
 
     /// Adds a connection.
     pub fn add(&mut self, id: SocketId, link: LinkId, direction: Direction, name: Box<str>) -> &mut QuorumConnection {
-        let socket = QuorumConnection {
+        let connection = QuorumConnection {
             link,
             sid: None,
             name,
@@ -155,7 +174,7 @@ impl QuorumConnections {
             ready: Vec::new(),
         };
         assert!(self.by_link.insert(link, id).is_none(), "ids are never reused");
-        self.by_socket.entry(id).or_insert(socket)
+        self.by_socket.entry(id).or_insert(connection)
     }
 
     /// Closes a connection and returns it. With `finish`, its queued packets are sent first.
@@ -182,22 +201,25 @@ impl QuorumConnections {
         self.by_socket.remove(&socket)
     }
 
+    /// Whether any connection has packets that wait for a later turn.
     pub fn has_deferred(&self) -> bool {
         self.by_socket.values().any(|connection| connection.is_deferred)
     }
 
     /// Adds the connections with deferred packets to `sockets`, and returns the reports of those that have ended.
     pub fn take_deferred(&mut self, sockets: &mut Vec<SocketId>) -> Vec<FromLink> {
-        let deferred = self
-            .by_socket
-            .iter_mut()
-            .filter(|(_, connection)| connection.is_deferred);
-        let ends = deferred.filter_map(|(socket, connection)| {
+        let mut ends = Vec::new();
+        for (socket, connection) in &mut self.by_socket {
+            if !connection.is_deferred {
+                continue;
+            }
             connection.is_deferred = false;
             sockets.push(*socket);
-            connection.end.take()
-        });
-        ends.collect()
+            if let Some(end) = connection.end.take() {
+                ends.push(end);
+            }
+        }
+        ends
     }
 
     /// Lets the link read more, after bytes have been handled. Returns whether those end in the middle of a packet.
@@ -218,18 +240,19 @@ impl QuorumConnections {
         len > 0 && connection.is_partial()
     }
 
+    /// Returns the connection of a link, unless it is closed.
     pub fn on_link(&mut self, link: LinkId) -> Option<&mut QuorumConnection> {
-        self.get_mut(self.of(link)?)
+        self.get_mut(self.socket_of(link)?)
     }
 
     /// Returns the socket of a link.
-    pub fn of(&self, link: LinkId) -> Option<SocketId> {
+    pub fn socket_of(&self, link: LinkId) -> Option<SocketId> {
         self.by_link.get(&link).copied()
     }
 
     /// Returns whether the peer on `link` has announced `capability`.
     pub fn supports(&self, link: LinkId, capability: u32) -> bool {
-        self.of(link)
+        self.socket_of(link)
             .is_some_and(|socket| self.by_socket[&socket].capabilities.has(capability))
     }
 
@@ -240,31 +263,35 @@ impl QuorumConnections {
 
     /// Closes and returns the oldest unidentified connection, if it has timed out or there are too many.
     pub fn close_unidentified(&mut self, now: Millis) -> Option<QuorumConnection> {
-        let all = self
+        let unidentified = self
             .by_socket
             .values()
-            .filter_map(|it| Some((it.unidentified_since?, it.link)));
-        let (since, link) = all.clone().min()?;
-        let is_due = now > since.plus(IDENTIFY_TIMEOUT_MS) || all.count() > UNIDENTIFIED_MAX;
+            .filter_map(|connection| Some((connection.unidentified_since?, connection.link)));
+        let (since, link) = unidentified.clone().min()?;
+        let is_due = now > since.plus(IDENTIFY_TIMEOUT_MS) || unidentified.count() > UNIDENTIFIED_MAX;
         if is_due { self.close(link, false) } else { None }
     }
 
     /// Encodes a packet, to be sent at the end of the turn.
     pub fn send(&mut self, link: LinkId, packet: &PeerPacket) {
-        let Some(socket) = self.mark_dirty(link) else { return };
-        if let Some(behind) = quorum::encode_around(packet, SHARED_LEN_MIN, &mut socket.out) {
-            socket.close_piece();
-            socket.ready.push(behind.payload);
-            socket.out.extend(behind.tail);
+        let Some(connection) = self.mark_dirty(link) else {
+            return;
+        };
+        if let Some(rest) = quorum::encode_around(packet, SHARED_LEN_MIN, &mut connection.out) {
+            connection.close_piece();
+            connection.ready.push(rest.payload);
+            connection.out.extend(rest.tail);
         }
     }
 
     /// Queues bytes that are not a packet, such as a piece of a snapshot.
     pub fn send_raw(&mut self, link: LinkId, bytes: Bytes) {
-        let Some(socket) = self.mark_dirty(link) else { return };
+        let Some(connection) = self.mark_dirty(link) else {
+            return;
+        };
         work::charge(work::units_of_item(bytes.len()));
-        socket.close_piece();
-        socket.ready.push(bytes);
+        connection.close_piece();
+        connection.ready.push(bytes);
     }
 
     /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices.
@@ -273,27 +300,29 @@ impl QuorumConnections {
             connection.slice = None;
         }
         for id in self.dirty.drain(..) {
-            let Some(socket) = self.by_socket.get_mut(&id) else {
+            let Some(connection) = self.by_socket.get_mut(&id) else {
                 continue;
             };
-            socket.close_piece();
-            for bytes in socket.ready.drain(..) {
+            connection.close_piece();
+            for bytes in connection.ready.drain(..) {
                 self.link.post(ToLink::Send { socket: id, bytes });
             }
         }
     }
 
+    /// Returns the connection of a link, and lists it for the next flush.
     fn mark_dirty(&mut self, link: LinkId) -> Option<&mut QuorumConnection> {
         let id = self.by_link.get(&link)?;
-        let socket = self.by_socket.get_mut(id).expect("links have connections");
-        if socket.out.is_empty() && socket.ready.is_empty() {
+        let connection = self.by_socket.get_mut(id).expect("links have connections");
+        if connection.out.is_empty() && connection.ready.is_empty() {
             self.dirty.push(*id);
         }
-        Some(socket)
+        Some(connection)
     }
 }
 
 impl QuorumConnection {
+    /// Moves the encoded packets to `ready`, so that another piece can follow them.
     fn close_piece(&mut self) {
         if !self.out.is_empty() {
             // Growing a new buffer in each turn would copy more than this does.
@@ -314,27 +343,28 @@ impl QuorumConnection {
     /// Returns the next packet, or `None` if it is not complete yet or must wait for a later turn.
     ///
     /// # Errors
-    /// The bytes are not a valid packet. The message describes the problem.
-    pub fn next_packet(&mut self) -> Result<Option<PeerPacket>, String> {
-        self.is_deferred |= self.slice.get_or_insert_with(Slice::begin).is_used_up() && self.is_partial();
+    /// The bytes are not a valid packet.
+    pub fn next_packet(&mut self) -> Result<Option<PeerPacket>, InvalidPacket> {
+        let slice = self.slice.get_or_insert_with(Slice::begin);
+        if slice.is_used_up() && self.is_partial() {
+            self.is_deferred = true;
+        }
+
         if self.is_deferred {
             return Ok(None);
         }
         loop {
-            if self.current.len() >= self.decoder.needed_len() {
-                let found = self
-                    .decoder
-                    .decode_shared(&self.current)
-                    .map_err(|error| error.to_string())?;
-                if let Some((raw, len)) = found {
-                    self.current.advance(len);
-                    work::charge(work::units_of_item(len));
-                    self.capabilities = quorum::announced_capabilities(&raw).unwrap_or(self.capabilities);
-                    return quorum::from_raw(raw, self.direction)
-                        .map(Some)
-                        .map_err(|error| with_cause(&error));
+            if self.current.len() >= self.decoder.needed_len()
+                && let Some((raw, len)) = self.decoder.decode_shared(&self.current)?
+            {
+                self.current.advance(len);
+                work::charge(work::units_of_item(len));
+                if let Some(capabilities) = quorum::announced_capabilities(&raw) {
+                    self.capabilities = capabilities;
                 }
+                return Ok(Some(quorum::from_raw(raw, self.direction)?));
             }
+
             // Join the buffers only once the packet can be complete, to avoid a copy for every piece.
             if self.fresh.is_empty() || self.current.len() + self.fresh.len() < self.decoder.needed_len() {
                 return Ok(None);
@@ -343,6 +373,7 @@ impl QuorumConnection {
         }
     }
 
+    /// Appends the fresh bytes to those being decoded.
     fn join(&mut self) {
         let fresh = std::mem::take(&mut self.fresh);
         self.current = if self.current.is_empty() {

@@ -32,12 +32,22 @@ use crate::replica::log_port::LogPort;
 /// The version with which a client accepts any current configuration.
 const ANY_VERSION: i64 = -1;
 
+/// What the log does if the disk has no room for the committed configuration.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SaveUrgency {
+    /// It waits for space, because a later configuration may follow.
+    Required,
+    /// It skips the save.
+    IfRoom,
+}
+
 impl Member {
     /// Returns the configuration in effect.
     pub(crate) fn config(&self) -> &EnsembleConfig {
         &self.config
     }
 
+    /// Returns the configuration in effect, as it is stored in `/zookeeper/config`.
     pub(crate) fn config_text(&self) -> &Arc<str> {
         &self.config_text
     }
@@ -47,7 +57,7 @@ impl Member {
         encode_introduction(self.me(), &self.own, out);
     }
 
-    /// Validates a reconfig request, and returns the text of the new configuration.
+    /// Validates a reconfig request, and returns the text of the new configuration. `prepared` is the last zxid so far.
     ///
     /// # Errors
     /// The error code for the client.
@@ -65,10 +75,12 @@ impl Member {
         if electorate.proposed().is_some() {
             return Err(Code::ReconfigInProgress);
         }
+
         let current = electorate.committed();
         if request.cur_config_id != ANY_VERSION && request.cur_config_id != current.version().cast_signed() {
             return Err(Code::BadVersion);
         }
+
         let change = MembershipChange {
             joining: request.joining_servers.as_deref(),
             leaving: request.leaving_servers.as_deref(),
@@ -84,12 +96,12 @@ impl Member {
         Ok(next.to_text())
     }
 
-    /// Tells the log to store the committed configuration. `is_required` is as in [`ToLog::SaveMembers`].
-    pub(crate) fn save_committed_config(&self, log: &LogPort, is_required: bool) {
+    /// Tells the log to store the committed configuration, if reconfiguration is enabled.
+    pub(crate) fn save_committed_config(&self, log: &LogPort, urgency: SaveUrgency) {
         if self.peer.electorate().is_dynamic() {
             log.post(ToLog::SaveMembers {
                 list: Arc::clone(self.peer.electorate().committed()),
-                is_required,
+                is_required: urgency == SaveUrgency::Required,
             });
         }
     }
@@ -110,10 +122,8 @@ impl Member {
     /// Returns the configuration text to save for the next start, and whether it includes this member's client address.
     pub fn config_to_save(&self) -> (Arc<str>, bool) {
         let own = self.config.member(self.me());
-        (
-            Arc::clone(&self.config_text),
-            own.is_some_and(|own| own.client.is_some()),
-        )
+        let has_client_address = own.is_some_and(|own| own.client.is_some());
+        (Arc::clone(&self.config_text), has_client_address)
     }
 
     /// Sends the hosts of the current members to the link role.
@@ -129,12 +139,10 @@ impl Member {
             _ if self.config.member(self.me()).is_none_or(|own| own.is_observer) => ObserverRoute::PortClosed,
             ServingState::Idle | ServingState::HandingOver => ObserverRoute::Refuse,
             ServingState::Leading { .. } => ObserverRoute::Serve,
-            ServingState::Learning { leader, .. } => {
-                let address = self.config.member(leader).and_then(|leader| leader.addresses.first());
-                address.map_or(ObserverRoute::Refuse, |address| {
-                    ObserverRoute::Relay(Box::new(address.clone()))
-                })
-            }
+            ServingState::Learning { leader, .. } => match self.address_of(leader) {
+                Some(address) => ObserverRoute::Relay(Box::new(address.clone())),
+                None => ObserverRoute::Refuse,
+            },
         };
         self.link().post(ToLink::RouteObservers(route));
     }
@@ -144,7 +152,9 @@ impl Member {
         let sids = |config: &EnsembleConfig| -> Vec<u64> { config.members().keys().map(|sid| sid.to_u64()).collect() };
         let version = Zxid::from_u64(next.version());
         tracing::info!(%version, members = ?sids(next), voters = next.voters().len(), "a new member list is in effect");
-        if next.member(self.me()).is_some() || self.config.member(self.me()).is_none() {
+
+        let has_left = self.config.member(self.me()).is_some() && next.member(self.me()).is_none();
+        if !has_left {
             return;
         }
         match self.config.version() {
@@ -155,10 +165,10 @@ impl Member {
 
     /// Moves the quorum and election ports if the configuration has changed this member's address.
     fn rebind_if_moved(&mut self) {
-        if let Some(own) = self
-            .config
-            .member(self.me())
-            .filter(|own| own.addresses != self.own.addresses)
+        let Some(own) = self.config.member(self.me()) else {
+            return;
+        };
+        if own.addresses != self.own.addresses
             && let Some(address) = own.addresses.first()
         {
             self.link().post(ToLink::Rebind(Box::new(address.clone())));

@@ -3,7 +3,8 @@
 //! 1. A frontend receives the handshake (`frontend/handshake.rs`), and its replica checks it.
 //! 2. A learner asks its leader, with the packet REVALIDATE. A leader or a standalone server goes to the next step.
 //! 3. The leader gives the session to its new owner (`sessions.rs`), dismisses the old one, and orders a fence.
-//! 4. The leader replies once it has sent the learner the commits of the fence, if any, and of the session's writes (`sessions/pending.rs`).
+//! 4. The leader replies once it has sent the learner the commits of the fence, if any, and of the session's writes
+//!    (`sessions/pending.rs`).
 //! 5. The client's member completes the handshake when it has announced the fence.
 //!
 //! A leader rejects requests from a session's former member, but the next leader does not know who owned which session.
@@ -11,18 +12,20 @@
 //! connection through the election. A *fence* prevents this. It is a failed transaction of the session, with the error
 //! SESSIONMOVED and a cxid that names the new member. ZooKeeper treats it like any failed write.
 //!
-//! Fences also keep a proxy from taking a session back from its client. The proxy may not know that the client has given up
-//! on their connection, and would send its writes after those of the client's next connection. Its request is therefore
-//! refused if the client has resumed the session since the last zxid on the proxy's connection. A standalone server
-//! orders no fences, so that its zxids are those of ZooKeeper, and a leader with a full disk cannot. They remember a resume in
-//! memory instead. Until the next write, the old and the new connection have seen the same zxid, so neither can be moved.
+//! Fences also keep a proxy from taking a session back from its client. The proxy may not know that the client has
+//! given up on their connection, and would send its writes after those of the client's next connection. Its request is
+//! therefore refused if the client has resumed the session since the last zxid on the proxy's connection. A standalone
+//! server orders no fences, so that its zxids are those of ZooKeeper, and a leader with a full disk cannot. They
+//! remember a resume in memory instead. Until the next write, the old and the new connection have seen the same zxid,
+//! so neither can be moved.
 //!
-//! A snapshot has no fences, so a member knows only those after the one that it has loaded. The leader or the session's new member
-//! must know them far enough back, or the move is refused.
+//! A snapshot has no fences, so a member knows only those after the one that it has loaded. The leader or the session's
+//! new member must know them far enough back, or the move is refused.
 //!
-//! Invariant: a session is resumed only after its fence has committed, and never while it is closing. Every member applies the
-//! fence before it serves under a later leader, and closes its connection unless the fence names it. A client that has seen a
-//! lost write cannot resume its session, because it may rely on that write, for example to hold a lock.
+//! Invariant: a session is resumed only after its fence has committed, and never while it is closing. Every member
+//! applies the fence before it serves under a later leader, and closes its connection unless the fence names it. A
+//! client that has seen a lost write cannot resume its session, because it may rely on that write, for example to hold
+//! a lock.
 
 use codec::quorum::PeerPacket;
 use ids::{SessionId, Sid, Xid, Zxid};
@@ -39,73 +42,87 @@ use crate::mailbox::messages::{ClientConn, Resume, ToFrontend};
 use crate::replica::clients::syncs::SyncWaiter;
 use crate::replica::leading::RequestSource;
 use crate::replica::learning::Learning;
+use crate::replica::member::Member;
 use crate::replica::sessions::Owner;
-use crate::replica::sessions::pending::{Fences, Resumption, Revalidated};
+use crate::replica::sessions::pending::{Resumption, Revalidated};
 use crate::replica::state::ReplicaState;
 
 impl Requests<'_> {
     /// Handles the handshake of a client of this server.
     pub(super) fn resume(&mut self, request: Resume) {
         let Resume {
-            origin,
-            session,
-            timeout_ms,
-            seen,
-            is_password_right,
-            moved_after,
+            origin, session, seen, ..
         } = request;
         let resumption = Resumption {
             session,
-            timeout_ms,
-            moved_after,
+            timeout_ms: request.timeout_ms,
+            moved_after: request.moved_after,
         };
         let is_local = self.state.is_read_only() || self.clients.sessions.is_local(session);
+
         let is_lost = |seen| !is_local && self.db.tree().borrow().has_lost(seen, self.epoch());
-        if is_password_right && is_lost(seen) {
+        if request.is_password_right && is_lost(seen) {
             Probe::ResumeAfterLostWrite.reach();
             return self.expire_after_loss(origin, session, seen);
         }
         // The proxy may have seen more than its client, which reconnects and is then judged by its own zxid.
-        if moved_after.is_some_and(is_lost) {
+        if request.moved_after.is_some_and(is_lost) {
             return self.reject(origin, session);
         }
-        if (!is_local && !self.reaches_leader()) || self.reject_if_ahead(origin, seen) {
+
+        if !is_local && !self.reaches_leader() {
             return;
         }
-        if !is_password_right || self.is_superseded(resumption) {
-            Probe::ResumeWithWrongPassword.reach_if(!is_password_right);
-            Probe::ResumeSuperseded.reach_if(is_password_right);
+        if self.reject_if_ahead(origin, seen) {
+            return;
+        }
+        if !request.is_password_right {
+            Probe::ResumeWithWrongPassword.reach();
+            return self.reject(origin, session);
+        }
+        if self.is_superseded(resumption) {
+            Probe::ResumeSuperseded.reach();
             return self.reject(origin, session);
         }
         if self.state.leads() && self.may_have_forgotten_resume(resumption) {
-            // After a disconnect, the proxy tries another member, which may know more.
-            let has_learner = self
-                .member
-                .as_ref()
-                .is_some_and(|member| member.peer().handlers().next().is_some());
-            return if has_learner {
-                self.clients.frontends.disconnect(origin)
-            } else {
-                self.reject(origin, session)
-            };
+            return self.decline_move(origin, session);
         }
-        let sessions = &mut self.clients.sessions;
-        if is_local
-            && sessions
-                .locals_mut()
-                .tracker_mut()
-                .renew(session, timeout_ms, self.now.monotonic)
-        {
-            sessions.transfer(session, Owner::Here(origin));
+
+        self.attach(origin, resumption, is_local);
+    }
+
+    /// Declines a move that this leader cannot judge. After a disconnect, the proxy tries another member, which may
+    /// know more.
+    fn decline_move(&self, origin: ClientConn, session: SessionId) {
+        let has_learner = self
+            .member
+            .as_ref()
+            .is_some_and(|member| member.peer().handlers().next().is_some());
+        if has_learner {
+            self.clients.frontends.disconnect(origin);
+        } else {
+            self.reject(origin, session);
+        }
+    }
+
+    /// Gives a session to the connection whose handshake has passed the checks, or asks the leader to.
+    fn attach(&mut self, origin: ClientConn, resumption: Resumption, is_local: bool) {
+        let session = resumption.session;
+        let locals = self.clients.sessions.locals_mut().tracker_mut();
+        let is_open_here = is_local && locals.renew(session, resumption.timeout_ms, self.now.monotonic);
+        if is_open_here {
+            self.clients.sessions.transfer(session, Owner::Here(origin));
         } else if let ReplicaState::Learner(..) = self.state {
             return self.ask_leader(origin, self.vouch_for(resumption));
         } else if !self.change_owner(resumption, Owner::Here(origin)) {
             return self.reject_unknown(origin, session);
         }
+
         let after = match self.state {
             ReplicaState::Leader(.., fences) => fences.last(),
-            // A client that reconnects and syncs must see all writes of its previous connection that will ever be applied.
-            // In an ensemble, the sync waits for them. A standalone server answers it at once, so the handshake waits.
+            // A client that reconnects and syncs must see all writes of its previous connection that will ever be
+            // applied. In an ensemble, the sync waits for them. A standalone server answers it at once, so the
+            // handshake waits.
             ReplicaState::Standalone(_) => self.last_outstanding(session),
             ReplicaState::Looking(_) | ReplicaState::Learner(..) => None,
         };
@@ -114,15 +131,13 @@ impl Requests<'_> {
 
     /// Returns the last transaction of `session` that is ordered, but not announced yet.
     fn last_outstanding(&self, session: SessionId) -> Option<Zxid> {
-        self.db
-            .outstanding()
-            .iter()
-            .rfind(|it| it.txn.session == session)
-            .map(|it| it.txn.zxid)
+        let mut outstanding = self.db.outstanding().iter();
+        let last = outstanding.rfind(|committed| committed.txn.session == session)?;
+        Some(last.txn.zxid)
     }
 
-    /// Advances a move's zxid to the start of the epoch, if this learner knows that the client has not resumed its session until then.
-    /// The leader knows the rest.
+    /// Advances a move's zxid to the start of the epoch, if this learner knows that the client has not resumed its
+    /// session until then. The leader knows the rest.
     fn vouch_for(&self, resumption: Resumption) -> Resumption {
         if self.may_have_forgotten_resume(resumption) {
             return resumption;
@@ -134,6 +149,7 @@ impl Requests<'_> {
         }
     }
 
+    /// Closes the session's old connection on this learner, and asks the leader to revalidate the session.
     fn ask_leader(&mut self, origin: ClientConn, resumption: Resumption) {
         let Learning {
             revalidations, clients, ..
@@ -141,39 +157,37 @@ impl Requests<'_> {
         // The old connection's unread requests are older than those that the client may have sent through another
         // member. Forwarded after the revalidation, they would be accepted out of order.
         clients.sessions.evict(resumption.session);
+
         // A proxy can try another member, instead of waiting for these writes.
         let is_busy = revalidations.is_unfenced() && clients.forwarded.waiting_since(resumption.session).is_some();
         if is_busy && resumption.moved_after.is_some() {
             return clients.frontends.disconnect(origin);
         }
+
         revalidations.push(origin, resumption);
         // ZooKeeper handles a revalidation ahead of queued requests. It could then accept a write that is older than
         // those which the session has sent through another member. A sync waits for that queue.
-        match revalidations.may_be_queued(resumption.session) {
-            true => self.sync(SyncWaiter::Revalidation(resumption)),
-            false => self.send_revalidation(resumption),
+        if revalidations.may_be_queued(resumption.session) {
+            self.sync(SyncWaiter::Revalidation(resumption));
+        } else {
+            self.send_revalidation(resumption);
         }
     }
 
-    pub(super) fn send_revalidation(
-        &mut self,
-        Resumption {
-            session,
-            timeout_ms,
-            moved_after,
-        }: Resumption,
-    ) {
-        let Some(Learning {
-            revalidations, member, ..
-        }) = self.learning()
-        else {
-            return;
+    /// Sends REVALIDATE, if this member is still a learner.
+    pub(super) fn send_revalidation(&mut self, resumption: Resumption) {
+        let Some(learning) = self.learning() else { return };
+        learning.revalidations.clear_queued(resumption.session);
+
+        // A ZooKeeper leader does not know about moves.
+        let moved_after = if learning.revalidations.is_unfenced() {
+            None
+        } else {
+            resumption.moved_after
         };
-        revalidations.set_queued(session, false);
-        let moved_after = moved_after.filter(|_| !revalidations.is_unfenced());
-        member.send_to_leader(&PeerPacket::Revalidate {
-            session,
-            timeout_ms,
+        learning.member.send_to_leader(&PeerPacket::Revalidate {
+            session: resumption.session,
+            timeout_ms: resumption.timeout_ms,
             moved_after,
         });
     }
@@ -184,6 +198,7 @@ impl Requests<'_> {
         if self.leading().is_none_or(|leading| leading.is_leaving(link)) {
             return;
         }
+
         let may_be_superseded = self.is_superseded(resumption) || self.may_have_forgotten_resume(resumption);
         let is_valid = !may_be_superseded && self.change_owner(resumption, Owner::There(link));
         let reply = Revalidated {
@@ -192,24 +207,18 @@ impl Requests<'_> {
             is_valid,
         };
         // Without a fence, the writes of the previous connection must still precede the reply.
-        let committed = self
-            .member
-            .as_ref()
-            .expect("only a member has learners")
-            .peer()
-            .history()
-            .committed();
+        let member = self.member.as_ref().expect("only a member has learners");
+        let committed = member.peer().history().committed();
         let last_write = self.last_outstanding(resumption.session).unwrap_or(committed);
-        self.fences()
-            .expect("only a leader has learners")
-            .delay(reply, last_write.max(committed));
+        let fences = self.state.fences_mut().expect("only a leader has learners");
+        fences.delay(reply, last_write.max(committed));
         self.answer_learners();
     }
 
     /// Sends the replies whose learners have been sent the commits that they wait for.
     ///
-    /// A learner that is behind receives its commits only as its link drains. If a reply overtook them, the result of a write of
-    /// the previous connection could answer a new request that has the same xid.
+    /// A learner that is behind receives its commits only as its link drains. If a reply overtook them, the result of a
+    /// write of the previous connection could answer a new request that has the same xid.
     pub fn answer_learners(&mut self) {
         while let Some(reply) = self.next_reply() {
             self.answer_learner(reply);
@@ -217,19 +226,18 @@ impl Requests<'_> {
     }
 
     fn next_reply(&mut self) -> Option<Revalidated> {
-        let ReplicaState::Leader(.., fences) = self.state else {
-            return None;
-        };
+        let fences = self.state.fences_mut()?;
         let member = self.member.as_deref()?;
         fences.release(|link| Some(member.learner(link)?.sent_commit))
     }
 
-    /// Gives an open global session to `owner`, and orders a fence. Returns false if this server tracks no such session.
+    /// Gives an open global session to `owner`, and orders a fence. Returns false if this server tracks no such
+    /// session.
     ///
     /// A proxy's move needs no fence if the session stays on its member, or leaves the leader, which closes its own
-    /// connections when it is deposed. A client's own resume always gets one: it may start its xids again, so the writes of
-    /// its previous connection must be finished first. A leader that refuses writes orders a fence only if another member may
-    /// still have the old connection.
+    /// connections when it is deposed. A client's own resume always gets one: it may start its xids again, so the
+    /// writes of its previous connection must be finished first. A leader that refuses writes orders a fence only if
+    /// another member may still have the old connection.
     fn change_owner(&mut self, resumption: Resumption, owner: Owner) -> bool {
         let session = resumption.session;
         let is_by_client = resumption.moved_after.is_none();
@@ -242,61 +250,54 @@ impl Requests<'_> {
         let previous = leading.sessions.transfer(session, owner);
         let is_safe = previous == Some(owner) || matches!(previous, Some(Owner::Here(_)));
         let needs_fence = !is_safe || (is_by_client && !leading.db.refuses_writes());
-        if let Some(member) = leading.member.as_mut().filter(|_| needs_fence) {
-            if let Some(Owner::There(link)) = previous.filter(|_| !is_safe) {
+
+        if needs_fence && let Some(member) = &mut leading.member {
+            if !is_safe && let Some(Owner::There(link)) = previous {
                 Probe::FenceDismissesLearner.reach();
                 member.dismiss(link, session);
             }
-            let sid = if let Owner::There(link) = owner {
-                member.learner(link).map(|it| it.sid)
-            } else {
-                None
-            };
-            let cxid = Xid::new(fence_cxid(sid.unwrap_or(member.me())) | if is_by_client { 0 } else { FENCE_MOVE_BIT });
+            let cxid = fence_cxid(member, owner, resumption);
             let source = RequestSource {
                 cxid,
                 ..RequestSource::by_server(session)
             };
             leading.order(&Request::Refused(Code::SessionMoved), &source);
+
             let fence = self.db.prepared();
             let applied = self.db.tree().borrow().last_zxid();
-            self.fences()
-                .expect("a member that orders writes is the leader")
-                .push(fence, resumption, applied);
+            let fences = self
+                .state
+                .fences_mut()
+                .expect("a member that orders writes is the leader");
+            fences.push(fence, resumption, applied);
         } else if is_by_client {
             // The previous connection is closed, so it never sees the next zxid.
-            self.db
-                .tree()
-                .borrow_mut()
-                .note_resume(session, Zxid::from_u64(self.db.prepared().to_u64() + 1));
+            let next = Zxid::from_u64(self.db.prepared().to_u64() + 1);
+            self.db.tree().borrow_mut().note_resume(session, next);
         }
         true
     }
 
     /// Handles a fence that is about to be announced. The session's former member closes its connection.
     pub(super) fn on_fence(&mut self, fence: &Txn) {
-        let own_cxid = self.member.as_ref().map(|member| fence_cxid(member.me()));
-        if own_cxid != Some(fence.cxid.to_i32() & !FENCE_MOVE_BIT) && !self.state.leads() {
+        let own_cxid = self.member.as_ref().map(|member| member_cxid(member.me()));
+        let names_this_member = own_cxid == Some(fence.cxid.to_i32() & !FENCE_MOVE_BIT);
+        if !names_this_member && !self.state.leads() {
             self.clients.abandon(fence.session);
         }
-        if let Some(fences) = self.fences() {
+        if let Some(fences) = self.state.fences_mut() {
             fences.on_announced(fence.zxid);
         }
     }
 
-    fn answer_learner(
-        &mut self,
-        Revalidated {
-            link,
-            resumption,
-            is_valid,
-        }: Revalidated,
-    ) {
+    fn answer_learner(&mut self, reply: Revalidated) {
+        let Revalidated { link, resumption, .. } = reply;
         let session = resumption.session;
         // The session may have moved on while the reply waited. The learner then had no connection to close.
         let has_moved_on = self.clients.sessions.owner(session) != Some(Owner::There(link));
         // A dismissal can be lost, and the proxy would then write after its client has resumed the session.
-        let is_valid = is_valid && !(has_moved_on && self.is_superseded(resumption));
+        let is_outdated = reply.is_valid && has_moved_on && self.is_superseded(resumption);
+        let is_valid = reply.is_valid && !is_outdated;
         let member = self.member.as_mut().expect("only a member has learners");
         member
             .connections
@@ -309,58 +310,58 @@ impl Requests<'_> {
 
     /// Handles the leader's reply on a learner.
     ///
-    /// Under a ZooKeeper leader, a sync takes the place of the fence. A write of the previous connection could otherwise
-    /// commit after the handshake, and answer a new request that has the same xid.
+    /// Under a ZooKeeper leader, a sync takes the place of the fence. A write of the previous connection could
+    /// otherwise commit after the handshake, and answer a new request that has the same xid.
     pub fn on_revalidated(&mut self, session: SessionId, is_valid: bool) {
-        match matches!(self.state, ReplicaState::Learner(_, revalidations) if revalidations.is_unfenced()) {
-            true => self.sync(SyncWaiter::Revalidated { session, is_valid }),
-            false => self.finish_revalidation(session, is_valid),
+        if self.state.follows_zookeeper() {
+            self.sync(SyncWaiter::Revalidated { session, is_valid });
+        } else {
+            self.finish_revalidation(session, is_valid);
         }
     }
 
+    /// Completes or rejects the oldest handshake that waits for `session` on this learner.
     pub(super) fn finish_revalidation(&mut self, session: SessionId, is_valid: bool) {
         let ReplicaState::Learner(_, revalidations) = self.state else {
             return;
         };
-        let Some((origin, timeout_ms, may_have_session)) = revalidations.pop(session) else {
+        let Some(handshake) = revalidations.pop(session) else {
             return;
         };
+
+        let origin = handshake.origin;
         if !is_valid {
             return self.reject_unknown(origin, session);
         }
+
         // The next revalidation could take the session back from another member, ahead of this connection's writes. And
         // if the session has just ended, no later transaction would close the connection.
-        if !may_have_session {
+        if !handshake.may_have_session {
             return self.clients.frontends.disconnect(origin);
         }
-        self.clients.sessions.report(session, timeout_ms);
+
+        self.clients.sessions.report(session, handshake.timeout_ms);
         self.clients.sessions.transfer(session, Owner::Here(origin));
         // The session's fence is committed. A proxy learns the applied zxid in the handshake, which must include it.
-        let unannounced = self
-            .db
-            .outstanding()
-            .partition_point(|next| next.txn.zxid <= self.db.committed());
-        let last = unannounced.checked_sub(1).map(|at| self.db.outstanding()[at].txn.zxid);
+        let last = self.db.last_committed_outstanding();
         self.clients.sessions.grant_after(last, session, origin);
     }
 
     /// Returns whether a proxy asks to move a session that its client has resumed on another connection.
     fn is_superseded(&mut self, resumption: Resumption) -> bool {
-        let Resumption {
-            session,
-            moved_after: Some(seen),
-            ..
-        } = resumption
-        else {
+        let session = resumption.session;
+        let Some(seen) = resumption.moved_after else {
             return false;
         };
+
         let has_resumed = match self.db.tree().borrow().last_resume(session) {
             None => false,
             Some(LastResume::Fenced(zxid)) => zxid > seen,
             // The counter is 0 if a learner has vouched for the earlier epochs. It did not know of this resume.
             Some(LastResume::Unfenced(zxid)) => zxid > seen || seen.counter() == 0,
         };
-        has_resumed || self.fences().is_some_and(|fences| fences.has_resumed(session, seen))
+        let fences = self.state.fences_mut();
+        has_resumed || fences.is_some_and(|fences| fences.has_resumed(session, seen))
     }
 
     /// Returns whether a proxy asks to move a session from a zxid before the fences that this member knows.
@@ -369,8 +370,8 @@ impl Requests<'_> {
         self.member.is_some() && resumption.moved_after.is_some_and(is_forgotten)
     }
 
-    /// Reports a session as expired to a client that has seen a lost write, and closes the session. If the leader does not
-    /// close it, the session times out, because its client has given it up.
+    /// Reports a session as expired to a client that has seen a lost write, and closes the session. If the leader does
+    /// not close it, the session times out, because its client has given it up.
     fn expire_after_loss(&mut self, origin: ClientConn, session: SessionId, seen: Zxid) {
         self.reject(origin, session);
         if self.db.tree().borrow().has_session(session) {
@@ -379,7 +380,8 @@ impl Requests<'_> {
         }
     }
 
-    /// Rejects a session once a quorum has confirmed the leader. A deposed one does not know the sessions of its successor.
+    /// Rejects a session once a quorum has confirmed the leader. A deposed one does not know the sessions of its
+    /// successor.
     fn reject_unknown(&mut self, origin: ClientConn, session: SessionId) {
         let can_confirm = matches!(self.state, ReplicaState::Leader(..) | ReplicaState::Learner(..))
             && !self.state.follows_zookeeper();
@@ -390,21 +392,30 @@ impl Requests<'_> {
         }
     }
 
+    /// Answers a handshake as if its session had expired.
     pub(super) fn reject(&self, origin: ClientConn, session: SessionId) {
         self.clients
             .frontends
             .post(origin.frontend, ToFrontend::SessionRefused(origin.conn, session));
     }
-
-    fn fences(&mut self) -> Option<&mut Fences> {
-        if let ReplicaState::Leader(.., fences) = self.state {
-            Some(fences)
-        } else {
-            None
-        }
-    }
 }
 
-fn fence_cxid(new_member: Sid) -> i32 {
+/// Returns the cxid of a fence that names `new_member`, without [`FENCE_MOVE_BIT`].
+fn member_cxid(new_member: Sid) -> i32 {
     i32::MIN | (new_member.to_u64() as i32 & FENCE_MEMBER_BITS)
+}
+
+/// Returns the cxid of the fence with which `leader` gives a session to `owner`.
+fn fence_cxid(leader: &Member, owner: Owner, resumption: Resumption) -> Xid {
+    let learner = match owner {
+        Owner::There(link) => leader.learner(link),
+        Owner::Here(_) => None,
+    };
+    let new_member = learner.map_or(leader.me(), |learner| learner.sid);
+    let move_bit = if resumption.moved_after.is_some() {
+        FENCE_MOVE_BIT
+    } else {
+        0
+    };
+    Xid::new(member_cxid(new_member) | move_bit)
 }

@@ -27,41 +27,44 @@ pub struct LocalSessionSet {
     tracker: SessionTracker,
     /// Recently closed global sessions, oldest first.
     ended: VecDeque<(Millis, SessionId)>,
-    is_ended: HashSet<SessionId>,
+    /// The sessions in `ended`, for lookups.
+    ended_ids: HashSet<SessionId>,
 }
 
 impl LocalSessionSet {
     /// Creates an empty set.
     pub fn new(rule: LocalSessions, tick_ms: i64) -> LocalSessionSet {
-        let ended = VecDeque::new();
-        let is_ended = HashSet::new();
         LocalSessionSet {
             rule,
             tick_ms,
             tracker: SessionTracker::new(tick_ms),
-            ended,
-            is_ended,
+            ended: VecDeque::new(),
+            ended_ids: HashSet::new(),
         }
     }
 
+    /// Whether new sessions are local, also outside read-only mode.
     pub fn are_enabled(&self) -> bool {
         self.rule != LocalSessions::Never
     }
 
+    /// Returns the timeouts of the local sessions.
     pub fn tracker(&self) -> &SessionTracker {
         &self.tracker
     }
 
+    /// Like [`tracker`](LocalSessionSet::tracker), for adding, touching and removing sessions.
     pub fn tracker_mut(&mut self) -> &mut SessionTracker {
         &mut self.tracker
     }
 
-    /// Stops tracking a session that is about to become global, and returns its timeout. `None` if upgrading is disabled.
+    /// Stops tracking a session that is about to become global, and returns its timeout. `None` if upgrading is
+    /// disabled.
     pub fn upgrade(&mut self, session: SessionId) -> Option<i32> {
-        let timeout_ms = self
-            .tracker
-            .timeout_ms(session)
-            .filter(|_| self.rule == LocalSessions::UntilEphemeral)?;
+        if self.rule != LocalSessions::UntilEphemeral {
+            return None;
+        }
+        let timeout_ms = self.tracker.timeout_ms(session)?;
         self.tracker.remove(session);
         tracing::debug!(%session, "upgrading a local session to create an ephemeral");
         Some(timeout_ms)
@@ -76,30 +79,32 @@ impl LocalSessionSet {
 
     /// Records that a global session was closed.
     pub fn record_closed(&mut self, session: SessionId, now: Millis) {
-        if self.are_enabled() && self.is_ended.insert(session) {
+        if self.are_enabled() && self.ended_ids.insert(session) {
             self.ended.push_back((now, session));
         }
     }
 
     /// Returns the sessions that have timed out, and forgets old closed ones.
     pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
-        while let Some((_, session)) = self
-            .ended
-            .pop_front_if(|(since, _)| now > since.plus(CLOSED_RETENTION_MS))
-        {
-            self.is_ended.remove(&session);
+        let is_old = |(ended_at, _): &mut (Millis, SessionId)| now > ended_at.plus(CLOSED_RETENTION_MS);
+        while let Some((_, session)) = self.ended.pop_front_if(is_old) {
+            self.ended_ids.remove(&session);
         }
         let mut due = Vec::new();
         self.tracker.expire(now, &mut due);
         due
     }
 
-    /// Whether a session unknown to the leader could be local to another server. The top byte of its id is the server
-    /// that created it.
+    /// Whether a session unknown to the leader could be local to another server.
     pub fn may_be_elsewhere(&self, session: SessionId, me: Sid) -> bool {
-        let maker = session.to_i64().to_be_bytes()[0];
-        self.are_enabled() && u64::from(maker) != me.to_u64() & 0xff && !self.is_ended.contains(&session)
+        self.are_enabled() && !is_created_by(session, me) && !self.ended_ids.contains(&session)
     }
+}
+
+/// Whether `sid` has created `session`. The top byte of a session's id is the low byte of its creator's id.
+pub fn is_created_by(session: SessionId, sid: Sid) -> bool {
+    let [top_byte, ..] = session.to_i64().to_be_bytes();
+    top_byte == sid.to_u64() as u8
 }
 
 #[cfg(test)]
@@ -111,19 +116,22 @@ mod tests {
         let me = Sid::new(1);
         let now = Millis::new(0);
         let mut locals = LocalSessionSet::new(LocalSessions::Always, 500);
-        let [mine, anothers] = [
-            SessionId::new(0x0100_0000_0000_0007),
-            SessionId::new(0x0200_0000_0000_0007),
-        ];
-        assert!(locals.may_be_elsewhere(anothers, me) && !locals.may_be_elsewhere(mine, me));
+        let mine = SessionId::new(0x0100_0000_0000_0007);
+        let anothers = SessionId::new(0x0200_0000_0000_0007);
+        assert!(locals.may_be_elsewhere(anothers, me));
+        assert!(!locals.may_be_elsewhere(mine, me));
+
         locals.record_closed(anothers, now);
         locals.expire(now.plus(CLOSED_RETENTION_MS));
         assert!(
             !locals.may_be_elsewhere(anothers, me),
             "its writes would be applied after its close"
         );
+
         locals.expire(now.plus(CLOSED_RETENTION_MS + 1));
-        assert!(locals.is_ended.is_empty() && locals.ended.is_empty());
+        assert!(locals.ended_ids.is_empty());
+        assert!(locals.ended.is_empty());
+
         let never = LocalSessionSet::new(LocalSessions::Never, 500);
         assert!(!never.may_be_elsewhere(anothers, me));
     }

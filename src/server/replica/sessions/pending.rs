@@ -26,7 +26,8 @@ pub struct Revalidated {
     pub is_valid: bool,
 }
 
-/// A leader's recent fences, and its replies that wait for commits. Each queue has at most one entry per handshake, oldest first.
+/// A leader's recent fences, and its replies that wait for commits. Each queue has at most one entry per handshake,
+/// oldest first.
 #[derive(Debug, Default)]
 pub struct Fences {
     /// The last fence that was ordered and is not announced yet.
@@ -38,6 +39,7 @@ pub struct Fences {
 }
 
 impl Fences {
+    /// Returns the last fence that was ordered, unless it has been announced.
     pub fn last(&self) -> Option<Zxid> {
         self.last
     }
@@ -49,9 +51,14 @@ impl Fences {
             "fences are ordered like any transaction"
         );
         self.last = Some(fence);
-        while self.unapplied.pop_front_if(|(zxid, _)| *zxid <= applied).is_some() {}
-        self.unapplied
-            .extend(resumption.moved_after.is_none().then_some((fence, resumption.session)));
+
+        while self.unapplied.front().is_some_and(|(zxid, _)| *zxid <= applied) {
+            self.unapplied.pop_front();
+        }
+        let is_by_client = resumption.moved_after.is_none();
+        if is_by_client {
+            self.unapplied.push_back((fence, resumption.session));
+        }
     }
 
     /// Whether a client has resumed `session` after `seen`, with a fence that the tree may not have yet.
@@ -63,7 +70,9 @@ impl Fences {
 
     /// Records that `fence` is being announced.
     pub fn on_announced(&mut self, fence: Zxid) {
-        self.last.take_if(|last| *last == fence);
+        if self.last == Some(fence) {
+            self.last = None;
+        }
     }
 
     /// Keeps `reply` until its learner has been sent the commits up to `zxid`, and those of all fences ordered so far.
@@ -72,11 +81,13 @@ impl Fences {
         self.replies.entry(reply.link).or_default().push_back((awaited, reply));
     }
 
+    /// Whether any reply waits for commits.
     pub fn has_replies(&self) -> bool {
         !self.replies.is_empty()
     }
 
-    /// Takes the next reply that may be sent. `sent_commit` returns the last commit sent on a link, or `None` if that is closed.
+    /// Takes the next reply that may be sent. `sent_commit` returns the last commit sent on a link, or `None` if that
+    /// is closed.
     pub fn release(&mut self, sent_commit: impl Fn(LinkId) -> Option<Zxid>) -> Option<Revalidated> {
         let reply = self.replies.iter_mut().find_map(|(link, replies)| {
             let (_, reply) = replies.pop_front_if(|(awaited, _)| Some(*awaited) <= sent_commit(*link))?;
@@ -95,12 +106,21 @@ pub struct Revalidations {
     waiting: HashMap<SessionId, VecDeque<(ClientConn, i32)>>,
     /// Those sessions whose end has overtaken the leader's reply.
     closed: HashSet<SessionId>,
-    /// Under a ZooKeeper leader: the open sessions whose requests it may still have in its queue. Only a sync proves that
-    /// it has none, because a transaction with the same cxid can come from another connection.
+    /// Under a ZooKeeper leader: the open sessions whose requests it may still have in its queue. Only a sync proves
+    /// that it has none, because a transaction with the same cxid can come from another connection.
     maybe_queued: Option<HashSet<SessionId>>,
 }
 
+/// A connection whose revalidation the leader has answered.
+pub struct AnsweredHandshake {
+    pub origin: ClientConn,
+    pub timeout_ms: i32,
+    /// Whether no later connection waits for the session, and the session has not ended.
+    pub may_have_session: bool,
+}
+
 impl Revalidations {
+    /// Creates the state for a new term, in which no connection waits yet.
     pub fn new(is_leader_ringkeeper: bool) -> Revalidations {
         Revalidations {
             maybe_queued: (!is_leader_ringkeeper).then(HashSet::new),
@@ -113,30 +133,36 @@ impl Revalidations {
         self.maybe_queued.is_some()
     }
 
+    /// Whether a ZooKeeper leader may still have requests of `session` in its queue.
     pub fn may_be_queued(&self, session: SessionId) -> bool {
         self.maybe_queued
             .as_ref()
             .is_some_and(|sessions| sessions.contains(&session))
     }
 
-    pub fn set_queued(&mut self, session: SessionId, is_queued: bool) {
+    /// Records that a request of `session` was forwarded. This matters only under a ZooKeeper leader.
+    pub fn mark_queued(&mut self, session: SessionId) {
         if let Some(sessions) = &mut self.maybe_queued {
-            _ = if is_queued {
-                sessions.insert(session)
-            } else {
-                sessions.remove(&session)
-            };
+            sessions.insert(session);
+        }
+    }
+
+    /// Records that the leader has no request of `session` left in its queue.
+    pub fn clear_queued(&mut self, session: SessionId) {
+        if let Some(sessions) = &mut self.maybe_queued {
+            sessions.remove(&session);
         }
     }
 
     /// Records that a transaction has closed a session.
     pub fn on_closed(&mut self, session: SessionId) {
-        self.set_queued(session, false);
+        self.clear_queued(session);
         if self.waiting.contains_key(&session) {
             self.closed.insert(session);
         }
     }
 
+    /// Adds a connection that waits for the leader's reply.
     pub fn push(&mut self, origin: ClientConn, resumption: Resumption) {
         self.waiting
             .entry(resumption.session)
@@ -144,13 +170,22 @@ impl Revalidations {
             .push_back((origin, resumption.timeout_ms));
     }
 
-    /// Takes the oldest connection that waits for `session`. Also returns its timeout, and whether it may have the session:
-    /// it was the last one, and the session has not ended.
-    pub fn pop(&mut self, session: SessionId) -> Option<(ClientConn, i32, bool)> {
+    /// Takes the oldest connection that waits for `session`.
+    pub fn pop(&mut self, session: SessionId) -> Option<AnsweredHandshake> {
         let waiting = self.waiting.get_mut(&session)?;
         let (origin, timeout_ms) = waiting.pop_front().expect("no queue is empty");
-        let is_last = waiting.is_empty() && self.waiting.remove(&session).is_some();
-        Some((origin, timeout_ms, is_last && !self.closed.remove(&session)))
+
+        let mut may_have_session = false;
+        if waiting.is_empty() {
+            self.waiting.remove(&session);
+            let has_ended = self.closed.remove(&session);
+            may_have_session = !has_ended;
+        }
+        Some(AnsweredHandshake {
+            origin,
+            timeout_ms,
+            may_have_session,
+        })
     }
 
     /// Closes the connections, because the leader will not answer. Their clients try again.

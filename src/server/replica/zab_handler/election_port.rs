@@ -8,15 +8,17 @@
 //! message does not arrive in time.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use bytes::BytesMut;
 use codec::election::{encode_notification, to_heartbeat, to_introduction, to_notification};
 use ids::{Epoch, Millis, Sid};
-use proto::election::{Initial, decode_notification, split_initial};
-use proto::frame::{self, Split};
+use proto::election::{Initial, InitialError, decode_notification, split_initial};
+use proto::frame::{self, FrameError, Split};
 use zab::election_conns::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
 use zab::vote::PeerState;
 
+use crate::link::LinkError;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::replica::member::connections::{IDENTIFY_TIMEOUT_MS, UNIDENTIFIED_MAX};
 use crate::replica::member::{Member, MemberParts};
@@ -37,10 +39,27 @@ pub struct ElectionPort {
 
 /// A message that the port has read and handled.
 pub enum Received {
+    /// The initial message of this member.
     Introduction(Sid),
-    /// The sender, its leader and epoch, and the start of its stall.
-    Heartbeat(Sid, (Sid, Epoch), Millis),
+    /// A heartbeat for the leader and epoch in `term`, during the stall that began at `stall`.
+    Heartbeat {
+        from: Sid,
+        term: (Sid, Epoch),
+        stall: Millis,
+    },
+    /// Anything that needs no further action.
     Other,
+}
+
+/// How a peer has violated the protocol.
+#[derive(Debug, thiserror::Error)]
+enum Violation {
+    #[error(transparent)]
+    Initial(#[from] InitialError),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error("{0} is not a valid server id")]
+    InvalidId(i64),
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +77,7 @@ struct ElectionConnection {
 }
 
 impl ElectionPort {
+    /// Creates the port without connections, for the configured members.
     pub fn new(parts: &MemberParts, now: Millis) -> ElectionPort {
         let mut manager = ElectionConnManager::new(parts.me, DialTiming::default());
         let mut out = Vec::new();
@@ -80,82 +100,35 @@ impl ElectionPort {
         }
     }
 
-    /// Handles such a message. Returns the connection if it has new bytes to [`read`](ElectionPort::read).
+    /// Handles a message that this port [`owns`](ElectionPort::owns). Returns the connection if it has new bytes to
+    /// [`read`](ElectionPort::read).
     pub fn on_link(&mut self, member: &mut Member, message: FromLink) -> Option<SocketId> {
         match message {
-            FromLink::Accepted { socket, from, .. } => {
-                let name = from.to_string().into();
-                let waiting_since = Some(member.clock());
-                self.connections.insert(
-                    socket,
-                    ElectionConnection {
-                        name,
-                        waiting_since,
-                        ..Default::default()
-                    },
-                );
-                // Socket ids are in arrival order, so the first is the oldest.
-                let mut unidentified = self
-                    .connections
-                    .iter()
-                    .filter(|(_, connection)| !connection.is_introduced);
-                let (&oldest, _) = unidentified
-                    .next()
-                    .filter(|_| unidentified.count() >= UNIDENTIFIED_MAX)?;
-                self.close(member, oldest);
-            }
-            FromLink::Opened(socket) => {
-                let connection = self.connections.get_mut(&socket)?;
-                let sid = connection.dialled.take()?;
-                if !self.manager.is_hanging_up(sid) {
-                    member.connections.unreached.on_reached(&connection.name);
-                }
-                self.drive(member, |manager, clock, out| {
-                    manager.on_dialled(sid, conn_of(socket), clock, out)
-                });
-            }
+            FromLink::Accepted { socket, from, .. } => self.on_accepted(member, socket, from),
+            FromLink::Opened(socket) => self.on_opened(member, socket),
             FromLink::Bytes(socket, bytes) => {
-                member.link().post(ToLink::Taken {
-                    socket,
-                    len: bytes.len(),
-                });
+                let len = bytes.len();
+                member.link().post(ToLink::Taken { socket, len });
                 self.connections.get_mut(&socket)?.received.extend_from_slice(&bytes);
                 return Some(socket);
             }
             FromLink::Drained(socket) => self.drive(member, |manager, _, out| manager.on_written(conn_of(socket), out)),
-            FromLink::Closed { socket, reason } => {
-                let ElectionConnection { name, dialled, .. } = self.connections.remove(&socket)?;
-                tracing::debug!(peer = &*name, "an election connection was closed");
-                if let Some(sid) = dialled {
-                    member.log_unreachable(sid, "election", &name, &reason.to_string());
-                    self.drive(member, |manager, clock, out| manager.on_dial_failed(sid, clock, out));
-                } else {
-                    let sid = self.manager.sid_of(conn_of(socket));
-                    self.drive(member, |manager, clock, out| {
-                        manager.on_closed(conn_of(socket), clock, out)
-                    });
-                    member.log_unreachable(
-                        sid.filter(|sid| self.manager.is_hanging_up(*sid))?,
-                        "election",
-                        &name,
-                        HANGS_UP,
-                    );
-                }
-            }
+            FromLink::Closed { socket, reason } => self.on_closed(member, socket, &reason),
         }
         None
     }
 
     /// Handles the next message in a connection's buffer, if it is complete.
     pub fn read(&mut self, member: &mut Member, socket: SocketId) -> Option<Received> {
-        self.try_read(member, socket).unwrap_or_else(|problem| {
-            tracing::error!(
-                peer = &*self.connections[&socket].name,
-                "closing an election connection: {problem}"
-            );
-            self.close(member, socket);
-            Some(Received::Other)
-        })
+        match self.try_read(member, socket) {
+            Ok(received) => received,
+            Err(violation) => {
+                let peer = &*self.connections[&socket].name;
+                tracing::error!(peer, "closing an election connection: {violation}");
+                self.close(member, socket);
+                Some(Received::Other)
+            }
+        }
     }
 
     /// Closes the connections whose peers did not complete a message in time, and runs the manager's timers.
@@ -181,7 +154,8 @@ impl ElectionPort {
     /// Tells the manager whether an election is running. It keeps its connections open while one is.
     pub fn update_looking(&mut self, member: &mut Member) {
         let is_looking = member.peer().election().state() == PeerState::Looking;
-        if std::mem::replace(&mut self.is_looking, is_looking) != is_looking {
+        if self.is_looking != is_looking {
+            self.is_looking = is_looking;
             self.drive(member, |manager, clock, out| manager.on_looking(is_looking, clock, out));
         }
     }
@@ -200,22 +174,79 @@ impl ElectionPort {
         result
     }
 
+    /// Adds an incoming connection, and closes the oldest unidentified one if there are too many.
+    fn on_accepted(&mut self, member: &mut Member, socket: SocketId, from: SocketAddr) {
+        let connection = ElectionConnection {
+            name: from.to_string().into(),
+            waiting_since: Some(member.clock()),
+            ..ElectionConnection::default()
+        };
+        self.connections.insert(socket, connection);
+
+        // Socket ids are in arrival order, so the first is the oldest.
+        let mut unidentified = self
+            .connections
+            .iter()
+            .filter(|(_, connection)| !connection.is_introduced);
+        let Some((&oldest, _)) = unidentified.next() else {
+            return;
+        };
+        let newer = unidentified.count();
+        if newer >= UNIDENTIFIED_MAX {
+            self.close(member, oldest);
+        }
+    }
+
+    fn on_opened(&mut self, member: &mut Member, socket: SocketId) {
+        let Some(connection) = self.connections.get_mut(&socket) else {
+            return;
+        };
+        let Some(sid) = connection.dialled.take() else { return };
+        if !self.manager.is_hanging_up(sid) {
+            member.connections.unreached.on_reached(&connection.name);
+        }
+        self.drive(member, |manager, clock, out| {
+            manager.on_dialled(sid, conn_of(socket), clock, out);
+        });
+    }
+
+    /// Handles a connection that was lost or could not be established.
+    fn on_closed(&mut self, member: &mut Member, socket: SocketId, reason: &LinkError) {
+        let Some(ElectionConnection { name, dialled, .. }) = self.connections.remove(&socket) else {
+            return;
+        };
+        tracing::debug!(peer = &*name, "an election connection was closed");
+        if let Some(sid) = dialled {
+            member.log_unreachable(sid, "election", &name, &reason.to_string());
+            return self.drive(member, |manager, clock, out| manager.on_dial_failed(sid, clock, out));
+        }
+
+        let conn = conn_of(socket);
+        let sid = self.manager.sid_of(conn);
+        self.drive(member, |manager, clock, out| manager.on_closed(conn, clock, out));
+        if let Some(sid) = sid
+            && self.manager.is_hanging_up(sid)
+        {
+            member.log_unreachable(sid, "election", &name, HANGS_UP);
+        }
+    }
+
     fn run_action(&mut self, member: &mut Member, action: ElectionConnAction) {
         match action {
             ElectionConnAction::Dial { sid, address } => {
                 tracing::debug!(member = sid.to_u64(), "connecting to an election port");
-                let (socket, name, dial) = member
+                let dial = member
                     .connections
                     .dial(MemberPort::Election, address.host, address.port);
-                let connection = self.connections.entry(socket).or_default();
+                let connection = self.connections.entry(dial.socket).or_default();
                 connection.is_introduced = true;
-                connection.name = name;
+                connection.name = dial.name;
                 connection.dialled = Some(sid);
-                member.link().post(dial);
+                member.link().post(dial.command);
             }
             ElectionConnAction::Introduce { conn } => self.send(member, conn, |out| member.introduce(out)),
             ElectionConnAction::Write { conn, notification } => {
-                self.send(member, conn, |out| encode_notification(&notification, out))
+                self.send(member, conn, |out| encode_notification(&notification, out));
             }
             ElectionConnAction::Close { conn } => {
                 if let Some((socket, _)) = self.connections.remove_entry(&SocketId::from_u64(conn.0)) {
@@ -235,14 +266,13 @@ impl ElectionPort {
 
     fn send(&self, member: &Member, conn: ElectionConnId, encode: impl FnOnce(&mut Vec<u8>)) {
         let socket = SocketId::from_u64(conn.0);
-        let mut bytes = Vec::new();
-        if self.connections.contains_key(&socket) {
-            encode(&mut bytes);
-            member.link().post(ToLink::Send {
-                socket,
-                bytes: bytes.into(),
-            });
+        if !self.connections.contains_key(&socket) {
+            return;
         }
+        let mut bytes = Vec::new();
+        encode(&mut bytes);
+        let bytes = bytes.into();
+        member.link().post(ToLink::Send { socket, bytes });
     }
 
     /// Closes a connection whose peer is silent or violates the protocol.
@@ -251,15 +281,11 @@ impl ElectionPort {
         tracing::debug!(peer = &*connection.name, "closing an election connection");
         member.link().post(ToLink::Close { socket, finish: false });
         self.drive(member, |manager, clock, out| {
-            manager.on_closed(conn_of(socket), clock, out)
+            manager.on_closed(conn_of(socket), clock, out);
         });
     }
 
-    fn try_read(
-        &mut self,
-        member: &mut Member,
-        socket: SocketId,
-    ) -> Result<Option<Received>, Box<dyn std::error::Error>> {
+    fn try_read(&mut self, member: &mut Member, socket: SocketId) -> Result<Option<Received>, Violation> {
         let Some(connection) = self.connections.get_mut(&socket) else {
             return Ok(None);
         };
@@ -271,23 +297,23 @@ impl ElectionPort {
             connection.waiting_since = None;
             drop(connection.received.split_to(len));
             let id = message.sid;
-            let (sid, advertised) = to_introduction(message).ok_or_else(|| format!("{id} is not a valid server id"))?;
+            let (sid, advertised) = to_introduction(message).ok_or(Violation::InvalidId(id))?;
             self.drive(member, |manager, clock, out| {
-                manager.on_accepted(conn_of(socket), sid, advertised, clock, out)
+                manager.on_accepted(conn_of(socket), sid, advertised, clock, out);
             });
             return Ok(Some(Received::Introduction(sid)));
         }
+
         let since = connection.waiting_since.take().unwrap_or(member.clock());
         let Split::Frame { body_len } = proto::election::split_notification(&connection.received)? else {
-            connection.waiting_since = (!connection.received.is_empty()).then_some(since);
+            if !connection.received.is_empty() {
+                connection.waiting_since = Some(since);
+            }
             return Ok(None);
         };
         let framed = connection.received.split_to(frame::HEADER_LEN + body_len);
-        Ok(Some(self.on_frame(
-            member,
-            conn_of(socket),
-            &framed[frame::HEADER_LEN..],
-        )))
+        let body = &framed[frame::HEADER_LEN..];
+        Ok(Some(self.on_frame(member, conn_of(socket), body)))
     }
 
     fn on_frame(&mut self, member: &mut Member, conn: ElectionConnId, body: &[u8]) -> Received {
@@ -296,11 +322,18 @@ impl ElectionPort {
         };
         let wire = decode_notification(body).ok();
         if let Some((term, stall)) = wire.as_ref().and_then(to_heartbeat) {
-            return Received::Heartbeat(from, term, stall);
+            return Received::Heartbeat { from, term, stall };
         }
+
         self.manager.on_heard(conn);
         if let Some(notification) = wire.as_ref().and_then(to_notification) {
-            tracing::debug!(from = from.to_u64(), state = ?notification.state, vote = ?notification.vote, round = notification.round, "received a notification");
+            tracing::debug!(
+                from = from.to_u64(),
+                state = ?notification.state,
+                vote = ?notification.vote,
+                round = notification.round,
+                "received a notification"
+            );
             member.record_program(from, notification.is_ringkeeper);
             member.input(|peer, clock, out| peer.on_notification(from, &notification, clock, out));
         } else {

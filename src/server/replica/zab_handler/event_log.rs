@@ -53,16 +53,7 @@ pub(super) fn restored_data_refusal(leader: Sid) -> String {
 pub(super) fn log_event(event: &ZabEvent) {
     match event {
         ZabEvent::Looking { last, epoch } => tracing::info!(%last, epoch = epoch.to_u32(), "looking for a leader"),
-        ZabEvent::Abstains { because: Some(owner) } => tracing::warn!(
-            owner = owner.to_u64(),
-            "this member has no data but another member does, so it does not vote and waits for a quorum of \
-                 members with data. If no more of them will return, stop a member that has data, run `ringkeeper recover` \
-                 there, and start it again"
-        ),
-        ZabEvent::Abstains { because: None } => tracing::warn!(
-            "this member has no data and does not vote (db.autocreate=false). If the ensemble is new, create an empty file called \
-             initialize in this member's dataDir and restart it"
-        ),
+        ZabEvent::Abstains { because } => log_abstention(*because),
         ZabEvent::RivalSurvivors { first, second } => tracing::error!(
             first = first.to_u64(),
             second = second.to_u64(),
@@ -112,7 +103,7 @@ pub(super) fn log_event(event: &ZabEvent) {
         ),
         ZabEvent::Elected { leader } => tracing::info!(leader = leader.to_u64(), "a leader is elected"),
         ZabEvent::EpochBegins { epoch } => {
-            tracing::info!(epoch = epoch.to_u32(), "a quorum has accepted the new epoch")
+            tracing::info!(epoch = epoch.to_u32(), "a quorum has accepted the new epoch");
         }
         ZabEvent::Syncing { learner, from, by } => {
             tracing::info!(learner = learner.to_u64(), %from, by, "bringing a learner up to date");
@@ -124,6 +115,22 @@ pub(super) fn log_event(event: &ZabEvent) {
         ZabEvent::Resigns { reason } => tracing::warn!(reason, "giving up leadership"),
         ZabEvent::HandsOver { successor } => tracing::info!(successor = successor.to_u64(), "handing leadership over"),
         ZabEvent::LeftLeader { leader, reason } => log_left_leader(*leader, reason),
+    }
+}
+
+/// Logs why this empty member does not vote. `owner` is a member that has data, if that is the reason.
+fn log_abstention(owner: Option<Sid>) {
+    match owner {
+        Some(owner) => tracing::warn!(
+            owner = owner.to_u64(),
+            "this member has no data but another member does, so it does not vote and waits for a quorum of \
+             members with data. If no more of them will return, stop a member that has data, run `ringkeeper recover` \
+             there, and start it again"
+        ),
+        None => tracing::warn!(
+            "this member has no data and does not vote (db.autocreate=false). If the ensemble is new, create an empty \
+             file called initialize in this member's dataDir and restart it"
+        ),
     }
 }
 
@@ -140,7 +147,7 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
     let peer = sid.map(Sid::to_u64);
     match reason {
         CloseReason::TermEnded | CloseReason::HandedOver => {
-            tracing::debug!(peer, "closing a link: this member's role has changed")
+            tracing::debug!(peer, "closing a link: this member's role has changed");
         }
         CloseReason::OutOfTurn { packet, stage } => {
             tracing::error!(
@@ -163,7 +170,7 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
             tracing::warn!(
                 peer,
                 "closing a link: the peer has a newer history than this prospective leader"
-            )
+            );
         }
         CloseReason::NewerConfig => tracing::warn!(peer, "closing a link: the peer has a newer configuration"),
         CloseReason::MissedChange => {
@@ -184,7 +191,7 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
             tracing::warn!(
                 peer,
                 "closing a link: the peer's epoch is older than the accepted epoch"
-            )
+            );
         }
         CloseReason::Gap { after, found } => {
             tracing::error!(peer, %after, %found, "closing a link: the leader's proposals have a gap");
@@ -194,23 +201,24 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
         }
         CloseReason::SyncFailed => tracing::error!(peer, "closing a link: this member could not be brought up to date"),
         CloseReason::TooMany => tracing::error!(peer, "closing a link: there are too many learners"),
-        CloseReason::Crowded {
-            kind: SyncKind::Snap,
-            under_way,
-        } => tracing::warn!(
+        CloseReason::Crowded { kind, under_way } => log_crowded(peer, *kind, *under_way),
+    }
+}
+
+/// Logs that observers are turned away, because `under_way` syncs of this kind are running.
+fn log_crowded(peer: Option<u64>, kind: SyncKind, under_way: usize) {
+    match kind {
+        SyncKind::Snap => tracing::warn!(
             peer,
             under_way,
             "closing observer links: too many concurrent snapshot syncs (leader.maxConcurrentSnapSyncs); the \
-                 observers will retry"
+             observers will retry"
         ),
-        CloseReason::Crowded {
-            kind: SyncKind::Diff,
-            under_way,
-        } => tracing::warn!(
+        SyncKind::Diff => tracing::warn!(
             peer,
             under_way,
             "closing observer links: too many concurrent diff syncs (leader.maxConcurrentDiffSyncs); the \
-                 observers will retry"
+             observers will retry"
         ),
     }
 }

@@ -1,12 +1,12 @@
 //! Prepares the heartbeats that the heartbeat thread sends while this member is stalled, and handles those of others.
 //!
-//! A serving member's *partners* are its leader or its learners, if they run Ringkeeper. At each tick, the member reports
-//! to the link role that it is running, and keeps an election connection to each partner. A partner's heartbeat on that
-//! connection postpones suspicion, like bytes on the quorum connection.
+//! A serving member's *partners* are its leader or its learners, if they run Ringkeeper. At each tick, the member
+//! reports to the link role that it is running, and keeps an election connection to each partner. A partner's heartbeat
+//! on that connection postpones suspicion, like bytes on the quorum connection.
 //!
 //! Invariant: only a stall that began within `suspectAfterMs` of the last bytes on a quorum connection postpones
-//! suspicion, and only until that stall ends or its budget is used up. Later stalls cannot keep a dead connection alive.
-//! The election never sees a heartbeat.
+//! suspicion, and only until that stall ends or its budget is used up. Later stalls cannot keep a dead connection
+//! alive. The election never sees a heartbeat.
 
 use std::sync::Arc;
 
@@ -31,6 +31,7 @@ pub struct Heartbeats {
 }
 
 impl Heartbeats {
+    /// Creates a heartbeat without receivers, whose pulse starts at `now`.
     pub fn new(limits: &ZabLimits, now: Millis) -> Heartbeats {
         let timing = HeartbeatTiming::new(limits.heartbeat_ms, limits.suspect_ms, limits.sync_ms);
         let term = (Sid::new(0), Epoch::new(0));
@@ -56,8 +57,8 @@ impl Heartbeats {
     pub fn expiry_horizon(&mut self, member: &Member, now: Millis) -> Millis {
         self.observe_stall(member, now);
         let has_java = member.peer().handlers().any(|(_, handler)| !handler.is_ringkeeper);
-        self.expiry
-            .horizon(now, if has_java { self.java_ping_ms } else { 0 }, &self.prepared.timing)
+        let ping_ms = if has_java { self.java_ping_ms } else { 0 };
+        self.expiry.horizon(now, ping_ms, &self.prepared.timing)
     }
 
     /// Reports a tick to the link role, and keeps the heartbeat current. Call this before the peer's tick.
@@ -66,26 +67,40 @@ impl Heartbeats {
         let partners = partners(member);
         let handled_at = self.prepared.pulse.get();
         let timing = self.prepared.timing;
-        let lag_ms = std::mem::replace(&mut self.ticked_at, now).to_i64() - handled_at.to_i64();
+        let lag_ms = self.ticked_at.to_i64() - handled_at.to_i64();
+        self.ticked_at = now;
         member.link().post(ToLink::Tick(self.prepared.pulse.clone(), now));
-        // The learners only seem silent, because the link's executor is not reading. A learner must not excuse its leader
-        // in this way: it would keep serving clients whose sessions the leader expires.
+
+        // The learners only seem silent, because the link's executor is not reading. A learner must not excuse its
+        // leader in this way: it would keep serving clients whose sessions the leader expires.
         let is_link_stalled = !member.link().is_near() && (timing.after_ms..timing.until_ms).contains(&lag_ms);
         if is_link_stalled && member.leader_link().is_none() {
-            for (_, link) in partners.iter() {
+            for (_, link) in &partners {
                 self.postpone_suspicion(member, *link, Stalled::OwnLink, handled_at);
             }
         }
-        let connect = |(sid, _)| election.drive(member, |manager, clock, out| manager.keep_connected(sid, clock, out));
-        let sockets = partners
-            .into_iter()
-            .filter_map(connect)
-            .map(|conn| SocketId::from_u64(conn.0))
-            .collect();
+
+        let mut sockets = Vec::new();
+        for (sid, _) in partners {
+            if let Some(conn) = election.drive(member, |manager, clock, out| manager.keep_connected(sid, clock, out)) {
+                sockets.push(SocketId::from_u64(conn.0));
+            }
+        }
+        self.prepare(member, sockets);
+    }
+
+    /// Gives the heartbeat thread a new heartbeat for `sockets`, if anything has changed. Between terms it has no
+    /// receivers.
+    fn prepare(&mut self, member: &Member, sockets: Vec<SocketId>) {
         let prepared = &mut self.prepared;
         let config = member.config_text();
-        let (term, sockets) = current_term(member).map_or((prepared.term, Vec::new()), |term| (term, sockets));
-        if prepared.sockets != sockets || prepared.term != term || !Arc::ptr_eq(&prepared.config, config) {
+        let (term, sockets) = match current_term(member) {
+            Some(term) => (term, sockets),
+            None => (prepared.term, Vec::new()),
+        };
+
+        let is_current = prepared.sockets == sockets && prepared.term == term && Arc::ptr_eq(&prepared.config, config);
+        if !is_current {
             prepared.sockets = sockets;
             prepared.term = term;
             prepared.config = Arc::clone(config);
@@ -104,22 +119,22 @@ impl Heartbeats {
 
     fn postpone_suspicion(&self, member: &mut Member, link: LinkId, stalled: Stalled, stall: Millis) {
         let clock = member.clock();
-        let timing = &self.prepared.timing;
-        if member
-            .connections
-            .on_link(link)
-            .is_some_and(|it| it.stalls.accepts(stalled, stall, clock, timing))
-        {
+        let Some(connection) = member.connections.on_link(link) else {
+            return;
+        };
+        if connection.stalls.accepts(stalled, stall, clock, &self.prepared.timing) {
             member.input(|peer, clock, _| peer.on_read_paused(link, clock));
         }
     }
 
-    /// Postpones session expiry if the replica or the link has been stalled until `now`. A link that is stalled for longer
-    /// than `syncLimit` has no learners left to wait for.
+    /// Postpones session expiry if the replica or the link has been stalled until `now`. A link that is stalled for
+    /// longer than `syncLimit` has no learners left to wait for.
     fn observe_stall(&mut self, member: &Member, now: Millis) {
         let Heartbeat { pulse, timing, .. } = &self.prepared;
-        let handled_at = Some(pulse.get()).filter(|at| !member.link().is_near() && now <= at.plus(timing.sync_ms));
-        self.expiry.observe(handled_at.unwrap_or(self.ticked_at), now, timing);
+        let handled_at = pulse.get();
+        let waits_for_link = !member.link().is_near() && now <= handled_at.plus(timing.sync_ms);
+        let running_at = if waits_for_link { handled_at } else { self.ticked_at };
+        self.expiry.observe(running_at, now, timing);
     }
 }
 
@@ -131,7 +146,11 @@ fn current_term(member: &Member) -> Option<(Sid, Epoch)> {
 /// Returns the members that expect this one to respond within `suspectAfterMs`, with their quorum connections.
 fn partners(member: &Member) -> Vec<(Sid, LinkId)> {
     if let ServingState::Learning { leader, link } = member.standing() {
-        return Vec::from_iter(member.is_leader_ringkeeper.then_some((leader, link)));
+        return if member.is_leader_ringkeeper {
+            vec![(leader, link)]
+        } else {
+            Vec::new()
+        };
     }
     let learners = member
         .peer()

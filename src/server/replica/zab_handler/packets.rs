@@ -3,12 +3,15 @@
 //! Invariant: a packet that cannot be handled yet stays buffered, and its connection is not read further. A peer that
 //! sends an invalid packet is disconnected, and the reason is logged.
 //!
-//! The end of a connection is handled after the packets that wait for their slice, because the last one may be a handover. A
-//! blocked connection ends at once and loses its packets, so that a full log cannot hide the loss of the leader.
+//! The end of a connection is handled after the packets that wait for their slice, because the last one may be a
+//! handover. A blocked connection ends at once and loses its packets, so that a full log cannot hide the loss of the
+//! leader.
 //!
 //! Any received bytes show that the peer is alive, so a large packet is not mistaken for silence. If the leader's pings
 //! are stuck after such a packet, or after proposals for which the log has no room, this member sends it unsolicited
 //! pongs.
+
+use std::net::SocketAddr;
 
 use codec::quorum::{Direction, PeerPacket};
 use ids::Sid;
@@ -37,16 +40,7 @@ impl ZabHandler<'_> {
         match message {
             message if self.zab.election.owns(&message) => self.on_election_message(message),
             message if self.zab.probes.owns(&message) => self.zab.probes.on_link(self.member, &message),
-            FromLink::Accepted { socket, from, .. } => {
-                let (link, clock) = self.member.input(|peer, clock, _| (peer.new_link(), clock));
-                let connection =
-                    self.member
-                        .connections
-                        .add(socket, link, Direction::FromLearner, from.to_string().into());
-                connection.was_established = true;
-                connection.unidentified_since = Some(clock);
-                self.close_unidentified();
-            }
+            FromLink::Accepted { socket, from, .. } => self.on_accepted(socket, from),
             FromLink::Opened(socket) => {
                 let Some(connection) = self.member.connections.get_mut(socket) else {
                     return;
@@ -105,6 +99,7 @@ impl ZabHandler<'_> {
         }
     }
 
+    /// Handles the packets of the blocked connections. Those that must still wait are blocked again.
     pub(super) fn retry_blocked(&mut self) {
         for socket in std::mem::take(&mut self.zab.blocked) {
             self.advance_clock();
@@ -112,6 +107,7 @@ impl ZabHandler<'_> {
         }
     }
 
+    /// Queues a packet of the peer. A pong also carries the sessions that were active since the last one.
     pub(super) fn send(&mut self, link: LinkId, packet: Packet) {
         let packet = match packet {
             Packet::Sync => PeerPacket::Sync,
@@ -126,24 +122,15 @@ impl ZabHandler<'_> {
 
     /// Connects to the leader's quorum port.
     pub(super) fn dial_leader(&mut self, to: Sid, link: LinkId) {
-        let Some(address) = self
-            .member
-            .config()
-            .member(to)
-            .and_then(|spec| spec.addresses.first())
-            .cloned()
-        else {
+        let Some(address) = self.member.address_of(to).cloned() else {
             return self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
         };
-        let (socket, name, dial) = self
-            .member
-            .connections
-            .dial(MemberPort::Quorum, address.host, address.quorum_port);
-        self.member
-            .connections
-            .add(socket, link, Direction::FromLeader, name)
-            .sid = Some(to);
-        self.zab.redial.dial(to, socket, dial);
+        let connections = &mut self.member.connections;
+        let dial = connections.dial(MemberPort::Quorum, address.host, address.quorum_port);
+        let connection = connections.add(dial.socket, link, Direction::FromLeader, dial.name);
+        connection.sid = Some(to);
+
+        self.zab.redial.dial(to, dial.socket, dial.command);
         self.dial_leader_if_due();
     }
 
@@ -166,8 +153,8 @@ impl ZabHandler<'_> {
         self.zab.sending.on_closed(link, self.db);
     }
 
-    /// Closes the quorum connections whose peers have not identified themselves in time, or exceed the limit. This is logged
-    /// only at debug level, because a peer that does this may do it often.
+    /// Closes the quorum connections whose peers have not identified themselves in time, or exceed the limit. This is
+    /// logged only at debug level, because a peer that does this may do it often.
     pub(super) fn close_unidentified(&mut self) {
         while let Some(connection) = self.member.connections.close_unidentified(self.member.clock()) {
             tracing::debug!(
@@ -181,17 +168,30 @@ impl ZabHandler<'_> {
     fn on_election_message(&mut self, message: FromLink) {
         let readable = self.zab.election.on_link(self.member, message);
         self.run_actions();
-        while let Some(received) = readable.and_then(|socket| self.zab.election.read(self.member, socket)) {
+        let Some(socket) = readable else { return };
+
+        while let Some(received) = self.zab.election.read(self.member, socket) {
             match received {
                 Received::Introduction(sid) => self.zab.redial.on_introduced(sid),
-                Received::Heartbeat(from, term, stall) => {
-                    self.zab.heartbeats.on_heartbeat(self.member, from, term, stall)
+                Received::Heartbeat { from, term, stall } => {
+                    self.zab.heartbeats.on_heartbeat(self.member, from, term, stall);
                 }
                 Received::Other => {}
             }
             self.run_actions();
             self.with_election(ElectionPort::update_looking);
         }
+    }
+
+    /// Adds an incoming quorum connection, whose peer must identify itself soon.
+    fn on_accepted(&mut self, socket: SocketId, from: SocketAddr) {
+        let link = self.member.input(|peer, _, _| peer.new_link());
+        let clock = self.member.clock();
+        let name = from.to_string().into();
+        let connection = self.member.connections.add(socket, link, Direction::FromLearner, name);
+        connection.was_established = true;
+        connection.unidentified_since = Some(clock);
+        self.close_unidentified();
     }
 
     /// Handles a quorum connection that was lost or could not be established.
@@ -223,7 +223,8 @@ impl ZabHandler<'_> {
 
     /// Disconnects a peer that sent an invalid packet.
     fn disconnect_peer(&mut self, link: LinkId, problem: &str) {
-        let Some(QuorumConnection { sid, name, .. }) = self.member.connections.close(link, false) else {
+        let finish = false;
+        let Some(QuorumConnection { sid, name, .. }) = self.member.connections.close(link, finish) else {
             return;
         };
         tracing::error!(
@@ -237,13 +238,14 @@ impl ZabHandler<'_> {
     /// Handles the buffered input of a connection, until it is used up or must wait.
     fn process(&mut self, socket: SocketId) {
         while !self.zab.has_resigned
-            && let Some(&mut QuorumConnection {
+            && let Some(connection) = self.member.connections.get_mut(socket)
+        {
+            let QuorumConnection {
                 link,
                 direction,
                 is_raw,
                 ..
-            }) = self.member.connections.get_mut(socket)
-        {
+            } = *connection;
             if self.is_blocked(link, direction, is_raw) {
                 if !self.zab.blocked.contains(&socket) {
                     self.zab.blocked.push(socket);
@@ -256,7 +258,8 @@ impl ZabHandler<'_> {
                 self.read_packet(socket, link)
             };
             if !has_read {
-                if self.member.connections.acknowledge(socket) {
+                let is_mid_packet = self.member.connections.acknowledge(socket);
+                if is_mid_packet {
                     self.keep_alive(link);
                 }
                 return;
@@ -266,14 +269,16 @@ impl ZabHandler<'_> {
 
     /// Whether a connection's next packet must wait, for the protocol or for room in the log.
     fn is_blocked(&self, link: LinkId, direction: Direction, is_raw: bool) -> bool {
+        if is_raw {
+            let snapshot = self.zab.receiving.as_ref();
+            return !snapshot.is_some_and(|snapshot| snapshot.takes_more(self.db));
+        }
+        if !self.member.peer().takes_packets(link) {
+            return true;
+        }
+
         let log = self.db.log();
         match (direction, &*self.state) {
-            _ if is_raw => !self
-                .zab
-                .receiving
-                .as_ref()
-                .is_some_and(|snapshot| snapshot.takes_more(self.db)),
-            _ if !self.member.peer().takes_packets(link) => true,
             (Direction::FromLeader, _) => log.room() != LogRoom::Free || log.is_full() || self.db.outruns_volume(),
             // Requests wait until the new leader has applied its history.
             (Direction::FromLearner, ReplicaState::Looking(looking)) => looking.joined().is_some(),
@@ -303,30 +308,28 @@ impl ZabHandler<'_> {
 
     /// Handles the buffered bytes of a snapshot. Returns false if there are none.
     fn read_snapshot(&mut self, link: LinkId) -> bool {
-        let snapshot = self
-            .zab
-            .receiving
-            .as_mut()
-            .expect("the connection would be blocked otherwise");
-        snapshot.read(link, self.member, self.db).unwrap_or_else(|error| {
-            tracing::error!("cannot decode the leader's snapshot: {error}");
-            self.zab.receiving = None;
-            self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
-            true
-        })
+        let receiving = self.zab.receiving.as_mut();
+        let snapshot = receiving.expect("the connection would be blocked otherwise");
+        match snapshot.read(link, self.member, self.db) {
+            Ok(has_read) => has_read,
+            Err(error) => {
+                tracing::error!("cannot decode the leader's snapshot: {error}");
+                self.zab.receiving = None;
+                self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
+                true
+            }
+        }
     }
 
     /// Handles the next packet. Returns false if there is none.
     fn read_packet(&mut self, socket: SocketId, link: LinkId) -> bool {
-        match self
-            .member
-            .connections
-            .get_mut(socket)
-            .map_or(Ok(None), QuorumConnection::next_packet)
-        {
+        let Some(connection) = self.member.connections.get_mut(socket) else {
+            return false;
+        };
+        match connection.next_packet() {
             Ok(Some(packet)) => self.on_packet(link, packet),
             Ok(None) => return false,
-            Err(problem) => self.disconnect_peer(link, &problem),
+            Err(invalid) => self.disconnect_peer(link, &invalid.to_string()),
         }
         true
     }
@@ -335,39 +338,36 @@ impl ZabHandler<'_> {
         match packet {
             PeerPacket::Zab(packet) => self.on_zab_packet(link, packet),
             PeerPacket::Pong { last, touched } => {
-                self.with_requests(|requests, _| _ = requests.leading().map(|mut it| it.on_touched(link, &touched)));
+                self.with_requests(|requests, _| requests.if_leading(|leading| leading.on_touched(link, &touched)));
                 self.on_zab_packet(link, Packet::Pong { last });
             }
             PeerPacket::Request(_) | PeerPacket::Revalidate { .. } if !self.member.is_serving(link) => {
                 self.disconnect_peer(link, "a request before it was up to date");
             }
             PeerPacket::Request(request) => {
-                self.with_requests(|requests, _| _ = requests.leading().map(|mut it| it.on_request(link, &request)));
+                self.with_requests(|requests, _| requests.if_leading(|leading| leading.on_request(link, &request)));
             }
             PeerPacket::Revalidate {
                 session,
                 timeout_ms,
                 moved_after,
             } => {
-                self.with_requests(|it, _| {
-                    it.on_revalidate(
-                        link,
-                        Resumption {
-                            session,
-                            timeout_ms,
-                            moved_after,
-                        },
-                    )
-                });
+                let resumption = Resumption {
+                    session,
+                    timeout_ms,
+                    moved_after,
+                };
+                self.with_requests(|requests, _| requests.on_revalidate(link, resumption));
             }
             PeerPacket::Revalidated { session, is_valid } => {
-                self.with_requests(|requests, _| requests.on_revalidated(session, is_valid))
+                self.with_requests(|requests, _| requests.on_revalidated(session, is_valid));
             }
             PeerPacket::Sync => self.with_requests(|requests, _| requests.on_synced()),
             PeerPacket::Dismiss { session } => self.clients.sessions.evict(session),
             PeerPacket::Control(envelope) => {
                 let is_from_leader = self.member.leader_link() == Some(link);
-                if (is_from_leader && envelope.to == wire_id(self.member.me())) || self.member.is_serving(link) {
+                let is_for_this_learner = is_from_leader && envelope.to == wire_id(self.member.me());
+                if is_for_this_learner || self.member.is_serving(link) {
                     self.with_requests(|requests, controls| controls.route(requests, *envelope));
                 }
             }
@@ -376,7 +376,7 @@ impl ZabHandler<'_> {
                 digests::send(self.member, link, &PeerPacket::DigestReport(own));
             }
             PeerPacket::DigestReport(check) => {
-                self.compare_digests(|poll, member, own| poll.on_report(member, own, link, check))
+                self.compare_digests(|poll, member, own| poll.on_report(member, own, link, check));
             }
             PeerPacket::Diverged => self.replace_diverged_tree(),
             PeerPacket::Priority(priority) => self.member.input(|peer, _, _| peer.on_priority(link, priority)),
@@ -397,14 +397,17 @@ impl ZabHandler<'_> {
             connection.sid = Some(hello.sid);
             connection.unidentified_since = None;
         }
+
         if let Packet::LeaderInfo { is_ringkeeper, .. } = packet {
             self.member.is_leader_ringkeeper = is_ringkeeper;
             self.zab.redial.on_reply();
         }
-        match packet.entry().map(|entry| codec::txn::decode(entry, Some(entry))) {
-            Some(Ok(txn)) => self.zab.staged.insert(txn).op.adopt_large_data(),
-            Some(Err(error)) => return self.disconnect_peer(link, &format!("a malformed transaction: {error}")),
-            None => {}
+
+        if let Some(entry) = packet.entry() {
+            match codec::txn::decode(entry, Some(entry)) {
+                Ok(txn) => self.zab.staged.insert(txn).op.adopt_large_data(),
+                Err(error) => return self.disconnect_peer(link, &format!("a malformed transaction: {error}")),
+            }
         }
         self.drive(|peer, clock, out| peer.on_packet(link, packet, clock, out));
         self.zab.staged = None;

@@ -18,7 +18,8 @@ impl PriorityReport {
     pub(super) fn update(&mut self, member: &mut Member) {
         let Some(link) = member.leader_link() else { return };
         let priority = member.reported_priority();
-        let is_new = self.0.replace((link, priority)) != Some((link, priority));
+        let previous = self.0.replace((link, priority));
+        let is_new = previous != Some((link, priority));
         if is_new && member.connections.supports(link, Capabilities::KNOWS_PRIORITY) {
             member.connections.send(link, &PeerPacket::Priority(priority));
         }
@@ -34,6 +35,7 @@ pub(super) fn hand_over_if_outranked(member: &mut Member, probes: &mut Probes, m
     if !probes.confirm(member, better) {
         return;
     }
+
     if let Some(successor) = member.input(|peer, clock, out| peer.hand_over_by_priority(own, clock, out)) {
         tracing::info!(
             successor = successor.to_u64(),

@@ -1,10 +1,11 @@
 //! Finds voters that could not take over as leader, because another voter cannot connect to their quorum port.
 //!
-//! That a member follows shows only that its outgoing connections work. The leader therefore runs *rounds* for each follower:
-//! it dials that follower's quorum port, and asks the other followers to do the same. A probe sends no packet.
+//! That a member follows shows only that its outgoing connections work. The leader therefore runs *rounds* for each
+//! follower: it dials that follower's quorum port, and asks the other followers to do the same. A probe sends no
+//! packet.
 //!
-//! Invariant: a member has at most one probe and one round for each other member. Members without [`Capabilities::PROBES`] are
-//! neither dialled nor asked.
+//! Invariant: a member has at most one probe and one round for each other member. Members without
+//! [`Capabilities::PROBES`] are neither dialled nor asked.
 
 use std::collections::BTreeMap;
 
@@ -33,11 +34,13 @@ pub(super) struct Probes {
     rounds: BTreeMap<LinkId, Round>,
 }
 
+/// A probe in progress.
 struct Dial {
     target: Sid,
     opened_at: Option<Millis>,
 }
 
+/// The state of the probes of one follower.
 enum Round {
     /// The last round ended at this time, or the follower began to serve.
     Idle { since: Millis, is_reached: bool },
@@ -60,13 +63,13 @@ impl Probes {
         }
     }
 
-    /// Handles such a message.
+    /// Handles a message that concerns a probe.
     pub(super) fn on_link(&mut self, member: &mut Member, message: &FromLink) {
         match message {
             FromLink::Opened(socket) => {
-                self.dials
-                    .entry(*socket)
-                    .and_modify(|dial| dial.opened_at = Some(member.clock()));
+                if let Some(dial) = self.dials.get_mut(socket) {
+                    dial.opened_at = Some(member.clock());
+                }
             }
             FromLink::Closed { socket, reason } => {
                 tracing::debug!("a probe of a quorum port has failed: {reason}");
@@ -81,34 +84,29 @@ impl Probes {
         if self.dials.values().any(|dial| dial.target == target) {
             return;
         }
-        let Some(address) = member
-            .config()
-            .member(target)
-            .and_then(|spec| spec.addresses.first())
-            .cloned()
-        else {
+        let Some(address) = member.address_of(target).cloned() else {
             return self.report(member, target, false);
         };
-        let (socket, _, command) = member
+
+        let dial = member
             .connections
             .dial(MemberPort::Quorum, address.host, address.quorum_port);
-        self.dials.insert(
-            socket,
-            Dial {
-                target,
-                opened_at: None,
-            },
-        );
-        member.link().post(command);
+        let probe = Dial {
+            target,
+            opened_at: None,
+        };
+        self.dials.insert(dial.socket, probe);
+        member.link().post(dial.command);
     }
 
     /// Records the result that `voter` has reported.
     pub(super) fn on_result(&mut self, member: &Member, voter: Sid, target: Sid, is_reached: bool) {
-        let round = link_of(member, target).and_then(|link| self.rounds.get_mut(&link));
-        if let Some(Round::Running { awaited, unreached_by }) = round
-            && awaited.remove(&voter).is_some()
-            && !is_reached
-        {
+        let Some(link) = link_of(member, target) else { return };
+        let Some(Round::Running { awaited, unreached_by }) = self.rounds.get_mut(&link) else {
+            return;
+        };
+        let was_awaited = awaited.remove(&voter).is_some();
+        if was_awaited && !is_reached {
             unreached_by.get_or_insert(voter);
         }
     }
@@ -151,6 +149,7 @@ impl Probes {
         }
     }
 
+    /// Passes the result of this member's probe to the leader, which may be this member.
     fn report(&mut self, member: &mut Member, target: Sid, is_reached: bool) {
         match member.leader_link() {
             Some(link) if member.connections.supports(link, Capabilities::PROBES) => {
@@ -163,6 +162,7 @@ impl Probes {
         }
     }
 
+    /// Starts a follower's next round if its pause is over, or ends the running one if all results have arrived.
     fn advance_round(&mut self, member: &mut Member, link: LinkId, target: Sid) {
         let now = member.clock();
         let round = self.rounds.entry(link).or_insert(Round::Idle {
@@ -193,19 +193,17 @@ impl Probes {
 
     fn start_round(&mut self, member: &mut Member, link: LinkId, target: Sid) {
         let mut awaited = BTreeMap::from([(member.me(), None)]);
-        for (other, voter) in followers(member) {
+        for (voter_link, voter) in followers(member) {
             if voter != target {
-                member.connections.send(other, &PeerPacket::Probe(target));
-                awaited.insert(voter, Some(other));
+                member.connections.send(voter_link, &PeerPacket::Probe(target));
+                awaited.insert(voter, Some(voter_link));
             }
         }
-        self.rounds.insert(
-            link,
-            Round::Running {
-                awaited,
-                unreached_by: None,
-            },
-        );
+        let round = Round::Running {
+            awaited,
+            unreached_by: None,
+        };
+        self.rounds.insert(link, round);
         self.dial(member, target);
     }
 }

@@ -1,18 +1,18 @@
 //! Receives the leader's snapshot when this member is too far behind to catch up from the log.
 //!
-//! The bytes after SNAP are decoded into a new tree, and also written to a snapshot file in a staged generation. The old
-//! tree is freed first. If the transfer fails, it is loaded from disk again.
+//! The bytes after SNAP are decoded into a new tree, and also written to a snapshot file in a staged generation. The
+//! old tree is freed first. If the transfer fails, it is loaded from disk again.
 //!
 //! Invariant: the current generation on disk changes only when Zab adopts the staged one, together with the epoch. Zab
 //! decides when each step happens.
 
 use bytes::Bytes;
-use codec::snapshot::{Decoder, check_signature};
+use codec::snapshot::{Decoder, SnapshotError, check_signature};
 use data_dir::recovery::load::Batch;
 use data_dir::snapshot;
 use ids::{Millis, Zxid};
 use output::cause::with_cause;
-use tree::loader::{SnapshotSource, TreeLoader};
+use tree::loader::{LoadError, SnapshotSource, TreeLoader};
 use tree::snapshot::SnapshotHead;
 use tree::tree::Tree;
 use zab::message::LinkId;
@@ -22,6 +22,17 @@ use crate::mailbox::messages::ToLog;
 use crate::replica::database::Database;
 use crate::replica::member::Member;
 use crate::replica::member::connections::QuorumConnections;
+
+/// Why the leader's snapshot cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidSnapshot {
+    /// The bytes are not in the format of a snapshot.
+    #[error("{}", with_cause(.0))]
+    Format(#[from] SnapshotError),
+    /// The items do not form a tree.
+    #[error(transparent)]
+    Tree(#[from] LoadError),
+}
 
 /// A snapshot being received.
 pub struct IncomingSnapshot {
@@ -41,26 +52,21 @@ impl IncomingSnapshot {
     /// Starts receiving a snapshot on `link`.
     pub fn begin(link: LinkId, zxid: Zxid, member: &mut Member, db: &mut Database) -> IncomingSnapshot {
         tracing::info!(%zxid, "receiving a snapshot from the leader");
-        for connection in member.connections.on_link(link).iter_mut() {
+        if let Some(connection) = member.connections.on_link(link) {
             connection.is_raw = true;
         }
+
         db.replace_on_disk(ToLog::BeginState { zxid });
         let tree = db.tree().borrow();
-        let heard_at = member.clock();
-        let loader = Some(TreeLoader::with_source(
-            SnapshotSource::Leader,
-            tree.seed(),
-            tree.options(),
-            tree.node_count(),
-        ));
+        let loader = TreeLoader::with_source(SnapshotSource::Leader, tree.seed(), tree.options(), tree.node_count());
         IncomingSnapshot {
             link,
             zxid,
             decoder: Decoder::new(),
-            loader,
+            loader: Some(loader),
             passed: 0,
             tree: None,
-            heard_at,
+            heard_at: member.clock(),
         }
     }
 
@@ -69,8 +75,9 @@ impl IncomingSnapshot {
         self.tree.is_none() && db.takes_state()
     }
 
-    /// Handles the buffered bytes of `link`, and puts back those after the end of the stream. Returns false if there are none.
-    pub fn read(&mut self, link: LinkId, member: &mut Member, db: &mut Database) -> Result<bool, String> {
+    /// Handles the buffered bytes of `link`, and puts back those after the end of the stream. Returns false if there
+    /// are none.
+    pub fn read(&mut self, link: LinkId, member: &mut Member, db: &mut Database) -> Result<bool, InvalidSnapshot> {
         assert!(
             self.takes_more(db),
             "the connection is blocked until the log has caught up"
@@ -79,33 +86,37 @@ impl IncomingSnapshot {
         let Some(connection) = member.connections.on_link(link) else {
             return Ok(false);
         };
+
         let bytes = connection.take_raw();
         if bytes.is_empty() || link != self.link {
             return Ok(false);
         }
+
         self.heard_at = clock;
         self.decoder.push(&bytes);
         if !self.decoder.is_done() {
-            db.post_deferred([ToLog::State(self.take_body(&bytes)?)]);
+            let body = self.take_body(&bytes)?;
+            db.post_after_snapshot(ToLog::State(body));
         }
+
         if self.decoder.is_done()
-            && let Some(len) = check_signature(self.decoder.rest()).map_err(|error| with_cause(&error))?
+            && let Some(len) = check_signature(self.decoder.rest())?
         {
             connection.put_back(Bytes::copy_from_slice(&self.decoder.rest()[len..]));
-            db.post_deferred([ToLog::EndState {
-                metadata: self.finish(),
-            }]);
+            let metadata = self.finish();
+            db.post_after_snapshot(ToLog::EndState { metadata });
         }
         Ok(true)
     }
 
-    /// Returns the link and its silence in ms, if the snapshot has stalled. A connection can fail silently, and Zab does not
-    /// time out the leader during a transfer.
+    /// Returns the link and its silence in ms, if the snapshot has stalled. A connection can fail silently, and Zab
+    /// does not time out the leader during a transfer.
     pub fn check_timeout(&mut self, db: &Database, now: Millis) -> Option<(LinkId, i64)> {
         if !self.takes_more(db) {
             self.heard_at = now;
         }
-        Some((self.link, now.to_i64() - self.heard_at.to_i64())).filter(|(_, for_ms)| *for_ms > PIECE_TIMEOUT_MS)
+        let silent_ms = now.to_i64() - self.heard_at.to_i64();
+        (silent_ms > PIECE_TIMEOUT_MS).then_some((self.link, silent_ms))
     }
 
     /// Returns the length of the body so far.
@@ -115,32 +126,33 @@ impl IncomingSnapshot {
 
     /// Whether the link has closed before the snapshot was complete.
     pub fn is_lost(&self, connections: &QuorumConnections) -> bool {
-        self.tree.is_none() && connections.of(self.link).is_none()
+        self.tree.is_none() && connections.socket_of(self.link).is_none()
     }
 
-    /// Returns the connection to packets, and returns the tree if it is complete.
+    /// Switches the connection back to packets, and returns the tree if it is complete.
     pub fn end(self, connections: &mut QuorumConnections) -> Option<Tree> {
-        for connection in connections.on_link(self.link).iter_mut() {
+        if let Some(connection) = connections.on_link(self.link) {
             connection.is_raw = false;
         }
         self.tree
     }
 
     /// Decodes the pushed `bytes` into the tree, and returns the part that belongs to the body.
-    fn take_body(&mut self, bytes: &Bytes) -> Result<Bytes, String> {
+    fn take_body(&mut self, bytes: &Bytes) -> Result<Bytes, InvalidSnapshot> {
         let loader = self
             .loader
             .as_mut()
             .expect("the loader exists until the snapshot is complete");
         let mut batch = Batch::default();
-        while let Some(item) = self.decoder.next_item().map_err(|error| with_cause(&error))? {
+        while let Some(item) = self.decoder.next_item()? {
             batch.push(item, loader.hasher());
             if batch.is_full() {
-                batch.load(loader).map_err(|error| error.to_string())?;
+                batch.load(loader)?;
                 batch.clear();
             }
         }
-        batch.load(loader).map_err(|error| error.to_string())?;
+
+        batch.load(loader)?;
         let body_len = if self.decoder.is_done() {
             usize::try_from(self.decoder.decoded_bytes() - self.passed).expect("at most what was pushed")
         } else {
@@ -152,21 +164,15 @@ impl IncomingSnapshot {
 
     /// Completes the tree, and returns the metadata for the snapshot file.
     fn finish(&mut self) -> Vec<u8> {
-        let tree = self
-            .loader
-            .take()
-            .expect("a snapshot is finished only once")
-            .finish(self.zxid);
-        let digest = tree.digest();
-        let nodes = tree.node_count();
-        let sessions = tree.sessions().len();
-        let metadata = snapshot::metadata(&SnapshotHead {
+        let loader = self.loader.take().expect("a snapshot is finished only once");
+        let tree = loader.finish(self.zxid);
+        let head = SnapshotHead {
             zxid: self.zxid,
-            digest,
-            sessions,
-            nodes,
-        });
+            digest: tree.digest(),
+            sessions: tree.sessions().len(),
+            nodes: tree.node_count(),
+        };
         self.tree = Some(tree);
-        metadata.to_vec()
+        snapshot::metadata(&head).to_vec()
     }
 }

@@ -39,8 +39,11 @@ impl Redial {
 
     /// Returns the queued command and its socket, once the backoff has ended.
     pub(super) fn take_due(&mut self, now: Millis) -> Option<(SocketId, ToLink)> {
-        self.unanswered
-            .zip(self.delayed.take_if(|_| self.hangups == 0 || now >= self.not_before))
+        if self.hangups > 0 && now < self.not_before {
+            return None;
+        }
+        let command = self.delayed.take()?;
+        Some((self.unanswered?, command))
     }
 
     /// Called when the leader has replied.
@@ -55,7 +58,8 @@ impl Redial {
         }
     }
 
-    /// Called when the peer has closed an established connection. Returns whether the next dial is delayed because of it.
+    /// Called when the peer has closed an established connection. Returns whether the next dial is delayed because of
+    /// it.
     pub(super) fn on_closed(&mut self, socket: SocketId, now: Millis) -> bool {
         if self.unanswered != Some(socket) {
             return false;

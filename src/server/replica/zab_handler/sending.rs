@@ -41,13 +41,17 @@ pub struct LearnerTransfers {
 /// What a step of a transfer has achieved.
 #[must_use]
 pub enum Progress {
+    /// There is nothing to report yet.
     Pending,
     /// The link has sent everything, and no transfer waits for it.
     Idle(LinkId),
+    /// The entries up to this zxid have been queued on the link.
     LogSent(LinkId, Zxid),
+    /// The last piece of the snapshot at this zxid has been queued on the link.
     SnapshotSent(LinkId, Zxid),
+    /// The link must be closed.
     Failed(LinkId, CloseReason),
-    /// The learner discards the incomplete snapshot when this term ends.
+    /// This member's tree is corrupt. The learner discards the incomplete snapshot when this term ends.
     CorruptTree,
 }
 
@@ -68,31 +72,41 @@ struct LogTransfer {
 }
 
 impl LearnerTransfers {
+    /// Adds a learner to those that wait for a snapshot.
     pub fn queue_snapshot(&mut self, link: LinkId) {
         self.waiting.push_back(link);
     }
 
+    /// Fails the snapshot transfer if its learner has not accepted a piece within [`PIECE_TIMEOUT_MS`].
     pub fn check_timeout(&self, now: Millis) -> Progress {
-        match self
-            .snapshot
-            .as_ref()
-            .map(|snapshot| (snapshot.link, now.to_i64() - snapshot.sent_at.to_i64()))
-        {
-            Some((link, for_ms)) if for_ms > PIECE_TIMEOUT_MS => Progress::Failed(link, CloseReason::Stuck { for_ms }),
-            _ => Progress::Pending,
+        let Some(snapshot) = &self.snapshot else {
+            return Progress::Pending;
+        };
+        let for_ms = now.to_i64() - snapshot.sent_at.to_i64();
+        if for_ms > PIECE_TIMEOUT_MS {
+            Progress::Failed(snapshot.link, CloseReason::Stuck { for_ms })
+        } else {
+            Progress::Pending
         }
     }
 
     /// Starts the next snapshot, unless one is being sent or written. The writer stops soon, so a later tick succeeds.
     pub fn begin_next(&mut self, member: &mut Member, db: &Database) -> Progress {
-        self.waiting.retain(|link| member.connections.of(*link).is_some());
-        if self.snapshot.is_none() && self.waiting.is_empty() {
-            db.snapshots().give_back();
+        self.waiting
+            .retain(|link| member.connections.socket_of(*link).is_some());
+        if self.snapshot.is_some() {
+            return Progress::Pending;
         }
-        let next = self
-            .waiting
-            .pop_front_if(|_| self.snapshot.is_none() && db.snapshots().lend());
-        let Some(link) = next else { return Progress::Pending };
+        let Some(&link) = self.waiting.front() else {
+            db.snapshots().give_back();
+            return Progress::Pending;
+        };
+        let has_tree = db.snapshots().lend();
+        if !has_tree {
+            return Progress::Pending;
+        }
+
+        self.waiting.pop_front();
         let head = db.tree().borrow_mut().begin_snapshot();
         member
             .connections
@@ -131,21 +145,22 @@ impl LearnerTransfers {
         }
     }
 
+    /// Stops sending the current snapshot, if there is one, and ends its traversal of the tree.
     pub fn cancel_snapshot(&mut self, db: &Database) {
         if self.snapshot.take().is_some() {
             db.tree().borrow_mut().cancel_snapshot();
         }
     }
 
+    /// Asks the log for a learner's entries after `after` up to `upto`. With `as_inform`, they are sent as to an
+    /// observer.
     pub fn send_log(&mut self, link: LinkId, after: Zxid, upto: Zxid, as_inform: bool, log: &LogPort) {
-        self.reading.insert(
-            link,
-            LogTransfer {
-                upto,
-                as_inform,
-                next: None,
-            },
-        );
+        let transfer = LogTransfer {
+            upto,
+            as_inform,
+            next: None,
+        };
+        self.reading.insert(link, transfer);
         log.post(ToLog::Read { link, after, upto });
     }
 
@@ -172,29 +187,22 @@ impl LearnerTransfers {
                 connections.send(link, &PeerPacket::Zab(Packet::Commit { zxid }));
             }
         }
+
         if last < transfer.upto {
-            self.reading.insert(
-                link,
-                LogTransfer {
-                    next: Some(last),
-                    ..transfer
-                },
-            );
+            let next = Some(last);
+            self.reading.insert(link, LogTransfer { next, ..transfer });
         }
         Progress::LogSent(link, last)
     }
 
+    /// Encodes and queues the next piece of a snapshot, or its end.
     fn send_piece(&mut self, mut outgoing: OutgoingSnapshot, member: &mut Member, db: &Database) -> Progress {
         assert!(
             self.snapshot.is_none() && db.snapshots().is_lent(),
             "a tree supports one traversal at a time"
         );
-        let OutgoingSnapshot {
-            link,
-            head,
-            ref mut encoder,
-            ..
-        } = outgoing;
+        let OutgoingSnapshot { link, head, .. } = outgoing;
+        let encoder = &mut outgoing.encoder;
         loop {
             let step = db
                 .tree()
@@ -202,25 +210,25 @@ impl LearnerTransfers {
                 .snapshot_step(SLICE_NODES, |item| snapshot::encode(item, encoder));
             if step.is_corrupt {
                 return Progress::CorruptTree;
-            } else if step.done {
+            }
+            if step.done {
                 break;
-            } else if encoder.bytes().len() >= runtime::work::slice_len(PIECE_BYTES) {
-                member
-                    .connections
-                    .send_raw(link, Bytes::copy_from_slice(encoder.bytes()));
+            }
+
+            if encoder.bytes().len() >= runtime::work::slice_len(PIECE_BYTES) {
+                let piece = Bytes::copy_from_slice(encoder.bytes());
+                member.connections.send_raw(link, piece);
                 encoder.clear();
-                self.snapshot = Some(OutgoingSnapshot {
-                    sent_at: member.clock(),
-                    ..outgoing
-                });
+                outgoing.sent_at = member.clock();
+                self.snapshot = Some(outgoing);
                 return Progress::Pending;
             }
         }
+
         encoder.end();
         encoder.sign();
-        member
-            .connections
-            .send_raw(link, Bytes::copy_from_slice(encoder.bytes()));
+        let last_piece = Bytes::copy_from_slice(encoder.bytes());
+        member.connections.send_raw(link, last_piece);
         tracing::info!(zxid = %head.zxid, znodes = head.nodes, "a snapshot was sent to a learner");
         Progress::SnapshotSent(link, head.zxid)
     }

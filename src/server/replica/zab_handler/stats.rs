@@ -77,13 +77,15 @@ impl MemberStats {
     pub fn on_standing(&mut self, standing: ServingState, now: Millis) {
         if matches!(standing, ServingState::Idle | ServingState::HandingOver) {
             self.leading_since = None;
-            self.was_handed_over =
-                standing == ServingState::HandingOver && (self.idle_since.is_none() || self.was_handed_over);
+            // A handover does not count if the member was without a leader for another reason already.
+            let is_uninterrupted = self.idle_since.is_none() || self.was_handed_over;
+            self.was_handed_over = standing == ServingState::HandingOver && is_uninterrupted;
             self.states.clear();
             self.idle_since.get_or_insert(now);
         }
     }
 
+    /// Counts an event of the protocol, and starts or ends the timing of an election.
     pub fn on_event(&mut self, event: &ZabEvent, member: &Member, metrics: &mut Metrics) {
         let now = member.clock_read_at().monotonic;
         match event {
@@ -94,27 +96,28 @@ impl MemberStats {
                 self.idle_since.get_or_insert(now);
             }
             ZabEvent::Elected { .. } => {
-                let since = self.electing_since.take().filter(|_| !member.peer().is_observer());
-                record_duration(metrics, Summary::Election, since, now);
+                let since = self.electing_since.take();
+                if !member.peer().is_observer() {
+                    record_duration(metrics, Summary::Election, since, now);
+                }
             }
             ZabEvent::Healed => metrics.count(Counter::Heals, 1),
             ZabEvent::Syncing { learner, by, .. } => {
                 let is_snap = *by == "SNAP";
                 self.syncing.insert(*learner, is_snap);
-                metrics.count(
-                    if is_snap {
-                        Counter::SnapSyncs
-                    } else {
-                        Counter::DiffSyncs
-                    },
-                    1,
-                );
+                let syncs = if is_snap {
+                    Counter::SnapSyncs
+                } else {
+                    Counter::DiffSyncs
+                };
+                metrics.count(syncs, 1);
                 self.record_in_flight(is_snap, metrics);
             }
             _ => {}
         }
     }
 
+    /// Counts a received proposal, or starts the timing of a sync with the leader.
     pub fn on_packet(&mut self, packet: &Packet, metrics: &mut Metrics, now: Millis) {
         match packet {
             Packet::Diff { .. } | Packet::Trunc { .. } | Packet::Snap { .. } => self.syncing_since = Some(now),
@@ -164,39 +167,31 @@ impl MemberStats {
         if members.is_empty() {
             self.states.clear();
         }
-        let is_synced = |sid| {
-            members
-                .iter()
-                .all(|it| it.sid != sid || it.is_serving || it.state == MemberState::Down)
-        };
+
+        let is_syncing = |status: &LearnerStatus| !status.is_serving && status.state != MemberState::Down;
+        let is_synced = |sid| !members.iter().any(|status| status.sid == sid && is_syncing(status));
         let synced: Vec<_> = self.syncing.extract_if(.., |sid, _| is_synced(*sid)).collect();
         for (_, is_snap) in synced {
             self.record_in_flight(is_snap, metrics);
         }
+
         record_lag(&members, metrics);
         let are_joining =
             self.was_handed_over && self.leading_since.is_none_or(|since| now < since.plus(JOIN_GRACE_MS));
-        for LearnerStatus {
-            sid,
-            state,
-            last,
-            lag_zxids,
-            lag_ms,
-            seen_ms,
-            ..
-        } in members
-        {
-            let member = sid.to_u64();
-            match state {
-                MemberState::Lagging | MemberState::Down if are_joining && !self.states.contains_key(&sid) => {}
-                _ if self.states.insert(sid, state) == Some(state) => {}
-                MemberState::Up => tracing::info!(member, %last, "a member is up"),
-                MemberState::Lagging => tracing::warn!(member, %last, lag_zxids, lag_ms, seen_ms, "a member is behind"),
-                MemberState::Down => tracing::warn!(member, "a member is down"),
+        for status in &members {
+            let is_expected_soon =
+                are_joining && status.state != MemberState::Up && !self.states.contains_key(&status.sid);
+            if is_expected_soon {
+                continue;
+            }
+            let previous = self.states.insert(status.sid, status.state);
+            if previous != Some(status.state) {
+                log_state(status);
             }
         }
     }
 
+    /// Remembers the start of a term and its cause, for the web page.
     fn record_term(&mut self, leader: Option<Sid>, epoch: Epoch, now: Millis, wall: Millis) {
         let cause = match self.served_epoch.replace(epoch) {
             None => TermCause::Start,
@@ -207,6 +202,7 @@ impl MemberStats {
         if self.terms.len() == TERMS_MAX {
             self.terms.pop_front();
         }
+
         let waited_ms = self.idle_since.map_or(0, |since| now.to_i64() - since.to_i64());
         self.terms.push_back(TermStart {
             at: wall,
@@ -219,14 +215,12 @@ impl MemberStats {
     /// Samples the number of syncs in progress. Called whenever one starts or ends.
     fn record_in_flight(&self, is_snap: bool, metrics: &mut Metrics) {
         let count = self.syncing.values().filter(|other| **other == is_snap).count();
-        metrics.record(
-            if is_snap {
-                Summary::SnapsInFlight
-            } else {
-                Summary::DiffsInFlight
-            },
-            count as u64,
-        );
+        let summary = if is_snap {
+            Summary::SnapsInFlight
+        } else {
+            Summary::DiffsInFlight
+        };
+        metrics.record(summary, count as u64);
     }
 }
 
@@ -237,9 +231,27 @@ pub fn record_lag(members: &[LearnerStatus], metrics: &mut Metrics) {
     }
 }
 
+fn log_state(status: &LearnerStatus) {
+    let LearnerStatus {
+        last,
+        lag_zxids,
+        lag_ms,
+        seen_ms,
+        ..
+    } = *status;
+    let member = status.sid.to_u64();
+    match status.state {
+        MemberState::Up => tracing::info!(member, %last, "a member is up"),
+        MemberState::Lagging => tracing::warn!(member, %last, lag_zxids, lag_ms, seen_ms, "a member is behind"),
+        MemberState::Down => tracing::warn!(member, "a member is down"),
+    }
+}
+
+/// Records the time from `since` to `now`, if the phase was timed.
 fn record_duration(metrics: &mut Metrics, summary: Summary, since: Option<Millis>, now: Millis) {
-    for since in since.iter() {
-        metrics.record(summary, (now.to_i64() - since.to_i64()).max(0).unsigned_abs());
+    if let Some(since) = since {
+        let took_ms = now.to_i64() - since.to_i64();
+        metrics.record(summary, took_ms.max(0).unsigned_abs());
     }
 }
 
@@ -254,7 +266,7 @@ mod tests {
         let mut stats = MemberStats::default();
         let now = Millis::new(0);
         let mut cause = |standings: &[ServingState], epoch| {
-            for standing in standings.iter() {
+            for standing in standings {
                 stats.on_standing(*standing, now);
             }
             stats.record_term(None, Epoch::new(epoch), now, now);
@@ -265,6 +277,7 @@ mod tests {
         assert_eq!(cause(&[HandingOver], 2), TermCause::Handover);
         assert_eq!(cause(&[HandingOver, Idle], 3), TermCause::Election);
         assert_eq!(cause(&[Idle, HandingOver], 5), TermCause::Election);
+
         for _ in 0..TERMS_MAX {
             assert_eq!(cause(&[Idle], 5), TermCause::Rejoin);
         }

@@ -1,8 +1,8 @@
-//! Begins and ends a member's terms. This is the only place where the state changes.
+//! Begins and ends a member's terms. This is the only place where the `ReplicaState` changes.
 //!
 //! A leader hands over when it stops, is drained, runs out of zxids, or has a follower with a higher priority.
-//! Ringkeeper members then keep their clients and hold their requests. If that fails, or the leader is lost, the clients
-//! wait for an election (`looking.rs`).
+//! Ringkeeper members then keep their clients and hold their requests. If that fails, or the leader is lost, the
+//! clients wait for an election (`looking.rs`).
 //!
 //! Invariant: one member owns a session at any time, because the leader dismisses the previous owner when a session
 //! moves. The next leader can therefore trust each member's claim to its sessions.
@@ -33,8 +33,8 @@ use crate::replica::state::{ReplicaState, Term};
 const CLAIMS_PER_PACKET: usize = 4096;
 
 impl ZabHandler<'_> {
-    /// Begins the term once the tree has every transaction that was committed when this member joined the leader. It checks
-    /// the tree, because the frontend may not have applied an announced transaction yet.
+    /// Begins the term once the tree has every transaction that was committed when this member joined the leader. It
+    /// checks the tree, because the frontend may not have applied an announced transaction yet.
     pub fn begin_term_if_applied(&mut self) {
         // A single voter elects itself again after it has resigned, but its log has ended.
         if self.zab.has_resigned {
@@ -43,9 +43,11 @@ impl ZabHandler<'_> {
         let ReplicaState::Looking(looking) = self.state else {
             return;
         };
+
         let applied = self.db.tree().borrow().last_zxid();
-        let Some((_, is_paused)) = looking.joined().filter(|(committed, _)| *committed <= applied) else {
-            return;
+        let is_paused = match looking.joined() {
+            Some(joined) if joined.committed <= applied => joined.is_paused,
+            _ => return,
         };
         let suspended = looking.take_suspended();
         let term = Term {
@@ -69,7 +71,8 @@ impl ZabHandler<'_> {
     pub fn leave(&mut self) {
         if self.state.leads() {
             self.zab.is_stopping = true;
-            self.drive(|peer, clock, out| peer.hand_over(true, clock, out));
+            let leaves = true;
+            self.drive(|peer, clock, out| peer.hand_over(leaves, clock, out));
         }
     }
 
@@ -87,11 +90,14 @@ impl ZabHandler<'_> {
         if !successors.is_empty() && self.state.leads() {
             self.drive(|peer, clock, out| peer.hand_over_to(&successors, clock, out));
         }
+
         if self.state.leads() && !self.state.is_paused() && self.db.prepared().counter() >= ROLL_OVER_AT {
             Probe::HandoverBeforeCounterOverflow.reach();
             tracing::warn!("the zxid counter is about to overflow; starting a new epoch");
-            self.drive(|peer, clock, out| peer.hand_over(false, clock, out));
+            let leaves = false;
+            self.drive(|peer, clock, out| peer.hand_over(leaves, clock, out));
         }
+
         if self.state.leads() {
             priority::hand_over_if_outranked(self.member, &mut self.zab.probes, self.metrics);
             self.run_actions();
@@ -109,19 +115,20 @@ impl ZabHandler<'_> {
     /// Handles the peer's report that it has joined or left a leader.
     pub(super) fn set_standing(&mut self, standing: ServingState) {
         self.member.alarm.notify();
-        self.zab
-            .stats
-            .on_standing(standing, self.member.clock_read_at().monotonic);
+        let now = self.member.clock_read_at().monotonic;
+        self.zab.stats.on_standing(standing, now);
         let before = self.member.replace_standing(standing);
         let ended = self.state.end_term();
         self.while_looking(|waiting| waiting.leave());
+
         // The next leader may know these sessions.
         for origin in self.clients.syncs.take_refusals() {
             self.clients.frontends.disconnect(origin);
         }
+
         match (standing, ended) {
             (ServingState::Idle, _) if before == ServingState::Idle => {}
-            (ServingState::Idle, ended) => self.on_leader_lost(matches!(before, ServingState::Leading { .. }), ended),
+            (ServingState::Idle, ended) => self.on_leader_lost(before, ended),
             (ServingState::HandingOver, Some(ReplicaState::Leader(_, sequencer, _))) => {
                 assert!(
                     self.db.outstanding().len() == self.db.committed_txns().count(),
@@ -129,11 +136,13 @@ impl ZabHandler<'_> {
                 );
                 self.clients.sessions.on_handed_over(sequencer.tracker());
             }
-            (ServingState::HandingOver, Some(ReplicaState::Learner(_, waiting))) if !waiting.is_unfenced() => {
-                waiting.disconnect_all(&self.clients.frontends)
+            (ServingState::HandingOver, Some(ReplicaState::Learner(_, revalidations)))
+                if !revalidations.is_unfenced() =>
+            {
+                revalidations.disconnect_all(&self.clients.frontends);
             }
             (ServingState::HandingOver, None) => {}
-            (ServingState::HandingOver, ended) => self.on_leader_lost(false, ended),
+            (ServingState::HandingOver, ended) => self.suspend_or_drop_clients(ended),
             (ServingState::Leading { .. } | ServingState::Learning { .. }, ended) => {
                 assert!(ended.is_none(), "a term ends before the next one begins");
                 // The priority must precede the reply to a PAUSE, which may be the next packet.
@@ -147,28 +156,41 @@ impl ZabHandler<'_> {
 
     /// Starts read-only mode if there has been no leader for long enough, unless this member's state is damaged.
     pub(super) fn start_read_only_if_due(&mut self) {
-        if let (ReplicaState::Looking(looking), Some(after_ms)) = (&mut self.state, self.zab.read_only_after_ms)
-            && self.member.peer().has_usable_state()
-            && self.member.peer().is_looking()
-            && looking.is_read_only_due(after_ms, self.member.clock())
-            && !self.zab.is_stopping
-        {
+        let Some(after_ms) = self.zab.read_only_after_ms else {
+            return;
+        };
+        let ReplicaState::Looking(looking) = self.state else {
+            return;
+        };
+        let peer = self.member.peer();
+        if !peer.has_usable_state() || !peer.is_looking() {
+            return;
+        }
+
+        let is_due = looking.is_read_only_due(after_ms, self.member.clock());
+        if is_due && !self.zab.is_stopping {
             self.while_looking(|waiting| waiting.start_read_only());
             self.serve_as(Mode::ReadOnly);
         }
     }
 
-    /// Suspends or disconnects the clients. A deposed leader is usually cut off, so another member serves its clients better.
-    fn on_leader_lost(&mut self, has_led: bool, ended: Option<ReplicaState>) {
-        let is_suspended = if let ReplicaState::Looking(looking) = self.state {
-            looking.suspension().is_some()
-        } else {
-            false
-        };
-        let leaves = self.zab.is_stopping || self.member.config().member(self.member.me()).is_none();
-        if (has_led && !is_suspended) || leaves || self.member.peer().is_damaged() {
+    /// Suspends or disconnects the clients. A deposed leader is usually cut off, so another member serves its clients
+    /// better.
+    fn on_leader_lost(&mut self, before: ServingState, ended: Option<ReplicaState>) {
+        let has_led = matches!(before, ServingState::Leading { .. });
+        if has_led && !self.state.is_suspended() {
             return self.while_looking(|waiting| waiting.drop_clients());
         }
+        self.suspend_or_drop_clients(ended);
+    }
+
+    /// Makes the clients wait for the next leader, if this member can then continue to serve them correctly.
+    fn suspend_or_drop_clients(&mut self, ended: Option<ReplicaState>) {
+        let leaves = self.zab.is_stopping || self.member.config().member(self.member.me()).is_none();
+        if leaves || self.member.peer().is_damaged() {
+            return self.while_looking(|waiting| waiting.drop_clients());
+        }
+
         let sessions = self.clients.sessions.len();
         let now = self.now.monotonic;
         if let Some(ReplicaState::Learner(_, revalidations)) = ended {
@@ -182,6 +204,7 @@ impl ZabHandler<'_> {
         self.while_looking(|waiting| waiting.suspend(now));
     }
 
+    /// Becomes the leader, and starts tracking all sessions.
     fn lead(&mut self, term: Term) -> Mode {
         self.db.begin_epoch(Zxid::new(term.epoch, self.zab.first_counter));
         let now = self.member.clock_read_at().monotonic;
@@ -203,6 +226,7 @@ impl ZabHandler<'_> {
                 touched: touched.to_vec(),
             });
         }
+
         *self.state = ReplicaState::Learner(term, Revalidations::new(self.member.is_leader_ringkeeper));
         if self.member.peer().is_observer() {
             Mode::Observer
@@ -215,38 +239,44 @@ impl ZabHandler<'_> {
     fn serve_as(&self, mode: Mode) {
         self.db.snapshots().space.incoming_bytes.set(0);
         let member = &self.member;
+        let shared = &self.zab.shared;
+        let ensemble_id = self.ensemble_id().map_or(0, EnsembleId::to_u64);
+        shared.ensemble_id.store(ensemble_id, Ordering::Relaxed);
+        shared
+            .leader_lacks_extensions
+            .store(member.leader_lacks_extensions(), Ordering::Relaxed);
+
+        let version = Zxid::from_u64(member.config().version());
+        let text = member.config_text();
+        let time_ms = member.clock_read_at().wall.to_i64();
+        self.db.set_config(version, text, time_ms);
+        self.clients.frontends.post_to_all(|| ToFrontend::SetMode {
+            mode,
+            config: Some((version, Arc::clone(text), time_ms)),
+        });
+    }
+
+    /// Returns the ensemble id that proxies get, if the members agree on one.
+    fn ensemble_id(&self) -> Option<EnsembleId> {
+        // Only a leader that stores ids makes its members agree on a tentative one. A leader does not announce that it
+        // stores ids, but every build with this capability does.
+        let leader_stores_ids = match self.member.leader_link() {
+            Some(link) => self.member.connections.supports(link, Capabilities::RELAYS_CONTROL),
+            None => self.state.leads(),
+        };
         let origin = self.member.peer().epochs().origin;
-        // Proxies get the ensemble id. Only a leader that stores ids makes its members agree on a tentative one. A leader
-        // does not announce that it stores ids, but every build with this capability does.
-        let stores_ids = |link| member.connections.supports(link, Capabilities::RELAYS_CONTROL);
-        let id = if member.leader_link().map_or(self.state.leads(), stores_ids) {
+        let id = if leader_stores_ids {
             origin.id()
         } else {
             origin.decided()
         };
         // The first leader after a restore replaces the seed.
-        let id = id.filter(|id| !id.is_seed()).map_or(0, EnsembleId::to_u64);
-        self.zab.shared.ensemble_id.store(id, Ordering::Relaxed);
-        self.zab
-            .shared
-            .leader_lacks_extensions
-            .store(member.leader_lacks_extensions(), Ordering::Relaxed);
-        let version = Zxid::from_u64(member.config().version());
-        let config = (
-            version,
-            Arc::clone(member.config_text()),
-            member.clock_read_at().wall.to_i64(),
-        );
-        self.db.set_config(&config);
-        self.clients.frontends.post_to_all(|| ToFrontend::SetMode {
-            mode,
-            config: Some(config.clone()),
-        });
+        id.filter(|id| !id.is_seed())
     }
 }
 
-/// Sends the requests that the previous leader did not execute to the new one, and then those that were `suspended`. Syncs
-/// go first, because a later write must not overtake one.
+/// Sends the requests that the previous leader did not execute to the new one, and then those that were `suspended`.
+/// Syncs go first, because a later write must not overtake one.
 fn repeat_unanswered(requests: &mut Requests<'_>, suspended: Option<Vec<ToReplica>>) {
     for waiter in requests.clients.syncs.take_all() {
         requests.sync(waiter);
@@ -267,6 +297,7 @@ fn repeat_unanswered(requests: &mut Requests<'_>, suspended: Option<Vec<ToReplic
             ForwardedOp::CreateSession { timeout_ms, .. } => requests.create_session(session, timeout_ms, None),
         }
     }
+
     let Clients { held, sessions, .. } = requests.clients;
     tracing::info!(
         sessions = sessions.len(),

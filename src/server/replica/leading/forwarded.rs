@@ -1,0 +1,126 @@
+//! Orders the requests that learners forward to the leader, and handles their reports of active sessions.
+//!
+//! Invariant: every forwarded write produces a transaction, even if it is rejected, because the learner has no other
+//! way to get the result.
+
+use bytes::Bytes;
+use codec::quorum::ForwardedRequest;
+use ids::SessionId;
+use proto::keeper::KeeperOp;
+use proto::opcode::OpCode;
+use tree::code::Code;
+use tree::request::Request;
+use tree::session::SessionState;
+use zab::message::LinkId;
+
+use super::{Leading, RequestSource};
+use crate::replica::member::Member;
+use crate::replica::sessions::Owner;
+
+impl Leading<'_> {
+    /// Handles a request that a learner has forwarded.
+    pub fn on_request(&mut self, link: LinkId, request: &ForwardedRequest) {
+        if self.is_leaving(link) {
+            return;
+        }
+        let ForwardedRequest {
+            session,
+            cxid,
+            ref body,
+            ..
+        } = *request;
+        let identities = request.identities.as_deref().unwrap_or_default();
+        let source = RequestSource {
+            reply_to: None,
+            session,
+            cxid,
+            identities,
+            frame: Some(body),
+        };
+        if let Err(code) = self.order_forwarded(link, request.opcode, body, &source) {
+            self.order(&Request::Refused(code), &source);
+        }
+    }
+
+    /// Whether the learner on `link` is about to lose this leader, so that its requests are dropped. A Java learner
+    /// cannot be paused, and would keep a handover from finishing.
+    pub fn is_leaving(&self, link: LinkId) -> bool {
+        self.is_paused && !self.member.as_ref().is_some_and(|member| member.is_ringkeeper(link))
+    }
+
+    /// Handles a learner's report of active sessions.
+    pub fn on_touched(&mut self, link: LinkId, touched: &[(SessionId, i32)]) {
+        for &(session, timeout_ms) in touched {
+            if self.state(session) != SessionState::Open {
+                continue;
+            }
+            self.touch(session);
+            let is_first_claim = self.sessions.owner(session).is_none();
+            if !self.sessions.claim(session, link) {
+                self.member().dismiss(link, session);
+            } else if is_first_claim && timeout_ms > 0 {
+                // The tree has only a session's first timeout. A later report may be older than a resume under this
+                // leader.
+                self.renew(session, timeout_ms);
+            }
+        }
+    }
+
+    /// Orders a learner's request. On an error, the caller orders a failed transaction instead.
+    fn order_forwarded(
+        &mut self,
+        link: LinkId,
+        opcode: i32,
+        body: &Bytes,
+        source: &RequestSource<'_>,
+    ) -> Result<(), Code> {
+        let session = source.session;
+        match OpCode::from_wire(opcode) {
+            Some(OpCode::Sync) => self.member().input(|peer, _, out| peer.on_sync(link, out)),
+            Some(OpCode::CreateSession) => {
+                let timeout = body.first_chunk().ok_or(Code::MarshallingError)?;
+                self.sessions.transfer(session, Owner::There(link));
+                self.create_session(i32::from_be_bytes(*timeout), source);
+            }
+            Some(OpCode::CloseSession) => {
+                // ZooKeeper accepts a close from any member, so a late close can end a session that has moved. We
+                // reject it.
+                if !self.sessions.claim(session, link) {
+                    return Err(Code::SessionMoved);
+                }
+                self.close_session(source);
+            }
+            op => {
+                self.admit_forwarded(link, session)?;
+                match (KeeperOp::forwarded(opcode), op) {
+                    (Some(extension), _) => self.order_extension(extension, body, source),
+                    (None, Some(op)) if op.is_write() => self.order_write(op, body, source)?,
+                    (None, _) => return Err(Code::Unimplemented),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the learner on `link` may write for `session`, and restarts the session's timeout.
+    #[inline]
+    fn admit_forwarded(&mut self, link: LinkId, session: SessionId) -> Result<(), Code> {
+        let me = self.member().me();
+        let state = self.state(session);
+        if state == SessionState::Unknown && self.sessions.locals().may_be_elsewhere(session, me) {
+            return Ok(()); // Only its own server tracks a local session.
+        }
+
+        state.check()?;
+        if !self.sessions.claim(session, link) {
+            return Err(Code::SessionMoved);
+        }
+        // The learner's next ping reports this too, but the session might expire before then.
+        self.touch(session);
+        Ok(())
+    }
+
+    fn member(&mut self) -> &mut Member {
+        self.member.as_mut().expect("only a member has learners")
+    }
+}
