@@ -61,8 +61,8 @@ use crate::log::backup_source::serve_log_ranges;
 use crate::log::scrub::Scrubber;
 use crate::log::wait::{RecentLoad, WaitRule};
 use crate::log::{LogTasks, backup_retention};
-use crate::mailbox::Outlet;
-use crate::mailbox::messages::FromLog;
+use crate::mailbox::messages::{FromLog, ToLog};
+use crate::mailbox::{Inlet, Outlet};
 use crate::monitor;
 pub(crate) use limits::publish_first as publish_first_limits;
 use turn::Roles;
@@ -73,7 +73,7 @@ use wiring::{LogEnds, RecoveredData, Wired, Wiring};
 pub struct ExecutorContext {
     /// The server's configuration.
     pub config: Config,
-    /// Its further settings.
+    /// The settings that are not part of `Config`.
     pub added: AddedSettings,
     /// Which executor holds which roles, as text.
     pub layout: String,
@@ -95,7 +95,7 @@ pub struct ExecutorContext {
     pub certificates: Option<Certificates>,
     /// The number of frontends.
     pub frontend_count: usize,
-    /// How often the state is kept in memory.
+    /// The number of copies of the state in memory.
     pub copies: Copies,
     /// The settings of the link role. `None` on a standalone server.
     pub link: Option<LinkSettings>,
@@ -112,9 +112,12 @@ impl ExecutorContext {
         let frontend_count = plan.holders(Role::Serve).count();
         let mut shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
         shared.leader_priority = added.leader_priority.into();
-        let link_settings = |membership| server_link_settings(membership, added.observer_master_port);
+        let link = match &config.membership {
+            Some(membership) => Some(server_link_settings(membership, added.observer_master_port)?),
+            None => None,
+        };
         Ok(ExecutorContext {
-            link: config.membership.as_ref().map(link_settings).transpose()?,
+            link,
             has_peers: config.membership.is_some(),
             config,
             added,
@@ -159,11 +162,13 @@ pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dum
         requests: Rc::default(),
     };
     if let Some(ends) = log {
-        executor.start_log(ends, loaded.is_none()).await?;
+        let is_alone = loaded.is_none();
+        executor.start_log(ends, is_alone).await?;
     }
-    executor.links = link
-        .zip(heartbeat)
-        .map(|(ends, heartbeat)| executor.start_link(ends, heartbeat));
+
+    if let (Some(ends), Some(heartbeat)) = (link, heartbeat) {
+        executor.links = Some(executor.start_link(ends, heartbeat));
+    }
     if let Some(loaded) = loaded {
         // The sender is dropped if recovery failed. The log's executor reports that error.
         let Ok(loaded) = loaded.await else { return Ok(()) };
@@ -195,87 +200,91 @@ struct LogRole<D: Disk> {
 }
 
 impl<H: Host> ExecutorState<H> {
-    /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks.
+    /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks. `is_alone` is set if
+    /// this executor has neither the replica nor a frontend.
     async fn start_log(&mut self, ends: LogEnds, is_alone: bool) -> Result<(), RunError> {
         let config = &self.context.config;
         let disk = H::disk();
         let strategy = self.strategy(is_alone);
+        let recovered = recovery::recover_or_heal::<H>(config, &self.paths, strategy).await?;
         let Recovery {
             mut tree,
             epochs,
             store,
             cost,
-        } = recovery::recover_or_heal::<H>(config, &self.paths, strategy).await?;
+        } = recovered;
         let epochs = founder::take_marker(&disk, config, &store, epochs).await?;
+
         let mut committed = None;
         if config.membership.is_some() && config.ensemble.reconfig_enabled {
             committed = store.committed_members().await?;
         } else {
             store.remove_members().await?;
         }
+
+        let shared = &self.context.shared;
         if store.is_damaged() {
-            self.context.shared.set_damaged(true);
+            shared.set_damaged(true);
             // An edit is recorded at a later start, when it is known which lists the data has.
             committed = member_list::unless_replaced(&disk, config, committed);
         } else {
-            tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), sessions = tree.sessions().len(), took = ?cost.took, "data loaded");
+            tracing::info!(
+                zxid = %tree.last_zxid(),
+                znodes = tree.node_count(),
+                sessions = tree.sessions().len(),
+                took = ?cost.took,
+                "data loaded"
+            );
             let superseded = member_list::apply_edits(&disk, config, &self.paths, &mut tree, &mut committed).await?;
-            self.context
-                .shared
-                .superseded_config
-                .store(superseded, Ordering::Relaxed);
+            shared.superseded_config.store(superseded, Ordering::Relaxed);
         }
         monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, store.paths().generation, store.is_damaged()));
+
         let record_len_max = store.log().log().options().record_len_max;
         let tree = Arc::new(tree);
         let snapshot_dir = store.paths().snapshots();
         for delivery in ends.deliveries {
-            let tree = Arc::clone(&tree);
-            let snapshot_dir = snapshot_dir.clone();
-            let committed_members = committed.clone();
-            // The receiving executor may have stopped already.
-            drop(delivery.send(RecoveredData {
-                tree,
+            let data = RecoveredData {
+                tree: Arc::clone(&tree),
                 epochs,
-                committed_members,
-                snapshot_dir,
+                committed_members: committed.clone(),
+                snapshot_dir: snapshot_dir.clone(),
                 record_len_max,
                 cost,
-            }));
+            };
+            // The receiving executor may have stopped already.
+            drop(delivery.send(data));
         }
         drop(tree);
-        let log = Rc::clone(store.log());
-        let ended = Rc::new(Notify::default());
-        let pipeline = self.pipeline(store, ends.to_replica, is_alone);
-        // Until the replica's executor has looked at the disk, the log must not take the space for a snapshot.
-        self.context.shared.disk_space.set_ample_bytes(u64::MAX);
-        pipeline.spawn();
-        runtime::spawn(serve_log_ranges(
-            Rc::clone(&pipeline.store),
-            self.context.backups.log.clone(),
-        ))
-        .detach();
-        let positions = self.context.backups.positions.clone();
-        let held_mib = config.local.storage.backup_log_max_mib;
-        runtime::spawn(backup_retention::hold_log(
-            Rc::clone(&log),
-            positions,
-            u64::from(held_mib) << 20,
-        ))
-        .detach();
-        Scrubber::start(
-            disk,
-            config.local.storage.scrub,
-            Rc::clone(&pipeline.store),
-            Arc::clone(&self.context.shared),
-        );
-        let store = Rc::clone(&pipeline.store);
-        runtime::spawn(pipeline.take_entries(ends.from_replica, Rc::clone(&ended))).detach();
-        self.log = Some(LogRole { log, store, ended });
+
+        let tasks = self.log_tasks(store, ends.to_replica, is_alone);
+        self.log = Some(self.spawn_log_tasks(tasks, disk, ends.from_replica));
         Ok(())
     }
 
-    fn pipeline(&self, store: MemberStore<H::Disk>, reports: Outlet<FromLog>, is_alone: bool) -> LogTasks<H::Disk> {
+    /// Spawns the tasks that write the log, serve backups and verify the files.
+    fn spawn_log_tasks(&self, tasks: LogTasks<H::Disk>, disk: H::Disk, from_replica: Inlet<ToLog>) -> LogRole<H::Disk> {
+        let context = &self.context;
+        let storage = &context.config.local.storage;
+        let log = Rc::clone(&tasks.log);
+        let store = Rc::clone(&tasks.store);
+
+        // Until the replica's executor has looked at the disk, the log must not take the space for a snapshot.
+        context.shared.disk_space.set_ample_bytes(u64::MAX);
+        tasks.spawn();
+
+        runtime::spawn(serve_log_ranges(Rc::clone(&store), context.backups.log.clone())).detach();
+        let positions = context.backups.positions.clone();
+        let held_max_bytes = u64::from(storage.backup_log_max_mib) << 20;
+        runtime::spawn(backup_retention::hold_log(Rc::clone(&log), positions, held_max_bytes)).detach();
+        Scrubber::start(disk, storage.scrub, Rc::clone(&store), Arc::clone(&context.shared));
+
+        let ended = Rc::new(Notify::default());
+        runtime::spawn(tasks.take_entries(from_replica, Rc::clone(&ended))).detach();
+        LogRole { log, store, ended }
+    }
+
+    fn log_tasks(&self, store: MemberStore<H::Disk>, reports: Outlet<FromLog>, is_alone: bool) -> LogTasks<H::Disk> {
         LogTasks {
             log: Rc::clone(store.log()),
             store: Rc::new(store),
@@ -289,8 +298,9 @@ impl<H: Host> ExecutorState<H> {
         }
     }
 
-    /// Chooses how the log is written. On a member's shared executor, one direct operation needs no worker thread, and does not
-    /// block on a slow disk. It cannot be retried, so it is the default only where a full disk cannot make it fail.
+    /// Chooses how the log is written. On a member's shared executor, one direct operation needs no worker thread, and
+    /// does not block on a slow disk. It cannot be retried, so it is the default only where a full disk cannot make it
+    /// fail.
     fn strategy(&self, is_alone: bool) -> Strategy {
         let is_shared = self.context.has_peers && !is_alone;
         match self.context.config.local.storage.strategy {
@@ -308,7 +318,7 @@ impl<H: Host> ExecutorState<H> {
             LogStrategy::Auto | LogStrategy::Direct | LogStrategy::DirectDsync if is_alone => {
                 WaitRule::Always(Wait::Blocking)
             }
-            LogStrategy::Auto if !self.context.has_peers => WaitRule::ByMoment(RecentLoad::default()),
+            LogStrategy::Auto if !self.context.has_peers => WaitRule::Adaptive(RecentLoad::default()),
             _ => WaitRule::Always(Wait::Async),
         }
     }
@@ -318,11 +328,8 @@ impl<H: Host> ExecutorState<H> {
     /// # Panics
     /// If there are no link settings. A plan has a link role only for an ensemble member.
     fn start_link(&self, ends: LinkEnds, heartbeat: HeartbeatEnds) -> Rc<Links> {
-        let settings = self
-            .context
-            .link
-            .clone()
-            .expect("an executor with the link role has link settings");
+        let settings = self.context.link.clone();
+        let settings = settings.expect("an executor with the link role has link settings");
         Links::new(settings, ends, self.context.stop.clone()).start_quorum_port(heartbeat)
     }
 
@@ -334,29 +341,24 @@ impl<H: Host> ExecutorState<H> {
         let describe = move || {
             let mut parts = Vec::new();
             if let Some(roles) = &roles {
-                parts.extend(
-                    roles
-                        .has_frontend()
-                        .then(|| format!("serve: {}", roles.frontend().describe(Now::read()))),
-                );
-                parts.extend(
-                    roles
-                        .has_replica()
-                        .then(|| format!("replica: {}", roles.replica().status_line())),
-                );
+                if roles.has_frontend() {
+                    parts.push(format!("serve: {}", roles.frontend().describe(Now::read())));
+                }
+                if roles.has_replica() {
+                    parts.push(format!("replica: {}", roles.replica().status_line()));
+                }
             }
-            if let Some(log) = log.as_ref().map(|log| log.log()) {
+            if let Some(log) = &log {
+                let log = log.log();
+                let pending = log.pending();
+                let durable = log.durable_seq();
                 parts.push(format!(
-                    "log: {} bytes awaiting sync, durable up to 0x{:x}",
-                    log.pending(),
-                    log.durable_seq()
+                    "log: {pending} bytes awaiting sync, durable up to 0x{durable:x}"
                 ));
             }
-            parts.extend(
-                links
-                    .as_ref()
-                    .map(|links| format!("link: {} connections to members", links.connections())),
-            );
+            if let Some(links) = &links {
+                parts.push(format!("link: {} connections to members", links.connections()));
+            }
             parts.join("; ")
         };
         runtime::spawn(entry.answer(describe)).detach();

@@ -110,11 +110,13 @@ where
                 self.log.work.wait().await;
                 continue;
             }
+
             let started = runtime::now();
             let wait = self.choose_wait(started);
             if let Err(error) = self.log.sync_by(wait).await {
                 return self.stop_on_error(&error);
             }
+
             let took = runtime::since(started);
             self.wait.borrow_mut().on_synced(took);
             self.publish_room();
@@ -135,8 +137,8 @@ where
             entries: taken.entries - synced.entries,
             bytes: taken.bytes - synced.bytes,
         };
-        let others = self.requests.get().saturating_sub(taken.entries);
-        self.wait.borrow_mut().choose(batch, others, now)
+        let non_writes = self.requests.get().saturating_sub(taken.entries);
+        self.wait.borrow_mut().choose(batch, non_writes, now)
     }
 
     /// Reports the entries that became durable since the last report, whichever task synced them.
@@ -155,24 +157,26 @@ where
         }
     }
 
-    /// Confirms the last batch with an empty one once the log has been idle for [`IDLE_BEFORE_MARK`]. A member then records
-    /// the end of its log, and also does so periodically while it is busy.
+    /// Confirms the last batch with an empty one once the log has been idle for [`IDLE_BEFORE_MARK`]. A member then
+    /// records the end of its log, and also does so periodically while it is busy.
     async fn mark_when_idle(self) {
         let mut before = self.log.taken();
         for round in 1_u64.. {
             runtime::sleep(IDLE_BEFORE_MARK).await;
             let taken = self.log.taken();
-            let is_idle = std::mem::replace(&mut before, taken) == taken;
+            let is_idle = taken == before;
+            before = taken;
             if is_idle && let Err(error) = self.log.mark().await {
                 return self.stop_on_error(&error);
             }
-            let records = is_idle || round.is_multiple_of(BUSY_ROUNDS_PER_RECORD);
-            if records && let Err(error) = self.store.record_durable_end().await {
+            let records_end = is_idle || round.is_multiple_of(BUSY_ROUNDS_PER_RECORD);
+            if records_end && let Err(error) = self.store.record_durable_end().await {
                 return self.stop_on_error(&error);
             }
         }
     }
 
+    /// Reports a failure of the disk to the replica, and stops the server.
     fn stop_on_error(&self, error: &(dyn Error + 'static)) {
         self.report(FromLog::Failed);
         self.stop.abort(format!(
@@ -213,8 +217,8 @@ where
                         runtime::spawn(async move { log.purge().await }).detach();
                     }
                     ToLog::End => ended.notify(),
-                    order => {
-                        if let Err(error) = self.execute(order).await {
+                    command => {
+                        if let Err(error) = self.execute(command).await {
                             return self.stop_on_error(&error);
                         }
                     }
@@ -228,11 +232,11 @@ where
     async fn append(&self, zxid: Zxid, entry: &[u8]) {
         while let Err(error) = self.log.append(zxid, entry) {
             assert!(error != AppendError::TooLong, "the replica has checked the length");
-            self.shared.set_log_room(if self.log.room() == LogRoom::Out {
-                LogRoom::Out
-            } else {
-                LogRoom::Soon
-            });
+            let room = match self.log.room() {
+                LogRoom::Out => LogRoom::Out,
+                _ => LogRoom::Soon,
+            };
+            self.shared.set_log_room(room);
             runtime::sleep(NO_ROOM_PAUSE).await;
         }
     }

@@ -6,7 +6,7 @@
 //! - A *near* mailbox is a queue within one executor. It is emptied in the same turn (`drain`), or by a task
 //!   (`receive`). A task can fall behind, so in that case the bounds below apply too.
 //! - A *far* mailbox is a bounded channel of batches between two executors. A turn's messages are batched, so that the
-//!   other frontend is woken only once. There is no timer: even a single message is sent at the end of its turn.
+//!   other executor is woken only once. There is no timer: even a single message is sent at the end of its turn.
 //!
 //! Invariant: messages arrive in the order in which they were posted, and none is lost while both ends exist. Messages
 //! for a role that has stopped are dropped.
@@ -77,8 +77,8 @@ struct Far<T: Send + 'static> {
     mailbox_room: Rc<Notify>,
 }
 
-/// Creates a mailbox between two roles on one executor. `mailbox_room` is notified whenever it has room again after being
-/// full.
+/// Creates a mailbox between two roles on one executor. `mailbox_room` is notified whenever it has room again after
+/// being full.
 pub fn near<T: Send + 'static>(mailbox_room: Rc<Notify>) -> (Outlet<T>, Inlet<T>) {
     let near = Rc::new(Near {
         queue: RefCell::default(),
@@ -109,8 +109,8 @@ impl<T: Send + 'static> MailboxEnds<T> {
 }
 
 impl<T: Send + Weigh + 'static> MailboxEnds<T> {
-    /// Connects the ends. Must be called on the executor that will use them. `mailbox_room` is notified whenever the mailbox
-    /// has room again after being full.
+    /// Connects the ends. Must be called on the executor that will use them. `mailbox_room` is notified whenever the
+    /// mailbox has room again after being full.
     pub async fn connect(self, mailbox_room: &Rc<Notify>) -> (Option<Outlet<T>>, Option<Inlet<T>>) {
         match self {
             MailboxEnds::Both => {
@@ -205,12 +205,14 @@ impl<T: Send + Weigh + 'static> Far<T> {
         if waiting.is_empty() {
             return None;
         }
+
         let mut len = 0;
         let mut bytes = 0;
         while len < waiting.len().min(BATCH_LEN_MAX) && bytes < BATCH_MAX_BYTES {
             bytes += waiting[len].weight_bytes();
             len += 1;
         }
+
         let rest = if len == waiting.len() {
             Vec::new()
         } else {
@@ -220,6 +222,7 @@ impl<T: Send + Weigh + 'static> Far<T> {
         Some(mem::replace(waiting, rest))
     }
 
+    /// Returns a batch that the channel did not accept to the front of the queue.
     fn put_back(&self, mut batch: Vec<T>) {
         let waiting = &mut *self.waiting.borrow_mut();
         let bytes: usize = batch.iter().map(Weigh::weight_bytes).sum();
@@ -246,8 +249,32 @@ impl<T: Send + Weigh + 'static> Far<T> {
 
 impl<T> Near<T> {
     fn is_full(&self) -> bool {
-        let has_many = || self.queue.borrow().len() >= BATCHES_MAX * BATCH_LEN_MAX;
-        self.has_task.get() && (self.waiting_bytes.get() >= BATCHES_MAX * BATCH_MAX_BYTES || has_many())
+        if !self.has_task.get() {
+            return false;
+        }
+        self.waiting_bytes.get() >= BATCHES_MAX * BATCH_MAX_BYTES
+            || self.queue.borrow().len() >= BATCHES_MAX * BATCH_LEN_MAX
+    }
+
+    /// Empties the queue for the receiving task, and notifies the sender if it was full.
+    #[inline]
+    fn take_all(&self) -> VecDeque<T> {
+        self.has_task.set(true);
+        let was_full = self.is_full();
+
+        // The next batch is probably as long, and would otherwise be copied each time it grows.
+        let len = self.queue.borrow().len().min(BATCHES_MAX * BATCH_LEN_MAX);
+        let messages = if len == 0 {
+            VecDeque::new()
+        } else {
+            self.queue.replace(VecDeque::with_capacity(len))
+        };
+        self.waiting_bytes.set(0);
+
+        if was_full {
+            self.mailbox_room.notify();
+        }
+        messages
     }
 }
 
@@ -285,21 +312,9 @@ impl<T: Send + 'static> Inlet<T> {
     pub async fn receive(&self) -> Option<Vec<T>> {
         match self {
             Inlet::Near(near) => loop {
-                near.has_task.set(true);
-                let was_full = near.is_full();
-                // The next batch is probably as long, and would otherwise be copied each time it grows.
-                let len = near.queue.borrow().len().min(BATCHES_MAX * BATCH_LEN_MAX);
-                let queue = if len == 0 {
-                    VecDeque::new()
-                } else {
-                    near.queue.replace(VecDeque::with_capacity(len))
-                };
-                near.waiting_bytes.set(0);
-                if was_full {
-                    near.mailbox_room.notify();
-                }
-                if !queue.is_empty() {
-                    return Some(queue.into());
+                let messages = near.take_all();
+                if !messages.is_empty() {
+                    return Some(messages.into());
                 }
                 near.posted.wait().await;
             },

@@ -11,7 +11,8 @@ use zab::outbox::Epochs;
 
 use crate::mailbox::messages::{ToFrontend, ToLog, ToReplica};
 
-/// The most sessions or connections whose invariants are checked after a turn. Only a server with a monitor checks them.
+/// The most sessions or connections whose invariants are checked after a turn. Only a server with a monitor checks
+/// them.
 pub(crate) const CHECKED_MAX: usize = 16;
 
 /// Observes one server. Its methods may be called while a role is borrowed.
@@ -48,5 +49,9 @@ pub fn set(monitor: Option<Rc<dyn Monitor>>) {
 /// Calls `report` if there is a monitor.
 #[inline]
 pub(crate) fn notify(report: impl FnOnce(&dyn Monitor)) {
-    MONITOR.with_borrow(|monitor| monitor.as_deref().map(report));
+    MONITOR.with_borrow(|monitor| {
+        if let Some(monitor) = monitor.as_deref() {
+            report(monitor);
+        }
+    });
 }

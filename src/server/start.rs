@@ -1,7 +1,7 @@
 //! Starts the server's executors from a plan, and waits for them to stop.
 //!
-//! [`run`] sets up what exists once in a process: signals, locks, the audit log, certificates and the admin port. It then
-//! calls [`run_executors`], which the simulator calls too, and returns when all executors have ended.
+//! [`run`] sets up what exists once in a process: signals, locks, the audit log, certificates and the admin port. It
+//! then calls [`run_executors`], which the simulator calls too, and returns when all executors have ended.
 //!
 //! Invariant: no client is served until every tree has all acknowledged writes. On a signal, the server stops accepting
 //! requests, makes those in flight durable, answers them, and exits with code 0.
@@ -65,11 +65,15 @@ pub fn run(
             source,
         })?;
     }
+
     let tls = config.local.tls.as_ref();
     let certificates = tls.map(|tls| certificates_of(&tls.stores, "clients")).transpose()?;
-    if let Some(certificates) = certificates.clone().filter(|_| config.local.client_port == 0) {
+    if config.local.client_port == 0
+        && let Some(certificates) = certificates.clone()
+    {
         transport::enable(move || certificates.client(), explain_to_client);
     }
+
     let dump = ThreadDump::default();
     let reloads = reloader.as_ref().map_or_else(Reloads::default, Reloader::reloads);
     let stop = Stop::on_signals(dump.clone(), reloader).map_err(|source| RunError::Runtime(source.into()))?;
@@ -85,26 +89,26 @@ pub fn run(
     systemd::notify_when_ready(context.status_queries.clone());
     let ended = claim_data(&context.config).and_then(|_locks| block_on(run_executors::<OsHost>(plan, context, &dump)));
     restore_gate.on_stopped();
-    audit.iter().for_each(audit::end);
+    if let Some(audit) = &audit {
+        audit::end(audit);
+    }
     ended?;
-    Ok(if stop.reason() == Some(StopReason::Restored) {
-        Ended::Restored
-    } else {
-        Ended::Stopped
-    })
+
+    match stop.reason() {
+        Some(StopReason::Restored) => Ok(Ended::Restored),
+        _ => Ok(Ended::Stopped),
+    }
 }
 
 /// Disables core dumps, which would write private keys, passwords and user data to disk. The hard limit is unchanged,
 /// so an operator can enable them with `prlimit`.
 fn disable_core_dumps() {
+    let limit = Rlimit {
+        current: Some(0),
+        ..getrlimit(Resource::Core)
+    };
     // Lowering one's own soft limit is always allowed.
-    let _ = setrlimit(
-        Resource::Core,
-        Rlimit {
-            current: Some(0),
-            ..getrlimit(Resource::Core)
-        },
-    );
+    let _ = setrlimit(Resource::Core, limit);
 }
 
 /// Puts restored data in place, and locks the directories against other servers until the locks are dropped.
@@ -163,8 +167,8 @@ fn admin_state(
     })
 }
 
-fn certificates_of(stores: &TlsStores, of: &'static str) -> Result<Certificates, RunError> {
-    Certificates::start(stores.clone(), of).map_err(|error| RunError::Fatal(error.to_string()))
+fn certificates_of(stores: &TlsStores, peers: &'static str) -> Result<Certificates, RunError> {
+    Certificates::start(stores.clone(), peers).map_err(|error| RunError::Fatal(error.to_string()))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! The tasks of a frontend's connections: one accepts connections for all frontends, one adopts the connections handed to this frontend,
-//! one per connection reads, and one expires slow handshakes.
+//! The tasks of a frontend's connections: one accepts connections for all frontends, one adopts the connections handed
+//! to this frontend, one per connection reads, and one expires slow handshakes.
 //!
-//! Each address has one listening socket, and every connection goes to the frontend that has the fewest. With a socket per
-//! frontend (SO_REUSEPORT), the kernel would distribute connections by hash, which is uneven for a few long-lived
+//! Each address has one listening socket, and every connection goes to the frontend that has the fewest. With a socket
+//! per frontend (SO_REUSEPORT), the kernel would distribute connections by hash, which is uneven for a few long-lived
 //! connections. A second server run by the same user would also start on the same port without an error.
 //!
 //! Invariant: no borrow of a role is held across an await.
@@ -80,15 +80,13 @@ impl Connections {
         pool: Rc<Pool>,
         acceptor: Option<ClientTlsAcceptor>,
     ) -> Connections {
-        let handshaking = Handshaking::default();
-        let headers = HeaderReader::default();
         Connections {
             roles,
             shared,
             number,
             pool,
-            handshaking,
-            headers,
+            handshaking: Handshaking::default(),
+            headers: HeaderReader::default(),
             tls_acceptor: acceptor,
         }
     }
@@ -117,15 +115,17 @@ impl Connections {
 
     async fn accept_from(
         self: &Rc<Self>,
-        (listener, tls_mode): &ClientListener,
+        listener: &ClientListener,
         others: &[Outlet<IncomingConnection>],
     ) -> io::Result<()> {
+        let (listener, tls_mode) = listener;
         let mut count = 0_u64;
         loop {
             count += 1;
             if count.is_multiple_of(ACCEPT_SLICE) {
                 runtime::yield_now().await;
             }
+
             let accepted = IncomingConnection {
                 accepted: listener.accept_any().await?,
                 tls_mode: *tls_mode,
@@ -135,6 +135,7 @@ impl Connections {
                 self.start_serving(accepted);
                 continue;
             }
+
             let other = &others[usize::from(frontend) - 1];
             while other.is_full() {
                 sleep(HAND_OVER_PAUSE).await;
@@ -153,7 +154,8 @@ impl Connections {
         }
     }
 
-    fn start_serving(self: &Rc<Self>, IncomingConnection { accepted, tls_mode }: IncomingConnection) {
+    fn start_serving(self: &Rc<Self>, incoming: IncomingConnection) {
+        let IncomingConnection { accepted, tls_mode } = incoming;
         let Ok(link) = accepted.bind(&self.pool) else {
             return self.shared.unassign(self.number);
         };
@@ -171,17 +173,18 @@ impl Connections {
         let settings = Rc::clone(&self.roles.frontend().context().settings);
         match self.headers.read(&link, &mut inbox, &settings.config.local).await {
             Ok(header) => {
-                link.set_peer_addr(header.addresses.map_or(sender, |(client, _)| client));
+                let client = header.addresses.map_or(sender, |(client, _)| client);
+                link.set_peer_addr(client);
                 self.register(link, tls_mode, inbox, Some((sender, &header)));
             }
             Err(rejection) => {
                 if let Some(counter) = rejection.counter() {
                     let mut frontend = self.roles.frontend();
-                    let what = "closing a connection on the PROXY protocol port";
+                    let action = "closing a connection on the PROXY protocol port";
                     frontend.metrics.count(counter, 1);
                     frontend
                         .authenticator()
-                        .log_failure(sender, what, &rejection.to_string());
+                        .log_failure(sender, action, &rejection.to_string());
                 }
                 self.shared.unassign(self.number);
             }
@@ -189,6 +192,7 @@ impl Connections {
     }
 
     /// Admits a connection within the limits, and starts its reader task. `inbox` has the bytes received so far.
+    /// `forwarded` is the load balancer's address and its PROXY protocol header, if there is one.
     fn register(
         self: &Rc<Self>,
         link: Connection,
@@ -202,23 +206,23 @@ impl Connections {
             link.close();
             return self.shared.unassign(self.number);
         };
+
         if let Some((sender, header)) = forwarded {
             self.roles
                 .frontend()
                 .authenticate(id, now, |auth, client| auth.on_header(client, sender, header));
         }
+
         self.handshaking.borrow_mut().push_back((now.monotonic, id));
         if tls_mode != Some(PortTlsMode::Required) {
             self.shared.count_plain(link.peer_addr().ip());
         }
+
         let this = Rc::clone(self);
+        let roles = &self.roles;
         match tls_mode {
-            None => self
-                .roles
-                .spawn_client(move || serve(Rc::clone(&this.roles), link, id, resume, inbox)),
-            Some(tls_mode) => self
-                .roles
-                .spawn_client(move || this.serve_tls(link, id, resume, inbox, tls_mode)),
+            None => roles.spawn_client(move || serve(Rc::clone(&this.roles), link, id, resume, inbox)),
+            Some(tls_mode) => roles.spawn_client(move || this.serve_tls(link, id, resume, inbox, tls_mode)),
         }
     }
 
@@ -270,19 +274,19 @@ impl Connections {
             return Err(TlsRejection::Gone);
         }
         acceptor.accept(link, inbox, tls_mode, &self.shared).await?;
-        match link.peer_certificates().as_deref() {
-            Some([own, ..]) => self
-                .roles
-                .frontend()
-                .authenticate(id, Now::read(), |_, client| {
-                    add_certificate(client, own, acceptor.checks_addresses())
-                })
-                .unwrap_or(Err(TlsRejection::Gone)),
-            _ => Ok(()),
-        }
+
+        let chain = link.peer_certificates();
+        let Some([certificate, ..]) = chain.as_deref() else {
+            return Ok(());
+        };
+        let added = self.roles.frontend().authenticate(id, Now::read(), |_, client| {
+            add_certificate(client, certificate, acceptor.checks_addresses())
+        });
+        added.unwrap_or(Err(TlsRejection::Gone))
     }
 }
 
+/// Passes a connection's bytes to the frontend until it closes. `resume` is notified when a paused reader may continue.
 async fn serve(roles: Rc<Roles>, link: Rc<Connection>, id: ConnId, resume: Rc<Notify>, mut inbox: ReceiveBuffer) {
     loop {
         let now = Now::read();
@@ -305,6 +309,7 @@ async fn serve(roles: Rc<Roles>, link: Rc<Connection>, id: ConnId, resume: Rc<No
     disconnect(&roles, id).await;
 }
 
+/// Removes a connection from the frontend, in as many slices as that takes.
 async fn disconnect(roles: &Roles, id: ConnId) {
     while roles.serve_client(Now::read(), |frontend| frontend.disconnect(id)) {
         runtime::yield_now().await;
@@ -326,35 +331,32 @@ pub fn accept_queue(local: &LocalSettings) -> u32 {
 pub async fn listen(config: &Config, pool: &Rc<Pool>) -> Result<Vec<ClientListener>, RunError> {
     let local = &config.local;
     let mut listeners = Vec::new();
-    let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
-    if local.client_port != 0 || secure.is_none() {
-        let tls_mode = local
-            .tls
-            .as_ref()
-            .filter(|tls| tls.is_plain_port_shared)
-            .map(|_| PortTlsMode::Optional);
+    let mut add = |bound: Vec<Listener>, tls_mode: Option<PortTlsMode>| {
+        for listener in bound {
+            listeners.push((listener, tls_mode));
+        }
+    };
+
+    let secure_port = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
+    if local.client_port != 0 || secure_port.is_none() {
+        let allows_tls = local.tls.as_ref().is_some_and(|tls| tls.is_plain_port_shared);
         let bound = listen_at(local, &local.client_addresses, local.client_port, pool).await?;
-        listeners.extend(bound.into_iter().map(|listener| (listener, tls_mode)));
+        add(bound, allows_tls.then_some(PortTlsMode::Optional));
     }
-    if let Some((addresses, port)) = secure {
+
+    if let Some((addresses, port)) = secure_port {
         let bound = listen_at(local, addresses, *port, pool).await?;
-        listeners.extend(
-            bound
-                .into_iter()
-                .map(|listener| (listener, Some(PortTlsMode::Required))),
-        );
+        add(bound, Some(PortTlsMode::Required));
     }
+
     if let Some((addresses, port)) = local.proxy_protocol_port() {
         let bound = listen_at(local, addresses, port, pool).await?;
-        listeners.extend(
-            bound
-                .into_iter()
-                .map(|listener| (listener, proxy_port::tls_mode(local))),
-        );
+        add(bound, proxy_port::tls_mode(local));
     }
     Ok(listeners)
 }
 
+/// Binds `port` on each of `addresses`, or on every address of the host if there are none.
 async fn listen_at(
     local: &LocalSettings,
     addresses: &[IpAddr],
@@ -371,30 +373,30 @@ async fn listen_at(
             keepalive: local.client_tcp_keep_alive,
         },
     };
-    let give_up = runtime::now() + BIND_RETRY_TIMEOUT;
+    let deadline = runtime::now() + BIND_RETRY_TIMEOUT;
     let bound = loop {
         let bound = match &at[..] {
             [] => Listener::bind(ListenAddress::Any { port }, &options, pool).map(|listener| vec![listener]),
             at => Listener::bind_each(at, &options, pool),
         };
         match bound {
-            Err(error) if error.kind() == ErrorKind::AddrInUse && runtime::now() < give_up => {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && runtime::now() < deadline => {
                 sleep(BIND_RETRY_PAUSE).await;
             }
             bound => break bound,
         }
     };
-    bound.map_err(|source| {
-        let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        let addresses = if addresses.is_empty() {
-            "every address".to_owned()
-        } else {
-            addresses.join(", ")
-        };
-        RunError::Listen {
-            address: addresses,
-            port,
-            source,
-        }
+    bound.map_err(|source| RunError::Listen {
+        address: describe(addresses),
+        port,
+        source,
     })
+}
+
+fn describe(addresses: &[IpAddr]) -> String {
+    if addresses.is_empty() {
+        return "every address".to_owned();
+    }
+    let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+    addresses.join(", ")
 }

@@ -4,7 +4,6 @@
 //! Invariant: the permission is saved before the file is removed, so a crash in between only repeats the step.
 
 use std::io;
-use std::path::PathBuf;
 
 use config::Config;
 use data_dir::member_store::MemberStore;
@@ -26,38 +25,35 @@ pub async fn take_marker<D: Disk>(
     disk: &D,
     config: &Config,
     store: &MemberStore<D>,
-    epochs: Epochs,
+    mut epochs: Epochs,
 ) -> Result<Epochs, RunError> {
-    let mut markers: Vec<PathBuf> = [&config.local.data_log_dir, &config.local.data_dir]
-        .map(|dir| dir.join(MARKER))
-        .into();
+    let mut markers = vec![
+        config.local.data_log_dir.join(MARKER),
+        config.local.data_dir.join(MARKER),
+    ];
     markers.dedup();
     markers.retain(|marker| disk.exists(marker));
     if markers.is_empty() {
         return Ok(epochs);
     }
+
     let is_founder = config.membership.is_some() && epochs.are_blank();
-    let epochs = if is_founder {
-        Epochs {
-            origin: DataOrigin::Founder,
-            ..epochs
-        }
-    } else {
-        epochs
-    };
     if is_founder {
-        store
-            .save(epochs, false)
-            .await
-            .map_err(|error| RunError::Fatal(with_cause(&error)))?;
+        epochs.origin = DataOrigin::Founder;
+        let adopts_staged = false;
+        let saved = store.save(epochs, adopts_staged).await;
+        saved.map_err(|error| RunError::Fatal(with_cause(&error)))?;
         tracing::info!("found the initialize file: this member votes although it has no data");
     }
+
     for marker in markers {
-        match disk.remove(&marker).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %marker.display(), "cannot remove the initialize file, so it will apply to the next start too: {error}");
-            }
-            _ => {}
+        if let Err(error) = disk.remove(&marker).await
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(
+                path = %marker.display(),
+                "cannot remove the initialize file, so it will apply to the next start too: {error}"
+            );
         }
     }
     Ok(epochs)

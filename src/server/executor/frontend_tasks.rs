@@ -72,7 +72,7 @@ pub async fn serve_status_queries(roles: Rc<Roles>, channel: RequestChannel<Four
         let request = channel.next().await;
         let now = Now::read();
         roles.serve(now, |frontend| {
-            frontend.query_status(Requester::Thread(request.reply), request.body, now)
+            frontend.query_status(Requester::Thread(request.reply), request.body, now);
         });
     }
 }
@@ -114,8 +114,8 @@ pub async fn deliver_kerberos_results(roles: Rc<Roles>) {
     };
     while let Some(result) = results.next().await {
         let now = Now::read();
-        roles.serve(now, |it| {
-            it.authenticate(result.conn, now, |auth, client| auth.on_verified(client, result))
+        roles.serve(now, |frontend| {
+            frontend.authenticate(result.conn, now, |auth, client| auth.on_verified(client, result))
         });
     }
 }
@@ -130,7 +130,9 @@ pub(super) async fn serve_shed_orders(roles: Rc<Roles>, orders: RequestChannel<S
             ..ShedOutcome::default()
         };
         let mut next_slot = Some(0);
-        while let Some(slot) = next_slot.filter(|_| !order.reply.is_canceled()) {
+        while let Some(slot) = next_slot
+            && !order.reply.is_canceled()
+        {
             let now = Now::read();
             next_slot = roles.serve(now, |frontend| frontend.shed(order.body, slot, &mut outcome, now));
             runtime::yield_now().await;
@@ -143,17 +145,23 @@ pub(super) async fn serve_shed_orders(roles: Rc<Roles>, orders: RequestChannel<S
 /// Handles one node query. Its listing runs to the end even if the caller has given up, unless the tree is replaced,
 /// which discards the listing.
 pub async fn browse(roles: Rc<Roles>, query: NodeQuery, reply: oneshot::Sender<Result<NodeView, Code>>) {
-    let tree = roles.frontend().tree_replacements();
-    let mut browsing = match roles.serve(Now::read(), |frontend| Browsing::begin(&query, frontend.context())) {
+    let replacements = roles.frontend().tree_replacements();
+    let begun = roles.serve(Now::read(), |frontend| Browsing::begin(&query, frontend.context()));
+    let mut browsing = match begun {
         Ok(browsing) => browsing,
         Err(code) => return drop(reply.send(Err(code))),
     };
-    while roles.serve(Now::read(), |it| {
-        it.tree_replacements() == tree && browsing.step(it.context())
-    }) {
+
+    loop {
+        let has_more = roles.serve(Now::read(), |frontend| {
+            frontend.tree_replacements() == replacements && browsing.step(frontend.context())
+        });
+        if !has_more {
+            break;
+        }
         runtime::yield_now().await;
     }
-    drop(reply.send(Ok(
-        roles.serve(Now::read(), |frontend| browsing.end(frontend.context())),
-    )));
+
+    let view = roles.serve(Now::read(), |frontend| browsing.end(frontend.context()));
+    drop(reply.send(Ok(view)));
 }

@@ -50,6 +50,8 @@ const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 2;
 /// The number of containers and TTL nodes checked before yielding to other tasks.
 const SWEEP_NODES: usize = 256;
 
+const MICROS_PER_MINUTE: u64 = 60_000_000;
+const SECONDS_PER_HOUR: u64 = 3600;
 /// How an attempt to write a snapshot has ended.
 enum SnapshotAttempt {
     /// It was written, or its tree is being replaced.
@@ -68,7 +70,6 @@ pub struct Housekeeping<H> {
     roles: Rc<Roles>,
     /// The replica's tree.
     tree: Rc<RefCell<Tree>>,
-
     /// Controls whether snapshots may be written or purged.
     snapshot_control: Rc<SnapshotControl>,
     /// The number of transactions replayed at startup. They count towards the next snapshot.
@@ -91,7 +92,6 @@ impl<H: Host> Housekeeping<H> {
             config: RefCell::new(Arc::new(context.config.clone())),
             roles: Rc::clone(roles),
             tree: Rc::clone(replica.tree()),
-
             snapshot_control: Rc::clone(replica.snapshots()),
             recovered_records,
             wanted: RefCell::default(),
@@ -124,35 +124,42 @@ impl<H: Host> Housekeeping<H> {
         }
     }
 
-    /// Saves each new ensemble configuration for the next start. If that fails or the member restarts first, the list that
-    /// is stored with the data applies.
+    /// Saves each new ensemble configuration for the next start. If that fails or the member restarts first, the list
+    /// that is stored with the data applies.
     ///
     /// A server that has not been added yet keeps its own list, because it could not start with one that lacks it.
     async fn save_config_changes(self: Rc<Self>) {
         let Some(file) = self.config().local.file.clone() else {
             return;
         };
-        let Some(changed) = self.roles.replica().member().map(|it| Rc::clone(&it.config_changed)) else {
-            return;
+        let changed = match self.roles.replica().member() {
+            Some(member) => Rc::clone(&member.config_changed),
+            None => return,
         };
         let Some(membership) = self.config().membership.clone() else {
             return;
         };
+
         let mut has_joined = membership.version != 0;
         loop {
             changed.wait().await;
             let Some((text, names_client)) = self.roles.replica().member().map(Member::config_to_save) else {
                 return;
             };
+
             let list = EnsembleConfig::parse(&text).expect("it was written from a configuration");
             has_joined |= list.member(membership.my_id).is_some();
             if !has_joined {
                 continue;
             }
+
             match member_list::save::<H>(&self.config(), &membership, &file, list, names_client).await {
                 Ok(list) => tracing::info!(list = %list.display(), "saved the new member list"),
                 Err(error) => {
-                    tracing::error!(file = %file.display(), "cannot save the new member list: {error}; the list in the data applies at the next start");
+                    tracing::error!(
+                        file = %file.display(),
+                        "cannot save the new member list: {error}; the list in the data applies at the next start"
+                    );
                 }
             }
         }
@@ -163,7 +170,7 @@ impl<H: Host> Housekeeping<H> {
         let config = self.config();
         let settings = &config.ensemble.containers;
         let interval = Duration::from_millis(settings.check_interval_ms.into());
-        let spacing = Duration::from_micros(60_000_000 / u64::from(settings.max_per_minute.max(1)));
+        let spacing = Duration::from_micros(MICROS_PER_MINUTE / u64::from(settings.max_per_minute.max(1)));
         let never_used_ms = settings
             .never_used_interval_ms
             .map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX));
@@ -190,34 +197,32 @@ impl<H: Host> Housekeeping<H> {
     /// snapshot, because nothing else makes files obsolete.
     async fn take_snapshots(self: Rc<Self>) {
         self.purge().await;
-        let mut purged = runtime::now();
+        let mut purged_at = runtime::now();
         self.snapshot_control.count(self.recovered_records, 0);
         // The size of the replayed log is unknown, so the transaction count alone can trigger the first snapshot.
-        let mut is_worth_it = self.recovered_records > 0;
+        let mut skips_size_check = self.recovered_records > 0;
         loop {
             let config = self.config();
-            let storage = &config.local.storage;
             let bytes = log_bytes_between_snapshots::<H>(&config)
                 .await
                 .map_or(u64::MAX, randomise);
-            self.snapshot_control
-                .wait_until_due(randomise(storage.snap_count.into()), bytes)
-                .await;
+            let txns = randomise(config.local.storage.snap_count.into());
+            self.snapshot_control.wait_until_due(txns, bytes).await;
             let is_wanted = !self.wanted.borrow().is_empty() || self.snapshot_control.space.is_wanted.get();
-            if !is_worth_it && !is_wanted {
-                let least = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE;
-                self.snapshot_control.wait_until_due(u64::MAX, least).await;
+            if !skips_size_check && !is_wanted {
+                let bytes_min = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE;
+                self.snapshot_control.wait_until_due(u64::MAX, bytes_min).await;
             }
-            is_worth_it = false;
+            skips_size_check = false;
             self.take_snapshot().await;
-            let hours = if let Purge::Hours(hours) = self.config().local.storage.retention.purge {
-                hours
-            } else {
-                0
+
+            let hours = match self.config().local.storage.retention.purge {
+                Purge::Hours(hours) => hours,
+                _ => 0,
             };
-            if runtime::since(purged) >= Duration::from_secs(3600 * u64::from(hours)) {
+            if runtime::since(purged_at) >= Duration::from_secs(SECONDS_PER_HOUR * u64::from(hours)) {
                 self.purge().await;
-                purged = runtime::now();
+                purged_at = runtime::now();
             }
         }
     }
@@ -282,14 +287,14 @@ impl<H: Host> Housekeeping<H> {
 
     async fn attempt_snapshot(&self) -> SnapshotAttempt {
         self.snapshot_control.space.check().await;
-        let work = self.snapshot_control.begin().await;
+        let guard = self.snapshot_control.begin().await;
         // If the snapshot fails, these senders are dropped, which tells the requesters.
         let wanted = self.wanted.take();
         self.has_written.set(false);
         let started = runtime::now();
 
-        let dir = work.dir();
-        let head = match snapshots::write(H::disk(), &self.tree, &dir, &work).await {
+        let dir = guard.dir();
+        let head = match snapshots::write(H::disk(), &self.tree, &dir, &guard).await {
             Ok(Some(head)) => head,
             Ok(None) if self.snapshot_control.is_lent() => {
                 tracing::info!("abandoned a snapshot to send one to a learner; retrying after that");
@@ -305,8 +310,7 @@ impl<H: Host> Housekeeping<H> {
             }
             Err(error) => {
                 tracing::error!(
-                    "cannot write a snapshot: {}; the log still has all transactions, retrying in \
-                         {RETRY_DELAY:?}",
+                    "cannot write a snapshot: {}; the log still has all transactions, retrying in {RETRY_DELAY:?}",
                     with_cause(&error)
                 );
                 return SnapshotAttempt::Failed;
@@ -347,11 +351,11 @@ impl<H: Host> Housekeeping<H> {
         if retention.purge == Purge::Never {
             return;
         }
-        let work = self.snapshot_control.begin().await;
-        let dir = work.dir();
+        let guard = self.snapshot_control.begin().await;
+        let dir = guard.dir();
         let kept = retention.snapshots as usize;
         if self.has_written.get() || is_purge_safe(&H::disk(), &dir, kept).await {
-            snapshots::purge(H::disk(), &dir, kept, &work).await;
+            snapshots::purge(H::disk(), &dir, kept, &guard).await;
         } else {
             tracing::warn!("nothing is purged until the next snapshot, because the newest {kept} cannot be read");
         }
@@ -365,15 +369,15 @@ async fn log_bytes_between_snapshots<H: Host>(config: &Config) -> Option<u64> {
     if storage.retention.purge == Purge::Never {
         return configured;
     }
-    let volume = H::disk().free_async(&DataPaths::new(config).log_base).await;
-    configured
-        .into_iter()
-        .chain(volume.map(|volume| volume.total_bytes / VOLUME_DIVISOR))
-        .min()
+    let Some(volume) = H::disk().free_async(&DataPaths::new(config).log_base).await else {
+        return configured;
+    };
+    let by_volume = volume.total_bytes / VOLUME_DIVISOR;
+    Some(configured.map_or(by_volume, |configured| configured.min(by_volume)))
 }
 
-/// Returns a random number between `most / 2` and `most`, so that members do not all write snapshots at the same time.
-fn randomise(most: u64) -> u64 {
-    let half = (most / 2).max(1);
+/// Returns a random number between `max / 2` and `max`, so that members do not all write snapshots at the same time.
+fn randomise(max: u64) -> u64 {
+    let half = (max / 2).max(1);
     half + random::bits() % half
 }

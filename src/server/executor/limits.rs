@@ -36,12 +36,8 @@ pub struct LimitTracker<H> {
 
 /// Sets the limits with which a server starts.
 pub fn publish_first<H: Host>(context: &ExecutorContext) {
-    publish(
-        context,
-        &context.config,
-        &context.added,
-        H::resources(&context.config.local),
-    );
+    let resources = H::resources(&context.config.local);
+    publish(context, &context.config, &context.added, resources);
 }
 
 impl<H: Host> LimitTracker<H> {
@@ -52,12 +48,11 @@ impl<H: Host> LimitTracker<H> {
         if has_marker {
             context.shared.data_limit.remember_under_auto();
         }
-        let config = Arc::new(context.config.clone());
-        let added = context.added;
+
         let tracker = LimitTracker::<H> {
             context: context.clone(),
-            config,
-            added,
+            config: Arc::new(context.config.clone()),
+            added: context.added,
             paths,
             has_marker,
             host: PhantomData,
@@ -74,15 +69,12 @@ impl<H: Host> LimitTracker<H> {
                 sleep(CHECK_INTERVAL).await;
                 None
             };
-            if let Some(added) = future::or(
-                async { Some(self.context.reloads.next_added(&mut seen).await) },
-                timeout,
-            )
-            .await
-            {
+            let reloaded = async { Some(self.context.reloads.next_added(&mut seen).await) };
+            if let Some(added) = future::or(reloaded, timeout).await {
                 self.added = added;
                 self.config = self.context.reloads.latest().unwrap_or(self.config);
             }
+
             let config = Arc::clone(&self.config);
             let read = H::resources;
             let resources = match pool.run(move || read(&config.local)).await {
@@ -100,6 +92,7 @@ impl<H: Host> LimitTracker<H> {
         if is_wanted == self.has_marker {
             return;
         }
+
         let disk = H::disk();
         let path = self.paths.within_data_limit();
         let changed = if is_wanted {
@@ -107,6 +100,7 @@ impl<H: Host> LimitTracker<H> {
         } else {
             disk.remove(&path).await
         };
+        // After an error, the file may be in the wanted state anyway.
         let is_changed = changed.is_ok() || disk.metadata_async(&path).await.is_ok() == is_wanted;
         if is_changed && disk.sync_dir(&self.paths.base).await.is_ok() {
             self.has_marker = is_wanted;
@@ -114,6 +108,7 @@ impl<H: Host> LimitTracker<H> {
     }
 }
 
+/// Computes the limits, makes them visible to all executors, and logs a change of the automatic data limit.
 fn publish(context: &ExecutorContext, config: &Config, added: &AddedSettings, resources: Resources) {
     let shared = &context.shared;
     let limits = Limits::new(config, added, context.copies, resources);

@@ -7,7 +7,7 @@ use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::offline::epoch_clock;
 use data_dir::recovery::data_paths::DataPaths;
-use ids::SessionId;
+use ids::{Epoch, SessionId};
 use process::signals::Stop;
 use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
@@ -33,54 +33,62 @@ pub fn parts<H: Host>(
     link: Outlet<ToLink>,
     stop: Stop,
 ) -> MemberParts {
-    let limits = H::limits();
     let is_dynamic = config.ensemble.reconfig_enabled;
-    let serves_read_only = config.local.read_only_mode;
     let members = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
-    let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+    let read_only_after_ms = i64::from(membership.tick_time_ms).max(READ_ONLY_AFTER_MIN_MS);
+    let election = ElectionSettings {
+        takes_newer_config: is_dynamic,
+        config_version_min: member_list::replaced_version(&H::disk(), membership, paths),
+        resend_min_ms: i64::from(membership.election.notification_min_ms),
+        resend_max_ms: i64::from(membership.election.notification_max_ms),
+        settle_ms: H::limits().election_settle_ms,
+    };
+    let restored_epoch_min = epoch_clock::restored_epoch_min(&H::disk(), paths, epochs);
+
     MemberParts {
         me: membership.my_id,
         config: Arc::new(members),
         committed,
         is_dynamic,
         voters_min: member_list::voters_min(membership),
-        election: ElectionSettings {
-            takes_newer_config: is_dynamic,
-            config_version_min: member_list::replaced_version(&H::disk(), membership, paths),
-            resend_min_ms: i64::from(membership.election.notification_min_ms),
-            resend_max_ms: i64::from(membership.election.notification_max_ms),
-            settle_ms: limits.election_settle_ms,
-        },
-        limits: ZabLimits {
-            tick_ms: i64::from(membership.tick_time_ms),
-            init_ms: ms(membership.init_limit_ms),
-            sync_ms: ms(membership.sync_limit_ms),
-            heartbeat_ms: i64::from(membership.heartbeat_ms),
-            suspect_ms: i64::from(membership.suspect_after_ms),
-            epoch_ms: ms(membership.epoch_limit_ms),
-            connect_ms: ms(membership.connect_limit_ms),
-            connect_retry_ms: i64::from(membership.connect_retry_ms),
-            hello_ms: ms(membership.election.hello_timeout_ms),
-            observer_election_ms: i64::from(membership.election.observer_delay_ms),
-            observer_reconnect_ms: i64::from(membership.observer_reconnect_ms),
-            snap_syncs_max: membership.snap_syncs_max as usize,
-            diff_syncs_max: membership.diff_syncs_max as usize,
-            kept_bytes: limits.history_bytes,
-            priority_wait_ms: limits.priority_wait_ms,
-            restored_epoch_min: epoch_clock::restored_epoch_min(&H::disk(), paths, epochs),
-        },
+        election,
+        limits: zab_limits::<H>(membership, restored_epoch_min),
         epochs,
         packet_limits: proto::quorum::Limits {
             data_len_max: membership.packet_data_max_bytes,
         },
         dial_timeout_ms: membership.election.connect_timeout_ms,
         local_sessions: membership.local_sessions,
-        read_only_after_ms: serves_read_only.then(|| i64::from(membership.tick_time_ms).max(READ_ONLY_AFTER_MIN_MS)),
+        read_only_after_ms: config.local.read_only_mode.then_some(read_only_after_ms),
         first_counter: membership.first_counter,
         new_id: EnsembleId::new(random::bits()),
         may_begin: config.local.storage.create_database,
         stop,
         link,
+    }
+}
+
+/// Returns the limits that follow from the configuration and the host.
+fn zab_limits<H: Host>(membership: &Membership, restored_epoch_min: Epoch) -> ZabLimits {
+    let host = H::limits();
+    let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+    ZabLimits {
+        tick_ms: i64::from(membership.tick_time_ms),
+        init_ms: ms(membership.init_limit_ms),
+        sync_ms: ms(membership.sync_limit_ms),
+        heartbeat_ms: i64::from(membership.heartbeat_ms),
+        suspect_ms: i64::from(membership.suspect_after_ms),
+        epoch_ms: ms(membership.epoch_limit_ms),
+        connect_ms: ms(membership.connect_limit_ms),
+        connect_retry_ms: i64::from(membership.connect_retry_ms),
+        hello_ms: ms(membership.election.hello_timeout_ms),
+        observer_election_ms: i64::from(membership.election.observer_delay_ms),
+        observer_reconnect_ms: i64::from(membership.observer_reconnect_ms),
+        snap_syncs_max: membership.snap_syncs_max as usize,
+        diff_syncs_max: membership.diff_syncs_max as usize,
+        kept_bytes: host.history_bytes,
+        priority_wait_ms: host.priority_wait_ms,
+        restored_epoch_min,
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: the member ports open last, after the client port, so every peer that connects can be served.
 
 use std::cell::RefCell;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -25,21 +26,44 @@ use super::connections::{Connections, listen};
 use super::housekeeping::Housekeeping;
 use super::shutdown::DRAIN_PAUSE;
 use super::turn::Roles;
-use super::wiring::{FrontendEnds, RecoveredData, ReplicaEnds};
-use super::{ExecutorContext, ExecutorState, barrier, frontend_tasks, member, saturation};
+use super::wiring::{FrontendEnds, RecoveredData, ReplicaEnds, ReplicaInlets};
+use super::{ExecutorState, barrier, frontend_tasks, member, saturation};
 use crate::frontend::Frontend;
 use crate::frontend::connection::incoming::IncomingConnection;
 use crate::frontend::connection::tls::ClientTlsAcceptor;
 use crate::frontend::context::Context;
 use crate::frontend::settings::FrontendSettings;
 use crate::link::messages::ToLink;
+use crate::mailbox::messages::ToFrontend;
 use crate::mailbox::{Inlet, Outlet};
-use crate::replica::log_port::LogPort;
-use crate::replica::member::{Member, MemberParts};
+use crate::replica::log_port::{DirectLog, LogPort};
+use crate::replica::member::MemberParts;
 use crate::replica::{Replica, ReplicaParts};
 
 /// The id that a standalone server puts into its sessions' top byte, as ZooKeeper's does.
 const STANDALONE_SID: u8 = 1;
+
+/// Clients are not read while more than a log segment divided by this waits for a sync. The log itself buffers up to
+/// half a segment.
+const BEHIND_SEGMENT_DIVISOR: u64 = 8;
+
+/// A frontend's number, and the mailboxes through which it exchanges accepted sockets. See [`FrontendEnds`].
+struct SocketEnds {
+    number: u16,
+    hand_over: Vec<Outlet<IncomingConnection>>,
+    take_over: Option<Inlet<IncomingConnection>>,
+}
+
+/// The recovered data that only the replica needs. See [`RecoveredData`].
+struct ReplicaData {
+    tree: Rc<RefCell<Tree>>,
+    /// Whether a frontend on this executor uses `tree` too.
+    is_tree_shared: bool,
+    epochs: Epochs,
+    committed_members: Option<Arc<EnsembleConfig>>,
+    snapshot_dir: PathBuf,
+    record_len_max: usize,
+}
 
 impl<H: Host> ExecutorState<H> {
     /// Starts the replica, a frontend, or both.
@@ -50,89 +74,115 @@ impl<H: Host> ExecutorState<H> {
         replica: Option<ReplicaEnds>,
         mailbox_room: Rc<Notify>,
     ) -> Result<(), RunError> {
-        let RecoveredData {
-            tree,
-            epochs,
-            committed_members,
-            snapshot_dir,
-            record_len_max,
-            cost,
-        } = loaded;
-        let tree = Rc::new(RefCell::new(own_tree(tree, replica.is_some()).await));
+        let has_replica = replica.is_some();
+        let tree = Rc::new(RefCell::new(own_tree(loaded.tree, has_replica).await));
         let now = Now::read();
-        let ExecutorContext {
-            config,
-            added,
-            layout,
-            shared,
-            frontend_count,
-            ..
-        } = self.context.clone();
-        let settings = FrontendSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
-        let result_buffer_bytes = settings.result_buffer_bytes.min(H::limits().result_buffer_bytes_max);
-        let settings = Rc::new(FrontendSettings {
-            result_buffer_bytes,
-            added,
-            ..settings
-        });
-        let replica = replica.map(|ends| {
-            let links = ends.to_link;
-            let log = self.log.as_ref().filter(|_| !self.context.has_peers);
-            let mut prep = settings.prep();
-            prep.txn_len_max = prep.txn_len_max.min(record_len_max);
-            let log = LogPort::new(
-                ends.to_log,
-                log.map(|role| Rc::clone(&role.log) as _),
-                Arc::clone(&shared),
-                prep.txn_len_max,
-            );
-            let parts = ReplicaParts {
-                tree: Rc::clone(&tree),
-                applies: frontend.is_none(),
-                log: Rc::new(log),
-                frontends: ends.to_frontends,
-                shared: Arc::clone(&shared),
-                settings: prep,
-                force_sync: settings.config.local.storage.force_sync,
-                // An eighth of a segment. The log itself buffers up to half a segment.
-                behind_bytes: u64::from(settings.config.local.storage.segment_size_kib) * 1024 / 8,
-                first_session: self.first_session(now),
-                tick_ms: settings.tick_time_ms,
-                snapshot_dir,
-                member: links.and_then(|links| self.member(epochs, committed_members, links)),
-            };
-            let mut replica = Replica::new(parts, now.monotonic);
-            record_recovery_cost(cost, &mut replica.metrics);
-            (replica, ends.inlets)
-        });
-        let orders = replica.is_some();
-        let mut sockets = None;
-        let frontend = frontend.map(|ends| {
-            sockets = Some((ends.number, ends.hand_over, ends.take_over));
-            let tree = Rc::clone(&tree);
-            let settings = Rc::clone(&settings);
-            let context = Context::new((ends.number, frontend_count), settings, tree, ends.to_replica, shared);
-            (
-                Frontend::new(Context {
-                    requests: Rc::clone(&self.requests),
-                    ..context
-                }),
-                ends.from_replica,
-            )
-        });
+        let settings = Rc::new(self.frontend_settings(now));
+
+        let data = ReplicaData {
+            tree: Rc::clone(&tree),
+            is_tree_shared: frontend.is_some(),
+            epochs: loaded.epochs,
+            committed_members: loaded.committed_members,
+            snapshot_dir: loaded.snapshot_dir,
+            record_len_max: loaded.record_len_max,
+        };
+        let mut replica = replica.map(|ends| self.new_replica(ends, data, &settings, now));
+        if let Some((replica, _)) = &mut replica {
+            record_recovery_cost(loaded.cost, &mut replica.metrics);
+        }
+        let frontend = frontend.map(|ends| self.new_frontend(ends, tree, settings));
+        let (frontend, sockets) = frontend.unzip();
+
         let roles = Roles::start(frontend, replica, self.links.clone(), mailbox_room);
         self.roles = Some(Rc::clone(&roles));
-        if orders {
-            Housekeeping::<H>::start(&roles, &self.context, cost.records);
+        if has_replica {
+            Housekeeping::<H>::start(&roles, &self.context, loaded.cost.records);
             runtime::spawn(barrier::serve(Rc::clone(&roles), self.context.backups.barriers.clone())).detach();
         }
-        if let Some((number, hand_over, take_over)) = sockets {
-            self.start_serving(&roles, number, hand_over, take_over).await?;
+
+        if let Some(sockets) = sockets {
+            self.start_serving(&roles, sockets).await?;
         }
-        if orders {
-            roles.with_replica(Now::read(), |replica| replica.member().map(Member::open_ports));
+        if has_replica {
+            roles.with_replica(Now::read(), |replica| {
+                if let Some(member) = replica.member() {
+                    member.open_ports();
+                }
+            });
         }
         Ok(())
+    }
+
+    fn frontend_settings(&self, now: Now) -> FrontendSettings {
+        let config = self.context.config.clone();
+        let layout = self.context.layout.clone();
+        let settings = FrontendSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
+        FrontendSettings {
+            result_buffer_bytes: settings.result_buffer_bytes.min(H::limits().result_buffer_bytes_max),
+            added: self.context.added,
+            ..settings
+        }
+    }
+
+    /// Creates the replica, and returns it with its incoming mailboxes.
+    fn new_replica(
+        &self,
+        ends: ReplicaEnds,
+        data: ReplicaData,
+        settings: &FrontendSettings,
+        now: Now,
+    ) -> (Replica, ReplicaInlets) {
+        let shared = &self.context.shared;
+        let storage = &settings.config.local.storage;
+        let mut prep = settings.prep();
+        prep.txn_len_max = prep.txn_len_max.min(data.record_len_max);
+
+        let direct_log = match &self.log {
+            Some(role) if !self.context.has_peers => Some(Rc::clone(&role.log) as Rc<dyn DirectLog>),
+            _ => None,
+        };
+        let log = LogPort::new(ends.to_log, direct_log, Arc::clone(shared), prep.txn_len_max);
+        let member = ends
+            .to_link
+            .and_then(|link| self.member(data.epochs, data.committed_members, link));
+
+        let parts = ReplicaParts {
+            tree: data.tree,
+            applies: !data.is_tree_shared,
+            log: Rc::new(log),
+            frontends: ends.to_frontends,
+            shared: Arc::clone(shared),
+            settings: prep,
+            force_sync: storage.force_sync,
+            behind_bytes: u64::from(storage.segment_size_kib) * 1024 / BEHIND_SEGMENT_DIVISOR,
+            first_session: self.first_session(now),
+            tick_ms: settings.tick_time_ms,
+            snapshot_dir: data.snapshot_dir,
+            member,
+        };
+        (Replica::new(parts, now.monotonic), ends.inlets)
+    }
+
+    /// Creates a frontend. Returns it with its mailbox from the replica, and what it needs to receive connections.
+    fn new_frontend(
+        &self,
+        ends: FrontendEnds,
+        tree: Rc<RefCell<Tree>>,
+        settings: Rc<FrontendSettings>,
+    ) -> ((Frontend, Inlet<ToFrontend>), SocketEnds) {
+        let position = (ends.number, self.context.frontend_count);
+        let shared = Arc::clone(&self.context.shared);
+        let context = Context {
+            requests: Rc::clone(&self.requests),
+            ..Context::new(position, settings, tree, ends.to_replica, shared)
+        };
+        let sockets = SocketEnds {
+            number: ends.number,
+            hand_over: ends.hand_over,
+            take_over: ends.take_over,
+        };
+        ((Frontend::new(context), ends.from_replica), sockets)
     }
 
     fn first_session(&self, now: Now) -> SessionId {
@@ -147,89 +197,73 @@ impl<H: Host> ExecutorState<H> {
         &self,
         epochs: Epochs,
         committed: Option<Arc<EnsembleConfig>>,
-        links: Outlet<ToLink>,
+        link: Outlet<ToLink>,
     ) -> Option<MemberParts> {
         let config = &self.context.config;
         let membership = config.membership.as_ref()?;
-        Some(member::parts::<H>(
-            config,
-            membership,
-            &self.paths,
-            epochs,
-            committed,
-            links,
-            self.context.stop.clone(),
-        ))
+        let stop = self.context.stop.clone();
+        let parts = member::parts::<H>(config, membership, &self.paths, epochs, committed, link, stop);
+        Some(parts)
     }
 
     /// Starts accepting connections, from the listening socket or from the frontend that owns it.
-    async fn start_serving(
-        &mut self,
-        roles: &Rc<Roles>,
-        number: u16,
-        hand_over: Vec<Outlet<IncomingConnection>>,
-        take_over: Option<Inlet<IncomingConnection>>,
-    ) -> Result<(), RunError> {
+    async fn start_serving(&mut self, roles: &Rc<Roles>, sockets: SocketEnds) -> Result<(), RunError> {
         let pool = Pool::new();
-        let listener = if take_over.is_none() {
-            Some(listen(&self.context.config, &pool).await?)
-        } else {
-            None
+        let listeners = match sockets.take_over {
+            Some(_) => None,
+            None => Some(listen(&self.context.config, &pool).await?),
         };
+        self.spawn_frontend_tasks(roles, sockets.number);
+
+        let context = &self.context;
+        let acceptor = match (&context.config.local.tls, &context.certificates) {
+            (Some(tls), Some(certificates)) => Some(ClientTlsAcceptor::new(tls.clone(), certificates.clone())),
+            _ => None,
+        };
+        let shared = Arc::clone(&context.shared);
+        let connections = Rc::new(Connections::new(
+            Rc::clone(roles),
+            shared,
+            sockets.number,
+            pool,
+            acceptor,
+        ));
+        let timeout_ms = i64::from(context.config.local.sessionless_timeout_ms);
+        runtime::spawn(Rc::clone(&connections).expire_handshakes(timeout_ms)).detach();
+        if let Some(inlet) = sockets.take_over {
+            runtime::spawn(Rc::clone(&connections).take_over(inlet)).detach();
+        }
+
+        // The frontend that listens also answers the other threads.
+        let Some(listeners) = listeners else { return Ok(()) };
+        let status_queries = context.status_queries.clone();
+        runtime::spawn(frontend_tasks::serve_status_queries(Rc::clone(roles), status_queries)).detach();
+        let node_queries = context.node_queries.clone();
+        runtime::spawn(frontend_tasks::serve_node_queries(Rc::clone(roles), node_queries)).detach();
+
+        roles.frontend().open();
+        self.accepting = Some(runtime::spawn(connections.accept(listeners, sockets.hand_over)));
+        if let Some(greeting) = self.context.greeting.take() {
+            // Print on a separate thread, because a blocked standard output must not stall the executor.
+            drop(ThreadPool::serial("greeting").spawn(move || outln!("{greeting}")));
+        }
+        Ok(())
+    }
+
+    /// Spawns the background tasks that every frontend has.
+    fn spawn_frontend_tasks(&self, roles: &Rc<Roles>, number: u16) {
         runtime::spawn(frontend_tasks::step_long_replies(Rc::clone(roles))).detach();
         runtime::spawn(frontend_tasks::flush_rest(Rc::clone(roles))).detach();
         runtime::spawn(frontend_tasks::check_connections(Rc::clone(roles))).detach();
         runtime::spawn(frontend_tasks::time_out_status_queries(Rc::clone(roles))).detach();
         frontend_tasks::reports::start(roles);
         runtime::spawn(frontend_tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
-        runtime::spawn(frontend_tasks::apply_reloads(
-            Rc::clone(roles),
-            self.context.reloads.clone(),
-        ))
-        .detach();
+
+        let reloads = self.context.reloads.clone();
+        runtime::spawn(frontend_tasks::apply_reloads(Rc::clone(roles), reloads)).detach();
         let orders = self.context.shared.shedding.orders[usize::from(number)].clone();
         runtime::spawn(frontend_tasks::serve_shed_orders(Rc::clone(roles), orders)).detach();
         runtime::spawn(saturation::hint_when_saturated(Rc::clone(roles), H::cpus())).detach();
-        let tls = self
-            .context
-            .config
-            .local
-            .tls
-            .clone()
-            .zip(self.context.certificates.clone());
-        let acceptor = tls.map(|(tls, certificates)| ClientTlsAcceptor::new(tls, certificates));
-        let connections = Connections::new(
-            Rc::clone(roles),
-            Arc::clone(&self.context.shared),
-            number,
-            pool,
-            acceptor,
-        );
-        let connections = Rc::new(connections);
-        let timeout_ms = i64::from(self.context.config.local.sessionless_timeout_ms);
-        runtime::spawn(Rc::clone(&connections).expire_handshakes(timeout_ms)).detach();
-        if let Some(inlet) = take_over {
-            runtime::spawn(Rc::clone(&connections).take_over(inlet)).detach();
-        }
-        if let Some(listener) = listener {
-            runtime::spawn(frontend_tasks::serve_status_queries(
-                Rc::clone(roles),
-                self.context.status_queries.clone(),
-            ))
-            .detach();
-            runtime::spawn(frontend_tasks::serve_node_queries(
-                Rc::clone(roles),
-                self.context.node_queries.clone(),
-            ))
-            .detach();
-            roles.frontend().open();
-            self.accepting = Some(runtime::spawn(connections.accept(listener, hand_over)));
-            if let Some(greeting) = self.context.greeting.take() {
-                // Print on a separate thread, because a blocked standard output must not stall the executor.
-                drop(ThreadPool::serial("greeting").spawn(move || outln!("{greeting}")));
-            }
-        }
-        Ok(())
     }
 }
 

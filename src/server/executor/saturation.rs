@@ -36,17 +36,14 @@ const REQUESTS_PER_WRITE_MIN: u64 = 5;
 
 /// Watches the frontend on this executor. Returns at once if more frontends are not possible.
 pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
-    let (mut detector, max) = {
-        let frontend = roles.frontend();
-        let options = plan_options(&frontend.context().settings.config);
-        let max = tuning::serving_cores_max(&cpus, &options);
-        let Some(detector) =
-            SaturationDetector::new(frontend.context().count, max, options.spin_us, take_sample(&frontend))
-        else {
-            return;
-        };
-        (detector, max)
+    let options = plan_options(&roles.frontend().context().settings.config);
+    let max = tuning::serving_cores_max(&cpus, &options);
+    let frontends = roles.frontend().context().count;
+    let first = take_sample(&roles.frontend());
+    let Some(mut detector) = SaturationDetector::new(frontends, max, options.spin_us, first) else {
+        return;
     };
+
     loop {
         sleep(SAMPLE_INTERVAL).await;
         let frontend = roles.frontend();
@@ -63,12 +60,10 @@ pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
 
 /// Returns the settings that limit the number of frontends.
 fn plan_options(config: &Config) -> PlanOptions {
-    let layout = config.local.layout.clone();
-    let spin_us = config.local.spin_us;
     PlanOptions {
         has_peers: config.membership.is_some(),
-        layout,
-        spin_us,
+        layout: config.local.layout.clone(),
+        spin_us: config.local.spin_us,
         ..PlanOptions::default()
     }
 }
@@ -89,12 +84,13 @@ struct Sample {
 /// Takes a sample. This must run on the frontend's thread.
 fn take_sample(frontend: &Frontend) -> Sample {
     let cpu = clock_gettime(ClockId::ThreadCPUTime);
+    let (connections, _) = frontend.connections_and_sessions();
     Sample {
         at: clock::monotonic(),
         cpu_ms: cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000,
         requests: frontend.context().requests.get(),
         zxid: frontend.tree().borrow().last_zxid().to_u64(),
-        connections: frontend.connections_and_sessions().0,
+        connections,
     }
 }
 
@@ -112,12 +108,14 @@ impl SaturationDetector {
     /// cannot be told from work by the CPU time.
     fn new(frontends: usize, frontends_max: usize, spin_us: Option<u32>, first: Sample) -> Option<SaturationDetector> {
         let polls = spin_us.is_some_and(|spin_us| spin_us > 0);
-        let detector = SaturationDetector {
+        if frontends >= frontends_max || polls {
+            return None;
+        }
+        Some(SaturationDetector {
             last: first,
             saturated_ms: 0,
             hinted_at: None,
-        };
-        (frontends < frontends_max && !polls).then_some(detector)
+        })
     }
 
     /// Takes the next sample, and returns whether to log the hint now.
@@ -127,11 +125,12 @@ impl SaturationDetector {
         let is_busy = (sample.cpu_ms - last.cpu_ms) * 100 >= elapsed_ms * BUSY_PERCENT_MIN;
         let requests = sample.requests - last.requests;
         let writes = sample.zxid.abs_diff(last.zxid);
-        let is_reads = requests > 0 && requests / REQUESTS_PER_WRITE_MIN >= writes;
-        let would_help = is_busy && is_reads && sample.connections > 1;
+        let is_mostly_reads = requests > 0 && requests / REQUESTS_PER_WRITE_MIN >= writes;
+        let would_help = is_busy && is_mostly_reads && sample.connections > 1;
         self.saturated_ms = if would_help { self.saturated_ms + elapsed_ms } else { 0 };
-        let is_due =
-            self.saturated_ms >= SUSTAINED_MS && self.hinted_at.is_none_or(|at| sample.at >= at.plus(HINT_PAUSE_MS));
+
+        let has_paused = self.hinted_at.is_none_or(|at| sample.at >= at.plus(HINT_PAUSE_MS));
+        let is_due = self.saturated_ms >= SUSTAINED_MS && has_paused;
         if is_due {
             self.hinted_at = Some(sample.at);
         }
@@ -173,7 +172,8 @@ mod tests {
     fn hints(loads: &[Load]) -> Vec<i64> {
         let mut detector = SaturationDetector::new(1, 2, None, start()).unwrap();
         let mut sample = start();
-        let step = |load: &Load| {
+        let mut seconds = Vec::new();
+        for load in loads {
             sample = Sample {
                 at: sample.at.plus(5_000),
                 cpu_ms: sample.cpu_ms + load.cpu_ms,
@@ -181,9 +181,11 @@ mod tests {
                 zxid: sample.zxid + load.writes,
                 connections: load.connections,
             };
-            detector.on_sample(sample).then(|| sample.at.to_i64() / 1000)
-        };
-        loads.iter().filter_map(step).collect()
+            if detector.on_sample(sample) {
+                seconds.push(sample.at.to_i64() / 1000);
+            }
+        }
+        seconds
     }
 
     #[test]
@@ -202,31 +204,28 @@ mod tests {
 
     #[test]
     fn there_is_no_hint_if_more_cores_would_not_help() {
+        let not_saturated = Load { cpu_ms: 4_499, ..READS };
+        let writes = Load {
+            writes: 200_001,
+            ..READS
+        };
+        let remote_writes = Load { requests: 10, ..READS };
+        let no_requests = Load {
+            requests: 0,
+            writes: 0,
+            ..READS
+        };
+        let one_connection = Load {
+            connections: 1,
+            ..READS
+        };
+
         for (name, load) in [
-            ("not saturated", Load { cpu_ms: 4_499, ..READS }),
-            (
-                "writes",
-                Load {
-                    writes: 200_001,
-                    ..READS
-                },
-            ),
-            ("writes through other members", Load { requests: 10, ..READS }),
-            (
-                "no requests",
-                Load {
-                    requests: 0,
-                    writes: 0,
-                    ..READS
-                },
-            ),
-            (
-                "one connection",
-                Load {
-                    connections: 1,
-                    ..READS
-                },
-            ),
+            ("not saturated", not_saturated),
+            ("writes", writes),
+            ("writes through other members", remote_writes),
+            ("no requests", no_requests),
+            ("one connection", one_connection),
         ] {
             assert_eq!(hints(&[load; 10]), [] as [i64; 0], "{name}");
         }
@@ -235,7 +234,10 @@ mod tests {
     #[test]
     fn nothing_is_watched_without_a_spare_cpu_or_while_polling() {
         let watches = |frontends, max, spin_us| SaturationDetector::new(frontends, max, spin_us, start()).is_some();
-        assert!(watches(1, 2, None) && watches(4, 5, Some(0)));
-        assert!(!watches(1, 1, None) && !watches(5, 5, None) && !watches(1, 5, Some(50)));
+        assert!(watches(1, 2, None));
+        assert!(watches(4, 5, Some(0)), "a spin time of 0 is no polling");
+        assert!(!watches(1, 1, None), "no spare CPU");
+        assert!(!watches(5, 5, None), "no spare CPU");
+        assert!(!watches(1, 5, Some(50)), "polling");
     }
 }

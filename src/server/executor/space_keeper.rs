@@ -1,15 +1,15 @@
 //! Frees disk space by need, so that the volume never fills with files that a snapshot can replace.
 //!
-//! It looks at the free space every second, and before each segment that the log creates. When space is short, it takes the first
-//! of these steps that helps:
+//! It looks at the free space every second, and before each segment that the log creates. When space is short, it takes
+//! the first of these steps that helps:
 //!
 //! 1. Purge the log before the oldest snapshot.
 //! 2. Remove the oldest snapshot, even if `autopurge.snapRetainCount` would keep it.
 //! 3. Request a new snapshot, after which the other steps apply again.
 //!
-//! Invariants: an intact snapshot and the log after it always remain. Nothing is removed while purging is off, and no log that a
-//! running backup needs. The log takes the [reserve](survey) only while a snapshot waits for the log, while the files are being
-//! replaced, or if no snapshot would help.
+//! Invariants: an intact snapshot and the log after it always remain. Nothing is removed while purging is off, and no
+//! log that a running backup needs. The log takes the [reserve](survey) only while a snapshot waits for the log, while
+//! the files are being replaced, or if no snapshot would help.
 
 mod survey;
 
@@ -41,7 +41,7 @@ use survey::Survey;
 
 /// The interval between checks, because other processes also fill and free the disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The same while the log waits for space.
+/// The interval between checks while the log waits for space.
 const WAIT_INTERVAL: Duration = Duration::from_millis(10);
 /// What a snapshot's file has besides its contents: a header, a trailer, and the padding of its last block.
 const FILE_OVERHEAD_BYTES: u64 = 3 * BLOCK as u64;
@@ -72,7 +72,8 @@ pub struct SpaceKeeper<H> {
     shared: Arc<Shared>,
     /// Whether this process has written the newest snapshot.
     has_written: Rc<Cell<bool>>,
-    /// The newest snapshot at a time when only the oldest was intact. They are not read again until there is a newer one.
+    /// The newest snapshot at a time when only the oldest was intact. They are not read again until there is a newer
+    /// one.
     unreadable: Cell<Option<u64>>,
     /// Whether the log waits for a snapshot that cannot begin while the tree is sent to a learner.
     is_delayed: Cell<bool>,
@@ -109,7 +110,8 @@ impl<H: Host> SpaceKeeper<H> {
                 future::or(sleep(CHECK_INTERVAL), self.control.space.until_check_is_due()).await;
                 None
             };
-            request = future::or(async { Some(self.shared.disk_space.segments.next().await) }, is_due).await;
+            let next_request = async { Some(self.shared.disk_space.segments.next().await) };
+            request = future::or(next_request, is_due).await;
         }
     }
 
@@ -124,23 +126,27 @@ impl<H: Host> SpaceKeeper<H> {
                 space.end_check();
                 return true;
             };
+
             self.shared.disk_space.set_ample_bytes(survey.ample_bytes());
             space.is_short.set(survey.is_tight());
             space.log_bytes_max.set(Some(survey.log_bytes_max()));
             if survey.has_room() || space.awaits_log.get() {
                 answer(request, true);
             }
+
             let step = self.step(&survey).await;
             let is_obstacle = matches!(step, Step::Blocked | Step::Stuck(_));
             // The purge after a snapshot may have run meanwhile.
             if is_obstacle && self.survey(bytes).await.is_some_and(|now| now.has_more_than(&survey)) {
                 continue;
             }
+
             if step == Step::Freed {
                 space.failed_at.set(None);
             } else if is_check_due {
                 space.end_check();
             }
+
             self.report(step, &survey);
             match step {
                 Step::Freed => {}
@@ -163,13 +169,11 @@ impl<H: Host> SpaceKeeper<H> {
         let log_volume = disk.free_async(&self.paths.log_base).await?;
         let snapshot_volume_bytes = self.free_on_snapshot_volume(&disk).await;
         let segment_bytes = u64::from(self.config.local.storage.segment_size_kib) * 1024;
+        let unwritten_bytes = self.snapshot_len().saturating_sub(written_bytes);
         Some(Survey {
             log_volume,
             snapshot_volume_bytes,
-            snapshot_bytes: self
-                .snapshot_len()
-                .saturating_sub(written_bytes)
-                .max(space.incoming_bytes.get()),
+            snapshot_bytes: unwritten_bytes.max(space.incoming_bytes.get()),
             segment_bytes,
             next_segment_bytes: next_segment_bytes.unwrap_or(segment_bytes),
             log_floor_bytes: self.shared.disk_space.log_floor_bytes(),
@@ -190,6 +194,7 @@ impl<H: Host> SpaceKeeper<H> {
         snapshots::len_estimate(&self.tree.borrow()) + FILE_OVERHEAD_BYTES
     }
 
+    /// Frees space once, if that is needed and allowed now.
     async fn step(&self, survey: &Survey) -> Step {
         if !survey.is_tight() && !survey.must_trim() {
             return Step::Idle;
@@ -204,35 +209,35 @@ impl<H: Host> SpaceKeeper<H> {
         let Some(guard) = self.control.begin_trim() else {
             return Step::Idle;
         };
+
         self.free(survey, &guard).await.unwrap_or_else(|error| {
             tracing::warn!("cannot free disk space: {error}");
             Step::Stuck(WriteRefusal::DiskFull)
         })
     }
 
+    /// Takes the first of the steps in this module's header that helps.
     async fn free(&self, survey: &Survey, guard: &TrimGuard<'_>) -> std::io::Result<Step> {
         let disk = H::disk();
         let dir = guard.dir();
         let snapshots = list(&disk, &dir).await?;
-        let oldest = snapshots.last().filter(|_| survey.must_trim());
+        let oldest = if survey.must_trim() { snapshots.last() } else { None };
         if oldest.is_some() {
             // The writer may have just renamed a snapshot, which a power failure could still undo.
             disk.sync_dir(&dir).await?;
         }
-        let Some(purged) = self
-            .shared
-            .disk_space
-            .purges
-            .request(oldest.map_or(0, |(seq, _)| *seq))
-            .await
-        else {
+
+        let purge_before = oldest.map_or(0, |(seq, _)| *seq);
+        let Some(purged) = self.shared.disk_space.purges.request(purge_before).await else {
             return Ok(Step::Idle);
         };
         if purged.has_freed {
             return Ok(Step::Freed);
-        } else if purged.is_held && !survey.lacks_snapshot_reserve() {
+        }
+        if purged.is_held && !survey.lacks_snapshot_reserve() {
             return Ok(Step::Stuck(WriteRefusal::HeldByBackup));
         }
+
         let newest = snapshots.first().map(|(seq, _)| *seq);
         if snapshots.len() > 1 && self.unreadable.get() != newest {
             let Some((_, path)) = oldest else { return Ok(Step::Idle) };
@@ -242,39 +247,43 @@ impl<H: Host> SpaceKeeper<H> {
             }
             self.unreadable.set(newest);
         }
-        Ok(self.request_snapshot(
-            survey,
-            guard,
-            newest.max(purged.oldest_end).filter(|_| purged.oldest_end.is_some()),
-        ))
+
+        let useless_upto = purged.oldest_end.map(|end| end.max(newest.unwrap_or(0)));
+        Ok(self.request_snapshot(survey, guard, useless_upto))
     }
 
     fn is_newest_intact(&self) -> bool {
         self.has_written.get() && self.shared.scrubbing.damaged_snapshots().is_empty()
     }
 
-    /// Requests a snapshot if that fits, and if the tree is beyond `useless_upto`. `None` means that none would free any log.
+    /// Requests a snapshot if that fits, and if the tree is beyond `useless_upto`. `None` means that none would free
+    /// any log.
     fn request_snapshot(&self, survey: &Survey, guard: &TrimGuard<'_>, useless_upto: Option<u64>) -> Step {
         if guard.is_snapshot_in_progress() {
             return Step::Waiting;
         }
-        let is_useful =
-            survey.is_tight() && useless_upto.is_some_and(|zxid| self.tree.borrow().last_zxid().to_u64() > zxid);
+        let is_tree_beyond = |zxid| self.tree.borrow().last_zxid().to_u64() > zxid;
+        let is_useful = survey.is_tight() && useless_upto.is_some_and(is_tree_beyond);
         let fits = survey.free_for_snapshots() >= self.snapshot_len();
         let space = &self.control.space;
-        if !self.did_fit.replace(fits) && fits {
+        let did_fit = self.did_fit.replace(fits);
+        if fits && !did_fit {
             space.failed_at.set(None);
         }
+
         let has_failed = space.failed_at.get().is_some_and(|at| runtime::since(at) < RETRY_DELAY);
         // Blocks that are reserved for root, or compression, can provide more than the reported space.
         let may_fit = fits || survey.is_exhausted();
         if !is_useful {
             return Step::Stuck(WriteRefusal::DiskFull);
-        } else if has_failed || !may_fit {
+        }
+        if has_failed || !may_fit {
             return Step::Blocked;
         }
+
         let is_delayed = self.control.is_lent() && !survey.has_room();
-        if !self.is_delayed.replace(is_delayed) && is_delayed {
+        let was_delayed = self.is_delayed.replace(is_delayed);
+        if is_delayed && !was_delayed {
             tracing::warn!("writes wait for disk space until a member has received its snapshot; enlarge the volume");
         }
         self.control.request_for_space();
@@ -290,7 +299,9 @@ impl<H: Host> SpaceKeeper<H> {
             Step::Idle | Step::Freed | Step::Waiting => return,
         };
         let before = self.shared.disk_space.replace_obstacle(obstacle);
-        if let Some(obstacle) = obstacle.filter(|_| obstacle != before) {
+        if obstacle != before
+            && let Some(obstacle) = obstacle
+        {
             tracing::warn!(
                 log_free_mib = survey.log_volume.bytes >> 20,
                 snapshots_free_mib = survey.free_for_snapshots() >> 20,
@@ -302,6 +313,7 @@ impl<H: Host> SpaceKeeper<H> {
     }
 }
 
+/// Tells the log whether it may create its next segment, if it is waiting for that.
 fn answer(request: &mut Option<QueuedRequest<u64, bool>>, may_take: bool) {
     if let Some(request) = request.take() {
         // The log no longer waits if the server is stopping.

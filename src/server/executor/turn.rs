@@ -4,9 +4,9 @@
 //! [`Roles::settle`] then drains the near mailboxes until they are all empty, flushes the replies, and sends the
 //! batches for other executors.
 //!
-//! Invariant: the near mailboxes between frontend, replica and link are empty between turns. With one executor, a write is
-//! therefore prepared in the turn that received it, and answered in the turn that committed it. No role stays borrowed
-//! while another one runs.
+//! Invariant: the near mailboxes between frontend, replica and link are empty between turns. With one executor, a write
+//! is therefore prepared in the turn that received it, and answered in the turn that committed it. No role stays
+//! borrowed while another one runs.
 //!
 //! A turn does a bounded amount of [work](runtime::work). Between turns, the executor must get to poll its sockets
 //! and timers: [`client_gate`] ensures that for client tasks, and the other tasks here yield by themselves.
@@ -53,8 +53,8 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Takes this executor's roles with their inboxes, and spawns the tasks that receive from other executors. `mailbox_room`
-    /// is notified when a full mailbox has room again.
+    /// Takes this executor's roles with their inboxes, and spawns the tasks that receive from other executors.
+    /// `mailbox_room` is notified when a full mailbox has room again.
     pub fn start(
         serve: Option<(Frontend, Inlet<ToFrontend>)>,
         replica: Option<(Replica, ReplicaInlets)>,
@@ -63,16 +63,20 @@ impl Roles {
     ) -> Rc<Roles> {
         let (frontend, from_replica) = serve.unzip();
         let (replica, inlets) = replica.unzip();
-        let (near_replica, far_replica) = from_replica.into_iter().partition::<Vec<_>, _>(Inlet::is_near);
-        let (log, from_link, from_frontend) = inlets.map_or((None, None, Vec::new()), |inlets| {
-            (Some(inlets.log), inlets.link, inlets.frontends)
-        });
-        let (near_frontend, far_frontends) = from_frontend.into_iter().partition::<Vec<_>, _>(Inlet::is_near);
+        let (near_replica, far_replica) = match from_replica {
+            Some(inlet) if inlet.is_near() => (Some(inlet), None),
+            inlet => (None, inlet),
+        };
+        let (log, from_link, from_frontends) = match inlets {
+            Some(inlets) => (Some(inlets.log), inlets.link, inlets.frontends),
+            None => (None, None, Vec::new()),
+        };
+        let (near_frontend, far_frontends) = from_frontends.into_iter().partition::<Vec<_>, _>(Inlet::is_near);
         let roles = Rc::new(Roles {
             frontend: frontend.map(RefCell::new),
             replica: replica.map(RefCell::new),
             from_frontend: near_frontend.into_iter().next(),
-            from_replica: near_replica.into_iter().next(),
+            from_replica: near_replica,
             links,
             has_room: RefCell::default(),
             gate: Rc::default(),
@@ -85,12 +89,14 @@ impl Roles {
             runtime::spawn(Rc::clone(&roles).receive_from_log(log)).detach();
             runtime::spawn(Rc::clone(&roles).work_off_backlog()).detach();
         }
+
         for inlet in far_frontends {
             runtime::spawn(Rc::clone(&roles).receive_from_far_frontend(inlet)).detach();
         }
-        for inlet in far_replica {
+        if let Some(inlet) = far_replica {
             runtime::spawn(Rc::clone(&roles).receive_from_far_replica(inlet)).detach();
         }
+
         if let Some(inlet) = from_link {
             runtime::spawn(Rc::clone(&roles).receive_from_link(inlet)).detach();
             runtime::spawn(Rc::clone(&roles).tick_member()).detach();
@@ -181,9 +187,11 @@ impl Roles {
         if !pauses_clients && !turn.is_notable() {
             return;
         }
-        let mut metrics = match self.has_frontend() {
-            true => RefMut::map(self.frontend(), |frontend| &mut frontend.metrics),
-            false => RefMut::map(self.replica(), |replica| &mut replica.metrics),
+
+        let mut metrics = if self.has_frontend() {
+            RefMut::map(self.frontend(), |frontend| &mut frontend.metrics)
+        } else {
+            RefMut::map(self.replica(), |replica| &mut replica.metrics)
         };
         metrics.count(Counter::ClientPauses, pauses_clients.into());
         if turn.is_notable() {
@@ -200,8 +208,16 @@ impl Roles {
         }
     }
 
+    /// Passes messages between the local roles until there are none, and then lets each role send its output.
     fn deliver_messages(&self, now: Now) {
-        while self.drain_to_replica(now) | self.drain_to_frontend(now) {}
+        loop {
+            let replica_had_messages = self.drain_to_replica(now);
+            let frontend_had_messages = self.drain_to_frontend(now);
+            if !replica_had_messages && !frontend_had_messages {
+                break;
+            }
+        }
+
         if let Some(frontend) = &self.frontend {
             frontend.borrow_mut().end_turn();
         }
@@ -260,7 +276,7 @@ impl Roles {
         while let Some(messages) = inlet.receive().await {
             let now = Now::read();
             self.turn(Cause::Members, now, || {
-                self.replica().on_link(messages.into_iter(), now)
+                self.replica().on_link(messages.into_iter(), now);
             });
             self.announce(Replica::announce_without_expiry);
             self.yield_if_due(&mut yielded_at).await;
@@ -299,9 +315,9 @@ impl Roles {
             return self.has_backlog.set(false);
         }
         let now = Now::read();
-        self.has_backlog
-            .set(self.turn(Cause::Commits, now, || slice(&mut self.replica(), now)));
-        if self.has_backlog.get() {
+        let has_backlog = self.turn(Cause::Commits, now, || slice(&mut self.replica(), now));
+        self.has_backlog.set(has_backlog);
+        if has_backlog {
             self.replica().backlog().notify();
         }
     }
@@ -327,10 +343,11 @@ impl Roles {
             taken += messages.len();
             self.replica().prefetch_requests(&messages);
             self.turn(Cause::Requests, now, || {
-                handle_all(&mut self.replica(), messages.into_iter(), now)
+                handle_all(&mut self.replica(), messages.into_iter(), now);
             });
-            // Let a link or a log on this executor start, but not after each small batch: the log would conclude that the
-            // server is idle, and block the thread for its sync.
+
+            // Let a link or a log on this executor start, but not after each small batch: the log would conclude that
+            // the server is idle, and block the thread for its sync.
             if taken >= BATCH_LEN_MAX {
                 taken = 0;
                 future::yield_now().await;
@@ -359,6 +376,7 @@ impl Roles {
     }
 }
 
+/// Lets the replica handle a frontend's messages, and records how long the writes among them waited and took.
 fn handle_all(replica: &mut Replica, messages: impl Iterator<Item = ToReplica>, now: Now) {
     let mut count = 0;
     let mut writes = 0;
@@ -374,10 +392,10 @@ fn handle_all(replica: &mut Replica, messages: impl Iterator<Item = ToReplica>, 
         count += 1;
         replica.handle(message, now);
     }
+
     if writes > 0 {
-        replica
-            .metrics
-            .time_many(Latency::StagePrepare, runtime::since(began) / count, writes);
+        let average = runtime::since(began) / count;
+        replica.metrics.time_many(Latency::StagePrepare, average, writes);
         replica.metrics.time(Latency::PrepWait, waited);
         replica.metrics.record(Summary::PrepQueue, writes - 1);
     }

@@ -122,8 +122,8 @@ pub struct LogEnds {
     pub deliveries: Vec<oneshot::Sender<RecoveredData>>,
 }
 
-/// Returns the wiring of the heartbeat thread, and connects it to the link's in `all`. To the thread, the link's executor
-/// looks like a replica. Returns `None` if the plan has no link role.
+/// Returns the wiring of the heartbeat thread, and connects it to the link's in `all`. To the thread, the link's
+/// executor looks like a replica. Returns `None` if the plan has no link role.
 pub fn wire_heartbeat(plan: &Plan, all: &mut [Wiring]) -> Option<Wiring> {
     let link = &mut all[plan.holders(Role::Link).next()?];
     let (to_thread, commands) = MailboxEnds::between_executors();
@@ -144,24 +144,26 @@ pub fn wire(plan: &Plan) -> Vec<Wiring> {
     let log = holder(Role::Log);
     let frontends: Vec<usize> = plan.holders(Role::Serve).collect();
     let mut all: Vec<Wiring> = plan.executors.iter().map(|_| Wiring::default()).collect();
-    for (number, &at) in frontends.iter().enumerate() {
-        all[at].frontend = Some(u16::try_from(number).expect("a machine has fewer than 65536 CPUs"));
-        join(&mut all, at, replica, |wiring| &mut wiring.to_replica);
-        join(&mut all, replica, at, |wiring| &mut wiring.to_frontends);
+    for (number, &executor) in frontends.iter().enumerate() {
+        all[executor].frontend = Some(u16::try_from(number).expect("a machine has fewer than 65536 CPUs"));
+        join(&mut all, executor, replica, |wiring| &mut wiring.to_replica);
+        join(&mut all, replica, executor, |wiring| &mut wiring.to_frontends);
         if number > 0 {
-            join(&mut all, frontends[0], at, |wiring| &mut wiring.accepted);
+            join(&mut all, frontends[0], executor, |wiring| &mut wiring.accepted);
         }
     }
+
     join(&mut all, replica, log, |wiring| &mut wiring.to_log);
     join(&mut all, log, replica, |wiring| &mut wiring.from_log);
     if let Some(link) = plan.holders(Role::Link).next() {
         join(&mut all, replica, link, |wiring| &mut wiring.to_link);
         join(&mut all, link, replica, |wiring| &mut wiring.from_link);
     }
-    for at in 0..all.len() {
-        if at == replica || all[at].frontend.is_some() {
+
+    for executor in 0..all.len() {
+        if executor == replica || all[executor].frontend.is_some() {
             let (delivery, loaded) = oneshot::channel();
-            all[at].loaded = Some(loaded);
+            all[executor].loaded = Some(loaded);
             all[log].deliveries.push(delivery);
         }
     }
@@ -179,74 +181,82 @@ fn join<T: Send>(all: &mut [Wiring], from: usize, to: usize, kind: fn(&mut Wirin
     }
 }
 
+/// One executor's ends of the mailboxes of one kind.
+struct Connected<T: Send + 'static> {
+    outlets: Vec<Outlet<T>>,
+    inlets: Vec<Inlet<T>>,
+}
+
 /// Connects the mailboxes of one kind.
-async fn connect<T: Send + Weigh>(
-    all: Vec<MailboxEnds<T>>,
-    mailbox_room: &Rc<Notify>,
-) -> (Vec<Outlet<T>>, Vec<Inlet<T>>) {
+async fn connect<T: Send + Weigh>(all: Vec<MailboxEnds<T>>, mailbox_room: &Rc<Notify>) -> Connected<T> {
     let mut outlets = Vec::new();
     let mut inlets = Vec::new();
     for ends in all {
         let (outlet, inlet) = ends.connect(mailbox_room).await;
-        outlets.extend(outlet);
-        inlets.extend(inlet);
+        if let Some(outlet) = outlet {
+            outlets.push(outlet);
+        }
+        if let Some(inlet) = inlet {
+            inlets.push(inlet);
+        }
     }
-    (outlets, inlets)
+    Connected { outlets, inlets }
 }
 
 impl Wiring {
-    /// Connects all mailboxes. Must be called on the executor's thread. `mailbox_room` is notified when a full mailbox has
-    /// room again; the link has its own.
+    /// Connects all mailboxes. Must be called on the executor's thread. `mailbox_room` is notified when a full mailbox
+    /// has room again; the link has its own.
     pub async fn connect(self, mailbox_room: &Rc<Notify>) -> Wired {
         let link_room = Rc::new(Notify::default());
-        let (mut to_replica, from_frontend) = connect(self.to_replica, mailbox_room).await;
-        let (to_frontends, mut from_replica) = connect(self.to_frontends, mailbox_room).await;
-        let (hand_over, mut take_over) = connect(self.accepted, mailbox_room).await;
-        let (mut to_log, mut entries) = connect(self.to_log, mailbox_room).await;
-        let (mut reports, mut from_log) = connect(self.from_log, mailbox_room).await;
-        let (mut to_link, mut orders) = connect(self.to_link, mailbox_room).await;
-        let (mut from_peers, mut from_link) = connect(self.from_link, &link_room).await;
-        let (mut to_thread, _) = connect(self.to_heartbeat, &link_room).await;
-        let (_, mut from_thread) = connect(self.from_heartbeat, &link_room).await;
-        let heartbeat = to_thread.pop().zip(from_thread.pop());
-        let frontend = self.frontend.zip(to_replica.pop()).zip(from_replica.pop());
-        let log = entries.pop().zip(reports.pop());
-        let link = orders.pop().zip(from_peers.pop());
+        let mut requests = connect(self.to_replica, mailbox_room).await;
+        let mut replies = connect(self.to_frontends, mailbox_room).await;
+        let mut accepted = connect(self.accepted, mailbox_room).await;
+        let mut to_log = connect(self.to_log, mailbox_room).await;
+        let mut from_log = connect(self.from_log, mailbox_room).await;
+        let mut to_link = connect(self.to_link, mailbox_room).await;
+        let mut from_link = connect(self.from_link, &link_room).await;
+        let mut to_heartbeat = connect(self.to_heartbeat, &link_room).await;
+        let mut from_heartbeat = connect(self.from_heartbeat, &link_room).await;
+
+        // An executor has a role if it has that role's ends of the mailboxes.
+        let frontend = self.frontend.map(|number| FrontendEnds {
+            number,
+            to_replica: requests.outlets.pop().expect("a frontend sends to the replica"),
+            from_replica: replies.inlets.pop().expect("a frontend receives from the replica"),
+            hand_over: accepted.outlets,
+            take_over: accepted.inlets.pop(),
+        });
+        let replica = to_log.outlets.pop().map(|to_log| ReplicaEnds {
+            to_frontends: replies.outlets,
+            to_log,
+            to_link: to_link.outlets.pop(),
+            inlets: ReplicaInlets {
+                frontends: requests.inlets,
+                log: from_log.inlets.pop().expect("the replica receives from the log"),
+                link: from_link.inlets.pop(),
+            },
+        });
+        let log = to_log.inlets.pop().map(|from_replica| LogEnds {
+            from_replica,
+            to_replica: from_log.outlets.pop().expect("the log sends to the replica"),
+            deliveries: self.deliveries,
+        });
+        let link = to_link.inlets.pop().map(|from_replica| LinkEnds {
+            from_replica,
+            to_replica: from_link.outlets.pop().expect("the link sends to the replica"),
+            mailbox_room: link_room,
+        });
+        let heartbeat = to_heartbeat.outlets.pop().map(|to_thread| HeartbeatEnds {
+            to_thread,
+            from_thread: from_heartbeat.inlets.pop().expect("the link receives from the thread"),
+        });
+
         Wired {
-            frontend: frontend.map(|((number, to_replica), from_replica)| {
-                let take_over = take_over.pop();
-                FrontendEnds {
-                    number,
-                    to_replica,
-                    from_replica,
-                    hand_over,
-                    take_over,
-                }
-            }),
-            replica: to_log.pop().zip(from_log.pop()).map(|(to_log, log)| {
-                let inlets = ReplicaInlets {
-                    frontends: from_frontend,
-                    log,
-                    link: from_link.pop(),
-                };
-                ReplicaEnds {
-                    to_frontends,
-                    to_log,
-                    to_link: to_link.pop(),
-                    inlets,
-                }
-            }),
-            log: log.map(|(from_replica, to_replica)| LogEnds {
-                from_replica,
-                to_replica,
-                deliveries: self.deliveries,
-            }),
-            link: link.map(|(from_replica, to_replica)| LinkEnds {
-                from_replica,
-                to_replica,
-                mailbox_room: link_room,
-            }),
-            heartbeat: heartbeat.map(|(to_thread, from_thread)| HeartbeatEnds { to_thread, from_thread }),
+            frontend,
+            replica,
+            log,
+            link,
+            heartbeat,
             loaded: self.loaded,
         }
     }
@@ -264,20 +274,18 @@ mod tests {
     /// Describes the mailboxes of each executor of a layout.
     fn wired(layout: &str, has_peers: bool) -> Vec<String> {
         let layout: Layout = layout.parse().unwrap();
-        let plan = plan(
-            &Machine::uniform(4),
-            &PlanOptions {
-                layout,
-                has_peers,
-                ..PlanOptions::default()
-            },
-        )
-        .unwrap();
+        let options = PlanOptions {
+            layout,
+            has_peers,
+            ..PlanOptions::default()
+        };
+        let plan = plan(&Machine::uniform(4), &options).unwrap();
+
         let connect = |wiring: Wiring| {
             thread::spawn(|| {
-                Executor::new(None)
-                    .unwrap()
-                    .run(async { shape(&wiring.connect(&Rc::default()).await) })
+                let executor = Executor::new(None).unwrap();
+                let wired = async { shape(&wiring.connect(&Rc::default()).await) };
+                executor.run(wired)
             })
         };
         let threads: Vec<_> = wire(&plan).into_iter().map(connect).collect();
@@ -313,12 +321,12 @@ mod tests {
         if let Some(ends) = &wired.replica {
             assert_eq!(ends.to_frontends.len(), ends.inlets.frontends.len());
             assert_eq!(ends.to_link.is_some(), ends.inlets.link.is_some());
-            let frontend = ends.inlets.frontends.iter().map(|inlet| from("serve", inlet));
-            let others = [from("log", &ends.inlets.log)].into_iter();
-            let heard = frontend
-                .chain(others)
-                .chain(ends.inlets.link.iter().map(|inlet| from("link", inlet)));
-            roles.push(format!("replica < {}", heard.collect::<Vec<_>>().join(" ")));
+            let mut senders: Vec<_> = ends.inlets.frontends.iter().map(|inlet| from("serve", inlet)).collect();
+            senders.push(from("log", &ends.inlets.log));
+            if let Some(inlet) = &ends.inlets.link {
+                senders.push(from("link", inlet));
+            }
+            roles.push(format!("replica < {}", senders.join(" ")));
         }
         if let Some(ends) = &wired.log {
             roles.push(format!(
@@ -357,10 +365,9 @@ mod tests {
     fn only_members_have_a_link() {
         let apart = "replica=0/link=1/log=2/serve=3";
         assert_eq!(wired(apart, true)[..2], ["replica < SERVE LOG LINK", "link < REPLICA"]);
-        assert!(
-            wired(apart, false)
-                .iter()
-                .all(|executor| !executor.to_lowercase().contains("link"))
-        );
+
+        for executor in wired(apart, false) {
+            assert!(!executor.to_lowercase().contains("link"), "{executor}");
+        }
     }
 }

@@ -21,7 +21,8 @@ use storage::Disk;
 const BACKUPS_MAX: usize = 16;
 /// Long enough for a daily job that starts late.
 const HOLD_TIME: Duration = Duration::from_secs(26 * 3600);
-/// A backup counts as running for this long after its last request. The server refuses writes rather than purge its log.
+/// A backup counts as running for this long after its last request. The server refuses writes rather than purge its
+/// log.
 const RUNNING_TIME: Duration = Duration::from_secs(60);
 /// How often expiry is checked while a backup is tracked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,6 +40,7 @@ impl Requests {
         self.0.push_back((position, now));
     }
 
+    /// Forgets the backups that have expired, and returns the positions of the others.
     fn holds(&mut self, bytes_max: u64, now: Instant) -> BackupHolds {
         self.0.retain(|(_, at)| now.duration_since(*at) < HOLD_TIME);
         let mut holds = BackupHolds {
@@ -62,10 +64,10 @@ pub async fn hold_log<D: Disk>(log: Rc<ServerLog<D>>, channel: RequestChannel<Ba
     let mut requests = Requests::default();
     loop {
         let check = async {
-            match requests.0.is_empty() {
-                true => future::pending().await,
-                false => sleep(CHECK_INTERVAL).await,
+            if requests.0.is_empty() {
+                future::pending::<()>().await;
             }
+            sleep(CHECK_INTERVAL).await;
             None
         };
         let request = future::or(async { Some(channel.next().await) }, check).await;
@@ -100,12 +102,14 @@ mod tests {
         }
         requests.insert(position(5, 99), start + CHECK_INTERVAL);
         let held = requests.holds(1, start + CHECK_INTERVAL).running;
-        assert_eq!((held.len(), held[0]), (BACKUPS_MAX, Zxid::from_u64(1)));
+        assert_eq!(held.len(), BACKUPS_MAX);
+        assert_eq!(held[0], Zxid::from_u64(1), "backup 0 was dropped");
+
         let later = requests.holds(1, start + RUNNING_TIME);
-        assert_eq!(
-            (later.running, later.idle.len()),
-            (vec![Zxid::from_u64(99)], BACKUPS_MAX - 1)
-        );
-        assert_eq!(requests.holds(1, start + HOLD_TIME).idle, [Zxid::from_u64(99)]);
+        assert_eq!(later.running, [Zxid::from_u64(99)]);
+        assert_eq!(later.idle.len(), BACKUPS_MAX - 1);
+
+        let much_later = requests.holds(1, start + HOLD_TIME);
+        assert_eq!(much_later.idle, [Zxid::from_u64(99)]);
     }
 }

@@ -30,7 +30,8 @@ pub async fn serve_log_ranges<D: Disk>(
         while is_behind(&store.log().log()) && !request.reply.is_canceled() {
             sleep(POLL_INTERVAL).await;
         }
+        let entries = store.read(BACKUP_LINK, after, upto).await;
         // The caller may have timed out.
-        drop(request.reply.send(store.read(BACKUP_LINK, after, upto).await));
+        drop(request.reply.send(entries));
     }
 }

@@ -22,9 +22,9 @@ where
     ///
     /// # Errors
     /// The server cannot continue.
-    pub(super) async fn execute(&self, order: ToLog) -> Result<(), MemberStoreError> {
+    pub(super) async fn execute(&self, command: ToLog) -> Result<(), MemberStoreError> {
         let store = &self.store;
-        match order {
+        match command {
             ToLog::Save { epochs, adopt } => {
                 self.sync_and_report().await?;
                 let snapshot_dir = store.save(epochs, adopt).await?;
@@ -37,12 +37,11 @@ where
             ToLog::SaveMembers { list, is_required } => self.save_members(&list, is_required).await?,
             ToLog::Truncate { last, reload } => {
                 self.sync_and_report().await?;
-                let cut = store.truncate(last, reload).await?;
-                let (kept, tree) = cut.map(|cut| (cut.kept, cut.tree)).unzip();
-                self.report(FromLog::Truncated {
-                    kept,
-                    tree: tree.flatten(),
-                });
+                let (kept, tree) = match store.truncate(last, reload).await? {
+                    Some(truncation) => (Some(truncation.kept), truncation.tree),
+                    None => (None, None),
+                };
+                self.report(FromLog::Truncated { kept, tree });
             }
             ToLog::BeginState { zxid } => {
                 self.sync_and_report().await?;
@@ -62,23 +61,17 @@ where
             ToLog::Damaged => store.mark_damaged(),
             ToLog::Locate { link, zxid } => {
                 let this = self.clone();
-                let locate = async move {
-                    FromLog::Located {
-                        link,
-                        located: this.store.locate(zxid).await,
-                    }
-                };
-                self.report_when_done(locate);
+                self.report_when_done(async move {
+                    let located = this.store.locate(zxid).await;
+                    FromLog::Located { link, located }
+                });
             }
             ToLog::Read { link, after, upto } => {
                 let this = self.clone();
-                let read = async move {
-                    FromLog::Read {
-                        link,
-                        entries: this.store.read(link, after, upto).await,
-                    }
-                };
-                self.report_when_done(read);
+                self.report_when_done(async move {
+                    let entries = this.store.read(link, after, upto).await;
+                    FromLog::Read { link, entries }
+                });
             }
             ToLog::Entry { .. } | ToLog::Entries(_) | ToLog::PurgeBefore(_) | ToLog::End => {
                 unreachable!("the caller handles these")
@@ -95,7 +88,9 @@ where
             if !matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
                 return Err(MemberStoreError::Members { path, source });
             }
-            if !std::mem::replace(&mut is_logged, true) {
+
+            if !is_logged {
+                is_logged = true;
                 let effect = if is_required {
                     "the log waits"
                 } else {
@@ -106,6 +101,7 @@ where
                     path.display()
                 );
             }
+
             if !is_required {
                 break;
             }
@@ -122,6 +118,7 @@ where
         Ok(())
     }
 
+    /// Spawns a task that awaits `answer` and reports it, so that later commands need not wait.
     fn report_when_done(&self, answer: impl Future<Output = FromLog> + 'static) {
         let this = self.clone();
         runtime::spawn(async move { this.report(answer.await) }).detach();

@@ -84,9 +84,8 @@ impl<D: Disk> Scrubber<D> {
             scrubbing.is_running.store(false, Ordering::Relaxed);
             match result {
                 Ok(()) => {
-                    scrubbing
-                        .last_pass_s
-                        .store(Now::read().wall.to_i64() / 1000, Ordering::Relaxed);
+                    let now_s = Now::read().wall.to_i64() / 1000;
+                    scrubbing.last_pass_s.store(now_s, Ordering::Relaxed);
                     scrubbing.passes.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) => tracing::warn!("the scrubber's pass is incomplete: {error}; the next pass tries again"),
@@ -119,10 +118,12 @@ impl<D: Disk> Scrubber<D> {
         if self.shared.scrubbing.damaged_snapshots().contains(&file) {
             return Ok(());
         }
+
         let target = self.disk.scrub_target(&file.path);
-        if let Err(error) = self
+        let verified = self
             .run_paced(move |on_read| verify_snapshot(&target, seq, on_read))
-            .await?
+            .await?;
+        if let Err(error) = verified
             && file.is_in_place(&self.disk).await
         {
             Probe::ScrubberFindsDamagedSnapshot.reach();
@@ -132,40 +133,47 @@ impl<D: Disk> Scrubber<D> {
         Ok(())
     }
 
+    /// Verifies the segments in order. The open one is included only if it is `was_open`, which was open before the
+    /// pause.
     async fn scrub_segments(&self, was_open: Option<SegmentId>) -> io::Result<()> {
         let segments = self.segments();
         if !segments.is_empty() {
-            self.damaged_segments
-                .borrow_mut()
-                .retain(|(id, _)| segments.iter().any(|segment| segment.id == *id));
+            let is_in_log = |id: &SegmentId| segments.iter().any(|segment| segment.id == *id);
+            self.damaged_segments.borrow_mut().retain(|(id, _)| is_in_log(id));
         }
+
         let mut result = Ok(());
         let mut previous_end = None;
         for segment in segments {
             let id = segment.id;
             let previous = previous_end.take();
-            // A read delays appends to the same file. A log that fills a segment within a pause soon closes this one too.
+            // A read delays appends to the same file. A log that fills a segment within a pause soon closes this one
+            // too.
             let is_busy = segment.is_open() && was_open != Some(id);
             if is_busy || self.is_damaged(id) {
                 continue;
             }
+
             let target = self.disk.scrub_target(&segment.path);
-            match self
+            let verified = self
                 .run_paced(move |on_read| segment.verify(&target, previous, on_read))
-                .await?
-            {
+                .await?;
+            match verified {
                 Ok(end) => previous_end = Some(end),
+                // The segment was removed while it was read.
                 Err(_) if self.segments().iter().all(|current| current.id != id) => {}
-                Err(error) => match self.report(error) {
-                    Ok(()) => self
-                        .damaged_segments
-                        .borrow_mut()
-                        .push((id, self.store.log().log().prevent_reuse(id))),
-                    Err(error) => result = result.and(Err(error)),
-                },
+                Err(error) => result = result.and(self.report_segment(id, error)),
             }
         }
         result
+    }
+
+    /// Like [`report`](Scrubber::report), and keeps the file of a damaged segment from being reused.
+    fn report_segment(&self, id: SegmentId, error: VerifyError) -> io::Result<()> {
+        self.report(error)?;
+        let handle = self.store.log().log().prevent_reuse(id);
+        self.damaged_segments.borrow_mut().push((id, handle));
+        Ok(())
     }
 
     /// Runs `verify` on the scrubber's thread. It receives a callback that counts each read and keeps to the rate.
@@ -218,6 +226,7 @@ impl<D: Disk> Scrubber<D> {
             // If the sync fails, the log's own tasks get the same error and stop the server.
             let _ = self.store.log().close_segment(open.id).await;
         }
+
         // This attempt covers everything that has been reported so far.
         self.healing_wanted.take();
         let covered = match self.last_damaged_segment() {
@@ -228,6 +237,7 @@ impl<D: Disk> Scrubber<D> {
         let Some(path) = self.shared.scrubbing.snapshots.request(covered).await.flatten() else {
             return false;
         };
+
         // The tree may have been replaced by an older one while the request waited.
         let seq = path
             .file_name()

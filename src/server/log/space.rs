@@ -24,11 +24,10 @@ impl<D: Disk> LogTasks<D>
 where
     D::Map: Send,
 {
+    /// Spawns the tasks that prepare segments, purge on request, and watch the free space if it is limited.
     pub(super) fn spawn_space_tasks(&self) {
         let is_limited = self.log.log().check_free_space();
-        self.shared
-            .disk_space
-            .set_log_floor_bytes(self.log.log().free_bytes_wanted());
+        self.publish_floor();
         runtime::spawn(self.clone().prepare_segments()).detach();
         runtime::spawn(self.clone().serve_urgent_purges()).detach();
         if is_limited {
@@ -36,16 +35,22 @@ where
         }
     }
 
+    /// Publishes how much free space the log needs in addition to its segments.
+    fn publish_floor(&self) {
+        let bytes = self.log.log().free_bytes_wanted();
+        self.shared.disk_space.set_log_floor_bytes(bytes);
+    }
+
     /// Checks the free space periodically, because other processes also fill and free the disk.
     async fn watch_disk(self) {
         let mut is_short = false;
         loop {
             self.log.log().check_free_space_async().await;
-            self.shared
-                .disk_space
-                .set_log_floor_bytes(self.log.log().free_bytes_wanted());
+            self.publish_floor();
             self.publish_room();
-            let was_short = std::mem::replace(&mut is_short, self.log.log().is_low_on_space());
+
+            let was_short = is_short;
+            is_short = self.log.log().is_low_on_space();
             if is_short && !was_short {
                 tracing::error!(
                     "the log disk is nearly full: writes are rejected, reads continue; free some space, and \
@@ -61,8 +66,9 @@ where
     async fn serve_urgent_purges(self) {
         loop {
             let request = self.shared.disk_space.purges.next().await;
+            let purged = self.log.purge_urgently(request.body).await;
             // The requester is gone if the server is stopping.
-            _ = request.reply.send(self.log.purge_urgently(request.body).await);
+            _ = request.reply.send(purged);
         }
     }
 
@@ -70,15 +76,17 @@ where
     async fn prepare_segments(self) {
         let mut is_full = false;
         loop {
-            let Some(made) = self.prepare_segment().await else {
+            let Some(prepared) = self.prepare_segment().await else {
                 continue;
             };
-            let was_full = std::mem::replace(&mut is_full, made.is_err());
-            match made {
+            let was_full = is_full;
+            is_full = prepared.is_err();
+            match prepared {
                 Ok(()) if was_full => tracing::info!("the log disk has free space again; writes are accepted"),
                 Err(error) if !was_full => self.log_no_segment(&error),
                 Ok(()) | Err(_) => {}
             }
+
             self.log.set_disk_full(is_full);
             self.publish_room();
             // Report unconditionally: a writer may have started to wait for this segment after the last check.
@@ -95,15 +103,16 @@ where
         if !self.may_allocate().await {
             return Some(Err(NoSegment::Reserved));
         }
-        let made = self.log.prepare_next().await?;
-        Some(made.map_err(NoSegment::from))
+        let prepared = self.log.prepare_next().await?;
+        Some(prepared.map_err(NoSegment::from))
     }
 
     /// Announces the space that the next segment needs. Waits for the answer only if space is short.
     async fn may_allocate(&self) -> bool {
         let bytes = self.log.log().next_allocation_bytes();
-        let Some(free) = self.log.log().free_space().await.filter(|_| bytes > 0) else {
-            return true;
+        let free = match self.log.log().free_space().await {
+            Some(free) if bytes > 0 => free,
+            _ => return true,
         };
         let segments = self.shared.disk_space.segments.clone();
         let answer = async move { segments.request(bytes).await.unwrap_or(true) };
@@ -111,6 +120,7 @@ where
             runtime::spawn(answer).detach();
             return true;
         }
+
         // The replica's executor ends before this one.
         let stopping = async {
             self.stop.wait().await;

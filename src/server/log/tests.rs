@@ -16,14 +16,15 @@ use zab::outbox::Epochs;
 use super::*;
 use crate::mailbox::near;
 
-struct Role {
-    orders: Outlet<ToLog>,
+/// A log role, with the test acting as its replica.
+struct Harness {
+    commands: Outlet<ToLog>,
     reports: Inlet<FromLog>,
     _dir: tempfile::TempDir,
 }
 
-impl Role {
-    async fn start() -> Role {
+impl Harness {
+    async fn start() -> Harness {
         let dir = tempfile::tempdir().unwrap();
         let base = dir.path().to_owned();
         let paths = DataPaths {
@@ -36,7 +37,7 @@ impl Role {
             ..LogOptions::new("", 7)
         }
         .with_segment_len(1 << 20);
-        let recipe = StoreOptions {
+        let options = StoreOptions {
             log,
             tree: TreeOptions::default(),
             seed: 7,
@@ -44,11 +45,11 @@ impl Role {
             part_max_bytes: 1 << 20,
             short_log_bytes: 4 << 20,
         };
-        let opened = MemberStore::open(OsDisk::new(), paths, recipe).await;
+        let opened = MemberStore::open(OsDisk::new(), paths, options).await;
         let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
-        let (orders, entries) = near(Rc::default());
+        let (commands, entries) = near(Rc::default());
         let (outlet, reports) = near(Rc::default());
-        let pipeline = LogTasks {
+        let tasks = LogTasks {
             log: Rc::clone(store.log()),
             store: Rc::new(store),
             reported: Rc::default(),
@@ -59,10 +60,10 @@ impl Role {
             wait: Rc::new(RefCell::new(WaitRule::Always(Wait::Async))),
             requests: Rc::default(),
         };
-        pipeline.spawn();
-        runtime::spawn(pipeline.take_entries(entries, Rc::default())).detach();
-        Role {
-            orders,
+        tasks.spawn();
+        runtime::spawn(tasks.take_entries(entries, Rc::default())).detach();
+        Harness {
+            commands,
             reports,
             _dir: dir,
         }
@@ -71,7 +72,7 @@ impl Role {
     fn append(&self, zxid: Zxid) {
         let mut bytes = Vec::new();
         codec::txn::encode(&txn(zxid), &mut bytes);
-        self.orders.post(ToLog::Entry {
+        self.commands.post(ToLog::Entry {
             zxid,
             bytes: bytes.into(),
         });
@@ -104,35 +105,53 @@ fn zxid(counter: u32) -> Zxid {
     Zxid::new(Epoch::new(1), counter)
 }
 
+fn first_epoch() -> Epochs {
+    Epochs {
+        accepted: Epoch::new(1),
+        current: Epoch::new(1),
+        ..Epochs::default()
+    }
+}
+
+/// Returns the body and the metadata of a snapshot whose only transaction is `last`.
+fn snapshot_at(last: Zxid) -> (Vec<u8>, Vec<u8>) {
+    let mut tree = Tree::new(7, TreeOptions::default());
+    tree.apply(&txn(last), &mut tree::effects::Effects::without_changes());
+
+    let head = tree.begin_snapshot();
+    let mut encoder = Encoder::new(head.sessions);
+    let progress = tree.snapshot_step(1000, |item| snapshot::encode(item, &mut encoder));
+    assert!(progress.done);
+    encoder.end();
+    (encoder.bytes().to_vec(), snapshot::metadata(&head).to_vec())
+}
+
 #[test]
 fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
     Executor::new(None).unwrap().run(async {
-        let role = Role::start().await;
-        let epochs = Epochs {
-            accepted: Epoch::new(1),
-            current: Epoch::new(1),
-            ..Epochs::default()
-        };
+        let log = Harness::start().await;
+        let epochs = first_epoch();
         for counter in 1..=3 {
-            role.append(zxid(counter));
+            log.append(zxid(counter));
         }
-        role.orders.post(ToLog::Save { epochs, adopt: false });
-        let reports = role
+        log.commands.post(ToLog::Save { epochs, adopt: false });
+        let reports = log
             .until(|report| matches!(report, FromLog::Saved { snapshot_dir: None }))
             .await;
         assert!(
             matches!(reports[..], [FromLog::Durable { batch: 3, .. }, FromLog::Saved { .. }]),
             "{reports:?}"
         );
+
         for counter in 4..=6 {
-            role.append(zxid(counter));
+            log.append(zxid(counter));
         }
-        role.orders.post(ToLog::Truncate {
+        log.commands.post(ToLog::Truncate {
             last: zxid(5),
             reload: true,
         });
-        role.append(zxid(8));
-        let reports = role
+        log.append(zxid(8));
+        let reports = log
             .until(|report| matches!(report, FromLog::Durable { upto, .. } if *upto == zxid(8)))
             .await;
         let [
@@ -143,13 +162,15 @@ fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
         else {
             panic!("{reports:?}");
         };
-        assert_eq!((*kept, tree.last_zxid()), (Some(zxid(5)), zxid(5)));
-        role.orders.post(ToLog::Read {
+        assert_eq!(*kept, Some(zxid(5)));
+        assert_eq!(tree.last_zxid(), zxid(5));
+
+        log.commands.post(ToLog::Read {
             link: LinkId(7),
             after: zxid(4),
             upto: zxid(8),
         });
-        let reports = role.until(|report| matches!(report, FromLog::Read { .. })).await;
+        let reports = log.until(|report| matches!(report, FromLog::Read { .. })).await;
         let [
             FromLog::Read {
                 link: LinkId(7),
@@ -159,64 +180,47 @@ fn commands_run_and_are_answered_after_earlier_entries_are_synced() {
         else {
             panic!("{reports:?}")
         };
-        assert!(entries.iter().map(|(zxid, _)| *zxid).eq([zxid(5), zxid(8)]));
+        let zxids: Vec<Zxid> = entries.iter().map(|(zxid, _)| *zxid).collect();
+        assert_eq!(zxids, [zxid(5), zxid(8)]);
     });
 }
 
 #[test]
 fn new_segments_are_created_in_the_adopted_generation() {
     Executor::new(None).unwrap().run(async {
-        let role = Role::start().await;
-        role.append(zxid(1));
+        let log = Harness::start().await;
+        log.append(zxid(1));
         // Wait until the next segment is ready, so that the preparing task is blocked on the old log.
-        while !role
-            .reports
-            .receive()
-            .await
-            .unwrap()
-            .iter()
-            .any(|report| matches!(report, FromLog::Room))
-        {}
-        let mut tree = Tree::new(7, TreeOptions::default());
-        tree.apply(&txn(zxid(9)), &mut tree::effects::Effects::without_changes());
-        let head = tree.begin_snapshot();
-        let mut encoder = Encoder::new(head.sessions);
-        assert!(
-            tree.snapshot_step(1000, |item| snapshot::encode(item, &mut encoder))
-                .done
-        );
-        encoder.end();
-        role.orders.post(ToLog::BeginState { zxid: zxid(9) });
-        role.orders.post(ToLog::State(encoder.bytes().to_vec().into()));
-        role.orders.post(ToLog::EndState {
-            metadata: snapshot::metadata(&head).to_vec(),
-        });
-        role.append(zxid(10));
-        let epochs = Epochs {
-            accepted: Epoch::new(1),
-            current: Epoch::new(1),
-            ..Epochs::default()
-        };
-        role.orders.post(ToLog::Save { epochs, adopt: true });
-        let reports = role.until(|report| matches!(report, FromLog::Saved { .. })).await;
-        assert!(
-            reports
-                .iter()
-                .any(|report| matches!(report, FromLog::StateReady { is_ready: true })),
-            "{reports:?}"
-        );
+        loop {
+            let reports = log.reports.receive().await.unwrap();
+            if reports.iter().any(|report| matches!(report, FromLog::Room)) {
+                break;
+            }
+        }
+
+        let (body, metadata) = snapshot_at(zxid(9));
+        log.commands.post(ToLog::BeginState { zxid: zxid(9) });
+        log.commands.post(ToLog::State(body.into()));
+        log.commands.post(ToLog::EndState { metadata });
+        log.append(zxid(10));
+        let epochs = first_epoch();
+        log.commands.post(ToLog::Save { epochs, adopt: true });
+        let reports = log.until(|report| matches!(report, FromLog::Saved { .. })).await;
+        let is_ready = |report: &FromLog| matches!(report, FromLog::StateReady { is_ready: true });
+        assert!(reports.iter().any(is_ready), "{reports:?}");
         assert!(
             matches!(reports.last(), Some(FromLog::Saved { snapshot_dir: Some(_) })),
             "{reports:?}"
         );
+
         // Append more than the first segment holds.
         for counter in 11..=60 {
-            role.orders.post(ToLog::Entry {
+            log.commands.post(ToLog::Entry {
                 zxid: zxid(counter),
                 bytes: vec![0; 60 << 10].into(),
             });
         }
-        role.until(|report| matches!(report, FromLog::Durable { upto, .. } if *upto == zxid(60)))
+        log.until(|report| matches!(report, FromLog::Durable { upto, .. } if *upto == zxid(60)))
             .await;
     });
 }

@@ -36,7 +36,7 @@ pub enum WaitRule {
     /// Always in the same way.
     Always(Wait),
     /// Chosen for each sync, from the recent load.
-    ByMoment(RecentLoad),
+    Adaptive(RecentLoad),
 }
 
 /// Moving averages of the sync time and of the rate of non-write requests.
@@ -44,9 +44,11 @@ pub enum WaitRule {
 pub struct RecentLoad {
     /// The average duration of a sync.
     sync_time: Duration,
-    /// The average time between two syncs. `others` is the average number of non-write requests in that time.
+    /// The average time between two syncs.
     interval: Duration,
+    /// The average number of non-write requests in that time.
     others: f64,
+    /// The time of the last sync, and the total of non-write requests then.
     last: Option<(Instant, u64)>,
 }
 
@@ -67,14 +69,14 @@ impl WaitRule {
     pub fn choose(&mut self, batch: AppendTotals, others: u64, now: Instant) -> Wait {
         match self {
             WaitRule::Always(wait) => *wait,
-            WaitRule::ByMoment(moments) => moments.choose(batch, others, now),
+            WaitRule::Adaptive(load) => load.choose(batch, others, now),
         }
     }
 
     /// Records the duration of a completed sync.
     pub fn on_synced(&mut self, took: Duration) {
-        if let WaitRule::ByMoment(moments) = self {
-            moments.sync_time = average(moments.sync_time, took);
+        if let WaitRule::Adaptive(load) = self {
+            load.sync_time = average(load.sync_time, took);
         }
     }
 }
@@ -83,11 +85,12 @@ impl RecentLoad {
     fn choose(&mut self, batch: AppendTotals, others: u64, now: Instant) -> Wait {
         if let Some((then, before)) = self.last.replace((now, others)) {
             self.interval = average(self.interval, now.saturating_duration_since(then));
-            self.others += (others.saturating_sub(before) as f64 - self.others) / f64::from(WEIGHT);
+            let arrived = others.saturating_sub(before) as f64;
+            self.others += (arrived - self.others) / f64::from(WEIGHT);
         }
-        let is_alone = self.sync_time.mul_f64(self.others) * SYNCS_PER_OTHER <= self.interval;
+        let has_few_others = self.sync_time.mul_f64(self.others) * SYNCS_PER_OTHER <= self.interval;
         let is_small = batch.entries <= ENTRIES_MAX && batch.bytes <= BYTES_MAX;
-        if is_small && is_alone && self.sync_time <= SYNC_TIME_MAX {
+        if is_small && has_few_others && self.sync_time <= SYNC_TIME_MAX {
             Wait::Blocking
         } else {
             Wait::Async
@@ -115,20 +118,28 @@ mod tests {
     /// Simulates 100 syncs, and returns the choice for each.
     fn choices(rule: &mut WaitRule, load: &Load) -> Vec<Wait> {
         let begin = Instant::now();
-        let moment = |at: u64| begin + Duration::from_micros(at * load.pause_us);
-        let choice = |at| {
-            let wait = rule.choose(load.batch, at * load.others, moment(at));
+        let mut choices = Vec::new();
+        for number in 0..100 {
+            let now = begin + Duration::from_micros(number * load.pause_us);
+            choices.push(rule.choose(load.batch, number * load.others, now));
             rule.on_synced(Duration::from_micros(load.sync_us));
-            wait
-        };
-        (0..100).map(choice).collect()
+        }
+        choices
     }
 
+    /// Returns the choice on which the rule settles under `load`.
     fn settled(load: &Load) -> Wait {
-        let choices = choices(&mut WaitRule::ByMoment(RecentLoad::default()), load);
+        let choices = choices(&mut WaitRule::Adaptive(RecentLoad::default()), load);
         assert_eq!(choices[0], Wait::Async, "the disk has not been measured yet");
         assert!(choices[50..].iter().all(|wait| *wait == choices[99]), "{choices:?}");
         choices[99]
+    }
+
+    fn writer_of(entries: u64, bytes: u64) -> Load {
+        Load {
+            batch: AppendTotals { entries, bytes },
+            ..WRITER
+        }
     }
 
     const WRITER: Load = Load {
@@ -141,75 +152,46 @@ mod tests {
     #[test]
     fn the_thread_blocks_when_there_is_no_other_work() {
         assert_eq!(settled(&WRITER), Wait::Blocking);
-        assert_eq!(
-            settled(&Load {
-                batch: AppendTotals {
-                    entries: ENTRIES_MAX,
-                    bytes: BYTES_MAX
-                },
-                ..WRITER
-            }),
-            Wait::Blocking
-        );
+        assert_eq!(settled(&writer_of(ENTRIES_MAX, BYTES_MAX)), Wait::Blocking);
+
         // One get every 10 ms, with 100 sets per second.
-        assert_eq!(
-            settled(&Load {
-                others: 1,
-                pause_us: 10_000,
-                ..WRITER
-            }),
-            Wait::Blocking
-        );
+        let rare_reads = Load {
+            others: 1,
+            pause_us: 10_000,
+            ..WRITER
+        };
+        assert_eq!(settled(&rare_reads), Wait::Blocking);
     }
 
     #[test]
     fn the_sync_is_async_with_other_requests_or_a_large_batch() {
         assert_eq!(settled(&Load { others: 1, ..WRITER }), Wait::Async);
-        assert_eq!(
-            settled(&Load {
-                batch: AppendTotals {
-                    entries: ENTRIES_MAX + 1,
-                    bytes: 200
-                },
-                ..WRITER
-            }),
-            Wait::Async
-        );
-        assert_eq!(
-            settled(&Load {
-                batch: AppendTotals {
-                    entries: 1,
-                    bytes: BYTES_MAX + 1
-                },
-                ..WRITER
-            }),
-            Wait::Async
-        );
+        assert_eq!(settled(&writer_of(ENTRIES_MAX + 1, 200)), Wait::Async);
+        assert_eq!(settled(&writer_of(1, BYTES_MAX + 1)), Wait::Async);
+
         // 9,000 gets and 100 sets per second.
-        assert_eq!(
-            settled(&Load {
-                others: 90,
-                pause_us: 10_000,
-                ..WRITER
-            }),
-            Wait::Async
-        );
+        let mostly_reads = Load {
+            others: 90,
+            pause_us: 10_000,
+            ..WRITER
+        };
+        assert_eq!(settled(&mostly_reads), Wait::Async);
     }
 
     #[test]
     fn a_slow_disk_is_synced_asynchronously_until_it_is_fast_again() {
-        let mut rule = WaitRule::ByMoment(RecentLoad::default());
+        let mut rule = WaitRule::Adaptive(RecentLoad::default());
         assert_eq!(choices(&mut rule, &WRITER)[99], Wait::Blocking);
         rule.on_synced(Duration::from_millis(20));
         let after = choices(&mut rule, &WRITER);
-        assert_eq!((after[0], after[99]), (Wait::Async, Wait::Blocking));
-        assert_eq!(
-            settled(&Load {
-                sync_us: 3_000,
-                pause_us: 10_000,
-                ..WRITER
-            }),
-            Wait::Async
-        );
+        assert_eq!(after[0], Wait::Async);
+        assert_eq!(after[99], Wait::Blocking);
+
+        let slow_disk = Load {
+            sync_us: 3_000,
+            pause_us: 10_000,
+            ..WRITER
+        };
+        assert_eq!(settled(&slow_disk), Wait::Async);
     }
 }

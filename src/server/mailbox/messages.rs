@@ -3,8 +3,8 @@
 //! A write travels from a frontend to the replica ([`ToReplica`]), on to the log ([`ToLog`]), back to the replica
 //! ([`FromLog`]), and back to the frontends ([`ToFrontend`]).
 //!
-//! Invariant: the replica's messages to one frontend stay in order. A frontend that handles a reply has therefore applied every
-//! transaction committed before it.
+//! Invariant: the replica's messages to one frontend stay in order. A frontend that handles a reply has therefore
+//! applied every transaction committed before it.
 //!
 //! Frontends do not send each other messages: a status query goes through the replica. Accepted sockets have their own
 //! mailboxes.
@@ -263,7 +263,8 @@ pub enum ToFrontend {
     Committed(Arc<[Committed]>),
     /// Reply with an error, in request order.
     Refused(ConnId, RequestId, Code),
-    /// The request is not executed, because its session is closing or gone. Close the connection after the earlier replies.
+    /// The request is not executed, because its session is closing or gone. Close the connection after the earlier
+    /// replies.
     Dropped(ConnId, RequestId),
     /// A local session was closed, which needs no transaction. Reply in request order.
     Closed(ConnId, RequestId),
@@ -348,7 +349,7 @@ pub enum ToLog {
         /// Whether the tree in memory is past `last` and must be reloaded.
         reload: bool,
     },
-    /// Find the log entries around a zxid. Answered with `LogLookup`.
+    /// Find the log entries around a zxid. Answered with `Located`.
     Locate {
         /// The learner's link, echoed in the response.
         link: LinkId,
@@ -386,7 +387,7 @@ pub enum ToLog {
     End,
 }
 
-/// Encoded transactions stored back to back. They share one allocation, because another frontend has to free it.
+/// Encoded transactions stored back to back. They share one allocation, because another thread has to free it.
 #[derive(Debug, Default)]
 pub struct Entries {
     bytes: Vec<u8>,
@@ -421,9 +422,11 @@ impl Entries {
     /// Iterates over the entries and their zxids, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Zxid, &[u8])> {
         let mut start = 0;
-        self.ends
-            .iter()
-            .map(move |&(zxid, end)| (zxid, &self.bytes[std::mem::replace(&mut start, end)..end]))
+        self.ends.iter().map(move |&(zxid, end)| {
+            let entry = &self.bytes[start..end];
+            start = end;
+            (zxid, entry)
+        })
     }
 }
 
@@ -500,13 +503,13 @@ impl Weigh for ToFrontend {
     fn weight_bytes(&self) -> usize {
         match self {
             ToFrontend::Committed(batch) => {
-                let units = batch
-                    .iter()
-                    .map(Committed::work_units)
-                    .sum::<u64>()
-                    .min(work::SLICE_UNITS);
-                let by_work = (units * (BATCH_MAX_BYTES as u64 / work::SLICE_UNITS)) as usize;
-                by_work.max(batch.len() * (BATCH_MAX_BYTES / BATCH_LEN_MAX))
+                const BYTES_PER_UNIT: u64 = BATCH_MAX_BYTES as u64 / work::SLICE_UNITS;
+                const BYTES_PER_TXN: usize = BATCH_MAX_BYTES / BATCH_LEN_MAX;
+
+                let units: u64 = batch.iter().map(Committed::work_units).sum();
+                let by_work = units.min(work::SLICE_UNITS) * BYTES_PER_UNIT;
+                let by_count = batch.len() * BYTES_PER_TXN;
+                by_count.max(by_work as usize)
             }
             _ => 0,
         }

@@ -9,11 +9,18 @@ use runtime::{Driver, Executor};
 use super::*;
 
 #[derive(Debug, PartialEq, Eq)]
-struct Weighed(usize, usize);
+struct Weighed {
+    number: usize,
+    bytes: usize,
+}
+
+fn weighed(number: usize, bytes: usize) -> Weighed {
+    Weighed { number, bytes }
+}
 
 impl Weigh for Weighed {
     fn weight_bytes(&self) -> usize {
-        self.1
+        self.bytes
     }
 }
 
@@ -29,6 +36,16 @@ where
     right.join().unwrap();
 }
 
+async fn connect_outlet(ends: MailboxEnds<Weighed>, mailbox_room: &Rc<Notify>) -> Outlet<Weighed> {
+    let (outlet, _) = ends.connect(mailbox_room).await;
+    outlet.expect("these are the sender's ends")
+}
+
+async fn connect_inlet(ends: MailboxEnds<Weighed>) -> Inlet<Weighed> {
+    let (_, inlet) = ends.connect(&Rc::default()).await;
+    inlet.expect("these are the receiver's ends")
+}
+
 async fn until_drained(outlet: &Outlet<Weighed>) {
     while !outlet.is_drained() {
         sleep(Duration::from_millis(1)).await;
@@ -39,16 +56,17 @@ async fn until_drained(outlet: &Outlet<Weighed>) {
 fn a_near_mailbox_delivers_in_order_within_the_turn() {
     let (outlet, inlet) = near(Rc::default());
     for number in 0..5 {
-        outlet.post(Weighed(number, 1 << 30));
+        outlet.post(weighed(number, 1 << 30));
     }
     assert!(
         !outlet.is_full(),
         "a mailbox that is drained in the same turn is never full"
     );
+
     let taken: Vec<usize> = inlet
         .drain()
         .expect("they are there")
-        .map(|message| message.0)
+        .map(|message| message.number)
         .collect();
     assert_eq!(taken, [0, 1, 2, 3, 4]);
 }
@@ -61,10 +79,10 @@ fn fills_up(weight_bytes: usize, per_batch: usize) {
     on_two(
         move || async move {
             let mailbox_room = Rc::new(Notify::default());
-            let outlet = outlet.connect(&mailbox_room).await.0.expect("it posts");
+            let outlet = connect_outlet(outlet, &mailbox_room).await;
             let mut posted = 0;
             while !outlet.is_full() {
-                outlet.post(Weighed(posted, weight_bytes));
+                outlet.post(weighed(posted, weight_bytes));
                 posted += 1;
                 if posted % per_batch == 0 {
                     outlet.dispatch();
@@ -75,19 +93,19 @@ fn fills_up(weight_bytes: usize, per_batch: usize) {
             filled.send(posted).expect("the other end waits");
             mailbox_room.wait().await;
             assert!(!outlet.is_full());
-            outlet.post(Weighed(posted, 0));
+            outlet.post(weighed(posted, 0));
             outlet.dispatch();
             until_drained(&outlet).await;
         },
         move || async move {
-            let inlet = inlet.connect(&Rc::default()).await.1.expect("it receives");
+            let inlet = connect_inlet(inlet).await;
             let posted = until_filled.await.unwrap();
             let mut taken = 0;
             while taken <= posted {
                 let batch = inlet.receive().await.unwrap();
                 assert!(batch.len() <= BATCH_LEN_MAX);
                 for message in batch {
-                    assert_eq!(message.0, taken, "out of order");
+                    assert_eq!(message.number, taken, "out of order");
                     taken += 1;
                 }
             }
@@ -110,20 +128,21 @@ fn one_turn_of_any_size_leaves_in_bounded_batches() {
     let (outlet, inlet) = MailboxEnds::<Weighed>::between_executors();
     on_two(
         move || async move {
-            let outlet = outlet.connect(&Rc::default()).await.0.expect("it posts");
+            let outlet = connect_outlet(outlet, &Rc::default()).await;
             for number in 0..1000 {
-                outlet.post(Weighed(number, 1000));
+                outlet.post(weighed(number, 1000));
             }
             outlet.dispatch();
             until_drained(&outlet).await;
         },
         move || async move {
-            let inlet = inlet.connect(&Rc::default()).await.1.expect("it receives");
+            let inlet = connect_inlet(inlet).await;
             let mut taken = 0;
             while taken < 1000 {
                 let batch = inlet.receive().await.unwrap();
                 assert!(batch.len() <= BATCH_LEN_MAX);
-                assert!(batch.iter().map(|message| message.1).sum::<usize>() < BATCH_MAX_BYTES + 1000);
+                let batch_bytes: usize = batch.iter().map(|message| message.bytes).sum();
+                assert!(batch_bytes < BATCH_MAX_BYTES + 1000);
                 taken += batch.len();
             }
         },
@@ -136,10 +155,10 @@ fn messages_for_a_stopped_receiver_are_dropped() {
     let (ended, until_ended) = oneshot::channel();
     on_two(
         move || async move {
-            let outlet = outlet.connect(&Rc::default()).await.0.expect("it posts");
+            let outlet = connect_outlet(outlet, &Rc::default()).await;
             until_ended.await.unwrap();
             for number in 0..10 * BATCHES_MAX {
-                outlet.post(Weighed(number, BATCH_MAX_BYTES));
+                outlet.post(weighed(number, BATCH_MAX_BYTES));
                 outlet.dispatch();
             }
             assert!(!outlet.is_full());
@@ -157,14 +176,19 @@ fn a_near_mailbox_that_a_task_empties_has_a_bound() {
     Executor::new(None).unwrap().run(async {
         let mailbox_room = Rc::new(Notify::default());
         let (outlet, inlet) = near(Rc::clone(&mailbox_room));
-        outlet.post(Weighed(0, 0));
+        outlet.post(weighed(0, 0));
         inlet.receive().await.unwrap();
-        let posted = (1..).find(|&number| {
-            outlet.post(Weighed(number, BATCH_MAX_BYTES));
-            outlet.is_full()
-        });
-        assert_eq!(posted, Some(BATCHES_MAX));
-        assert_eq!(inlet.receive().await.unwrap().len(), BATCHES_MAX);
-        assert!(mailbox_room.take() && !outlet.is_full());
+
+        let mut posted = 0;
+        while !outlet.is_full() {
+            posted += 1;
+            outlet.post(weighed(posted, BATCH_MAX_BYTES));
+        }
+        assert_eq!(posted, BATCHES_MAX);
+
+        let received = inlet.receive().await.unwrap();
+        assert_eq!(received.len(), BATCHES_MAX);
+        assert!(mailbox_room.take());
+        assert!(!outlet.is_full());
     });
 }

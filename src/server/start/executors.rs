@@ -15,7 +15,8 @@ use crate::executor::wiring::{self, Wiring};
 use crate::executor::{ExecutorContext, publish_first_limits, run_executor};
 use crate::link::{LinkSettings, heartbeat};
 
-/// Starts each executor of the plan on its own thread, and the heartbeat thread of a member. Returns when all have ended.
+/// Starts each executor of the plan on its own thread, and the heartbeat thread of a member. Returns when all have
+/// ended.
 ///
 /// The calling thread runs none of them, so it keeps the process's CPU affinity even if they are pinned.
 ///
@@ -25,14 +26,17 @@ pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump:
     publish_first_limits::<H>(&context);
     let mut wirings = wiring::wire(plan);
     let (running, finished) = oneshot::channel();
-    let heartbeat = wiring::wire_heartbeat(plan, &mut wirings).zip(context.link.clone());
-    let heartbeat = heartbeat
-        .map(|(wiring, link)| start_heartbeat(wiring, link, &context.stop, finished))
-        .transpose()?;
+    let heartbeat = match (wiring::wire_heartbeat(plan, &mut wirings), context.link.clone()) {
+        (Some(wiring), Some(link)) => Some(start_heartbeat(wiring, link, &context.stop, finished)?),
+        _ => None,
+    };
     let mut threads = Vec::new();
     let mut results = Vec::new();
     for (planned, wiring) in plan.executors.iter().zip(wirings) {
-        let (planned, context, dump, roles) = (planned.clone(), context.clone(), dump.clone(), roles(planned));
+        let roles = roles(planned);
+        let planned = planned.clone();
+        let context = context.clone();
+        let dump = dump.clone();
         let stop = context.stop.clone();
         let name = roles.clone();
         let driver = context.config.local.driver;
@@ -42,6 +46,7 @@ pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump:
             Err(error) => results.push(Err(error)),
         }
     }
+
     for thread in threads {
         results.push(thread.join().await);
     }
@@ -62,11 +67,8 @@ fn start_heartbeat(
 ) -> Result<ExecutorThread<RunError>, RunError> {
     let own_stop = stop.clone();
     let main = move || async move {
-        let ends = wiring
-            .connect(&Rc::default())
-            .await
-            .link
-            .expect("the thread is wired like a link");
+        let wired = wiring.connect(&Rc::default()).await;
+        let ends = wired.link.expect("the thread is wired like a link");
         heartbeat::run(settings, ends, own_stop, async { _ = finished.await }).await;
         Ok(())
     };
@@ -85,7 +87,8 @@ fn start<F: Future<Output = Result<(), RunError>> + 'static>(
     let on_create_error = stop_all.clone();
     let on_start_error = stop_all.clone();
     let create = move || create().inspect_err(on_create_error);
-    let started = runtime::start_executor(name, create, move || async move { main().await.inspect_err(stop_all) });
+    let main = move || async move { main().await.inspect_err(stop_all) };
+    let started = runtime::start_executor(name, create, main);
     started
         .map_err(|source| RunError::Runtime(source.into()))
         .inspect_err(on_start_error)
@@ -117,6 +120,7 @@ fn finish(results: Vec<Result<(), RunError>>) -> Result<(), RunError> {
     }
 }
 
+/// Returns the names of an executor's roles, such as `replica+log`.
 fn roles(executor: &tuning::Executor) -> String {
     let roles: Vec<&str> = executor.roles.iter().map(|role| role.name()).collect();
     roles.join("+")

@@ -30,10 +30,11 @@ fn connect(port: u16) -> TcpStream {
 /// Starts a member with `layout`, connects to its member ports, and stops it.
 fn starts_and_stops(layout: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let ports = [free_port(), free_port()];
+    let election_port = free_port();
+    let quorum_port = free_port();
     let path = directory.path().join("zoo.cfg");
     let others = "server.2=127.0.0.1:1:2\nserver.3=127.0.0.1:3:4";
-    let own = format!("server.1=127.0.0.1:{}:{}", ports[1], ports[0]);
+    let own = format!("server.1=127.0.0.1:{quorum_port}:{election_port}");
     let text = format!(
         "dataDir={}\nclientPort=1\ninitLimit=5\nsyncLimit=5\n{own}\n{others}\n",
         directory.path().display()
@@ -42,19 +43,19 @@ fn starts_and_stops(layout: &str) {
     std::fs::write(directory.path().join("myid"), "1").unwrap();
     let mut config = config::load(Some(&path), &[]).unwrap().config;
     config.local.client_port = 0;
-    let wishes = PlanOptions {
+    let options = PlanOptions {
         has_peers: true,
         layout: layout.parse().unwrap(),
         ..PlanOptions::default()
     };
-    let plan = tuning::plan(&Machine::read(), &wishes).unwrap();
+    let plan = tuning::plan(&Machine::read(), &options).unwrap();
     let stop = Stop::default();
     let context = ExecutorContext::new(config, AddedSettings::new(&[]), &plan, stop.clone()).unwrap();
     let server = thread::spawn(move || {
         let _locks = claim_data(&context.config)?;
         block_on(run_executors::<OsHost>(&plan, context, &ThreadDump::default()))
     });
-    let mut peers = ports.map(connect);
+    let mut peers = [election_port, quorum_port].map(connect);
     for peer in &mut peers {
         peer.write_all(b"hello").unwrap();
         peer.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
@@ -86,9 +87,9 @@ fn a_link_beside_the_replica_starts_and_stops() {
 #[test]
 fn a_link_elsewhere_starts_and_stops() {
     let cpus = Machine::read();
-    let one = cpus.cpus()[0].id;
-    let other = cpus.cpus()[cpus.cpus().len() - 1].id;
-    starts_and_stops(&format!("replica+log+serve={one}/link={other}"));
-    starts_and_stops(&format!("replica={one}/link+serve={other}/log={one}"));
-    starts_and_stops(&format!("replica={one}/link+log={other}/serve={one},{other}"));
+    let first = cpus.cpus()[0].id;
+    let last = cpus.cpus()[cpus.cpus().len() - 1].id;
+    starts_and_stops(&format!("replica+log+serve={first}/link={last}"));
+    starts_and_stops(&format!("replica={first}/link+serve={last}/log={first}"));
+    starts_and_stops(&format!("replica={first}/link+log={last}/serve={first},{last}"));
 }

@@ -1,10 +1,10 @@
 //! Builds the status reports that grow with the number of connections, sessions, znodes or watches.
 //!
-//! A report starts as a status query. Its task then [scans](status::scan) the tables that the command needs, one page per
-//! turn. Another thread collects the rows, formats them and frees them.
+//! A report starts as a status query. Its task then [scans](status::scan) the tables that the command needs, one page
+//! per turn. Another thread collects the rows, formats them and frees them.
 //!
-//! Invariant: a lane builds one report at a time, and has at most one page in flight. The timeout applies to each page, so
-//! a report is never incomplete because of its size.
+//! Invariant: a lane builds one report at a time, and has at most one page in flight. The timeout applies to each page,
+//! so a report is never incomplete because of its size.
 
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -35,12 +35,15 @@ async fn serve(roles: Rc<Roles>, lane: Rc<Lane>) {
         if roles.frontend().is_gone(&requester) {
             continue;
         }
+
         let now = Now::read();
         let Ok(report) = roles.serve(now, |frontend| frontend.request_report(command, now)).await else {
             continue;
         };
+
         if !report.is_complete {
-            // A core does not respond. Waiting for it once per request would take longer than the next ones need to arrive.
+            // A core does not respond. Waiting for it once per request would take longer than the next ones need to
+            // arrive.
             for other in lane.take_all(command) {
                 answer(&roles, &pool, other, command, report.clone()).await;
             }
@@ -49,6 +52,7 @@ async fn serve(roles: Rc<Roles>, lane: Rc<Lane>) {
     }
 }
 
+/// Completes `report` with the tables that the command needs, formats it, and sends it to the requester.
 async fn answer(
     roles: &Roles,
     pool: &ThreadPool,
@@ -59,7 +63,8 @@ async fn answer(
     // Sessions and ephemerals have other slots after an election, or in another tree.
     let generation = |frontend: &Frontend| (frontend.context().mode_since, frontend.tree_replacements());
     let began_in = generation(&roles.frontend());
-    let mut collector = collect(roles, pool, &requester, Box::new(Collector::new(command, report))).await;
+    let collector = Box::new(Collector::new(command, report));
+    let mut collector = collect(roles, pool, &requester, collector).await;
     if command == FourLetterCommand::Dump && generation(&roles.frontend()) != began_in {
         collector.set_incomplete();
     }
@@ -69,6 +74,7 @@ async fn answer(
     roles.serve(now, |frontend| frontend.send_answer(answer, now));
 }
 
+/// Adds every page of the collector's scans to it, one page per turn.
 async fn collect(
     roles: &Roles,
     pool: &ThreadPool,
@@ -82,7 +88,10 @@ async fn collect(
             collector.set_incomplete();
             break;
         };
-        scans.extend(next.map(|scan| (frontend, scan)));
+
+        if let Some(next) = next {
+            scans.push((frontend, next));
+        }
         if !rows.is_empty() {
             let add = move || {
                 for row in rows {
@@ -100,21 +109,24 @@ async fn collect(
 
 /// Returns `None` if the requester or the table is gone, or if the table's owner does not respond.
 async fn read_page(roles: &Roles, requester: &Requester, frontend: u16, scan: Scan) -> Option<Page> {
-    let page = roles.serve(Now::read(), |own| {
-        (!own.is_gone(requester)).then(|| own.request_page(frontend, scan))
+    let page = roles.serve(Now::read(), |local| {
+        if local.is_gone(requester) {
+            return None;
+        }
+        Some(local.request_page(frontend, scan))
     })?;
     runtime::timeout(STATUS_QUERY_TIMEOUT, page).await?.ok()
 }
 
-/// Runs `call` on the pool. It runs here if no thread can be started, because operators need the status most at such times.
+/// Runs `call` on the pool. It runs here if no thread can be started, because operators need the status most at such
+/// times.
 async fn off_executor<T: Send + 'static>(pool: &ThreadPool, call: impl FnOnce() -> T + Send + 'static) -> T {
     // A pool drops a call that it rejects, so the call is handed over separately.
     let slot = Arc::new(Mutex::new(Some(call)));
     let run = move || {
-        slot.lock()
-            .ok()
-            .and_then(|mut slot| slot.take())
-            .expect("the call has not run and panicked")()
+        let call = slot.lock().ok().and_then(|mut slot| slot.take());
+        let call = call.expect("the call has not run and panicked");
+        call()
     };
     pool.run(run.clone()).await.unwrap_or_else(|_| run())
 }

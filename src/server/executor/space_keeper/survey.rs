@@ -1,7 +1,7 @@
 //! Decides from the free space how urgently old files must go.
 //!
-//! The *reserve* is the space for the next snapshot, without which no log can be purged. The log's *slack* is the free space on
-//! its volume beyond the reserve.
+//! The *reserve* is the space for the next snapshot, without which no log can be purged. The log's *slack* is the free
+//! space on its volume beyond the reserve.
 
 use storage::disk::FreeSpace;
 
@@ -17,13 +17,15 @@ const DATA_PERCENT_MAX: u64 = 40;
 /// The free space, and what the log and the snapshots need, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Survey {
+    /// The size and the free space of the log's volume.
     pub log_volume: FreeSpace,
     /// The free space for snapshots, if they have a volume of their own.
     pub snapshot_volume_bytes: Option<u64>,
     /// What the next snapshot has yet to write.
     pub snapshot_bytes: u64,
-    /// The usual length of a segment, and that of the next one.
+    /// The usual length of a segment.
     pub segment_bytes: u64,
+    /// The length of the next segment.
     pub next_segment_bytes: u64,
     /// What the log needs in addition to its segments.
     pub log_floor_bytes: u64,
@@ -59,14 +61,9 @@ impl Survey {
 
     /// Returns how much the log can grow after its next segment, and still leave room for a snapshot.
     pub fn log_bytes_max(&self) -> u64 {
-        let snapshot_bytes = if self.snapshot_volume_bytes.is_none() {
-            self.snapshot_bytes
-        } else {
-            0
-        };
-        self.log_volume
-            .bytes
-            .saturating_sub(snapshot_bytes + self.log_floor_bytes + self.next_segment_bytes)
+        let snapshot_bytes = if self.shares_volume() { self.snapshot_bytes } else { 0 };
+        let needed_bytes = snapshot_bytes + self.log_floor_bytes + self.next_segment_bytes;
+        self.log_volume.bytes.saturating_sub(needed_bytes)
     }
 
     /// Returns the free space for snapshots.
@@ -74,15 +71,12 @@ impl Survey {
         self.snapshot_volume_bytes.unwrap_or(self.log_volume.bytes)
     }
 
-    /// Whether the next segment would take the space in which a snapshot can later free the volume. If the data is too large for
-    /// that, the log may have it, so that clients can still delete.
+    /// Whether the next segment would take the space in which a snapshot can later free the volume. If the data is too
+    /// large for that, the log may have it, so that clients can still delete.
     pub fn would_displace_snapshot(&self) -> bool {
-        let is_possible = self.snapshot_bytes
-            <= self
-                .log_volume
-                .bytes
-                .max(self.log_volume.total_bytes / 100 * DATA_PERCENT_MAX);
-        self.snapshot_volume_bytes.is_none() && is_possible && !self.has_room()
+        let data_bytes_max = self.log_volume.total_bytes / 100 * DATA_PERCENT_MAX;
+        let can_ever_fit = self.snapshot_bytes <= self.log_volume.bytes.max(data_bytes_max);
+        self.shares_volume() && can_ever_fit && !self.has_room()
     }
 
     /// Whether the next segment does not fit at all.
@@ -95,18 +89,19 @@ impl Survey {
         self.log_volume.bytes.saturating_sub(earlier.log_volume.bytes) >= self.segment_bytes
     }
 
+    /// Whether the snapshots are on the log's volume.
+    fn shares_volume(&self) -> bool {
+        self.snapshot_volume_bytes.is_none()
+    }
+
     fn reserve(&self) -> u64 {
         self.snapshot_bytes + RESERVE_SEGMENTS * self.segment_bytes
     }
 
     /// Returns the free space that the log must leave on its volume.
     fn log_reserve(&self) -> u64 {
-        self.log_floor_bytes
-            + if self.snapshot_volume_bytes.is_none() {
-                self.reserve()
-            } else {
-                0
-            }
+        let for_snapshots = if self.shares_volume() { self.reserve() } else { 0 };
+        self.log_floor_bytes + for_snapshots
     }
 }
 
@@ -131,26 +126,30 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_due_first_then_old_ones_go_and_then_the_log_waits() {
-        let states = [1030, 1029, 549, 529].map(|free| survey(free, None));
-        assert_eq!(states.map(|it| it.is_tight()), [false, true, true, true]);
-        assert_eq!(states.map(|it| it.must_trim()), [false, false, true, true]);
-        assert_eq!(states.map(|it| it.has_room()), [true, true, true, false]);
-        assert_eq!(
-            [499, 529, 530].map(|free| survey(free, None).would_displace_snapshot()),
-            [true, true, false]
-        );
-        assert!(
-            !Survey {
-                snapshot_bytes: 7000,
-                ..survey(499, None)
-            }
-            .would_displace_snapshot()
-        );
+        let shrinking = [1030, 1029, 549, 529].map(|free| survey(free, None));
+        assert_eq!(shrinking.map(|survey| survey.is_tight()), [false, true, true, true]);
+        assert_eq!(shrinking.map(|survey| survey.must_trim()), [false, false, true, true]);
+        assert_eq!(shrinking.map(|survey| survey.has_room()), [true, true, true, false]);
+
+        assert!(survey(499, None).would_displace_snapshot());
+        assert!(survey(529, None).would_displace_snapshot());
+        assert!(!survey(530, None).would_displace_snapshot());
+
+        let too_much_data = Survey {
+            snapshot_bytes: 7000,
+            ..survey(499, None)
+        };
+        assert!(!too_much_data.would_displace_snapshot());
     }
 
     #[test]
     fn the_log_keeps_no_reserve_for_snapshots_on_another_volume() {
-        assert!(survey(10, Some(520)).has_room() && !survey(30, Some(520)).must_trim());
-        assert!(survey(5000, Some(519)).must_trim() && !survey(5000, Some(519)).is_tight());
+        let reserve = 520;
+        assert!(survey(10, Some(reserve)).has_room());
+        assert!(!survey(30, Some(reserve)).must_trim());
+
+        let without_reserve = survey(5000, Some(reserve - 1));
+        assert!(without_reserve.must_trim());
+        assert!(!without_reserve.is_tight());
     }
 }

@@ -1,18 +1,18 @@
 //! Limits the time that client tasks use between two polls for events.
 //!
-//! An executor runs its runnable tasks before it polls its sockets and timers. With hundreds of busy clients, that would
-//! delay heartbeats and commits by the sum of their turns. Client tasks therefore run through a [`ClientGate`]. It
-//! closes when their turns have used up a *round*, and opens again after the executor has polled for events and has run
-//! the tasks that the poll woke. This works with every driver, and needs no clock reading of its own.
+//! An executor runs its runnable tasks before it polls its sockets and timers. With hundreds of busy clients, that
+//! would delay heartbeats and commits by the sum of their turns. Client tasks therefore run through a [`ClientGate`].
+//! It closes when their turns have used up a *round*, and opens again after the executor has polled for events and has
+//! run the tasks that the poll woke. This works with every driver, and needs no clock reading of its own.
 //!
-//! A round is short if the executor has little other work, so that a sync and a commit do not wait behind readers. It grows
-//! with that work, so that clients keep their share beside long tasks, and many writes still share one sync.
+//! A round is short if the executor has little other work, so that a sync and a commit do not wait behind readers. It
+//! grows with that work, so that clients keep their share beside long tasks, and many writes still share one sync.
 //!
 //! Invariants: waiting tasks continue in the order in which they arrived. Only client tasks use up a round, so other
 //! work cannot starve them.
 //!
-//! A task's work between its turns is not counted, because it is small: one receive, which decrypts about one TLS record.
-//! The cryptography of TLS handshakes runs on another thread.
+//! A task's work between its turns is not counted, because it is small: one receive, which decrypts about one TLS
+//! record. The cryptography of TLS handshakes runs on another thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -93,15 +93,21 @@ impl ClientGate {
             self.round_wanted.wait().await;
             runtime::yield_now().await;
             self.others_before.set(self.others.take());
-            let fitting = self.turns.take() as f64 * self.length().div_duration_f64(self.used.take());
+
+            // Estimate from the last round how many turns fit into the next one.
+            let turns = self.turns.take() as f64;
+            let fitting = turns * self.length().div_duration_f64(self.used.take());
+            let woken_together = (fitting.ceil() as usize).clamp(1, WOKEN_TOGETHER_MAX);
+
             self.round_wanted.take();
-            while self.is_open() && self.wake_longest_waiting((fitting.ceil() as usize).clamp(1, WOKEN_TOGETHER_MAX)) {
+            while self.is_open() && self.wake_longest_waiting(woken_together) {
                 // Continue after those tasks, without a poll for events.
                 future::yield_now().await;
             }
         }
     }
 
+    /// Returns the length of the current round.
     fn length(&self) -> Duration {
         (self.others_before.get() * CLIENT_SHARE).clamp(ROUND_MIN, ROUND_MAX)
     }
@@ -113,11 +119,16 @@ impl ClientGate {
     /// Returns whether a task may run now, and queues it otherwise. `position` is its place, if it has been waiting.
     fn admits(&self, position: &mut Option<u64>, waker: &Waker) -> bool {
         let waiting = &mut *self.waiting.borrow_mut();
-        let is_next = position.map_or(waiting.is_empty(), |position| !waiting.contains_key(&position));
+        let is_next = match position {
+            // A task leaves the queue when it is woken.
+            Some(position) => !waiting.contains_key(position),
+            None => waiting.is_empty(),
+        };
         if is_next && self.is_open() {
             *position = None;
             return true;
         }
+
         let position = position.get_or_insert_with(|| {
             self.last_position.update(|last| last + 1);
             self.last_position.get()
@@ -128,8 +139,15 @@ impl ClientGate {
 
     /// Wakes the first tasks in the queue. Returns false if it was empty.
     fn wake_longest_waiting(&self, count: usize) -> bool {
-        let first = std::iter::from_fn(|| self.waiting.borrow_mut().pop_first()).take(count);
-        first.map(|(_, waker)| waker.wake()).count() > 0
+        let mut has_woken = false;
+        for _ in 0..count {
+            let Some((_, waker)) = self.waiting.borrow_mut().pop_first() else {
+                break;
+            };
+            waker.wake();
+            has_woken = true;
+        }
+        has_woken
     }
 }
 
@@ -142,8 +160,8 @@ mod tests {
     const CLIENTS: usize = 3 * WOKEN_TOGETHER_MAX;
     const TURNS_PER_ROUND: u32 = 8;
 
-    /// Lets every client make two turns. Returns the clients in the order of their turns, with `None` for each time that
-    /// a timer fired.
+    /// Lets every client make two turns. Returns the clients in the order of their turns, with `None` for each time
+    /// that a timer fired.
     async fn history() -> Vec<Option<usize>> {
         let gate = Rc::new(ClientGate::default());
         let history = Rc::new(RefCell::new(Vec::new()));
@@ -156,17 +174,18 @@ mod tests {
             }
         });
         let start = |client| {
-            let inner = Rc::clone(&gate);
+            let task_gate = Rc::clone(&gate);
             let history = Rc::clone(&history);
             runtime::spawn(Rc::clone(&gate).run(async move || {
                 for _ in 0..2 {
                     history.borrow_mut().push(Some(client));
-                    inner.on_turn(ROUND_MIN / TURNS_PER_ROUND);
+                    task_gate.on_turn(ROUND_MIN / TURNS_PER_ROUND);
                     future::yield_now().await;
                 }
             }))
         };
-        for client in (0..CLIENTS).map(start).collect::<Vec<_>>() {
+        let clients: Vec<_> = (0..CLIENTS).map(start).collect();
+        for client in clients {
             client.await;
         }
         history.take()
@@ -184,12 +203,10 @@ mod tests {
                 longest <= Some(2 * TURNS_PER_ROUND as usize),
                 "{driver}: {longest:?} turns without a poll"
             );
+
             let turns: Vec<usize> = history.into_iter().flatten().collect();
-            assert_eq!(
-                turns,
-                [Vec::from_iter(0..CLIENTS), Vec::from_iter(0..CLIENTS)].concat(),
-                "{driver}"
-            );
+            let each_client_twice: Vec<usize> = (0..CLIENTS).chain(0..CLIENTS).collect();
+            assert_eq!(turns, each_client_twice, "{driver}");
         }
     }
 
@@ -198,17 +215,17 @@ mod tests {
         Executor::new(None).unwrap().run(async {
             let gate = Rc::new(ClientGate::default());
             let _rounds = runtime::spawn(Rc::clone(&gate).start_rounds());
-            for (other, length) in [
+            for (other_work, length) in [
                 (ROUND_MIN, ROUND_MIN * CLIENT_SHARE),
                 (ROUND_MAX, ROUND_MAX),
                 (Duration::ZERO, ROUND_MIN),
             ] {
-                gate.on_turn(other);
-                assert!(
-                    Rc::clone(&gate).run(async || gate.on_turn(ROUND_MAX)).await,
-                    "the gate closes"
-                );
-                assert_eq!(Rc::clone(&gate).run(async || gate.length()).await, length);
+                gate.on_turn(other_work);
+                let has_closed = Rc::clone(&gate).run(async || gate.on_turn(ROUND_MAX)).await;
+                assert!(has_closed, "the gate closes");
+
+                let next_length = Rc::clone(&gate).run(async || gate.length()).await;
+                assert_eq!(next_length, length);
             }
         });
     }

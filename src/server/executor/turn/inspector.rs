@@ -20,7 +20,12 @@ pub fn set(inspector: Option<Rc<dyn Inspector>>) {
     INSPECTOR.set(inspector);
 }
 
+/// Reports the end of a turn to this thread's inspector, if there is one.
 #[inline]
 pub(super) fn on_turn(roles: &Roles, work: u64) {
-    INSPECTOR.with_borrow(|inspector| inspector.iter().for_each(|inspector| inspector.on_turn(roles, work)));
+    INSPECTOR.with_borrow(|inspector| {
+        if let Some(inspector) = inspector {
+            inspector.on_turn(roles, work);
+        }
+    });
 }

@@ -112,8 +112,8 @@ impl TurnTimes {
     }
 
     fn should_log(&self, turn: Turn) -> bool {
-        let is_news = |last: Turn| turn.began - last.began >= WARNING_INTERVAL || turn.took >= 2 * last.took;
-        let is_logged = turn.took >= LOGGED_MIN && self.last_logged.get().is_none_or(is_news);
+        let is_worth_repeating = |last: Turn| turn.began - last.began >= WARNING_INTERVAL || turn.took >= 2 * last.took;
+        let is_logged = turn.took >= LOGGED_MIN && self.last_logged.get().is_none_or(is_worth_repeating);
         if is_logged {
             self.last_logged.set(Some(turn));
         }
@@ -136,16 +136,20 @@ mod tests {
     fn a_long_turn_is_logged_once_a_minute_unless_it_is_twice_as_long() {
         let times = TurnTimes::default();
         let start = Instant::now();
-        let logged = [(0, 99), (1, 100), (2, 199), (3, 200), (62, 100), (63, 100)].map(|(second, ms)| {
-            let began = start + Duration::from_secs(second);
-            let took = Duration::from_millis(ms);
+        let logs = |second, took_ms| {
             times.should_log(Turn {
                 cause: Cause::Client,
-                began,
-                took,
+                began: start + Duration::from_secs(second),
+                took: Duration::from_millis(took_ms),
                 work: 0,
             })
-        });
-        assert_eq!(logged, [false, true, false, true, false, true]);
+        };
+
+        assert!(!logs(0, 99), "too short");
+        assert!(logs(1, 100));
+        assert!(!logs(2, 199), "not twice as long");
+        assert!(logs(3, 200));
+        assert!(!logs(62, 100), "less than a minute later");
+        assert!(logs(63, 100));
     }
 }

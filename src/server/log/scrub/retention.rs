@@ -18,8 +18,14 @@ const SET_ASIDE_NAME: &str = "damaged-snapshot";
 pub async fn list(disk: &impl Disk, dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let listed = disk.list(dir).await;
     let entries = listed.map_err(|error| io::Error::other(format!("cannot list {}: {error}", dir.display())))?;
-    let snapshot = |name: &str| Some((storage::snapshot::seq_of(name)?, dir.join(name)));
-    Ok(entries.iter().rev().filter_map(|entry| snapshot(&entry.name)).collect())
+
+    let mut snapshots = Vec::new();
+    for entry in entries.iter().rev() {
+        if let Some(seq) = storage::snapshot::seq_of(&entry.name) {
+            snapshots.push((seq, dir.join(&*entry.name)));
+        }
+    }
+    Ok(snapshots)
 }
 
 /// Renames the snapshots that the scrubber has found damaged. Call it after a new snapshot was written, while no other
@@ -36,18 +42,18 @@ pub async fn set_aside_damaged(disk: &impl Disk, scrubbing: &Scrubbing) {
 
 async fn set_aside(disk: &impl Disk, file: &SnapshotFile) -> io::Result<()> {
     // The new snapshot has replaced a damaged one with the same zxid.
-    let is_in_place = file.is_in_place(disk).await;
-    let Some(dir) = file.path.parent().filter(|_| is_in_place) else {
+    if !file.is_in_place(disk).await {
         return Ok(());
-    };
+    }
+    let Some(dir) = file.path.parent() else { return Ok(()) };
     let target = dir.join(SET_ASIDE_NAME);
     disk.rename(&file.path, &target).await?;
     tracing::info!(from = %file.path.display(), to = %target.display(), "set a damaged snapshot aside");
     disk.sync_dir(dir).await
 }
 
-/// Returns whether an intact snapshot remains if only the newest `kept` in `dir` are retained. It reads them only if there
-/// are older ones, from which recovery may have started.
+/// Returns whether an intact snapshot remains if only the newest `kept` in `dir` are retained. It reads them only if
+/// there are older ones, from which recovery may have started.
 pub async fn is_purge_safe(disk: &impl Disk, dir: &Path, kept: usize) -> bool {
     let Ok(snapshots) = list(disk, dir).await else {
         return false;
@@ -55,6 +61,7 @@ pub async fn is_purge_safe(disk: &impl Disk, dir: &Path, kept: usize) -> bool {
     if snapshots.len() <= kept {
         return true;
     }
+
     let targets: Vec<_> = snapshots[..kept]
         .iter()
         .map(|(seq, path)| (*seq, disk.scrub_target(path)))
