@@ -3,12 +3,15 @@
 //! Invariant: a packet that cannot be handled yet stays buffered, and its connection is not read further. A peer that
 //! sends an invalid packet is disconnected, and the reason is logged.
 //!
-//! The end of a connection is handled after the packets that wait for their slice, because the last one may be a handover. A
-//! blocked connection ends at once and loses its packets, so that a full log cannot hide the loss of the leader.
+//! The end of a connection is handled after the packets that wait for their slice, because the last one may be a
+//! handover. A blocked connection ends at once and loses its packets, so that a full log cannot hide the loss of the
+//! leader.
 //!
 //! Any received bytes show that the peer is alive, so a large packet is not mistaken for silence. If the leader's pings
 //! are stuck after such a packet, or after proposals for which the log has no room, this member sends it unsolicited
 //! pongs.
+
+use std::net::SocketAddr;
 
 use codec::quorum::{Direction, PeerPacket};
 use ids::Sid;
@@ -16,37 +19,28 @@ use process::shared::LogRoom;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
 
-use super::Driver;
+use super::ZabHandler;
 use super::election_port::{ElectionPort, HANGS_UP, Received};
 use crate::link::LinkError;
 use crate::link::messages::{FromLink, MemberPort, SocketId};
 use crate::replica::control::wire_id;
 use crate::replica::digests;
 use crate::replica::member::connections::QuorumConnection;
-use crate::replica::role::Role;
 use crate::replica::sessions::pending::Resumption;
+use crate::replica::state::ReplicaState;
 
 /// The minimum interval between unsolicited pongs, in ms. Below the default heartbeat interval, so that a pong follows
 /// every tick.
 const KEEPALIVE_INTERVAL_MS: i64 = 20;
 
-impl Driver<'_> {
+impl ZabHandler<'_> {
     /// Handles a message from the link role.
     pub fn on_link(&mut self, message: FromLink) {
         self.advance_clock();
         match message {
-            message if self.state.election.owns(&message) => self.on_election_message(message),
-            message if self.state.probes.owns(&message) => self.state.probes.on_link(self.member, &message),
-            FromLink::Accepted { socket, from, .. } => {
-                let (link, clock) = self.member.input(|peer, clock, _| (peer.new_link(), clock));
-                let connection =
-                    self.member
-                        .connections
-                        .add(socket, link, Direction::FromLearner, from.to_string().into());
-                connection.was_established = true;
-                connection.unidentified_since = Some(clock);
-                self.close_unidentified();
-            }
+            message if self.zab.election.owns(&message) => self.on_election_message(message),
+            message if self.zab.probes.owns(&message) => self.zab.probes.on_link(self.member, &message),
+            FromLink::Accepted { socket, from, .. } => self.on_accepted(socket, from),
             FromLink::Opened(socket) => {
                 let Some(connection) = self.member.connections.get_mut(socket) else {
                     return;
@@ -54,7 +48,7 @@ impl Driver<'_> {
                 connection.was_established = true;
                 let link = connection.link;
                 let name = connection.name.clone();
-                if !self.state.redial.has_hung_up() {
+                if !self.zab.redial.has_hung_up() {
                     self.member.connections.unreached.on_reached(&name);
                 }
                 self.drive(|peer, clock, out| peer.on_connected(link, clock, out));
@@ -72,7 +66,7 @@ impl Driver<'_> {
                 let Some(&mut QuorumConnection { link, .. }) = self.member.connections.get_mut(socket) else {
                     return;
                 };
-                let progress = self.state.sending.on_drained(link, self.member, self.db);
+                let progress = self.zab.sending.on_drained(link, self.member, self.db);
                 self.on_progress(progress);
             }
             FromLink::Closed { socket, reason } => self.on_closed(socket, &reason),
@@ -83,7 +77,7 @@ impl Driver<'_> {
     /// Handles the next slice of every connection that has packets left over.
     pub fn resume_deferred(&mut self) {
         if self.member.connections.has_deferred() {
-            let ends = self.member.connections.take_deferred(&mut self.state.blocked);
+            let ends = self.member.connections.take_deferred(&mut self.zab.blocked);
             self.resume_learners();
             for end in ends {
                 self.on_link(end);
@@ -99,19 +93,21 @@ impl Driver<'_> {
 
     /// Continues after a write that took several slices. Another learner goes first each time, so that none starves.
     pub fn resume_learners_in_turn(&mut self) {
-        if !self.state.blocked.is_empty() {
-            self.state.blocked.rotate_left(1);
+        if !self.zab.blocked.is_empty() {
+            self.zab.blocked.rotate_left(1);
             self.resume_learners();
         }
     }
 
+    /// Handles the packets of the blocked connections. Those that must still wait are blocked again.
     pub(super) fn retry_blocked(&mut self) {
-        for socket in std::mem::take(&mut self.state.blocked) {
+        for socket in std::mem::take(&mut self.zab.blocked) {
             self.advance_clock();
             self.process(socket);
         }
     }
 
+    /// Queues a packet of the peer. A pong also carries the sessions that were active since the last one.
     pub(super) fn send(&mut self, link: LinkId, packet: Packet) {
         let packet = match packet {
             Packet::Sync => PeerPacket::Sync,
@@ -126,30 +122,21 @@ impl Driver<'_> {
 
     /// Connects to the leader's quorum port.
     pub(super) fn dial_leader(&mut self, to: Sid, link: LinkId) {
-        let Some(address) = self
-            .member
-            .config()
-            .member(to)
-            .and_then(|spec| spec.addresses.first())
-            .cloned()
-        else {
+        let Some(address) = self.member.address_of(to).cloned() else {
             return self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
         };
-        let (socket, name, dial) = self
-            .member
-            .connections
-            .dial(MemberPort::Quorum, address.host, address.quorum_port);
-        self.member
-            .connections
-            .add(socket, link, Direction::FromLeader, name)
-            .sid = Some(to);
-        self.state.redial.dial(to, socket, dial);
+        let connections = &mut self.member.connections;
+        let dial = connections.dial(MemberPort::Quorum, address.host, address.quorum_port);
+        let connection = connections.add(dial.socket, link, Direction::FromLeader, dial.name);
+        connection.sid = Some(to);
+
+        self.zab.redial.dial(to, dial.socket, dial.command);
         self.dial_leader_if_due();
     }
 
     /// Passes the dial to the link role once its backoff has ended, unless its term has ended first.
     pub(super) fn dial_leader_if_due(&mut self) {
-        if let Some((socket, command)) = self.state.redial.take_due(self.member.clock())
+        if let Some((socket, command)) = self.zab.redial.take_due(self.member.clock())
             && self.member.connections.get_mut(socket).is_some()
         {
             self.member.link().post(command);
@@ -162,12 +149,12 @@ impl Driver<'_> {
         let Some(connection) = self.member.connections.close(link, finish) else {
             return;
         };
-        self.state.stats.on_close(connection.sid, reason, self.member.clock());
-        self.state.sending.on_closed(link, self.db);
+        self.zab.stats.on_close(connection.sid, reason, self.member.clock());
+        self.zab.sending.on_closed(link, self.db);
     }
 
-    /// Closes the quorum connections whose peers have not identified themselves in time, or exceed the limit. This is logged
-    /// only at debug level, because a peer that does this may do it often.
+    /// Closes the quorum connections whose peers have not identified themselves in time, or exceed the limit. This is
+    /// logged only at debug level, because a peer that does this may do it often.
     pub(super) fn close_unidentified(&mut self) {
         while let Some(connection) = self.member.connections.close_unidentified(self.member.clock()) {
             tracing::debug!(
@@ -179,19 +166,32 @@ impl Driver<'_> {
     }
 
     fn on_election_message(&mut self, message: FromLink) {
-        let readable = self.state.election.on_link(self.member, message);
+        let readable = self.zab.election.on_link(self.member, message);
         self.run_actions();
-        while let Some(received) = readable.and_then(|socket| self.state.election.read(self.member, socket)) {
+        let Some(socket) = readable else { return };
+
+        while let Some(received) = self.zab.election.read(self.member, socket) {
             match received {
-                Received::Introduction(sid) => self.state.redial.on_introduced(sid),
-                Received::Heartbeat(from, term, stall) => {
-                    self.state.heartbeats.on_heartbeat(self.member, from, term, stall)
+                Received::Introduction(sid) => self.zab.redial.on_introduced(sid),
+                Received::Heartbeat { from, term, stall } => {
+                    self.zab.heartbeats.on_heartbeat(self.member, from, term, stall);
                 }
                 Received::Other => {}
             }
             self.run_actions();
             self.with_election(ElectionPort::update_looking);
         }
+    }
+
+    /// Adds an incoming quorum connection, whose peer must identify itself soon.
+    fn on_accepted(&mut self, socket: SocketId, from: SocketAddr) {
+        let link = self.member.input(|peer, _, _| peer.new_link());
+        let clock = self.member.clock();
+        let name = from.to_string().into();
+        let connection = self.member.connections.add(socket, link, Direction::FromLearner, name);
+        connection.was_established = true;
+        connection.unidentified_since = Some(clock);
+        self.close_unidentified();
     }
 
     /// Handles a quorum connection that was lost or could not be established.
@@ -201,7 +201,7 @@ impl Driver<'_> {
         };
         let address = &*connection.name;
         let reason = &*error.to_string();
-        let is_hangup = connection.was_established && self.state.redial.on_closed(socket, self.member.clock());
+        let is_hangup = connection.was_established && self.zab.redial.on_closed(socket, self.member.clock());
         match connection.sid {
             Some(sid) if is_hangup => self.member.log_unreachable(sid, "quorum", address, HANGS_UP),
             Some(sid) if !connection.was_established => self.member.log_unreachable(sid, "quorum", address, reason),
@@ -217,13 +217,14 @@ impl Driver<'_> {
     }
 
     fn on_link_lost(&mut self, link: LinkId) {
-        self.state.sending.on_closed(link, self.db);
+        self.zab.sending.on_closed(link, self.db);
         self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
     }
 
     /// Disconnects a peer that sent an invalid packet.
     fn disconnect_peer(&mut self, link: LinkId, problem: &str) {
-        let Some(QuorumConnection { sid, name, .. }) = self.member.connections.close(link, false) else {
+        let finish = false;
+        let Some(QuorumConnection { sid, name, .. }) = self.member.connections.close(link, finish) else {
             return;
         };
         tracing::error!(
@@ -236,17 +237,18 @@ impl Driver<'_> {
 
     /// Handles the buffered input of a connection, until it is used up or must wait.
     fn process(&mut self, socket: SocketId) {
-        while !self.state.has_resigned
-            && let Some(&mut QuorumConnection {
+        while !self.zab.has_resigned
+            && let Some(connection) = self.member.connections.get_mut(socket)
+        {
+            let QuorumConnection {
                 link,
                 direction,
                 is_raw,
                 ..
-            }) = self.member.connections.get_mut(socket)
-        {
+            } = *connection;
             if self.is_blocked(link, direction, is_raw) {
-                if !self.state.blocked.contains(&socket) {
-                    self.state.blocked.push(socket);
+                if !self.zab.blocked.contains(&socket) {
+                    self.zab.blocked.push(socket);
                 }
                 return self.keep_alive(link);
             }
@@ -256,7 +258,8 @@ impl Driver<'_> {
                 self.read_packet(socket, link)
             };
             if !has_read {
-                if self.member.connections.acknowledge(socket) {
+                let is_mid_packet = self.member.connections.acknowledge(socket);
+                if is_mid_packet {
                     self.keep_alive(link);
                 }
                 return;
@@ -266,23 +269,25 @@ impl Driver<'_> {
 
     /// Whether a connection's next packet must wait, for the protocol or for room in the log.
     fn is_blocked(&self, link: LinkId, direction: Direction, is_raw: bool) -> bool {
+        if is_raw {
+            let snapshot = self.zab.receiving.as_ref();
+            return !snapshot.is_some_and(|snapshot| snapshot.takes_more(self.db));
+        }
+        if !self.member.peer().takes_packets(link) {
+            return true;
+        }
+
         let log = self.db.log();
-        match (direction, &*self.role) {
-            _ if is_raw => !self
-                .state
-                .receiving
-                .as_ref()
-                .is_some_and(|snapshot| snapshot.takes_more(self.db)),
-            _ if !self.member.peer().takes_packets(link) => true,
+        match (direction, &*self.state) {
             (Direction::FromLeader, _) => log.room() != LogRoom::Free || log.is_full() || self.db.outruns_volume(),
             // Requests wait until the new leader has applied its history.
-            (Direction::FromLearner, Role::Looking(looking)) => looking.joined().is_some(),
-            (Direction::FromLearner, role) if role.is_preparing() => true,
+            (Direction::FromLearner, ReplicaState::Looking(looking)) => looking.joined().is_some(),
+            (Direction::FromLearner, state) if state.is_preparing() => true,
             // During a handover, local requests are held but forwarded ones are still processed.
-            (Direction::FromLearner, Role::Leader(term, ..)) => {
+            (Direction::FromLearner, ReplicaState::Leader(term, ..)) => {
                 self.db.lacks_room() || log.is_full() || (!self.clients.held.is_empty() && !term.is_paused)
             }
-            (Direction::FromLearner, Role::Learner(..) | Role::Standalone(_)) => false,
+            (Direction::FromLearner, ReplicaState::Learner(..) | ReplicaState::Standalone(_)) => false,
         }
     }
 
@@ -303,30 +308,28 @@ impl Driver<'_> {
 
     /// Handles the buffered bytes of a snapshot. Returns false if there are none.
     fn read_snapshot(&mut self, link: LinkId) -> bool {
-        let snapshot = self
-            .state
-            .receiving
-            .as_mut()
-            .expect("the connection would be blocked otherwise");
-        snapshot.read(link, self.member, self.db).unwrap_or_else(|error| {
-            tracing::error!("cannot decode the leader's snapshot: {error}");
-            self.state.receiving = None;
-            self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
-            true
-        })
+        let receiving = self.zab.receiving.as_mut();
+        let snapshot = receiving.expect("the connection would be blocked otherwise");
+        match snapshot.read(link, self.member, self.db) {
+            Ok(has_read) => has_read,
+            Err(error) => {
+                tracing::error!("cannot decode the leader's snapshot: {error}");
+                self.zab.receiving = None;
+                self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
+                true
+            }
+        }
     }
 
     /// Handles the next packet. Returns false if there is none.
     fn read_packet(&mut self, socket: SocketId, link: LinkId) -> bool {
-        match self
-            .member
-            .connections
-            .get_mut(socket)
-            .map_or(Ok(None), QuorumConnection::next_packet)
-        {
+        let Some(connection) = self.member.connections.get_mut(socket) else {
+            return false;
+        };
+        match connection.next_packet() {
             Ok(Some(packet)) => self.on_packet(link, packet),
             Ok(None) => return false,
-            Err(problem) => self.disconnect_peer(link, &problem),
+            Err(invalid) => self.disconnect_peer(link, &invalid.to_string()),
         }
         true
     }
@@ -335,78 +338,78 @@ impl Driver<'_> {
         match packet {
             PeerPacket::Zab(packet) => self.on_zab_packet(link, packet),
             PeerPacket::Pong { last, touched } => {
-                self.with_requests(|requests, _| _ = requests.leading().map(|mut it| it.on_touched(link, &touched)));
+                self.with_requests(|requests, _| requests.if_leading(|leading| leading.on_touched(link, &touched)));
                 self.on_zab_packet(link, Packet::Pong { last });
             }
             PeerPacket::Request(_) | PeerPacket::Revalidate { .. } if !self.member.is_serving(link) => {
                 self.disconnect_peer(link, "a request before it was up to date");
             }
             PeerPacket::Request(request) => {
-                self.with_requests(|requests, _| _ = requests.leading().map(|mut it| it.on_request(link, &request)));
+                self.with_requests(|requests, _| requests.if_leading(|leading| leading.on_request(link, &request)));
             }
             PeerPacket::Revalidate {
                 session,
                 timeout_ms,
                 moved_after,
             } => {
-                self.with_requests(|it, _| {
-                    it.on_revalidate(
-                        link,
-                        Resumption {
-                            session,
-                            timeout_ms,
-                            moved_after,
-                        },
-                    )
-                });
+                let resumption = Resumption {
+                    session,
+                    timeout_ms,
+                    moved_after,
+                };
+                self.with_requests(|requests, _| requests.on_revalidate(link, resumption));
             }
             PeerPacket::Revalidated { session, is_valid } => {
-                self.with_requests(|requests, _| requests.on_revalidated(session, is_valid))
+                self.with_requests(|requests, _| requests.on_revalidated(session, is_valid));
             }
             PeerPacket::Sync => self.with_requests(|requests, _| requests.on_synced()),
             PeerPacket::Dismiss { session } => self.clients.sessions.evict(session),
             PeerPacket::Control(envelope) => {
                 let is_from_leader = self.member.leader_link() == Some(link);
-                if (is_from_leader && envelope.to == wire_id(self.member.me())) || self.member.is_serving(link) {
+                let is_for_this_learner = is_from_leader && envelope.to == wire_id(self.member.me());
+                if is_for_this_learner || self.member.is_serving(link) {
                     self.with_requests(|requests, controls| controls.route(requests, *envelope));
                 }
             }
             PeerPacket::DigestQuery => {
-                let own = digests::own_check(&self.db.tree().borrow(), &self.state.shared);
+                let own = digests::own_check(&self.db.tree().borrow(), &self.zab.shared);
                 digests::send(self.member, link, &PeerPacket::DigestReport(own));
             }
             PeerPacket::DigestReport(check) => {
-                self.compare_digests(|poll, member, own| poll.on_report(member, own, link, check))
+                self.compare_digests(|poll, member, own| poll.on_report(member, own, link, check));
             }
             PeerPacket::Diverged => self.replace_diverged_tree(),
             PeerPacket::Priority(priority) => self.member.input(|peer, _, _| peer.on_priority(link, priority)),
-            PeerPacket::Probe(target) => self.state.probes.dial(self.member, target),
+            PeerPacket::Probe(target) => self.zab.probes.dial(self.member, target),
             PeerPacket::Probed { target, is_reached } => {
                 if let Some(voter) = self.member.learner(link).map(|handler| handler.sid) {
-                    self.state.probes.on_result(self.member, voter, target, is_reached);
+                    self.zab.probes.on_result(self.member, voter, target, is_reached);
                 }
             }
         }
     }
 
     fn on_zab_packet(&mut self, link: LinkId, packet: Packet) {
-        self.state.stats.on_packet(&packet, self.metrics, self.now.monotonic);
+        self.zab.stats.on_packet(&packet, self.metrics, self.now.monotonic);
         if let Packet::Hello(hello) = &packet
             && let Some(connection) = self.member.connections.on_link(link)
         {
             connection.sid = Some(hello.sid);
             connection.unidentified_since = None;
         }
+
         if let Packet::LeaderInfo { is_ringkeeper, .. } = packet {
             self.member.is_leader_ringkeeper = is_ringkeeper;
-            self.state.redial.on_reply();
+            self.zab.redial.on_reply();
         }
-        match packet.entry().map(|entry| codec::txn::decode(entry, Some(entry))) {
-            Some(Ok(txn)) => self.state.staged.insert(txn).op.adopt_large_data(),
-            Some(Err(error)) => return self.disconnect_peer(link, &format!("a malformed transaction: {error}")),
-            None => {}
+
+        if let Some(entry) = packet.entry() {
+            match codec::txn::decode(entry, Some(entry)) {
+                Ok(txn) => self.zab.staged.insert(txn).op.adopt_large_data(),
+                Err(error) => return self.disconnect_peer(link, &format!("a malformed transaction: {error}")),
+            }
         }
         self.drive(|peer, clock, out| peer.on_packet(link, packet, clock, out));
-        self.state.staged = None;
+        self.zab.staged = None;
     }
 }

@@ -1,10 +1,10 @@
-//! Drives a member's Zab peer: gives it the timers and the log's reports, and executes its actions.
+//! Runs a member's Zab peer: gives it the timers and the log's reports, and executes its actions.
 //!
-//! `packets.rs` gives it the packets of other members, and `terms.rs` changes the role. The other files each own one
-//! part of the work. The driver uses only mailboxes, not sockets or files.
+//! `packets.rs` gives it the packets of other members, and `terms.rs` changes the `ReplicaState`. The other files each
+//! own one part of the work. The handler uses only mailboxes, not sockets or files.
 //!
-//! Invariant: all actions are executed before the next event, so that the role agrees with the peer. After shutdown has
-//! ended the log, a single voter's peer can lead again, but its role stays `Looking`.
+//! Invariant: all actions are executed before the next event, so that the `ReplicaState` agrees with the peer. After
+//! shutdown has ended the log, a single voter's peer can lead again, but the replica stays `Looking`.
 
 mod election_port;
 mod event_log;
@@ -15,6 +15,7 @@ mod probes;
 mod receiving;
 mod redial;
 mod sending;
+mod state;
 mod stats;
 mod terms;
 
@@ -27,16 +28,15 @@ use data_dir::snapshot::config_in_tree;
 use ids::{Millis, Zxid};
 use metrics::Metrics;
 use probe::Probe;
-use process::shared::Shared;
-use process::signals::{Stop, StopReason};
+use process::signals::StopReason;
 use runtime::clock::Now;
 use status::command::FourLetterCommand;
 use status::roles::EnsembleStatus;
 use tree::digest::DigestCheck;
 use tree::tree::Tree;
-use tree::txn::Txn;
 use zab::election_conns::ElectionConnManager;
-use zab::outbox::{Action, CloseReason, Outbox, ZabEvent};
+use zab::message::LinkId;
+use zab::outbox::{Action, CloseReason, Epochs, Outbox, ZabEvent};
 use zab::peer::Peer;
 
 use super::clients::Clients;
@@ -44,20 +44,15 @@ use super::control::Controls;
 use super::database::Database;
 use super::digests::{self, DigestPoll, Diverged};
 use super::looking::Waiting;
-use super::member::{Member, MemberParts};
+use super::member::{Member, SaveUrgency};
 use super::requests::Requests;
-use super::role::Role;
 use super::snapshots::WriteError;
-use crate::link::messages::SocketId;
+use super::state::ReplicaState;
 use crate::mailbox::messages::{Committed, FromLog, ToFrontend, ToLog};
 use election_port::ElectionPort;
-use heartbeats::Heartbeats;
-use priority::PriorityReport;
-use probes::Probes;
 use receiving::IncomingSnapshot;
-use redial::Redial;
-use sending::{LearnerTransfers, Progress};
-use stats::MemberStats;
+use sending::Progress;
+pub use state::ZabState;
 
 /// The timeout for one piece of a snapshot transfer, on both sides.
 ///
@@ -65,66 +60,11 @@ use stats::MemberStats;
 /// in memory. A leader that sends nothing for this long is considered lost.
 const PIECE_TIMEOUT_MS: i64 = 10_000;
 
-/// The part of a member's state that no handler of requests needs.
-pub struct DriverState {
-    election: ElectionPort,
-    heartbeats: Heartbeats,
-    priority: PriorityReport,
-    probes: Probes,
-    redial: Redial,
-    sending: LearnerTransfers,
-    receiving: Option<IncomingSnapshot>,
-    stats: MemberStats,
-    /// Connections whose next packet cannot be handled yet.
-    blocked: Vec<SocketId>,
-    /// The transaction decoded from the packet being handled, for the `Append` action that may follow.
-    staged: Option<Txn>,
-    /// Whether the member lists with which the peer started have been applied.
-    has_started: bool,
-    is_stopping: bool,
-    /// Whether it has left the ensemble for shutdown. It then handles no more packets and begins no term, because its log is about to end.
-    has_resigned: bool,
-    first_counter: u32,
-    tick_ms: i64,
-    read_only_after_ms: Option<i64>,
-    stop: Stop,
-    shared: Arc<Shared>,
-}
-
-impl DriverState {
-    pub fn new(parts: &MemberParts, shared: Arc<Shared>, now: Millis) -> DriverState {
-        DriverState {
-            election: ElectionPort::new(parts, now),
-            heartbeats: Heartbeats::new(&parts.limits, now),
-            priority: PriorityReport::default(),
-            probes: Probes::default(),
-            redial: Redial::default(),
-            sending: LearnerTransfers::default(),
-            receiving: None,
-            stats: MemberStats::default(),
-            blocked: Vec::new(),
-            staged: None,
-            has_started: false,
-            is_stopping: false,
-            has_resigned: false,
-            first_counter: parts.first_counter,
-            tick_ms: parts.limits.tick_ms,
-            read_only_after_ms: parts.read_only_after_ms,
-            stop: parts.stop.clone(),
-            shared,
-        }
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping
-    }
-}
-
 /// The handler of a member's events. An action may concern any part of the replica.
-pub struct Driver<'a> {
-    pub state: &'a mut DriverState,
+pub struct ZabHandler<'a> {
+    pub zab: &'a mut ZabState,
     pub member: &'a mut Member,
-    pub role: &'a mut Role,
+    pub state: &'a mut ReplicaState,
     pub clients: &'a mut Clients,
     pub db: &'a mut Database,
     pub controls: &'a mut Controls,
@@ -132,7 +72,7 @@ pub struct Driver<'a> {
     pub now: Now,
 }
 
-impl Driver<'_> {
+impl ZabHandler<'_> {
     /// Executes the queued actions.
     pub fn run_actions(&mut self) {
         while let Some(action) = self.member.next_action() {
@@ -143,26 +83,29 @@ impl Driver<'_> {
     /// Runs the member's timers.
     pub fn on_tick(&mut self) {
         let now = self.now.monotonic;
-        self.state.shared.replica_ticks.fetch_add(1, Ordering::Relaxed);
+        self.zab.shared.replica_ticks.fetch_add(1, Ordering::Relaxed);
         self.advance_clock();
+
+        // The connections come first, because a heartbeat can keep the peer from suspecting a member.
         self.with_election(ElectionPort::update_looking);
         self.close_unidentified();
         self.with_election(ElectionPort::on_tick);
-        self.state
-            .heartbeats
-            .on_tick(self.member, &mut self.state.election, now);
+        self.zab.heartbeats.on_tick(self.member, &mut self.zab.election, now);
         self.run_actions();
         self.dial_leader_if_due();
         self.drive(|peer, clock, out| peer.on_tick(clock, out));
+
         self.while_looking(|waiting| waiting.expire(now));
         self.controls.expire(&self.clients.frontends, now);
         self.start_read_only_if_due();
+
         self.advance_transfers();
         self.retry_blocked();
-        self.state.stats.log_changes(self.member, self.metrics, now);
+        self.zab.stats.log_changes(self.member, self.metrics, now);
         self.compare_digests(DigestPoll::on_tick);
-        self.state.priority.update(self.member);
-        self.state.probes.on_tick(self.member);
+
+        self.zab.priority.update(self.member);
+        self.zab.probes.on_tick(self.member);
         self.hand_over_if_due();
     }
 
@@ -182,10 +125,8 @@ impl Driver<'_> {
             FromLog::Truncated { kept, tree } => self.on_truncated(kept, tree),
             FromLog::Located { link, located } => self.drive(|peer, _, out| peer.on_located(link, located, out)),
             FromLog::Read { link, entries } => {
-                let progress =
-                    self.state
-                        .sending
-                        .on_read(link, entries.unwrap_or_default(), &mut self.member.connections);
+                let entries = entries.unwrap_or_default();
+                let progress = self.zab.sending.on_read(link, entries, &mut self.member.connections);
                 self.on_progress(progress);
             }
             FromLog::StateReady { is_ready } => self.end_receiving(is_ready),
@@ -199,23 +140,22 @@ impl Driver<'_> {
     pub fn end_turn(&mut self) {
         self.member.input(|peer, _, out| peer.flush(out));
         self.run_actions();
-        if matches!(self.role, Role::Leader(.., fences) if fences.has_replies()) {
+        if matches!(self.state, ReplicaState::Leader(.., fences) if fences.has_replies()) {
             self.with_requests(|requests, _| requests.answer_learners());
         }
         self.member.connections.flush();
         self.member.link().dispatch();
     }
 
-    /// See [`Heartbeats::expiry_horizon`].
+    /// Returns the monotonic time up to which sessions may be expired. A stall postpones it.
     pub fn expiry_horizon(&mut self) -> Millis {
-        self.state.heartbeats.expiry_horizon(self.member, self.now.monotonic)
+        self.zab.heartbeats.expiry_horizon(self.member, self.now.monotonic)
     }
 
+    /// Returns this member's part of a status query.
     pub fn status(&mut self, command: FourLetterCommand) -> EnsembleStatus {
-        let status = self
-            .state
-            .stats
-            .status(self.member, self.clients.syncs.len(), self.now.monotonic);
+        let pending_syncs = self.clients.syncs.len();
+        let status = self.zab.stats.status(self.member, pending_syncs, self.now.monotonic);
         if command == FourLetterCommand::Mntr {
             // The timer may not have sampled a learner since it joined, or since a reset: its series would be missing.
             stats::record_lag(&status.members, self.metrics);
@@ -232,11 +172,12 @@ impl Driver<'_> {
         self.member.alarm.notify();
     }
 
+    /// Marks this member's data as damaged, so that it stops serving and fetches the state from a leader.
     pub fn replace_diverged_tree(&mut self) {
         tracing::error!(
             "this member's tree differs from a quorum's: it stops serving, and fetches the state from a leader"
         );
-        self.state.shared.set_damaged(true);
+        self.zab.shared.set_damaged(true);
         self.db.log().post(ToLog::Damaged);
         self.drive(|peer, clock, out| peer.on_damage(clock, out));
     }
@@ -248,11 +189,12 @@ impl Driver<'_> {
         self.run_actions();
     }
 
-    /// Advances the protocol's clock. The first call applies the lists with which the peer started, which may be newer than
-    /// the configured one. That cannot wait for a tick, because a notification may elect this member at once.
+    /// Advances the protocol's clock. The first call applies the lists with which the peer started, which may be newer
+    /// than the configured one. That cannot wait for a tick, because a notification may elect this member at once.
     fn advance_clock(&mut self) {
         self.member.advance_clock(self.now);
-        if !std::mem::replace(&mut self.state.has_started, true) {
+        if !self.zab.has_started {
+            self.zab.has_started = true;
             let peer = self.member.peer();
             let committed = Arc::clone(peer.config());
             let proposed = peer.electorate().proposed().cloned();
@@ -263,116 +205,78 @@ impl Driver<'_> {
 
     /// Runs `act` on the handler of requests, and executes the resulting actions.
     fn with_requests(&mut self, act: impl FnOnce(&mut Requests<'_>, &mut Controls)) {
-        let Driver {
-            member,
-            role,
-            clients,
-            db,
-            controls,
-            metrics,
-            now,
-            ..
-        } = self;
-        act(
-            &mut Requests {
-                role,
-                clients,
-                db,
-                member: Some(member),
-                metrics,
-                now: *now,
-            },
-            controls,
-        );
+        let mut requests = Requests {
+            state: self.state,
+            clients: self.clients,
+            db: self.db,
+            member: Some(self.member),
+            metrics: self.metrics,
+            now: self.now,
+        };
+        act(&mut requests, self.controls);
         self.run_actions();
     }
 
     /// Runs `act` on the election port, and executes the resulting actions.
     fn with_election(&mut self, act: impl FnOnce(&mut ElectionPort, &mut Member)) {
-        act(&mut self.state.election, self.member);
+        act(&mut self.zab.election, self.member);
         self.run_actions();
     }
 
     /// Runs `act` if this member is between two terms.
     fn while_looking(&mut self, act: impl FnOnce(&mut Waiting<'_>)) {
-        if let Driver {
-            role: Role::Looking(looking),
-            clients,
-            db,
-            member,
-            ..
-        } = self
-        {
-            act(&mut Waiting {
-                looking,
-                clients,
-                db,
-                accepted: member.peer().epochs().accepted,
-            });
-        }
+        let ReplicaState::Looking(looking) = self.state else {
+            return;
+        };
+        let mut waiting = Waiting {
+            looking,
+            clients: self.clients,
+            db: self.db,
+            accepted: self.member.peer().epochs().accepted,
+        };
+        act(&mut waiting);
     }
 
     fn run_action(&mut self, action: Action) {
-        let state = &mut *self.state;
+        let zab = &mut *self.zab;
         let member = &mut *self.member;
         match action {
             // A member that is stopping must not be elected.
-            Action::Notify { .. } if state.is_stopping => {}
+            Action::Notify { .. } if zab.is_stopping => {}
             Action::Notify { to, notification } => {
-                state
-                    .election
-                    .drive(member, |conns, clock, out| conns.on_send(to, *notification, clock, out));
+                zab.election.drive(member, |manager, clock, out| {
+                    manager.on_send(to, *notification, clock, out);
+                });
             }
-            Action::ConnectAll => state.election.drive(member, ElectionConnManager::connect_all),
+            Action::ConnectAll => zab.election.drive(member, ElectionConnManager::connect_all),
             Action::Connect { to, link } => self.dial_leader(to, link),
             Action::Send { link, packet } => self.send(link, packet),
             Action::Close { link, reason } => self.close_link(link, &reason),
             Action::Append { zxid, entry } => self.append(zxid, entry),
             Action::SaveEpochs { epochs, adopt: false } => self.db.log().post(ToLog::Save { epochs, adopt: false }),
-            Action::SaveEpochs { epochs, adopt } => {
-                // The snapshot may contain a later list.
-                member.save_committed_config(self.db.log(), true);
-                self.db.replace_on_disk(ToLog::Save { epochs, adopt });
-            }
-            Action::Truncate { last } => {
-                self.while_looking(|waiting| waiting.on_truncation(last));
-                if self.db.begin_truncation(last) {
-                    self.discard_tree();
-                }
-            }
-            Action::ReceiveSnapshot { link, last } => {
-                self.while_looking(|it| {
-                    Probe::SuspensionEndsForSnapshot.reach_if(it.looking.suspension().is_some());
-                    it.abandon("this member needs the leader's snapshot, so they would miss events")
-                });
-                self.state.receiving = Some(IncomingSnapshot::begin(link, last, self.member, self.db));
-                self.discard_tree();
-            }
-            Action::Reload => {
-                state.receiving = None;
-                self.while_looking(|waiting| waiting.drop_clients());
-                self.db.replace_on_disk(ToLog::Reload);
-                self.discard_tree();
-            }
+            Action::SaveEpochs { epochs, adopt: true } => self.adopt_snapshot(epochs),
+            Action::Truncate { last } => self.begin_truncation(last),
+            Action::ReceiveSnapshot { link, last } => self.begin_receiving(link, last),
+            Action::Reload => self.begin_reload(),
             Action::LookUp { link, zxid } => self.db.log().post(ToLog::Locate { link, zxid }),
             Action::SendHistory {
                 link,
                 after,
                 upto,
                 as_inform,
-            } => state.sending.send_log(link, after, upto, as_inform, self.db.log()),
+            } => zab.sending.send_log(link, after, upto, as_inform, self.db.log()),
             Action::SendSnapshot { link } => {
-                state.sending.queue_snapshot(link);
+                zab.sending.queue_snapshot(link);
                 self.advance_transfers();
             }
             Action::Members { committed, proposed } => {
-                member.save_committed_config(self.db.log(), false);
+                member.save_committed_config(self.db.log(), SaveUrgency::IfRoom);
                 member.set_config(&committed);
-                state.election.drive(member, |conns, clock, out| {
-                    conns.on_config(&committed, proposed.as_deref(), clock, out)
+                zab.election.drive(member, |manager, clock, out| {
+                    manager.on_config(&committed, proposed.as_deref(), clock, out);
                 });
             }
-            Action::Deliver { upto } if self.role.is_serving() => self.db.commit(upto),
+            Action::Deliver { upto } if self.state.is_serving() => self.db.commit(upto),
             Action::Deliver { upto } => self.while_looking(|waiting| waiting.deliver(upto)),
             Action::Confirmed { round } => self.with_requests(|requests, _| requests.on_confirmed(round)),
             Action::Pause => self.pause(),
@@ -384,10 +288,41 @@ impl Driver<'_> {
         }
     }
 
+    /// Saves the epochs, and makes the received snapshot the current generation.
+    fn adopt_snapshot(&mut self, epochs: Epochs) {
+        // The snapshot may contain a later list.
+        self.member.save_committed_config(self.db.log(), SaveUrgency::Required);
+        self.db.replace_on_disk(ToLog::Save { epochs, adopt: true });
+    }
+
+    fn begin_truncation(&mut self, last: Zxid) {
+        self.while_looking(|waiting| waiting.on_truncation(last));
+        let reloads_tree = self.db.begin_truncation(last);
+        if reloads_tree {
+            self.discard_tree();
+        }
+    }
+
+    fn begin_receiving(&mut self, link: LinkId, last: Zxid) {
+        self.while_looking(|waiting| {
+            Probe::SuspensionEndsForSnapshot.reach_if(waiting.looking.is_suspended());
+            waiting.abandon("this member needs the leader's snapshot, so they would miss events");
+        });
+        self.zab.receiving = Some(IncomingSnapshot::begin(link, last, self.member, self.db));
+        self.discard_tree();
+    }
+
+    fn begin_reload(&mut self) {
+        self.zab.receiving = None;
+        self.while_looking(|waiting| waiting.drop_clients());
+        self.db.replace_on_disk(ToLog::Reload);
+        self.discard_tree();
+    }
+
     fn on_event(&mut self, event: &ZabEvent) {
-        self.state.stats.on_event(event, self.member, self.metrics);
+        self.zab.stats.on_event(event, self.member, self.metrics);
         if let ZabEvent::Healed = event {
-            self.state.shared.set_damaged(false);
+            self.zab.shared.set_damaged(false);
         }
         event_log::log_event(event);
         if let ZabEvent::Elected { .. } = event {
@@ -396,56 +331,61 @@ impl Driver<'_> {
     }
 
     fn refuse_to_join(&self, reason: String) {
-        self.state.stop.set(StopReason::DataDirectory(reason));
+        self.zab.stop.set(StopReason::DataDirectory(reason));
     }
 
     /// Appends a proposal to the log, whether it is our own or the leader's. It then waits for its commit.
     fn append(&mut self, zxid: Zxid, entry: Bytes) {
-        if let Some(txn) = self.state.staged.take() {
+        if let Some(txn) = self.zab.staged.take() {
             assert_eq!(txn.zxid, zxid, "a packet leads to one entry");
+            // It was not prepared here, so it has no hashes, and its request is found when it is announced.
             self.db.push(Committed::new(txn, None, None, self.now.instant));
         } else {
             assert!(
-                self.role.leads(),
+                self.state.leads(),
                 "a learner appends only transactions that it received in a packet"
             );
         }
+
         if read_config(&entry).is_some() {
-            self.member.save_committed_config(self.db.log(), true);
+            self.member.save_committed_config(self.db.log(), SaveUrgency::Required);
         }
         let entry_len = entry.len();
         self.db.log().post(ToLog::Entry { zxid, bytes: entry });
         self.db.on_logged(entry_len);
     }
 
+    /// Runs a `step` of the term's digest poll, and replaces the tree if that finds it wrong.
     fn compare_digests(
         &mut self,
         step: impl FnOnce(&mut DigestPoll, &mut Member, DigestCheck) -> Result<(), Diverged>,
     ) {
-        let own = digests::own_check(&self.db.tree().borrow(), &self.state.shared);
-        if let Some(Err(Diverged)) = self.role.term().map(|term| step(&mut term.digests, self.member, own)) {
+        let own = digests::own_check(&self.db.tree().borrow(), &self.zab.shared);
+        let Some(term) = self.state.term() else { return };
+        if let Err(Diverged) = step(&mut term.digests, self.member, own) {
             self.replace_diverged_tree();
         }
     }
 
     /// Posts deferred commands, checks transfers for timeouts, and starts the next transfer.
     fn advance_transfers(&mut self) {
-        self.db.post_deferred([]);
-        self.on_progress(self.state.sending.check_timeout(self.member.clock()));
-        if let Some(snapshot) = &mut self.state.receiving
+        self.db.post_deferred();
+        let progress = self.zab.sending.check_timeout(self.member.clock());
+        self.on_progress(progress);
+
+        if let Some(snapshot) = &mut self.zab.receiving
             && let Some((link, for_ms)) = snapshot.check_timeout(self.db, self.member.clock())
         {
             self.on_progress(Progress::Failed(link, CloseReason::Silent { for_ms }));
         }
-        if self
-            .state
-            .receiving
-            .take_if(|snapshot| snapshot.is_lost(&self.member.connections))
-            .is_some()
+        if let Some(snapshot) = &self.zab.receiving
+            && snapshot.is_lost(&self.member.connections)
         {
+            self.zab.receiving = None;
             self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
         }
-        let progress = self.state.sending.begin_next(self.member, self.db);
+
+        let progress = self.zab.sending.begin_next(self.member, self.db);
         self.on_progress(progress);
     }
 
@@ -469,14 +409,11 @@ impl Driver<'_> {
 
     /// Called when the log has stored the leader's snapshot, or has failed to.
     fn end_receiving(&mut self, is_stored: bool) {
-        let Some(snapshot) = self.state.receiving.take() else {
+        let Some(snapshot) = self.zab.receiving.take() else {
             return;
         };
-        self.db
-            .snapshots()
-            .space
-            .incoming_bytes
-            .set(if is_stored { 0 } else { snapshot.body_len() });
+        let unstored_bytes = if is_stored { 0 } else { snapshot.body_len() };
+        self.db.snapshots().space.incoming_bytes.set(unstored_bytes);
         let tree = snapshot.end(&mut self.member.connections).filter(|_| is_stored);
         let last = tree.as_ref().map(Tree::last_zxid);
         if let Some(tree) = tree {
@@ -502,7 +439,7 @@ impl Driver<'_> {
     }
 
     fn on_reloaded(&mut self, tree: Tree) {
-        let superseded = self.state.shared.superseded_config.load(Ordering::Relaxed);
+        let superseded = self.zab.shared.superseded_config.load(Ordering::Relaxed);
         let last = tree.last_zxid();
         let seen = config_in_tree(&tree).filter(|seen| seen.version() > superseded);
         tracing::info!(zxid = %last, "reloaded the state from disk");
@@ -514,14 +451,14 @@ impl Driver<'_> {
         });
     }
 
-    /// Frees the tree here and on every frontend, so that its memory can hold the next one. Zab reloads the state from disk
-    /// before it takes part in an election, unless another tree arrives.
+    /// Frees the tree here and on every frontend, so that its memory can hold the next one. Zab reloads the state from
+    /// disk before it takes part in an election, unless another tree arrives.
     fn discard_tree(&mut self) {
         assert!(
-            !self.role.is_serving() && !self.role.is_read_only(),
+            !self.state.is_serving() && !self.state.is_read_only(),
             "clients would see an empty tree"
         );
-        self.state.sending.cancel_snapshot(self.db);
+        self.zab.sending.cancel_snapshot(self.db);
         self.clients.frontends.post_to_all(|| ToFrontend::Discard);
         self.db.discard_tree();
     }
@@ -529,11 +466,12 @@ impl Driver<'_> {
     /// Replaces the tree here and on every frontend.
     fn replace_tree(&mut self, tree: Tree) {
         assert!(
-            !self.role.is_serving() && !self.role.is_read_only(),
+            !self.state.is_serving() && !self.state.is_read_only(),
             "clients would see the state change under them"
         );
-        self.state.sending.cancel_snapshot(self.db);
-        self.db.replace_tree(self.clients.frontends.distribute(tree));
+        self.zab.sending.cancel_snapshot(self.db);
+        let tree = self.clients.frontends.distribute(tree);
+        self.db.replace_tree(tree);
     }
 }
 

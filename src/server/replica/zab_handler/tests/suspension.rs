@@ -1,0 +1,211 @@
+//! Tests of a follower with one client while its leader is replaced.
+
+use super::leader_stub::{EPOCH, NOTHING, Program, failed_write};
+use super::*;
+
+/// Like [`failed_write`], for the fence of a move to `member`.
+fn fence_for(member: i32) -> (Zxid, i32, TxnOp) {
+    failed_write(i32::MIN + member, Code::SessionMoved)
+}
+
+/// Returns a member with two unanswered writes that has just lost its leader.
+fn suspended() -> Harness {
+    let mut harness = Harness::with_two_writes();
+    harness.lose_leader();
+    assert_eq!(harness.sent(), ["Suspend"]);
+    harness
+}
+
+#[test]
+fn a_write_in_the_new_history_is_answered_once_it_is_committed_and_the_others_are_repeated() {
+    let mut harness = suspended();
+    harness.write(1, 3);
+    harness.elect(3, EPOCH + 1);
+    harness.diff(&[failed_write(1, Code::NoNode)]);
+    assert_eq!(
+        harness.sent(),
+        NOTHING,
+        "the new leader may still fail, and its history be replaced"
+    );
+
+    harness.activate(EPOCH + 1);
+    assert_eq!(harness.sent(), ["reply", "serve"]);
+    assert_eq!(harness.sent_to_leader(), ["claim", "write 2", "write 3"]);
+}
+
+#[test]
+fn a_write_whose_proposal_is_truncated_is_repeated() {
+    let mut harness = Harness::with_two_writes();
+    let (zxid, cxid, op) = failed_write(1, Code::NoNode);
+    harness.proposal(zxid, cxid, op);
+    harness.lose_leader();
+    harness.elect(3, EPOCH + 1);
+    harness.receive(Packet::Trunc {
+        last: Zxid::new(Epoch::new(EPOCH), 1),
+    });
+    harness.activate(EPOCH + 1);
+    assert_eq!(harness.sent(), ["Suspend", "serve"]);
+    assert_eq!(harness.sent_to_leader(), ["claim", "write 1", "write 2"]);
+}
+
+#[test]
+fn connections_are_closed_unless_the_next_epoch_follows_directly() {
+    for epoch in [EPOCH, EPOCH + 2] {
+        let mut harness = suspended();
+        harness.elect(3, epoch);
+        harness.diff(&[]);
+        harness.activate(epoch);
+        assert_eq!(harness.sent(), ["close all", "serve"], "epoch {epoch}");
+        assert_eq!(harness.sent_to_leader(), NOTHING);
+    }
+}
+
+#[test]
+fn connections_are_closed_before_a_snapshot() {
+    let mut harness = suspended();
+    harness.elect(3, EPOCH + 1);
+    harness.receive(Packet::Snap {
+        last: Zxid::new(Epoch::new(EPOCH), 9),
+    });
+    assert_eq!(harness.sent(), ["close all", "Discard"]);
+}
+
+#[test]
+fn connections_are_closed_if_too_much_would_be_withheld() {
+    let mut harness = suspended();
+    harness.elect(3, EPOCH + 1);
+    harness
+        .replica
+        .db
+        .on_logged(crate::replica::looking::WITHHELD_MAX_BYTES as usize);
+    harness.diff(&[failed_write(1, Code::NoNode)]);
+    assert_eq!(harness.sent(), ["close all", "apply"]);
+}
+
+#[test]
+fn a_client_waits_for_a_quarter_of_its_timeout_since_its_oldest_request() {
+    let mut harness = Harness::with_two_writes();
+    harness.pass(100);
+    harness.lose_leader();
+    assert_eq!(harness.sent(), ["Suspend"]);
+    assert!(harness.pass(i64::from(TIMEOUT_MS) / 4 - 110).is_empty());
+
+    let sent = harness.pass(10);
+    assert!(
+        matches!(
+            sent[..],
+            [ToFrontend::Disconnect(_), ToFrontend::SetMode { mode: Mode::Idle, .. }]
+        ),
+        "{sent:?}"
+    );
+}
+
+#[test]
+fn a_session_that_has_moved_is_neither_claimed_nor_repeated() {
+    let fence_for_member_3 = fence_for(3);
+    let write_through_another_member = failed_write(7, Code::NoNode);
+    for evidence in [fence_for_member_3, write_through_another_member] {
+        let mut harness = suspended();
+        harness.elect(3, EPOCH + 1);
+        harness.diff(&[evidence]);
+        harness.activate(EPOCH + 1);
+        let mut sent = harness.sent();
+        sent.dedup();
+        assert_eq!(sent, ["close", "apply", "serve"]);
+        assert_eq!(harness.sent_to_leader(), NOTHING);
+    }
+}
+
+#[test]
+fn the_fence_of_a_move_to_this_member_closes_nothing() {
+    let mut harness = suspended();
+    harness.elect(3, EPOCH + 1);
+    harness.diff(&[fence_for(1)]);
+    harness.activate(EPOCH + 1);
+    assert_eq!(harness.sent(), ["apply", "serve"]);
+}
+
+#[test]
+fn handshakes_do_not_wait_for_the_next_leader() {
+    let mut harness = Harness::with_two_writes();
+    harness.submit(|reply_to| ToReplica::Open {
+        reply_to,
+        timeout_ms: TIMEOUT_MS,
+        seen: Zxid::ZERO,
+    });
+    harness.lose_leader();
+    assert_eq!(harness.sent(), ["close", "close", "Suspend"]);
+    assert!(matches!(
+        harness.attach(2)[..],
+        [ToFrontend::Disconnect(ConnId { slot: 2, .. })]
+    ));
+}
+
+/// kazoo starts its xids again on each connection. They must not be taken for those of the abandoned one.
+#[test]
+fn the_writes_of_a_moved_session_answer_no_request_here() {
+    let mut harness = suspended();
+    harness.write(1, 3);
+    harness.elect(3, EPOCH + 1);
+    let write = |counter, cxid| {
+        let zxid = Zxid::new(Epoch::new(EPOCH + 1), counter);
+        (zxid, cxid, TxnOp::Error(Code::NoNode.to_i32()))
+    };
+    harness.diff(&[write(1, 2), write(2, 1)]);
+    harness.activate(EPOCH + 1);
+    assert!(!harness.sent().contains(&"reply".to_owned()));
+    assert_eq!(harness.sent_to_leader(), NOTHING);
+}
+
+/// The session's timeout used to stay behind, and was claimed after every election.
+#[test]
+fn a_closed_session_is_forgotten() {
+    let mut harness = Harness::with_two_writes();
+    let zxid = Zxid::new(Epoch::new(EPOCH), 2);
+    harness.proposal(zxid, 0, TxnOp::CloseSession { paths: None });
+    harness.receive(Packet::Commit { zxid });
+    harness.replica.clients.sessions.touch_all();
+    assert!(harness.replica.clients.sessions.take_touched().is_empty());
+}
+
+#[test]
+fn nothing_beyond_a_truncation_is_applied_when_the_clients_give_up() {
+    let mut harness = suspended();
+    harness.elect(3, EPOCH + 1);
+    harness.diff(&[failed_write(1, Code::NoNode)]);
+    harness.lose_leader();
+    harness.elect(2, EPOCH + 2);
+    let last = Zxid::new(Epoch::new(EPOCH), 1);
+    let now = harness.now();
+    harness.zab_handler().run_action(Action::Truncate { last });
+    harness
+        .zab_handler()
+        .while_looking(|waiting| waiting.abandon("the test"));
+    harness.replica.announce(now);
+    assert_eq!(harness.sent(), ["close all"]);
+}
+
+/// Regression: the leader refused a late write of the previous connection, and the client received that refusal as the
+/// result of a new write with the same cxid, which was then applied.
+#[test]
+fn the_refusal_of_a_moved_session_answers_no_request() {
+    let mut harness = suspended();
+    harness.elect(3, EPOCH + 1);
+    harness.diff(&[failed_write(1, Code::SessionMoved)]);
+    harness.activate(EPOCH + 1);
+    let sent = harness.sent();
+    assert!(sent.contains(&"close".to_owned()), "{sent:?}");
+    assert!(!sent.contains(&"reply".to_owned()), "{sent:?}");
+}
+
+/// Regression: the session had moved without a fence, and its old connection wrote under the next leader.
+#[test]
+fn no_connection_outlives_a_zookeeper_leader() {
+    let mut harness = Harness::with_two_writes_under(Program::ZooKeeper);
+    harness.lose_leader();
+    assert_eq!(harness.sent(), ["close all"]);
+    harness.elect_running(3, EPOCH + 1, Program::Ringkeeper);
+    harness.diff(&[]);
+    harness.activate(EPOCH + 1);
+    assert_eq!(harness.sent_to_leader(), NOTHING);
+}
