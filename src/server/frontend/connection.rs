@@ -35,7 +35,7 @@ use tree::watch_fire::Rewatch;
 
 use super::context::Context;
 use super::pipeline::{Pipeline, RequestContext};
-use super::resume::replay::Replay;
+use super::replay::progress::Replay;
 use crate::mailbox::messages::{ConnId, ToReplica};
 use backpressure::Pause;
 use budget::MemoryUse;

@@ -21,7 +21,7 @@ use super::dispatch::Dispatcher;
 use super::inspect::status_query::Requester;
 use super::pipeline::{Answer, Backlog};
 use super::watching::Notifier;
-use super::{Frontend, control, extensions, handshake, resume};
+use super::{Frontend, control, extensions, handshake, replay};
 use crate::mailbox::messages::{ClientConn, Committed, ConnId, ReplyTo, ToFrontend};
 use crate::monitor;
 
@@ -90,7 +90,7 @@ impl Frontend {
             metrics,
             ..
         } = self;
-        let keeps_results = resume::keeps_results(context, results);
+        let keeps_results = replay::keeps_results(context, results);
         effects.set_skips_changes(watches.is_empty() && !keeps_results);
         // Every frontend applies every transaction, and their metrics and audit lines are added up.
         if context.index == 0 {

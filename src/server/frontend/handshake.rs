@@ -19,10 +19,10 @@ use tree::session::{is_password, password};
 
 use super::connection::Phase;
 use super::pipeline::{RequestContext, Turn};
+use super::replay::ring::ResultRing;
 use super::responder::Responder;
-use super::resume::ring::ResultRing;
 use super::throttle::HandshakeBucket;
-use super::{ReaderAction, extensions, replica_stall, resume};
+use super::{ReaderAction, extensions, replay, replica_stall};
 use crate::mailbox::messages::{Resume, ToReplica};
 
 /// Passes a handshake to the replica, unless the client must try another member.
@@ -120,7 +120,7 @@ pub fn respond(client: &mut Responder<'_>, turn: Turn, session: SessionId, is_gr
             } else {
                 extensions::offered(client.context)
             };
-            ProxyExtensions(Some(offered)).append_to(resume::welcome(
+            ProxyExtensions(Some(offered)).append_to(replay::welcome(
                 client.context,
                 results,
                 conn.sender_address(),

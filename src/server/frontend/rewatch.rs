@@ -24,10 +24,10 @@ use tree::watch_fire::{EventKind, Rewatch};
 use super::connection::backpressure::{OUTBOX_HIGH_BYTES, PauseCause};
 use super::connection::{Conn, PendingRewatch, Phase};
 use super::pipeline::RequestContext;
+use super::replay::ring::ResultRing;
 use super::responder::Responder;
-use super::resume::ring::ResultRing;
 use super::watching::{put_event, watched, watcher};
-use super::{ReaderAction, resume};
+use super::{ReaderAction, replay};
 
 /// Decodes a setWatches request. As in ZooKeeper, the watches before an invalid null still take effect.
 pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[u8]) {
@@ -91,7 +91,7 @@ pub fn step(
     };
     let mut replay = conn.replay.take();
     let is_done = match &mut replay {
-        Some(replay) => resume::step(client, &mut pending, replay, results, slice),
+        Some(replay) => replay::step(client, &mut pending, replay, results, slice),
         None => Ok(restore(client, &mut pending, slice)),
     };
     if is_done == Ok(false) {

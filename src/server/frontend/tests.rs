@@ -2,7 +2,7 @@
 
 mod limit;
 mod order;
-mod resume;
+mod replay;
 mod scans;
 
 use std::cell::{Cell, RefMut};

@@ -8,7 +8,7 @@
 //! Invariant: the client receives exactly the frames that it would have received without the move, or an error that ends
 //! the connection. No other request is answered meanwhile, because its zxid would imply that no event is missing.
 
-pub mod replay;
+pub mod progress;
 pub mod ring;
 
 use std::net::IpAddr;
@@ -27,7 +27,7 @@ use super::connection::PendingRewatch;
 use super::context::Context;
 use super::responder::Responder;
 use super::watching::{send_notification, watcher};
-use replay::Replay;
+use progress::Replay;
 use ring::ResultRing;
 
 /// The number of transactions or changes whose comparison with a session's watches is one unit of work.

@@ -4,7 +4,7 @@ use proto::record::{ConnectResponse, ProxyHello, ProxyWelcome, RESUME_OP, Resume
 
 use super::*;
 use crate::frontend::connection::backpressure::OUTBOX_HIGH_BYTES;
-use crate::frontend::resume::welcome;
+use crate::frontend::replay::welcome;
 
 const RESUME_XID: i32 = -8;
 
