@@ -34,7 +34,7 @@ const LIST_LEN_MAX: usize = 64 << 10;
 /// Passes a control request to the replica, or rejects it.
 pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: RequestContext, body: &[u8]) {
     let Ok(record) = decode(body) else {
-        return client.refuse_in_turn(request, Code::MarshallingError);
+        return client.refuse_in_order(request, Code::MarshallingError);
     };
     let needed = if matches!(record, ControlRequest::Status { .. }) {
         perms::READ
@@ -71,7 +71,7 @@ pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: Req
             "control request refused",
             "no permission on /zookeeper/config",
         );
-        return client.refuse_in_turn(request, Code::NoAuth);
+        return client.refuse_in_order(request, Code::NoAuth);
     }
     let reply_to = client.submit(request, 0);
     let list_len_max = LIST_LEN_MAX.min(settings.frame_len_max_bytes) as i32;

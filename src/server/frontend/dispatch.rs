@@ -348,7 +348,7 @@ impl Dispatcher<'_> {
                 return Some(ReaderAction::Wait);
             }
             Ok(op) if client.context.mode == Mode::ReadOnly && (op.is_write() || op == OpCode::Sync) => {
-                client.refuse_in_turn(request, Code::NotReadOnly);
+                client.refuse_in_order(request, Code::NotReadOnly);
             }
             Ok(OpCode::Sync) => self.sync(request, frame),
             Ok(op) if op.is_write() => self.write(request, op, frame),
@@ -367,8 +367,10 @@ impl Dispatcher<'_> {
     #[inline]
     fn read(&mut self, request: RequestContext, op: OpCode, frame: Frame<'_>) {
         let identities = Arc::clone(&self.client.conn.identities);
-        if let Some(turn) = self.client.conn.pipeline.begin(request) {
-            return self.client.answer_read(turn, &frame.bytes()[HEADER_LEN..], &identities);
+        if let Some(permit) = self.client.conn.pipeline.begin(request) {
+            return self
+                .client
+                .answer_read(permit, &frame.bytes()[HEADER_LEN..], &identities);
         }
         let body = self.intake.copier.body(frame, HEADER_LEN);
         // `globalOutstandingLimit` counts only positive xids, so it would not bound the reads that a later write makes due at once.
@@ -388,9 +390,9 @@ impl Dispatcher<'_> {
     fn write(&mut self, request: RequestContext, op: OpCode, frame: Frame<'_>) {
         let client = &mut self.client;
         if let Some(code) = throttle::eager_refusal(client, op, &frame.bytes()[HEADER_LEN..])
-            && let Some(turn) = client.conn.pipeline.begin(request)
+            && let Some(permit) = client.conn.pipeline.begin(request)
         {
-            return client.reply_code(turn, 0, code.to_i32());
+            return client.reply_code(permit, 0, code.to_i32());
         }
         let body = self.intake.copier.body(frame, HEADER_LEN);
         let Some(extension) = request.extension else {
@@ -427,7 +429,7 @@ impl Dispatcher<'_> {
     /// Rejects a request in its turn, and ends the connection after that.
     fn refuse_last(&mut self, request: RequestContext, code: Code) -> Option<ReaderAction> {
         self.client.conn.stop_reading();
-        self.client.refuse_in_turn(request, code);
+        self.client.refuse_in_order(request, code);
         Some(ReaderAction::Wait)
     }
 }

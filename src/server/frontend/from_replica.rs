@@ -261,11 +261,11 @@ impl Frontend {
         let Dispatcher {
             mut client, results, ..
         } = self.dispatcher(conn, now)?;
-        let turn = client.conn.pipeline.on_handshake_result()?;
+        let permit = client.conn.pipeline.on_handshake_result()?;
         for committed in created.iter() {
-            client.stats.slow.on_write(*turn, committed, client.context, now);
+            client.stats.slow.on_write(*permit, committed, client.context, now);
         }
-        handshake::respond(&mut client, turn, session, is_granted, results);
+        handshake::respond(&mut client, permit, session, is_granted, results);
         is_granted.then(|| self.conns.bind(session, conn))
     }
 

@@ -18,7 +18,7 @@ use status::roles::Mode;
 use tree::session::{is_password, password};
 
 use super::connection::Phase;
-use super::pipeline::{RequestContext, Turn};
+use super::pipeline::{ReplyPermit, RequestContext};
 use super::replay::ring::ResultRing;
 use super::responder::Responder;
 use super::throttle::HandshakeBucket;
@@ -86,7 +86,13 @@ pub fn begin(
 }
 
 /// Sends the ConnectResponse. If the session `is_granted`, the connection starts serving it.
-pub fn respond(client: &mut Responder<'_>, turn: Turn, session: SessionId, is_granted: bool, results: &mut ResultRing) {
+pub fn respond(
+    client: &mut Responder<'_>,
+    permit: ReplyPermit,
+    session: SessionId,
+    is_granted: bool,
+    results: &mut ResultRing,
+) {
     let conn = &mut *client.conn;
     let secret = password(session);
     let read_only = conn
@@ -129,7 +135,7 @@ pub fn respond(client: &mut Responder<'_>, turn: Turn, session: SessionId, is_gr
         }
         None => proto::jute::encode(&response),
     };
-    client.reply_to_handshake(turn, &response);
+    client.reply_to_handshake(permit, &response);
 }
 
 fn admits(

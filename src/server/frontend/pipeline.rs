@@ -1,6 +1,6 @@
 //! A connection's unanswered requests, in order. It decides which request may start, and which is answered next.
 //!
-//! A reply needs a [`Turn`]. Only the pipeline creates one, only for its oldest request, and only after the previous turn has
+//! A reply needs a [`ReplyPermit`]. Only the pipeline creates one, only for its oldest request, and only after the previous turn has
 //! ended with a reply. Replies can therefore be neither reordered nor skipped: if a request gets none, no later one does.
 //! A recursive delete may end its turn without a reply, to be submitted again. It is then the only request.
 //!
@@ -51,9 +51,9 @@ impl RequestContext {
 
 /// The permission to send a connection's next reply.
 #[must_use = "no later request is answered until this one is"]
-pub(crate) struct Turn(RequestContext);
+pub(crate) struct ReplyPermit(RequestContext);
 
-impl Deref for Turn {
+impl Deref for ReplyPermit {
     type Target = RequestContext;
 
     fn deref(&self) -> &RequestContext {
@@ -86,7 +86,7 @@ pub(crate) struct KeptMulti {
 /// The requests of one connection.
 pub(crate) struct Pipeline {
     entries: VecDeque<Entry>,
-    /// Whether a [`Turn`] has begun and not ended.
+    /// Whether a [`ReplyPermit`] has begun and not ended.
     is_answering: bool,
     /// Whether the connection is listed in `DeferredReads`.
     is_deferred: bool,
@@ -112,7 +112,7 @@ enum Wait {
     /// The replica's report that it has delivered all earlier commits. The sync then becomes a read.
     Sync(u32, Bytes),
     /// Only the requests before it.
-    Turn(Answer),
+    Ready(Answer),
     Long(LongReply),
     /// It gets no reply, and stays here so that no later request does.
     Forever,
@@ -153,7 +153,7 @@ impl Pipeline {
             Wait::Result(_, kept) => {
                 last.request.op.is_none() || kept.as_ref().is_some_and(|kept| kept.pruning_left.is_some())
             }
-            wait => matches!(wait, Wait::Turn(Answer::Prunable(_))),
+            wait => matches!(wait, Wait::Ready(Answer::Prunable(_))),
         };
         let must_wait =
             self.entries.back().is_some_and(is_exclusive) || (self.backlog.long_reads > 0 && waits_for_long_reads());
@@ -162,10 +162,10 @@ impl Pipeline {
 
     /// Begins the turn of a new request, if no earlier one is unanswered.
     #[inline]
-    pub fn begin(&mut self, request: RequestContext) -> Option<Turn> {
+    pub fn begin(&mut self, request: RequestContext) -> Option<ReplyPermit> {
         self.is_empty()
             .then(|| self.is_answering = true)
-            .map(|()| Turn(request))
+            .map(|()| ReplyPermit(request))
     }
 
     /// Adds a request that waits only for its turn.
@@ -175,7 +175,7 @@ impl Pipeline {
         } else {
             0
         };
-        self.push_entry(request, Wait::Turn(answer), body_len, false);
+        self.push_entry(request, Wait::Ready(answer), body_len, false);
     }
 
     /// Adds a request that waits for the replica's result, and returns its id.
@@ -224,7 +224,7 @@ impl Pipeline {
         let entry = self.waiting(id)?;
         entry.wait = answer
             .filter(|_| !entry.request.is_handshake())
-            .map_or(Wait::Forever, Wait::Turn);
+            .map_or(Wait::Forever, Wait::Ready);
         Some(entry.request)
     }
 
@@ -249,9 +249,9 @@ impl Pipeline {
 
     /// Begins the turn of a write that has just been applied. If an earlier request is unanswered, it gets no reply instead.
     #[inline]
-    pub fn on_committed(&mut self, id: u32) -> Option<Turn> {
-        let turn = self.pop_if(|first| matches!(first.wait, Wait::Result(first, _) if first == id));
-        if turn.is_none() {
+    pub fn on_committed(&mut self, id: u32) -> Option<ReplyPermit> {
+        let permit = self.pop_if(|first| matches!(first.wait, Wait::Result(first, _) if first == id));
+        if permit.is_none() {
             let entry = self
                 .entries
                 .iter_mut()
@@ -265,32 +265,32 @@ impl Pipeline {
                 "commits arrive in request order"
             );
         }
-        turn.map(|(turn, _)| turn)
+        permit.map(|(permit, _)| permit)
     }
 
     /// Begins the turn of the handshake, which is a connection's first request.
-    pub fn on_handshake_result(&mut self) -> Option<Turn> {
+    pub fn on_handshake_result(&mut self) -> Option<ReplyPermit> {
         self.pop_if(|first| first.request.is_handshake() && matches!(first.wait, Wait::Result(..)))
-            .map(|(turn, _)| turn)
+            .map(|(permit, _)| permit)
     }
 
     /// Begins the turn of the oldest request, if it waits for nothing else.
     #[inline]
-    pub fn next(&mut self) -> Option<(Turn, Answer)> {
-        let (turn, Wait::Turn(answer)) = self.pop_if(|first| matches!(first.wait, Wait::Turn(_)))? else {
+    pub fn next(&mut self) -> Option<(ReplyPermit, Answer)> {
+        let (permit, Wait::Ready(answer)) = self.pop_if(|first| matches!(first.wait, Wait::Ready(_)))? else {
             return None;
         };
-        Some((turn, answer))
+        Some((permit, answer))
     }
 
     /// Whether the oldest request waits for nothing else.
     #[inline]
-    pub fn has_turn_next(&self) -> bool {
+    pub fn has_ready_next(&self) -> bool {
         !self.is_answering
             && self
                 .entries
                 .front()
-                .is_some_and(|first| matches!(first.wait, Wait::Turn(_)))
+                .is_some_and(|first| matches!(first.wait, Wait::Ready(_)))
     }
 
     /// Whether the oldest request is a read that waits for nothing else.
@@ -300,7 +300,7 @@ impl Pipeline {
             && self
                 .entries
                 .front()
-                .is_some_and(|first| matches!(first.wait, Wait::Turn(Answer::Read { .. })))
+                .is_some_and(|first| matches!(first.wait, Wait::Ready(Answer::Read { .. })))
     }
 
     /// Sets whether the reads are left for a later turn, and returns whether they were.
@@ -310,7 +310,7 @@ impl Pipeline {
 
     /// Ends a turn, because its reply is in the outbox, or because its request is the only one and is submitted again.
     #[inline]
-    pub fn end(&mut self, Turn(request): Turn) -> RequestContext {
+    pub fn end(&mut self, ReplyPermit(request): ReplyPermit) -> RequestContext {
         assert!(
             std::mem::take(&mut self.is_answering),
             "the turn belongs to another connection"
@@ -319,9 +319,9 @@ impl Pipeline {
     }
 
     /// Interrupts a turn whose reply takes several slices. Its request stays the oldest.
-    pub fn interrupt(&mut self, turn: Turn, reply: LongReply) {
+    pub fn interrupt(&mut self, permit: ReplyPermit, reply: LongReply) {
         let entry = Entry {
-            request: self.end(turn),
+            request: self.end(permit),
             held_bytes: 0,
             large_bytes: 0,
             wait: Wait::Long(reply),
@@ -339,11 +339,11 @@ impl Pipeline {
     }
 
     /// Continues the interrupted turn.
-    pub fn take_long_reply(&mut self) -> Option<(Turn, LongReply)> {
-        let (turn, Wait::Long(reply)) = self.pop_if(|first| matches!(first.wait, Wait::Long(_)))? else {
+    pub fn take_long_reply(&mut self) -> Option<(ReplyPermit, LongReply)> {
+        let (permit, Wait::Long(reply)) = self.pop_if(|first| matches!(first.wait, Wait::Long(_)))? else {
             return None;
         };
-        Some((turn, reply))
+        Some((permit, reply))
     }
 
     /// Returns the id of the oldest request, if it is a sync that waits for the replica.
@@ -405,11 +405,11 @@ impl Pipeline {
     }
 
     #[inline]
-    fn pop_if(&mut self, is_due: impl FnOnce(&Entry) -> bool) -> Option<(Turn, Wait)> {
+    fn pop_if(&mut self, is_due: impl FnOnce(&Entry) -> bool) -> Option<(ReplyPermit, Wait)> {
         let entry = self.entries.pop_front_if(|first| !self.is_answering && is_due(first))?;
         self.count(&entry, Backlog::sub_assign);
         self.is_answering = true;
-        Some((Turn(entry.request), entry.wait))
+        Some((ReplyPermit(entry.request), entry.wait))
     }
 
     /// Updates the totals for an entry that is about to be added, or has been removed.
@@ -429,7 +429,7 @@ impl Pipeline {
             writes: usize::from(request.xid > 0 && request.op.is_some_and(OpCode::is_write)),
             long_reads: usize::from(matches!(
                 wait,
-                Wait::Turn(Answer::Read { is_long: true, .. }) | Wait::Long(_)
+                Wait::Ready(Answer::Read { is_long: true, .. }) | Wait::Long(_)
             )),
             queues: usize::from(self.entries.is_empty()),
             held_bytes: *held_bytes as usize,

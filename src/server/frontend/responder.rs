@@ -32,7 +32,7 @@ use super::connection::client_link::ClientLink;
 use super::connection::{Conn, op_letters};
 use super::context::Context;
 use super::output::Output;
-use super::pipeline::{Answer, KeptMulti, RequestContext, Turn};
+use super::pipeline::{Answer, KeptMulti, ReplyPermit, RequestContext};
 use super::read::{Reading, TreeView, Unanswered};
 use super::recursive_delete::{Batch, KeeperWrite, pruning_cxid};
 use super::reply::{encode_result, keeper_reply, restore_create2};
@@ -110,14 +110,14 @@ impl Responder<'_> {
     }
 
     /// Rejects a new request in its turn.
-    pub fn refuse_in_turn(&mut self, request: RequestContext, code: Code) {
+    pub fn refuse_in_order(&mut self, request: RequestContext, code: Code) {
         self.conn.pipeline.push(request, Answer::Refusal(code));
         self.answer_ready();
     }
 
     /// Answers the oldest requests until one still has to wait, or is deferred.
     pub fn answer_ready(&mut self) {
-        while self.conn.pipeline.has_turn_next() {
+        while self.conn.pipeline.has_ready_next() {
             if !self.conn.pipeline.has_read_next() {
                 self.answer_next();
             } else if !self.answer_or_defer() {
@@ -173,31 +173,31 @@ impl Responder<'_> {
 
     /// Answers the oldest request, which waits for nothing else, and returns its operation.
     fn answer_next(&mut self) -> Option<OpCode> {
-        let (turn, answer) = self
+        let (permit, answer) = self
             .conn
             .pipeline
             .next()
             .expect("the caller has checked that it is its turn");
-        let op = turn.op;
+        let op = permit.op;
         self.conn.reader.notify();
         work::charge(1);
         match (answer, op) {
-            (Answer::Read { body, identities, .. }, _) => self.answer_read(turn, &body, &identities),
-            (Answer::Prunable(body), _) => self.prune(turn, &body, None),
-            (Answer::Record(record), _) => self.reply(turn, self.context.zxid(), |frame| frame.writer().raw(&record)),
-            (Answer::Refusal(code @ Code::Unimplemented), None) => self.reply_last(turn, -1, code),
-            (Answer::Refusal(code @ Code::SessionClosedRequireSaslAuth), _) => self.reply_last(turn, 0, code),
-            (Answer::Refusal(code), Some(OpCode::CloseSession)) => self.reply_last(turn, self.context.zxid(), code),
-            (Answer::Refusal(code), _) => self.reply_code(turn, self.context.zxid(), code.to_i32()),
+            (Answer::Read { body, identities, .. }, _) => self.answer_read(permit, &body, &identities),
+            (Answer::Prunable(body), _) => self.prune(permit, &body, None),
+            (Answer::Record(record), _) => self.reply(permit, self.context.zxid(), |frame| frame.writer().raw(&record)),
+            (Answer::Refusal(code @ Code::Unimplemented), None) => self.reply_last(permit, -1, code),
+            (Answer::Refusal(code @ Code::SessionClosedRequireSaslAuth), _) => self.reply_last(permit, 0, code),
+            (Answer::Refusal(code), Some(OpCode::CloseSession)) => self.reply_last(permit, self.context.zxid(), code),
+            (Answer::Refusal(code), _) => self.reply_code(permit, self.context.zxid(), code.to_i32()),
         }
         op
     }
 
     /// Answers one read from the tree. A long one is only begun.
-    pub fn answer_read(&mut self, turn: Turn, body: &[u8], identities: &[Identity]) {
+    pub fn answer_read(&mut self, permit: ReplyPermit, body: &[u8], identities: &[Identity]) {
         self.stats
             .slow
-            .on_read(*turn, body, self.conn.session, self.context, self.now);
+            .on_read(*permit, body, self.conn.session, self.context, self.now);
         let extensions = self.conn.extensions();
         let Responder {
             conn:
@@ -231,10 +231,10 @@ impl Responder<'_> {
             is_pinned,
             traffic,
         };
-        let op = turn.op.expect("a read has a known operation");
+        let op = permit.op.expect("a read has a known operation");
         let zxid = tree.last_zxid().to_wire();
-        let encoded = encode_reply(&**link, turn.xid, zxid, |frame| {
-            reading.answer((op, turn.extension), body, frame)
+        let encoded = encode_reply(&**link, permit.xid, zxid, |frame| {
+            reading.answer((op, permit.extension), body, frame)
         });
         drop(tree);
         match encoded {
@@ -248,11 +248,11 @@ impl Responder<'_> {
                         .sizes
                         .on_long_list(&path, len, self.conn, self.metrics, self.now.monotonic);
                 }
-                self.end_turn(turn, zxid, len);
+                self.end_reply(permit, zxid, len);
             }
-            Err(Unanswered::Refused(code)) => self.reply_code(turn, zxid, code.to_i32()),
-            Err(Unanswered::ManyChildren) => self.begin_listing(turn, body, identities),
-            Err(Unanswered::ManyReads(recorded)) => self.begin_multi_read(turn, body, identities, recorded),
+            Err(Unanswered::Refused(code)) => self.reply_code(permit, zxid, code.to_i32()),
+            Err(Unanswered::ManyChildren) => self.begin_listing(permit, body, identities),
+            Err(Unanswered::ManyReads(recorded)) => self.begin_multi_read(permit, body, identities, recorded),
         }
     }
 
@@ -284,29 +284,29 @@ impl Responder<'_> {
                 body,
                 pruning_left: Some(left),
             }) => {
-                let turn = self
+                let permit = self
                     .conn
                     .pipeline
                     .on_committed(request_id)
                     .expect("it is the only request");
-                return self.prune(turn, &body, Some((result, left)));
+                return self.prune(permit, &body, Some((result, left)));
             }
             kept => kept.map(|kept| kept.body),
         };
         let restored = body.as_ref().and_then(|body| restore_create2(result, body));
         let result = restored.as_ref().unwrap_or(result);
-        if let Some(turn) = self.conn.pipeline.on_committed(request_id) {
+        if let Some(permit) = self.conn.pipeline.on_committed(request_id) {
             self.conn.reader.notify();
-            self.stats.slow.on_write(*turn, committed, self.context, self.now);
-            let op = turn.op;
+            self.stats.slow.on_write(*permit, committed, self.context, self.now);
+            let op = permit.op;
             let zxid = self.context.zxid();
             match result.header_code() {
-                0 if let (Some(op), Some(body)) = (turn.extension, &body) => match keeper_reply(op, body, result) {
-                    Ok(record) => self.reply(turn, zxid, |frame| frame.writer().raw(&record)),
-                    Err(code) => self.reply_code(turn, zxid, code),
+                0 if let (Some(op), Some(body)) = (permit.extension, &body) => match keeper_reply(op, body, result) {
+                    Ok(record) => self.reply(permit, zxid, |frame| frame.writer().raw(&record)),
+                    Err(code) => self.reply_code(permit, zxid, code),
                 },
-                0 => self.reply(turn, zxid, |frame| encode_result(result, &mut frame.writer())),
-                code => self.reply_code(turn, zxid, code),
+                0 => self.reply(permit, zxid, |frame| encode_result(result, &mut frame.writer())),
+                code => self.reply_code(permit, zxid, code),
             }
             if op == Some(OpCode::CloseSession) {
                 self.conn.finish();
@@ -342,25 +342,25 @@ impl Responder<'_> {
     }
 
     /// Replies with only a header.
-    pub fn reply_code(&mut self, turn: Turn, zxid: i64, code: i32) {
-        let request = self.conn.pipeline.end(turn);
+    pub fn reply_code(&mut self, permit: ReplyPermit, zxid: i64, code: i32) {
+        let request = self.conn.pipeline.end(permit);
         self.send_header(request, zxid, code);
     }
 
     /// Sends a last reply and ends the connection. Later requests are not read.
-    pub fn reply_last(&mut self, turn: Turn, zxid: i64, code: Code) {
-        self.reply_code(turn, zxid, code.to_i32());
+    pub fn reply_last(&mut self, permit: ReplyPermit, zxid: i64, code: Code) {
+        self.reply_code(permit, zxid, code.to_i32());
         self.conn.finish();
     }
 
     /// Replies to a handshake, which has no header.
-    pub fn reply_to_handshake(&mut self, turn: Turn, response: &[u8]) {
+    pub fn reply_to_handshake(&mut self, permit: ReplyPermit, response: &[u8]) {
         let mut outbox = self.conn.link.outbox();
         let mut frame = outbox.frame();
         frame.writer().raw(response);
         let len = frame.finish();
         drop(outbox);
-        self.end_turn(turn, self.context.zxid(), len);
+        self.end_reply(permit, self.context.zxid(), len);
     }
 
     /// Replies to an auth or SASL packet. As in ZooKeeper, these bypass the pipeline.
@@ -395,8 +395,8 @@ impl Responder<'_> {
 
     /// Submits the next batch of a recursive delete, or the request itself. `previous` has the result of the last batch, and the
     /// most deletes that may follow it.
-    fn prune(&mut self, turn: Turn, body: &Bytes, previous: Option<(&OpResult<'_>, u32)>) {
-        let request = self.conn.pipeline.end(turn);
+    fn prune(&mut self, permit: ReplyPermit, body: &Bytes, previous: Option<(&OpResult<'_>, u32)>) {
+        let request = self.conn.pipeline.end(permit);
         let Context { settings, tree, .. } = self.context;
         // A client that has given up may be creating the subtree again.
         if self.conn.link.is_closed() || (previous.is_some() && self.conn.link.has_peer_closed()) {
@@ -419,20 +419,20 @@ impl Responder<'_> {
 
     /// Replies with the record that `build` writes after the header.
     #[inline]
-    fn reply(&mut self, turn: Turn, zxid: i64, build: impl FnOnce(&mut ReplyFrame<'_>)) {
+    fn reply(&mut self, permit: ReplyPermit, zxid: i64, build: impl FnOnce(&mut ReplyFrame<'_>)) {
         let build = |frame: &mut ReplyFrame<'_>| {
             build(frame);
             Ok::<_, Code>(())
         };
-        match encode_reply(&*self.conn.link, turn.xid, zxid, build) {
-            Ok(len) => self.end_turn(turn, zxid, len),
-            Err(code) => self.reply_code(turn, zxid, code.to_i32()),
+        match encode_reply(&*self.conn.link, permit.xid, zxid, build) {
+            Ok(len) => self.end_reply(permit, zxid, len),
+            Err(code) => self.reply_code(permit, zxid, code.to_i32()),
         }
     }
 
     #[inline]
-    fn end_turn(&mut self, turn: Turn, zxid: i64, len: usize) {
-        let request = self.conn.pipeline.end(turn);
+    fn end_reply(&mut self, permit: ReplyPermit, zxid: i64, len: usize) {
+        let request = self.conn.pipeline.end(permit);
         self.on_replied(request, zxid, len);
     }
 

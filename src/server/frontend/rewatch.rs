@@ -102,13 +102,13 @@ pub fn step(
         client.conn.touch(client.context, client.now);
         return Ok(Some(ReaderAction::Yield));
     }
-    let turn = client
+    let permit = client
         .conn
         .pipeline
         .begin(pending.request)
         .expect("the earlier requests are answered");
     if let Err(code) = is_done {
-        client.reply_last(turn, 0, code);
+        client.reply_last(permit, 0, code);
         return Ok(Some(ReaderAction::Finish));
     }
     client.conn.replay = replay.filter(|replay| !replay.is_complete());
@@ -118,7 +118,7 @@ pub fn step(
     } else {
         client.context.zxid()
     };
-    client.reply_code(turn, zxid, pending.outcome.err().unwrap_or(Code::Ok).to_i32());
+    client.reply_code(permit, zxid, pending.outcome.err().unwrap_or(Code::Ok).to_i32());
     Ok(None)
 }
 

@@ -143,7 +143,7 @@ pub(super) fn check_wait(client: &mut Responder<'_>, request: RequestContext) ->
             .is_some_and(|ms| waited > Duration::from_millis(ms.into()))
     {
         client.metrics.count(Counter::ThrottledOps, 1);
-        client.refuse_in_turn(request, Code::ThrottledOp);
+        client.refuse_in_order(request, Code::ThrottledOp);
         return Err(None);
     }
     Ok(())

@@ -71,8 +71,8 @@ impl Pair {
         self.model.iter().take_while(|state| **state == State::Ready).count()
     }
 
-    fn reply(&mut self, turn: Option<Turn>) {
-        self.replies.extend(turn.map(|turn| self.pipeline.end(turn).xid));
+    fn reply(&mut self, permit: Option<ReplyPermit>) {
+        self.replies.extend(permit.map(|permit| self.pipeline.end(permit).xid));
     }
 
     fn start(&mut self, op: Option<OpCode>) {
@@ -98,7 +98,7 @@ impl Pair {
             Some(_) => {
                 match self.pipeline.begin(request) {
                     None => self.pipeline.push(request, read(false)),
-                    turn => self.reply(turn),
+                    permit => self.reply(permit),
                 }
                 State::Ready
             }
@@ -119,12 +119,12 @@ impl Pair {
         };
         match (event, *self.model.get(at)?) {
             (Event::Commit, State::Write(id)) => {
-                let turn = self.pipeline.on_committed(id);
-                self.reply(turn);
+                let permit = self.pipeline.on_committed(id);
+                self.reply(permit);
             }
             (Event::EndLongReply, State::LongRead) => {
-                let turn = self.pipeline.take_long_reply().map(|(turn, _)| turn);
-                self.reply(turn);
+                let permit = self.pipeline.take_long_reply().map(|(permit, _)| permit);
+                self.reply(permit);
             }
             (Event::Result(_), State::Sync(id)) => self.pipeline.on_synced(id),
             (Event::Result(_), State::Write(id) | State::Control(id)) => {
@@ -139,7 +139,7 @@ impl Pair {
     }
 
     fn answer_ready(&mut self) {
-        while let Some((turn, answer)) = self.pipeline.next() {
+        while let Some((permit, answer)) = self.pipeline.next() {
             if let Answer::Read { is_long: true, .. } = answer {
                 let point = ReadPoint {
                     view: ReadView::CURRENT,
@@ -154,9 +154,9 @@ impl Pair {
                     0,
                     None,
                 ));
-                self.pipeline.interrupt(turn, LongReply::MultiRead(reply));
+                self.pipeline.interrupt(permit, LongReply::MultiRead(reply));
             } else {
-                self.reply(Some(turn));
+                self.reply(Some(permit));
             }
         }
     }

@@ -22,7 +22,7 @@ use super::Responder;
 use crate::frontend::connection::backpressure::OUTBOX_HIGH_BYTES;
 use crate::frontend::connection::table::ConnTable;
 use crate::frontend::context::Context;
-use crate::frontend::pipeline::Turn;
+use crate::frontend::pipeline::ReplyPermit;
 use crate::frontend::read::listing::PendingListing;
 use crate::frontend::read::long_reply::LongReply;
 use crate::frontend::read::multi_read::PendingMultiRead;
@@ -137,27 +137,33 @@ impl Responder<'_> {
         self.end_long_reply(Some(Code::MarshallingError));
     }
 
-    pub(super) fn begin_listing(&mut self, turn: Turn, body: &[u8], identities: &[Identity]) {
-        let code = (turn.op.expect("a read has a known operation"), turn.extension);
+    pub(super) fn begin_listing(&mut self, permit: ReplyPermit, body: &[u8], identities: &[Identity]) {
+        let code = (permit.op.expect("a read has a known operation"), permit.extension);
         let list = ListRequest::decode(code, body).expect("it was just decoded");
         let point = self.read_point(identities, list.kind.filter() != Some(ListFilter::All));
         let mut listing = PendingListing::new(&mut self.context.tree.borrow_mut(), &list.path, list.kind, point);
         if let Some(page) = &list.page {
             listing.select(PageSelection::new(page, self.budget.reply_max_bytes()));
         }
-        self.begin_long_reply(turn, LongReply::Listing(Box::new(listing)));
+        self.begin_long_reply(permit, LongReply::Listing(Box::new(listing)));
     }
 
-    pub(super) fn begin_multi_read(&mut self, turn: Turn, body: &[u8], identities: &[Identity], recorded: usize) {
+    pub(super) fn begin_multi_read(
+        &mut self,
+        permit: ReplyPermit,
+        body: &[u8],
+        identities: &[Identity],
+        recorded: usize,
+    ) {
         // Nothing else may enter the outbox in the middle of a streamed reply, and no write may have to wait for its end.
         let is_alone = !self.conn.pipeline.has_queued() && !matches!(self.conn.login, SaslState::Verifying);
         let extensions = self.conn.extensions();
         let point = self.read_point(identities, true);
-        let stream_xid = (extensions != Extensions::Off && is_alone).then_some(turn.xid);
+        let stream_xid = (extensions != Extensions::Off && is_alone).then_some(permit.xid);
         let limits = config::multi_read_limits(&self.context.settings.added);
         let mut reads = PendingMultiRead::new(body, extensions, limits, point, recorded, stream_xid);
         reads.narrow_view(&mut self.context.tree.borrow_mut());
-        self.begin_long_reply(turn, LongReply::MultiRead(Box::new(reads)));
+        self.begin_long_reply(permit, LongReply::MultiRead(Box::new(reads)));
     }
 
     fn read_point(&self, identities: &[Identity], needs_view: bool) -> ReadPoint {
@@ -173,8 +179,8 @@ impl Responder<'_> {
         }
     }
 
-    fn begin_long_reply(&mut self, turn: Turn, reply: LongReply) {
-        self.conn.pipeline.interrupt(turn, reply);
+    fn begin_long_reply(&mut self, permit: ReplyPermit, reply: LongReply) {
+        self.conn.pipeline.interrupt(permit, reply);
         self.long_replies.conns.push(self.conn.id);
         self.context.wakeups.long_reply.notify();
     }
@@ -271,17 +277,17 @@ impl Responder<'_> {
         if self.conn.link.is_closed() {
             return;
         }
-        let (turn, reply) = self
+        let (permit, reply) = self
             .conn
             .pipeline
             .take_long_reply()
             .expect("a listed connection has a long reply");
         let zxid = reply.point().zxid;
         match (reply, refusal) {
-            (_, Some(code)) => self.reply_code(turn, zxid, code.to_i32()),
+            (_, Some(code)) => self.reply_code(permit, zxid, code.to_i32()),
             (LongReply::MultiRead(reads), None) => match reads.streamed_len() {
-                Some(len) => self.end_turn(turn, zxid, len),
-                None => self.reply(turn, zxid, |frame| reads.append_to(frame)),
+                Some(len) => self.end_reply(permit, zxid, len),
+                None => self.reply(permit, zxid, |frame| reads.append_to(frame)),
             },
             (LongReply::Listing(listing), None) => {
                 let (path, len) = listing.path_and_len();
@@ -291,7 +297,7 @@ impl Responder<'_> {
                         .on_long_list(path, len, self.conn, self.metrics, self.now.monotonic);
                 }
                 let record = listing.finish(Some(&mut self.metrics.namespaces));
-                self.reply(turn, zxid, |frame| record.append_to(frame));
+                self.reply(permit, zxid, |frame| record.append_to(frame));
             }
         }
         self.conn
