@@ -28,18 +28,25 @@ impl Digests {
         &self.recent
     }
 
+    /// Reports a digest that does not match the transaction `zxid`, and stores every 128th digest.
     #[inline]
     pub fn on_applied(&mut self, zxid: Zxid, effects: &Effects, context: &Context, metrics: &mut Metrics) {
         // While a member catches up, it may apply transactions that a Java leader's snapshot already partly contains.
-        if let Some(mismatch) = effects.digest_mismatch().filter(|_| has_clients(context)) {
+        if let Some(mismatch) = effects.digest_mismatch()
+            && has_clients(context)
+        {
             metrics.count(Counter::DigestMismatches, 1);
             if self.difference == 0 {
-                tracing::error!(%zxid, ?mismatch, "the tree's digest does not match the transaction's: memory or the log is corrupt");
+                tracing::error!(
+                    %zxid, ?mismatch,
+                    "the tree's digest does not match the transaction's: memory or the log is corrupt"
+                );
             }
             self.publish(context);
         } else if self.difference != 0 {
             self.publish(context);
         }
+
         if zxid.to_u64().is_multiple_of(DIGEST_EVERY) {
             if self.recent.len() == DIGESTS_MAX {
                 self.recent.pop_front();
@@ -48,6 +55,7 @@ impl Digests {
         }
     }
 
+    /// Forgets the digests of the old tree, and publishes the difference of the new one.
     pub fn on_tree_replaced(&mut self, context: &Context) {
         self.recent.clear();
         self.publish(context);
@@ -63,7 +71,8 @@ impl Digests {
         } else {
             0
         };
-        let change = difference.wrapping_sub(std::mem::replace(&mut self.difference, difference));
+        let change = difference.wrapping_sub(self.difference);
+        self.difference = difference;
         context.shared.digest_difference.fetch_add(change, Ordering::Relaxed);
     }
 }

@@ -24,12 +24,15 @@ impl Default for RefusalLog {
 }
 
 impl RefusalLog {
-    pub fn on_connection_limit(&mut self, address: IpAddr, LimitReached { from_address, total }: LimitReached) {
+    /// Logs a connection that `maxClientCnxns` or `maxCnxns` refuses.
+    pub fn on_connection_limit(&mut self, address: IpAddr, reached: LimitReached) {
+        let LimitReached { from_address, total } = reached;
         if self.is_due(address, "connection limit") {
             tracing::warn!(%address, from_address, total, "connection refused: maxClientCnxns or maxCnxns reached");
         }
     }
 
+    /// Logs a connection that is closed because a frame's length is negative or above the limit.
     pub fn on_invalid_frame(&mut self, peer: SocketAddr, error: FrameError) {
         if self.is_due(peer.ip(), "frame length") {
             tracing::warn!(
@@ -41,6 +44,7 @@ impl RefusalLog {
         }
     }
 
+    /// Logs a handshake that is refused because its client has `seen` a zxid beyond the `applied` one.
     pub fn on_client_ahead(&mut self, peer: SocketAddr, seen: Zxid, applied: Zxid) {
         if self.is_due(peer.ip(), "later state") {
             tracing::warn!(

@@ -1,8 +1,8 @@
 //! The limit on sessions: `ringkeeper.maxSessions`.
 //!
-//! `maxClientCnxns` does not bound them, because a session outlives its connection until it expires. Near the limit, this counts
-//! the new sessions of each address, and a warning names those that open many. At the limit, only they are refused, so that other
-//! clients and an operator's commands still get a session from a reserve.
+//! `maxClientCnxns` does not bound them, because a session outlives its connection until it expires. Near the limit,
+//! this counts the new sessions of each address, and a warning names those that open many. At the limit, only they are
+//! refused, so that other clients and an operator's commands still get a session from a reserve.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,8 +12,9 @@ use output::log_throttle::LogThrottle;
 
 use super::context::Context;
 
-/// The shares of the limit from which addresses are counted, and from which all are refused.
+/// The share of the limit from which the new sessions of each address are counted.
 const WARN_PERCENT: u64 = 80;
+/// The share from which all new sessions are refused.
 const WITH_RESERVE_PERCENT: u64 = 110;
 /// An address opens many sessions if it has opened more than this in the current period.
 const FEW_SESSIONS: u32 = 64;
@@ -23,6 +24,7 @@ const ADDRESSES_MAX: usize = 4096;
 
 /// One frontend's counts.
 pub struct SessionLimit {
+    /// The attempts to open a session in the current period.
     opened: HashMap<IpAddr, u32>,
     period_ends: Millis,
     warnings: LogThrottle,
@@ -44,7 +46,9 @@ pub fn is_reached(context: &Context) -> bool {
 }
 
 fn session_count(context: &Context) -> u64 {
-    (context.tree.borrow().sessions().len() + context.shared.client_limits.local_sessions()) as u64
+    let global = context.tree.borrow().sessions().len();
+    let local = context.shared.client_limits.local_sessions();
+    (global + local) as u64
 }
 
 impl SessionLimit {
@@ -56,7 +60,9 @@ impl SessionLimit {
         if percent < WARN_PERCENT {
             return true;
         }
-        let opens_many = self.count(address, now) > FEW_SESSIONS;
+
+        let attempts = self.count(address, now);
+        let opens_many = attempts > FEW_SESSIONS;
         let is_refused = percent >= WITH_RESERVE_PERCENT || (percent >= 100 && opens_many);
         let state = match (is_refused, opens_many) {
             (false, false) => return true,

@@ -9,6 +9,9 @@ use security::auth::schemes;
 use tree::prep::PrepSettings;
 use tree::scheme::Schemes;
 
+/// Writes pause when this part of a log segment is on its way to the disk.
+const LOG_BEHIND_SEGMENT_DIVISOR: usize = 8;
+
 /// The settings and constants of a frontend.
 pub struct FrontendSettings {
     /// Longest frame a client may send, bytes.
@@ -46,7 +49,7 @@ pub struct FrontendSettings {
     pub started: Millis,
     /// Which executor holds which roles, for `conf`.
     pub layout: String,
-    /// For `conf`.
+    /// The whole configuration, for `conf` and for the settings that have no field here.
     pub config: Config,
     /// The snapshot directory.
     pub snapshot_dir: PathBuf,
@@ -72,7 +75,7 @@ impl FrontendSettings {
             session_timeout_max_ms: timeout(ensemble.session_timeout_max_ms),
             tick_time_ms: i64::from(ensemble.tick_time_ms),
             global_outstanding_limit: local.global_outstanding_limit as usize,
-            log_behind_bytes: local.storage.segment_size_kib as usize * 1024 / 8,
+            log_behind_bytes: local.storage.segment_size_kib as usize * 1024 / LOG_BEHIND_SEGMENT_DIVISOR,
             connection_memory_bytes: (local.connection_memory_mib as usize) << 20,
             result_buffer_bytes: (local.result_buffer_mib as usize) << 20,
             slow_request_ms: local.slow_request_ms.into(),
@@ -111,24 +114,21 @@ impl FrontendSettings {
     /// Returns the settings for preparing transactions.
     pub fn prep(&self) -> PrepSettings {
         let ensemble = &self.config.ensemble;
+        let membership = self.config.membership.as_ref();
         PrepSettings {
             schemes: self.schemes.clone(),
             enforce_quota: ensemble.enforce_quota,
             close_session_txn: ensemble.close_session_txn,
             reconfig_enabled: ensemble.reconfig_enabled,
             // Members of an ensemble may be as old as 3.8.0.
-            create2_in_multi_as_create: self.config.membership.is_some(),
+            create2_in_multi_as_create: membership.is_some(),
             // Determined later, when it is needed.
             spares_java: false,
             data_limit_bytes: None,
             ephemerals_max: u64::MAX,
             request_len_max: self.frame_len_max_bytes,
             // The log has a limit too, which is known once it is open.
-            txn_len_max: self
-                .config
-                .membership
-                .as_ref()
-                .map_or(usize::MAX, |members| members.packet_data_max_bytes),
+            txn_len_max: membership.map_or(usize::MAX, |members| members.packet_data_max_bytes),
         }
     }
 
@@ -139,10 +139,7 @@ impl FrontendSettings {
 
     /// Returns whether a request of this length counts towards `largeRequestMaxBytes`.
     pub(crate) fn is_large(&self, len: usize) -> bool {
-        self.config
-            .local
-            .large_requests
-            .threshold_bytes
-            .is_some_and(|threshold| len > threshold as usize)
+        let threshold = self.config.local.large_requests.threshold_bytes;
+        threshold.is_some_and(|threshold| len > threshold as usize)
     }
 }

@@ -41,58 +41,53 @@ pub struct VerifyResult {
 /// One frontend's verification thread, which starts with the first ticket.
 pub struct KerberosVerifier {
     pool: ThreadPool,
-    answers: UnboundedSender<VerifyResult>,
+    sender: UnboundedSender<VerifyResult>,
     /// The receiver of results, which the frontend's task takes.
     pub results: Option<UnboundedReceiver<VerifyResult>>,
 }
 
 impl Default for KerberosVerifier {
     fn default() -> KerberosVerifier {
-        let (answers, results) = unbounded();
+        let (sender, results) = unbounded();
         KerberosVerifier {
             pool: ThreadPool::serial("tickets"),
-            answers,
+            sender,
             results: Some(results),
         }
     }
 }
 
 impl KerberosVerifier {
-    /// Submits a token for verification.
+    /// Queues a token for the verification thread. Its result arrives at [`results`](KerberosVerifier::results).
     pub fn submit(&mut self, task: VerifyRequest) {
-        let answers = self.answers.clone();
-        // The send fails only if the executor has already stopped.
-        if let Err(error) = self.pool.spawn(move || drop(answers.unbounded_send(verify(task)))) {
+        let sender = self.sender.clone();
+        let spawned = self.pool.spawn(move || {
+            let result = verify(task);
+            // The send fails only if the executor has already stopped.
+            drop(sender.unbounded_send(result));
+        });
+        if let Err(error) = spawned {
             // The client gets no response, and times out.
             tracing::error!("Kerberos authentication is unavailable: {error}");
         }
     }
 }
 
-fn verify(task: VerifyRequest) -> VerifyResult {
-    let VerifyRequest {
-        conn,
-        request,
-        mut exchange,
-        token,
-        keytab,
-        names,
-    } = task;
-    let (step, goes_on) = match exchange.step(&keytab, &token) {
-        Ok(GssStep::Said(token)) => (SaslStep::Said(Some(token)), true),
-        Ok(GssStep::Known(principal)) => match names.identity(&principal) {
-            Some(user) => (SaslStep::Known { user, token: None }, false),
-            None => (
-                SaslStep::Failed(format!("{principal} is not a valid Kerberos principal name")),
-                false,
-            ),
+/// Advances a client's exchange by its token. It blocks, so an executor must not call it.
+fn verify(mut task: VerifyRequest) -> VerifyResult {
+    let step = match task.exchange.step(&task.keytab, &task.token) {
+        Ok(GssStep::Said(token)) => SaslStep::Said(Some(token)),
+        Ok(GssStep::Known(principal)) => match task.names.identity(&principal) {
+            Some(user) => SaslStep::Known { user, token: None },
+            None => SaslStep::Failed(format!("{principal} is not a valid Kerberos principal name")),
         },
-        Err(error) => (SaslStep::Failed(error.to_string()), false),
+        Err(error) => SaslStep::Failed(error.to_string()),
     };
+    let continues = matches!(step, SaslStep::Said(_));
     VerifyResult {
-        conn,
-        request,
-        exchange: goes_on.then_some(exchange),
+        conn: task.conn,
+        request: task.request,
+        exchange: continues.then_some(task.exchange),
         step,
     }
 }

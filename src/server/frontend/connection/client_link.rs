@@ -2,8 +2,8 @@
 //!
 //! Invariant: no method waits. Bytes that the client does not accept immediately are sent by a separate task.
 //!
-//! Receiving is not part of the interface: the reader task passes received bytes to the frontend. Unit tests have their own
-//! implementation.
+//! Receiving is not part of the interface: the reader task passes received bytes to the frontend. Unit tests have their
+//! own implementation.
 
 use std::cell::RefMut;
 use std::io;
@@ -34,9 +34,9 @@ pub trait ClientLink {
     /// If the connection is broken. The reader task will also notice that.
     fn try_flush(&self) -> io::Result<Flushed>;
 
-    /// Sends the remaining bytes in the background, including replies added meanwhile. Notifies `resume` when done, or
+    /// Sends the remaining bytes in the background, including replies added meanwhile. Notifies `reader` when done, or
     /// after closing a broken connection.
-    fn flush_rest(self: Rc<Self>, resume: Rc<Notify>);
+    fn flush_rest(self: Rc<Self>, reader: Rc<Notify>);
 
     /// Closes the connection. Bytes already sent still arrive.
     fn close(&self);
@@ -74,12 +74,12 @@ impl ClientLink for Connection {
         self.try_flush()
     }
 
-    fn flush_rest(self: Rc<Self>, resume: Rc<Notify>) {
+    fn flush_rest(self: Rc<Self>, reader: Rc<Notify>) {
         runtime::spawn(async move {
             if self.flush().await.is_err() {
                 self.close();
             }
-            resume.notify();
+            reader.notify();
         })
         .detach();
     }

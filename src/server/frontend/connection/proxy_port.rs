@@ -55,6 +55,7 @@ impl HeaderRejection {
 /// Reads the headers of one frontend's connections.
 #[derive(Debug, Default)]
 pub struct HeaderReader {
+    /// The number of connections whose header is being read.
     waiting: Cell<u32>,
 }
 
@@ -90,26 +91,27 @@ impl HeaderReader {
 
 /// Returns the port's TLS mode. It accepts what the other client ports accept from other hosts.
 pub fn tls_mode(local: &LocalSettings) -> Option<PortTlsMode> {
-    local.tls.as_ref().map(|_| {
-        if local.is_tls_only() {
-            PortTlsMode::Required
-        } else {
-            PortTlsMode::Optional
-        }
-    })
+    match local.tls {
+        None => None,
+        Some(_) if local.is_tls_only() => Some(PortTlsMode::Required),
+        Some(_) => Some(PortTlsMode::Optional),
+    }
 }
 
 async fn receive_header(link: &Connection, inbox: &mut ReceiveBuffer) -> Result<Header, HeaderRejection> {
     while inbox.bytes().len() < HEADER_LEN_MAX {
-        if matches!(link.receive(inbox).await, Ok(0) | Err(_)) {
-            // A health check may connect and close without sending anything.
-            return Err(if inbox.bytes().is_empty() {
-                HeaderRejection::Gone
-            } else {
-                HeaderError::Malformed.into()
-            });
+        let has_ended = matches!(link.receive(inbox).await, Ok(0) | Err(_));
+        // A health check may connect and close without sending anything.
+        if has_ended && inbox.bytes().is_empty() {
+            return Err(HeaderRejection::Gone);
         }
-        if let Some((header, len)) = Header::decode(&inbox.bytes()[..inbox.bytes().len().min(HEADER_LEN_MAX)])? {
+        if has_ended {
+            return Err(HeaderError::Malformed.into());
+        }
+
+        let received = inbox.bytes();
+        let start = &received[..received.len().min(HEADER_LEN_MAX)];
+        if let Some((header, len)) = Header::decode(start)? {
             inbox.skip(len);
             return Ok(header);
         }
@@ -119,8 +121,11 @@ async fn receive_header(link: &Connection, inbox: &mut ReceiveBuffer) -> Result<
 
 /// Returns whether a new connection must start with a header. In doubt it must.
 pub fn expects_header(link: &Connection, local: &LocalSettings) -> bool {
-    local
-        .proxy_protocol
-        .port
-        .is_some_and(|port| !link.local_addr().is_ok_and(|local| local.port() != port))
+    let Some(proxy_port) = local.proxy_protocol.port else {
+        return false;
+    };
+    match link.local_addr() {
+        Ok(address) => address.port() == proxy_port,
+        Err(_) => true,
+    }
 }

@@ -54,31 +54,29 @@ impl ClientTlsAcceptor {
         shared: &Shared,
     ) -> Result<(), TlsRejection> {
         // The first bytes may have arrived together with a PROXY protocol header.
-        if inbox.bytes().is_empty() && matches!(link.receive(inbox).await, Ok(0) | Err(_)) {
-            return Err(TlsRejection::Gone);
+        if inbox.bytes().is_empty() {
+            let received = link.receive(inbox).await;
+            if matches!(received, Ok(0) | Err(_)) {
+                return Err(TlsRejection::Gone);
+            }
         }
         if inbox.bytes().first() != Some(&FIRST_BYTE) {
-            return if tls_mode == PortTlsMode::Optional {
-                Ok(())
-            } else {
-                Err(self.plaintext_rejection(link))
+            return match tls_mode {
+                PortTlsMode::Optional => Ok(()),
+                PortTlsMode::Required => Err(self.plaintext_rejection(link)),
             };
         }
+
         let Some(_underway) = shared.begin_handshake(self.tls.handshakes_max) else {
             return Err(TlsRejection::TooManyHandshakes);
         };
-        let session = Session::server(self.certificates.server(inbox.bytes()))
-            .map_err(|error| TlsRejection::Reported(error.to_string()))?;
+        let config = self.certificates.server(inbox.bytes());
+        let session = Session::server(config).map_err(|error| TlsRejection::Reported(error.to_string()))?;
         let secured = self.handshakes.secure(link, session, inbox.take_all()).await;
-        secured.map_err(|error| match error.get_ref().and_then(|error| error.downcast_ref()) {
-            Some(error) => TlsRejection::Reported(verify::explain(error, "ssl.")),
-            None if error.kind() == io::ErrorKind::Other => TlsRejection::Reported(error.to_string()),
-            None => TlsRejection::Gone,
-        })?;
-        self.certificates
-            .check(link.peer_certificates())
-            .await
-            .map_err(TlsRejection::Reported)
+        secured.map_err(|error| handshake_rejection(&error))?;
+
+        let checked = self.certificates.check(link.peer_certificates()).await;
+        checked.map_err(|reason| TlsRejection::Reported(reason.to_string()))
     }
 
     fn plaintext_rejection(&self, link: &Connection) -> TlsRejection {
@@ -100,5 +98,15 @@ impl ClientTlsAcceptor {
     /// Returns whether a client's certificate must match its IP address.
     pub fn checks_addresses(&self) -> bool {
         self.tls.checks_addresses
+    }
+}
+
+/// Classifies a failed handshake. A broken connection is not worth a log line.
+fn handshake_rejection(error: &io::Error) -> TlsRejection {
+    let tls_error = error.get_ref().and_then(|source| source.downcast_ref());
+    match tls_error {
+        Some(tls_error) => TlsRejection::Reported(verify::explain(tls_error, "ssl.")),
+        None if error.kind() == io::ErrorKind::Other => TlsRejection::Reported(error.to_string()),
+        None => TlsRejection::Gone,
     }
 }

@@ -3,8 +3,8 @@
 //! Some clients restore their watches first and authenticate afterwards. Their events wait here, and each new identity
 //! makes all of them due for another check.
 //!
-//! Invariant: each event is stored once, and stands for a watch that was not registered. They count towards the limit of
-//! watches, and none is dropped, because its client would wait for it forever.
+//! Invariant: each event is stored once, and stands for a watch that was not registered. They count towards the limit
+//! of watches, and none is dropped, because its client would wait for it forever.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,8 @@ pub(crate) struct Withheld {
 impl Withheld {
     /// Keeps an event until the next new identity.
     pub fn insert(&mut self, kind: EventKind, path: &str) {
-        if self.waiting.insert((path.into(), kind.to_wire()), kind).is_none() {
+        let previous = self.waiting.insert((path.into(), kind.to_wire()), kind);
+        if previous.is_none() {
             self.bytes += EVENT_BYTES + path.len() as u64;
         }
     }
@@ -39,7 +40,7 @@ impl Withheld {
         self.bytes
     }
 
-    /// Called when the connection has gained an identity.
+    /// Makes all events due for another check, because the connection has gained an identity.
     pub fn on_authenticated(&mut self) {
         self.due.append(&mut self.waiting);
     }

@@ -69,17 +69,16 @@ impl WrongProtocolLog {
     /// Logs a connection that starts with the bytes `first` instead of a ConnectRequest.
     pub fn warn(&mut self, peer: SocketAddr, first: [u8; 4], now: Instant) {
         let protocol = WrongProtocol::of(first);
-        if let Some(passed_over) = self.should_warn(protocol, now) {
-            tracing::warn!(%peer, passed_over, "{}", protocol.explain());
+        if let Some(suppressed) = self.should_warn(protocol, now) {
+            tracing::warn!(%peer, passed_over = suppressed, "{}", protocol.explain());
         }
     }
 
     /// If a warning may be logged now, returns how many were suppressed for this protocol.
     fn should_warn(&mut self, protocol: WrongProtocol, now: Instant) -> Option<u64> {
         let last = &mut self.0[protocol as usize];
-        if last
-            .at
-            .is_some_and(|at| now.saturating_duration_since(at) < WARNING_INTERVAL)
+        if let Some(at) = last.at
+            && now.saturating_duration_since(at) < WARNING_INTERVAL
         {
             last.suppressed += 1;
             return None;
@@ -108,14 +107,17 @@ mod tests {
 
     #[test]
     fn each_protocol_is_throttled_separately() {
-        let mut strangers = WrongProtocolLog::default();
+        const SUPPRESSED: u64 = 100;
+        let mut log = WrongProtocolLog::default();
         let now = Instant::now();
-        assert_eq!(strangers.should_warn(WrongProtocol::Http, now), Some(0));
-        assert!((0..100).all(|_| strangers.should_warn(WrongProtocol::Http, now).is_none()));
-        assert_eq!(strangers.should_warn(WrongProtocol::Tls, now), Some(0));
-        assert_eq!(
-            strangers.should_warn(WrongProtocol::Http, now + WARNING_INTERVAL),
-            Some(100)
-        );
+
+        assert_eq!(log.should_warn(WrongProtocol::Http, now), Some(0));
+        for _ in 0..SUPPRESSED {
+            assert_eq!(log.should_warn(WrongProtocol::Http, now), None);
+        }
+        assert_eq!(log.should_warn(WrongProtocol::Tls, now), Some(0));
+
+        let later = now + WARNING_INTERVAL;
+        assert_eq!(log.should_warn(WrongProtocol::Http, later), Some(SUPPRESSED));
     }
 }

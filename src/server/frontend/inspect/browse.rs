@@ -10,8 +10,11 @@
 use std::collections::BTreeSet;
 
 use process::channels::{ChildPreview, NodeQuery, NodeView};
+use tree::Data;
 use tree::code::Code;
 use tree::listing::ListingId;
+use tree::scheme::Schemes;
+use tree::tree::Tree;
 
 use crate::frontend::context::Context;
 
@@ -35,13 +38,18 @@ struct FirstNames<'w> {
 impl FirstNames<'_> {
     fn offer(&mut self, name: &str) {
         let is_early = self.names.len() <= CHILDREN_MAX || self.names.last().is_some_and(|last| name < &**last);
-        if is_early && name > &*self.query.after && name.contains(&*self.query.part) {
-            self.names.insert(name.into());
-            // Keep one extra name, to detect that there are more.
-            if self.names.len() > CHILDREN_MAX + 1 {
-                self.names.pop_last();
-            }
+        if !is_early || !self.is_wanted(name) {
+            return;
         }
+        self.names.insert(name.into());
+        // Keep one extra name, to detect that there are more.
+        if self.names.len() > CHILDREN_MAX + 1 {
+            self.names.pop_last();
+        }
+    }
+
+    fn is_wanted(&self, name: &str) -> bool {
+        name > &*self.query.after && name.contains(&*self.query.part)
     }
 }
 
@@ -52,15 +60,27 @@ struct FirstInSequence(BTreeSet<(u64, Box<str>)>);
 
 impl FirstInSequence {
     fn offer(&mut self, name: &str) {
-        let digits = name.len().checked_sub(SEQUENCE_DIGITS).and_then(|at| name.get(at..));
-        let number = digits.and_then(|digits| digits.parse().ok()).unwrap_or(u64::MAX);
-        if self.0.len() < CHILDREN_MAX || self.0.last().is_some_and(|last| (number, name) < (last.0, &*last.1)) {
-            self.0.insert((number, name.into()));
-            if self.0.len() > CHILDREN_MAX {
-                self.0.pop_last();
+        let number = sequence_number(name).unwrap_or(u64::MAX);
+        let is_early = match self.0.last() {
+            Some((last_number, last_name)) if self.0.len() >= CHILDREN_MAX => {
+                (number, name) < (*last_number, &**last_name)
             }
+            _ => true,
+        };
+        if !is_early {
+            return;
+        }
+        self.0.insert((number, name.into()));
+        if self.0.len() > CHILDREN_MAX {
+            self.0.pop_last();
         }
     }
+}
+
+/// Returns the number at the end of a sequential znode's name.
+fn sequence_number(name: &str) -> Option<u64> {
+    let start = name.len().checked_sub(SEQUENCE_DIGITS)?;
+    name.get(start..)?.parse().ok()
 }
 
 /// A query in progress.
@@ -78,9 +98,7 @@ impl<'q> Browsing<'q> {
         let mut tree = context.tree.borrow_mut();
         let schemes = &context.settings.schemes;
         let node = tree.readable(&query.path, &query.identities, schemes)?;
-        let data = node
-            .data()
-            .map(|data| data.as_slice().iter().take(DATA_LEN_MAX).copied().collect());
+        let data = node.data().map(|data| start_of(data, DATA_LEN_MAX));
         let (acl, stat) = tree.read_acl(&query.path, &query.identities, schemes)?;
         let view = NodeView {
             stat,
@@ -90,6 +108,7 @@ impl<'q> Browsing<'q> {
             has_more: false,
             previews: Vec::new(),
         };
+
         let (listing, _) = tree.listing_begin(&query.path).ok_or(Code::NoNode)?;
         let first = FirstNames {
             query,
@@ -105,58 +124,69 @@ impl<'q> Browsing<'q> {
 
     /// Scans one slice of children. Returns false when done.
     pub fn step(&mut self, context: &Context) -> bool {
-        context
-            .tree
-            .borrow_mut()
-            .listing_step(self.listing, SLICE_NAMES, |name| {
-                self.first.offer(name);
-                self.in_sequence.offer(name);
-            })
+        let mut tree = context.tree.borrow_mut();
+        tree.listing_step(self.listing, SLICE_NAMES, |name| {
+            self.first.offer(name);
+            self.in_sequence.offer(name);
+        })
     }
 
+    /// Looks up the selected children, and returns the result of the query.
     pub fn end(self, context: &Context) -> NodeView {
         let tree = context.tree.borrow();
-        let FirstNames { query, names } = self.first;
-        let parent = query.path.trim_end_matches('/');
         let schemes = &context.settings.schemes;
-        let stat = |name| {
-            tree.exists(&format!("{parent}/{name}"), &query.identities, schemes)
-                .ok()
-        };
-        let children = names
-            .iter()
-            .take(CHILDREN_MAX)
-            .map(|name| (name.clone(), stat(name)))
-            .collect();
-        let previews = self.in_sequence.0.into_iter().filter_map(|(_, name)| {
-            let node = match tree.readable(&format!("{parent}/{name}"), &query.identities, schemes) {
-                Ok(node) => node,
-                Err(code) => {
-                    return (code == Code::NoAuth).then_some(ChildPreview {
-                        name,
-                        stat: None,
-                        data: None,
-                    });
-                }
-            };
-            let stat = node.stat();
-            let data = node
-                .data()
-                .filter(|data| stat.ephemeral_owner != 0 || data.as_slice().starts_with(b"{"));
-            let data = data.map(|data| data.as_slice()[..data.as_slice().len().min(PREVIEW_LEN_MAX)].to_vec());
-            Some(ChildPreview {
-                name,
-                stat: Some(stat),
-                data,
-            })
-        });
-        NodeView {
-            children,
-            has_more: names.len() > CHILDREN_MAX,
-            previews: previews.collect(),
-            ..self.view
+        let FirstNames { query, names } = self.first;
+
+        let mut view = self.view;
+        view.has_more = names.len() > CHILDREN_MAX;
+        for name in names.into_iter().take(CHILDREN_MAX) {
+            let stat = tree.exists(&child_path(query, &name), &query.identities, schemes);
+            view.children.push((name, stat.ok()));
         }
+        for (_, name) in self.in_sequence.0 {
+            if let Some(preview) = preview(&tree, schemes, query, name) {
+                view.previews.push(preview);
+            }
+        }
+        view
     }
+}
+
+/// Returns the preview of a child, or `None` if it has been deleted. One that may not be read has only its name.
+fn preview(tree: &Tree, schemes: &Schemes, query: &NodeQuery, name: Box<str>) -> Option<ChildPreview> {
+    let node = match tree.readable(&child_path(query, &name), &query.identities, schemes) {
+        Ok(node) => node,
+        Err(Code::NoAuth) => {
+            return Some(ChildPreview {
+                name,
+                stat: None,
+                data: None,
+            });
+        }
+        Err(_) => return None,
+    };
+    let stat = node.stat();
+    let is_ephemeral = stat.ephemeral_owner != 0;
+    // Only the data of ephemerals, and data that looks like JSON, is previewed.
+    let data = match node.data() {
+        Some(data) if is_ephemeral || data.as_slice().starts_with(b"{") => Some(start_of(data, PREVIEW_LEN_MAX)),
+        _ => None,
+    };
+    Some(ChildPreview {
+        name,
+        stat: Some(stat),
+        data,
+    })
+}
+
+fn child_path(query: &NodeQuery, name: &str) -> String {
+    format!("{}/{name}", query.path.trim_end_matches('/'))
+}
+
+/// Copies at most the first `len_max` bytes of a node's data.
+fn start_of(data: Data<'_>, len_max: usize) -> Vec<u8> {
+    let bytes = data.as_slice();
+    bytes[..bytes.len().min(len_max)].to_vec()
 }
 
 #[cfg(test)]
@@ -178,6 +208,7 @@ mod tests {
         for number in (0..5000).rev() {
             first.offer(&format!("n{number:04}"));
         }
+
         assert_eq!(first.names.len(), CHILDREN_MAX + 1);
         assert_eq!(first.names.first().map(|name| &**name), Some("n0100"));
         assert!(first.names.iter().all(|name| name.contains('1')));

@@ -1,11 +1,12 @@
 //! Status queries: collect the state of every frontend and of the replica, for a four-letter command or the admin
 //! port.
 //!
-//! The query goes to the replica, which forwards it to every frontend. Each frontend's part comes back through the replica. The
-//! result is built when all parts have arrived, or from the available parts after [`STATUS_QUERY_TIMEOUT`]. With one
-//! executor, all of this happens in one turn.
+//! The query goes to the replica, which forwards it to every frontend. Each frontend's part comes back through the
+//! replica. The result is built when all parts have arrived, or from the available parts after
+//! [`STATUS_QUERY_TIMEOUT`]. With one executor, all of this happens in one turn.
 //!
-//! The parts have a bounded size. A command that needs more waits in a [`Lane`] for `executor/frontend_tasks/reports.rs`.
+//! The parts have a bounded size. A command that needs more waits in a [`Lane`] for
+//! `executor/frontend_tasks/reports.rs`.
 //!
 //! Invariant: the requesting connection waits in `Closing`. Nothing more is read from it, and the output is its last
 //! reply.
@@ -53,15 +54,24 @@ impl Lane {
 
     /// Removes the waiting requests for `command`.
     pub fn take_all(&self, command: FourLetterCommand) -> Vec<Requester> {
-        let (taken, others): (VecDeque<_>, _) = self.waiting.take().into_iter().partition(|(_, its)| *its == command);
+        let mut taken = Vec::new();
+        let mut others = VecDeque::new();
+        for (requester, requested) in self.waiting.take() {
+            if requested == command {
+                taken.push(requester);
+            } else {
+                others.push_back((requester, requested));
+            }
+        }
         self.waiting.replace(others);
-        taken.into_iter().map(|(requester, _)| requester).collect()
+        taken
     }
 }
 
 /// The status queries in progress on this frontend.
 #[derive(Default)]
 pub(crate) struct StatusQueries {
+    /// The number of the last query.
     last: u32,
     open: Vec<(Requester, StatusQuery)>,
     /// Separate lanes keep metrics and lists of connections from waiting for a list of a million watches.
@@ -94,6 +104,7 @@ pub(crate) enum Requester {
 }
 
 impl StatusQueries {
+    /// Returns whether no query waits for parts. Requests in a lane do not count.
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
@@ -126,32 +137,26 @@ impl StatusQueries {
         Ok(())
     }
 
+    /// Asks every role for its part of a new query.
     pub fn begin(&mut self, requester: Requester, command: FourLetterCommand, context: &Context, now: Now) {
         self.last = self.last.wrapping_add(1);
-        let number = self.last;
-        let missing = context.count + 1;
-        let metrics = context.shared.admin_metrics();
-        let began = now.instant;
-        let (frontends, replica) = Default::default();
-        self.open.push((
-            requester,
-            StatusQuery {
-                number,
-                began,
-                command,
-                missing,
-                metrics,
-                frontends,
-                replica,
-            },
-        ));
-        context.to_replica.post(ToReplica::QueryStatus(
-            StatusQueryId {
-                frontend: context.index,
-                number,
-            },
+        let query = StatusQuery {
+            number: self.last,
+            began: now.instant,
             command,
-        ));
+            // One part comes from each frontend, and one from the replica.
+            missing: context.count + 1,
+            metrics: context.shared.admin_metrics(),
+            frontends: Vec::new(),
+            replica: ReplicaStatus::default(),
+        };
+        self.open.push((requester, query));
+
+        let id = StatusQueryId {
+            frontend: context.index,
+            number: self.last,
+        };
+        context.to_replica.post(ToReplica::QueryStatus(id, command));
         context.wakeups.status_query.notify();
     }
 
@@ -159,27 +164,35 @@ impl StatusQueries {
     pub fn on_part(&mut self, id: StatusQueryId, mut part: RoleStatus) -> Option<(Requester, StatusQuery)> {
         let at = self.open.iter().position(|(_, query)| query.number == id.number)?;
         let (_, query) = &mut self.open[at];
-        let (RoleStatus::Frontend(FrontendStatus { metrics, .. }) | RoleStatus::Replica(ReplicaStatus { metrics, .. })) =
-            &mut part;
+        let metrics = match &mut part {
+            RoleStatus::Frontend(status) => status.metrics.take(),
+            RoleStatus::Replica(status) => status.metrics.take(),
+        };
         // Most commands need no metrics, and merging even empty ones is slow.
-        for metrics in metrics.take().iter() {
+        if let Some(metrics) = &metrics {
             query.metrics.merge(metrics);
         }
         match part {
             RoleStatus::Frontend(status) => query.frontends.push(status),
             RoleStatus::Replica(status) => query.replica = status,
         }
+
         query.missing -= 1;
-        (query.missing == 0).then(|| self.open.swap_remove(at))
+        if query.missing > 0 {
+            return None;
+        }
+        Some(self.open.swap_remove(at))
     }
 
+    /// Removes a query that has timed out, if there is one, and logs that.
     pub fn take_expired(&mut self, now: Now) -> Option<(Requester, StatusQuery)> {
-        let at = self
-            .open
-            .iter()
-            .position(|(_, query)| now.instant >= query.began + STATUS_QUERY_TIMEOUT)?;
-        let StatusQuery { command, missing, .. } = self.open[at].1;
-        tracing::warn!(word = ?command, missing, "status query timed out: the result lacks the data of some cores");
-        Some(self.open.swap_remove(at))
+        let is_expired = |query: &StatusQuery| now.instant >= query.began + STATUS_QUERY_TIMEOUT;
+        let at = self.open.iter().position(|(_, query)| is_expired(query))?;
+        let (requester, query) = self.open.swap_remove(at);
+        tracing::warn!(
+            word = ?query.command, missing = query.missing,
+            "status query timed out: the result lacks the data of some cores"
+        );
+        Some((requester, query))
     }
 }

@@ -31,8 +31,10 @@ impl Sink for ReplyFrame<'_> {
 /// A reply that is being built in chunks.
 #[derive(Debug, Default)]
 pub struct ChunkedReply {
+    /// The complete chunks, in order.
     closed: Vec<Bytes>,
     closed_bytes: usize,
+    /// The chunk that is being written.
     open: Vec<u8>,
 }
 
@@ -60,9 +62,9 @@ impl ChunkedReply {
         self.push(Bytes::from(open));
     }
 
-    fn push(&mut self, piece: Bytes) {
-        self.closed_bytes += piece.len();
-        self.closed.push(piece);
+    fn push(&mut self, chunk: Bytes) {
+        self.closed_bytes += chunk.len();
+        self.closed.push(chunk);
     }
 
     /// Appends all chunks to `frame`.
@@ -72,12 +74,14 @@ impl ChunkedReply {
         }
     }
 
+    /// Appends all chunks of `other`, the long ones without a copy.
     pub(crate) fn append(&mut self, other: ChunkedReply) {
         for chunk in other.into_chunks() {
             self.shared_raw(&chunk);
         }
     }
 
+    /// Closes the current chunk, and returns all of them in order.
     pub(crate) fn into_chunks(mut self) -> impl Iterator<Item = Bytes> {
         self.close();
         self.closed.into_iter()
@@ -85,7 +89,8 @@ impl ChunkedReply {
 
     fn shared_raw(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARED_MIN_BYTES {
-            return self.writer().raw(bytes);
+            self.writer().raw(bytes);
+            return;
         }
         self.close();
         self.push(bytes.clone());

@@ -1,5 +1,5 @@
-//! Selects one page of a child list: the lowest names after a given one. A tree does not keep children in order, so each page
-//! visits all of them.
+//! Selects one page of a child list: the lowest names after a given one. A tree does not keep children in order, so
+//! each page visits all of them.
 
 use std::collections::BinaryHeap;
 
@@ -32,8 +32,10 @@ impl PageSelection {
         }
     }
 
+    /// Adds a name if it may belong to the page, and drops the highest names until the page fits its limit.
     pub fn offer(&mut self, name: &str) {
-        if name <= &*self.after || self.ceiling.as_deref().is_some_and(|ceiling| name >= ceiling) {
+        let is_on_earlier_page = name <= &*self.after;
+        if is_on_earlier_page || self.ceiling.as_deref().is_some_and(|ceiling| name >= ceiling) {
             return;
         }
         self.bytes += NAME_OVERHEAD_BYTES + name.len();
@@ -55,6 +57,7 @@ impl PageSelection {
         self.ceiling.is_some()
     }
 
+    /// Returns the memory of the selection, in bytes.
     pub fn held_bytes(&self) -> usize {
         self.after.len() + self.bytes
     }
@@ -64,27 +67,41 @@ impl PageSelection {
 mod tests {
     use super::*;
 
+    const BYTES_MAX: usize = 5000;
+
+    /// Reads all pages of `names` as a client does, and returns them concatenated.
+    fn read_pages(names: &[String], len_max: u32) -> Vec<String> {
+        let mut found: Vec<String> = Vec::new();
+        loop {
+            let after = found.last().map_or("", String::as_str).into();
+            let mut selection = PageSelection::new(&ChildPage { after, len_max }, BYTES_MAX);
+            for name in names {
+                selection.offer(name);
+            }
+            assert!(selection.bytes <= BYTES_MAX);
+
+            let mut descending = Vec::new();
+            while let Some(name) = selection.pop() {
+                descending.push(String::from(name));
+            }
+            found.extend(descending.into_iter().rev());
+            if !selection.has_more() {
+                return found;
+            }
+        }
+    }
+
     #[test]
     fn pages_have_every_name_once_whatever_their_lengths() {
-        let name = |number: usize| format!("{:03}{}", number * 37 % 200, "x".repeat(number * 7 % 300));
-        let names: Vec<String> = (0..200).map(name).collect();
+        const NAMES: usize = 200;
+        // The factors shuffle the names, and vary their lengths.
+        let name = |number: usize| format!("{:03}{}", number * 37 % NAMES, "x".repeat(number * 7 % 300));
+        let names: Vec<String> = (0..NAMES).map(name).collect();
+        let mut sorted = names.clone();
+        sorted.sort_unstable();
+
         for len_max in [0, 200, 1000, u32::MAX] {
-            let mut found = Vec::<String>::new();
-            let mut has_more = true;
-            while has_more {
-                let after = found.last().map_or("", String::as_str).into();
-                let mut selection = PageSelection::new(&ChildPage { after, len_max }, 5000);
-                for name in names.iter() {
-                    selection.offer(name);
-                }
-                assert!(selection.bytes <= 5000);
-                let page: Vec<String> = std::iter::from_fn(|| selection.pop()).map(String::from).collect();
-                found.extend(page.into_iter().rev());
-                has_more = selection.has_more();
-            }
-            let mut sorted = names.clone();
-            sorted.sort_unstable();
-            assert_eq!(found, sorted);
+            assert_eq!(read_pages(&names, len_max), sorted, "pages of {len_max} bytes");
         }
     }
 }

@@ -1,10 +1,10 @@
 //! A frontend's record of its recent transactions: the reply to each, and the nodes that it changed.
 //!
-//! The ring is a queue of chunks. Transactions are appended to the newest, and the oldest is dropped as a whole. Memory is
-//! therefore allocated per chunk, not per transaction.
+//! The ring is a queue of chunks. Transactions are appended to the newest, and the oldest is dropped as a whole. Memory
+//! is therefore allocated per chunk, not per transaction.
 //!
-//! Invariant: the ring has the outcome of every applied transaction after its floor, and holds at most its limit in bytes.
-//! That includes the ACLs, which it may keep alive after the tree has dropped them.
+//! Invariant: the ring has the outcome of every applied transaction after its floor, and holds at most its limit in
+//! bytes. That includes the ACLs, which it may keep alive after the tree has dropped them.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -31,12 +31,12 @@ const ACLS_SEARCHED_MAX: usize = 8;
 #[derive(Debug)]
 pub struct ResultRing {
     limit_bytes: usize,
-    /// Whether the tree is known to match its zxid. A ZooKeeper leader's snapshot may contain parts of later transactions,
-    /// whose results and changes are then wrong.
+    /// Whether the tree is known to match its zxid. A ZooKeeper leader's snapshot may contain parts of later
+    /// transactions, whose results and changes are then wrong.
     is_tree_exact: bool,
     /// `None` while nothing is recorded.
     floor: Option<Zxid>,
-    /// Oldest first. None is empty.
+    /// The full chunks, oldest first. Each has at least one entry.
     closed: VecDeque<Chunk>,
     closed_bytes: usize,
     open: Chunk,
@@ -60,15 +60,13 @@ pub struct Reply<'r> {
 impl ResultRing {
     /// Creates a ring that does not record yet. With a limit of 0 it never does.
     pub fn new(limit_bytes: usize, is_tree_exact: bool) -> ResultRing {
-        let closed = VecDeque::new();
-        let open = Chunk::default();
         ResultRing {
             limit_bytes,
             is_tree_exact,
             floor: None,
-            closed,
+            closed: VecDeque::new(),
             closed_bytes: 0,
-            open,
+            open: Chunk::default(),
         }
     }
 
@@ -85,7 +83,7 @@ impl ResultRing {
         *self = ResultRing::new(self.limit_bytes, false);
     }
 
-    /// Called when the member is in step with a leader.
+    /// Allows the ring to start, because the member has caught up with a leader.
     pub fn on_caught_up(&mut self) {
         self.is_tree_exact = true;
     }
@@ -122,12 +120,12 @@ impl ResultRing {
 
     /// Returns the outcomes after `zxid` in order, or `None` if some of them are missing.
     pub fn after(&self, zxid: Zxid) -> Option<impl Iterator<Item = Outcome<'_>>> {
-        self.floor.filter(|floor| *floor <= zxid)?;
+        if zxid < self.floor? {
+            return None;
+        }
         let first = self.closed.partition_point(|chunk| chunk.last_zxid() <= Some(zxid));
-        Some(self.closed.range(first..).chain([&self.open]).flat_map(move |chunk| {
-            let first = chunk.entries.partition_point(|entry| entry.zxid <= zxid);
-            chunk.entries[first..].iter().map(move |entry| Outcome { chunk, entry })
-        }))
+        let chunks = self.closed.range(first..).chain([&self.open]);
+        Some(chunks.flat_map(move |chunk| chunk.outcomes_after(zxid)))
     }
 }
 
@@ -152,27 +150,22 @@ impl<'r> Outcome<'r> {
 
     /// Returns the reply, if the transaction is a write of `session`.
     pub fn reply_to(self, session: SessionId) -> Option<Reply<'r>> {
-        let Entry {
-            zxid,
-            cxid,
-            code,
-            ref record,
-            ..
-        } = *self.entry;
+        let entry = self.entry;
+        if entry.session != session {
+            return None;
+        }
         let header = ReplyHeader {
-            xid: cxid.to_i32(),
-            zxid: zxid.to_wire(),
-            err: code,
+            xid: entry.cxid.to_i32(),
+            zxid: entry.zxid.to_wire(),
+            err: entry.code,
         };
-        (self.entry.session == session).then(|| Reply {
-            header,
-            record: &self.chunk.records[record.clone()],
-        })
+        let record = &self.chunk.records[entry.record.clone()];
+        Some(Reply { header, record })
     }
 }
 
-/// Returns whether a request was refused because its session had moved. It was not executed, and the proxy sends it again.
-/// Fences have the same result. A ZooKeeper leader refuses a multi by failing its first operation.
+/// Returns whether a request was refused because its session had moved. It was not executed, and the proxy sends it
+/// again. Fences have the same result. A ZooKeeper leader refuses a multi by failing its first operation.
 fn is_moved(result: &OpResult<'_>) -> bool {
     match result {
         OpResult::Multi(results) => results.iter().any(is_moved),
@@ -227,34 +220,38 @@ impl Chunk {
                 parent_acl,
             });
         }
-        let record = record_start..self.records.len();
-        let changes = changes_start..self.changes.len();
-        let Txn {
-            zxid, session, cxid, ..
-        } = *txn;
+
         self.entries.push(Entry {
-            zxid,
-            session,
-            cxid,
+            zxid: txn.zxid,
+            session: txn.session,
+            cxid: txn.cxid,
             code: result.header_code(),
-            record,
-            changes,
+            record: record_start..self.records.len(),
+            changes: changes_start..self.changes.len(),
         });
+    }
+
+    fn outcomes_after(&self, zxid: Zxid) -> impl Iterator<Item = Outcome<'_>> {
+        let first = self.entries.partition_point(|entry| entry.zxid <= zxid);
+        self.entries[first..].iter().map(|entry| Outcome { chunk: self, entry })
     }
 
     /// Returns the index of `acl`, which is added unless it was used recently.
     fn index_of(&mut self, acl: &AclList) -> u32 {
-        let recent = (0..self.acls.len())
-            .rev()
-            .take(ACLS_SEARCHED_MAX)
-            .find(|at| self.acls[*at] == *acl);
-        let at = recent.unwrap_or_else(|| {
-            let entry_bytes = |entry: &Acl| size_of::<Acl>() + entry.scheme.len() + entry.id.len();
-            self.acl_bytes += size_of::<AclList>() + acl.iter().map(entry_bytes).sum::<usize>();
-            self.acls.push(acl.clone());
-            self.acls.len() - 1
-        });
+        let mut recent = (0..self.acls.len()).rev().take(ACLS_SEARCHED_MAX);
+        let at = match recent.find(|at| self.acls[*at] == *acl) {
+            Some(at) => at,
+            None => self.add_acl(acl),
+        };
         u32::try_from(at).expect("a transaction changes fewer than 2^31 nodes")
+    }
+
+    /// Appends an ACL, and returns its index.
+    fn add_acl(&mut self, acl: &AclList) -> usize {
+        let entry_bytes = |entry: &Acl| size_of::<Acl>() + entry.scheme.len() + entry.id.len();
+        self.acl_bytes += size_of::<AclList>() + acl.iter().map(entry_bytes).sum::<usize>();
+        self.acls.push(acl.clone());
+        self.acls.len() - 1
     }
 
     fn last_zxid(&self) -> Option<Zxid> {

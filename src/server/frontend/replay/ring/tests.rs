@@ -1,5 +1,6 @@
 //! Tests of the ring with transactions that are applied to a real tree.
 
+use tree::acl::perms;
 use tree::request::CreateKind;
 use tree::tree::{Tree, TreeOptions};
 use tree::txn::{CreateTxn, TxnOp};
@@ -9,6 +10,7 @@ use super::*;
 const LIMIT_BYTES: usize = 1 << 20;
 const SESSION: SessionId = SessionId::new(9);
 
+/// A tree and the ring that records its transactions.
 struct Member {
     tree: Tree,
     ring: ResultRing,
@@ -42,26 +44,21 @@ impl Member {
     }
 
     fn create(&mut self, path: &str, acl: AclList) -> Zxid {
-        let kind = CreateKind::Create;
-        let path = path.into();
-        self.apply(TxnOp::Create(CreateTxn {
-            kind,
-            path,
+        let create = CreateTxn {
+            kind: CreateKind::Create,
+            path: path.into(),
             data: None,
             acl,
             ephemeral: false,
             parent_cversion: -1,
             ttl: 0,
-        }))
+        };
+        self.apply(TxnOp::Create(create))
     }
 
     fn zxids_after(&self, zxid: u64) -> Option<Vec<u64>> {
-        Some(
-            self.ring
-                .after(Zxid::from_u64(zxid))?
-                .map(|outcome| outcome.zxid().to_u64())
-                .collect(),
-        )
+        let outcomes = self.ring.after(Zxid::from_u64(zxid))?;
+        Some(outcomes.map(|outcome| outcome.zxid().to_u64()).collect())
     }
 
     fn floor(&self) -> u64 {
@@ -71,45 +68,58 @@ impl Member {
 
 #[test]
 fn a_full_ring_has_every_outcome_after_its_floor() {
+    const LAST_ZXID: u64 = 20_000;
+    /// A prime, so that the searches start at many positions in a chunk.
+    const STEP: usize = 97;
     let mut member = Member::new();
-    for number in 1..=20_000 {
-        _ = member.create(&format!("/{number}"), AclList::open());
+    for zxid in 1..=LAST_ZXID {
+        member.create(&format!("/{zxid}"), AclList::open());
     }
+
     let floor = member.floor();
-    assert!(floor > 0 && member.ring.held_bytes() > LIMIT_BYTES - 2 * CHUNK_BYTES);
+    assert!(floor > 0);
+    assert!(member.ring.held_bytes() > LIMIT_BYTES - 2 * CHUNK_BYTES);
     assert_eq!(member.zxids_after(floor - 1), None);
-    for after in (floor..20_000).step_by(97).chain([20_000]) {
-        assert_eq!(member.zxids_after(after), Some((after + 1..=20_000).collect()));
+    for after in (floor..LAST_ZXID).step_by(STEP) {
+        assert_eq!(member.zxids_after(after), Some((after + 1..=LAST_ZXID).collect()));
     }
+    assert_eq!(member.zxids_after(LAST_ZXID), Some(Vec::new()));
+
     for outcome in member.ring.after(Zxid::from_u64(floor)).unwrap() {
         let path = format!("/{}", outcome.zxid().to_u64());
-        assert_eq!(outcome.changes().map(|change| change.path).collect::<Vec<_>>(), [&path]);
-        assert_eq!(&outcome.reply_to(SESSION).unwrap().record[4..], path.as_bytes());
+        let changed: Vec<&str> = outcome.changes().map(|change| change.path).collect();
+        assert_eq!(changed, [&path]);
+        // The record of a create is the length of its path, followed by the path.
+        let record = outcome.reply_to(SESSION).unwrap().record;
+        assert_eq!(&record[size_of::<i32>()..], path.as_bytes());
     }
 }
 
 #[test]
 fn a_transaction_larger_than_the_ring_only_moves_the_floor() {
     let mut member = Member::new();
+    let long_path = format!("/{}", "x".repeat(LIMIT_BYTES));
+
     member.create("/a", AclList::open());
-    let large = member
-        .create(&format!("/{}", "x".repeat(LIMIT_BYTES)), AclList::open())
-        .to_u64();
+    let large = member.create(&long_path, AclList::open()).to_u64();
     member.create("/b", AclList::open());
-    assert_eq!(
-        (member.floor(), member.zxids_after(large)),
-        (large, Some(vec![large + 1]))
-    );
+
+    assert_eq!(member.floor(), large);
+    assert_eq!(member.zxids_after(large), Some(vec![large + 1]));
 }
 
 #[test]
 fn acls_count_towards_the_limit() {
+    const ACLS_PER_RING: usize = 10;
     let mut member = Member::new();
-    for number in 0..20 {
-        let id = format!("{number}:{}", "x".repeat(LIMIT_BYTES / 10));
-        member.create(&format!("/{number}"), AclList::new(&[Acl::new(1, "digest", &id)]));
+
+    for number in 0..2 * ACLS_PER_RING {
+        let id = format!("{number}:{}", "x".repeat(LIMIT_BYTES / ACLS_PER_RING));
+        let acl = AclList::new(&[Acl::new(perms::READ, "digest", &id)]);
+        member.create(&format!("/{number}"), acl);
     }
-    assert!(member.floor() >= 10);
+
+    assert!(member.floor() >= ACLS_PER_RING as u64);
 }
 
 #[test]
@@ -129,10 +139,13 @@ fn a_request_that_was_refused_because_its_session_moved_has_no_outcome() {
 fn a_replaced_tree_stops_the_ring_until_the_member_has_caught_up() {
     let mut member = Member::new();
     member.create("/a", AclList::open());
+
     member.ring.on_tree_replaced();
     assert!(!member.ring.start(Zxid::from_u64(5)));
     assert_eq!(member.zxids_after(5), None);
+
     member.ring.on_caught_up();
     assert!(member.ring.start(Zxid::from_u64(8)));
-    assert_eq!((member.zxids_after(7), member.zxids_after(8)), (None, Some(Vec::new())));
+    assert_eq!(member.zxids_after(7), None);
+    assert_eq!(member.zxids_after(8), Some(Vec::new()));
 }
