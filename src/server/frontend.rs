@@ -3,7 +3,7 @@
 //!
 //! A write takes this path:
 //!
-//! 1. `dispatch.rs` decodes its header, adds it to the connection's [`pipeline`], and sends it to the replica.
+//! 1. `dispatch.rs` classifies the [`request`], adds it to the connection's [`pipeline`], and sends it to the replica.
 //! 2. `from_replica.rs` receives the committed transaction, applies it to this frontend's tree, and notifies watchers.
 //! 3. `responder.rs` builds the reply when the pipeline allows it, and `output.rs` sends it at the end of the turn.
 //!
@@ -33,6 +33,7 @@ mod refusals;
 pub mod replay;
 mod replica_stall;
 pub mod reply;
+pub mod request;
 mod responder;
 mod rewatch;
 mod session_limit;
@@ -88,7 +89,7 @@ use watching::watcher;
 pub enum ReaderAction {
     /// Receive more bytes.
     Receive,
-    /// Reading is paused. Wait for the connection's `resume` notification.
+    /// Reading is paused. Wait for the notification that [`Frontend::connect`] has returned.
     Wait,
     /// A slice of work is used up. Let other tasks run, then continue without receiving.
     Yield,
@@ -152,6 +153,7 @@ impl Frontend {
         &self.context.tree
     }
 
+    /// Returns the settings, the tree and the mode, for the executor's tasks.
     pub(crate) fn context(&self) -> &Context {
         &self.context
     }
@@ -160,7 +162,9 @@ impl Frontend {
     pub fn open(&mut self) {
         self.is_open = true;
         self.log_mode();
-        self.context.settings.audit.iter().for_each(security::audit::start);
+        if let Some(audit) = &self.context.settings.audit {
+            security::audit::start(audit);
+        }
     }
 
     /// Applies a reloaded configuration.
@@ -182,10 +186,9 @@ impl Frontend {
             self.intake.refusals.on_connection_limit(address, reached);
             return None;
         }
-        let conn = self
-            .conns
-            .insert(|id| Conn::new(id, link, Pipeline::new(&self.context.backlog), now.wall));
-        Some((conn.id, Rc::clone(&conn.reader)))
+        let pipeline = Pipeline::new(&self.context.backlog);
+        let conn = self.conns.insert(|id| Conn::new(id, link, pipeline, now.wall));
+        Some((conn.id(), Rc::clone(conn.reader())))
     }
 
     /// Runs `act` to authenticate a connection, unless it is gone.
@@ -195,52 +198,56 @@ impl Frontend {
         now: Now,
         act: impl FnOnce(&mut Authenticator, &mut Responder<'_>) -> R,
     ) -> Option<R> {
-        self.dispatcher(id, now)
-            .map(|mut it| act(&mut it.intake.auth, &mut it.client))
+        let mut dispatcher = self.dispatcher(id, now)?;
+        Some(act(&mut dispatcher.intake.auth, &mut dispatcher.client))
     }
 
+    /// Returns the authentication state that belongs to no single connection.
     pub(crate) fn authenticator(&mut self) -> &mut Authenticator {
         &mut self.intake.auth
     }
 
     /// Closes the connection if it has not finished its handshake by now.
     pub fn expire_handshake(&mut self, id: ConnId) {
-        if let Some(conn) = self.conns.get(id).filter(|conn| conn.phase == Phase::Handshake) {
+        if let Some(conn) = self.conns.get(id)
+            && conn.phase() == Phase::Handshake
+        {
             conn.close();
             self.metrics.count(Counter::SessionlessExpired, 1);
         }
     }
 
-    /// Prefetches the nodes that the received requests will look up; see [`Tree::prefetch`]. Called once per receive. It
-    /// is not called when a paused connection resumes, which would scan the same bytes repeatedly.
+    /// Prefetches the nodes that the received requests will look up; see [`Tree::prefetch`]. Called once per receive.
+    /// It is not called when a paused connection resumes, which would scan the same bytes repeatedly.
     pub fn prefetch_received(&self, inbox: &ReceiveBuffer) {
         let frames = inbox.upcoming(self.context.settings.frame_len_max_bytes);
-        self.tree()
-            .borrow()
-            .prefetch(frames.filter_map(|frame| codec::request::peek_path(frame.get(HEADER_LEN..)?)));
+        let paths = frames.filter_map(|frame| codec::request::peek_path(frame.get(HEADER_LEN..)?));
+        self.tree().borrow().prefetch(paths);
     }
 
     /// Handles all frames in `inbox`, or as many as backpressure and one slice of work allow.
     pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> ReaderAction {
         self.long_replies.unpark(&self.context, |parked| parked == id);
-        self.dispatcher(id, now)
-            .map_or(ReaderAction::Close, |mut dispatcher| dispatcher.on_bytes(inbox))
+        match self.dispatcher(id, now) {
+            Some(mut dispatcher) => dispatcher.on_bytes(inbox),
+            None => ReaderAction::Close,
+        }
     }
 
-    /// Answers one slice of the deferred reads, and writes one slice each of the next few long replies. Returns false when
-    /// neither is left.
+    /// Answers one slice of the deferred reads, and writes one slice each of the next few long replies. Returns false
+    /// when neither is left.
     pub fn step_long_replies(&mut self, now: Now) -> bool {
         while let Some(id) = self.deferred.pop() {
             self.respond(id, now, |client| client.resume_reads());
         }
+
         let slice = Slice::begin();
         self.long_replies.begin_round(self.budget.is_short());
-        while let Some(id) = self
-            .long_replies
-            .current(self.budget.is_short())
-            .filter(|_| !slice.is_used_up())
+        while let Some(id) = self.long_replies.current(self.budget.is_short())
+            && !slice.is_used_up()
         {
-            if self.respond(id, now, |client| client.step_long_reply()).is_none() {
+            let stepped = self.respond(id, now, |client| client.step_long_reply());
+            if stepped.is_none() {
                 self.long_replies.remove(id);
             }
         }
@@ -252,11 +259,12 @@ impl Frontend {
         self.flush(VecDeque::pop_back);
         self.stats.end_turn(self.context.mode, &mut self.metrics);
         self.context.to_replica.dispatch();
+
         self.budget.enforce(&mut self.conns, &mut self.metrics);
         if self.watch_budget.is_due(&self.watches) {
-            self.watch_budget
-                .check(&self.watches, &mut self.conns, &self.context, &mut self.metrics);
+            self.check_watch_budget();
         }
+
         self.deferred.end_turn();
         self.long_replies.end_turn();
         self.intake
@@ -277,20 +285,22 @@ impl Frontend {
             self.budget.set_limit(limits.connection_bytes, self.context.count);
             self.watch_budget.set_limit(limits.watches);
         }
-        self.watch_budget
-            .check(&self.watches, &mut self.conns, &self.context, &mut self.metrics);
+        self.check_watch_budget();
         self.replica_stall.check(&mut self.conns, &mut self.context);
+
         self.deferred.retry_waiting(&self.context);
         // A reader task that waits for bytes does not notice that its outbox has drained.
         self.long_replies.unpark(&self.context, |_| true);
         self.intake
             .backpressure
             .touch_paused(&mut self.conns, &self.context, now);
+
         self.output.account_for_sent(&mut self.conns, &mut self.budget);
         self.budget.evict_stalled(&mut self.conns, &mut self.metrics, now);
     }
 
-    /// Returns whether usage has been well below its peak for a while, so that free memory should be returned to the OS.
+    /// Returns whether usage has been well below its peak for a while, so that free memory should be returned to the
+    /// OS.
     pub fn should_release_memory(&mut self, now: Now) -> bool {
         self.budget.should_release(now)
     }
@@ -315,33 +325,24 @@ impl Frontend {
 
     /// Closes every connection and wakes its task, because the server is stopping.
     pub fn finish_all(&mut self) {
-        self.conns.iter_mut().for_each(Conn::close);
+        for conn in self.conns.iter_mut() {
+            conn.close();
+        }
     }
 
+    /// Returns the handler of a connection, unless it is gone.
     #[inline]
     fn dispatcher(&mut self, id: ConnId, now: Now) -> Option<Dispatcher<'_>> {
-        let Frontend {
-            context,
-            budget,
-            output,
-            long_replies,
-            deferred,
-            stats,
-            watches,
-            metrics,
-            ..
-        } = self;
-        let conn = self.conns.get(id)?;
         let client = Responder {
-            conn,
-            context,
-            budget,
-            output,
-            long_replies,
-            deferred,
-            stats,
-            watches,
-            metrics,
+            conn: self.conns.get(id)?,
+            context: &self.context,
+            budget: &mut self.budget,
+            output: &mut self.output,
+            long_replies: &mut self.long_replies,
+            deferred: &mut self.deferred,
+            stats: &mut self.stats,
+            watches: &mut self.watches,
+            metrics: &mut self.metrics,
             now,
         };
         Some(Dispatcher {
@@ -355,10 +356,11 @@ impl Frontend {
     /// Runs `act` on the responder of a connection, unless it is gone.
     #[inline]
     fn respond<R>(&mut self, id: ConnId, now: Now, act: impl FnOnce(&mut Responder<'_>) -> R) -> Option<R> {
-        self.dispatcher(id, now)
-            .map(|mut dispatcher| act(&mut dispatcher.client))
+        let mut dispatcher = self.dispatcher(id, now)?;
+        Some(act(&mut dispatcher.client))
     }
 
+    /// Flushes some connections, chosen by `next`, and schedules another turn for the rest.
     fn flush(&mut self, next: impl Fn(&mut VecDeque<ConnId>) -> Option<ConnId>) {
         self.output
             .flush_some(next, &mut self.conns, &mut self.budget, &mut self.metrics);
@@ -367,32 +369,35 @@ impl Frontend {
         }
     }
 
+    /// Closes a removed connection, and subtracts it from every total and limit.
     fn release(&mut self, mut conn: Conn) {
         // Neither side had started an orderly close.
-        if matches!(conn.phase, Phase::Handshake | Phase::Serving) && !conn.link.is_closed() {
+        if matches!(conn.phase(), Phase::Handshake | Phase::Serving) && !conn.link().is_closed() {
             self.metrics.count(Counter::ConnectionDrop, 1);
         }
-        conn.link.close();
+        conn.link().close();
+
         self.intake.backpressure.leave(&mut conn);
         self.budget.update(&mut conn);
         self.output.forget(&mut conn);
-        if let Some(reply) = conn.pipeline.long_reply() {
+        if let Some(reply) = conn.pipeline().long_reply() {
             reply.release(&mut self.tree().borrow_mut());
         }
-        let Context {
-            shared,
-            index,
-            to_replica,
-            ..
-        } = &self.context;
-        shared.leave(conn.peer().ip());
-        shared.unassign(*index);
-        if conn.session != SessionId::NONE {
-            to_replica.post(ToReplica::Release {
-                origin: self.context.origin(conn.id),
-                session: conn.session,
+
+        let context = &self.context;
+        context.shared.leave(conn.peer().ip());
+        context.shared.unassign(context.index);
+        if conn.session() != SessionId::NONE {
+            context.to_replica.post(ToReplica::Release {
+                origin: context.origin(conn.id()),
+                session: conn.session(),
             });
         }
+    }
+
+    fn check_watch_budget(&mut self) {
+        let budget = &mut self.watch_budget;
+        budget.check(&self.watches, &mut self.conns, &self.context, &mut self.metrics);
     }
 
     fn log_mode(&self) {
@@ -408,7 +413,7 @@ impl Frontend {
             self.budget.check(&self.conns);
             self.output.check(&self.conns);
             self.intake.backpressure.check(&self.conns);
-            Pipeline::check(self.conns.iter().map(|conn| &conn.pipeline), self.context.backlog.get());
+            Pipeline::check(self.conns.iter().map(Conn::pipeline), self.context.backlog.get());
         }
     }
 }

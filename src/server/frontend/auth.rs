@@ -6,7 +6,6 @@ pub(crate) mod audit;
 pub mod kerberos;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use metrics::Counter;
 use output::log_throttle::LogThrottle;
@@ -30,6 +29,23 @@ use kerberos::{KerberosVerifier, VerifyRequest, VerifyResult};
 
 /// Maximum number of characters of an unknown scheme that are logged.
 const SCHEME_SHOWN_MAX: usize = 32;
+
+/// Why a verified certificate does not admit its client.
+#[derive(Debug, thiserror::Error)]
+enum CertificateError {
+    #[error("the certificate does not match the client's address, which ssl.clientHostnameVerification requires")]
+    WrongAddress,
+    #[error("the certificate cannot be parsed")]
+    Malformed,
+    #[error("the certificate's subject is too long")]
+    SubjectTooLong,
+}
+
+impl From<CertificateError> for TlsRejection {
+    fn from(error: CertificateError) -> TlsRejection {
+        TlsRejection::Reported(error.to_string())
+    }
+}
 
 /// The authentication state of one frontend.
 pub(crate) struct Authenticator {
@@ -62,10 +78,12 @@ impl Authenticator {
         let settings = &client.context.settings.auth;
         let outcome = match scheme {
             // The certificate has already provided the identity.
-            "x509" if client.conn.identities.iter().any(|it| &*it.scheme == "x509") => AuthOutcome::Added(Vec::new()),
+            "x509" if client.conn.credentials().has_scheme("x509") => AuthOutcome::Added(Vec::new()),
             _ => authenticate(settings, scheme, packet.auth),
         };
-        if let ("ensemble", Some(names)) = (scheme, &settings.ensemble_names) {
+        if scheme == "ensemble"
+            && let Some(names) = &settings.ensemble_names
+        {
             let counter = match outcome {
                 _ if is_ensemble_unnamed(names, packet.auth) => Counter::EnsembleAuthSkip,
                 AuthOutcome::Added(_) | AuthOutcome::Cleared => Counter::EnsembleAuthSuccess,
@@ -73,14 +91,16 @@ impl Authenticator {
             };
             client.metrics.count(counter, 1);
         }
+
         match outcome {
             AuthOutcome::Added(identities) => {
-                if !client.conn.add_identities(identities) {
+                let is_added = client.conn.add_identities(identities);
+                if !is_added {
                     self.log_failure(client.conn.peer(), "closing a connection", "it has too many identities");
                     return reply(client, request, Code::AuthFailed, None);
                 }
             }
-            AuthOutcome::Cleared => client.conn.identities = Arc::from([]),
+            AuthOutcome::Cleared => client.conn.credentials_mut().clear_identities(),
             AuthOutcome::Failed => {
                 let scheme: String = scheme.chars().take(SCHEME_SHOWN_MAX).collect();
                 let reason =
@@ -104,18 +124,15 @@ impl Authenticator {
             return Some(ReaderAction::Close);
         };
         let sasl = &client.context.settings.auth.sasl;
-        match client.conn.login.step(sasl, token) {
+        match client.conn.credentials_mut().login_mut().step(sasl, token) {
             SaslStep::Verify(exchange, keytab) => {
-                let conn = client.conn.id;
-                let token = token.to_vec();
-                let names = sasl.names.clone();
                 self.kerberos.submit(VerifyRequest {
-                    conn,
+                    conn: client.conn.id(),
                     request,
                     exchange,
-                    token,
+                    token: token.to_vec(),
                     keytab,
-                    names,
+                    names: sasl.names.clone(),
                 });
                 Some(ReaderAction::Wait)
             }
@@ -123,44 +140,44 @@ impl Authenticator {
         }
     }
 
-    /// Handles the result of verifying a Kerberos ticket. The reader task learns its next action from the connection's phase.
+    /// Handles the result of verifying a Kerberos ticket. The reader task learns its next action from the connection's
+    /// phase.
     pub fn on_verified(&mut self, client: &mut Responder<'_>, result: VerifyResult) {
-        client.conn.login = result.exchange.map_or(SaslState::Finished, SaslState::Ticket);
+        *client.conn.credentials_mut().login_mut() = match result.exchange {
+            Some(exchange) => SaslState::Ticket(exchange),
+            None => SaslState::Finished,
+        };
         self.answer_sasl(client, result.request, result.step);
-        client.conn.reader.notify();
+        client.conn.wake_reader();
     }
 
     /// Gives a new connection the identities that its PROXY protocol header states.
     pub fn on_header(&mut self, client: &mut Responder<'_>, sender: SocketAddr, header: &Header) {
-        client.conn.sender = Some(ProxySender {
+        client.conn.set_sender(ProxySender {
             address: sender.ip(),
             terminates_tls: header.subject.is_some(),
         });
         if header.addresses.is_none() {
-            client.conn.identities = Arc::from([]);
+            client.conn.credentials_mut().clear_identities();
         }
-        if let Some(Err(reason)) = header
-            .subject
-            .as_deref()
-            .filter(|it| !it.is_empty())
-            .map(|it| add_subject(client, it))
-        {
-            self.log_failure(client.conn.peer(), "client rejected", reason);
+
+        let subject = header.subject.as_deref().unwrap_or_default();
+        if subject.is_empty() {
+            return;
+        }
+        if let Err(error) = add_subject(client, subject) {
+            self.log_failure(client.conn.peer(), "client rejected", &error.to_string());
             client.conn.close();
         }
     }
 
     /// Counts and logs a rejected TLS connection.
     pub fn on_tls_rejection(&mut self, client: &mut Responder<'_>, rejection: &TlsRejection) {
-        let is_crowded = matches!(rejection, TlsRejection::TooManyHandshakes);
-        client.metrics.count(
-            if is_crowded {
-                Counter::TlsHandshakeExceeded
-            } else {
-                Counter::UnsuccessfulHandshake
-            },
-            1,
-        );
+        let counter = match rejection {
+            TlsRejection::TooManyHandshakes => Counter::TlsHandshakeExceeded,
+            TlsRejection::Gone | TlsRejection::Reported(_) => Counter::UnsuccessfulHandshake,
+        };
+        client.metrics.count(counter, 1);
         if let TlsRejection::Reported(reason) = rejection {
             client.context.shared.count_failed_auth();
             self.log_failure(client.conn.peer(), "client rejected on a TLS port", reason);
@@ -169,45 +186,54 @@ impl Authenticator {
 
     /// Logs an authentication failure, unless the same one was logged recently.
     pub fn log_failure(&mut self, peer: SocketAddr, what: &str, reason: &str) {
-        if self
-            .failures
-            .on_failed(&peer.ip().to_string(), reason, clock::monotonic())
-        {
+        let address = peer.ip().to_string();
+        if self.failures.on_failed(&address, reason, clock::monotonic()) {
             tracing::warn!(%peer, "{what}: {reason}");
         }
     }
 
+    /// Replies with the next step of a SASL exchange.
     fn answer_sasl(
         &mut self,
         client: &mut Responder<'_>,
         request: RequestContext,
         step: SaslStep,
     ) -> Option<ReaderAction> {
-        let settings = &client.context.settings.auth;
-        let reason = match step {
-            SaslStep::Said(token) => return reply(client, request, Code::Ok, token.as_deref()),
-            SaslStep::Known { user, token } if client.conn.add_identities(login::identities(&settings.sasl, &user)) => {
+        match step {
+            SaslStep::Said(token) => reply(client, request, Code::Ok, token.as_deref()),
+            SaslStep::Known { user, token } => {
+                let identities = login::identities(&client.context.settings.auth.sasl, &user);
+                let is_added = client.conn.add_identities(identities);
+                if !is_added {
+                    return self.fail_sasl(client, request, "too many identities");
+                }
                 tracing::debug!(peer = %client.conn.peer(), user, "SASL authentication succeeded");
-                return reply(client, request, Code::Ok, token.as_deref());
+                reply(client, request, Code::Ok, token.as_deref())
             }
-            SaslStep::Failed(reason) => reason,
-            _ => "too many identities".to_owned(),
+            SaslStep::Failed(reason) => self.fail_sasl(client, request, &reason),
+            SaslStep::Verify(..) => unreachable!("a ticket is verified before it is answered"),
+        }
+    }
+
+    /// Logs a failed SASL exchange, and ends the connection unless the settings let it continue.
+    fn fail_sasl(&mut self, client: &mut Responder<'_>, request: RequestContext, reason: &str) -> Option<ReaderAction> {
+        let settings = &client.context.settings.auth;
+        let is_enforced = settings.enforced_schemes.iter().any(|scheme| &**scheme == "sasl");
+        let code = if is_enforced {
+            Code::SessionClosedRequireSaslAuth
+        } else if settings.sasl.is_failure_allowed {
+            Code::Ok
+        } else {
+            Code::AuthFailed
         };
-        let code = match settings.enforced_schemes.iter().any(|scheme| &**scheme == "sasl") {
-            true => Code::SessionClosedRequireSaslAuth,
-            false if settings.sasl.is_failure_allowed => Code::Ok,
-            false => Code::AuthFailed,
-        };
-        let next = if code == Code::Ok {
+
+        let consequence = if code == Code::Ok {
             "continuing unauthenticated"
         } else {
             "closing the connection"
         };
-        self.log_failure(
-            client.conn.peer(),
-            "SASL authentication failed",
-            &format!("{reason}; {next}"),
-        );
+        let details = format!("{reason}; {consequence}");
+        self.log_failure(client.conn.peer(), "SASL authentication failed", &details);
         reply(client, request, code, None)
     }
 }
@@ -219,38 +245,41 @@ pub(crate) fn add_certificate(
     certificate: &CertificateDer<'_>,
     checks_address: bool,
 ) -> Result<(), TlsRejection> {
-    let is_senders = client.conn.has_forwarded_subject();
-    let rejection = |it: &str| TlsRejection::Reported(it.into());
-    let address = if is_senders {
-        client.conn.sender_address()
+    let route = client.conn.route();
+    let belongs_to_sender = route.has_forwarded_subject();
+    let client_address = client.conn.peer().ip();
+    let holder_address = if belongs_to_sender {
+        route.sender_address(client_address)
     } else {
-        client.conn.peer().ip()
+        client_address
     };
-    if checks_address && !name::is_for(certificate, &address.to_string()) {
-        let text = "the certificate does not match the client's address, which ssl.clientHostnameVerification requires";
-        return Err(rejection(text));
+    if checks_address && !name::is_for(certificate, &holder_address.to_string()) {
+        return Err(CertificateError::WrongAddress.into());
     }
-    if is_senders {
+    if belongs_to_sender {
         return Ok(());
     }
-    let subject = name::of(certificate).ok_or("the certificate cannot be parsed");
-    subject
-        .and_then(|subject| add_subject(client, &subject))
-        .map_err(rejection)
+
+    let subject = name::of(certificate).ok_or(CertificateError::Malformed)?;
+    add_subject(client, &subject)?;
+    Ok(())
 }
 
-fn add_subject(client: &mut Responder<'_>, subject: &str) -> Result<(), &'static str> {
+/// Gives a client the identity of a certificate's subject, and that of the superuser if the subject is configured so.
+fn add_subject(client: &mut Responder<'_>, subject: &str) -> Result<(), CertificateError> {
     let is_super = client.context.settings.auth.x509_super.as_deref() == Some(subject);
-    let identities = ["x509"]
-        .into_iter()
-        .chain(is_super.then_some("super"))
-        .map(|it| Identity::new(it, subject));
     tracing::debug!(peer = %client.conn.peer().ip(), subject, is_super, "client authenticated with a certificate");
-    client
-        .conn
-        .add_identities(identities.collect())
-        .then_some(())
-        .ok_or("the certificate's subject is too long")
+
+    let mut identities = vec![Identity::new("x509", subject)];
+    if is_super {
+        identities.push(Identity::new("super", subject));
+    }
+    let is_added = client.conn.add_identities(identities);
+    if is_added {
+        Ok(())
+    } else {
+        Err(CertificateError::SubjectTooLong)
+    }
 }
 
 /// Replies to an auth or SASL packet. A failure ends the connection.
@@ -261,7 +290,9 @@ fn reply(
     token: Option<&[u8]>,
 ) -> Option<ReaderAction> {
     client.reply_to_auth(request, code, token);
-    (code != Code::Ok)
-        .then(|| client.conn.finish())
-        .map(|()| ReaderAction::Finish)
+    if code == Code::Ok {
+        return None;
+    }
+    client.conn.finish();
+    Some(ReaderAction::Finish)
 }

@@ -1,50 +1,57 @@
 //! A frontend's state for one connection. The socket and its buffers belong to `net`.
 //!
-//! Invariant: a closed connection is removed by its reader task, which is woken if it is waiting.
+//! [`Conn`] owns the lifecycle, and holds one small type for each other subject. Only [`backpressure`] changes its
+//! pause, and only [`budget`] its memory usage.
+//!
+//! Invariants:
+//! - A connection has a session from the time at which it begins serving, and keeps that session.
+//! - A closed connection is removed by its reader task, which is woken if it is waiting.
+//! - A new identity makes the withheld events due for another check.
 
 pub mod backpressure;
 pub mod budget;
 pub mod client_link;
+mod credentials;
 pub mod incoming;
+mod notifications;
 pub(crate) mod proxy_port;
+mod restoration;
+mod route;
+mod session;
 pub(crate) mod shed;
+mod stats;
 pub(crate) mod table;
 pub mod tls;
 mod withheld;
 pub(crate) mod wrong_protocol;
 
-use std::collections::VecDeque;
-use std::net::{IpAddr, SocketAddr};
-use std::ops::Range;
+pub use restoration::PendingRewatch;
+pub use route::ProxySender;
+pub use stats::ConnStats;
+
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ids::{Millis, SessionId};
-use metrics::RequestLatency;
 use proto::keeper::Extensions;
-use proto::opcode::OpCode;
-use proto::record::ProxyHello;
+use proto::record::{ConnectRequest, ProxyHello};
 use runtime::clock::Now;
 use runtime::notify::Notify;
-use security::login::SaslState;
-use status::report::java_address;
 use tree::acl::Identity;
-use tree::code::Code;
-use tree::watch_fire::Rewatch;
 
 use super::context::Context;
-use super::pipeline::{Pipeline, RequestContext};
-use super::replay::progress::Replay;
+use super::pipeline::Pipeline;
 use crate::mailbox::messages::{ConnId, ToReplica};
 use backpressure::Pause;
 use budget::MemoryUse;
 use client_link::ClientLink;
-use withheld::Withheld;
-
-/// Maximum total size of one connection's identities. Each auth packet may add one, and every ACL with an `auth` entry
-/// copies them.
-const IDENTITIES_MAX_BYTES: usize = 16 * 1024;
+use credentials::{Credentials, Gain};
+use notifications::Notifications;
+use restoration::Restoration;
+use route::Route;
+use session::ClientSession;
 
 /// The lifecycle phase of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,211 +68,76 @@ pub enum Phase {
     Finished,
 }
 
-/// A setWatches or resume request whose watches are restored in slices.
-#[derive(Debug)]
-pub struct PendingRewatch {
-    pub(super) request: RequestContext,
-    /// The last zxid that the client had seen.
-    pub(super) relative_zxid: i64,
-    /// The remaining watches, each with the length of its path.
-    pub(super) watches: VecDeque<(Rewatch, u32)>,
-    /// The paths of all watches, concatenated.
-    pub(super) paths: String,
-    /// The length of the paths that are already restored.
-    pub(super) done_len: usize,
-    /// The reply. Watches before an invalid one still take effect.
-    pub(super) outcome: Result<(), Code>,
-}
-
-impl PendingRewatch {
-    /// Takes the next watch to restore.
-    pub(super) fn next_watch(&mut self) -> Option<(Rewatch, &str)> {
-        let (list, len) = self.watches.pop_front()?;
-        let path = &self.paths[self.done_len..][..len as usize];
-        self.done_len += path.len();
-        Some((list, path))
-    }
-
-    /// Returns the memory that it uses, in bytes.
-    pub fn held_bytes(&self) -> usize {
-        self.paths.capacity() + self.watches.capacity() * size_of::<(Rewatch, u32)>()
-    }
-}
-
-/// The statistics of one connection, for `cons`.
-#[derive(Debug)]
-pub struct ConnStats {
-    /// Frames read since connect or reset.
-    pub received: u64,
-    /// Frames written since connect or reset.
-    pub sent: u64,
-    /// Latencies since connect or reset.
-    pub latency: RequestLatency,
-    /// When the connection was made, ms since 1970.
-    pub established: Millis,
-    /// The last operation answered.
-    pub last_op: &'static str,
-    /// The last non-negative xid that was answered.
-    pub last_cxid: Option<i32>,
-    /// Zxid of the last reply.
-    pub last_zxid: i64,
-    /// Monotonic time of the last reply.
-    pub last_response: Millis,
-    /// Latency of the last reply, ms.
-    pub last_latency_ms: u64,
-}
-
-impl ConnStats {
-    fn new(established: Millis) -> ConnStats {
-        ConnStats {
-            received: 0,
-            sent: 0,
-            latency: RequestLatency::default(),
-            established,
-            last_op: "NA",
-            last_cxid: None,
-            last_zxid: 0,
-            last_response: Millis::new(0),
-            last_latency_ms: 0,
-        }
-    }
-
-    /// Resets the statistics, for `crst`.
-    pub fn reset(&mut self) {
-        *self = ConnStats {
-            last_zxid: -1,
-            ..ConnStats::new(self.established)
-        };
-    }
-}
-
-/// The load balancer that forwards a connection on the PROXY protocol port.
-#[derive(Clone, Copy, Debug)]
-pub struct ProxySender {
-    /// The sender's own address.
-    pub address: IpAddr,
-    /// Its header had Ringkeeper's subject field, so a certificate on this connection is the sender's own.
-    pub terminates_tls: bool,
-}
-
-/// A connection's notifications that are not sent yet.
-#[derive(Default)]
-pub(crate) struct Notifications {
-    /// Bytes added since the last flush.
-    pub unflushed_bytes: usize,
-    /// Bytes added since the outbox was last empty.
-    pub unsent_bytes: usize,
-    /// The frames that wait for a long reply to finish.
-    pub held: Vec<u8>,
-    /// The events that wait for the client to authenticate.
-    pub withheld: Withheld,
-    /// While a large transaction notifies, the part of its shared events that has yet to enter the outbox.
-    pub run: Option<Range<usize>>,
-}
-
-/// The optional parts of the protocol that a client uses.
-#[derive(Default)]
-pub(crate) struct Dialect {
-    /// Whether its handshake had the readOnly field, and so expects it back.
-    pub knows_read_only: bool,
-    /// ClickHouse Keeper's extensions. `None` until the first request decides.
-    pub extensions: Option<Extensions>,
-}
-
 /// One connection.
 pub(crate) struct Conn {
-    /// The connection's id on this frontend.
-    pub id: ConnId,
+    id: ConnId,
     /// The socket, shared with the task that reads it.
-    pub link: Rc<dyn ClientLink>,
+    link: Rc<dyn ClientLink>,
     /// Wakes the reader task when it may be able to continue.
-    pub reader: Rc<Notify>,
-    /// The lifecycle phase.
-    pub phase: Phase,
-    /// Its session, `NONE` before it has one.
-    pub session: SessionId,
-    /// Negotiated timeout, ms.
-    pub timeout_ms: i32,
-    pub dialect: Dialect,
-    /// Set if the handshake declared that `ringkeeper proxy` makes this connection.
-    pub proxy: Option<ProxyHello>,
-    /// Rebalancing spares this connection: its client is ClickHouse, or has come back after it was disconnected.
-    pub is_pinned: bool,
-    /// Set if the connection began with a PROXY protocol header. The link then has the client's address.
-    pub sender: Option<ProxySender>,
-    /// The client's identities. Replaced as a whole when one is added, so that queued requests keep the old set.
-    pub identities: Arc<[Identity]>,
-    /// The state of its SASL exchange.
-    pub login: SaslState,
-    /// Requests that are not answered yet.
-    pub pipeline: Pipeline,
-    /// The setWatches or resume request in progress. No further request is read until it is answered.
-    pub rewatch: Option<Box<PendingRewatch>>,
-    /// Set from a proxy's first resume request until the reply to its last.
-    pub replay: Option<Box<Replay>>,
-    pub notifications: Notifications,
-    /// The part of a tick in which the session was last touched. Skipping further touches in it saves a message per
-    /// frame.
-    touched_tick: i64,
-    pub pause: Pause,
-    pub memory: MemoryUse,
-    /// Statistics for `cons`.
-    pub stats: ConnStats,
+    reader: Rc<Notify>,
+    phase: Phase,
+    session: ClientSession,
+    route: Route,
+    credentials: Credentials,
+    /// ClickHouse Keeper's extensions. `None` until the handshake or the first request decides.
+    extensions: Option<Extensions>,
+    is_pinned: bool,
+    pipeline: Pipeline,
+    /// Set while the replica has a batch that prunes a subtree: the most deletes in further batches.
+    pruning_deletes_left: Option<u32>,
+    restoration: Restoration,
+    notifications: Notifications,
+    pause: Pause,
+    memory: MemoryUse,
+    stats: ConnStats,
 }
 
+// The lifecycle.
 impl Conn {
-    /// Creates the state of a newly accepted connection.
-    pub fn new(id: ConnId, link: Rc<dyn ClientLink>, pipeline: Pipeline, wall: Millis) -> Conn {
-        let address = &java_address(link.peer_addr().ip());
+    /// Creates the state of a connection that was accepted at the wall-clock time `established`.
+    pub fn new(id: ConnId, link: Rc<dyn ClientLink>, pipeline: Pipeline, established: Millis) -> Conn {
+        let credentials = Credentials::of_address(link.peer_addr().ip());
         Conn {
             id,
             link,
-            reader: Rc::new(Notify::default()),
+            reader: Rc::default(),
             phase: Phase::Handshake,
-            session: SessionId::NONE,
-            timeout_ms: 0,
-            dialect: Dialect::default(),
-            proxy: None,
-            sender: None,
+            session: ClientSession::new(),
+            route: Route::default(),
+            credentials,
+            extensions: None,
             is_pinned: false,
-            identities: Arc::from([Identity::new("ip", address)]),
-            login: SaslState::default(),
             pipeline,
-            rewatch: None,
-            replay: None,
+            pruning_deletes_left: None,
+            restoration: Restoration::default(),
             notifications: Notifications::default(),
-            touched_tick: i64::MIN,
             pause: Pause::default(),
             memory: MemoryUse::default(),
-            stats: ConnStats::new(wall),
+            stats: ConnStats::new(established),
         }
     }
 
-    /// Returns the client's address.
-    pub fn peer(&self) -> SocketAddr {
-        self.link.peer_addr()
+    /// Returns the connection's id on this frontend.
+    pub fn id(&self) -> ConnId {
+        self.id
     }
 
-    #[inline]
-    pub fn extensions(&self) -> Extensions {
-        self.dialect.extensions.unwrap_or_default()
+    /// Returns how far the connection is in its lifecycle.
+    pub fn phase(&self) -> Phase {
+        self.phase
     }
 
-    pub fn timeout(&self) -> Duration {
-        Duration::from_millis(self.timeout_ms.unsigned_abs().into())
+    /// Accepts a handshake with the negotiated timeout. Nothing more is read until the replica has decided.
+    pub fn begin_establishing(&mut self, handshake: &ConnectRequest<'_>, timeout_ms: i32) {
+        self.phase = Phase::Establishing;
+        self.session.negotiate(handshake, timeout_ms);
     }
 
-    /// Reports to the replica that the session is alive, unless that was done very recently.
-    #[inline]
-    pub fn touch(&mut self, context: &Context, now: Now) {
-        let interval = touch_interval(
-            now.monotonic.to_i64(),
-            self.timeout_ms.into(),
-            context.settings.tick_time_ms,
-        );
-        if std::mem::replace(&mut self.touched_tick, interval) != interval {
-            context.to_replica.post(ToReplica::Touch(self.session));
-        }
+    /// Starts serving the session that the replica has granted, and wakes the reader task.
+    pub fn begin_serving(&mut self, session: SessionId) {
+        self.phase = Phase::Serving;
+        self.session.grant(session);
+        self.reader.notify();
     }
 
     /// Reads no further request. The outstanding ones are still answered.
@@ -287,90 +159,197 @@ impl Conn {
         self.link.close();
         self.reader.notify();
     }
+}
 
-    /// Returns the address at the other end of the TCP connection, which may be a load balancer's.
-    pub fn sender_address(&self) -> IpAddr {
-        self.sender
-            .map_or_else(|| self.link.peer_addr().ip(), |sender| sender.address)
+// The socket and its reader task.
+impl Conn {
+    /// Returns the sending side of the socket.
+    pub fn link(&self) -> &dyn ClientLink {
+        &*self.link
     }
 
-    /// Returns whether a trusted sender has stated the client's address and certificate subject.
-    pub fn has_forwarded_subject(&self) -> bool {
-        self.sender.is_some_and(|sender| sender.terminates_tls)
+    /// Returns the client's address.
+    pub fn peer(&self) -> SocketAddr {
+        self.link.peer_addr()
+    }
+
+    /// Returns the notification that the reader task waits for while it is paused.
+    pub fn reader(&self) -> &Rc<Notify> {
+        &self.reader
+    }
+
+    /// Makes the reader task check whether it can continue.
+    pub fn wake_reader(&self) {
+        self.reader.notify();
+    }
+
+    /// Sends the rest of the outbox in a separate task, which wakes the reader task when it is done.
+    pub fn flush_rest(&self) {
+        let link = Rc::clone(&self.link);
+        link.flush_rest(Rc::clone(&self.reader));
+    }
+}
+
+// The session and its client.
+impl Conn {
+    /// Returns the connection's session, which is `NONE` until the replica grants one.
+    pub fn session(&self) -> SessionId {
+        self.session.id()
+    }
+
+    /// Returns the negotiated session timeout, which is 0 before the handshake.
+    pub fn timeout_ms(&self) -> i32 {
+        self.session.timeout_ms()
+    }
+
+    /// Returns [`timeout_ms`](Conn::timeout_ms) as a duration.
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms().unsigned_abs().into())
+    }
+
+    /// Returns whether the client's handshake had the readOnly field, so that it expects one in the response.
+    pub fn knows_read_only(&self) -> bool {
+        self.session.knows_read_only()
+    }
+
+    /// Reports to the replica that the session is alive, unless that was done very recently.
+    #[inline]
+    pub fn touch(&mut self, context: &Context, now: Now) {
+        if self.session.take_touch(now.monotonic, context.settings.tick_time_ms) {
+            context.to_replica.post(ToReplica::Touch(self.session.id()));
+        }
+    }
+
+    /// Returns the proxy and the load balancer that forward the connection, if any do.
+    pub fn route(&self) -> &Route {
+        &self.route
+    }
+
+    /// Records that the connection began with a PROXY protocol header from `sender`.
+    pub fn set_sender(&mut self, sender: ProxySender) {
+        self.route.set_sender(sender);
+    }
+
+    /// Records that `ringkeeper proxy` makes this connection, and removes the identities that are the proxy's own.
+    pub fn set_proxy(&mut self, hello: ProxyHello) {
+        self.route.set_proxy(hello);
+        if !self.route.has_forwarded_subject() {
+            // The address and the certificate are the proxy's, and must not become its clients' rights.
+            self.credentials.clear_identities();
+        }
+    }
+
+    /// Returns the client's current identities. A request that has to wait keeps a clone of them.
+    pub fn identities(&self) -> &Arc<[Identity]> {
+        self.credentials.identities()
     }
 
     /// Adds the identities that the connection does not have yet. Returns false if that would exceed the size limit.
     pub fn add_identities(&mut self, added: Vec<Identity>) -> bool {
-        let new: Vec<Identity> = added
-            .into_iter()
-            .filter(|identity| !self.identities.contains(identity))
-            .collect();
-        let size = |identity: &Identity| size_of::<Identity>() + identity.scheme.len() + identity.id.len();
-        if self.identities.iter().chain(&new).map(size).sum::<usize>() > IDENTITIES_MAX_BYTES {
-            return false;
-        }
-        if !new.is_empty() {
-            self.identities = self.identities.iter().cloned().chain(new).collect();
+        let gain = self.credentials.add_identities(added);
+        if gain == Gain::NewIdentities {
             self.notifications.withheld.on_authenticated();
         }
-        true
+        gain != Gain::OverLimit
+    }
+
+    /// Returns the state of the client's authentication.
+    pub fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
+    /// Returns the state of the client's authentication, to advance it.
+    pub fn credentials_mut(&mut self) -> &mut Credentials {
+        &mut self.credentials
+    }
+
+    /// Returns the connection's extensions. It has none while they are undecided.
+    #[inline]
+    pub fn extensions(&self) -> Extensions {
+        self.extensions.unwrap_or_default()
+    }
+
+    /// Returns whether a handshake or a request has decided the extensions.
+    pub fn has_decided_extensions(&self) -> bool {
+        self.extensions.is_some()
+    }
+
+    /// Decides the extensions, by which all later requests are interpreted.
+    pub fn decide_extensions(&mut self, extensions: Extensions) {
+        self.extensions = Some(extensions);
+    }
+
+    /// Makes rebalancing spare this connection: its client is ClickHouse, or has come back after it was disconnected.
+    pub fn pin(&mut self) {
+        self.is_pinned = true;
+    }
+
+    /// Returns whether rebalancing spares this connection.
+    pub fn is_pinned(&self) -> bool {
+        self.is_pinned
     }
 }
 
-/// Returns the abbreviation of an operation that `cons` prints.
-pub fn op_letters(op: Option<OpCode>) -> &'static str {
-    use OpCode as O;
-    match op {
-        Some(O::Ping) => "PING",
-        Some(O::CreateSession) => "SESS",
-        Some(O::Create | O::Create2 | O::CreateContainer | O::CreateTtl) => "CREA",
-        Some(O::Delete) => "DELE",
-        Some(O::SetData) => "SETD",
-        Some(O::SetAcl) => "SETA",
-        Some(O::Exists) => "EXIS",
-        Some(O::GetData) => "GETD",
-        Some(O::GetAcl) => "GETA",
-        Some(O::GetChildren | O::GetChildren2) => "GETC",
-        Some(O::GetAllChildrenNumber) => "GETACN",
-        Some(O::GetEphemerals) => "GETE",
-        Some(O::Sync) => "SYNC",
-        Some(O::Multi) => "MULT",
-        Some(O::MultiRead) => "MLTR",
-        Some(O::Check) => "CHEC",
-        Some(O::Reconfig) => "RECO",
-        Some(O::SetWatches) => "SETW",
-        Some(O::SetWatches2) => "STW2",
-        Some(O::AddWatch) => "ADDW",
-        Some(O::CheckWatches) => "CHKW",
-        Some(O::RemoveWatches) => "REMW",
-        Some(O::WhoAmI) => "HOMI",
-        Some(O::CloseSession) => "CLOS",
-        _ => "NA",
+// The work in progress.
+impl Conn {
+    /// Returns the requests that are not answered yet.
+    pub fn pipeline(&self) -> &Pipeline {
+        &self.pipeline
     }
-}
 
-/// Identifies the part of a tick in which one touch is enough.
-///
-/// Expiry is rounded up to a tick, so on the leader one touch per tick is exact. A follower's ticks are not aligned
-/// with the leader's, so its sessions can expire early by the length of one part. That length must stay well below the
-/// safety margin of a client's lease, which is 1/20 of the timeout.
-fn touch_interval(now_ms: i64, timeout_ms: i64, tick_time_ms: i64) -> i64 {
-    const TOUCHES_PER_TIMEOUT: i64 = 64;
-    let expiry_ms = now_ms + timeout_ms;
-    expiry_ms - expiry_ms.rem_euclid(tick_time_ms) % (timeout_ms / TOUCHES_PER_TIMEOUT).max(1)
-}
+    /// Returns the unanswered requests, to add or answer one.
+    pub fn pipeline_mut(&mut self) -> &mut Pipeline {
+        &mut self.pipeline
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// Records that the request that was just submitted is a pruning batch. No other request starts until its result.
+    pub fn begin_pruning_batch(&mut self, deletes_left: u32) {
+        self.pipeline.make_last_exclusive();
+        self.pruning_deletes_left = Some(deletes_left);
+    }
 
-    /// Regression: a follower reported one frame per tick, so the leader could expire a session almost a tick before
-    /// its timeout.
-    #[test]
-    fn touches_are_skipped_only_briefly_and_never_into_the_next_tick() {
-        let interval = |now_ms| touch_interval(now_ms, 4_000, 2_000);
-        assert_eq!(interval(0), interval(61));
-        assert_ne!(interval(0), interval(62));
-        assert_ne!(interval(1_999), interval(2_000));
+    /// Ends the pruning batch, if the replica has one. Returns the most deletes in further batches.
+    pub fn end_pruning_batch(&mut self) -> Option<u32> {
+        self.pruning_deletes_left.take()
+    }
+
+    /// Returns the state of restoring the client's watches.
+    pub fn restoration(&self) -> &Restoration {
+        &self.restoration
+    }
+
+    /// Returns the state of restoring the client's watches, to advance it.
+    pub fn restoration_mut(&mut self) -> &mut Restoration {
+        &mut self.restoration
+    }
+
+    /// Returns the notifications that are not sent yet.
+    pub fn notifications(&self) -> &Notifications {
+        &self.notifications
+    }
+
+    /// Returns the unsent notifications, to add or send some.
+    pub fn notifications_mut(&mut self) -> &mut Notifications {
+        &mut self.notifications
+    }
+
+    /// Returns the connection's standing in the wait queues.
+    pub fn pause(&self) -> &Pause {
+        &self.pause
+    }
+
+    /// Returns the connection's part of the memory budget.
+    pub fn memory(&self) -> &MemoryUse {
+        &self.memory
+    }
+
+    /// Returns the statistics that `cons` reports.
+    pub fn stats(&self) -> &ConnStats {
+        &self.stats
+    }
+
+    /// Returns the statistics, to count a frame or reset them.
+    pub fn stats_mut(&mut self) -> &mut ConnStats {
+        &mut self.stats
     }
 }

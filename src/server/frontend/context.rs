@@ -17,6 +17,7 @@ use crate::mailbox::messages::{ClientConn, ConnId, ToReplica};
 
 /// A frontend's settings, its tree, and the server's mode.
 pub struct Context {
+    /// This frontend's number, from 0.
     pub index: u16,
     /// The number of frontends. Server-wide limits such as `globalOutstandingLimit` are divided among them.
     pub count: usize,
@@ -25,6 +26,7 @@ pub struct Context {
     pub to_replica: Outlet<ToReplica>,
     pub shared: Arc<Shared>,
     pub mode: Mode,
+    /// The monotonic time at which `mode` began.
     pub mode_since: Millis,
     /// The member has no leader, and its clients wait for the next one.
     pub is_suspended: bool,
@@ -51,6 +53,7 @@ pub struct Wakeups {
 }
 
 impl Context {
+    /// Creates the context of frontend `index` of `count`. A member of an ensemble serves no clients at first.
     pub fn new(
         (index, count): (u16, usize),
         settings: Rc<FrontendSettings>,
@@ -64,7 +67,7 @@ impl Context {
             Mode::Standalone
         };
         let mode_since = settings.started;
-        let (is_suspended, backlog, requests, wakeups) = Default::default();
+
         Context {
             index,
             count,
@@ -74,12 +77,17 @@ impl Context {
             shared,
             mode,
             mode_since,
-            is_suspended,
+            is_suspended: false,
             replica_stalled_ms: None,
-            backlog,
-            requests,
-            wakeups,
+            backlog: Rc::default(),
+            requests: Rc::default(),
+            wakeups: Rc::default(),
         }
+    }
+
+    /// Returns whether this is the frontend that logs and counts what all of them see.
+    pub fn is_first_frontend(&self) -> bool {
+        self.index == 0
     }
 
     /// Returns the last applied zxid, as a reply carries it.
@@ -88,6 +96,7 @@ impl Context {
         self.tree.borrow().last_zxid().to_wire()
     }
 
+    /// Returns the name under which the replica knows one of this frontend's connections.
     pub fn origin(&self, conn: ConnId) -> ClientConn {
         ClientConn {
             frontend: self.index,
@@ -99,12 +108,10 @@ impl Context {
     pub fn serves_clients(&self) -> bool {
         match self.mode {
             Mode::Idle => false,
-            Mode::Leader => self
-                .settings
-                .config
-                .membership
-                .as_ref()
-                .is_none_or(|membership| membership.leader_serves),
+            Mode::Leader => {
+                let membership = self.settings.config.membership.as_ref();
+                membership.is_none_or(|membership| membership.leader_serves)
+            }
             Mode::Standalone | Mode::Follower | Mode::Observer | Mode::ReadOnly => true,
         }
     }

@@ -1,7 +1,7 @@
 //! A frontend's part of the operators' control requests: it checks the client's permission, writes the audit log, and
 //! reports this member's status. The replica routes and executes the requests (`replica/control.rs`).
 //!
-//! Invariant: nothing is read from a connection while its control request is unanswered, so no later write overtakes it.
+//! Invariant: a control request is exclusive in its connection's pipeline, so no later write overtakes it.
 
 use std::cmp::Reverse;
 use std::slice;
@@ -21,71 +21,70 @@ use tree::code::Code;
 
 use super::auth::Authenticator;
 use super::auth::audit::{Auditor, user_names};
+use super::connection::Conn;
 use super::context::Context;
 use super::pipeline::RequestContext;
 use super::responder::Responder;
 use super::settings::FrontendSettings;
 use crate::mailbox::messages::{ControlCall, ToReplica};
 
-/// The limit for the lists in a reply, in bytes: about 400 connections. `jute.maxbuffer` applies if it is lower, because
-/// a reply must fit into a packet between members.
+/// The limit for the lists in a reply, in bytes: about 400 connections. `jute.maxbuffer` applies if it is lower,
+/// because a reply must fit into a packet between members.
 const LIST_LEN_MAX: usize = 64 << 10;
+
+const MS_PER_SECOND: i64 = 1000;
 
 /// Passes a control request to the replica, or rejects it.
 pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: RequestContext, body: &[u8]) {
     let Ok(record) = decode(body) else {
-        return client.refuse_in_order(request, Code::MarshallingError);
+        client.refuse_in_order(request, Code::MarshallingError);
+        return;
     };
-    let needed = if matches!(record, ControlRequest::Status { .. }) {
-        perms::READ
-    } else {
-        perms::WRITE
+
+    let context = client.context;
+    let settings = &context.settings;
+    let caller = caller_of(client.conn);
+    let needed = match record {
+        ControlRequest::Status { .. } => perms::READ,
+        _ => perms::WRITE,
     };
-    let conn = &client.conn;
-    let Context {
-        settings,
-        tree,
-        to_replica,
-        ..
-    } = client.context;
-    let identities = conn
-        .identities
-        .iter()
-        .map(|one| (one.scheme.to_string(), one.id.to_string()))
-        .collect();
-    let caller = ControlCaller {
-        session: conn.session.to_i64(),
-        ip: java_address(conn.peer().ip()),
-        identities,
-    };
-    if !is_allowed(&caller, needed, &tree.borrow(), &settings.schemes) {
-        audit_control(
-            &mut client.output.audit,
-            settings,
-            &record,
-            &caller,
-            AuditOutcome::Failure,
-        );
-        auth.log_failure(
-            conn.peer(),
-            "control request refused",
-            "no permission on /zookeeper/config",
-        );
-        return client.refuse_in_order(request, Code::NoAuth);
+    if !is_allowed(&caller, needed, &context.tree.borrow(), &settings.schemes) {
+        let auditor = &mut client.output.audit;
+        audit_control(auditor, settings, &record, &caller, AuditOutcome::Failure);
+        let peer = client.conn.peer();
+        auth.log_failure(peer, "control request refused", "no permission on /zookeeper/config");
+        client.refuse_in_order(request, Code::NoAuth);
+        return;
     }
+
     let reply_to = client.submit(request, 0);
-    let list_len_max = LIST_LEN_MAX.min(settings.frame_len_max_bytes) as i32;
-    to_replica.post(ToReplica::Control(Box::new(ControlCall {
+    client.conn.pipeline_mut().make_last_exclusive();
+    let call = ControlCall {
         reply_to,
         caller,
         request: record,
-        list_len_max,
-    })));
+        list_len_max: LIST_LEN_MAX.min(settings.frame_len_max_bytes) as i32,
+    };
+    context.to_replica.post(ToReplica::Control(Box::new(call)));
+}
+
+/// Describes a connection's client for the member that executes its request.
+fn caller_of(conn: &Conn) -> ControlCaller {
+    let identities = conn
+        .identities()
+        .iter()
+        .map(|identity| (identity.scheme.to_string(), identity.id.to_string()));
+    ControlCaller {
+        session: conn.session().to_i64(),
+        ip: java_address(conn.peer().ip()),
+        identities: identities.collect(),
+    }
 }
 
 /// Logs a change that this server executes for another member's client.
 pub fn log_execution(
-    (request, caller): &(ControlRequest, ControlCaller),
+    request: &ControlRequest,
+    caller: &ControlCaller,
     auditor: &mut Auditor,
     settings: &FrontendSettings,
 ) {
@@ -104,9 +103,10 @@ pub fn log_execution(
 /// Logs the result of a change, even if the client has disconnected meanwhile.
 pub fn log_result(call: &ControlCall, reply: &ControlReply, auditor: &mut Auditor, settings: &FrontendSettings) {
     let ControlCall { request, caller, .. } = call;
-    let (Some((operation, target)), ip) = (change(request), &caller.ip) else {
+    let Some((operation, target)) = change(request) else {
         return;
     };
+    let ip = &caller.ip;
     let outcome = match reply {
         // Like a dry run, this changes nothing.
         ControlReply::TransferLeader { leader, successor, .. } if leader == successor => return,
@@ -126,6 +126,7 @@ pub fn log_result(call: &ControlCall, reply: &ControlReply, auditor: &mut Audito
     audit_control(auditor, settings, request, caller, outcome);
 }
 
+/// Adds the audit line of a request that changes something, if the audit log is enabled.
 fn audit_control(
     auditor: &mut Auditor,
     settings: &FrontendSettings,
@@ -133,7 +134,10 @@ fn audit_control(
     caller: &ControlCaller,
     outcome: AuditOutcome,
 ) {
-    let (Some(audit), Some((operation, target))) = (&settings.audit, change(request)) else {
+    let Some(audit) = &settings.audit else {
+        return;
+    };
+    let Some((operation, target)) = change(request) else {
         return;
     };
     let user = user_names(&identities(caller), audit, &settings.schemes);
@@ -153,28 +157,41 @@ fn audit_control(
 /// What the reply to a status request needs from the tree.
 #[derive(Clone, Copy)]
 pub struct StatusScope {
+    /// The session whose connection is listed, or `NONE` for all.
     wanted: SessionId,
+    /// Whether that session exists.
     has_session: bool,
+    /// Whether the caller may see session ids.
     shows_ids: bool,
 }
 
 impl StatusScope {
+    /// Reads the scope of the status request in `envelope` from the current tree.
     pub fn new(context: &Context, envelope: &ControlEnvelope) -> StatusScope {
-        let (wanted, shows_ids) = match &envelope.message {
-            ControlMessage::Request {
-                request: ControlRequest::Status { session, .. },
-                caller,
-            } => (SessionId::new(*session), shows_session_ids(context, caller)),
-            _ => (SessionId::NONE, false),
-        };
+        let mut wanted = SessionId::NONE;
+        let mut shows_ids = false;
+        if let ControlMessage::Request { request, caller } = &envelope.message
+            && let ControlRequest::Status { session, .. } = request
+        {
+            wanted = SessionId::new(*session);
+            shows_ids = shows_session_ids(context, caller);
+        }
         StatusScope {
             wanted,
             has_session: context.tree.borrow().has_session(wanted),
             shows_ids,
         }
     }
+
+    fn includes(&self, conn: &ConnStatus) -> bool {
+        let Some(session) = &conn.session else {
+            return false;
+        };
+        self.wanted == SessionId::NONE || session.id == self.wanted
+    }
 }
 
+/// Returns the reply to a status request whose query was refused or has timed out.
 pub fn overloaded() -> ControlReply {
     ControlReply::Refused {
         reason: "the member is overloaded; try again".to_owned(),
@@ -191,44 +208,26 @@ pub fn status(
     if !report.is_complete {
         return overloaded();
     }
-    let StatusScope {
-        wanted,
-        has_session,
-        shows_ids,
-    } = scope;
-    let now = options.now;
-    let is_listed = |conn: &&ConnStatus| {
-        conn.session
-            .as_ref()
-            .is_some_and(|session| wanted == SessionId::NONE || session.id == wanted)
-    };
-    let listed = busiest_first(
-        report
-            .frontends
-            .iter()
-            .flat_map(|frontend| &frontend.conns)
-            .filter(is_listed)
-            .collect(),
-        now,
-    );
-    let lines: Vec<String> = envelope
-        .fit(listed.iter().map(|conn| cons_line(conn, shows_ids)))
-        .collect();
+
+    let all = report.frontends.iter().flat_map(|frontend| &frontend.conns);
+    let included = all.filter(|conn| scope.includes(conn)).collect();
+    let ranked = busiest_first(included, options.now);
+
+    let all_lines = ranked.iter().map(|conn| cons_line(conn, scope.shows_ids));
+    let lines: Vec<String> = envelope.fit(all_lines).collect();
+    let (listed, unlisted) = ranked.split_at(lines.len());
+
     let ensemble = report.replica.ensemble.as_ref();
+    let leader = ensemble.and_then(|ensemble| ensemble.leader);
     ControlReply::Status {
         member: envelope.to,
-        leader: ensemble
-            .and_then(|ensemble| ensemble.leader)
-            .map_or(NO_MEMBER, |sid| sid.to_u64().cast_signed()),
+        leader: leader.map_or(NO_MEMBER, |sid| sid.to_u64().cast_signed()),
         epoch: ensemble.map_or(0, |ensemble| ensemble.epoch.into()),
-        has_session,
+        has_session: scope.has_session,
         summary: text::format(FourLetterCommand::Srvr, report, options),
         connections: lines.concat(),
-        average_rates: listed[..lines.len()]
-            .iter()
-            .map(|conn| average_rate(conn, now))
-            .collect(),
-        unlisted_count: (listed.len() - lines.len()) as i64,
+        average_rates: listed.iter().map(|conn| average_rate(conn, options.now)).collect(),
+        unlisted_count: unlisted.len() as i64,
     }
 }
 
@@ -253,11 +252,11 @@ fn busiest_first(mut conns: Vec<&ConnStatus>, now: Now) -> Vec<&ConnStatus> {
 
 /// Returns the requests per second since a connection was opened, over at least one second.
 fn average_rate(conn: &ConnStatus, now: Now) -> i64 {
-    let age_ms = conn
-        .session
-        .as_ref()
-        .map_or(0, |session| now.wall.to_i64() - session.established_ms);
-    conn.received.cast_signed().saturating_mul(1000) / age_ms.max(1000)
+    let age_ms = match &conn.session {
+        Some(session) => now.wall.to_i64() - session.established_ms,
+        None => 0,
+    };
+    conn.received.cast_signed().saturating_mul(MS_PER_SECOND) / age_ms.max(MS_PER_SECOND)
 }
 
 fn cons_line(conn: &ConnStatus, shows_id: bool) -> String {
@@ -275,14 +274,14 @@ fn change(request: &ControlRequest) -> Option<(&'static str, String)> {
             successor,
             is_dry_run: false,
             ..
-        } => Some((
-            "transferLeader",
-            if successor == NO_MEMBER {
+        } => {
+            let target = if successor == NO_MEMBER {
                 "any".to_owned()
             } else {
                 successor.to_string()
-            },
-        )),
+            };
+            Some(("transferLeader", target))
+        }
         ControlRequest::CloseSession {
             session,
             is_dry_run: false,

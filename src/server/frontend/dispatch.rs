@@ -1,7 +1,7 @@
-//! Reads the frames of one connection, and starts each request.
+//! Reads the frames of one connection, classifies each request, and starts it.
 //!
-//! Auth packets are handled immediately. Any other request touches the session. A read is answered now if the pipeline is
-//! empty. A write is added to the pipeline and sent to the replica, and returns in `from_replica.rs`.
+//! Auth packets are handled immediately. Any other request touches the session. A read is answered now if the pipeline
+//! is empty. A write is added to the pipeline and sent to the replica, and returns in `from_replica.rs`.
 //!
 //! Invariant: an operation that clients may not send gets UNIMPLEMENTED with zxid -1, in request order, and is the
 //! connection's last.
@@ -14,30 +14,30 @@ use metrics::{Counter, Latency};
 use net::buffer::{Frame, ReceiveBuffer, RequestCopier};
 use output::log_throttle::LogThrottle;
 use proto::jute::decode;
-use proto::keeper::{Extensions, FirstRequest};
+
 use proto::opcode::OpCode;
 use proto::record::{CONTROL_OP, ConnectRequest, RESUME_OP, RequestHeader, xid};
 use runtime::work::{self, Slice};
-use security::login::SaslState;
-use status::command::FourLetterCommand;
+
 use status::roles::Mode;
 use status::top::SampledClient;
 use tree::code::Code;
 
 use super::auth::Authenticator;
-use super::connection::Phase;
 use super::connection::backpressure::{Backpressure, PauseCause, ReadPass};
 use super::connection::wrong_protocol::WrongProtocolLog;
+use super::connection::{Conn, Phase};
 use super::context::Context;
 use super::digests::Digests;
 use super::inspect::status_query::StatusQueries;
 use super::pipeline::{Answer, RequestContext};
-use super::recursive_delete::KeeperWrite;
 use super::refusals::RefusalLog;
 use super::replay::ring::ResultRing;
-use super::responder::Responder;
+use super::request::{Op, RequestKind};
+use super::responder::{NO_ZXID, Responder};
+use super::rewatch::Step;
 use super::session_limit::SessionLimit;
-use super::throttle::{self, HandshakeBucket};
+use super::throttle::{self, HandshakeBucket, WaitVerdict};
 use super::{ReaderAction, control, extensions, four_letter, handshake, read, rewatch};
 use crate::mailbox::messages::{ReplyTo, ToReplica};
 
@@ -66,6 +66,7 @@ pub struct Intake {
 }
 
 impl Intake {
+    /// Creates the state of a frontend that has not received anything yet.
     pub fn new(context: &Context) -> Intake {
         let settings = &context.settings;
         Intake {
@@ -91,91 +92,88 @@ pub struct Dispatcher<'a> {
 }
 
 impl Dispatcher<'_> {
+    /// Handles the frames in `inbox` until one stops the reader, and returns what the reader does next.
     pub fn on_bytes(&mut self, inbox: &mut ReceiveBuffer) -> ReaderAction {
         let mut pass = self.intake.backpressure.leave(self.client.conn);
         let slice = Slice::begin();
         self.client.stats.immediate_reads = Some(0);
+
         let next = loop {
             match self.next_frame(inbox, &mut pass, slice) {
                 Some(next) => break next,
                 None => pass.on_frame_handled(),
             }
         };
-        let Responder {
-            conn,
-            context,
-            budget,
-            stats,
-            metrics,
-            now,
-            ..
-        } = &mut self.client;
-        self.intake.backpressure.end_pass(pass, conn, inbox, context);
+
+        let client = &mut self.client;
+        let backpressure = &mut self.intake.backpressure;
+        backpressure.end_pass(pass, client.conn, inbox, client.context);
         if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
-            budget.keep_received(conn, inbox.bytes().len(), pass.is_served);
-            // The budget counts only the copy of a long multiRead.
-            if pass.is_served && inbox.held_bytes() > 2 * context.settings.frame_len_max_bytes {
+            let unhandled_bytes = inbox.bytes().len();
+            client
+                .budget
+                .keep_received(client.conn, unhandled_bytes, pass.is_served);
+            // A long multiRead may have enlarged the buffer, and the budget counts only the copy of that request.
+            if pass.is_served && inbox.held_bytes() > 2 * client.context.settings.frame_len_max_bytes {
                 inbox.release_idle_memory();
             }
         }
         self.intake.copier.clear();
-        let took = runtime::since(now.instant);
-        metrics.time(Latency::StageDecode, took);
-        if let Some(reads @ 1..) = stats.immediate_reads.take() {
-            metrics.time_many(Latency::Read, took, reads);
+
+        let took = runtime::since(client.now.instant);
+        client.metrics.time(Latency::StageDecode, took);
+        if let Some(reads @ 1..) = client.stats.immediate_reads.take() {
+            client.metrics.time_many(Latency::Read, took, reads);
         }
         next
     }
 
+    /// Handles the next frame in `inbox`, unless the connection's state or backpressure makes it wait.
     #[inline]
     fn next_frame(&mut self, inbox: &mut ReceiveBuffer, pass: &mut ReadPass, slice: Slice) -> Option<ReaderAction> {
         if rewatch::is_pending(self.client.conn) {
             match rewatch::step(&mut self.client, self.results, slice) {
-                Err(cause) => return Some(self.pause(cause, *pass)),
-                Ok(Some(next)) => return Some(next),
-                Ok(None) => {}
+                Step::Pause(cause) => return Some(self.pause(cause, *pass)),
+                Step::Stop(next) => return Some(next),
+                Step::Continue => {}
             }
         }
+        if slice.is_used_up() && !inbox.bytes().is_empty() {
+            return Some(ReaderAction::Yield);
+        }
+
         let Responder {
             conn, context, budget, ..
         } = &self.client;
-        let is_first = match conn.phase {
-            _ if slice.is_used_up() && !inbox.bytes().is_empty() => return Some(ReaderAction::Yield),
+        let is_first = match conn.phase() {
             Phase::Finished => return Some(ReaderAction::Finish),
             // The connection may have been closed while its task was waiting for something other than the socket.
-            _ if conn.link.is_closed() => return Some(ReaderAction::Close),
+            _ if conn.link().is_closed() => return Some(ReaderAction::Close),
             Phase::Closing | Phase::Establishing => return Some(ReaderAction::Wait),
-            _ if matches!(conn.login, SaslState::Verifying) => return Some(ReaderAction::Wait),
-            phase => phase == Phase::Handshake,
+            _ if conn.credentials().is_verifying() => return Some(ReaderAction::Wait),
+            Phase::Handshake => true,
+            Phase::Serving => false,
         };
-        let usual = context.settings.frame_len_max_bytes;
+        let configured_max = context.settings.frame_len_max_bytes;
         let len_max = if is_first {
-            usual.min(FIRST_FRAME_MAX)
+            configured_max.min(FIRST_FRAME_MAX)
         } else {
-            conn.extensions().frame_len_max(inbox.bytes(), usual)
+            conn.extensions().frame_len_max(inbox.bytes(), configured_max)
         };
+
         if let Some(cause) = self.intake.backpressure.cause(conn, inbox, pass, context, budget) {
             return Some(self.pause(cause, *pass));
         }
-        if is_first
-            && let Some(command) = inbox
-                .bytes()
-                .first_chunk()
-                .copied()
-                .and_then(FourLetterCommand::from_bytes)
-        {
-            return Some(four_letter::run(
-                &mut self.client,
-                command,
-                inbox,
-                &mut self.intake.status_queries,
-                self.digests,
-            ));
+        if is_first && let Some(command) = four_letter::peek_command(inbox) {
+            let queries = &mut self.intake.status_queries;
+            let next = four_letter::run(&mut self.client, command, inbox, queries, self.digests);
+            return Some(next);
         }
+
         match inbox.next_frame(len_max) {
             Ok(Some(frame)) => self.dispatch(frame),
             Ok(None) => Some(self.receive_more(inbox, *pass)),
-            Err(error) if is_first => self.reject_protocol(error.raw.to_be_bytes()),
+            Err(error) if is_first => Some(self.reject_protocol(error.raw.to_be_bytes())),
             Err(error) => {
                 self.intake.refusals.on_invalid_frame(self.client.conn.peer(), error);
                 Some(ReaderAction::Close)
@@ -185,44 +183,35 @@ impl Dispatcher<'_> {
 
     /// Called when all complete frames are handled. Continues receiving if there is memory for the next frame.
     fn receive_more(&mut self, inbox: &ReceiveBuffer, pass: ReadPass) -> ReaderAction {
-        let Responder {
-            conn,
-            context,
-            budget,
-            now,
-            ..
-        } = &mut self.client;
-        conn.pause.held_since = None;
+        let client = &mut self.client;
+        Backpressure::on_all_frames_handled(client.conn);
         // A busy server needs several rounds to read a large request, and the client's pings wait behind it.
-        if conn.phase == Phase::Serving && conn.memory.is_advancing(inbox) {
-            conn.touch(context, *now);
+        if client.conn.phase() == Phase::Serving && client.conn.memory().is_advancing(inbox) {
+            client.conn.touch(client.context, client.now);
         }
-        match budget.admit(
-            conn,
-            inbox,
-            pass.is_served,
-            self.intake.backpressure.has_to_queue(PauseCause::Memory, pass),
-        ) {
-            true => ReaderAction::Receive,
-            false => self.pause(PauseCause::Memory, pass),
+
+        let has_to_queue = self.intake.backpressure.has_to_queue(PauseCause::Memory, pass);
+        if client.budget.admit(client.conn, inbox, pass.is_served, has_to_queue) {
+            ReaderAction::Receive
+        } else {
+            self.pause(PauseCause::Memory, pass)
         }
     }
 
     fn pause(&mut self, cause: PauseCause, pass: ReadPass) -> ReaderAction {
-        self.intake
-            .backpressure
-            .pause(self.client.conn, cause, pass, self.client.metrics, self.client.now);
+        let Responder { conn, metrics, now, .. } = &mut self.client;
+        self.intake.backpressure.pause(conn, cause, pass, metrics, *now);
         ReaderAction::Wait
     }
 
     /// Closes a connection that starts with the bytes `first` instead of a ConnectRequest.
-    fn reject_protocol(&mut self, first: [u8; 4]) -> Option<ReaderAction> {
-        self.intake
-            .wrong_protocol
-            .warn(self.client.conn.peer(), first, self.client.now.instant);
-        Some(ReaderAction::Close)
+    fn reject_protocol(&mut self, first: [u8; 4]) -> ReaderAction {
+        let peer = self.client.conn.peer();
+        self.intake.wrong_protocol.warn(peer, first, self.client.now.instant);
+        ReaderAction::Close
     }
 
+    /// Counts a complete frame, and passes it to the handler of its kind.
     #[inline]
     fn dispatch(&mut self, frame: Frame<'_>) -> Option<ReaderAction> {
         let bytes = frame.bytes();
@@ -234,176 +223,172 @@ impl Dispatcher<'_> {
             ..
         } = &mut self.client;
         work::charge(1);
-        metrics.count(Counter::BytesReceived, bytes.len() as u64 + 4);
+        let frame_len = proto::frame::HEADER_LEN + bytes.len();
+        metrics.count(Counter::BytesReceived, frame_len as u64);
         metrics.packets_received += 1;
         context.requests.update(|requests| requests + 1);
-        conn.stats.received += 1;
-        if conn.phase == Phase::Handshake {
-            let Ok(record) = decode::<ConnectRequest<'_>>(bytes) else {
-                return self.reject_protocol((bytes.len() as u32).to_be_bytes());
-            };
-            let is_new = SessionId::new(record.session_id) == SessionId::NONE;
-            if is_new && !self.intake.sessions.admits(conn.peer().ip(), context, now.monotonic) {
-                metrics.count(Counter::ConnectionRejected, 1);
-                return Some(ReaderAction::Close);
-            }
-            return Some(handshake::begin(
-                &mut self.client,
-                &record,
-                bytes,
-                &mut self.intake.handshakes,
-            ));
+        conn.stats_mut().received += 1;
+
+        if conn.phase() == Phase::Handshake {
+            return Some(self.handshake(bytes));
         }
         let Ok(header) = decode::<RequestHeader>(bytes) else {
             return Some(ReaderAction::Close);
         };
-        if conn.replay.is_some() && header.op != RESUME_OP {
-            tracing::debug!(peer = %conn.peer(), op = header.op, "closing a connection: a request interrupts its resume");
+        if conn.restoration().is_replaying() && header.op != RESUME_OP {
+            tracing::debug!(
+                peer = %conn.peer(), op = header.op,
+                "closing a connection: a request interrupts its resume"
+            );
             return Some(ReaderAction::Close);
         }
-        let (op, extension) = conn.extensions().interpret(header.op);
-        let op = op.filter(|op| op.is_client_request());
-        let xid = if op == Some(OpCode::Ping) {
-            xid::PING
-        } else {
-            header.xid
+        if throttle::refuses_large(bytes.len(), context, metrics) {
+            return Some(ReaderAction::Close);
+        }
+
+        let kind = classify(header.op, conn);
+        let xid = match kind {
+            RequestKind::PING => xid::PING,
+            _ => header.xid,
         };
-        let request = RequestContext {
-            xid,
-            op,
-            extension,
-            received: conn.pause.held_since.unwrap_or(now.instant),
-        };
+        let received = conn.pause().held_since().unwrap_or(now.instant);
+        let request = RequestContext { xid, kind, received };
         let body = &bytes[HEADER_LEN..];
-        let enforced = &context.settings.auth.enforced_schemes;
-        match op {
-            _ if throttle::refuses_large(bytes.len(), context, metrics) => Some(ReaderAction::Close),
-            Some(OpCode::Auth) => self.intake.auth.on_auth(&mut self.client, request, body),
-            Some(OpCode::Sasl) => self.intake.auth.on_sasl(&mut self.client, request, body),
-            _ if !enforced.is_empty() && !conn.identities.iter().any(|it| enforced.contains(&it.scheme)) => {
+        match kind {
+            RequestKind::Auth => self.intake.auth.on_auth(&mut self.client, request, body),
+            RequestKind::Sasl => self.intake.auth.on_sasl(&mut self.client, request, body),
+            _ if lacks_enforced_identity(conn, context) => {
                 self.refuse_last(request, Code::SessionClosedRequireSaslAuth)
             }
-            op => {
+            _ => {
                 if self.client.stats.sampler.is_due() {
                     self.sample(header.op, body);
                 }
-                let next = self.start(request, op.ok_or(header.op), frame);
+                let next = self.start(request, header.op, frame);
                 self.client.stats.sampler.end_request();
                 next
             }
         }
     }
 
+    /// Handles a connection's first frame, which must be a ConnectRequest.
+    fn handshake(&mut self, frame: &[u8]) -> ReaderAction {
+        let Ok(record) = decode::<ConnectRequest<'_>>(frame) else {
+            let length_bytes = (frame.len() as u32).to_be_bytes();
+            return self.reject_protocol(length_bytes);
+        };
+
+        let client = &mut self.client;
+        let address = client.conn.peer().ip();
+        let is_new = SessionId::new(record.session_id) == SessionId::NONE;
+        let limit = &mut self.intake.sessions;
+        if is_new && !limit.admits(address, client.context, client.now.monotonic) {
+            client.metrics.count(Counter::ConnectionRejected, 1);
+            return ReaderAction::Close;
+        }
+        handshake::begin(client, &record, frame, &mut self.intake.handshakes)
+    }
+
     /// Samples a request for the web page's top lists.
     fn sample(&mut self, opcode: i32, body: &[u8]) {
         let is_multi = matches!(OpCode::from_wire(opcode), Some(OpCode::Multi | OpCode::MultiRead));
-        let path = body
-            .get(if is_multi { MULTI_HEADER_LEN } else { 0 }..)
-            .and_then(codec::request::peek_path);
+        let first_op_start = if is_multi { MULTI_HEADER_LEN } else { 0 };
+        let path = body.get(first_op_start..).and_then(codec::request::peek_path);
         let client = SampledClient {
-            session: self.client.conn.session,
+            session: self.client.conn.session(),
             peer: self.client.conn.peer(),
         };
         self.client.stats.sampler.record(client, path, HEADER_LEN + body.len());
     }
 
-    /// Starts a request that keeps the session alive. `Err` holds an unknown opcode.
+    /// Starts a request that keeps the session alive. `opcode` is the one in its header.
     #[inline]
-    fn start(&mut self, request: RequestContext, op: Result<OpCode, i32>, frame: Frame<'_>) -> Option<ReaderAction> {
+    fn start(&mut self, request: RequestContext, opcode: i32, frame: Frame<'_>) -> Option<ReaderAction> {
         let client = &mut self.client;
         let body = &frame.bytes()[HEADER_LEN..];
         assert_ne!(
-            client.conn.session,
+            client.conn.session(),
             SessionId::NONE,
             "a connection that is served has a session"
         );
         client.conn.touch(client.context, client.now);
-        let first = client
-            .conn
-            .dialect
-            .extensions
-            .is_none()
-            .then(|| FirstRequest::new(request.xid, request.op, body));
-        if first.is_some_and(|first| first != FirstRequest::Preliminary) {
-            client.conn.dialect.extensions = Some(Extensions::Off);
-        }
+
+        let discovery_path = extensions::on_request(client.conn, request, body);
         if request.received == client.now.instant {
             client.metrics.time(Latency::ThrottleQueue, Duration::ZERO);
-        } else if let Err(next) = throttle::check_wait(client, request) {
-            return next;
+        } else {
+            match throttle::check_wait(client, request) {
+                WaitVerdict::Execute => {}
+                WaitVerdict::Refused => return None,
+                WaitVerdict::Stale => return Some(ReaderAction::Close),
+            }
         }
-        if let Some(FirstRequest::Discovery(path)) = first {
+        if let Some(path) = discovery_path {
             extensions::grant(client, path, &mut self.intake.warnings);
         }
-        match op {
-            Ok(OpCode::CloseSession) => {
-                let reply_to = client.submit(request, 0);
-                let session = client.conn.session;
-                client.context.to_replica.post(ToReplica::Close {
-                    reply_to,
-                    session,
-                    cxid: Xid::new(request.xid),
-                });
-                client.conn.stop_reading();
-                return Some(ReaderAction::Wait);
+
+        match request.kind {
+            RequestKind::Read(Op::ZooKeeper(OpCode::SetWatches | OpCode::SetWatches2)) => {
+                rewatch::set_watches(client, request, body);
             }
-            Ok(op) if client.context.mode == Mode::ReadOnly && (op.is_write() || op == OpCode::Sync) => {
+            RequestKind::Read(op) => self.read(request, op, frame),
+            RequestKind::Write(_) | RequestKind::Sync if client.context.mode == Mode::ReadOnly => {
                 client.refuse_in_order(request, Code::NotReadOnly);
             }
-            Ok(OpCode::Sync) => self.sync(request, frame),
-            Ok(op) if op.is_write() => self.write(request, op, frame),
-            Ok(OpCode::SetWatches | OpCode::SetWatches2) => rewatch::set_watches(client, request, body),
-            Ok(op) => self.read(request, op, frame),
-            Err(RESUME_OP) if client.conn.proxy.is_some() => rewatch::begin_resume(client.conn, request, body),
-            Err(CONTROL_OP) => control::submit(client, &mut self.intake.auth, request, body),
-            Err(op) => {
-                tracing::debug!(peer = %client.conn.peer(), op, "unknown operation");
+            RequestKind::Write(op) => self.write(request, op, frame),
+            RequestKind::Sync => self.sync(request, frame),
+            RequestKind::Close => return self.close_session(request),
+            RequestKind::Control => control::submit(client, &mut self.intake.auth, request, body),
+            RequestKind::Resume => rewatch::begin_resume(client.conn, request, body),
+            RequestKind::Unknown => {
+                tracing::debug!(peer = %client.conn.peer(), op = opcode, "unknown operation");
                 return self.refuse_last(request, Code::Unimplemented);
+            }
+            RequestKind::Handshake | RequestKind::Auth | RequestKind::Sasl => {
+                unreachable!("`dispatch` handles the requests that need no session")
             }
         }
         None
     }
 
+    /// Answers a read now, or queues it if an earlier request is unanswered.
     #[inline]
-    fn read(&mut self, request: RequestContext, op: OpCode, frame: Frame<'_>) {
-        let identities = Arc::clone(&self.client.conn.identities);
-        if let Some(permit) = self.client.conn.pipeline.begin(request) {
-            return self
-                .client
-                .answer_read(permit, &frame.bytes()[HEADER_LEN..], &identities);
+    fn read(&mut self, request: RequestContext, op: Op, frame: Frame<'_>) {
+        let client = &mut self.client;
+        let identities = Arc::clone(client.conn.identities());
+        if let Some(permit) = client.conn.pipeline_mut().begin(request) {
+            client.answer_read(permit, op, &frame.bytes()[HEADER_LEN..], &identities);
+            return;
         }
+
         let body = self.intake.copier.body(frame, HEADER_LEN);
-        // `globalOutstandingLimit` counts only positive xids, so it would not bound the reads that a later write makes due at once.
-        let is_uncounted = request.xid <= 0 && op != OpCode::Ping;
-        let is_long = is_uncounted || read::is_long(&self.client.context.tree.borrow(), (op, request.extension), &body);
-        self.client.conn.pipeline.push(
-            request,
-            Answer::Read {
-                body,
-                identities,
-                is_long,
-            },
-        );
+        // `globalOutstandingLimit` counts only positive xids, so it would not bound the reads that a later write makes
+        // due at once.
+        let is_uncounted = request.xid <= 0 && request.kind != RequestKind::PING;
+        let is_long = is_uncounted || read::is_long(&client.context.tree.borrow(), op, &body);
+        let answer = Answer::Read {
+            body,
+            identities,
+            is_long,
+        };
+        client.conn.pipeline_mut().push(request, answer);
     }
 
+    /// Sends a write to the replica, unless the eager ACL check rejects it.
     #[inline]
-    fn write(&mut self, request: RequestContext, op: OpCode, frame: Frame<'_>) {
+    fn write(&mut self, request: RequestContext, op: Op, frame: Frame<'_>) {
         let client = &mut self.client;
         if let Some(code) = throttle::eager_refusal(client, op, &frame.bytes()[HEADER_LEN..])
-            && let Some(permit) = client.conn.pipeline.begin(request)
+            && let Some(permit) = client.conn.pipeline_mut().begin(request)
         {
-            return client.reply_code(permit, 0, code.to_i32());
+            client.reply_code(permit, NO_ZXID, code.to_i32());
+            return;
         }
+
         let body = self.intake.copier.body(frame, HEADER_LEN);
-        let Some(extension) = request.extension else {
-            return client.submit_write(request, body, 0, None);
-        };
-        match KeeperWrite::new(extension, &body) {
-            write if write.is_prunable() => {
-                client.conn.pipeline.push(request, Answer::Prunable(body.clone()));
-                client.answer_ready();
-            }
-            write => client.submit_write(request, body.clone(), write.expansion_bytes(), None),
+        match op {
+            Op::ZooKeeper(opcode) => client.submit_write(request, opcode, body),
+            Op::Keeper(extension) => client.start_keeper_write(request, extension, &body),
         }
     }
 
@@ -411,25 +396,71 @@ impl Dispatcher<'_> {
     fn sync(&mut self, request: RequestContext, frame: Frame<'_>) {
         let body = self.intake.copier.body(frame, HEADER_LEN);
         let Responder { conn, context, .. } = &mut self.client;
+        let request_id = conn.pipeline_mut().submit_sync(request, &body);
         let reply_to = ReplyTo {
-            origin: context.origin(conn.id),
-            request_id: conn.pipeline.submit_sync(request, &body),
+            origin: context.origin(conn.id()),
+            request_id,
         };
-        let cxid = Xid::new(request.xid);
-        let identities = Arc::clone(&conn.identities);
         context.to_replica.post(ToReplica::Sync {
             reply_to,
-            session: conn.session,
-            cxid,
+            session: conn.session(),
+            cxid: Xid::new(request.xid),
             body,
-            identities,
+            identities: Arc::clone(conn.identities()),
         });
     }
 
-    /// Rejects a request in its turn, and ends the connection after that.
+    /// Asks the replica to close the session. No further request is read.
+    fn close_session(&mut self, request: RequestContext) -> Option<ReaderAction> {
+        let client = &mut self.client;
+        let reply_to = client.submit(request, 0);
+        client.context.to_replica.post(ToReplica::Close {
+            reply_to,
+            session: client.conn.session(),
+            cxid: Xid::new(request.xid),
+        });
+        client.conn.stop_reading();
+        Some(ReaderAction::Wait)
+    }
+
+    /// Rejects a request after the earlier ones are answered, and then ends the connection.
     fn refuse_last(&mut self, request: RequestContext, code: Code) -> Option<ReaderAction> {
         self.client.conn.stop_reading();
         self.client.refuse_in_order(request, code);
         Some(ReaderAction::Wait)
     }
+}
+
+/// Classifies a request after the handshake by the opcode in its header.
+#[inline]
+fn classify(opcode: i32, conn: &Conn) -> RequestKind {
+    match conn.extensions().interpret(opcode) {
+        (Some(opcode), None) => match opcode {
+            OpCode::Auth => RequestKind::Auth,
+            OpCode::Sasl => RequestKind::Sasl,
+            OpCode::Sync => RequestKind::Sync,
+            OpCode::CloseSession => RequestKind::Close,
+            _ if !opcode.is_client_request() => RequestKind::Unknown,
+            _ if opcode.is_write() => RequestKind::Write(Op::ZooKeeper(opcode)),
+            _ => RequestKind::Read(Op::ZooKeeper(opcode)),
+        },
+        (Some(closest), Some(extension)) if closest.is_write() => RequestKind::Write(Op::Keeper(extension)),
+        (Some(_), Some(extension)) => RequestKind::Read(Op::Keeper(extension)),
+        (None, _) => match opcode {
+            CONTROL_OP => RequestKind::Control,
+            RESUME_OP if conn.route().proxy().is_some() => RequestKind::Resume,
+            _ => RequestKind::Unknown,
+        },
+    }
+}
+
+/// Returns whether clients must authenticate with certain schemes, and this one has not.
+#[inline]
+fn lacks_enforced_identity(conn: &Conn, context: &Context) -> bool {
+    let enforced = &context.settings.auth.enforced_schemes;
+    !enforced.is_empty()
+        && !conn
+            .identities()
+            .iter()
+            .any(|identity| enforced.contains(&identity.scheme))
 }

@@ -1,29 +1,49 @@
 //! Decides which of ClickHouse Keeper's extensions a connection has.
 //!
-//! Invariant: once decided, they stay the same, because a client reads the flags only once. A connection that has the writes is
-//! closed under a leader that lacks them.
+//! Invariant: once decided, they stay the same, because a client reads the flags only once. A connection that has the
+//! writes is closed under a leader that lacks them.
 
 use std::sync::atomic::Ordering;
 
 use output::log_throttle::LogThrottle;
-use proto::keeper::Extensions;
+use proto::keeper::{Extensions, FirstRequest};
 
 use super::connection::Conn;
 use super::connection::table::ConnTable;
 use super::context::Context;
+use super::pipeline::RequestContext;
 use super::responder::Responder;
 
 /// Returns the extensions that a new connection can have.
 pub fn offered(context: &Context) -> Extensions {
-    let is_limited = context.shared.leader_lacks_extensions.load(Ordering::Relaxed);
-    context
-        .settings
-        .extensions()
-        .min(if is_limited { Extensions::Reads } else { Extensions::All })
+    let configured = context.settings.extensions();
+    if context.shared.leader_lacks_extensions.load(Ordering::Relaxed) {
+        configured.min(Extensions::Reads)
+    } else {
+        configured
+    }
 }
 
-/// Handles a first request that reads `path` to discover the extensions. An ordinary znode at that path takes precedence.
-pub fn grant(Responder { conn, context, now, .. }: &mut Responder<'_>, path: &str, warnings: &mut LogThrottle) {
+/// Turns the extensions off if this is the request that decides them. If it asks for them, returns the path that it
+/// reads, and [`grant`] must follow unless the request is throttled.
+#[inline]
+pub fn on_request(conn: &mut Conn, request: RequestContext, body: &[u8]) -> Option<&'static str> {
+    if conn.has_decided_extensions() {
+        return None;
+    }
+    let discovery_path = match FirstRequest::new(request.xid, request.kind.closest_opcode(), body) {
+        FirstRequest::Preliminary => return None,
+        FirstRequest::Discovery(path) => Some(path),
+        FirstRequest::Other => None,
+    };
+    conn.decide_extensions(Extensions::Off);
+    discovery_path
+}
+
+/// Handles a first request that reads `path` to discover the extensions. An ordinary znode at that path takes
+/// precedence.
+pub fn grant(client: &mut Responder<'_>, path: &str, warnings: &mut LogThrottle) {
+    let Responder { conn, context, now, .. } = client;
     if context.tree.borrow().get(path).is_some() {
         if warnings.on_failed("extensions", path, now.monotonic) {
             tracing::warn!(
@@ -33,24 +53,26 @@ pub fn grant(Responder { conn, context, now, .. }: &mut Responder<'_>, path: &st
             );
         }
     } else if let Some((extensions, _)) = offered(context).announcement(path) {
-        conn.dialect.extensions = Some(extensions);
-        conn.is_pinned = true;
+        conn.decide_extensions(extensions);
+        conn.pin();
     }
 }
 
 /// Closes the connections whose extensions the new leader lacks. Their clients reconnect, and read the flags again.
 pub fn close_unsupported(conns: &mut ConnTable, context: &Context) {
     let offered = offered(context);
-    if offered < context.settings.extensions() {
-        conns
-            .iter_mut()
-            .filter(|conn| conn.extensions() > offered)
-            .for_each(Conn::close);
-        if context.index == 0 {
-            tracing::warn!(
-                "the leader lacks ClickHouse Keeper's writes, so sessions that have them are disconnected; use \
-                 ringkeeper.keeperExtensions=reads until all members are upgraded"
-            );
+    if offered >= context.settings.extensions() {
+        return;
+    }
+    for conn in conns.iter_mut() {
+        if conn.extensions() > offered {
+            conn.close();
         }
+    }
+    if context.is_first_frontend() {
+        tracing::warn!(
+            "the leader lacks ClickHouse Keeper's writes, so sessions that have them are disconnected; use \
+             ringkeeper.keeperExtensions=reads until all members are upgraded"
+        );
     }
 }

@@ -3,7 +3,7 @@
 
 pub(crate) mod conf;
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::mem;
 
 use client::roster;
@@ -11,6 +11,7 @@ use metrics::families::line;
 use metrics::{Counter, decimal_text};
 use net::buffer::ReceiveBuffer;
 use output::logging;
+use process::shared::LogRoom;
 use proto::VERSION_TEXT;
 use runtime::clock::Now;
 use status::command::FourLetterCommand;
@@ -37,6 +38,12 @@ pub const TRACE_MASK_DEFAULT: i64 = 306;
 /// Length of a command. A mask follows `stmk`.
 const COMMAND_LEN: usize = 4;
 
+/// Returns the command with which the bytes of a new connection start, if they do.
+pub(super) fn peek_command(inbox: &ReceiveBuffer) -> Option<FourLetterCommand> {
+    let letters = inbox.bytes().first_chunk()?;
+    FourLetterCommand::from_bytes(*letters)
+}
+
 /// Handles the command with which a connection starts.
 pub(super) fn run(
     client: &mut Responder<'_>,
@@ -45,39 +52,45 @@ pub(super) fn run(
     queries: &mut StatusQueries,
     digests: &Digests,
 ) -> ReaderAction {
-    let reporter = Reporter::new(client.context, digests);
-    let mask = inbox.bytes()[COMMAND_LEN..]
-        .first_chunk()
-        .copied()
-        .map(i64::from_be_bytes);
-    let refusal = command.refusal(&client.context.settings.whitelist);
-    if command == FourLetterCommand::Stmk && mask.is_none() && refusal.is_none() {
+    let context = client.context;
+    let reporter = Reporter::new(context, digests);
+    let received = inbox.bytes();
+    let mask = received[COMMAND_LEN..].first_chunk().copied().map(i64::from_be_bytes);
+    let refusal = command.refusal(&context.settings.whitelist);
+    let waits_for_mask = command == FourLetterCommand::Stmk && mask.is_none() && refusal.is_none();
+    if waits_for_mask {
         return ReaderAction::Receive;
     }
-    let member_list = inbox
-        .bytes()
-        .starts_with(roster::COMMAND.as_bytes())
-        .then(|| reporter.member_list())
-        .flatten();
-    let identity = admin::identity::respond(inbox.bytes(), &client.context.settings.config, &client.context.shared);
-    inbox.skip(inbox.bytes().len());
+
+    // Two of Ringkeeper's own requests start with the letters of a command.
+    let member_list = if received.starts_with(roster::COMMAND.as_bytes()) {
+        reporter.member_list()
+    } else {
+        None
+    };
+    let identity = admin::identity::respond(received, &context.settings.config, &context.shared);
+    inbox.skip(received.len());
     client.metrics.packets_received += 1;
     client.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);
-    client.conn.stats.received += 1;
-    let text = refusal
-        .or(member_list)
-        .or(identity)
-        .or_else(|| reporter.local_command_output(command, mask));
-    if text.is_none()
-        && queries
-            .submit(Requester::Client(client.conn.id), command, client.context, client.now)
-            .is_ok()
-    {
-        client.conn.stop_reading();
-        return ReaderAction::Wait;
+    client.conn.stats_mut().received += 1;
+
+    let own_text = refusal.or(member_list).or(identity);
+    if let Some(text) = own_text.or_else(|| reporter.local_command_output(command, mask)) {
+        client.reply_with_text(text);
+        return ReaderAction::Finish;
     }
-    client.reply_with_text(text.unwrap_or_else(|| INCOMPLETE.to_owned()));
-    ReaderAction::Finish
+
+    let requester = Requester::Client(client.conn.id());
+    match queries.submit(requester, command, context, client.now) {
+        Ok(()) => {
+            client.conn.stop_reading();
+            ReaderAction::Wait
+        }
+        Err(_refused) => {
+            client.reply_with_text(INCOMPLETE.to_owned());
+            ReaderAction::Finish
+        }
+    }
 }
 
 /// Formats the output of commands.
@@ -87,47 +100,62 @@ pub(super) struct Reporter<'a> {
 }
 
 impl<'a> Reporter<'a> {
+    /// Creates a reporter of one frontend's state.
     pub fn new(context: &'a Context, digests: &'a Digests) -> Reporter<'a> {
         Reporter { context, digests }
     }
 
     /// Returns the output of a command that needs only this frontend's state, or `None` for other commands.
     fn local_command_output(&self, command: FourLetterCommand, mask: Option<i64>) -> Option<String> {
-        Some(match command {
-            // A full disk can be the reason why a member has left its ensemble.
-            FourLetterCommand::Srvr if self.context.mode == Mode::Idle => {
-                let shared = &self.context.shared;
-                let obstacle = shared
-                    .disk_space
-                    .obstacle()
-                    .filter(|_| shared.log_room() == process::shared::LogRoom::Out);
-                NOT_SERVING.to_owned() + &obstacle.map(status::text::refusal_line).unwrap_or_default()
-            }
-            _ if self.context.mode == Mode::Idle && command.needs_a_leader() => NOT_SERVING.to_owned(),
+        let shared = &self.context.shared;
+        let is_idle = self.context.mode == Mode::Idle;
+        let text = match command {
+            FourLetterCommand::Srvr if is_idle => self.idle_srvr(),
+            _ if is_idle && command.needs_a_leader() => NOT_SERVING.to_owned(),
             FourLetterCommand::Ruok => "imok".to_owned(),
             FourLetterCommand::Conf => self.conf(),
             FourLetterCommand::Envi => envi(),
             FourLetterCommand::Dirs => {
-                let (data, log) = self.directory_sizes();
-                format!("datadir_size: {data}\nlogdir_size: {log}\n")
+                let sizes = self.directory_sizes();
+                format!("datadir_size: {}\nlogdir_size: {}\n", sizes.data_bytes, sizes.log_bytes)
             }
-            FourLetterCommand::Isro if !self.context.serves_clients() || self.context.shared.shedding.is_draining() => {
-                "null".to_owned()
-            }
-            FourLetterCommand::Isro if self.context.mode == Mode::ReadOnly => "ro".to_owned(),
-            FourLetterCommand::Isro => "rw".to_owned(),
-            FourLetterCommand::Gtmk => self.context.shared.trace_mask().to_string(),
+            FourLetterCommand::Isro => self.isro().to_owned(),
+            FourLetterCommand::Gtmk => shared.trace_mask().to_string(),
             FourLetterCommand::Stmk => {
-                let mask = mask.unwrap_or(self.context.shared.trace_mask());
-                self.context.shared.set_trace_mask(mask);
+                let mask = mask.unwrap_or(shared.trace_mask());
+                shared.set_trace_mask(mask);
                 mask.to_string()
             }
             FourLetterCommand::Hash => self.hash(),
             FourLetterCommand::TelnetClose => String::new(),
             _ => return None,
-        })
+        };
+        Some(text)
     }
 
+    /// Returns the output of `srvr` on a member without a leader. A full disk can be why it has left its ensemble.
+    fn idle_srvr(&self) -> String {
+        let shared = &self.context.shared;
+        let mut text = NOT_SERVING.to_owned();
+        if let Some(obstacle) = shared.disk_space.obstacle()
+            && shared.log_room() == LogRoom::Out
+        {
+            text.push_str(&status::text::refusal_line(obstacle));
+        }
+        text
+    }
+
+    fn isro(&self) -> &'static str {
+        if !self.context.serves_clients() || self.context.shared.shedding.is_draining() {
+            "null"
+        } else if self.context.mode == Mode::ReadOnly {
+            "ro"
+        } else {
+            "rw"
+        }
+    }
+
+    /// Returns what another thread needs from this frontend to format a report.
     pub(super) fn text_options(&self, now: Now) -> TextOptions {
         let local = &self.context.settings.config.local;
         TextOptions {
@@ -164,38 +192,48 @@ impl<'a> Reporter<'a> {
 
     /// Builds the status report, without the parts that grow with the data.
     pub(super) fn report(&self, query: &mut StatusQuery, now: Now) -> StatusReport {
+        let write_refusal = self.write_refusal(query, now);
+        let gauges = match query.command {
+            FourLetterCommand::Mntr | FourLetterCommand::Page => self.gauges(query, now),
+            _ => String::new(),
+        };
+        let digests = match query.command {
+            FourLetterCommand::Hash => self.digests.recent().iter().copied().collect(),
+            _ => Vec::new(),
+        };
         let tree = self.context.tree.borrow();
-        let membership = tree
-            .get(CONFIG)
-            .and_then(|node| node.data().map(|data| data.as_slice().to_vec()));
-        let is_about = |command| query.command == command;
+        let root = tree.get(tree::path::ROOT);
         StatusReport {
             is_complete: query.missing == 0,
             mode: self.context.mode,
-            write_refusal: self.write_refusal(query, now),
+            write_refusal,
             summary: self.summary(query),
-            uptime_ms: now.monotonic.to_i64() - self.context.mode_since.to_i64(),
+            uptime_ms: self.uptime_ms(now),
             sessions: tree.sessions().len(),
             data_bytes: tree.approximate_data_size(),
-            membership: membership.unwrap_or_default(),
-            root_acl: tree
-                .get(tree::path::ROOT)
-                .map_or_else(AclList::open, |root| root.acl().clone()),
-            gauges: if is_about(FourLetterCommand::Mntr) || is_about(FourLetterCommand::Page) {
-                self.gauges(query, now)
-            } else {
-                String::new()
-            },
+            membership: self.config_data(),
+            root_acl: root.map_or_else(AclList::open, |root| root.acl().clone()),
+            gauges,
             ephemerals: Vec::new(),
             known_sessions: Vec::new(),
-            digests: if is_about(FourLetterCommand::Hash) {
-                self.digests.recent().iter().copied().collect()
-            } else {
-                Vec::new()
-            },
+            digests,
             metrics: mem::take(&mut query.metrics),
             frontends: mem::take(&mut query.frontends),
             replica: mem::take(&mut query.replica),
+        }
+    }
+
+    /// Returns the time since the server's mode has last changed.
+    fn uptime_ms(&self, now: Now) -> i64 {
+        now.monotonic.to_i64() - self.context.mode_since.to_i64()
+    }
+
+    /// Returns the member list in the tree. It is empty until the member has had a leader.
+    fn config_data(&self) -> Vec<u8> {
+        let tree = self.context.tree.borrow();
+        match tree.get(CONFIG).and_then(|node| node.data()) {
+            Some(data) => data.as_slice().to_vec(),
+            None => Vec::new(),
         }
     }
 
@@ -210,109 +248,117 @@ impl<'a> Reporter<'a> {
             return Some(WriteRefusal::NoLeader);
         }
         let orders_writes = matches!(mode, Mode::Leader | Mode::Standalone);
-        let of_data = shared.data_limit.refusal(&tree.borrow(), orders_writes, now.monotonic);
-        of_data.or_else(|| session_limit::is_reached(self.context).then_some(WriteRefusal::SessionLimit))
+        if let Some(refusal) = shared.data_limit.refusal(&tree.borrow(), orders_writes, now.monotonic) {
+            return Some(refusal);
+        }
+        session_limit::is_reached(self.context).then_some(WriteRefusal::SessionLimit)
     }
 
     /// Returns the gauge lines of `mntr`, except for the open descriptors and the quotas.
     fn gauges(&self, query: &StatusQuery, now: Now) -> String {
         let mut out = String::new();
-        line(&mut out, "", "version", VERSION_TEXT);
-        let tree = self.context.tree.borrow();
-        let metrics = &query.metrics;
-        let replica = &query.replica;
-        mntr::states(&mut out, self.context.mode, replica.ensemble.as_ref());
-        let requests = &metrics.requests;
-        let responses = metrics.responses;
-        let [plain_from_here, plain_from_afar] = self.context.shared.plain_connections();
-        let limits = self.context.shared.client_limits.get();
-        let configured_bytes = self.context.settings.connection_memory_bytes as u64;
-        // No limit is reported as 0.
-        let shown = |limit: Option<u64>| limit.and_then(|limit| i64::try_from(limit).ok()).unwrap_or(0);
-        let gauges: [(&str, i64); 37] = [
-            ("min_latency", requests.min_ms as i64),
-            ("max_latency", requests.max_ms as i64),
-            ("packets_received", metrics.packets_received as i64),
-            ("packets_sent", metrics.packets_sent as i64),
-            (
-                "num_alive_connections",
-                sum(query, |frontend| frontend.connections) as i64,
-            ),
-            (
-                "outstanding_requests",
-                sum(query, |frontend| frontend.in_process) as i64,
-            ),
-            ("uptime", now.monotonic.to_i64() - self.context.mode_since.to_i64()),
-            ("znode_count", tree.node_count() as i64 + 1),
-            ("watch_count", sum(query, |frontend| frontend.watch_count) as i64),
-            ("ephemerals_count", tree.ephemeral_count() as i64),
-            ("approximate_data_size", tree.approximate_data_size() as i64),
-            ("data_memory_bytes", tree.memory_bytes() as i64),
-            ("data_memory_limit_bytes", self.context.shared.data_limit.bytes() as i64),
-            ("watch_memory_bytes", sum(query, |frontend| frontend.watch_bytes) as i64),
-            (
-                "watch_memory_limit_bytes",
-                shown(limits.map(|limits| limits.watches.bytes(tree.memory_bytes()))),
-            ),
-            ("session_limit", shown(limits.map(|limits| limits.sessions))),
-            ("global_sessions", tree.sessions().len() as i64),
-            ("local_sessions", replica.local_sessions as i64),
-            ("max_file_descriptor_count", host::descriptors_max()),
-            ("last_client_response_size", responses.last),
-            ("max_client_response_size", responses.max),
-            ("min_client_response_size", responses.min),
-            ("auth_failed_count", self.context.shared.failed_auths() as i64),
-            ("non_mtls_remote_conn_count", plain_from_afar as i64),
-            ("non_mtls_local_conn_count", plain_from_here as i64),
-            ("outstanding_tls_handshake", self.context.shared.handshakes() as i64),
-            ("log_has_room", i64::from(replica.has_room)),
-            (
-                "writes_refused",
-                self.write_refusal(query, now).map_or(0, |refusal| refusal as i64),
-            ),
-            ("outstanding_txns", replica.outstanding as i64),
-            (
-                "connection_memory_bytes",
-                sum(query, |frontend| frontend.held_bytes) as i64,
-            ),
-            (
-                "connection_memory_limit_bytes",
-                limits.map_or(configured_bytes, |it| it.connection_bytes) as i64,
-            ),
-            (
-                "result_buffer_bytes",
-                sum(query, |frontend| frontend.result_bytes) as i64,
-            ),
-            ("connections_not_read", sum(query, |frontend| frontend.not_read) as i64),
-            ("draining", i64::from(self.context.shared.shedding.is_draining())),
-            ("self_heal_waiting", i64::from(self.context.shared.is_damaged())),
-            ("longest_turn_ms", metrics.longest_turn_ms() as i64),
-            ("log_messages_dropped", logging::dropped() as i64),
-        ];
-        line(&mut out, "", "avg_latency", requests.average_text());
-        for (name, value) in gauges {
-            line(&mut out, "", name, value);
-        }
-        let drop_probability = query
-            .frontends
-            .iter()
-            .map(|frontend| frontend.drop_probability)
-            .fold(0.0, f64::max);
-        line(
-            &mut out,
-            "",
-            "connection_drop_probability",
-            decimal_text(drop_probability),
-        );
-        if let Some(ensemble) = &replica.ensemble {
-            mntr::ensemble(&mut out, ensemble, metrics.proposals);
+        let ensemble = query.replica.ensemble.as_ref();
+        gauge(&mut out, "version", VERSION_TEXT);
+        mntr::states(&mut out, self.context.mode, ensemble);
+        self.request_gauges(&mut out, query, now);
+        self.data_gauges(&mut out, query);
+        self.client_gauges(&mut out, query);
+        self.load_gauges(&mut out, query, now);
+        if let Some(ensemble) = ensemble {
+            mntr::ensemble(&mut out, ensemble, query.metrics.proposals);
         }
         self.context.shared.scrubbing.write_gauges(&mut out);
         mntr::certificates(&mut out);
         out
     }
+
+    /// Writes the gauges of requests and their latency.
+    fn request_gauges(&self, out: &mut String, query: &StatusQuery, now: Now) {
+        let metrics = &query.metrics;
+        gauge(out, "avg_latency", metrics.requests.average_text());
+        gauge(out, "min_latency", metrics.requests.min_ms as i64);
+        gauge(out, "max_latency", metrics.requests.max_ms as i64);
+        gauge(out, "packets_received", metrics.packets_received);
+        gauge(out, "packets_sent", metrics.packets_sent);
+        gauge(out, "num_alive_connections", sum(query, |part| part.connections));
+        gauge(out, "outstanding_requests", sum(query, |part| part.in_process));
+        gauge(out, "uptime", self.uptime_ms(now));
+    }
+
+    /// Writes the gauges of znodes, watches and sessions, and their limits.
+    fn data_gauges(&self, out: &mut String, query: &StatusQuery) {
+        let tree = self.context.tree.borrow();
+        let shared = &self.context.shared;
+        let limits = shared.client_limits.get();
+        let watch_limit = limits.map(|limits| limits.watches.bytes(tree.memory_bytes()));
+        let session_limit = limits.map(|limits| limits.sessions);
+
+        gauge(out, "znode_count", tree.node_count() + 1);
+        gauge(out, "watch_count", sum(query, |part| part.watch_count));
+        gauge(out, "ephemerals_count", tree.ephemeral_count());
+        gauge(out, "approximate_data_size", tree.approximate_data_size() as i64);
+        gauge(out, "data_memory_bytes", tree.memory_bytes());
+        gauge(out, "data_memory_limit_bytes", shared.data_limit.bytes() as i64);
+        gauge(out, "watch_memory_bytes", sum(query, |part| part.watch_bytes));
+        gauge(out, "watch_memory_limit_bytes", limit_or_zero(watch_limit));
+        gauge(out, "session_limit", limit_or_zero(session_limit));
+        gauge(out, "global_sessions", tree.sessions().len());
+        gauge(out, "local_sessions", query.replica.local_sessions);
+    }
+
+    /// Writes the gauges of client connections and their authentication.
+    fn client_gauges(&self, out: &mut String, query: &StatusQuery) {
+        let shared = &self.context.shared;
+        let responses = query.metrics.responses;
+        let [plain_local, plain_remote] = shared.plain_connections();
+
+        gauge(out, "max_file_descriptor_count", host::descriptors_max());
+        gauge(out, "last_client_response_size", responses.last);
+        gauge(out, "max_client_response_size", responses.max);
+        gauge(out, "min_client_response_size", responses.min);
+        gauge(out, "auth_failed_count", shared.failed_auths());
+        gauge(out, "non_mtls_remote_conn_count", plain_remote);
+        gauge(out, "non_mtls_local_conn_count", plain_local);
+        gauge(out, "outstanding_tls_handshake", shared.handshakes());
+    }
+
+    /// Writes the gauges that show whether the server is overloaded or impaired.
+    fn load_gauges(&self, out: &mut String, query: &StatusQuery, now: Now) {
+        let shared = &self.context.shared;
+        let refusal_code = self.write_refusal(query, now).map_or(0, |refusal| refusal as i64);
+        let memory_limit_bytes = match shared.client_limits.get() {
+            Some(limits) => limits.connection_bytes,
+            None => self.context.settings.connection_memory_bytes as u64,
+        };
+        let drop_probabilities = query.frontends.iter().map(|part| part.drop_probability);
+        let drop_probability = drop_probabilities.fold(0.0, f64::max);
+
+        gauge(out, "log_has_room", i64::from(query.replica.has_room));
+        gauge(out, "writes_refused", refusal_code);
+        gauge(out, "outstanding_txns", query.replica.outstanding);
+        gauge(out, "connection_memory_bytes", sum(query, |part| part.held_bytes));
+        gauge(out, "connection_memory_limit_bytes", memory_limit_bytes as i64);
+        gauge(out, "result_buffer_bytes", sum(query, |part| part.result_bytes));
+        gauge(out, "connections_not_read", sum(query, |part| part.not_read));
+        gauge(out, "draining", i64::from(shared.shedding.is_draining()));
+        gauge(out, "self_heal_waiting", i64::from(shared.is_damaged()));
+        gauge(out, "longest_turn_ms", query.metrics.longest_turn_ms() as i64);
+        gauge(out, "log_messages_dropped", logging::dropped());
+        gauge(out, "connection_drop_probability", decimal_text(drop_probability));
+    }
 }
 
+/// Writes one line of `mntr` without a label.
+fn gauge(out: &mut String, name: &str, value: impl Display) {
+    line(out, "", name, value);
+}
+
+/// Returns a limit as `mntr` reports it, which is 0 if there is none.
+fn limit_or_zero(limit: Option<u64>) -> i64 {
+    limit.and_then(|limit| i64::try_from(limit).ok()).unwrap_or(0)
+}
+
+/// Adds up one figure over the parts of all frontends.
 fn sum(query: &StatusQuery, of: impl Fn(&FrontendStatus) -> usize) -> usize {
     query.frontends.iter().map(of).sum()
 }

@@ -9,35 +9,39 @@ use std::sync::Arc;
 use ids::{SessionId, Zxid};
 use metrics::{Latency, Summary};
 use process::memory;
+use proto::record::ControlReply;
 use runtime::clock::Now;
 use runtime::work;
 use status::command::FourLetterCommand;
 use status::roles::Mode;
+use tree::apply::OpResult;
 use tree::code::Code;
-use tree::txn::TxnOp;
+use tree::txn::{Txn, TxnOp};
 
-use super::connection::{Conn, Phase};
-use super::dispatch::Dispatcher;
+use super::connection::Phase;
+use super::handshake::HandshakeResult;
 use super::inspect::status_query::Requester;
 use super::pipeline::{Answer, Backlog};
 use super::watching::Notifier;
 use super::{Frontend, control, extensions, handshake, replay};
-use crate::mailbox::messages::{ClientConn, Committed, ConnId, ReplyTo, ToFrontend};
+use crate::mailbox::messages::{Committed, ConnId, ControlCall, ReplyTo, ToFrontend};
 use crate::monitor;
 
 impl Frontend {
-    /// Handles messages. Returns the zxid of the last transaction applied, if any.
+    /// Handles the replica's messages in order. Returns the zxid of the last transaction applied, if any.
     pub fn take(&mut self, messages: impl Iterator<Item = ToFrontend>, now: Now) -> Option<Zxid> {
         let mut applied = None;
         let mut commits = 0;
-        let began = runtime::now();
-        let before = self.context.backlog.get();
+        let started = runtime::now();
+        let backlog_before = self.context.backlog.get();
         for message in messages {
             monitor::notify(|monitor| monitor.on_reply(self.context.index, &message));
             let ToFrontend::Committed(batch) = &message else {
-                self.take_one(message, now);
+                self.on_message(message, now);
                 continue;
             };
+
+            // Before new notifications are added, the connections that have waited longest are flushed.
             if applied.is_none() {
                 self.flush(VecDeque::pop_front);
             }
@@ -47,13 +51,13 @@ impl Frontend {
                 self.apply(committed, now);
                 monitor::notify(|monitor| monitor.on_applied(&committed.txn, &self.tree().borrow()));
                 applied = Some(committed.txn.zxid);
-                commits = commits + 1;
+                commits += 1;
             }
             self.limit_read_views(now);
         }
         if applied.is_some() {
-            self.metrics.time(Latency::StageApply, runtime::since(began));
-            self.record_batch(before, commits);
+            self.metrics.time(Latency::StageApply, runtime::since(started));
+            self.record_batch(backlog_before, commits);
         }
         applied
     }
@@ -64,11 +68,11 @@ impl Frontend {
             ToFrontend::Committed(batch) => &batch[..],
             _ => &[],
         });
-        self.tree()
-            .borrow()
-            .prefetch_txns(committed.map(|next| (&next.txn, &next.hashes)));
+        let txns = committed.map(|next| (&next.txn, &next.hashes));
+        self.tree().borrow().prefetch_txns(txns);
     }
 
+    /// Applies one transaction, notifies its watchers, and then answers its client if that is one of this frontend's.
     fn apply(&mut self, committed: &Committed, now: Now) {
         let txn = &committed.txn;
         let reply_to = committed
@@ -77,205 +81,238 @@ impl Frontend {
         if let Some(reply_to) = reply_to {
             self.respond(reply_to.origin.conn, now, |client| client.answer_before_write());
         }
+
         work::charge(committed.work_units());
-        let Frontend {
-            context,
-            conns,
-            output,
-            watches,
-            effects,
-            results,
-            digests,
-            stats,
-            metrics,
-            ..
-        } = self;
-        let keeps_results = replay::keeps_results(context, results);
-        effects.set_skips_changes(watches.is_empty() && !keeps_results);
+        let context = &self.context;
+        let effects = &mut self.effects;
+        let keeps_results = replay::keeps_results(context, &mut self.results);
+        effects.set_skips_changes(self.watches.is_empty() && !keeps_results);
         // Every frontend applies every transaction, and their metrics and audit lines are added up.
-        if context.index == 0 {
-            metrics.namespaces.written(&txn.op);
+        if context.is_first_frontend() {
+            self.metrics.namespaces.written(&txn.op);
             if let TxnOp::CloseSession { .. } = txn.op {
-                output.audit.on_session_end(txn.session, context);
+                self.output.audit.on_session_end(txn.session, context);
             }
         }
+
         let before_bytes = context.tree.borrow().memory_bytes();
         let result = context.tree.borrow_mut().apply_hashed(txn, committed.hashes, effects);
-        if context.index == 0 {
-            stats
-                .sizes
-                .on_applied(txn, before_bytes, effects, context, metrics, now.monotonic);
+        if context.is_first_frontend() {
+            let sizes = &mut self.stats.sizes;
+            sizes.on_applied(txn, before_bytes, effects, context, &mut self.metrics, now.monotonic);
         }
-        digests.on_applied(txn.zxid, effects, context, metrics);
+        self.digests.on_applied(txn.zxid, effects, context, &mut self.metrics);
         if keeps_results {
-            results.record(txn, &result, effects);
+            self.results.record(txn, &result, effects);
         }
-        if !watches.is_empty() {
-            let schemes = &context.settings.schemes;
-            let limit_bytes = self.budget.limit_bytes();
-            Notifier {
-                watches,
-                conns,
-                output,
-                schemes,
-                limit_bytes,
-                metrics,
-            }
-            .notify(effects, txn.zxid);
+
+        if !self.watches.is_empty() {
+            self.notify_watchers(txn);
         }
-        effects.clear();
-        // If the connection has closed meanwhile, there is no reply, but the write still takes effect.
-        if let Some(ReplyTo {
-            origin: ClientConn { conn, .. },
-            request_id,
-        }) = reply_to
-        {
-            output
-                .audit
-                .on_result((conn, request_id), Some((txn, &result)), &context.settings);
-            match conns.get(conn).is_some_and(|conn| conn.session == SessionId::NONE) {
-                true => self.end_handshake(conn, txn.session, true, Some(committed), now),
-                false => self.respond(conn, now, |client| client.on_committed(request_id, committed, &result)),
-            };
+        self.effects.clear();
+
+        if let Some(reply_to) = reply_to {
+            self.answer_committed(reply_to, committed, &result, now);
         }
         // A connection that requested the close is still sending the reply.
         if let TxnOp::CloseSession { .. } = txn.op
-            && let Some(conn) = self
-                .conns
-                .unbind(txn.session)
-                .filter(|conn| conn.phase != Phase::Finished)
+            && let Some(conn) = self.conns.unbind(txn.session)
+            && conn.phase() != Phase::Finished
         {
             conn.close();
         }
     }
 
-    /// Hurries the oldest long replies if the tree keeps many earlier states of nodes for them, and fails them at twice as many.
-    fn limit_read_views(&mut self, now: Now) {
-        let bytes = self.budget.reply_max_bytes();
-        if !self.tree().borrow_mut().views_exceed(bytes) {
+    /// Fires the watches for the changes of the transaction that has just been applied.
+    #[inline]
+    fn notify_watchers(&mut self, txn: &Txn) {
+        let notifier = Notifier {
+            watches: &mut self.watches,
+            conns: &mut self.conns,
+            output: &mut self.output,
+            schemes: &self.context.settings.schemes,
+            limit_bytes: self.budget.limit_bytes(),
+            metrics: &mut self.metrics,
+        };
+        notifier.notify(&self.effects, txn.zxid);
+    }
+
+    /// Answers the write or the handshake of an applied transaction. If its connection has closed meanwhile, there is
+    /// no reply, but the write is still audited.
+    #[inline]
+    fn answer_committed(&mut self, reply_to: ReplyTo, committed: &Committed, result: &OpResult<'_>, now: Now) {
+        let id = reply_to.origin.conn;
+        let request_id = reply_to.request_id;
+        let applied = Some((&committed.txn, result));
+        self.output
+            .audit
+            .on_result(id, request_id, applied, &self.context.settings);
+
+        let Some(conn) = self.conns.get(id) else {
             return;
-        }
-        let mut readers = self.long_replies.with_views(&mut self.conns);
-        while readers
-            .pop_if(|id| self.respond(*id, now, |client| client.hurry_long_reply()) != Some(false))
-            .is_some()
-        {}
-        // Each check visits all saved states, so the number of failures between two checks doubles.
-        let mut count = 1;
-        while !readers.is_empty() && self.tree().borrow_mut().views_exceed(2 * bytes) {
-            for id in readers.split_off(readers.len().saturating_sub(count)) {
-                self.respond(id, now, |client| client.fail_long_reply());
-            }
-            count *= 2;
+        };
+        if conn.session() == SessionId::NONE {
+            self.end_handshake(id, committed.txn.session, HandshakeResult::Created(committed), now);
+        } else {
+            self.respond(id, now, |client| client.on_committed(request_id, committed, result));
         }
     }
 
-    /// Returns `None` if the message is for a connection that is gone.
-    fn take_one(&mut self, message: ToFrontend, now: Now) -> Option<()> {
+    /// Hurries the oldest long replies if the tree keeps many earlier states of nodes for them, and fails them at twice
+    /// as many.
+    fn limit_read_views(&mut self, now: Now) {
+        let limit_bytes = self.budget.reply_max_bytes();
+        if !self.tree().borrow_mut().views_exceed(limit_bytes) {
+            return;
+        }
+
+        let mut readers = self.long_replies.with_views(&mut self.conns);
+        while let Some(&oldest) = readers.last() {
+            let has_ended = self.respond(oldest, now, |client| client.hurry_long_reply());
+            if has_ended == Some(false) {
+                break;
+            }
+            readers.pop();
+        }
+
+        // Each check visits all saved states, so the number of failures between two checks doubles.
+        let mut failures = 1;
+        while !readers.is_empty() && self.tree().borrow_mut().views_exceed(2 * limit_bytes) {
+            for id in readers.split_off(readers.len().saturating_sub(failures)) {
+                self.respond(id, now, |client| client.fail_long_reply());
+            }
+            failures *= 2;
+        }
+    }
+
+    /// Handles any message other than a batch of commits.
+    fn on_message(&mut self, message: ToFrontend, now: Now) {
         match message {
             ToFrontend::Committed(_) => unreachable!("the caller handles commits"),
-            ToFrontend::Refused(conn, request_id, code) => self.on_result(conn, request_id, Some(code), now)?,
-            ToFrontend::Dropped(conn, request_id) => self.on_result(conn, request_id, None, now)?,
-            ToFrontend::Closed(conn, request_id) => self.on_result(conn, request_id, Some(Code::Ok), now)?,
-            ToFrontend::Synced(conn, request_id) => self.respond(conn, now, |client| client.on_synced(request_id))?,
-            ToFrontend::SessionGranted(conn, session) => self.end_handshake(conn, session, true, None, now)?,
-            ToFrontend::SessionRefused(conn, session) => self.end_handshake(conn, session, false, None, now)?,
-            ToFrontend::Ahead(conn, seen) => {
-                let conn = self.conns.get(conn)?;
-                let applied = self.context.tree.borrow().last_zxid();
-                self.intake.refusals.on_client_ahead(conn.peer(), seen, applied);
-                conn.close();
+            ToFrontend::Refused(id, request_id, code) => self.on_result(id, request_id, Some(code), now),
+            ToFrontend::Dropped(id, request_id) => self.on_result(id, request_id, None, now),
+            ToFrontend::Closed(id, request_id) => self.on_result(id, request_id, Some(Code::Ok), now),
+            ToFrontend::Synced(id, request_id) => {
+                self.respond(id, now, |client| client.on_synced(request_id));
             }
-            ToFrontend::Disconnect(conn) => {
-                let conn = self.conns.get(conn)?;
-                tracing::debug!(peer = %conn.peer(), session = %conn.session, "closing a connection: its session has moved or expired");
-                conn.close();
+            ToFrontend::SessionGranted(id, session) => self.end_handshake(id, session, HandshakeResult::Granted, now),
+            ToFrontend::SessionRefused(id, session) => self.end_handshake(id, session, HandshakeResult::Refused, now),
+            ToFrontend::Ahead(id, seen) => self.refuse_client_ahead(id, seen),
+            ToFrontend::Disconnect(id) => self.close_for_lost_session(id),
+            ToFrontend::Expiring(id) => {
+                // The connection is closed when the transaction is applied.
+                if let Some(conn) = self.conns.get(id) {
+                    conn.stop_reading();
+                }
             }
-            // The connection is closed when the transaction is applied.
-            ToFrontend::Expiring(conn) => self.conns.get(conn)?.stop_reading(),
             // `end_turn` resumes the paused connections.
             ToFrontend::LogCaughtUp => {}
             ToFrontend::SetMode { mode, config } => {
-                for (version, text, time) in config.iter() {
+                if let Some((version, text, time)) = &config {
                     self.tree().borrow_mut().set_config(text, *version, *time);
                 }
                 self.set_mode(mode, now);
             }
-            ToFrontend::Suspend => {
-                self.context.mode = Mode::Idle;
-                self.context.is_suspended = true;
-                self.context.mode_since = now.monotonic;
-            }
+            ToFrontend::Suspend => self.suspend(now),
             ToFrontend::Discard => {
                 memory::discard_contents(&mut self.tree().borrow_mut());
                 self.on_tree_replaced();
             }
             ToFrontend::Replace(tree) => {
-                memory::discard(self.tree().replace(Arc::unwrap_or_clone(tree)));
+                let old_tree = self.tree().replace(Arc::unwrap_or_clone(tree));
+                memory::discard(old_tree);
                 self.on_tree_replaced();
             }
             ToFrontend::Replaced => self.on_tree_replaced(),
             ToFrontend::QueryStatus(id, command) => self.send_status(id, command),
             ToFrontend::Status(id, status) => {
-                let query = self.intake.status_queries.on_part(id, *status)?;
-                self.end_status_query(query, now);
+                if let Some((requester, query)) = self.intake.status_queries.on_part(id, *status) {
+                    self.end_status_query(requester, query, now);
+                }
             }
-            ToFrontend::ReadPage(request) => drop(request.reply.send(self.read_page(request.scan))),
-            ToFrontend::Controlled(call, reply) => {
-                control::log_result(&call, &reply, &mut self.output.audit, &self.context.settings);
-                let ReplyTo { origin, request_id } = call.reply_to;
-                let record = proto::jute::encode(&*reply).into();
-                self.respond(origin.conn, now, |client| {
-                    client.on_result(request_id, Some(Answer::Record(record)))
-                })?;
+            ToFrontend::ReadPage(request) => {
+                let page = self.read_page(request.scan);
+                // The requester may have given up.
+                drop(request.reply.send(page));
             }
+            ToFrontend::Controlled(call, reply) => self.on_controlled(&call, &reply, now),
             ToFrontend::Executing(call) => {
-                control::log_execution(&call, &mut self.output.audit, &self.context.settings)
+                let (request, caller) = &*call;
+                control::log_execution(request, caller, &mut self.output.audit, &self.context.settings);
             }
             ToFrontend::Describe(envelope) => {
-                self.query_status(Requester::Control(envelope), FourLetterCommand::Stat, now)
+                self.query_status(Requester::Control(envelope), FourLetterCommand::Stat, now);
             }
             ToFrontend::End => self.context.wakeups.ended.notify(),
         }
-        Some(())
     }
 
-    fn on_result(&mut self, conn: ConnId, request_id: u32, code: Option<Code>, now: Now) -> Option<()> {
+    /// Handles the result of a request that got no transaction. Without a `code`, the request gets no reply.
+    fn on_result(&mut self, id: ConnId, request_id: u32, code: Option<Code>, now: Now) {
         self.output
             .audit
-            .on_result((conn, request_id), None, &self.context.settings);
-        self.respond(conn, now, |client| {
-            client.on_result(request_id, code.map(Answer::Refusal))
-        })
+            .on_result(id, request_id, None, &self.context.settings);
+        let answer = code.map(Answer::Refusal);
+        self.respond(id, now, |client| client.on_result(request_id, answer));
     }
 
-    /// `created` is the transaction of a new global session.
-    fn end_handshake(
-        &mut self,
-        conn: ConnId,
-        session: SessionId,
-        is_granted: bool,
-        created: Option<&Committed>,
-        now: Now,
-    ) -> Option<()> {
-        let Dispatcher {
-            mut client, results, ..
-        } = self.dispatcher(conn, now)?;
-        let permit = client.conn.pipeline.on_handshake_result()?;
-        for committed in created.iter() {
-            client.stats.slow.on_write(*permit, committed, client.context, now);
+    /// Logs the result of a control request, and sends it to the client.
+    fn on_controlled(&mut self, call: &ControlCall, reply: &ControlReply, now: Now) {
+        control::log_result(call, reply, &mut self.output.audit, &self.context.settings);
+        let ReplyTo { origin, request_id } = call.reply_to;
+        let answer = Answer::Record(proto::jute::encode(reply).into());
+        self.respond(origin.conn, now, |client| client.on_result(request_id, Some(answer)));
+    }
+
+    /// Closes the connection of a client that has seen a later zxid than this member has.
+    fn refuse_client_ahead(&mut self, id: ConnId, seen: Zxid) {
+        if let Some(conn) = self.conns.get(id) {
+            let applied = self.context.tree.borrow().last_zxid();
+            self.intake.refusals.on_client_ahead(conn.peer(), seen, applied);
+            conn.close();
         }
-        handshake::respond(&mut client, permit, session, is_granted, results);
-        is_granted.then(|| self.conns.bind(session, conn))
+    }
+
+    fn close_for_lost_session(&mut self, id: ConnId) {
+        if let Some(conn) = self.conns.get(id) {
+            tracing::debug!(
+                peer = %conn.peer(), session = %conn.session(),
+                "closing a connection: its session has moved or expired"
+            );
+            conn.close();
+        }
+    }
+
+    /// Responds to a connection's handshake, unless the connection is gone or no longer waits for that.
+    fn end_handshake(&mut self, id: ConnId, session: SessionId, result: HandshakeResult<'_>, now: Now) {
+        let Some(mut dispatcher) = self.dispatcher(id, now) else {
+            return;
+        };
+        let Some(permit) = dispatcher.client.conn.pipeline_mut().on_handshake_result() else {
+            return;
+        };
+        handshake::respond(&mut dispatcher.client, permit, session, result, dispatcher.results);
+        if result.is_granted() {
+            self.conns.bind(session, id);
+        }
+    }
+
+    /// Stops serving until the next leader is elected. The clients stay connected.
+    fn suspend(&mut self, now: Now) {
+        self.context.mode = Mode::Idle;
+        self.context.is_suspended = true;
+        self.context.mode_since = now.monotonic;
     }
 
     /// Sets the server's mode. If it does not serve clients, closes their connections so that they try another member.
     fn set_mode(&mut self, mode: Mode, now: Now) {
         self.context.is_suspended = false;
-        if std::mem::replace(&mut self.context.mode, mode) != mode {
+        if self.context.mode != mode {
+            self.context.mode = mode;
             self.context.mode_since = now.monotonic;
             self.log_mode();
         }
+
         if mode == Mode::Idle {
             // A leader that turns its clients away still executes their writes, so it keeps them for the audit log.
             self.output.audit.forget_all();
@@ -284,11 +321,13 @@ impl Frontend {
             self.results.on_caught_up();
             extensions::close_unsupported(&mut self.conns, &self.context);
         }
+
         if !self.context.serves_clients() {
-            self.conns
-                .iter_mut()
-                .filter(|conn| conn.phase != Phase::Handshake)
-                .for_each(Conn::close);
+            for conn in self.conns.iter_mut() {
+                if conn.phase() != Phase::Handshake {
+                    conn.close();
+                }
+            }
         }
     }
 
@@ -307,25 +346,21 @@ impl Frontend {
         if issued == 0 {
             return;
         }
-        let reads = |backlog: Backlog| backlog.requests - backlog.writes;
-        let released = reads(before).saturating_sub(reads(after)) as u64;
-        for (summary, value) in [
-            (Summary::PendingSessions, before.queues as u64),
-            (
-                Summary::SessionQueue,
-                before.requests.checked_div(before.queues).unwrap_or(0) as u64,
-            ),
-            (
-                Summary::SessionsDrained,
-                before.queues.saturating_sub(after.queues) as u64,
-            ),
-            (Summary::ReadsReleased, released),
-            (Summary::ReadsPerWrite, released / commits),
-            (Summary::ReadsWaiting, reads(before) as u64),
-            (Summary::WritesWaiting, before.writes as u64),
-            (Summary::WritesIssued, issued),
-        ] {
-            self.metrics.record(summary, value);
-        }
+
+        let reads_before = before.requests - before.writes;
+        let reads_after = after.requests - after.writes;
+        let released = reads_before.saturating_sub(reads_after) as u64;
+        let average_queue_len = before.requests.checked_div(before.queues).unwrap_or(0);
+        let drained_queues = before.queues.saturating_sub(after.queues);
+
+        let metrics = &mut self.metrics;
+        metrics.record(Summary::PendingSessions, before.queues as u64);
+        metrics.record(Summary::SessionQueue, average_queue_len as u64);
+        metrics.record(Summary::SessionsDrained, drained_queues as u64);
+        metrics.record(Summary::ReadsReleased, released);
+        metrics.record(Summary::ReadsPerWrite, released / commits);
+        metrics.record(Summary::ReadsWaiting, reads_before as u64);
+        metrics.record(Summary::WritesWaiting, before.writes as u64);
+        metrics.record(Summary::WritesIssued, issued);
     }
 }

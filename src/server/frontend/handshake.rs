@@ -6,24 +6,39 @@
 //! Invariant: a wrong password has no effect on the session. ZooKeeper closes the owner's connection first, so there
 //! any client that knows a session id can disconnect its owner.
 
-use std::sync::Arc;
-
 use ids::{SessionId, Zxid};
 use metrics::Counter;
 use process::shared::shedding::Admission;
 use proto::keeper::ProxyExtensions;
-use proto::opcode::OpCode;
 use proto::record::{ConnectRequest, ConnectResponse, ProxyHello, ProxyMove};
 use status::roles::Mode;
 use tree::session::{is_password, password};
 
-use super::connection::Phase;
 use super::pipeline::{ReplyPermit, RequestContext};
 use super::replay::ring::ResultRing;
+use super::request::RequestKind;
 use super::responder::Responder;
-use super::throttle::HandshakeBucket;
+use super::throttle::{HandshakeBucket, HandshakeKind};
 use super::{ReaderAction, extensions, replay, replica_stall};
-use crate::mailbox::messages::{Resume, ToReplica};
+use crate::mailbox::messages::{Committed, Resume, ToReplica};
+
+/// What the replica has decided about a handshake.
+#[derive(Clone, Copy)]
+pub enum HandshakeResult<'a> {
+    /// This transaction has created a global session.
+    Created(&'a Committed),
+    /// The connection has a local session, or has resumed an existing one.
+    Granted,
+    /// The session is unknown or has expired, or the password is wrong.
+    Refused,
+}
+
+impl HandshakeResult<'_> {
+    /// Returns whether the connection now has a session.
+    pub fn is_granted(self) -> bool {
+        !matches!(self, HandshakeResult::Refused)
+    }
+}
 
 /// Passes a handshake to the replica, unless the client must try another member.
 pub fn begin(
@@ -41,29 +56,24 @@ pub fn begin(
     if !admits(client, record, timeout_ms, bucket) {
         return ReaderAction::Close;
     }
-    let conn = &mut *client.conn;
-    conn.phase = Phase::Establishing;
-    conn.timeout_ms = timeout_ms;
-    conn.dialect.knows_read_only = record.read_only.is_some();
-    conn.proxy = ProxyHello::find(frame);
-    conn.dialect.extensions = conn
-        .proxy
-        .and_then(|_| ProxyExtensions::of_client(frame))
-        .min(Some(settings.extensions()));
-    if conn.proxy.is_some() && !conn.has_forwarded_subject() {
-        // The address and the certificate are the proxy's, and must not become its clients' rights.
-        conn.identities = Arc::from([]);
+
+    client.conn.begin_establishing(record, timeout_ms);
+    if let Some(hello) = ProxyHello::find(frame) {
+        client.conn.set_proxy(hello);
+        if let Some(wanted) = ProxyExtensions::of_client(frame) {
+            client.conn.decide_extensions(wanted.min(settings.extensions()));
+        }
     }
+
     let request = RequestContext {
         xid: 0,
-        op: Some(OpCode::CreateSession),
-        extension: None,
+        kind: RequestKind::Handshake,
         received: client.now.instant,
     };
-    // The replica checks whether the client has seen a later state, because this frontend may lag slightly behind it.
     let reply_to = client.submit(request, 0);
+    // The replica checks whether the client has seen a later state, because this frontend may lag slightly behind it.
     let seen = Zxid::from_wire(record.last_zxid_seen);
-    client.context.to_replica.post(if session == SessionId::NONE {
+    let message = if session == SessionId::NONE {
         ToReplica::Open {
             reply_to,
             timeout_ms,
@@ -81,34 +91,36 @@ pub fn begin(
             is_password_right,
             moved_after,
         })
-    });
+    };
+    client.context.to_replica.post(message);
     ReaderAction::Wait
 }
 
-/// Sends the ConnectResponse. If the session `is_granted`, the connection starts serving it.
+/// Sends the ConnectResponse. If the session is granted, the connection starts serving it.
 pub fn respond(
     client: &mut Responder<'_>,
     permit: ReplyPermit,
     session: SessionId,
-    is_granted: bool,
+    result: HandshakeResult<'_>,
     results: &mut ResultRing,
 ) {
+    if let HandshakeResult::Created(committed) = result {
+        client
+            .stats
+            .slow
+            .on_write(*permit, committed, client.context, client.now);
+    }
+
     let conn = &mut *client.conn;
     let secret = password(session);
-    let read_only = conn
-        .dialect
-        .knows_read_only
-        .then_some(client.context.mode == Mode::ReadOnly);
-    let response = if is_granted {
-        conn.phase = Phase::Serving;
-        conn.session = session;
-        conn.reader.notify();
-        let timeout_ms = conn.timeout_ms;
-        let session_id = session.to_i64();
+    let is_read_only = client.context.mode == Mode::ReadOnly;
+    let read_only = conn.knows_read_only().then_some(is_read_only);
+    let response = if result.is_granted() {
+        conn.begin_serving(session);
         ConnectResponse {
             protocol_version: 0,
-            timeout_ms,
-            session_id,
+            timeout_ms: conn.timeout_ms(),
+            session_id: session.to_i64(),
             password: Some(&secret),
             read_only,
         }
@@ -117,27 +129,35 @@ pub fn respond(
         conn.finish();
         ConnectResponse::refused(read_only)
     };
+
     // A proxy always gets the welcome, so that it can disregard a refusal by another ensemble.
-    let response = match conn.proxy {
-        Some(ProxyHello { is_health_check }) => {
-            // A health check's connection can outlive the leader.
-            let offered = if is_health_check {
-                client.context.settings.extensions()
-            } else {
-                extensions::offered(client.context)
-            };
-            ProxyExtensions(Some(offered)).append_to(replay::welcome(
-                client.context,
-                results,
-                conn.sender_address(),
-                response,
-            ))
-        }
+    let encoded = match conn.route().proxy() {
+        Some(hello) => encode_for_proxy(client, hello, response, results),
         None => proto::jute::encode(&response),
     };
-    client.reply_to_handshake(permit, &response);
+    client.reply_to_handshake(permit, &encoded);
 }
 
+/// Encodes `response`, followed by the welcome and the extensions that this member offers.
+fn encode_for_proxy(
+    client: &Responder<'_>,
+    hello: ProxyHello,
+    response: ConnectResponse<'_>,
+    results: &mut ResultRing,
+) -> Vec<u8> {
+    let Responder { conn, context, .. } = client;
+    // A health check's connection can outlive the leader.
+    let offered = if hello.is_health_check {
+        context.settings.extensions()
+    } else {
+        extensions::offered(context)
+    };
+    let sender = conn.route().sender_address(conn.peer().ip());
+    let welcome = replay::welcome(context, results, sender, response);
+    ProxyExtensions(Some(offered)).append_to(welcome)
+}
+
+/// Returns whether this member accepts a handshake now. Otherwise the connection must be closed without a reply.
 fn admits(
     client: &mut Responder<'_>,
     record: &ConnectRequest<'_>,
@@ -156,35 +176,40 @@ fn admits(
         tracing::debug!(%peer, reason, "closing a connection: this member is not serving clients");
         return false;
     }
-    // The replica would execute the handshake long after its client has given up, and take the session from another member.
+    // The replica would execute the handshake long after its client has given up, and take the session from another
+    // member.
     if replica_stall::endangers(timeout_ms, context) {
         tracing::debug!(%peer, "closing a connection: the replica executor is stalled");
         return false;
     }
     // A member without a leader cannot know whether a global session is still alive, and must not report it as expired.
-    if context.mode == Mode::ReadOnly && (record.read_only != Some(true) || context.tree.borrow().has_session(session))
-    {
-        tracing::info!(%peer, "closing a connection: this member is read-only, and the client needs a read-write session");
+    let needs_leader = || record.read_only != Some(true) || context.tree.borrow().has_session(session);
+    if context.mode == Mode::ReadOnly && needs_leader() {
+        tracing::info!(
+            %peer,
+            "closing a connection: this member is read-only, and the client needs a read-write session"
+        );
         return false;
     }
-    let shedding = &context.shared.shedding;
+
     let now = client.now.monotonic;
-    if !bucket.admits(
-        session != SessionId::NONE,
-        &context.settings.config,
-        client.metrics,
-        now,
-    ) {
+    let kind = HandshakeKind::of(session, &context.settings.config);
+    if !bucket.admits(kind, client.metrics, now) {
         return false;
     }
+
+    let shedding = &context.shared.shedding;
     let admission = if shedding.is_draining() {
         Admission::Refused
     } else {
         shedding.recent().admit(session, timeout_ms, now)
     };
-    client.conn.is_pinned |= admission == Admission::Returned;
     if admission == Admission::Refused {
         tracing::debug!(%peer, "closing a connection: this member is draining, or has just shed the session");
+        return false;
     }
-    admission != Admission::Refused
+    if admission == Admission::Returned {
+        client.conn.pin();
+    }
+    true
 }

@@ -21,15 +21,19 @@ use status::status_report::StatusReport;
 use status::text;
 use tree::watch::WatcherId;
 
-use super::connection::{Conn, Phase, op_letters, shed};
+use super::connection::table::ConnTable;
+use super::connection::{Conn, Phase, shed};
 use super::four_letter::Reporter;
+use super::watching::watcher;
 use super::{Frontend, control};
 use crate::mailbox::messages::{ConnId, PageRequest, ToReplica};
 use status_query::{Lane, Requester, StatusQuery};
 
 /// A formatted report.
 pub(crate) enum StatusAnswer {
+    /// The output of a connection's four-letter command.
     Text(ConnId, String),
+    /// The reply to a control request, which the replica routes.
     Control(Box<ControlEnvelope>),
     /// The requester has received the report itself.
     Sent,
@@ -38,22 +42,24 @@ pub(crate) enum StatusAnswer {
 impl Frontend {
     /// Describes the connections, the queued requests and the last reply in one line, for the thread dump.
     pub fn describe(&self, now: Now) -> String {
-        let last = self.stats.last.map_or("nothing answered yet".to_owned(), |(op, at)| {
-            format!(
-                "last answered {} {} ms ago",
-                op_letters(op),
-                now.monotonic.to_i64() - at.to_i64()
-            )
-        });
+        let last = match self.stats.last {
+            Some(last) => {
+                let age_ms = now.monotonic.to_i64() - last.sent.to_i64();
+                format!("last answered {} {age_ms} ms ago", last.abbreviation)
+            }
+            None => "nothing answered yet".to_owned(),
+        };
         let mode = self.context.mode.name();
         let (conns, sessions) = self.connections_and_sessions();
         let queued = self.context.backlog.get().requests;
         let paused = self.intake.backpressure.count();
         format!(
-            "mode {mode}, {conns} connections with {sessions} sessions, {queued} requests queued, {paused} connections paused, {last}"
+            "mode {mode}, {conns} connections with {sessions} sessions, {queued} requests queued, {paused} \
+             connections paused, {last}"
         )
     }
 
+    /// Returns the number of this frontend's connections, and the number of those that have a session.
     pub(crate) fn connections_and_sessions(&self) -> (usize, usize) {
         (self.conns.len(), self.conns.session_count())
     }
@@ -67,39 +73,39 @@ impl Frontend {
     pub(crate) fn shed(&mut self, order: ShedOrder, first: u32, outcome: &mut ShedOutcome, now: Now) -> Option<u32> {
         let slice = Slice::begin();
         for slot in first..self.conns.slot_count() as u32 {
-            if outcome.closed == order.count_max || slice.is_used_up() {
-                return (outcome.closed < order.count_max).then_some(slot);
+            if outcome.closed == order.count_max {
+                return None;
+            }
+            if slice.is_used_up() {
+                return Some(slot);
             }
             work::charge(1);
-            if self
-                .conns
-                .in_slot(slot)
-                .is_some_and(|conn| shed::close_if_in(conn, order, outcome, &self.context, now))
-            {
+            let Some(conn) = self.conns.in_slot(slot) else {
+                continue;
+            };
+            let is_closed = shed::close_if_in(conn, order, outcome, &self.context, now);
+            if is_closed {
                 self.metrics.count(Counter::ConnectionsShed, 1);
             }
         }
         None
     }
 
+    /// Begins or queues a status query. If too many wait, a control request gets a refusal.
     pub(crate) fn query_status(&mut self, requester: Requester, command: FourLetterCommand, now: Now) {
+        let queries = &mut self.intake.status_queries;
+        let submitted = queries.submit(requester, command, &self.context, now);
         // A thread that is refused sees its channel close.
-        if let Err(Requester::Control(envelope)) =
-            self.intake
-                .status_queries
-                .submit(requester, command, &self.context, now)
-        {
-            self.send_answer(
-                StatusAnswer::Control(Box::new(envelope.answer(control::overloaded()))),
-                now,
-            );
+        if let Err(Requester::Control(envelope)) = submitted {
+            let refusal = envelope.answer(control::overloaded());
+            self.send_answer(StatusAnswer::Control(Box::new(refusal)), now);
         }
     }
 
     /// Completes timed-out queries with the parts that have arrived. Returns false if no query remains.
     pub fn expire_status_queries(&mut self, now: Now) -> bool {
-        while let Some(query) = self.intake.status_queries.take_expired(now) {
-            self.end_status_query(query, now);
+        while let Some((requester, query)) = self.intake.status_queries.take_expired(now) {
+            self.end_status_query(requester, query, now);
         }
         !self.intake.status_queries.is_empty()
     }
@@ -125,17 +131,18 @@ impl Frontend {
             FourLetterCommand::Srst => self.metrics.reset(),
             _ => {}
         }
-        self.context
-            .to_replica
-            .post(ToReplica::Status(id, Box::new(RoleStatus::Frontend(status))));
+        let part = Box::new(RoleStatus::Frontend(status));
+        self.context.to_replica.post(ToReplica::Status(id, part));
     }
 
-    pub(super) fn end_status_query(&mut self, (requester, mut query): (Requester, StatusQuery), now: Now) {
+    /// Builds the report from the parts that a query has collected, and sends it to its requester.
+    pub(super) fn end_status_query(&mut self, requester: Requester, mut query: StatusQuery, now: Now) {
         let report = Reporter::new(&self.context, &self.digests).report(&mut query, now);
-        let answer = self.formatter(requester, query.command, now)(report);
-        self.send_answer(answer, now);
+        let format = self.formatter(requester, query.command, now);
+        self.send_answer(format(report), now);
     }
 
+    /// Returns the lanes, each of which needs a task that builds its reports.
     pub(crate) fn status_lanes(&self) -> impl Iterator<Item = Rc<Lane>> {
         self.intake.status_queries.lanes.iter().cloned()
     }
@@ -143,55 +150,48 @@ impl Frontend {
     /// Begins the status query for a request that has left its lane.
     pub(crate) fn request_report(&mut self, command: FourLetterCommand, now: Now) -> oneshot::Receiver<StatusReport> {
         let (reply, report) = oneshot::channel();
-        self.intake
-            .status_queries
-            .begin(Requester::Thread(reply), command, &self.context, now);
+        let queries = &mut self.intake.status_queries;
+        queries.begin(Requester::Thread(reply), command, &self.context, now);
         report
     }
 
     /// Asks the owner of a table for a page.
     pub(crate) fn request_page(&mut self, frontend: u16, scan: Scan) -> oneshot::Receiver<Page> {
         let (reply, page) = oneshot::channel();
-        if frontend != self.context.index || matches!(scan, Scan::Expiries(..)) {
-            self.context
-                .to_replica
-                .post(ToReplica::ReadPage(Box::new(PageRequest { frontend, scan, reply })));
-        } else {
+        let is_own_table = frontend == self.context.index && !matches!(scan, Scan::Expiries(..));
+        if is_own_table {
             drop(reply.send(self.read_page(scan)));
+        } else {
+            let request = Box::new(PageRequest { frontend, scan, reply });
+            self.context.to_replica.post(ToReplica::ReadPage(request));
         }
         page
     }
 
+    /// Reads one slice of a table of this frontend, from the position in `scan` on.
     pub(super) fn read_page(&mut self, scan: Scan) -> Page {
         let conns = &mut self.conns;
+        let watches = &self.watches;
         let tree = self.context.tree.borrow();
-        let mut of_conns = |first, position: fn(u32) -> Scan, visit: fn(&mut Conn) -> Option<Row>| {
-            let slots = first..conns.slot_count() as u32;
-            Page::fill(slots.map(|slot| (position(slot), conns.in_slot(slot).and_then(visit))))
-        };
         match scan {
-            Scan::Connections(first) => of_conns(first, Scan::Connections, |it| Some(Row::Connection(conn_status(it)))),
-            Scan::Timeouts(first) => of_conns(first, Scan::Timeouts, |it| {
-                Some(Row::Timeout(it.peer(), it.session, it.timeout_ms))
+            Scan::Connections(first) => page_of_conns(conns, first, Scan::Connections, |conn| {
+                Some(Row::Connection(conn_status(conn)))
             }),
-            Scan::ResetStats(first) => of_conns(first, Scan::ResetStats, |conn| {
-                conn.stats.reset();
+            Scan::Timeouts(first) => page_of_conns(conns, first, Scan::Timeouts, |conn| {
+                Some(Row::Timeout(conn.peer(), conn.session(), conn.timeout_ms()))
+            }),
+            Scan::ResetStats(first) => page_of_conns(conns, first, Scan::ResetStats, |conn| {
+                conn.stats_mut().reset();
                 None
             }),
-            Scan::Watches(first) => Page::fill(self.watches.slots_from(first).map(|(slot, watch)| {
-                // A watcher has no session while the watches of its closed connection are being removed.
-                let row = watch.and_then(|(id, path)| Some(Row::Watch(id, conns.in_slot(id.0)?.session, path.into())));
-                (Scan::Watches(slot), row)
-            })),
-            Scan::Watchers(first) => Page::fill((first..conns.slot_count() as u32).map(|slot| {
-                let conn = conns
-                    .in_slot(slot)
-                    .filter(|_| self.watches.is_reported(WatcherId(slot)));
-                (
-                    Scan::Watchers(slot),
-                    conn.map(|conn| Row::Watcher(WatcherId(slot), conn.session)),
-                )
-            })),
+            Scan::Watchers(first) => page_of_conns(conns, first, Scan::Watchers, |conn| {
+                let id = watcher(conn.id());
+                watches.is_reported(id).then(|| Row::Watcher(id, conn.session()))
+            }),
+            Scan::Watches(first) => {
+                let slots = watches.slots_from(first);
+                Page::fill(slots.map(|(slot, watch)| (Scan::Watches(slot), watch_row(conns, watch))))
+            }
             Scan::Ephemerals(first) => Page::of_ephemerals(&tree, first),
             Scan::Sessions(first) => Page::of_sessions(&tree, first),
             Scan::Quotas(first) => Page::of_quotas(&tree, &first),
@@ -235,36 +235,67 @@ impl Frontend {
         }
     }
 
+    /// Delivers a formatted report to its requester, unless that is gone.
     pub(crate) fn send_answer(&mut self, answer: StatusAnswer, now: Now) {
         match answer {
-            StatusAnswer::Text(id, text) => _ = self.respond(id, now, |client| client.reply_with_text(text)),
+            StatusAnswer::Text(id, text) => {
+                self.respond(id, now, |client| client.reply_with_text(text));
+            }
             StatusAnswer::Control(reply) => self.context.to_replica.post(ToReplica::Described(reply)),
             StatusAnswer::Sent => {}
         }
     }
 }
 
+/// Fills a page with the rows that `visit` returns for the connections from slot `first` on. `position` returns the
+/// scan that continues at a slot.
+fn page_of_conns(
+    conns: &mut ConnTable,
+    first: u32,
+    position: fn(u32) -> Scan,
+    visit: impl Fn(&mut Conn) -> Option<Row>,
+) -> Page {
+    let slots = first..conns.slot_count() as u32;
+    Page::fill(slots.map(|slot| {
+        let row = conns.in_slot(slot).and_then(&visit);
+        (position(slot), row)
+    }))
+}
+
+/// Returns the row for one slot of the watches. A watch has none while it is being removed with its closed connection.
+fn watch_row(conns: &mut ConnTable, watch: Option<(WatcherId, &str)>) -> Option<Row> {
+    let (id, path) = watch?;
+    let conn = conns.in_slot(id.0)?;
+    Some(Row::Watch(id, conn.session(), path.into()))
+}
+
 fn conn_status(conn: &Conn) -> ConnStatus {
-    let stats = &conn.stats;
-    let session = (conn.session != SessionId::NONE && conn.phase != Phase::Establishing).then(|| ConnSessionStatus {
-        id: conn.session,
+    ConnStatus {
+        is_secure: conn.link().is_sealed(),
+        peer: conn.peer(),
+        reading: !matches!(conn.phase(), Phase::Closing | Phase::Finished),
+        writing: conn.link().pending_bytes() > 0,
+        queued: conn.pipeline().backlog().requests,
+        received: conn.stats().received,
+        sent: conn.stats().sent,
+        session: session_status(conn),
+    }
+}
+
+fn session_status(conn: &Conn) -> Option<ConnSessionStatus> {
+    if conn.session() == SessionId::NONE || conn.phase() == Phase::Establishing {
+        return None;
+    }
+    let stats = conn.stats();
+    Some(ConnSessionStatus {
+        id: conn.session(),
         last_op: stats.last_op,
         established_ms: stats.established.to_i64(),
-        timeout_ms: conn.timeout_ms,
+        timeout_ms: conn.timeout_ms(),
         last_cxid: stats.last_cxid,
         last_zxid: stats.last_zxid,
         last_response_ms: stats.last_response.to_i64(),
         last_latency_ms: stats.last_latency_ms,
         latency: stats.latency,
-    });
-    ConnStatus {
-        is_secure: conn.link.is_sealed(),
-        peer: conn.link.peer_addr(),
-        reading: conn.phase != Phase::Closing && conn.phase != Phase::Finished,
-        writing: conn.link.pending_bytes() > 0,
-        queued: conn.pipeline.backlog().requests,
-        received: stats.received,
-        sent: stats.sent,
-        session,
-    }
+    })
 }

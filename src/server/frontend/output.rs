@@ -1,10 +1,9 @@
 //! Sends the replies and notifications that a turn has added to the connections' outboxes.
 //!
-//! Invariant: a connection with unflushed notifications is queued here. An audit line is written before the reply that it
-//! describes is sent.
+//! Invariant: a connection with unflushed notifications is queued here. An audit line is written before the reply that
+//! it describes is sent.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
 
 use metrics::{Latency, Metrics};
 use net::conn::Flushed;
@@ -34,7 +33,7 @@ pub struct Output {
     unflushed_bytes: usize,
     /// The bytes of notifications that the current batch of commits has copied into outboxes.
     copied_bytes: usize,
-    /// The watches that it has fired for changes that have many.
+    /// The watches that the current batch of commits has fired, counting only changes that fire many.
     visits: u64,
     /// Connections whose replies are being sent by a separate task.
     sending: Vec<ConnId>,
@@ -42,10 +41,12 @@ pub struct Output {
 }
 
 impl Output {
+    /// Returns whether a connection waits for a flush.
     pub fn has_unsent(&self) -> bool {
         !self.dirty.is_empty()
     }
 
+    /// Queues a connection for a flush, because a reply has entered its outbox.
     #[inline]
     pub fn on_reply(&mut self, id: ConnId) {
         // A turn tends to touch the same connection several times in a row, so this catches most duplicates.
@@ -54,15 +55,18 @@ impl Output {
         }
     }
 
+    /// Resets the counts that limit the notifications of one batch of commits.
     pub fn begin_batch(&mut self) {
         self.copied_bytes = 0;
         self.visits = 0;
     }
 
+    /// Returns the total of [`count_visits`](Output::count_visits) in this batch.
     pub fn visits(&self) -> u64 {
         self.visits
     }
 
+    /// Counts the watches that a change with many watchers has fired.
     pub fn count_visits(&mut self, count: u64) {
         self.visits += count;
     }
@@ -73,11 +77,12 @@ impl Output {
         self.copied_bytes
     }
 
+    /// Counts `len` bytes of notifications, and queues their connection for a flush unless earlier ones have done so.
     pub fn on_notification(&mut self, conn: &mut Conn, len: usize) {
-        if conn.notifications.unflushed_bytes == 0 {
-            self.dirty.push_back(conn.id);
+        if conn.notifications().unflushed_bytes() == 0 {
+            self.dirty.push_back(conn.id());
         }
-        conn.notifications.unflushed_bytes += len;
+        conn.notifications_mut().add_unflushed(len);
         self.unflushed_bytes += len;
     }
 
@@ -94,11 +99,15 @@ impl Output {
         metrics: &mut Metrics,
     ) {
         self.audit.write();
-        let Some(started) = self.has_unsent().then(runtime::now) else {
+        if !self.has_unsent() {
             return;
-        };
+        }
+
+        let started = runtime::now();
         for _ in 0..self.dirty.len().min(FLUSH_TURN_MAX) {
-            if let Some(conn) = next(&mut self.dirty).and_then(|id| conns.get(id)) {
+            if let Some(id) = next(&mut self.dirty)
+                && let Some(conn) = conns.get(id)
+            {
                 self.flush(conn, budget);
             }
         }
@@ -109,41 +118,45 @@ impl Output {
     /// znode with thousands of persistent watchers would produce notifications faster than they are sent.
     pub fn flush_excess(&mut self, conns: &mut ConnTable, budget: &mut MemoryBudget) {
         while self.unflushed_bytes > UNFLUSHED_MAX_BYTES {
-            if let Some(conn) = conns.get(
-                self.dirty
-                    .pop_front()
-                    .expect("a connection with notifications is queued"),
-            ) {
+            let oldest = self
+                .dirty
+                .pop_front()
+                .expect("a connection with notifications is queued");
+            if let Some(conn) = conns.get(oldest) {
                 self.flush(conn, budget);
             }
         }
     }
 
+    /// Sends what a connection's socket accepts now, and leaves the rest to a separate task.
     pub fn flush(&mut self, conn: &mut Conn, budget: &mut MemoryBudget) {
         self.audit.write();
         self.forget(conn);
         work::charge(1);
-        match conn.link.try_flush() {
+        match conn.link().try_flush() {
             Ok(Flushed::All) => {
-                conn.notifications.unsent_bytes = 0;
-                if conn.memory.is_zero() {
+                conn.notifications_mut().on_all_sent();
+                if conn.memory().is_zero() {
                     return;
                 }
             }
             Ok(Flushed::Underway) => {}
             Ok(Flushed::Remainder) => {
-                Rc::clone(&conn.link).flush_rest(Rc::clone(&conn.reader));
-                self.sending.push(conn.id);
+                conn.flush_rest();
+                self.sending.push(conn.id());
             }
-            // The reader task will notice too, and clean up.
-            Err(_broken) => return conn.link.close(),
+            Err(_broken) => {
+                // The reader task will notice too, and clean up.
+                conn.link().close();
+                return;
+            }
         }
         budget.update(conn);
     }
 
     /// Stops counting a connection's notifications, because it is flushed or removed.
     pub fn forget(&mut self, conn: &mut Conn) {
-        self.unflushed_bytes -= std::mem::take(&mut conn.notifications.unflushed_bytes);
+        self.unflushed_bytes -= conn.notifications_mut().take_unflushed();
     }
 
     /// Accounts for the bytes that separate tasks have sent meanwhile.
@@ -151,15 +164,14 @@ impl Output {
         self.sending.retain(|id| {
             let Some(conn) = conns.get(*id) else { return false };
             budget.update(conn);
-            conn.link.pending_bytes() > 0
+            conn.link().pending_bytes() > 0
         });
     }
 
+    /// Asserts that the queued connections have exactly the notifications that are counted here.
     pub fn check(&self, conns: &ConnTable) {
-        let queued = conns.iter().filter(|conn| self.dirty.contains(&conn.id));
-        assert_eq!(
-            self.unflushed_bytes,
-            queued.map(|conn| conn.notifications.unflushed_bytes).sum::<usize>()
-        );
+        let queued = conns.iter().filter(|conn| self.dirty.contains(&conn.id()));
+        let queued_bytes: usize = queued.map(|conn| conn.notifications().unflushed_bytes()).sum();
+        assert_eq!(self.unflushed_bytes, queued_bytes);
     }
 }

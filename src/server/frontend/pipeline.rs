@@ -1,30 +1,33 @@
 //! A connection's unanswered requests, in order. It decides which request may start, and which is answered next.
 //!
-//! A reply needs a [`ReplyPermit`]. Only the pipeline creates one, only for its oldest request, and only after the previous turn has
-//! ended with a reply. Replies can therefore be neither reordered nor skipped: if a request gets none, no later one does.
-//! A recursive delete may end its turn without a reply, to be submitted again. It is then the only request.
+//! A reply needs a [`ReplyPermit`]. Only the pipeline creates one, only for its oldest request, and only after the
+//! previous permit has been returned with a reply. Replies can therefore be neither reordered nor skipped: if a request
+//! gets none, no later one does.
 //!
-//! A write is sent to the replica without waiting for earlier requests. Those must be answered before it is applied, or an
-//! earlier read would see it. `responder.rs` ensures this by answering them at once. That makes other clients
-//! wait, so a write may not start while a read that is expected to be long is unanswered. The expectation is wrong only if
+//! No request starts after an *exclusive* one until that has its result. An exclusive request is alone once it has the
+//! permit, so it may return the permit without a reply, and be submitted again.
+//!
+//! A write is sent to the replica without waiting for earlier requests. Those must be answered before it is applied, or
+//! an earlier read would see it. `responder.rs` ensures this by answering them at once. That makes other clients wait,
+//! so a write may not start while a read that is expected to be long is unanswered. The expectation is wrong only if
 //! the znodes grow while the read is queued.
 //!
 //! Invariant: a frontend's totals equal the sum over its live pipelines.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::mem;
 use std::ops::{AddAssign, Deref, SubAssign};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use proto::keeper::KeeperOp;
-use proto::opcode::OpCode;
 use tree::acl::Identity;
 use tree::code::Code;
 
 use super::read::long_reply::LongReply;
+use super::request::RequestKind;
 
 /// Maximum queued requests per connection. This is needed in addition to `globalOutstandingLimit`, which counts only
 /// requests with a positive xid.
@@ -35,17 +38,16 @@ const LEN_MAX: usize = 4096;
 pub struct RequestContext {
     /// The request's xid, which the reply echoes.
     pub xid: i32,
-    /// The operation, or `None` for an unknown opcode.
-    pub op: Option<OpCode>,
-    /// Set for one of ClickHouse Keeper's requests. `op` is then the closest of ZooKeeper's.
-    pub extension: Option<KeeperOp>,
+    /// What the request is.
+    pub kind: RequestKind,
     /// When the request arrived.
     pub received: Instant,
 }
 
 impl RequestContext {
+    /// Returns whether this is a connection's first frame, whose reply has no header and no error code.
     pub(crate) fn is_handshake(&self) -> bool {
-        self.op == Some(OpCode::CreateSession)
+        matches!(self.kind, RequestKind::Handshake)
     }
 }
 
@@ -61,7 +63,7 @@ impl Deref for ReplyPermit {
     }
 }
 
-/// How a request is answered when its turn comes.
+/// How a request is answered when all earlier ones have been.
 pub(crate) enum Answer {
     /// From the tree, with the identities that the client had when the request arrived.
     Read {
@@ -69,24 +71,36 @@ pub(crate) enum Answer {
         identities: Arc<[Identity]>,
         is_long: bool,
     },
+    /// With this error code.
     Refusal(Code),
     /// With this encoded record.
     Record(Bytes),
-    /// By the replica. This recursive delete waits for its turn, because it depends on the tree whether it needs pruning.
-    Prunable(Bytes),
+    /// By the replica, to which the write with this body is sent only then. The request is exclusive while it waits.
+    ExclusiveWrite(Bytes),
 }
 
-/// The body of a multi whose reply depends on it.
-pub(crate) struct KeptMulti {
-    pub body: Bytes,
-    /// Set while the replica has a batch that prunes the subtree, instead of the request: the most deletes in further batches.
-    pub pruning_left: Option<u32>,
+/// The size of a request, as the totals count it.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestSize {
+    pub body_len: usize,
+    /// Whether it counts towards `largeRequestMaxBytes`.
+    pub is_large: bool,
+}
+
+impl RequestSize {
+    /// Returns the size of a request that does not count as large.
+    pub fn ordinary(body_len: usize) -> RequestSize {
+        RequestSize {
+            body_len,
+            is_large: false,
+        }
+    }
 }
 
 /// The requests of one connection.
 pub(crate) struct Pipeline {
     entries: VecDeque<Entry>,
-    /// Whether a [`ReplyPermit`] has begun and not ended.
+    /// Whether a [`ReplyPermit`] has been issued and not returned.
     is_answering: bool,
     /// Whether the connection is listed in `DeferredReads`.
     is_deferred: bool,
@@ -107,221 +121,246 @@ struct Entry {
 
 /// What a request waits for.
 enum Wait {
-    /// The replica's result for this id: a transaction, a rejection or a session. A multi may keep its body.
-    Result(u32, Option<KeptMulti>),
+    /// The replica's result: a transaction, a rejection or a session.
+    Result {
+        id: u32,
+        is_exclusive: bool,
+        /// The request's body, if the reply depends on it.
+        body: Option<Bytes>,
+    },
     /// The replica's report that it has delivered all earlier commits. The sync then becomes a read.
-    Sync(u32, Bytes),
+    Sync { id: u32, body: Bytes },
     /// Only the requests before it.
     Ready(Answer),
+    /// The remaining slices of its reply.
     Long(LongReply),
     /// It gets no reply, and stays here so that no later request does.
     Forever,
 }
 
+impl Wait {
+    fn is_for_result(&self, request_id: u32) -> bool {
+        matches!(self, Wait::Result { id, .. } if *id == request_id)
+    }
+
+    fn is_exclusive(&self) -> bool {
+        matches!(
+            self,
+            Wait::Result { is_exclusive: true, .. } | Wait::Ready(Answer::ExclusiveWrite(_))
+        )
+    }
+
+    fn is_long_read(&self) -> bool {
+        matches!(self, Wait::Ready(Answer::Read { is_long: true, .. }) | Wait::Long(_))
+    }
+}
+
 impl Pipeline {
     /// Creates an empty pipeline that contributes to `totals`.
     pub fn new(totals: &Rc<Cell<Backlog>>) -> Pipeline {
-        let (entries, backlog) = Default::default();
         Pipeline {
-            entries,
+            entries: VecDeque::new(),
             is_answering: false,
             is_deferred: false,
             last_id: 0,
-            backlog,
+            backlog: Backlog::default(),
             totals: Rc::clone(totals),
         }
     }
 
-    /// Whether every request has been answered.
+    /// Returns whether every request has been answered.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && !self.is_answering
     }
 
-    /// Whether other requests wait for the current turn.
+    /// Returns whether other requests wait for the one that is being answered.
     pub fn has_queued(&self) -> bool {
         !self.entries.is_empty()
     }
 
+    /// Returns the totals over this pipeline's queued requests.
     pub fn backlog(&self) -> Backlog {
         self.backlog
     }
 
-    /// Whether the next request may start. None may during a control request or pruning, which no write may overtake.
+    /// Returns whether the next request may start. `waits_for_long_reads` is called only if a long read is unanswered.
     #[inline]
     pub fn may_start(&self, waits_for_long_reads: impl FnOnce() -> bool) -> bool {
-        let is_exclusive = |last: &Entry| match &last.wait {
-            Wait::Result(_, kept) => {
-                last.request.op.is_none() || kept.as_ref().is_some_and(|kept| kept.pruning_left.is_some())
-            }
-            wait => matches!(wait, Wait::Ready(Answer::Prunable(_))),
-        };
-        let must_wait =
-            self.entries.back().is_some_and(is_exclusive) || (self.backlog.long_reads > 0 && waits_for_long_reads());
-        self.entries.len() < LEN_MAX && !must_wait
+        if self.entries.back().is_some_and(|last| last.wait.is_exclusive()) {
+            return false;
+        }
+        if self.backlog.long_reads > 0 && waits_for_long_reads() {
+            return false;
+        }
+        self.entries.len() < LEN_MAX
     }
 
-    /// Begins the turn of a new request, if no earlier one is unanswered.
+    /// Returns the permit for a new request, if no earlier one is unanswered.
     #[inline]
     pub fn begin(&mut self, request: RequestContext) -> Option<ReplyPermit> {
-        self.is_empty()
-            .then(|| self.is_answering = true)
-            .map(|()| ReplyPermit(request))
+        if !self.is_empty() {
+            return None;
+        }
+        self.is_answering = true;
+        Some(ReplyPermit(request))
     }
 
-    /// Adds a request that waits only for its turn.
+    /// Adds a request that waits only for the requests before it.
     pub fn push(&mut self, request: RequestContext, answer: Answer) {
-        let body_len = if let Answer::Read { body, .. } | Answer::Prunable(body) = &answer {
-            body.len()
-        } else {
-            0
+        let body_len = match &answer {
+            Answer::Read { body, .. } | Answer::ExclusiveWrite(body) => body.len(),
+            Answer::Refusal(_) | Answer::Record(_) => 0,
         };
-        self.push_entry(request, Wait::Ready(answer), body_len, false);
+        self.push_entry(request, Wait::Ready(answer), RequestSize::ordinary(body_len));
     }
 
     /// Adds a request that waits for the replica's result, and returns its id.
     #[inline]
-    pub fn submit(&mut self, request: RequestContext, body_len: usize, is_large: bool) -> u32 {
-        self.last_id = self.last_id.wrapping_add(1);
-        self.push_entry(request, Wait::Result(self.last_id, None), body_len, is_large);
-        self.last_id
+    pub fn submit(&mut self, request: RequestContext, size: RequestSize) -> u32 {
+        let id = self.next_id();
+        let wait = Wait::Result {
+            id,
+            is_exclusive: false,
+            body: None,
+        };
+        self.push_entry(request, wait, size);
+        id
     }
 
-    /// Keeps the body of the multi that was just submitted.
-    pub fn keep_multi(&mut self, kept: KeptMulti) {
-        if let Some(Entry {
-            wait: Wait::Result(_, multi),
-            ..
-        }) = self.entries.back_mut()
+    /// Makes the request that was just submitted exclusive, so that no later write can overtake it.
+    pub fn make_last_exclusive(&mut self) {
+        if let Some(last) = self.entries.back_mut()
+            && let Wait::Result { is_exclusive, .. } = &mut last.wait
         {
-            *multi = Some(kept);
+            *is_exclusive = true;
+        }
+    }
+
+    /// Keeps the body of the request that was just submitted, because its reply depends on it.
+    pub fn keep_last_body(&mut self, kept: Bytes) {
+        if let Some(last) = self.entries.back_mut()
+            && let Wait::Result { body, .. } = &mut last.wait
+        {
+            *body = Some(kept);
         }
     }
 
     /// Takes the body of the oldest request, if it was kept.
     #[inline]
-    pub fn take_multi(&mut self) -> Option<KeptMulti> {
-        if let Wait::Result(_, multi) = &mut self.entries.front_mut()?.wait {
-            multi.take()
-        } else {
-            None
+    pub fn take_first_body(&mut self) -> Option<Bytes> {
+        match &mut self.entries.front_mut()?.wait {
+            Wait::Result { body, .. } => body.take(),
+            _ => None,
         }
     }
 
     /// Adds a sync, and returns its id.
     pub fn submit_sync(&mut self, request: RequestContext, body: &Bytes) -> u32 {
-        self.last_id = self.last_id.wrapping_add(1);
-        self.push_entry(request, Wait::Sync(self.last_id, body.clone()), body.len(), false);
-        self.last_id
+        let id = self.next_id();
+        let wait = Wait::Sync { id, body: body.clone() };
+        self.push_entry(request, wait, RequestSize::ordinary(body.len()));
+        id
     }
 
-    /// Records a result that needs no transaction, and may overtake earlier commits. Without an `answer`, the request gets
-    /// no reply, and neither does a handshake. Returns the request if it was still waiting.
+    /// Records a result that needs no transaction, and may overtake earlier commits. Without an `answer`, the request
+    /// gets no reply, and neither does a handshake. Returns the request if it was still waiting.
     pub fn resolve(&mut self, id: u32, answer: Option<Answer>) -> Option<RequestContext> {
-        assert!(
-            !matches!(answer, Some(Answer::Read { is_long: true, .. })),
-            "the totals would change"
-        );
-        let entry = self.waiting(id)?;
-        entry.wait = answer
-            .filter(|_| !entry.request.is_handshake())
-            .map_or(Wait::Forever, Wait::Ready);
+        let is_long_read = matches!(answer, Some(Answer::Read { is_long: true, .. }));
+        assert!(!is_long_read, "the totals would change");
+
+        let entry = self.waiting_for_replica(id)?;
+        entry.wait = match answer {
+            Some(answer) if !entry.request.is_handshake() => Wait::Ready(answer),
+            _ => Wait::Forever,
+        };
         Some(entry.request)
     }
 
-    /// Turns a completed sync into a read. It checks no ACL, so it needs no identities.
+    /// Makes a completed sync a read. It checks no ACL, so it needs no identities.
     pub fn on_synced(&mut self, id: u32) {
-        if let Some(Entry {
-            wait: Wait::Sync(_, body),
-            ..
-        }) = self.waiting(id)
+        if let Some(entry) = self.waiting_for_replica(id)
+            && let Wait::Sync { body, .. } = &mut entry.wait
         {
-            let body = std::mem::take(body);
-            self.resolve(
-                id,
-                Some(Answer::Read {
-                    body,
-                    identities: Arc::default(),
-                    is_long: false,
-                }),
-            );
+            let read = Answer::Read {
+                body: mem::take(body),
+                identities: Arc::default(),
+                is_long: false,
+            };
+            entry.wait = Wait::Ready(read);
         }
     }
 
-    /// Begins the turn of a write that has just been applied. If an earlier request is unanswered, it gets no reply instead.
+    /// Returns the permit for a write that has just been applied. If an earlier request is unanswered, the write gets
+    /// no reply instead.
     #[inline]
     pub fn on_committed(&mut self, id: u32) -> Option<ReplyPermit> {
-        let permit = self.pop_if(|first| matches!(first.wait, Wait::Result(first, _) if first == id));
-        if permit.is_none() {
-            let entry = self
-                .entries
-                .iter_mut()
-                .find(|entry| matches!(entry.wait, Wait::Result(..)));
-            let wait = std::mem::replace(
-                &mut entry.expect("a write is queued until its commit").wait,
-                Wait::Forever,
-            );
-            assert!(
-                matches!(wait, Wait::Result(first, _) if first == id),
-                "commits arrive in request order"
-            );
+        if let Some((permit, _)) = self.pop_if(|first| first.wait.is_for_result(id)) {
+            return Some(permit);
         }
-        permit.map(|(permit, _)| permit)
+
+        let oldest_write = self
+            .entries
+            .iter_mut()
+            .find(|entry| matches!(entry.wait, Wait::Result { .. }))
+            .expect("a write is queued until its commit");
+        assert!(oldest_write.wait.is_for_result(id), "commits arrive in request order");
+        oldest_write.wait = Wait::Forever;
+        None
     }
 
-    /// Begins the turn of the handshake, which is a connection's first request.
+    /// Returns the permit for the handshake, which is a connection's first request.
     pub fn on_handshake_result(&mut self) -> Option<ReplyPermit> {
-        self.pop_if(|first| first.request.is_handshake() && matches!(first.wait, Wait::Result(..)))
-            .map(|(permit, _)| permit)
+        let is_handshake = |first: &Entry| first.request.is_handshake() && matches!(first.wait, Wait::Result { .. });
+        let (permit, _) = self.pop_if(is_handshake)?;
+        Some(permit)
     }
 
-    /// Begins the turn of the oldest request, if it waits for nothing else.
+    /// Returns the permit and the answer of the oldest request, if it waits for nothing else.
     #[inline]
     pub fn next(&mut self) -> Option<(ReplyPermit, Answer)> {
-        let (permit, Wait::Ready(answer)) = self.pop_if(|first| matches!(first.wait, Wait::Ready(_)))? else {
-            return None;
-        };
-        Some((permit, answer))
+        let (permit, wait) = self.pop_if(|first| matches!(first.wait, Wait::Ready(_)))?;
+        match wait {
+            Wait::Ready(answer) => Some((permit, answer)),
+            _ => None,
+        }
     }
 
-    /// Whether the oldest request waits for nothing else.
+    /// Returns whether the oldest request waits for nothing else.
     #[inline]
     pub fn has_ready_next(&self) -> bool {
-        !self.is_answering
-            && self
-                .entries
-                .front()
-                .is_some_and(|first| matches!(first.wait, Wait::Ready(_)))
+        !self.is_answering && matches!(self.first_wait(), Some(Wait::Ready(_)))
     }
 
-    /// Whether the oldest request is a read that waits for nothing else.
+    /// Returns whether the oldest request is a read that waits for nothing else.
     #[inline]
     pub fn has_read_next(&self) -> bool {
-        !self.is_answering
-            && self
-                .entries
-                .front()
-                .is_some_and(|first| matches!(first.wait, Wait::Ready(Answer::Read { .. })))
+        !self.is_answering && matches!(self.first_wait(), Some(Wait::Ready(Answer::Read { .. })))
     }
 
-    /// Sets whether the reads are left for a later turn, and returns whether they were.
-    pub fn replace_deferred(&mut self, is_deferred: bool) -> bool {
-        std::mem::replace(&mut self.is_deferred, is_deferred)
+    /// Marks the reads as left for a later turn. Returns false if they already were.
+    pub fn defer_reads(&mut self) -> bool {
+        let was_deferred = mem::replace(&mut self.is_deferred, true);
+        !was_deferred
     }
 
-    /// Ends a turn, because its reply is in the outbox, or because its request is the only one and is submitted again.
+    /// Removes the mark of [`defer_reads`](Pipeline::defer_reads).
+    pub fn resume_reads(&mut self) {
+        self.is_deferred = false;
+    }
+
+    /// Takes back a permit, because its reply is in the outbox, or because its request is alone and is submitted again.
     #[inline]
-    pub fn end(&mut self, ReplyPermit(request): ReplyPermit) -> RequestContext {
-        assert!(
-            std::mem::take(&mut self.is_answering),
-            "the turn belongs to another connection"
-        );
-        request
+    pub fn end(&mut self, permit: ReplyPermit) -> RequestContext {
+        assert!(self.is_answering, "the permit belongs to another connection");
+        self.is_answering = false;
+        permit.0
     }
 
-    /// Interrupts a turn whose reply takes several slices. Its request stays the oldest.
+    /// Takes back the permit of a reply that needs several slices. Its request stays the oldest.
     pub fn interrupt(&mut self, permit: ReplyPermit, reply: LongReply) {
+        let request = self.end(permit);
         let entry = Entry {
-            request: self.end(permit),
+            request,
             held_bytes: 0,
             large_bytes: 0,
             wait: Wait::Long(reply),
@@ -330,70 +369,84 @@ impl Pipeline {
         self.entries.push_front(entry);
     }
 
-    pub fn long_reply(&mut self) -> Option<&mut LongReply> {
-        if let Wait::Long(reply) = &mut self.entries.front_mut()?.wait {
-            Some(reply)
-        } else {
-            None
+    /// Returns the reply that is being written in slices, if there is one.
+    pub fn long_reply(&self) -> Option<&LongReply> {
+        match self.first_wait()? {
+            Wait::Long(reply) => Some(reply),
+            _ => None,
         }
     }
 
-    /// Continues the interrupted turn.
+    /// Returns the long reply, to write its next slice.
+    pub fn long_reply_mut(&mut self) -> Option<&mut LongReply> {
+        match &mut self.entries.front_mut()?.wait {
+            Wait::Long(reply) => Some(reply),
+            _ => None,
+        }
+    }
+
+    /// Removes the long reply, and returns it with the permit to send it.
     pub fn take_long_reply(&mut self) -> Option<(ReplyPermit, LongReply)> {
-        let (permit, Wait::Long(reply)) = self.pop_if(|first| matches!(first.wait, Wait::Long(_)))? else {
-            return None;
-        };
-        Some((permit, reply))
+        let (permit, wait) = self.pop_if(|first| matches!(first.wait, Wait::Long(_)))?;
+        match wait {
+            Wait::Long(reply) => Some((permit, reply)),
+            _ => None,
+        }
     }
 
     /// Returns the id of the oldest request, if it is a sync that waits for the replica.
     pub fn first_sync(&self) -> Option<u32> {
-        if let Wait::Sync(id, _) = self.entries.front()?.wait {
-            Some(id)
-        } else {
-            None
+        match self.first_wait()? {
+            Wait::Sync { id, .. } => Some(*id),
+            _ => None,
         }
     }
 
-    /// Whether no further reply can follow. The connection must then close, because a client cannot tell.
+    /// Returns whether no further reply can follow. The connection must then close, because a client cannot tell.
     pub fn has_ended(&self) -> bool {
-        self.entries
-            .front()
-            .is_some_and(|first| matches!(first.wait, Wait::Forever))
+        matches!(self.first_wait(), Some(Wait::Forever))
     }
 
     /// Checks all pipelines of a frontend between two turns of its executor.
     pub fn check<'p>(pipelines: impl Iterator<Item = &'p Pipeline>, mut totals: Backlog) {
-        for Pipeline {
-            entries,
-            is_answering,
-            backlog,
-            ..
-        } in pipelines
-        {
-            assert!(!is_answering, "a turn was dropped without a reply");
-            assert!(entries.len() <= LEN_MAX && backlog.queues == usize::from(!entries.is_empty()));
-            totals -= *backlog;
+        for pipeline in pipelines {
+            assert!(!pipeline.is_answering, "a permit was dropped without a reply");
+            assert!(pipeline.entries.len() <= LEN_MAX);
+            assert_eq!(pipeline.backlog.queues, usize::from(pipeline.has_queued()));
+            totals -= pipeline.backlog;
         }
         assert_eq!(totals, Backlog::default(), "the totals include a pipeline that is gone");
     }
 
-    fn waiting(&mut self, id: u32) -> Option<&mut Entry> {
-        self.entries
-            .iter_mut()
-            .find(|entry| matches!(entry.wait, Wait::Result(at, _) | Wait::Sync(at, _) if at == id))
+    #[inline]
+    fn next_id(&mut self) -> u32 {
+        self.last_id = self.last_id.wrapping_add(1);
+        self.last_id
     }
 
     #[inline]
-    fn push_entry(&mut self, request: RequestContext, wait: Wait, body_len: usize, is_large: bool) {
-        let bytes = |len| u32::try_from(len).unwrap_or(u32::MAX);
-        let large_bytes = if is_large { bytes(body_len) } else { 0 };
+    fn first_wait(&self) -> Option<&Wait> {
+        self.entries.front().map(|first| &first.wait)
+    }
+
+    fn waiting_for_replica(&mut self, request_id: u32) -> Option<&mut Entry> {
+        self.entries.iter_mut().find(|entry| match entry.wait {
+            Wait::Result { id, .. } | Wait::Sync { id, .. } => id == request_id,
+            _ => false,
+        })
+    }
+
+    #[inline]
+    fn push_entry(&mut self, request: RequestContext, wait: Wait, size: RequestSize) {
+        let saturated = |len| u32::try_from(len).unwrap_or(u32::MAX);
+        let large_bytes = if size.is_large { saturated(size.body_len) } else { 0 };
         // A storm of handshakes must not pause the writes of other clients.
         let held_bytes = if request.is_handshake() {
             0
         } else {
-            bytes(size_of::<Entry>() + body_len)
+            saturated(size_of::<Entry>() + size.body_len)
         };
+
         let entry = Entry {
             request,
             held_bytes,
@@ -404,6 +457,7 @@ impl Pipeline {
         self.entries.push_back(entry);
     }
 
+    /// Removes the oldest request and issues its permit, if it is due and no other permit is out.
     #[inline]
     fn pop_if(&mut self, is_due: impl FnOnce(&Entry) -> bool) -> Option<(ReplyPermit, Wait)> {
         let entry = self.entries.pop_front_if(|first| !self.is_answering && is_due(first))?;
@@ -414,30 +468,20 @@ impl Pipeline {
 
     /// Updates the totals for an entry that is about to be added, or has been removed.
     #[inline]
-    fn count(
-        &mut self,
-        Entry {
-            request,
-            held_bytes,
-            large_bytes,
-            wait,
-        }: &Entry,
-        apply: impl Fn(&mut Backlog, Backlog),
-    ) {
-        let one = Backlog {
-            requests: usize::from(request.xid > 0),
-            writes: usize::from(request.xid > 0 && request.op.is_some_and(OpCode::is_write)),
-            long_reads: usize::from(matches!(
-                wait,
-                Wait::Ready(Answer::Read { is_long: true, .. }) | Wait::Long(_)
-            )),
+    fn count(&mut self, entry: &Entry, apply: impl Fn(&mut Backlog, Backlog)) {
+        let is_counted = entry.request.xid > 0;
+        let change = Backlog {
+            requests: usize::from(is_counted),
+            writes: usize::from(is_counted && entry.request.kind.counts_as_write()),
+            long_reads: usize::from(entry.wait.is_long_read()),
             queues: usize::from(self.entries.is_empty()),
-            held_bytes: *held_bytes as usize,
-            large_bytes: *large_bytes as usize,
+            held_bytes: entry.held_bytes as usize,
+            large_bytes: entry.large_bytes as usize,
         };
+
         let mut totals = self.totals.get();
-        apply(&mut self.backlog, one);
-        apply(&mut totals, one);
+        apply(&mut self.backlog, change);
+        apply(&mut totals, change);
         self.totals.set(totals);
     }
 }

@@ -1,5 +1,5 @@
-//! Reads, which are answered from this frontend's tree in each connection's request order. Long replies that take several
-//! turns are in `listing` and `multi_read`.
+//! Reads, which are answered from this frontend's tree in each connection's request order. Long replies that take
+//! several turns are in `listing` and `multi_read`.
 //!
 //! Invariant: a watch is registered in the same turn as its read, so that any later change fires it.
 
@@ -13,12 +13,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use codec::request::decoded;
-use config::MultiReadLimits;
-use ids::SessionId;
+
 use metrics::namespaces::Namespaces;
 use net::buffer::ReplyFrame;
 use proto::jute::{Reader, Record as _};
-use proto::keeper::{Extensions, FLAGS_PATH, KeeperOp, ListFilter, ReadKind};
+use proto::keeper::{FLAGS_PATH, KeeperOp, ListFilter, ReadKind};
 use proto::opcode::OpCode;
 use proto::record::{
     AddWatchRequest, CheckWatchesRequest, ChildPage, ClientInfo, ErrorResponse, ExistsRequest, GetAclRequest,
@@ -33,16 +32,16 @@ use tree::read_view::ReadView;
 use tree::scheme::Schemes;
 use tree::stat::Stat;
 use tree::tree::Tree;
-use tree::watch::{Watch, WatcherId, WatcherType, Watches};
+use tree::watch::{Watch, WatcherType, Watches};
 
-use super::watching::watched;
+use super::connection::Conn;
+use super::request::Op;
+use super::settings::FrontendSettings;
+use super::watching::{watched, watcher};
 use chunked_reply::Sink;
 
 /// The number of children whose names are one unit of work.
 const NAMES_PER_UNIT: usize = 16;
-
-/// A read's operation, and the extension that it is, if any.
-type ReadCode = (OpCode, Option<KeeperOp>);
 
 /// A tree as seen by a client with certain identities.
 #[derive(Clone, Copy)]
@@ -54,6 +53,7 @@ pub(super) struct TreeView<'t> {
 
 /// Why a read has no record yet.
 pub(super) enum Unanswered {
+    /// The read has failed with this code.
     Refused(Code),
     /// The children must be listed in slices.
     ManyChildren,
@@ -85,16 +85,18 @@ pub(super) struct ListRequest<'a> {
 }
 
 impl<'a> ListRequest<'a> {
-    pub fn decode(code: ReadCode, body: &'a [u8]) -> Option<ListRequest<'a>> {
+    /// Decodes the body of a getChildren, a getChildren2 or a filtered list. Returns `None` if it is malformed.
+    pub fn decode(op: Op, body: &'a [u8]) -> Option<ListRequest<'a>> {
         let mut reader = Reader::new(body);
         let GetChildrenRequest { path, watch } = GetChildrenRequest::decode(&mut reader).ok()?;
-        let (kind, page) = match code {
-            (OpCode::GetChildren, _) => (ReadKind::Children, ChildPage::decode(&mut reader).ok()),
-            (_, None) => (
-                ReadKind::ChildrenAndStat(ListFilter::All),
-                ChildPage::decode(&mut reader).ok(),
-            ),
-            (_, Some(_)) => (ReadKind::ChildrenAndStat(ListFilter::decode(&mut reader).ok()?), None),
+        let kind = match op {
+            Op::ZooKeeper(OpCode::GetChildren) => ReadKind::Children,
+            Op::ZooKeeper(_) => ReadKind::ChildrenAndStat(ListFilter::All),
+            Op::Keeper(_) => ReadKind::ChildrenAndStat(ListFilter::decode(&mut reader).ok()?),
+        };
+        let page = match op {
+            Op::ZooKeeper(_) => ChildPage::decode(&mut reader).ok(),
+            Op::Keeper(_) => None,
         };
         Some(ListRequest {
             path,
@@ -108,110 +110,52 @@ impl<'a> ListRequest<'a> {
 /// The handler of one read.
 pub(super) struct Reading<'a> {
     pub view: TreeView<'a>,
+    pub conn: &'a Conn,
+    pub settings: &'a FrontendSettings,
     pub watches: &'a mut Watches,
-    pub watcher: WatcherId,
-    pub session: SessionId,
-    pub extensions: Extensions,
-    pub limits: MultiReadLimits,
-    /// Set if the read shows that the client cannot move to another member.
-    pub is_pinned: &'a mut bool,
     pub traffic: &'a mut Namespaces,
+    /// Set if the read shows that the client cannot move to another member.
+    pub pins_connection: bool,
 }
 
 impl Reading<'_> {
     /// Writes the record of the reply.
     #[inline]
-    pub fn answer(
-        &mut self,
-        (op, extension): ReadCode,
-        body: &[u8],
-        frame: &mut ReplyFrame<'_>,
-    ) -> Result<(), Unanswered> {
-        let TreeView {
-            tree,
-            schemes,
-            identities,
-        } = self.view;
-        match op {
+    pub fn answer(&mut self, op: Op, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
+        let opcode = match op {
+            Op::ZooKeeper(opcode) => opcode,
+            Op::Keeper(KeeperOp::FilteredList) => return self.get_children(op, body, frame),
+            Op::Keeper(KeeperOp::MultiRead) => return self.multi_read(body, frame),
+            Op::Keeper(other) => unreachable!("{other:?} is not a read"),
+        };
+        match opcode {
             OpCode::Ping => {}
-            OpCode::Sync => frame.writer().string(decoded::<SyncRequest<'_>>(body)?.path.as_deref()),
+            OpCode::Sync => {
+                let request: SyncRequest<'_> = decoded(body)?;
+                frame.writer().string(request.path.as_deref());
+            }
             OpCode::Exists => self.exists(&decoded(body)?, frame)?,
             OpCode::GetData => self.get_data(&decoded(body)?, frame)?,
-            OpCode::GetChildren | OpCode::GetChildren2 => self.get_children((op, extension), body, frame)?,
-            OpCode::MultiRead => self
-                .view
-                .answer_short(body, self.extensions, self.limits, frame, self.traffic)?,
-            OpCode::GetAcl => {
-                let (acl, stat) = tree.read_acl(&decoded::<GetAclRequest<'_>>(body)?.path, identities, schemes)?;
-                codec::reply::encode_acl(&acl, &mut frame.writer());
-                codec::reply::stat(&stat).encode(&mut frame.writer());
-            }
-            OpCode::GetAllChildrenNumber => {
-                let request: GetAllChildrenNumberRequest<'_> = decoded(body)?;
-                let node = tree.readable(&request.path, identities, schemes)?;
-                // The node was just found by this path, so a count exists.
-                let count = tree
-                    .all_children_number(&request.path)
-                    .unwrap_or_else(|| node.descendant_count());
-                let total_number = i32::try_from(count).unwrap_or(i32::MAX);
-                GetAllChildrenNumberResponse { total_number }.encode(&mut frame.writer());
-            }
-            OpCode::GetEphemerals => {
-                let request: GetEphemeralsRequest<'_> = decoded(body)?;
-                let ephemerals = tree.ephemerals_with_prefix(self.session, request.prefix_path.as_deref());
-                let ephemerals: Vec<_> = ephemerals.map(Cow::Owned).collect();
-                work::charge(tree.weighted_ephemerals_of(self.session));
-                GetEphemeralsResponse { ephemerals }.encode(&mut frame.writer());
-            }
-            OpCode::AddWatch => {
-                let AddWatchRequest { path, mode } = decoded(body)?;
-                self.watch(
-                    true,
-                    watched(&path),
-                    Watch::from_add_mode(mode).ok_or(Code::MarshallingError)?,
-                );
-                ErrorResponse { err: 0 }.encode(&mut frame.writer());
-            }
-            OpCode::CheckWatches => {
-                let CheckWatchesRequest { path, watcher_type } = decoded(body)?;
-                let kind = WatcherType::from_wire(watcher_type).ok_or(Code::MarshallingError)?;
-                self.watches
-                    .contains(self.watcher, watched(&path), kind)
-                    .then_some(())
-                    .ok_or(Code::NoWatcher)?;
-            }
-            OpCode::RemoveWatches => {
-                let RemoveWatchesRequest { path, watcher_type } = decoded(body)?;
-                let kind = WatcherType::from_wire(watcher_type).ok_or(Code::MarshallingError)?;
-                self.watches
-                    .remove(self.watcher, watched(&path), kind)
-                    .then_some(())
-                    .ok_or(Code::NoWatcher)?;
-            }
-            OpCode::WhoAmI => {
-                let names = identities
-                    .iter()
-                    .map(|it| ((*it.scheme).into(), schemes.user_name(it).into()));
-                let client_info = names
-                    .map(|(auth_scheme, user)| ClientInfo { auth_scheme, user })
-                    .collect();
-                WhoAmIResponse { client_info }.encode(&mut frame.writer());
-            }
+            OpCode::GetChildren | OpCode::GetChildren2 => self.get_children(op, body, frame)?,
+            OpCode::MultiRead => self.multi_read(body, frame)?,
+            OpCode::GetAcl => self.get_acl(&decoded(body)?, frame)?,
+            OpCode::GetAllChildrenNumber => self.count_descendants(&decoded(body)?, frame)?,
+            OpCode::GetEphemerals => self.get_ephemerals(&decoded(body)?, frame),
+            OpCode::AddWatch => self.add_watch(&decoded(body)?, frame)?,
+            OpCode::CheckWatches => self.check_watches(&decoded(body)?)?,
+            OpCode::RemoveWatches => self.remove_watches(&decoded(body)?)?,
+            OpCode::WhoAmI => self.who_am_i(frame),
             other => unreachable!("{other:?} is not a read"),
         }
         Ok(())
     }
 
     fn exists(&mut self, request: &ExistsRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
-        let stat = self
-            .view
-            .tree
-            .exists(&request.path, self.view.identities, self.view.schemes);
-        self.watch(
-            request.watch && matches!(stat, Ok(_) | Err(Code::NoNode)),
-            &request.path,
-            Watch::Data,
-        );
+        let view = self.view;
+        let stat = view.tree.exists(&request.path, view.identities, view.schemes);
+        if request.watch && matches!(stat, Ok(_) | Err(Code::NoNode)) {
+            self.watch(&request.path, Watch::Data);
+        }
         codec::reply::stat(&stat?).encode(&mut frame.writer());
         self.traffic.read(&request.path, 0);
         Ok(())
@@ -219,23 +163,27 @@ impl Reading<'_> {
 
     fn get_data(&mut self, request: &GetDataRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
         // ClickHouse never resumes a session. Some of its versions read the flags below their chroot.
-        *self.is_pinned |= request.path.ends_with(FLAGS_PATH);
-        let node = match self
-            .view
-            .tree
-            .readable(&request.path, self.view.identities, self.view.schemes)
-        {
+        if request.path.ends_with(FLAGS_PATH) {
+            self.pins_connection = true;
+        }
+        let view = self.view;
+        let node = match view.tree.readable(&request.path, view.identities, view.schemes) {
             Err(Code::NoNode) if !request.watch => return self.announce_extensions(&request.path, frame),
             node => node?,
         };
-        self.traffic.read(&request.path, put_data(node.data(), frame));
+
+        let len = put_data(node.data(), frame);
+        self.traffic.read(&request.path, len);
         codec::reply::stat(&node.stat()).encode(&mut frame.writer());
-        self.watch(request.watch, &request.path, Watch::Data);
+        if request.watch {
+            self.watch(&request.path, Watch::Data);
+        }
         Ok(())
     }
 
+    /// Answers the read of a missing znode, with the feature flags if `path` is where they are announced.
     fn announce_extensions(&self, path: &str, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
-        let (_, data) = self.extensions.announcement(path).ok_or(Code::NoNode)?;
+        let (_, data) = self.conn.extensions().announcement(path).ok_or(Code::NoNode)?;
         let stat = codec::reply::stat(&Stat {
             data_length: data.len() as i32,
             ..Stat::default()
@@ -244,35 +192,105 @@ impl Reading<'_> {
         Ok(())
     }
 
-    fn get_children(&mut self, code: ReadCode, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
-        let request = ListRequest::decode(code, body).ok_or(Code::MarshallingError)?;
-        let node = self
-            .view
-            .tree
-            .readable(&request.path, self.view.identities, self.view.schemes)?;
-        self.watch(request.watch, &request.path, Watch::Child);
+    fn get_children(&mut self, op: Op, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
+        let request = ListRequest::decode(op, body).ok_or(Code::MarshallingError)?;
+        let view = self.view;
+        let node = view.tree.readable(&request.path, view.identities, view.schemes)?;
+        if request.watch {
+            self.watch(&request.path, Watch::Child);
+        }
         if listing::is_long(Some(node), request.kind) {
             return Err(Unanswered::ManyChildren);
         }
-        self.traffic.read(&request.path, put_names(node.children(), frame));
+
+        let len = put_names(node.children(), frame);
+        self.traffic.read(&request.path, len);
         if request.kind != ReadKind::Children {
             codec::reply::stat(&node.stat()).encode(&mut frame.writer());
         }
         Ok(())
     }
 
-    fn watch(&mut self, is_wanted: bool, path: &str, watch: Watch) {
-        if is_wanted {
-            self.watches.add(self.watcher, path, watch);
-        }
+    fn multi_read(&mut self, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
+        let extensions = self.conn.extensions();
+        let limits = config::multi_read_limits(&self.settings.added);
+        self.view.answer_short(body, extensions, limits, frame, self.traffic)
+    }
+
+    fn get_acl(&self, request: &GetAclRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
+        let view = self.view;
+        let (acl, stat) = view.tree.read_acl(&request.path, view.identities, view.schemes)?;
+        codec::reply::encode_acl(&acl, &mut frame.writer());
+        codec::reply::stat(&stat).encode(&mut frame.writer());
+        Ok(())
+    }
+
+    fn count_descendants(
+        &self,
+        request: &GetAllChildrenNumberRequest<'_>,
+        frame: &mut ReplyFrame<'_>,
+    ) -> Result<(), Code> {
+        let view = self.view;
+        let node = view.tree.readable(&request.path, view.identities, view.schemes)?;
+        // The node was just found by this path, so a count exists.
+        let count = view.tree.all_children_number(&request.path);
+        let count = count.unwrap_or_else(|| node.descendant_count());
+        let total_number = i32::try_from(count).unwrap_or(i32::MAX);
+        GetAllChildrenNumberResponse { total_number }.encode(&mut frame.writer());
+        Ok(())
+    }
+
+    fn get_ephemerals(&self, request: &GetEphemeralsRequest<'_>, frame: &mut ReplyFrame<'_>) {
+        let tree = self.view.tree;
+        let session = self.conn.session();
+        let paths = tree.ephemerals_with_prefix(session, request.prefix_path.as_deref());
+        let ephemerals = paths.map(Cow::Owned).collect();
+        work::charge(tree.weighted_ephemerals_of(session));
+        GetEphemeralsResponse { ephemerals }.encode(&mut frame.writer());
+    }
+
+    fn add_watch(&mut self, request: &AddWatchRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
+        let watch = Watch::from_add_mode(request.mode).ok_or(Code::MarshallingError)?;
+        self.watch(watched(&request.path), watch);
+        ErrorResponse { err: 0 }.encode(&mut frame.writer());
+        Ok(())
+    }
+
+    fn check_watches(&self, request: &CheckWatchesRequest<'_>) -> Result<(), Code> {
+        let kind = WatcherType::from_wire(request.watcher_type).ok_or(Code::MarshallingError)?;
+        let id = watcher(self.conn.id());
+        let exists = self.watches.contains(id, watched(&request.path), kind);
+        if exists { Ok(()) } else { Err(Code::NoWatcher) }
+    }
+
+    fn remove_watches(&mut self, request: &RemoveWatchesRequest<'_>) -> Result<(), Code> {
+        let kind = WatcherType::from_wire(request.watcher_type).ok_or(Code::MarshallingError)?;
+        let id = watcher(self.conn.id());
+        let existed = self.watches.remove(id, watched(&request.path), kind);
+        if existed { Ok(()) } else { Err(Code::NoWatcher) }
+    }
+
+    fn who_am_i(&self, frame: &mut ReplyFrame<'_>) {
+        let infos = self.view.identities.iter().map(|identity| ClientInfo {
+            auth_scheme: (*identity.scheme).into(),
+            user: self.view.schemes.user_name(identity).into(),
+        });
+        let client_info = infos.collect();
+        WhoAmIResponse { client_info }.encode(&mut frame.writer());
+    }
+
+    fn watch(&mut self, path: &str, watch: Watch) {
+        self.watches.add(watcher(self.conn.id()), path, watch);
     }
 }
 
 /// Returns whether the reply to a read may take a slice or more with this tree.
-pub(super) fn is_long(tree: &Tree, (op, extension): ReadCode, body: &[u8]) -> bool {
-    match op {
-        OpCode::GetChildren | OpCode::GetChildren2 => ListRequest::decode((op, extension), body)
-            .is_some_and(|request| listing::is_long(tree.get(&request.path), request.kind)),
+pub(super) fn is_long(tree: &Tree, op: Op, body: &[u8]) -> bool {
+    match op.closest_opcode() {
+        OpCode::GetChildren | OpCode::GetChildren2 => match ListRequest::decode(op, body) {
+            Some(request) => listing::is_long(tree.get(&request.path), request.kind),
+            None => false,
+        },
         OpCode::MultiRead => multi_read::is_long(tree, body),
         OpCode::GetEphemerals => true,
         _ => false,
@@ -294,5 +312,10 @@ pub(super) fn put_names<'n>(names: impl ExactSizeIterator<Item = &'n str>, frame
     work::charge((names.len() / NAMES_PER_UNIT) as u64);
     let mut writer = frame.writer();
     writer.count(Some(names.len()));
-    names.inspect(|name| writer.string(Some(name))).map(str::len).sum()
+    let mut len = 0;
+    for name in names {
+        writer.string(Some(name));
+        len += name.len();
+    }
+    len
 }

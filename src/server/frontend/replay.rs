@@ -1,12 +1,12 @@
-//! Resumes a session that a proxy has moved to this member: restores its watches, and sends the notifications and replies
-//! that it missed. `proto::record::ResumeRequest` describes the request, which follows the handshake (`handshake.rs`).
+//! Replays what a session has missed while a proxy moved it to this member: its notifications, and the replies to its
+//! writes. The proxy asks for that with a `proto::record::ResumeRequest`, after the handshake (`handshake.rs`).
 //!
-//! The connection's watches are paused while they are restored, so applied transactions do not fire them. The last request
-//! replays the [`ring`] against them, in slices. In the turn in which the replay reaches the last applied transaction, the
-//! pause ends and the request is answered.
+//! The connection's watches are paused while they are restored, so applied transactions do not fire them. The last
+//! request replays the [`ring`] against them, in slices. In the turn in which the replay reaches the last applied
+//! transaction, the pause ends and the request is answered.
 //!
-//! Invariant: the client receives exactly the frames that it would have received without the move, or an error that ends
-//! the connection. No other request is answered meanwhile, because its zxid would imply that no event is missing.
+//! Invariant: the client receives exactly the frames that it would have received without the move, or an error that
+//! ends the connection. No other request is answered meanwhile, because its zxid would imply that no event is missing.
 
 pub mod progress;
 pub mod ring;
@@ -22,13 +22,14 @@ use proto::record::{ConnectResponse, ProxyEnsemble, ProxyLimit, ProxyWelcome};
 use runtime::work::{self, Slice};
 use status::roles::Mode;
 use tree::code::Code;
+use tree::effects::NodeChange;
 
 use super::connection::PendingRewatch;
 use super::context::Context;
 use super::responder::Responder;
 use super::watching::{send_notification, watcher};
 use progress::Replay;
-use ring::ResultRing;
+use ring::{Reply, ResultRing};
 
 /// The number of transactions or changes whose comparison with a session's watches is one unit of work.
 const SCANNED_PER_UNIT: u64 = 8;
@@ -47,29 +48,36 @@ pub(super) fn welcome(
     response: ConnectResponse<'_>,
 ) -> Vec<u8> {
     context.shared.set_has_proxy();
+    // The floor below is known only once the ring has started.
     keeps_results(context, results);
-    let proxy_protocol = &context.settings.config.local.proxy_protocol;
+
+    let local = &context.settings.config.local;
+    let proxy_protocol_port = match local.proxy_protocol.port {
+        Some(port) if local.proxy_protocol.trusts(sender) => i32::from(port),
+        _ => 0,
+    };
     let member = ProxyWelcome {
         zxid: context.zxid(),
         replays_after: results.floor().map_or(i64::MAX, Zxid::to_wire),
-        proxy_protocol_port: proxy_protocol
-            .port
-            .filter(|_| proxy_protocol.trusts(sender))
-            .map_or(0, i32::from),
+        proxy_protocol_port,
     };
-    let id = context.shared.ensemble_id.load(Ordering::Relaxed).cast_signed();
     let ensemble = if context.mode == Mode::Standalone {
         ProxyEnsemble::STANDALONE
     } else {
+        let id = context.shared.ensemble_id.load(Ordering::Relaxed).cast_signed();
         ProxyEnsemble { id }
     };
     let limit = ProxyLimit {
-        connections_per_address: context.settings.config.local.max_client_cnxns.cast_signed(),
+        connections_per_address: local.max_client_cnxns.cast_signed(),
     };
-    [ensemble.append_to(member.append_to(response)), encode(&limit)].concat()
+
+    let mut frame = ensemble.append_to(member.append_to(response));
+    frame.extend(encode(&limit));
+    frame
 }
 
-/// Restores the next watches, and after the last one replays the next transactions. Returns true when the request is done.
+/// Restores the next watches, and after the last one replays the next transactions. Returns true when the request is
+/// done.
 pub(super) fn step(
     client: &mut Responder<'_>,
     pending: &mut PendingRewatch,
@@ -77,13 +85,14 @@ pub(super) fn step(
     results: &ResultRing,
     slice: Slice,
 ) -> Result<bool, Code> {
-    pending.outcome?;
-    let id = watcher(client.conn.id);
-    let relative_zxid = pending.relative_zxid;
+    pending.outcome()?;
+    let id = watcher(client.conn.id());
+    let relative_zxid = pending.relative_zxid();
     // The replay would fire the watches of earlier reads with changes that those reads have already seen.
     if !replay.has_watches() && client.watches.is_watching(id) {
         return Err(Code::BadArguments);
     }
+
     client.watches.set_paused(id, true);
     while !slice.is_used_up()
         && let Some((list, path)) = pending.next_watch()
@@ -92,12 +101,19 @@ pub(super) fn step(
         client.watches.add(id, path, list.watch());
         replay.add_watch(&client.context.tree.borrow(), path, list.watch(), relative_zxid);
     }
-    if !pending.watches.is_empty() || !replay.is_complete() {
-        return Ok(pending.watches.is_empty());
+    if pending.has_watches() {
+        return Ok(false);
     }
+    if !replay.is_complete() {
+        // This request is done, but more follow.
+        return Ok(true);
+    }
+
     let is_done = replay_slice(client, replay, results, slice)?;
-    client.watches.set_paused(id, !is_done);
-    client.metrics.count(Counter::Resumes, is_done.into());
+    if is_done {
+        client.watches.set_paused(id, false);
+        client.metrics.count(Counter::Resumes, 1);
+    }
     Ok(is_done)
 }
 
@@ -108,7 +124,53 @@ fn replay_slice(
     results: &ResultRing,
     slice: Slice,
 ) -> Result<bool, Code> {
-    let id = watcher(client.conn.id);
+    let session = client.conn.session();
+    let applied = client.context.tree.borrow().last_zxid();
+    let Some(after) = replay.position().filter(|after| *after < applied) else {
+        return Ok(true);
+    };
+    let Some(outcomes) = results.after(after) else {
+        Probe::ReplayLacksHistory.reach();
+        tracing::info!(
+            %session, %after,
+            "cannot resume a proxy's session: ringkeeper.resultBufferMb does not reach back far enough"
+        );
+        client.metrics.count(Counter::ResumeGaps, 1);
+        return Err(Code::RuntimeInconsistency);
+    };
+
+    let mut scanned = 0;
+    for outcome in outcomes {
+        if slice.is_used_up() {
+            return Ok(false);
+        }
+        let zxid = outcome.zxid();
+        if replay.wants_events(zxid) {
+            for change in outcome.changes() {
+                scanned += work::units_of_item(change.path.len());
+                send_events(client, &change, zxid);
+            }
+        }
+        if let Some(reply) = outcome.reply_to(session) {
+            let was_listed = replay.take_write(reply.header);
+            if was_listed {
+                send_reply(client, &reply);
+            }
+        }
+
+        replay.advance(zxid);
+        if !replay.has_writes() && !client.watches.is_watching(watcher(client.conn.id())) {
+            break;
+        }
+        scanned += 1;
+        work::charge(scanned / SCANNED_PER_UNIT);
+        scanned %= SCANNED_PER_UNIT;
+    }
+    Ok(true)
+}
+
+/// Fires this connection's watches for an earlier change.
+fn send_events(client: &mut Responder<'_>, change: &NodeChange<'_>, zxid: Zxid) {
     let Responder {
         conn,
         context,
@@ -116,52 +178,27 @@ fn replay_slice(
         metrics,
         ..
     } = client;
-    let applied = context.tree.borrow().last_zxid();
-    let Some(after) = replay.position().filter(|after| *after < applied) else {
-        return Ok(true);
-    };
-    let Some(outcomes) = results.after(after) else {
-        Probe::ReplayLacksHistory.reach();
-        tracing::info!(session = %conn.session, %after, "cannot resume a proxy's session: ringkeeper.resultBufferMb does not reach back far enough");
-        metrics.count(Counter::ResumeGaps, 1);
-        return Err(Code::RuntimeInconsistency);
-    };
-    let mut scanned = 0;
-    for outcome in outcomes {
-        if slice.is_used_up() {
-            return Ok(false);
-        }
-        for change in outcome.changes().take_while(|_| replay.wants_events(outcome.zxid())) {
-            scanned += work::units_of_item(change.path.len());
-            watches.replay(id, &change, |notification| {
-                if let Some(len) = send_notification(conn, &notification, outcome.zxid(), &context.settings.schemes) {
-                    work::charge(work::units_of_item(len));
-                    metrics.packets_sent += 1;
-                    metrics.count(Counter::WatchBytes, len as u64);
-                    metrics.count(Counter::ResumeEvents, 1);
-                }
-            });
-        }
-        // These writes arrived on the session's previous connection, so they are not in this one's pipeline.
-        if let Some(reply) = outcome
-            .reply_to(conn.session)
-            .filter(|reply| replay.take_write(reply.header))
-        {
-            let mut outbox = conn.link.outbox();
-            let mut frame = outbox.frame();
-            reply.header.encode(&mut frame.writer());
-            frame.writer().raw(reply.record);
-            work::charge(work::units_of_item(frame.finish()));
-            conn.stats.sent += 1;
+    watches.replay(watcher(conn.id()), change, |notification| {
+        if let Some(len) = send_notification(conn, &notification, zxid, &context.settings.schemes) {
+            work::charge(work::units_of_item(len));
             metrics.packets_sent += 1;
-            metrics.count(Counter::ResumeReplies, 1);
+            metrics.count(Counter::WatchBytes, len as u64);
+            metrics.count(Counter::ResumeEvents, 1);
         }
-        replay.advance(outcome.zxid());
-        if !replay.has_writes() && !watches.is_watching(id) {
-            break;
-        }
-        work::charge((scanned + 1) / SCANNED_PER_UNIT);
-        scanned = (scanned + 1) % SCANNED_PER_UNIT;
-    }
-    Ok(true)
+    });
+}
+
+/// Sends the reply to a write that arrived on the session's previous connection, and so is not in this one's pipeline.
+fn send_reply(client: &mut Responder<'_>, reply: &Reply<'_>) {
+    let mut outbox = client.conn.link().outbox();
+    let mut frame = outbox.frame();
+    reply.header.encode(&mut frame.writer());
+    frame.writer().raw(reply.record);
+    let len = frame.finish();
+    drop(outbox);
+
+    work::charge(work::units_of_item(len));
+    client.conn.stats_mut().sent += 1;
+    client.metrics.packets_sent += 1;
+    client.metrics.count(Counter::ResumeReplies, 1);
 }

@@ -1,10 +1,11 @@
 //! Closes a frontend's connections when the replica, on another executor, has been stalled for too long.
 //!
-//! Only the replica reports sessions to the leader, and only it can notice that the leader is gone or has been replaced. The frontend
-//! would go on answering pings and reads, so a client would keep a lock that the leader has released.
+//! Only the replica reports sessions to the leader, and only it can notice that the leader is gone or has been
+//! replaced. The frontend would go on answering pings and reads, so a client would keep a lock that the leader has
+//! released.
 //!
-//! The frontend counts its own checks instead of reading a clock, so a pause of the whole process is no stall. Long stalls in close
-//! succession add up, as they do for the heartbeats in `link/stalls.rs`.
+//! The frontend counts its own checks instead of reading a clock, so a pause of the whole process is no stall. Long
+//! stalls in close succession add up, as they do for the heartbeats in `link/stalls.rs`.
 
 use std::sync::atomic::Ordering;
 
@@ -58,7 +59,8 @@ impl ReplicaStall {
             return;
         };
         for conn in conns.iter_mut() {
-            if matches!(conn.phase, Phase::Establishing | Phase::Serving) && endangers(conn.timeout_ms, context) {
+            let has_session = matches!(conn.phase(), Phase::Establishing | Phase::Serving);
+            if has_session && endangers(conn.timeout_ms(), context) {
                 conn.close();
                 self.warn_once(stalled_ms);
             }
@@ -69,8 +71,10 @@ impl ReplicaStall {
     fn measure(&mut self, ticks: u64, long_ms: u64) -> Option<u64> {
         if ticks == self.ticks {
             self.current_ms += INTERVAL_MS;
-            return (self.current_ms >= long_ms).then_some(self.earlier_ms + self.current_ms);
+            let is_long = self.current_ms >= long_ms;
+            return is_long.then_some(self.earlier_ms + self.current_ms);
         }
+
         self.ticks = ticks;
         let ended_ms = std::mem::take(&mut self.current_ms);
         if ended_ms >= long_ms {
@@ -79,6 +83,7 @@ impl ReplicaStall {
         } else {
             self.running_ms += ended_ms + INTERVAL_MS;
         }
+        // The series ends when the replica has run for as long as a long stall takes.
         if self.running_ms >= long_ms {
             *self = ReplicaStall {
                 ticks,

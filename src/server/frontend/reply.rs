@@ -22,11 +22,8 @@ pub(super) fn encode_result(result: &OpResult<'_>, writer: &mut Writer<'_>) {
         }
         OpResult::DataSet(stat) | OpResult::AclSet(stat) => codec::reply::stat(stat).encode(writer),
         OpResult::Reconfigured { text, stat } => {
-            GetDataResponse {
-                data: Some(text),
-                stat: codec::reply::stat(stat),
-            }
-            .encode(writer);
+            let stat = codec::reply::stat(stat);
+            GetDataResponse { data: Some(text), stat }.encode(writer);
         }
         OpResult::Multi(results) => encode_multi(results, writer),
         OpResult::Deleted
@@ -50,49 +47,59 @@ pub(super) fn keeper_reply(op: KeeperOp, body: &[u8], result: &OpResult<'_>) -> 
 /// rollback. Only the request therefore shows whether the client expects a stat.
 pub(super) fn restore_create2<'t>(result: &OpResult<'t>, body: &[u8]) -> Option<OpResult<'t>> {
     let OpResult::Multi(results) = result else { return None };
-    results.iter().find(|result| {
-        matches!(
-            result,
-            OpResult::Created {
-                kind: CreateKind::Create,
-                ..
-            }
-        )
-    })?;
+    if !results.iter().any(is_plain_create) {
+        return None;
+    }
     let ops = WriteOp::decode_all(KeeperOp::Multi, body).ok()?;
-    ops.iter()
-        .find(|op| matches!(op, WriteOp::Ordinary(MultiOp::Create2(_))))?;
+    if !ops.iter().any(is_create2) {
+        return None;
+    }
+
+    // A recursive delete has several results, so deletes are left out on both sides to pair the others.
     let mut results = results.clone();
-    // A recursive delete adds results.
-    let others = results.iter_mut().filter(|result| **result != OpResult::Deleted);
-    for pair in others.zip(ops.iter().filter(|op| !op.is_delete())) {
-        if let (OpResult::Created { kind, .. }, WriteOp::Ordinary(MultiOp::Create2(_))) = pair {
+    let other_results = results.iter_mut().filter(|result| **result != OpResult::Deleted);
+    let other_ops = ops.iter().filter(|op| !op.is_delete());
+    for (result, op) in other_results.zip(other_ops) {
+        if let OpResult::Created { kind, .. } = result
+            && is_create2(op)
+        {
             *kind = CreateKind::Create2;
         }
     }
     Some(OpResult::Multi(results))
 }
 
+fn is_plain_create(result: &OpResult<'_>) -> bool {
+    matches!(
+        result,
+        OpResult::Created {
+            kind: CreateKind::Create,
+            ..
+        }
+    )
+}
+
+fn is_create2(op: &WriteOp<'_>) -> bool {
+    matches!(op, WriteOp::Ordinary(MultiOp::Create2(_)))
+}
+
 fn encode_multi(results: &[OpResult<'_>], writer: &mut Writer<'_>) {
     for result in results {
         let (op, err) = match result {
             OpResult::Error(code) => (OpCode::Error, *code),
-            OpResult::Created {
-                kind: CreateKind::Create,
-                ..
-            } => (OpCode::Create, 0),
+            OpResult::Created { .. } if is_plain_create(result) => (OpCode::Create, 0),
             OpResult::Created { .. } => (OpCode::Create2, 0),
             OpResult::Deleted => (OpCode::Delete, 0),
             OpResult::DataSet(_) => (OpCode::SetData, 0),
             OpResult::Checked => (OpCode::Check, 0),
             other => unreachable!("an operation in a multi cannot result in {other:?}"),
         };
-        MultiHeader {
+        let header = MultiHeader {
             op: op.to_wire(),
             done: false,
             err,
-        }
-        .encode(writer);
+        };
+        header.encode(writer);
         match result {
             OpResult::Error(code) => ErrorResponse { err: *code }.encode(writer),
             _ => encode_result(result, writer),

@@ -6,10 +6,8 @@
 //! Other clients' transactions are applied between the slices. A watch that is restored after such a change treats it
 //! like one that happened while the client was disconnected.
 //!
-//! Invariant: a client gets no event for an existing znode that it may not read. The event is withheld, and is sent if the
-//! connection gains an identity that may read the znode. That too runs in slices, before the next request.
-
-use std::collections::VecDeque;
+//! Invariant: a client gets no event for an existing znode that it may not read. The event is withheld, and is sent if
+//! the connection gains an identity that may read the znode. That too runs in slices, before the next request.
 
 use codec::request::decoded;
 use metrics::Counter;
@@ -25,18 +23,33 @@ use super::connection::backpressure::{OUTBOX_HIGH_BYTES, PauseCause};
 use super::connection::{Conn, PendingRewatch, Phase};
 use super::pipeline::RequestContext;
 use super::replay::ring::ResultRing;
-use super::responder::Responder;
+use super::request::{Op, RequestKind};
+use super::responder::{NO_ZXID, Responder};
 use super::watching::{put_event, watched, watcher};
 use super::{ReaderAction, replay};
 
+/// The zxid of an event that setWatches has found, whose transaction is not known.
+const MISSED_EVENT_ZXID: i64 = -1;
+
+/// What a connection's reader does after [`step`].
+pub enum Step {
+    /// It reads the next request.
+    Continue,
+    /// It waits in the queue for this cause.
+    Pause(PauseCause),
+    /// It stops reading, and takes this action.
+    Stop(ReaderAction),
+}
+
 /// Decodes a setWatches request. As in ZooKeeper, the watches before an invalid null still take effect.
 pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[u8]) {
+    let session = client.conn.session();
     client
         .stats
         .slow
-        .on_read(request, body, client.conn.session, client.context, client.now);
+        .on_read(request, body, session, client.context, client.now);
 
-    let record = if request.op == Some(OpCode::SetWatches2) {
+    let record = if request.kind == RequestKind::Read(Op::ZooKeeper(OpCode::SetWatches2)) {
         decoded(body)
     } else {
         decoded::<SetWatches<'_>>(body).map(|record| SetWatches2 {
@@ -53,157 +66,160 @@ pub fn set_watches(client: &mut Responder<'_>, request: RequestContext, body: &[
 
 /// Decodes a proxy's resume request.
 pub fn begin_resume(conn: &mut Conn, request: RequestContext, body: &[u8]) {
-    let replay = conn.replay.get_or_insert_default();
-    let record = decoded::<ResumeRequest<'_>>(body);
-    let watches = record.and_then(|record| replay.add_request(&record).map(|()| record.watches));
+    let replay = conn.restoration_mut().replay_or_begin();
+    let watches = decoded::<ResumeRequest<'_>>(body).and_then(|record| {
+        replay.add_request(&record)?;
+        Ok(record.watches)
+    });
     queue(conn, request, watches, body.len());
 }
 
 /// Returns whether [`step`] must run before the connection's next request is read.
 #[inline]
 pub fn is_pending(conn: &Conn) -> bool {
-    conn.rewatch.is_some() || conn.notifications.withheld.has_due()
+    conn.restoration().has_pending() || conn.notifications().withheld.has_due()
 }
 
-/// Executes one slice of the connection's request or of its withheld events, unless it must pause. Returns `Some` if its reader
-/// must stop.
-pub fn step(
-    client: &mut Responder<'_>,
-    results: &ResultRing,
-    slice: Slice,
-) -> Result<Option<ReaderAction>, PauseCause> {
-    let conn = &mut *client.conn;
-    // A replay's own request is excluded, because its memory is freed only when it completes.
-    let replayed_bytes = if conn.replay.is_some() {
-        conn.link.pending_bytes()
-    } else {
-        0
-    };
-    if conn.phase != Phase::Serving || conn.link.is_closed() {
-        return Ok(None);
-    } else if !conn.pipeline.is_empty() || replayed_bytes > OUTBOX_HIGH_BYTES {
-        return Err(PauseCause::OwnBacklog);
-    } else if client.budget.is_too_much(replayed_bytes) {
-        return Err(PauseCause::Memory);
+/// Executes one slice of the connection's request or of its withheld events, unless it must pause.
+pub fn step(client: &mut Responder<'_>, results: &ResultRing, slice: Slice) -> Step {
+    if client.conn.phase() != Phase::Serving || client.conn.link().is_closed() {
+        return Step::Continue;
     }
-    let Some(mut pending) = conn.rewatch.take() else {
-        return Ok(release_withheld(client, slice));
+    if let Some(cause) = pause_cause(client) {
+        return Step::Pause(cause);
+    }
+    let Some(mut pending) = client.conn.restoration_mut().take_pending() else {
+        return release_withheld(client, slice);
     };
-    let mut replay = conn.replay.take();
+
+    let mut replay = client.conn.restoration_mut().take_replay();
     let is_done = match &mut replay {
         Some(replay) => replay::step(client, &mut pending, replay, results, slice),
         None => Ok(restore(client, &mut pending, slice)),
     };
     if is_done == Ok(false) {
-        client.conn.rewatch = Some(pending);
-        client.conn.replay = replay;
-        client.output.on_reply(client.conn.id);
+        let restoration = client.conn.restoration_mut();
+        restoration.put_pending(pending);
+        if let Some(replay) = replay {
+            restoration.put_replay(replay);
+        }
+        client.output.on_reply(client.conn.id());
         // The client's pings are not being read.
         client.conn.touch(client.context, client.now);
-        return Ok(Some(ReaderAction::Yield));
+        return Step::Stop(ReaderAction::Yield);
     }
-    let permit = client
-        .conn
-        .pipeline
-        .begin(pending.request)
-        .expect("the earlier requests are answered");
+
+    let permit = client.conn.pipeline_mut().begin(pending.request());
+    let permit = permit.expect("the earlier requests are answered");
     if let Err(code) = is_done {
-        client.reply_last(permit, 0, code);
-        return Ok(Some(ReaderAction::Finish));
+        client.reply_last(permit, NO_ZXID, code);
+        return Step::Stop(ReaderAction::Finish);
     }
-    client.conn.replay = replay.filter(|replay| !replay.is_complete());
-    // Before a proxy's last request, no event has been sent, so the reply has no zxid.
-    let zxid = if client.conn.replay.is_some() {
-        0
-    } else {
-        client.context.zxid()
+    let zxid = match replay {
+        Some(replay) if !replay.is_complete() => {
+            client.conn.restoration_mut().put_replay(replay);
+            // Before a proxy's last request, no event has been sent.
+            NO_ZXID
+        }
+        _ => client.context.zxid(),
     };
-    client.reply_code(permit, zxid, pending.outcome.err().unwrap_or(Code::Ok).to_i32());
-    Ok(None)
+    let code = pending.outcome().err().unwrap_or(Code::Ok);
+    client.reply_code(permit, zxid, code.to_i32());
+    Step::Continue
+}
+
+/// Returns why the next slice must wait, if it must.
+fn pause_cause(client: &Responder<'_>) -> Option<PauseCause> {
+    let conn = &*client.conn;
+    // A replay's own request is excluded, because its memory is freed only when it completes.
+    let replayed_bytes = if conn.restoration().is_replaying() {
+        conn.link().pending_bytes()
+    } else {
+        0
+    };
+    if !conn.pipeline().is_empty() || replayed_bytes > OUTBOX_HIGH_BYTES {
+        Some(PauseCause::OwnBacklog)
+    } else if client.budget.is_too_much(replayed_bytes) {
+        Some(PauseCause::Memory)
+    } else {
+        None
+    }
 }
 
 /// Stores the watches of a request of `body_len` bytes in its connection, until they are restored.
 fn queue(conn: &mut Conn, request: RequestContext, record: Result<SetWatches2<'_>, Code>, body_len: usize) {
-    let mut watches = VecDeque::new();
-    let mut paths = String::with_capacity(body_len);
     let relative_zxid = record.as_ref().map_or(0, |record| record.relative_zxid);
-    let outcome = record.and_then(|record| {
-        in_order(&record, |list, path| {
-            watches.push_back((
-                list,
-                u32::try_from(path.len()).expect("a path is shorter than its frame"),
-            ));
-            paths.push_str(path);
-        })
-    });
+    let mut pending = PendingRewatch::new(request, relative_zxid, body_len);
+    let outcome = match record {
+        Ok(record) => in_order(&record, |list, path| pending.add_watch(list, path)),
+        Err(code) => Err(code),
+    };
+    if let Err(code) = outcome {
+        pending.fail(code);
+    }
     work::charge(work::units_of_item(body_len));
-    conn.rewatch = Some(Box::new(PendingRewatch {
-        request,
-        relative_zxid,
-        watches,
-        paths,
-        done_len: 0,
-        outcome,
-    }));
+    conn.restoration_mut().put_pending(Box::new(pending));
 }
 
 /// Restores the next watches, or sends the events that they have missed. Returns true when none is left.
 fn restore(client: &mut Responder<'_>, pending: &mut PendingRewatch, slice: Slice) -> bool {
     let tree = &*client.context.tree.borrow();
-    let relative_zxid = pending.relative_zxid;
+    let id = watcher(client.conn.id());
+    let relative_zxid = pending.relative_zxid();
     while !slice.is_used_up()
         && let Some((list, path)) = pending.next_watch()
     {
         work::charge(work::units_of_item(path.len()));
-        if let Some(event) = client
-            .watches
-            .rewatch(tree, watcher(client.conn.id), relative_zxid, list, path)
-        {
+        let missed = client.watches.rewatch(tree, id, relative_zxid, list, path);
+        if let Some(event) = missed {
             Probe::SetWatchesFindsMissedEvent.reach();
             send_or_withhold(client, tree, event, path);
         }
     }
-    pending.watches.is_empty()
+    !pending.has_watches()
 }
 
-/// Checks the next withheld events against the connection's new identities. Returns `Some` if more are left.
-fn release_withheld(client: &mut Responder<'_>, slice: Slice) -> Option<ReaderAction> {
+/// Checks the next withheld events against the connection's new identities. The reader yields if more are left.
+fn release_withheld(client: &mut Responder<'_>, slice: Slice) -> Step {
     let tree = &*client.context.tree.borrow();
     while !slice.is_used_up()
-        && let Some((event, path)) = client.conn.notifications.withheld.pop_due()
+        && let Some((event, path)) = client.conn.notifications_mut().withheld.pop_due()
     {
         work::charge(work::units_of_item(path.len()));
         Probe::WithheldEventRechecked.reach();
         send_or_withhold(client, tree, event, &path);
     }
+
     count_withheld(client);
-    client.output.on_reply(client.conn.id);
+    client.output.on_reply(client.conn.id());
     client.conn.touch(client.context, client.now);
-    client
-        .conn
-        .notifications
-        .withheld
-        .has_due()
-        .then_some(ReaderAction::Yield)
+    if client.conn.notifications().withheld.has_due() {
+        Step::Stop(ReaderAction::Yield)
+    } else {
+        Step::Continue
+    }
 }
 
-fn count_withheld(Responder { conn, watches, .. }: &mut Responder<'_>) {
-    watches.set_withheld_bytes(watcher(conn.id), conn.notifications.withheld.bytes());
+/// Makes the connection's withheld events count towards the limit of watches.
+fn count_withheld(client: &mut Responder<'_>) {
+    let bytes = client.conn.notifications().withheld.bytes();
+    client.watches.set_withheld_bytes(watcher(client.conn.id()), bytes);
 }
 
-/// Sends a missed event if the client may read the znode. A missing znode has no ACL, and is reported as deleted: `exists`
-/// reveals as much to any client.
+/// Sends a missed event if the client may read the znode. A missing znode has no ACL, and is reported as deleted:
+/// `exists` reveals as much to any client.
 fn send_or_withhold(client: &mut Responder<'_>, tree: &Tree, event: EventKind, path: &str) {
-    let event = match tree.readable(path, &client.conn.identities, &client.context.settings.schemes) {
+    let event = match tree.readable(path, client.conn.identities(), &client.context.settings.schemes) {
         Ok(_) => event,
         Err(Code::NoNode) => EventKind::Deleted,
         Err(_) => {
             Probe::MissedEventWithheld.reach();
-            client.conn.notifications.withheld.insert(event, path);
-            return count_withheld(client);
+            client.conn.notifications_mut().withheld.insert(event, path);
+            count_withheld(client);
+            return;
         }
     };
-    let len = put_event(&mut client.conn.link.outbox(), -1, event, path);
+    let len = put_event(&mut client.conn.link().outbox(), MISSED_EVENT_ZXID, event, path);
     client.metrics.count(Counter::WatchBytes, len as u64);
     client.metrics.packets_sent += 1;
 }
@@ -236,59 +252,67 @@ mod tests {
 
     use super::*;
 
-    fn list(paths: &[&'static str]) -> WatchList<'static> {
-        Some(
-            paths
-                .iter()
-                .map(|path| (*path != "null").then_some(Cow::Borrowed(*path)))
-                .collect(),
-        )
+    fn list(paths: &[Option<&'static str>]) -> WatchList<'static> {
+        Some(paths.iter().map(|path| path.map(Cow::Borrowed)).collect())
     }
 
-    fn gone_through(lists: [WatchList<'static>; 5]) -> (Vec<(Rewatch, String)>, Result<(), Code>) {
-        let [
-            data_watches,
-            exist_watches,
-            child_watches,
-            persistent_watches,
-            persistent_recursive_watches,
-        ] = lists;
-        let request = SetWatches2 {
+    fn no_watches() -> SetWatches2<'static> {
+        SetWatches2 {
             relative_zxid: 0,
-            data_watches,
-            exist_watches,
-            child_watches,
-            persistent_watches,
-            persistent_recursive_watches,
-        };
-        let mut seen = Vec::new();
-        let done = in_order(&request, |list, path| seen.push((list, path.to_owned())));
-        (seen, done)
+            data_watches: list(&[]),
+            exist_watches: list(&[]),
+            child_watches: list(&[]),
+            persistent_watches: list(&[]),
+            persistent_recursive_watches: list(&[]),
+        }
+    }
+
+    /// Returns the watches that `in_order` visits, and its result.
+    fn visit(request: &SetWatches2<'_>) -> (Vec<(Rewatch, String)>, Result<(), Code>) {
+        let mut visited = Vec::new();
+        let outcome = in_order(request, |list, path| visited.push((list, path.to_owned())));
+        (visited, outcome)
     }
 
     #[test]
     fn lists_before_a_null_list_take_effect() {
-        let (seen, done) = gone_through([list(&["/a"]), list(&["/b"]), None, list(&["/c"]), list(&[])]);
-        assert_eq!(
-            seen,
-            [(Rewatch::Data, "/a".to_owned()), (Rewatch::Exist, "/b".to_owned())]
-        );
-        assert_eq!(done, Err(Code::MarshallingError));
+        let request = SetWatches2 {
+            data_watches: list(&[Some("/a")]),
+            exist_watches: list(&[Some("/b")]),
+            child_watches: None,
+            persistent_watches: list(&[Some("/c")]),
+            ..no_watches()
+        };
+
+        let (visited, outcome) = visit(&request);
+
+        let expected = [(Rewatch::Data, "/a".to_owned()), (Rewatch::Exist, "/b".to_owned())];
+        assert_eq!(visited, expected);
+        assert_eq!(outcome, Err(Code::MarshallingError));
     }
 
     #[test]
     fn a_null_path_fails_only_if_its_node_is_looked_up() {
-        let (seen, done) = gone_through([list(&["/a", "null", "/b"]), list(&[]), list(&[]), list(&[]), list(&[])]);
-        assert_eq!((seen.len(), done), (1, Err(Code::MarshallingError)));
-        let (seen, done) = gone_through([list(&[]), list(&[]), list(&[]), list(&["null"]), list(&["null"])]);
+        let looked_up = SetWatches2 {
+            data_watches: list(&[Some("/a"), None, Some("/b")]),
+            ..no_watches()
+        };
+        let (visited, outcome) = visit(&looked_up);
+        assert_eq!(visited.len(), 1);
+        assert_eq!(outcome, Err(Code::MarshallingError));
+
+        let persistent = SetWatches2 {
+            persistent_watches: list(&[None]),
+            persistent_recursive_watches: list(&[None]),
+            ..no_watches()
+        };
+        let (visited, outcome) = visit(&persistent);
         let null = watched(&None).to_owned();
-        assert_eq!(
-            seen,
-            [
-                (Rewatch::Persistent, null.clone()),
-                (Rewatch::PersistentRecursive, null)
-            ]
-        );
-        assert_eq!(done, Ok(()));
+        let expected = [
+            (Rewatch::Persistent, null.clone()),
+            (Rewatch::PersistentRecursive, null),
+        ];
+        assert_eq!(visited, expected);
+        assert_eq!(outcome, Ok(()));
     }
 }

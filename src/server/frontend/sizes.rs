@@ -1,5 +1,5 @@
-//! Warns of a tree that nears its limit, of a session that nears its limit on ephemerals, and of child lists that near what a
-//! Java client can read.
+//! Warns of a tree that nears its limit, of a session that nears its limit on ephemerals, and of child lists that near
+//! what a Java client can read.
 
 use ids::{Millis, SessionId};
 use metrics::{Counter, Metrics};
@@ -53,7 +53,6 @@ impl SizeWarnings {
         now: Millis,
     ) {
         let tree = context.tree.borrow();
-        let limit = &context.shared.data_limit;
         let grown_bytes = tree.memory_bytes().cast_signed() - before_bytes.cast_signed();
         if grown_bytes != 0
             && let Some(path) = changed_path(&txn.op)
@@ -67,60 +66,54 @@ impl SizeWarnings {
         }
         if let Some((path, children)) = effects.wide_parent() {
             metrics.count(Counter::WideZnodes, 1);
-            if self
-                .throttle
-                .on_failed("children", &format!("{children}{}", shortened(path)), now)
-            {
-                tracing::warn!(path = shortened(path), session = %txn.session, "a znode has {children} children; {LIST_ADVICE}");
-            }
+            self.warn_of_wide_parent(shortened(path), children, txn.session, now);
         }
         if context.mode == Mode::Idle {
             return;
         }
+
+        let limit = &context.shared.data_limit;
         let is_enforced = limit.enforced(&tree).is_some();
-        if is_rejected(&txn.op) {
+        let state = if is_rejected(&txn.op) {
             metrics.count(Counter::WritesRefusedDataLimit, 1);
             limit.on_refused(&tree, now);
-            self.warn_of_tree(
-                "writes fail because the data has reached the leader's memory limit",
-                context,
-                now,
-            );
-        } else if limit.is_near(&tree) && is_enforced {
-            self.warn_of_tree(
-                "the data is near its memory limit, at which writes that add data fail",
-                context,
-                now,
-            );
-        } else if limit.is_near(&tree) {
-            self.warn_of_tree(
-                "the memory limit is suspended, because the data was above it at the start",
-                context,
-                now,
-            );
-        }
+            "writes fail because the data has reached the leader's memory limit"
+        } else if !limit.is_near(&tree) {
+            return;
+        } else if is_enforced {
+            "the data is near its memory limit, at which writes that add data fail"
+        } else {
+            "the memory limit is suspended, because the data was above it at the start"
+        };
+        self.warn_of_tree(state, context, now);
     }
 
-    /// Handles a child list of `len` bytes that [`is_long_list`].
+    /// Counts and logs a child list of `len` bytes for which [`is_long_list`] is true.
     pub fn on_long_list(&mut self, path: &str, len: usize, conn: &Conn, metrics: &mut Metrics, now: Millis) {
         metrics.count(Counter::LongChildLists, 1);
         let path = shortened(path);
-        let session = conn.session;
+        let session = conn.session();
         if self.throttle.on_failed("list", path, now) {
             tracing::warn!(path, %session, peer = %conn.peer(), "a child list has {len} bytes; {LIST_ADVICE}");
         }
     }
 
+    fn warn_of_wide_parent(&mut self, path: &str, children: u32, session: SessionId, now: Millis) {
+        if self.throttle.on_failed("children", &format!("{children}{path}"), now) {
+            tracing::warn!(path, %session, "a znode has {children} children; {LIST_ADVICE}");
+        }
+    }
+
+    /// Warns if the session that has just created the ephemeral at `path` is near its limit.
     fn check_ephemerals(&mut self, session: SessionId, path: &str, context: &Context, now: Millis) {
         let count = context.tree.borrow().weighted_ephemerals_of(session);
         let limit = context.shared.client_limits.ephemerals_max();
-        if count * 100 / limit >= EPHEMERALS_WARN_PERCENT
-            && self.throttle.on_failed("ephemerals", &session.to_string(), now)
-        {
+        let is_near = count * 100 / limit >= EPHEMERALS_WARN_PERCENT;
+        if is_near && self.throttle.on_failed("ephemerals", &session.to_string(), now) {
             tracing::warn!(
                 %session, path = shortened(path), limit,
-                "a session is near its limit on ephemeral znodes, at which its creates fail with QUOTAEXCEEDED; fix this \
-                 client if it leaks them, or raise ringkeeper.maxEphemeralsPerSession"
+                "a session is near its limit on ephemeral znodes, at which its creates fail with QUOTAEXCEEDED; fix \
+                 this client if it leaks them, or raise ringkeeper.maxEphemeralsPerSession"
             );
         }
     }
@@ -132,9 +125,10 @@ impl SizeWarnings {
         }
         let limit = &context.shared.data_limit;
         let largest = self.growth.largest();
-        let remedy = match limit.is_bound_by_volume() {
-            true => "enlarge the volume, of which ringkeeper.dataMemoryMb=auto allows a third",
-            false => "raise ringkeeper.dataMemoryMb",
+        let remedy = if limit.is_bound_by_volume() {
+            "enlarge the volume, of which ringkeeper.dataMemoryMb=auto allows a third"
+        } else {
+            "raise ringkeeper.dataMemoryMb"
         };
         tracing::warn!(
             session = largest.map(|subtree| tracing::field::display(subtree.session)),
@@ -146,7 +140,8 @@ impl SizeWarnings {
     }
 }
 
-/// Returns whether a reply of `len` bytes is more than half of what a client with this server's `jute.maxbuffer` accepts.
+/// Returns whether a reply of `len` bytes is more than half of what a client with this server's `jute.maxbuffer`
+/// accepts.
 #[inline]
 pub fn is_long_list(len: usize, context: &Context) -> bool {
     len > context.settings.frame_len_max_bytes / 2
@@ -164,11 +159,10 @@ fn is_rejected(op: &TxnOp) -> bool {
 /// Returns a path that `op` changes. Its other paths are usually below the same top-level znode.
 fn changed_path(op: &TxnOp) -> Option<&str> {
     match op {
-        TxnOp::Multi(ops) => ops
-            .iter()
-            .find(|op| matches!(op, TxnOp::Create(_)))
-            .or(ops.last())?
-            .path(),
+        TxnOp::Multi(ops) => {
+            let first_create = ops.iter().find(|op| matches!(op, TxnOp::Create(_)));
+            first_create.or(ops.last())?.path()
+        }
         TxnOp::CloseSession { paths } => paths.as_ref()?.first().map(|path| &**path),
         op => op.path(),
     }
@@ -188,7 +182,16 @@ pub fn shortened(path: &str) -> &str {
     &path[..path.floor_char_boundary(PATH_LEN_MAX)]
 }
 
-/// The net growth below each top-level znode, in bytes. Creates alone would blame a busy queue for another client's leak.
+/// Returns the top-level znode that `path` is below. The root's own children are counted together, under the root.
+fn top_of(path: &str) -> &str {
+    match path.bytes().skip(1).position(|byte| byte == b'/') {
+        Some(name_len) => shortened(&path[..=name_len]),
+        None => "/",
+    }
+}
+
+/// The net growth below each top-level znode, in bytes. Creates alone would blame a busy queue for another client's
+/// leak.
 #[derive(Default)]
 struct RecentGrowth {
     /// The last one that changed is first.
@@ -205,24 +208,16 @@ struct Subtree {
 }
 
 impl RecentGrowth {
+    /// Records that `session` has grown the subtree that contains `path` by `bytes`, which may be negative.
     fn add(&mut self, path: &str, session: SessionId, bytes: i64, now: Millis) {
-        let period = now.to_i64() / HALF_LIFE_MS;
-        if let passed @ 1.. = period - std::mem::replace(&mut self.period, period) {
-            for subtree in self.by_top.iter_mut() {
-                subtree.grown_bytes >>= passed.min(63);
-            }
-        }
-        // The root's own children are counted together.
-        let top = path
-            .bytes()
-            .skip(1)
-            .position(|byte| byte == b'/')
-            .map_or("/", |len| shortened(&path[..=len]));
-        let at = self
-            .by_top
-            .iter()
-            .position(|subtree| *subtree.top == *top)
-            .unwrap_or_else(|| self.track(top));
+        self.decay(now);
+
+        let top = top_of(path);
+        let tracked = self.by_top.iter().position(|subtree| *subtree.top == *top);
+        let at = match tracked {
+            Some(at) => at,
+            None => self.track(top),
+        };
         self.by_top[at].grown_bytes += bytes;
         if bytes > 0 {
             self.by_top[at].session = session;
@@ -230,6 +225,21 @@ impl RecentGrowth {
         self.by_top.swap(0, at);
     }
 
+    /// Halves all growth once for each half-life that has begun since the last change.
+    #[inline]
+    fn decay(&mut self, now: Millis) {
+        let period = now.to_i64() / HALF_LIFE_MS;
+        let passed = period - self.period;
+        self.period = period;
+        if passed > 0 {
+            let halvings = passed.min(i64::from(i64::BITS - 1));
+            for subtree in &mut self.by_top {
+                subtree.grown_bytes >>= halvings;
+            }
+        }
+    }
+
+    /// Starts to track a top-level znode, and returns its index.
     fn track(&mut self, top: &str) -> usize {
         if self.by_top.len() == TRACKED_MAX {
             let least = (0..TRACKED_MAX).min_by_key(|at| self.by_top[*at].grown_bytes.abs());
@@ -261,18 +271,19 @@ mod tests {
         let leaker = SessionId::new(1);
         let other = SessionId::new(2);
         growth.add("/old/data", other, 1_000_000, Millis::new(0));
+        // Hours later, each minute has a small leak, and a new queue that fills and drains.
         for minute in 200..270 {
             let busy = format!("/queue{minute}/item");
             let now = Millis::new(minute * 60_000);
             growth.add("/leak/a/b", leaker, 101, now);
-            for (path, bytes) in [("/leak/a/c", -1), (&busy, 50_000), (&busy, -50_000)] {
-                growth.add(path, other, bytes, now);
-            }
+            growth.add("/leak/a/c", other, -1, now);
+            growth.add(&busy, other, 50_000, now);
+            growth.add(&busy, other, -50_000, now);
         }
+
         let largest = growth.largest().unwrap();
-        assert_eq!(
-            (&*largest.top, largest.session, growth.by_top.len()),
-            ("/leak", leaker, TRACKED_MAX)
-        );
+        assert_eq!(&*largest.top, "/leak");
+        assert_eq!(largest.session, leaker);
+        assert_eq!(growth.by_top.len(), TRACKED_MAX);
     }
 }

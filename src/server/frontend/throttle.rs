@@ -11,15 +11,15 @@
 use std::time::Duration;
 
 use config::{Config, ConnectionThrottle, LocalSessions};
-use ids::Millis;
+use ids::{Millis, SessionId};
 use metrics::{Counter, Latency, Metrics, Summary};
 use proto::opcode::OpCode;
 use tree::code::Code;
 use tree::prep_eager::eager_check;
 
-use super::ReaderAction;
 use super::context::Context;
 use super::pipeline::RequestContext;
+use super::request::{Op, RequestKind};
 use super::responder::Responder;
 
 /// The kind of session that a handshake requests.
@@ -33,12 +33,36 @@ pub enum HandshakeKind {
     Renewal,
 }
 
+impl HandshakeKind {
+    /// Returns the kind of a handshake that presents `session`, which is `NONE` if it asks for a new one.
+    pub(super) fn of(session: SessionId, config: &Config) -> HandshakeKind {
+        if session != SessionId::NONE {
+            return HandshakeKind::Renewal;
+        }
+        match &config.membership {
+            Some(ensemble) if ensemble.local_sessions != LocalSessions::Never => HandshakeKind::Local,
+            _ => HandshakeKind::Global,
+        }
+    }
+}
+
+/// What becomes of a request that had to wait before it was read.
+pub(super) enum WaitVerdict {
+    Execute,
+    /// It has been rejected with THROTTLEDOP.
+    Refused,
+    /// It has waited longer than the session timeout, so its connection must be closed.
+    Stale,
+}
+
 /// The token bucket of handshakes.
 #[derive(Debug)]
 pub struct HandshakeBucket {
     settings: ConnectionThrottle,
     tokens: u32,
+    /// When tokens were last added.
     filled: Millis,
+    /// When the drop probability was last reconsidered.
     adjusted: Millis,
     /// The share of handshakes that is rejected even if tokens are available.
     drop_probability: f64,
@@ -83,18 +107,19 @@ impl HandshakeBucket {
         self.drop_probability
     }
 
+    /// Adds the tokens for the time since the last refill, up to the bucket's `size`.
     fn refill(&mut self, size: u32, now: Millis) {
         let passed = now.to_i64() - self.filled.to_i64();
         let period = i64::from(self.settings.fill_time_ms.max(1));
         if passed > period {
             let refill = passed.saturating_mul(i64::from(self.settings.fill_count)) / period;
-            self.tokens = u32::try_from(i64::from(self.tokens).saturating_add(refill))
-                .unwrap_or(size)
-                .min(size);
+            let refilled = i64::from(self.tokens).saturating_add(refill);
+            self.tokens = u32::try_from(refilled).unwrap_or(size).min(size);
             self.filled = now;
         }
     }
 
+    /// Raises the drop probability if the bucket is empty, and lowers it if little is used, once per freeze time.
     fn adjust(&mut self, size: u32, now: Millis) {
         let Some(freeze_ms) = self.settings.freeze_time_ms else {
             return;
@@ -112,41 +137,47 @@ impl HandshakeBucket {
     }
 
     /// Returns whether a handshake is admitted. Otherwise its connection is closed without a reply.
-    pub(super) fn admits(&mut self, is_renewal: bool, config: &Config, metrics: &mut Metrics, now: Millis) -> bool {
-        let kind = match &config.membership {
-            _ if is_renewal => HandshakeKind::Renewal,
-            Some(ensemble) if ensemble.local_sessions != LocalSessions::Never => HandshakeKind::Local,
-            _ => HandshakeKind::Global,
+    pub(super) fn admits(&mut self, kind: HandshakeKind, metrics: &mut Metrics, now: Millis) -> bool {
+        let taken = if self.settings.tokens.is_some() {
+            let draw = random::bits() as f64 / u64::MAX as f64;
+            self.take(kind, now, draw)
+        } else {
+            Ok(())
         };
-        let draw = self.settings.tokens.map(|_| random::bits() as f64 / u64::MAX as f64);
-        let lacking = draw.and_then(|draw| self.take(kind, now, draw).err());
-        metrics.record(Summary::ConnectionTokenDeficit, lacking.map_or(0, u64::from));
-        metrics.count(Counter::ConnectionRejected, u64::from(lacking.is_some()));
-        lacking.is_none()
+        let deficit = taken.err().unwrap_or(0);
+        metrics.record(Summary::ConnectionTokenDeficit, deficit.into());
+        if taken.is_err() {
+            metrics.count(Counter::ConnectionRejected, 1);
+        }
+        taken.is_ok()
     }
 }
 
-/// Checks a request that had to wait before it was read. If it must not be executed, returns what its reader does instead.
-pub(super) fn check_wait(client: &mut Responder<'_>, request: RequestContext) -> Result<(), Option<ReaderAction>> {
+/// Checks a request that had to wait before it was read, and rejects it if that took too long.
+pub(super) fn check_wait(client: &mut Responder<'_>, request: RequestContext) -> WaitVerdict {
     let throttle = &client.context.settings.config.local.request_throttle;
     let waited = client.now.instant.saturating_duration_since(request.received);
     client.metrics.time(Latency::ThrottleQueue, waited);
+
     if throttle.drop_stale && throttle.stale_latency_check && waited > client.conn.timeout() {
         client.metrics.count(Counter::StaleRequests, 1);
         client.metrics.count(Counter::StaleRequestsDropped, 1);
-        return Err(Some(ReaderAction::Close));
+        return WaitVerdict::Stale;
     }
-    let is_exempt = matches!(request.op, None | Some(OpCode::Ping | OpCode::CloseSession));
-    if !is_exempt
-        && throttle
-            .op_wait_time_ms
-            .is_some_and(|ms| waited > Duration::from_millis(ms.into()))
-    {
+
+    let is_exempt = matches!(
+        request.kind,
+        RequestKind::PING | RequestKind::Close | RequestKind::Control | RequestKind::Resume | RequestKind::Unknown
+    );
+    let is_late = throttle
+        .op_wait_time_ms
+        .is_some_and(|ms| waited > Duration::from_millis(ms.into()));
+    if is_late && !is_exempt {
         client.metrics.count(Counter::ThrottledOps, 1);
         client.refuse_in_order(request, Code::ThrottledOp);
-        return Err(None);
+        return WaitVerdict::Refused;
     }
-    Ok(())
+    WaitVerdict::Execute
 }
 
 /// Returns whether a request is large and would exceed `largeRequestMaxBytes`. Its connection is then closed.
@@ -172,32 +203,39 @@ pub(super) fn refuses_large(frame_len: usize, context: &Context, metrics: &mut M
 /// A write is not checked while earlier requests of its connection are unanswered. They may change the result, and
 /// their replies must be sent first.
 #[inline]
-pub(super) fn eager_refusal(Responder { conn, context, .. }: &Responder<'_>, op: OpCode, body: &[u8]) -> Option<Code> {
-    let is_checked = matches!(
-        op,
-        OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl
-    );
-    if !context.settings.auth.eager_acl_check || !is_checked || !conn.pipeline.is_empty() {
+pub(super) fn eager_refusal(client: &Responder<'_>, op: Op, body: &[u8]) -> Option<Code> {
+    let Responder { conn, context, .. } = client;
+    if !context.settings.auth.eager_acl_check || !conn.pipeline().is_empty() {
         return None;
     }
-    let decoded = proto::record::Request::decode(op, body)?.ok()?;
+    let Op::ZooKeeper(opcode) = op else {
+        return None;
+    };
+    let is_checked = matches!(
+        opcode,
+        OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl
+    );
+    if !is_checked {
+        return None;
+    }
+
+    let decoded = proto::record::Request::decode(opcode, body)?.ok()?;
     let request = codec::request::to_tree(&decoded)?;
-    eager_check(
-        &context.tree.borrow(),
-        &context.settings.prep(),
-        &conn.identities,
-        &request,
-    )
-    .err()
+    let tree = context.tree.borrow();
+    eager_check(&tree, &context.settings.prep(), conn.identities(), &request).err()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const TOKENS: u32 = 4;
+    /// A random number for tests in which the drop probability stays 0.
+    const DRAW: f64 = 0.5;
+
     fn settings() -> ConnectionThrottle {
         ConnectionThrottle {
-            tokens: Some(4),
+            tokens: Some(TOKENS),
             fill_time_ms: 10,
             fill_count: 1,
             freeze_time_ms: None,
@@ -211,62 +249,75 @@ mod tests {
         }
     }
 
+    /// Makes a handshake for a global session at `now_ms`, with the random number `draw`.
+    fn take_global(bucket: &mut HandshakeBucket, now_ms: i64, draw: f64) -> Result<(), u32> {
+        bucket.take(HandshakeKind::Global, Millis::new(now_ms), draw)
+    }
+
+    fn assert_drop_probability(bucket: &HandshakeBucket, expected: f64) {
+        let actual = bucket.drop_probability();
+        assert!((actual - expected).abs() < 1e-9, "{actual} instead of {expected}");
+    }
+
     #[test]
     fn an_empty_bucket_refuses_until_it_has_refilled() {
         let mut bucket = HandshakeBucket::new(settings(), Millis::new(0));
-        for _ in 0..4 {
-            assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(1), 0.5), Ok(()));
+        for _ in 0..TOKENS {
+            assert_eq!(take_global(&mut bucket, 1, DRAW), Ok(()));
         }
-        assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(2), 0.5), Err(1));
-        assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(25), 0.5), Ok(()));
+
+        assert_eq!(take_global(&mut bucket, 2, DRAW), Err(1), "one token is lacking");
+        assert_eq!(take_global(&mut bucket, 25, DRAW), Ok(()), "the fill time has passed");
     }
 
     #[test]
     fn weights_make_new_sessions_cost_more_than_renewals() {
-        let mut bucket = HandshakeBucket::new(
-            ConnectionThrottle {
-                weight_enabled: true,
-                ..settings()
-            },
-            Millis::new(0),
-        );
-        assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(1), 0.5), Ok(()));
-        assert_eq!(bucket.take(HandshakeKind::Renewal, Millis::new(1), 0.5), Err(1));
-        assert_eq!(bucket.take(HandshakeKind::Local, Millis::new(1), 0.5), Ok(()));
+        let weighted = ConnectionThrottle {
+            weight_enabled: true,
+            ..settings()
+        };
+        let mut bucket = HandshakeBucket::new(weighted, Millis::new(0));
+        let now = Millis::new(1);
+
+        assert_eq!(bucket.take(HandshakeKind::Global, now, DRAW), Ok(()));
+        assert_eq!(bucket.take(HandshakeKind::Renewal, now, DRAW), Err(1));
+        assert_eq!(bucket.take(HandshakeKind::Local, now, DRAW), Ok(()));
     }
 
     #[test]
     fn a_bucket_that_stays_empty_drops_at_random_and_one_with_room_stops() {
+        const HIGH_DRAW: f64 = 0.9;
+        const LOW_DRAW: f64 = 0.4;
         let with_freeze = ConnectionThrottle {
             freeze_time_ms: Some(5),
             ..settings()
         };
         let mut bucket = HandshakeBucket::new(with_freeze, Millis::new(0));
-        for _ in 0..4 {
-            assert_eq!(bucket.take(HandshakeKind::Global, Millis::new(1), 0.9), Ok(()));
+        for _ in 0..TOKENS {
+            assert_eq!(take_global(&mut bucket, 1, HIGH_DRAW), Ok(()));
         }
-        assert!(bucket.take(HandshakeKind::Global, Millis::new(7), 0.9).is_err());
-        assert!((bucket.drop_probability() - 0.5).abs() < 1e-9);
-        assert!(
-            bucket.take(HandshakeKind::Global, Millis::new(12), 0.4).is_err(),
-            "the random number is below the drop probability"
-        );
-        assert!(bucket.take(HandshakeKind::Global, Millis::new(200), 0.9).is_ok());
-        assert!(
-            (bucket.drop_probability() - 0.25).abs() < 1e-9,
-            "full again: the probability falls"
-        );
+
+        // The bucket is still empty after the freeze time, so the probability rises.
+        assert!(take_global(&mut bucket, 7, HIGH_DRAW).is_err());
+        assert_drop_probability(&bucket, 0.5);
+
+        // It has a token again, but the random number is below the probability.
+        assert!(take_global(&mut bucket, 12, LOW_DRAW).is_err());
+
+        // It is full again, so the probability falls.
+        assert!(take_global(&mut bucket, 200, HIGH_DRAW).is_ok());
+        assert_drop_probability(&bucket, 0.25);
     }
 
     #[test]
     fn without_tokens_configured_nothing_is_refused() {
-        let mut bucket = HandshakeBucket::new(
-            ConnectionThrottle {
-                tokens: None,
-                ..settings()
-            },
-            Millis::new(0),
-        );
-        assert!((0..1000).all(|at| bucket.take(HandshakeKind::Global, Millis::new(at), 0.0).is_ok()));
+        let unlimited = ConnectionThrottle {
+            tokens: None,
+            ..settings()
+        };
+        let mut bucket = HandshakeBucket::new(unlimited, Millis::new(0));
+        for now_ms in 0..1000 {
+            assert_eq!(take_global(&mut bucket, now_ms, 0.0), Ok(()));
+        }
     }
 }

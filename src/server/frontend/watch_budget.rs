@@ -1,10 +1,10 @@
 //! The memory limit of watches: `ringkeeper.watchMemoryMb`.
 //!
-//! Near the limit, a warning names the session that has the most. At the limit, its connection is closed, which removes its
-//! watches. Refusing a watch instead would not help, because a client that restores its watches ignores the reply.
+//! Near the limit, a warning names the session that has the most. At the limit, its connection is closed, which removes
+//! its watches. Refusing a watch instead would not help, because a client that restores its watches ignores the reply.
 //!
-//! Invariant: the watches exceed the limit by at most one step of each frontend, plus those of closed connections that are still
-//! being removed.
+//! Invariant: the watches exceed the limit by at most one step of each frontend, plus those of closed connections that
+//! are still being removed.
 
 use config::auto_limits::WatchLimit;
 use metrics::{Counter, Metrics};
@@ -32,13 +32,28 @@ pub struct WatchBudget {
     warnings: LogThrottle,
 }
 
+/// The memory of the watches, by connection.
+struct Usage {
+    /// The open connections that have watches, smallest first.
+    open: Vec<Holder>,
+    /// The memory of the closed connections, whose watches are being removed.
+    leaving_bytes: u64,
+}
+
+/// An open connection that has watches. The order is by their memory.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Holder {
+    bytes: u64,
+    slot: u32,
+}
+
 impl WatchBudget {
+    /// Creates the budget with the server's current limit, or with none if that is not known yet.
     pub fn new(context: &Context) -> WatchBudget {
-        let limit = context
-            .shared
-            .client_limits
-            .get()
-            .map_or(WatchLimit::fixed(u64::MAX), |limits| limits.watches);
+        let limit = match context.shared.client_limits.get() {
+            Some(limits) => limits.watches,
+            None => WatchLimit::fixed(u64::MAX),
+        };
         WatchBudget {
             limit,
             published_bytes: 0,
@@ -47,11 +62,12 @@ impl WatchBudget {
         }
     }
 
+    /// Changes the limit, which takes effect at the next [`check`](WatchBudget::check).
     pub fn set_limit(&mut self, limit: WatchLimit) {
         self.limit = limit;
     }
 
-    /// Whether the watches have grown by a step since the last [`check`](WatchBudget::check).
+    /// Returns whether the watches have grown by a step since the last [`check`](WatchBudget::check).
     #[inline]
     pub fn is_due(&self, watches: &Watches) -> bool {
         watches.memory_bytes() > self.due_above_bytes
@@ -62,71 +78,79 @@ impl WatchBudget {
         let limit_bytes = self.limit.bytes(context.tree.borrow().memory_bytes());
         let own_bytes = watches.memory_bytes();
         let share_bytes = limit_bytes / context.count as u64;
-        let total_bytes = context
-            .shared
-            .client_limits
-            .change_watch_bytes(self.published_bytes, own_bytes);
+        let limits = &context.shared.client_limits;
+        let total_bytes = limits.change_watch_bytes(self.published_bytes, own_bytes);
         self.published_bytes = own_bytes;
         self.due_above_bytes = own_bytes + share_bytes / STEPS;
+
         // If every frontend stays within its share, the limit holds.
-        let above = |parts| {
+        let bytes_above = |parts| {
             let of_all = total_bytes.saturating_sub(limit_bytes / PARTS * parts);
-            of_all.min(own_bytes.saturating_sub(share_bytes / PARTS * parts))
+            let of_own = own_bytes.saturating_sub(share_bytes / PARTS * parts);
+            of_all.min(of_own)
         };
-        if above(WARN_PARTS) == 0 {
+        if bytes_above(WARN_PARTS) == 0 {
             return;
         }
-        let (mut open, leaving_bytes) = by_size(watches, conns);
-        let mut excess_bytes = above(PARTS).saturating_sub(leaving_bytes);
-        if let Some(&(bytes, slot)) = open.last().filter(|_| above(WARN_PARTS) > leaving_bytes) {
-            self.warn(conns.in_slot(slot).expect("it was just listed"), bytes, limit_bytes);
+
+        let usage = Usage::measure(watches, conns);
+        if bytes_above(WARN_PARTS) > usage.leaving_bytes
+            && let Some(largest) = usage.open.last()
+        {
+            let conn = conns.in_slot(largest.slot).expect("it was just listed");
+            self.warn(conn, largest.bytes, limit_bytes);
         }
-        while let Some((bytes, slot)) = open.pop().filter(|_| excess_bytes > 0) {
-            close(
-                conns.in_slot(slot).expect("it was just listed"),
-                bytes,
-                limit_bytes,
-                metrics,
-            );
-            excess_bytes = excess_bytes.saturating_sub(bytes);
+
+        let mut excess_bytes = bytes_above(PARTS).saturating_sub(usage.leaving_bytes);
+        for holder in usage.open.iter().rev() {
+            if excess_bytes == 0 {
+                break;
+            }
+            let conn = conns.in_slot(holder.slot).expect("it was just listed");
+            close(conn, holder.bytes, limit_bytes, metrics);
+            excess_bytes = excess_bytes.saturating_sub(holder.bytes);
         }
     }
 
     fn warn(&mut self, conn: &Conn, bytes: u64, limit_bytes: u64) {
+        let session = conn.session();
         if self
             .warnings
-            .on_failed("watches", &conn.session.to_string(), clock::monotonic())
+            .on_failed("watches", &session.to_string(), clock::monotonic())
         {
             tracing::warn!(
-                session = %conn.session, peer = %conn.peer(), bytes, limit_mib = limit_bytes >> 20,
-                "the watches are near their memory limit, at which the connection with the most is closed; fix this client \
-                 if it leaks watches, check whether the data has grown, or raise ringkeeper.watchMemoryMb"
+                %session, peer = %conn.peer(), bytes, limit_mib = limit_bytes >> 20,
+                "the watches are near their memory limit, at which the connection with the most is closed; fix this \
+                 client if it leaks watches, check whether the data has grown, or raise ringkeeper.watchMemoryMb"
             );
         }
     }
 }
 
-/// Returns the memory and the slot of each open connection, smallest first, and the memory of all closed ones.
-fn by_size(watches: &Watches, conns: &mut ConnTable) -> (Vec<(u64, u32)>, u64) {
-    let mut open = Vec::new();
-    let mut leaving_bytes = 0;
-    for slot in (0..).take(conns.slot_count()) {
-        let bytes = watches.memory_bytes_of(WatcherId(slot));
-        match conns.in_slot(slot) {
-            _ if bytes == 0 => {}
-            Some(conn) if !conn.link.is_closed() => open.push((bytes, slot)),
-            _ => leaving_bytes += bytes,
+impl Usage {
+    fn measure(watches: &Watches, conns: &mut ConnTable) -> Usage {
+        let mut open = Vec::new();
+        let mut leaving_bytes = 0;
+        for slot in 0..conns.slot_count() as u32 {
+            let bytes = watches.memory_bytes_of(WatcherId(slot));
+            if bytes == 0 {
+                continue;
+            }
+            match conns.in_slot(slot) {
+                Some(conn) if !conn.link().is_closed() => open.push(Holder { bytes, slot }),
+                _ => leaving_bytes += bytes,
+            }
         }
+        open.sort_unstable();
+        Usage { open, leaving_bytes }
     }
-    open.sort_unstable();
-    (open, leaving_bytes)
 }
 
 fn close(conn: &mut Conn, bytes: u64, limit_bytes: u64, metrics: &mut Metrics) {
     tracing::warn!(
-        session = %conn.session, peer = %conn.peer(), bytes, limit_mib = limit_bytes >> 20,
-        "closing the connection with the most watches, because they have reached their memory limit; restart this client \
-         if it leaks watches, check whether the data has grown, or raise ringkeeper.watchMemoryMb"
+        session = %conn.session(), peer = %conn.peer(), bytes, limit_mib = limit_bytes >> 20,
+        "closing the connection with the most watches, because they have reached their memory limit; restart this \
+         client if it leaks watches, check whether the data has grown, or raise ringkeeper.watchMemoryMb"
     );
     conn.close();
     metrics.count(Counter::ConnectionsLetGo, 1);

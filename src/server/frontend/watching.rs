@@ -1,7 +1,7 @@
 //! Notifies the watchers of a transaction's changes.
 //!
-//! That cannot be divided among turns, so it must be cheap: recursive watchers [share](shared_events) the events of a large
-//! transaction. If one batch of commits still copies too many, the connections that get the most are closed.
+//! That cannot be divided among turns, so it must be cheap: recursive watchers [share](shared_events) the events of a
+//! large transaction. If one batch of commits still copies too many, the connections that get the most are closed.
 //!
 //! Invariant: a notification enters the outbox before any reply that reflects its transaction. A client without READ
 //! permission on the node is not notified, but a one-shot watch is still consumed (as in ZooKeeper since 3.9.2).
@@ -23,8 +23,8 @@ use tree::scheme::Schemes;
 use tree::watch::{WatcherId, Watches};
 use tree::watch_fire::{EventKind, Notification};
 
+use super::connection::Conn;
 use super::connection::table::ConnTable;
-use super::connection::{Conn, Notifications};
 use super::output::{Output, UNSENT_NOTIFICATIONS_MAX_BYTES};
 use crate::mailbox::messages::ConnId;
 use shared_events::SharedEvents;
@@ -33,16 +33,19 @@ use shared_events::SharedEvents;
 /// client that watches this literal path gets the same watches.
 const NULL_PATH: &str = "\0";
 
-/// A transaction with this many changes has its events shared, in blocks of the size below.
+/// A transaction with this many changes has its events shared.
 const SHARED_CHANGES_MIN: usize = 256;
+/// The number of changes whose shared events are encoded together.
 const BLOCK_CHANGES: usize = 1024;
 /// The number of shared notifications that are one unit of work.
 const SHARED_PER_UNIT: u64 = 64;
 /// The most bytes of notifications that one batch of commits copies to connections that already have many.
 const COPIED_MAX_BYTES: usize = 128 << 20;
+/// A connection has many notifications if more than this waits for its flush.
 const MANY_NOTIFICATIONS_BYTES: usize = 64 << 10;
 /// The most watches that one batch of commits fires for changes that have many.
 const VISITS_MAX: u64 = 16 << 20;
+/// A change has many watches from this number on.
 const MANY_VISITS: u64 = 64;
 
 /// The handler of a transaction's notifications.
@@ -60,20 +63,36 @@ pub struct Notifier<'a> {
 struct Sender<'a> {
     output: &'a mut Output,
     copied_max_bytes: usize,
+    /// The notifications about the changed node itself.
     of_node: u64,
+    /// The notifications about its parent's children.
     of_children: u64,
-    /// How many of them were encoded for one connection.
+    /// How often bytes were added to a connection. A run of shared events counts once.
     encoded: u64,
     bytes: u64,
+    /// The connections that were closed because they got too many.
     disconnected: u64,
 }
 
+/// How encoded notifications enter an outbox.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    Copied,
+    /// By reference, so that they use no further memory.
+    Shared,
+}
+
 impl Notifier<'_> {
+    /// Fires the watches for all changes of the transaction `zxid`.
     pub fn notify(mut self, effects: &Effects, zxid: Zxid) {
         let mut changes = effects.changes();
         if effects.change_count() < work::slice_len(SHARED_CHANGES_MIN) {
-            return changes.for_each(|change| self.fire(&change, zxid, None));
+            for change in changes {
+                self.fire(&change, zxid, None);
+            }
+            return;
         }
+
         loop {
             let block: Vec<NodeChange<'_>> = changes.by_ref().take(BLOCK_CHANGES).collect();
             if block.is_empty() {
@@ -90,6 +109,7 @@ impl Notifier<'_> {
         }
     }
 
+    /// Fires the watches for one change. If the batch has already fired too many, also drops its watchers.
     #[inline]
     fn fire(&mut self, change: &NodeChange<'_>, zxid: Zxid, mut events: Option<&mut SharedEvents>) {
         let mut sender = Sender::new(self.output, self.limit_bytes);
@@ -121,7 +141,9 @@ impl Notifier<'_> {
     fn drop_watchers(&mut self, watchers: Vec<WatcherId>) {
         for watcher in watchers {
             self.watches.remove_watcher(watcher);
-            if let Some(conn) = self.conns.in_slot(watcher.0).filter(|conn| !conn.link.is_closed()) {
+            if let Some(conn) = self.conns.in_slot(watcher.0)
+                && !conn.link().is_closed()
+            {
                 disconnect(conn);
                 self.metrics.count(Counter::ConnectionsLetGo, 1);
             }
@@ -150,38 +172,44 @@ impl<'a> Sender<'a> {
         zxid: Zxid,
         schemes: &Schemes,
     ) -> Option<usize> {
-        if conn.link.is_closed() {
+        if conn.link().is_closed() {
             return None;
         }
         let len = send_notification(conn, notification, zxid, schemes)?;
         self.encoded += 1;
-        self.on_added(conn, len, true);
+        self.output.on_notification(conn, len);
+        self.on_copied(conn, len);
         Some(len)
     }
 
     /// Appends encoded notifications to the outbox, or holds them until the long reply in progress ends.
-    fn append(&mut self, conn: &mut Conn, frames: Bytes, is_shared: bool) {
+    fn append(&mut self, conn: &mut Conn, frames: Bytes, delivery: Delivery) {
         let len = frames.len();
-        let is_held = conn.pipeline.long_reply().is_some();
-        if len == 0 || conn.link.is_closed() {
+        if len == 0 || conn.link().is_closed() {
             return;
         }
+
+        let is_held = conn.pipeline().long_reply().is_some();
         if is_held {
-            conn.notifications.held.extend_from_slice(&frames);
-        } else if is_shared {
-            conn.link.outbox().raw_shared(frames);
+            conn.notifications_mut().held_mut().extend_from_slice(&frames);
+        } else if delivery == Delivery::Shared {
+            conn.link().outbox().raw_shared(frames);
         } else {
-            conn.link.outbox().raw(&frames);
+            conn.link().outbox().raw(&frames);
         }
+
         self.encoded += 1;
         count_unsent(conn, len, is_held);
-        self.on_added(conn, len, is_held || !is_shared);
+        self.output.on_notification(conn, len);
+        if is_held || delivery == Delivery::Copied {
+            self.on_copied(conn, len);
+        }
     }
 
-    fn on_added(&mut self, conn: &mut Conn, len: usize, is_copied: bool) {
-        self.output.on_notification(conn, len);
-        let is_too_much = is_copied && self.output.count_copied(len) > self.copied_max_bytes;
-        if is_too_much && conn.notifications.unflushed_bytes > MANY_NOTIFICATIONS_BYTES {
+    /// Counts `len` copied bytes. Closes the connection if the batch has copied too much, and it has many itself.
+    fn on_copied(&mut self, conn: &mut Conn, len: usize) {
+        let copied_bytes = self.output.count_copied(len);
+        if copied_bytes > self.copied_max_bytes && conn.notifications().unflushed_bytes() > MANY_NOTIFICATIONS_BYTES {
             disconnect(conn);
             self.disconnected += 1;
         }
@@ -197,38 +225,34 @@ impl<'a> Sender<'a> {
         }
     }
 
+    /// Charges the work for the notifications of one change, and adds them to the metrics.
     fn record(self, kind: ChangeKind, metrics: &mut Metrics) {
-        let Sender {
-            of_node,
-            of_children,
-            encoded,
-            bytes,
-            disconnected,
-            ..
-        } = self;
-        metrics.count(Counter::ConnectionsLetGo, disconnected);
-        work::charge(encoded + (of_node + of_children) / SHARED_PER_UNIT);
-        metrics.packets_sent += of_node + of_children;
-        metrics.count(Counter::WatchBytes, bytes);
-        let summary = match kind {
-            ChangeKind::Created => Summary::NodeCreated,
-            ChangeKind::Deleted => Summary::NodeDeleted,
-            ChangeKind::DataChanged => Summary::NodeChanged,
-        };
-        for (summary, count) in [(summary, of_node), (Summary::NodeChildren, of_children)] {
-            if count > 0 {
-                metrics.record(summary, count);
-            }
+        let sent = self.of_node + self.of_children;
+        metrics.count(Counter::ConnectionsLetGo, self.disconnected);
+        work::charge(self.encoded + sent / SHARED_PER_UNIT);
+        metrics.packets_sent += sent;
+        metrics.count(Counter::WatchBytes, self.bytes);
+
+        if self.of_node > 0 {
+            let summary = match kind {
+                ChangeKind::Created => Summary::NodeCreated,
+                ChangeKind::Deleted => Summary::NodeDeleted,
+                ChangeKind::DataChanged => Summary::NodeChanged,
+            };
+            metrics.record(summary, self.of_node);
+        }
+        if self.of_children > 0 {
+            metrics.record(Summary::NodeChildren, self.of_children);
         }
     }
 }
 
 fn disconnect(conn: &mut Conn) {
     tracing::warn!(
-        peer = %conn.peer(), session = %conn.session,
+        peer = %conn.peer(), session = %conn.session(),
         "disconnecting a client because one change has too many notifications; change fewer watched znodes at once"
     );
-    conn.link.abandon();
+    conn.link().abandon();
     conn.close();
 }
 
@@ -242,28 +266,24 @@ pub fn watched<'r>(path: &'r Option<Cow<'_, str>>) -> &'r str {
     path.as_deref().unwrap_or(NULL_PATH)
 }
 
-/// Appends a notification to a connection's outbox, or holds it until the long reply in progress ends. Returns its length,
-/// or `None` if the client may not read the node.
+/// Appends a notification to a connection's outbox, or holds it until the long reply in progress ends. Returns its
+/// length, or `None` if the client may not read the node.
 pub fn send_notification(
     conn: &mut Conn,
     notification: &Notification<'_>,
     zxid: Zxid,
     schemes: &Schemes,
 ) -> Option<usize> {
-    if !schemes.allow(notification.acl, perms::READ, &conn.identities) {
+    if !schemes.allow(notification.acl, perms::READ, conn.identities()) {
         return None;
     }
-    conn.stats.sent += 1;
-    let is_held = conn.pipeline.long_reply().is_some();
+    conn.stats_mut().sent += 1;
+    let Notification { kind, path, .. } = *notification;
+    let is_held = conn.pipeline().long_reply().is_some();
     let len = if is_held {
-        encode_frame(&mut conn.notifications.held, zxid, notification.kind, notification.path)
+        encode_frame(conn.notifications_mut().held_mut(), zxid, kind, path)
     } else {
-        put_event(
-            &mut conn.link.outbox(),
-            zxid.to_wire(),
-            notification.kind,
-            notification.path,
-        )
+        put_event(&mut conn.link().outbox(), zxid.to_wire(), kind, path)
     };
     count_unsent(conn, len, is_held);
     Some(len)
@@ -271,17 +291,24 @@ pub fn send_notification(
 
 /// Counts notifications that were added, and closes the connection if it does not read them.
 fn count_unsent(conn: &mut Conn, len: usize, is_held: bool) {
-    let Notifications { held, unsent_bytes, .. } = &mut conn.notifications;
-    *unsent_bytes = (*unsent_bytes + len).max(held.len());
-    // Account for the bytes that a flush task has sent meanwhile.
-    if *unsent_bytes > UNSENT_NOTIFICATIONS_MAX_BYTES && !is_held {
-        *unsent_bytes = conn.link.pending_bytes().min(*unsent_bytes);
+    conn.notifications_mut().add_unsent(len);
+    if conn.notifications().unsent_bytes() <= UNSENT_NOTIFICATIONS_MAX_BYTES {
+        return;
     }
-    if *unsent_bytes > UNSENT_NOTIFICATIONS_MAX_BYTES {
-        let bytes = std::mem::take(unsent_bytes);
-        tracing::warn!(peer = %conn.peer(), session = %conn.session, bytes, "disconnecting a client that does not read its notifications; it can restore its watches when it reconnects");
-        conn.notifications.held = Vec::new();
-        conn.link.close();
+    if !is_held {
+        // Account for the bytes that a flush task has sent meanwhile.
+        let pending_bytes = conn.link().pending_bytes();
+        conn.notifications_mut().cap_unsent(pending_bytes);
+    }
+
+    let bytes = conn.notifications().unsent_bytes();
+    if bytes > UNSENT_NOTIFICATIONS_MAX_BYTES {
+        tracing::warn!(
+            peer = %conn.peer(), session = %conn.session(), bytes,
+            "disconnecting a client that does not read its notifications; it can restore its watches when it reconnects"
+        );
+        conn.notifications_mut().discard();
+        conn.link().close();
     }
 }
 
@@ -299,19 +326,17 @@ fn encode_frame(out: &mut Vec<u8>, zxid: Zxid, kind: EventKind, path: &str) -> u
     writer.i32(0);
     encode_event(&mut writer, zxid.to_wire(), kind, path);
     let len = writer.position() - start;
-    writer.patch_i32(
-        start,
-        i32::try_from(len - proto::frame::HEADER_LEN).expect("a path fits into a frame"),
-    );
+    let body_len = i32::try_from(len - proto::frame::HEADER_LEN).expect("a path fits into a frame");
+    writer.patch_i32(start, body_len);
     len
 }
 
 fn encode_event(writer: &mut Writer<'_>, zxid: i64, kind: EventKind, path: &str) {
-    ReplyHeader {
+    let header = ReplyHeader {
         xid: xid::NOTIFICATION,
         zxid,
         err: 0,
-    }
-    .encode(writer);
+    };
+    header.encode(writer);
     WatcherEvent::new(kind.to_wire(), path).encode(writer);
 }

@@ -15,9 +15,10 @@ use proto::opcode::OpCode;
 use proto::record as wire;
 use security::audit::{AuditBatch, AuditEvent, AuditOutcome, OWN_USER};
 use status::report::java_address;
-use tree::acl::{Identity, letters};
+use tree::acl::{AclEntry, Identity, letters};
 use tree::apply::OpResult;
 use tree::request::{CreateKind, Request};
+use tree::scheme::Schemes;
 use tree::txn::{Txn, TxnOp};
 
 use crate::frontend::context::Context;
@@ -38,7 +39,9 @@ struct PendingWrite {
 /// The audit state of one frontend.
 #[derive(Debug, Default)]
 pub(crate) struct Auditor {
+    /// The writes at the replica, by their connection and request id.
     pending: HashMap<(ConnId, u32), PendingWrite>,
+    /// The lines of this turn.
     pub(crate) batch: AuditBatch,
 }
 
@@ -61,54 +64,51 @@ impl Auditor {
 
     /// Remembers a write that is forwarded to the replica.
     pub(crate) fn remember(&mut self, write: &Write, ip: IpAddr) {
-        let identities = Arc::clone(&write.identities);
-        let ip = java_address(ip);
-        let body = write.body.clone();
         let pending = PendingWrite {
             session: write.session,
-            identities,
-            ip,
+            identities: Arc::clone(&write.identities),
+            ip: java_address(ip),
             op: write.op,
             extension: write.extension,
-            body,
+            body: write.body.clone(),
         };
-        self.pending
-            .insert((write.reply_to.origin.conn, write.reply_to.request_id), pending);
+        let key = (write.reply_to.origin.conn, write.reply_to.request_id);
+        self.pending.insert(key, pending);
     }
 
-    /// Logs the outcome of a write by one of this frontend's clients.
+    /// Logs the outcome of a write by one of this frontend's clients. `applied` is `None` if it got no transaction.
     #[inline]
     pub(crate) fn on_result(
         &mut self,
-        request: (ConnId, u32),
-        txn: Option<(&Txn, &OpResult<'_>)>,
+        conn: ConnId,
+        request_id: u32,
+        applied: Option<(&Txn, &OpResult<'_>)>,
         settings: &FrontendSettings,
     ) {
-        let FrontendSettings {
-            audit: Some(settings),
-            schemes,
-            ..
-        } = settings
-        else {
+        let Some(audit) = &settings.audit else {
             return;
         };
-        let Some(write) = self.pending.remove(&request) else {
+        let Some(write) = self.pending.remove(&(conn, request_id)) else {
             return;
         };
-        let users = user_names(&write.identities, settings, schemes);
-        let batch = &mut self.batch;
-        write.emit_events(txn, &mut |(operation, znode, znode_type, acl), outcome| {
+
+        let users = user_names(&write.identities, audit, &settings.schemes);
+        let executed = match applied {
+            Some((txn, result)) if is_success(result) => Some(&txn.op),
+            _ => None,
+        };
+        write.emit_events(executed, &mut |fields, outcome| {
             let event = AuditEvent {
                 session: Some(write.session),
                 user: &users,
                 ip: Some(&write.ip),
-                operation,
-                znode: znode.as_deref(),
-                znode_type,
-                acl: acl.as_deref(),
+                operation: fields.operation,
+                znode: fields.path.as_deref(),
+                znode_type: fields.node_type,
+                acl: fields.acl.as_deref(),
                 outcome,
             };
-            batch.add(settings, &event);
+            self.batch.add(audit, &event);
         });
     }
 
@@ -134,62 +134,72 @@ impl Auditor {
     }
 }
 
-/// Returns the audit log's name for the requested node type.
+/// Returns the audit log's name for the requested node type. `flags` is the number of ZooKeeper's `CreateMode`.
 fn node_type(kind: CreateKind, flags: i32) -> &'static str {
-    match (kind, flags) {
-        (CreateKind::Container, _) | (_, 4) => "container",
-        (_, 1) => "ephemeral",
-        (_, 2) => "persistent_sequential",
-        (_, 3) => "ephemeral_sequential",
-        (_, 5) => "persistent_with_ttl",
-        (_, 6) => "persistent_sequential_with_ttl",
+    if kind == CreateKind::Container {
+        return "container";
+    }
+    match flags {
+        1 => "ephemeral",
+        2 => "persistent_sequential",
+        3 => "ephemeral_sequential",
+        4 => "container",
+        5 => "persistent_with_ttl",
+        6 => "persistent_sequential_with_ttl",
         _ => "persistent",
     }
 }
 
-/// The operation, path, node type and ACL of a request, as far as it has them.
-type AuditFields = (&'static str, Option<String>, Option<&'static str>, Option<String>);
+/// The fields of an audit line that describe the request.
+struct AuditFields {
+    operation: &'static str,
+    path: Option<String>,
+    node_type: Option<&'static str>,
+    acl: Option<String>,
+}
 
-/// Returns the audit fields of a request, or `None` if it is not audited.
-fn audit_fields(request: &Request<'_>) -> Option<AuditFields> {
-    let text = |path: Option<&str>| path.map(str::to_owned);
-    Some(match request {
-        Request::Create(create) | Request::CreateIfNotExists(create) => (
-            "create",
-            text(create.path),
-            Some(node_type(create.kind, create.flags)),
-            None,
-        ),
-        Request::Delete { path, .. } | Request::RemoveRecursive { path, .. } => ("delete", text(*path), None, None),
-        Request::SetData { path, .. } => ("setData", text(*path), None, None),
-        Request::SetAcl { path, acl, .. } => {
-            let entry = |entry: &tree::acl::AclEntry<'_>| {
-                format!(
-                    "{}:{}:{}",
-                    entry.scheme.unwrap_or("null"),
-                    entry.id.unwrap_or("null"),
-                    letters(entry.perms)
-                )
-            };
-            (
-                "setAcl",
-                text(*path),
-                None,
-                Some(acl.iter().flatten().map(entry).collect()),
-            )
+impl AuditFields {
+    fn new(operation: &'static str, path: Option<&str>) -> AuditFields {
+        AuditFields {
+            operation,
+            path: path.map(str::to_owned),
+            node_type: None,
+            acl: None,
         }
-        Request::Multi(_) => ("multiOperation", None, None, None),
-        Request::Reconfig { .. } => ("reconfig", None, None, None),
-        _ => return None,
-    })
+    }
+
+    /// Returns the fields of a request, or `None` if it is not audited.
+    fn of(request: &Request<'_>) -> Option<AuditFields> {
+        let fields = match request {
+            Request::Create(create) | Request::CreateIfNotExists(create) => AuditFields {
+                node_type: Some(node_type(create.kind, create.flags)),
+                ..AuditFields::new("create", create.path)
+            },
+            Request::Delete { path, .. } | Request::RemoveRecursive { path, .. } => AuditFields::new("delete", *path),
+            Request::SetData { path, .. } => AuditFields::new("setData", *path),
+            Request::SetAcl { path, acl, .. } => AuditFields {
+                acl: Some(acl.iter().flatten().map(acl_text).collect()),
+                ..AuditFields::new("setAcl", *path)
+            },
+            Request::Multi(_) => AuditFields::new("multiOperation", None),
+            Request::Reconfig { .. } => AuditFields::new("reconfig", None),
+            _ => return None,
+        };
+        Some(fields)
+    }
+}
+
+fn acl_text(entry: &AclEntry<'_>) -> String {
+    let scheme = entry.scheme.unwrap_or("null");
+    let id = entry.id.unwrap_or("null");
+    format!("{scheme}:{id}:{}", letters(entry.perms))
 }
 
 /// Returns a client's user names, separated by commas.
-pub(crate) fn user_names(identities: &[Identity], settings: &Audit, schemes: &tree::scheme::Schemes) -> String {
-    let names = identities
+pub(crate) fn user_names(identities: &[Identity], settings: &Audit, schemes: &Schemes) -> String {
+    let names: Vec<&str> = identities
         .iter()
-        .filter(|identity| settings.lists_digests || &*identity.scheme != "digest");
-    let names: Vec<&str> = names
+        .filter(|identity| settings.lists_digests || &*identity.scheme != "digest")
         .map(|identity| schemes.user_name(identity))
         .filter(|name| !name.is_empty())
         .collect();
@@ -197,50 +207,52 @@ pub(crate) fn user_names(identities: &[Identity], settings: &Audit, schemes: &tr
 }
 
 impl PendingWrite {
-    /// Calls `emit` for each audit event of a finished request. `txn` is `None` if the request produced no transaction.
-    fn emit_events(&self, txn: Option<(&Txn, &OpResult<'_>)>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
-        let done = txn.filter(|(_, result)| is_success(result)).map(|(txn, _)| &txn.op);
+    /// Calls `emit` for each audit event of a finished request. `executed` is `None` if it has failed.
+    fn emit_events(&self, executed: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
         if let Some(op) = self.extension {
+            // A single write of Keeper's is executed as a multi, but its failure is logged under its own name.
+            let is_failed_single = op != KeeperOp::Multi && executed.is_none();
             codec::request::with_keeper_write(op, &self.body, |request| match request {
-                Request::Multi(parts) if op != KeeperOp::Multi && done.is_none() => emit_request(&parts[0], None, emit),
-                request => emit_request(request, done, emit),
+                Request::Multi(parts) if is_failed_single => emit_request(&parts[0], None, emit),
+                request => emit_request(request, executed, emit),
             });
         } else if let Some(Ok(decoded)) = wire::Request::decode(self.op, &self.body)
             && let Some(request) = codec::request::to_tree(&decoded)
         {
-            emit_request(&request, done, emit);
+            emit_request(&request, executed, emit);
         }
     }
 }
 
-/// Calls `emit` for each audit event of a request. `done` is `None` if it has failed.
-fn emit_request(request: &Request<'_>, done: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
-    let Some((operation, path, node_type, acl)) = audit_fields(request) else {
+/// Calls `emit` for each audit event of a request. `executed` is `None` if it has failed.
+fn emit_request(request: &Request<'_>, executed: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
+    let Some(mut fields) = AuditFields::of(request) else {
         return;
     };
-    match (done, request) {
-        (None, _) => emit((operation, path, node_type, acl), AuditOutcome::Failure),
+    match (executed, request) {
+        (None, _) => emit(fields, AuditOutcome::Failure),
         (Some(TxnOp::Check { .. }), _) => {}
-        (Some(TxnOp::Multi(ops)), Request::Multi(parts)) => {
-            // Apart from deletes, there is one operation for each part.
-            let mut others = parts.iter().filter(|part| !matches!(part, Request::Delete { .. }));
-            for op in ops {
-                match op {
-                    TxnOp::Delete { path } => {
-                        emit(("delete", Some(path.to_string()), None, None), AuditOutcome::Success)
-                    }
-                    _ => {
-                        if let Some(part) = others.next() {
-                            emit_request(part, Some(op), emit);
-                        }
-                    }
-                }
+        (Some(TxnOp::Multi(ops)), Request::Multi(parts)) => emit_multi(parts, ops, emit),
+        (Some(op), _) => {
+            // The transaction has the actual path of a sequential node.
+            if let Some(path) = op.path() {
+                fields.path = Some(path.to_owned());
             }
+            emit(fields, AuditOutcome::Success);
         }
-        (Some(op), _) => emit(
-            (operation, op.path().map(str::to_owned).or(path), node_type, acl),
-            AuditOutcome::Success,
-        ),
+    }
+}
+
+/// Calls `emit` for each audit event of a successful multi, whose `parts` have become `ops`.
+fn emit_multi(parts: &[Request<'_>], ops: &[TxnOp], emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
+    // Apart from deletes, there is one operation for each part.
+    let mut other_parts = parts.iter().filter(|part| !matches!(part, Request::Delete { .. }));
+    for op in ops {
+        if let TxnOp::Delete { path } = op {
+            emit(AuditFields::new("delete", Some(path)), AuditOutcome::Success);
+        } else if let Some(part) = other_parts.next() {
+            emit_request(part, Some(op), emit);
+        }
     }
 }
 

@@ -4,22 +4,25 @@
 //! wakes the connection that has waited longest. That connection leaves the queue and checks again, and the end of its
 //! turn wakes the next.
 //!
-//! At `globalOutstandingLimit`, as many connections are woken as their expected requests fit. Each may then send all that it
-//! has, so that a burst waits only once.
+//! At `globalOutstandingLimit`, as many connections are woken as their expected requests fit. Each may then send all
+//! that it has, so that a burst waits only once.
 //!
 //! Invariant: the queues are fair. A connection that arrives while others wait goes to the back, and one that is woken
 //! but cannot proceed keeps its position. Only sleeping connections are queued, each in at most one position. A session
 //! does not expire because its connection is paused.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::Instant;
 
 use ids::SessionId;
 use metrics::{Counter, Metrics};
 use net::buffer::ReceiveBuffer;
 use probe::Probe;
+use proto::jute::decode;
 use proto::keeper::Extensions;
 use proto::opcode::OpCode;
+use proto::record::RequestHeader;
 use runtime::clock::Now;
 
 use super::budget::MemoryBudget;
@@ -49,13 +52,21 @@ pub enum PauseCause {
     Election,
 }
 
+impl PauseCause {
+    const COUNT: usize = 5;
+}
+
 /// A position in a wait queue. The lowest has waited longest.
 pub type WaitPosition = u64;
+
+/// The connections that wait for one cause.
+type WaitQueue = BTreeMap<WaitPosition, ConnId>;
 
 /// A frontend's wait queues, one per cause.
 #[derive(Debug)]
 pub struct Backpressure {
-    queues: [BTreeMap<WaitPosition, ConnId>; 5],
+    queues: [WaitQueue; PauseCause::COUNT],
+    /// The highest position that has been given out.
     last: WaitPosition,
     /// This frontend's share of `globalOutstandingLimit`.
     outstanding_max: usize,
@@ -81,15 +92,21 @@ enum Admission {
     Admitted,
 }
 
+/// Where a paused connection waits.
+#[derive(Clone, Copy)]
+struct Place {
+    cause: PauseCause,
+    position: WaitPosition,
+}
+
 /// A connection's part of the state.
 #[derive(Default)]
 pub(crate) struct Pause {
-    /// Since when its received requests have been held back by the server's limits.
-    pub held_since: Option<Instant>,
-    /// Why reading is paused, and the connection's position in that wait queue.
-    place: Option<(PauseCause, WaitPosition)>,
+    held_since: Option<Instant>,
+    /// Set while reading is paused.
+    place: Option<Place>,
     /// The connection has been woken to write, but its task has not run yet.
-    is_called: bool,
+    is_woken_to_write: bool,
     admission: Admission,
     /// Its outstanding requests at the end of its last admission, or the waiting ones if those are more.
     burst: usize,
@@ -98,11 +115,21 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
+    /// Returns since when the connection's received requests have been held back by the server's limits.
+    pub fn held_since(&self) -> Option<Instant> {
+        self.held_since
+    }
+
+    /// Returns whether the connection is paused because the server is overloaded.
     pub fn waits_for_server(&self) -> bool {
         matches!(
-            self.place,
-            Some((PauseCause::Limit | PauseCause::Log | PauseCause::Memory, _))
+            self.cause(),
+            Some(PauseCause::Limit | PauseCause::Log | PauseCause::Memory)
         )
+    }
+
+    fn cause(&self) -> Option<PauseCause> {
+        self.place.map(|place| place.cause)
     }
 }
 
@@ -110,28 +137,31 @@ impl Pause {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadPass {
     /// The queue position that the connection had when it was woken.
-    place: Option<WaitPosition>,
+    position: Option<WaitPosition>,
     admission: Admission,
-    /// The connection sends one request out of turn, which does not cost it its position.
-    keeps_place: bool,
+    /// The connection sends one request ahead of the queue, which does not cost it its position.
+    keeps_position: bool,
     /// At least one frame was handled.
     pub is_served: bool,
     /// The connection reached the front of the write queue, so its remaining requests may follow.
     may_write: bool,
     /// The connection was woken because the log had room. It may write once even if others have used that room since;
     /// otherwise it could starve.
-    is_called: bool,
+    is_woken_to_write: bool,
 }
 
 impl ReadPass {
     /// Records that a frame was handled. If the connection has to wait again, it starts at the back of the queue.
     pub fn on_frame_handled(&mut self) {
-        self.place = self.place.filter(|_| self.keeps_place);
+        if !self.keeps_position {
+            self.position = None;
+        }
         self.is_served = true;
     }
 }
 
 impl Backpressure {
+    /// Creates empty queues, with this frontend's share of `globalOutstandingLimit`.
     pub(crate) fn new(context: &Context) -> Backpressure {
         let outstanding_max = context.settings.global_outstanding_limit.div_ceil(context.count);
         Backpressure {
@@ -149,43 +179,56 @@ impl Backpressure {
         self.queues.iter().map(BTreeMap::len).sum()
     }
 
-    /// Removes a resuming connection from its wait queue.
+    /// Removes a connection from its wait queue, because it is read again or removed. Returns the state for that pass.
     pub(crate) fn leave(&mut self, conn: &mut Conn) -> ReadPass {
-        let place = conn
-            .pause
-            .place
-            .take()
-            .inspect(|(cause, place)| _ = self.queues[*cause as usize].remove(place));
-        let is_called = std::mem::take(&mut conn.pause.is_called);
-        let admission = match std::mem::take(&mut conn.pause.admission) {
+        let outstanding = conn.pipeline().backlog().requests;
+        let pause = &mut conn.pause;
+        let place = pause.place.take();
+        if let Some(Place { cause, position }) = place {
+            self.queue_mut(cause).remove(&position);
+        }
+
+        let admission = match mem::take(&mut pause.admission) {
             Admission::Reserved => {
-                self.reserved -= conn.pause.burst;
+                self.reserved -= pause.burst;
                 self.woken -= 1;
                 Admission::Admitted
             }
-            Admission::Admitted if conn.pipeline.backlog().requests < conn.pause.burst => Admission::Spared,
+            Admission::Admitted if outstanding < pause.burst => Admission::Spared,
             admission => admission,
         };
         ReadPass {
-            place: place.map(|(_, place)| place),
+            position: place.map(|place| place.position),
             admission,
-            is_called,
+            is_woken_to_write: mem::take(&mut pause.is_woken_to_write),
             ..ReadPass::default()
         }
     }
 
+    /// Records that a connection has no complete frame left, so that its next request has not been held back.
+    pub(crate) fn on_all_frames_handled(conn: &mut Conn) {
+        conn.pause.held_since = None;
+    }
+
     /// Stores what the connection's next pass needs to know.
     pub(crate) fn end_pass(&mut self, pass: ReadPass, conn: &mut Conn, inbox: &ReceiveBuffer, context: &Context) {
+        let outstanding = conn.pipeline().backlog().requests;
         let pause = &mut conn.pause;
-        let outstanding = conn.pipeline.backlog().requests;
-        if pass.admission == Admission::Admitted && outstanding > 0 {
-            pause.admission = Admission::Admitted;
-            pause.burst = outstanding;
+        if outstanding > 0 {
+            match pass.admission {
+                Admission::Admitted => {
+                    pause.admission = Admission::Admitted;
+                    pause.burst = outstanding;
+                }
+                Admission::Spared if pass.is_served => self.overtaken += 1,
+                _ => {}
+            }
         }
-        self.overtaken += usize::from(pass.admission == Admission::Spared && pass.is_served && outstanding > 0);
-        if let Some((PauseCause::Limit, _)) = pause.place {
+
+        if pause.cause() == Some(PauseCause::Limit) {
             let waiting = inbox.upcoming(context.settings.frame_len_max_bytes).count();
-            (pause.admission, pause.burst) = (Admission::Queued, pause.burst.max(waiting));
+            pause.admission = Admission::Queued;
+            pause.burst = pause.burst.max(waiting);
         }
     }
 
@@ -199,26 +242,23 @@ impl Backpressure {
         context: &Context,
         budget: &MemoryBudget,
     ) -> Option<PauseCause> {
-        let next_op = || {
-            let frame = inbox.upcoming(context.settings.frame_len_max_bytes).next()?;
-            conn.extensions()
-                .interpret(i32::from_be_bytes(*frame.get(4..)?.first_chunk()?))
-                .0
-        };
+        let next_op = || peek_opcode(conn, inbox, context);
         // With the extensions, a long reply may be streamed, and must then be the last unanswered one.
-        let may_start = conn
-            .pipeline
-            .may_start(|| conn.extensions() != Extensions::Off || next_op().is_some_and(OpCode::is_write));
-        if !may_start || conn.link.pending_bytes() > OUTBOX_HIGH_BYTES {
+        let waits_for_long_reads = || conn.extensions() != Extensions::Off || next_op().is_some_and(OpCode::is_write);
+        let may_start = conn.pipeline().may_start(waits_for_long_reads);
+
+        if !may_start || conn.link().pending_bytes() > OUTBOX_HIGH_BYTES {
             Some(PauseCause::OwnBacklog)
-        } else if context.is_suspended && conn.phase == Phase::Serving {
+        } else if context.is_suspended && conn.phase() == Phase::Serving {
             Some(PauseCause::Election)
         } else if self.waits_for_limit(conn, inbox, pass, context) {
             Some(PauseCause::Limit)
-        } else if budget.is_too_much(conn.memory.without_received()) {
+        } else if budget.is_too_much(conn.memory().without_received()) {
             Some(PauseCause::Memory)
+        } else if conn.phase() == Phase::Serving && self.waits_for_log(next_op, pass, context) {
+            Some(PauseCause::Log)
         } else {
-            (conn.phase == Phase::Serving && self.waits_for_log(next_op, pass, context)).then_some(PauseCause::Log)
+            None
         }
     }
 
@@ -232,12 +272,11 @@ impl Backpressure {
         now: Now,
     ) {
         self.last += 1;
-        let place = pass.place.unwrap_or(self.last);
-        self.queues[cause as usize].insert(place, conn.id);
-        assert!(
-            conn.pause.place.replace((cause, place)).is_none(),
-            "a connection has at most one position"
-        );
+        let position = pass.position.unwrap_or(self.last);
+        self.queue_mut(cause).insert(position, conn.id());
+        assert!(conn.pause.place.is_none(), "a connection has at most one position");
+        conn.pause.place = Some(Place { cause, position });
+
         if cause != PauseCause::OwnBacklog {
             Probe::ReadingPausedByRequestLimit.reach_if(cause == PauseCause::Limit);
             Probe::ReadingPausedByLog.reach_if(cause == PauseCause::Log);
@@ -248,8 +287,10 @@ impl Backpressure {
 
     /// Returns whether another connection is ahead of this one in the queue for `cause`.
     pub(crate) fn has_to_queue(&self, cause: PauseCause, pass: ReadPass) -> bool {
-        let first = self.queues[cause as usize].keys().next();
-        first.is_some_and(|first| pass.place.is_none_or(|place| *first < place))
+        let Some(first) = self.queue(cause).keys().next() else {
+            return false;
+        };
+        pass.position.is_none_or(|position| *first < position)
     }
 
     /// Wakes the connections that may continue. From the log and memory queues it wakes only one; the end of that
@@ -258,40 +299,20 @@ impl Backpressure {
         if self.count() == 0 {
             return;
         }
-        while (self.has_room(context) || self.is_overdue())
-            && !self.is_throttled(context)
-            && let Some((_, id)) = self.queues[PauseCause::Limit as usize].pop_first()
-        {
-            let conn = conns.get(id).expect("a removed connection has left its queue");
-            conn.pause.admission = Admission::Reserved;
-            self.reserved += conn.pause.burst;
-            self.woken += 1;
-            self.overtaken = 0;
-            conn.reader.notify();
-        }
+        self.admit_at_limit(conns, context);
+
         if !context.is_suspended {
-            let woken = std::mem::take(&mut self.queues[PauseCause::Election as usize]).into_values();
-            for id in woken {
-                conns
-                    .get(id)
-                    .expect("a removed connection has left its queue")
-                    .reader
-                    .notify()
+            let waiting = mem::take(self.queue_mut(PauseCause::Election));
+            for id in waiting.into_values() {
+                let conn = conns.get(id).expect("a removed connection has left its queue");
+                conn.wake_reader();
             }
         }
-        let first = [
-            (PauseCause::Log, are_writes_paused(context)),
-            (PauseCause::Memory, budget.is_short()),
-        ];
-        for (cause, _) in first.into_iter().filter(|(_, persists)| !persists) {
-            if let Some(conn) = self.queues[cause as usize]
-                .values()
-                .next()
-                .and_then(|id| conns.get(*id))
-            {
-                conn.pause.is_called = cause == PauseCause::Log;
-                conn.reader.notify();
-            }
+        if !are_writes_paused(context) {
+            self.wake_first(PauseCause::Log, conns);
+        }
+        if !budget.is_short() {
+            self.wake_first(PauseCause::Memory, conns);
         }
     }
 
@@ -301,46 +322,86 @@ impl Backpressure {
     /// A connection that waits at the limit may also send one request, or its client could time out in a long queue.
     pub(crate) fn touch_paused(&self, conns: &mut ConnTable, context: &Context, now: Now) {
         for id in self.queues.iter().flat_map(BTreeMap::values) {
-            let Some(conn) = conns.get(*id).filter(|conn| conn.session != SessionId::NONE) else {
+            let Some(conn) = conns.get(*id).filter(|conn| conn.session() != SessionId::NONE) else {
                 continue;
             };
-            if conn.pause.admission == Admission::Queued && conn.pipeline.is_empty() {
+            if conn.pause.admission == Admission::Queued && conn.pipeline().is_empty() {
                 conn.pause.admission = Admission::Spared;
-                conn.reader.notify();
+                conn.wake_reader();
             }
-            let unread = conn.link.pending_bytes();
-            let is_reading = unread < std::mem::replace(&mut conn.pause.unread_bytes, unread) || unread == 0;
-            if is_reading || !matches!(conn.pause.place, Some((PauseCause::OwnBacklog, _))) {
+
+            let unread_bytes = conn.link().pending_bytes();
+            let is_reading = unread_bytes < conn.pause.unread_bytes || unread_bytes == 0;
+            conn.pause.unread_bytes = unread_bytes;
+            if is_reading || conn.pause.cause() != Some(PauseCause::OwnBacklog) {
                 conn.touch(context, now);
             }
         }
     }
 
+    /// Asserts that the queues and the reservations match what the connections have recorded.
     pub(crate) fn check(&self, conns: &ConnTable) {
-        let queued = |conn: &Conn| {
-            conn.pause
-                .place
-                .and_then(|(cause, place)| self.queues[cause as usize].get(&place))
-        };
-        assert_eq!(
-            conns.iter().filter(|conn| queued(conn) == Some(&conn.id)).count(),
-            self.count()
-        );
-        let woken = || conns.iter().filter(|conn| conn.pause.admission == Admission::Reserved);
-        assert_eq!(woken().count(), self.woken);
-        assert_eq!(woken().map(|conn| conn.pause.burst).sum::<usize>(), self.reserved);
+        let mut queued = 0;
+        let mut woken = 0;
+        let mut reserved = 0;
+        for conn in conns.iter() {
+            if let Some(Place { cause, position }) = conn.pause.place
+                && self.queue(cause).get(&position) == Some(&conn.id())
+            {
+                queued += 1;
+            }
+            if conn.pause.admission == Admission::Reserved {
+                woken += 1;
+                reserved += conn.pause.burst;
+            }
+        }
+        assert_eq!(queued, self.count());
+        assert_eq!(woken, self.woken);
+        assert_eq!(reserved, self.reserved);
+    }
+
+    fn queue(&self, cause: PauseCause) -> &WaitQueue {
+        &self.queues[cause as usize]
+    }
+
+    fn queue_mut(&mut self, cause: PauseCause) -> &mut WaitQueue {
+        &mut self.queues[cause as usize]
+    }
+
+    /// Wakes connections that wait at `globalOutstandingLimit`, and reserves room for their expected requests.
+    fn admit_at_limit(&mut self, conns: &mut ConnTable, context: &Context) {
+        while (self.has_room(context) || self.is_overdue()) && !self.is_throttled(context) {
+            let Some((_, id)) = self.queue_mut(PauseCause::Limit).pop_first() else {
+                return;
+            };
+            let conn = conns.get(id).expect("a removed connection has left its queue");
+            conn.pause.admission = Admission::Reserved;
+            self.reserved += conn.pause.burst;
+            self.woken += 1;
+            self.overtaken = 0;
+            conn.wake_reader();
+        }
+    }
+
+    /// Wakes the connection that has waited longest for `cause`. It stays in the queue until its task runs.
+    fn wake_first(&self, cause: PauseCause, conns: &mut ConnTable) {
+        if let Some(id) = self.queue(cause).values().next()
+            && let Some(conn) = conns.get(*id)
+        {
+            conn.pause.is_woken_to_write = cause == PauseCause::Log;
+            conn.wake_reader();
+        }
     }
 
     fn has_room(&self, context: &Context) -> bool {
         context.backlog.get().requests + self.reserved <= self.outstanding_max
     }
 
-    /// Whether the queue must advance without room, because spared requests alone can fill the limit. Every waiting
-    /// connection then gets a turn for each limit's worth of them.
+    /// Returns whether the queue must advance without room, because spared requests alone can fill the limit. Every
+    /// waiting connection is then admitted once for each limit's worth of them.
     fn is_overdue(&self) -> bool {
-        self.overtaken
-            .saturating_mul(self.queues[PauseCause::Limit as usize].len())
-            > self.outstanding_max
+        let waiting = self.queue(PauseCause::Limit).len();
+        self.overtaken.saturating_mul(waiting) > self.outstanding_max
     }
 
     /// Returns whether the next frame must wait because too many requests are outstanding.
@@ -352,34 +413,38 @@ impl Backpressure {
         {
             pass.admission = Admission::Admitted;
         }
-        pass.keeps_place = pass.admission == Admission::Spared;
+        pass.keeps_position = pass.admission == Admission::Spared;
+
         let excess = context.backlog.get().requests.saturating_sub(self.outstanding_max);
         let waits = match pass.admission {
             Admission::Admitted if excess <= self.outstanding_max / EXCESS_DIVISOR => false,
             Admission::Queued => true,
-            _ => conn.pipeline.backlog().requests > 0,
+            _ => conn.pipeline().backlog().requests > 0,
         };
         (waits && !inbox.bytes().is_empty()) || self.is_throttled(context)
     }
 
-    /// Returns whether `request_throttle_max_requests` is reached, which spares no connection. Each woken connection holds a place,
-    /// or the one that was just answered would take it.
+    /// Returns whether `request_throttle_max_requests` is reached, which spares no connection. Each woken connection
+    /// counts as one request, or the connection that was just answered would take its place.
     #[inline]
-    fn is_throttled(&self, Context { backlog, settings, .. }: &Context) -> bool {
-        let limit = settings.config.local.request_throttle.max_requests;
-        limit.is_some_and(|limit| backlog.get().requests + self.woken >= limit as usize)
+    fn is_throttled(&self, context: &Context) -> bool {
+        let limit = context.settings.config.local.request_throttle.max_requests;
+        limit.is_some_and(|limit| context.backlog.get().requests + self.woken >= limit as usize)
     }
 
     /// Returns whether the next frame must wait for the log. Clients that only read are not delayed by writers.
     fn waits_for_log(&self, next_op: impl Fn() -> Option<OpCode>, pass: &mut ReadPass, context: &Context) -> bool {
         let is_held_up = are_writes_paused(context);
-        if !is_held_up && self.queues[PauseCause::Log as usize].is_empty() {
+        if !is_held_up && self.queue(PauseCause::Log).is_empty() {
             return false;
         }
         match next_op() {
             Some(op) if op.is_write() => {
-                pass.may_write |= !self.has_to_queue(PauseCause::Log, *pass);
-                !std::mem::take(&mut pass.is_called) && (is_held_up || !pass.may_write)
+                if !self.has_to_queue(PauseCause::Log, *pass) {
+                    pass.may_write = true;
+                }
+                let was_woken_to_write = mem::take(&mut pass.is_woken_to_write);
+                !was_woken_to_write && (is_held_up || !pass.may_write)
             }
             Some(OpCode::Sync) => context.to_replica.is_full(),
             _ => false,
@@ -387,16 +452,19 @@ impl Backpressure {
     }
 }
 
-/// Returns whether writes must wait. This includes writes still on their way to the log, which the log does not know yet.
+/// Returns whether writes must wait. This includes writes still on their way to the log, which the log does not know
+/// yet.
 #[inline]
-fn are_writes_paused(
-    Context {
-        shared,
-        to_replica,
-        backlog,
-        settings,
-        ..
-    }: &Context,
-) -> bool {
-    shared.log_is_behind() || to_replica.is_full() || backlog.get().held_bytes > settings.log_behind_bytes
+fn are_writes_paused(context: &Context) -> bool {
+    context.shared.log_is_behind()
+        || context.to_replica.is_full()
+        || context.backlog.get().held_bytes > context.settings.log_behind_bytes
+}
+
+/// Returns the opcode of the next complete frame in `inbox`, or for an extension the closest of ZooKeeper's.
+fn peek_opcode(conn: &Conn, inbox: &ReceiveBuffer, context: &Context) -> Option<OpCode> {
+    let frame = inbox.upcoming(context.settings.frame_len_max_bytes).next()?;
+    let header = decode::<RequestHeader>(frame).ok()?;
+    let (opcode, _) = conn.extensions().interpret(header.op);
+    opcode
 }

@@ -7,8 +7,8 @@
 //! Invariant: a frame that was admitted can always complete. It is charged in full before it is received, and then
 //! received to its end. A client that uses little memory is never affected.
 //!
-//! The total is approximate. Frontends publish it only in steps, and a value sent to many clients is charged to each until
-//! the limit is reached.
+//! The total is approximate. Frontends publish it only in steps, and a value sent to many clients is charged to each
+//! until the limit is reached.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -83,10 +83,12 @@ pub struct Progress {
 pub type Stall = Option<(Instant, Progress)>;
 
 impl MemoryUse {
+    /// Returns whether the connection used no memory when that was last computed.
     pub fn is_zero(&self) -> bool {
         self.weight == 0
     }
 
+    /// Returns whether bytes have arrived that are not handled yet.
     pub fn has_received(&self) -> bool {
         self.received_bytes > 0
     }
@@ -96,13 +98,14 @@ impl MemoryUse {
         self.weight.saturating_sub(self.received_bytes)
     }
 
-    /// Whether another block of a large request has arrived.
+    /// Returns whether another block of a large request has arrived.
     pub fn is_advancing(&self, inbox: &ReceiveBuffer) -> bool {
         inbox.bytes().len() / BLOCK_BYTES > self.arrived_bytes / BLOCK_BYTES
     }
 }
 
 impl MemoryBudget {
+    /// Creates the budget of a frontend without connections.
     pub(crate) fn new(context: &Context) -> MemoryBudget {
         let limit_bytes = context.settings.connection_memory_bytes;
         MemoryBudget {
@@ -123,10 +126,12 @@ impl MemoryBudget {
         self.share_bytes = self.limit_bytes / frontends;
     }
 
+    /// Returns the limit for the connections of all frontends together.
     pub(crate) fn limit_bytes(&self) -> usize {
         self.limit_bytes
     }
 
+    /// Returns the memory that this frontend's connections use.
     pub(crate) fn held_bytes(&self) -> usize {
         self.held_bytes
     }
@@ -156,8 +161,9 @@ impl MemoryBudget {
         self.set_weight(weight_of(conn), conn);
     }
 
-    /// Called when all complete frames are handled. Returns whether there is memory to receive the next one. `is_served` is
-    /// set if a frame was handled in this turn, and `has_to_queue` if another connection already waits for memory.
+    /// Called when all complete frames are handled. Returns whether there is memory to receive the next one.
+    /// `is_served` is set if a frame was handled in this turn, and `has_to_queue` if another connection already waits
+    /// for memory.
     pub(crate) fn admit(
         &mut self,
         conn: &mut Conn,
@@ -167,12 +173,17 @@ impl MemoryBudget {
     ) -> bool {
         let claimed = inbox.claimed_bytes();
         let arrived = inbox.bytes().len();
+        let queued_bytes = conn.pipeline().backlog().held_bytes;
         let memory = &mut conn.memory;
-        if claimed | memory.received_bytes | memory.weight | conn.pipeline.backlog().held_bytes == 0 {
+        // This is the usual case after a read, and takes only one branch.
+        let uses_nothing = (claimed | memory.received_bytes | memory.weight | queued_bytes) == 0;
+        if uses_nothing {
             return true;
         }
+
+        let is_small = claimed <= BLOCK_BYTES;
         let was_admitted = !is_served && claimed <= memory.received_bytes;
-        let is_admitted = claimed <= BLOCK_BYTES || was_admitted || !(self.is_short() || has_to_queue);
+        let is_admitted = is_small || was_admitted || (!self.is_short() && !has_to_queue);
         memory.received_bytes = if is_admitted { claimed } else { arrived };
         memory.arrived_bytes = arrived;
         self.update(conn);
@@ -189,33 +200,36 @@ impl MemoryBudget {
         self.update(conn);
     }
 
-    /// At the limit, closes the largest consumers until memory is no longer short, so that one client's load cannot cause an
-    /// outage for all. First recomputes usage exactly, counting each shared value only once.
+    /// At the limit, closes the largest consumers until memory is no longer short, so that one client's load cannot
+    /// cause an outage for all. First recomputes usage exactly, counting each shared value only once.
     pub(crate) fn enforce(&mut self, conns: &mut ConnTable, metrics: &mut Metrics) {
         if self.held_bytes <= self.share_bytes || self.held_by_all() <= self.limit_bytes {
             return;
         }
-        let mut seen = HashSet::new();
-        let mut conns = Vec::from_iter(conns.iter_mut());
+
+        let mut counted_values = HashSet::new();
+        let mut conns: Vec<&mut Conn> = conns.iter_mut().collect();
         for conn in &mut conns {
-            let shared = conn
-                .link
-                .outbox()
-                .shared_values()
-                .filter(|(end, _)| !seen.insert(*end))
-                .map(|it| it.1)
-                .sum();
-            self.set_weight(weight_of(conn).saturating_sub(shared), conn);
+            let mut repeated_bytes = 0;
+            for (end_address, len) in conn.link().outbox().shared_values() {
+                let is_first = counted_values.insert(end_address);
+                if !is_first {
+                    repeated_bytes += len;
+                }
+            }
+            self.set_weight(weight_of(conn).saturating_sub(repeated_bytes), conn);
         }
+
         conns.sort_unstable_by_key(|conn| conn.memory.weight);
-        while let Some(conn) = conns.pop().filter(|_| self.is_short()) {
-            let is_reply_too_long = conn.link.pending_bytes() > self.limit_bytes;
-            let why = if is_reply_too_long {
+        while self.is_short()
+            && let Some(largest) = conns.pop()
+        {
+            let reason = if largest.link().pending_bytes() > self.limit_bytes {
                 "its replies are longer than that"
             } else {
                 "it uses the most memory"
             };
-            self.evict(conn, why, metrics);
+            self.evict(largest, reason, metrics);
         }
     }
 
@@ -226,23 +240,10 @@ impl MemoryBudget {
         }
         self.warn_of_largest(conns, now);
         for conn in conns.iter_mut() {
-            let MemoryUse {
-                received_bytes,
-                arrived_bytes,
-                stall,
-                ..
-            } = conn.memory;
-            let progress = Progress {
-                arrived_bytes,
-                unread_bytes: conn.link.pending_bytes(),
-            };
-            let is_sending = received_bytes > BLOCK_BYTES && !conn.pause.waits_for_server();
-            let is_heavy = progress.unread_bytes > LIGHT_BYTES || is_sending;
-            let since = stall
-                .filter(|(_, seen)| *seen == progress)
-                .map_or(now.instant, |(since, _)| since);
-            conn.memory.stall = is_heavy.then_some((since, progress));
-            if is_heavy && now.instant.saturating_duration_since(since) >= STALL_MAX {
+            conn.memory.stall = stall_of(conn, now);
+            if let Some((since, _)) = conn.memory.stall
+                && now.instant.saturating_duration_since(since) >= STALL_MAX
+            {
                 self.evict(conn, "it has stalled in the middle of a request or reply", metrics);
             }
         }
@@ -251,42 +252,46 @@ impl MemoryBudget {
     /// Returns whether usage has been well below its peak for a while.
     pub(crate) fn should_release(&mut self, now: Now) -> bool {
         let is_below_peak = self.held_bytes + RELEASE_MIN_BYTES <= self.peak_bytes;
-        self.below_peak_since = is_below_peak.then(|| self.below_peak_since.unwrap_or(now.instant));
-        let is_due = self
-            .below_peak_since
-            .is_some_and(|since| now.instant >= since + RELEASE_DELAY);
+        if !is_below_peak {
+            self.below_peak_since = None;
+            return false;
+        }
+        let since = *self.below_peak_since.get_or_insert(now.instant);
+        let is_due = now.instant >= since + RELEASE_DELAY;
         if is_due {
             self.peak_bytes = self.held_bytes;
         }
         is_due
     }
 
+    /// Asserts that the total is the sum over the connections.
     pub(crate) fn check(&self, conns: &ConnTable) {
-        assert_eq!(
-            self.held_bytes,
-            conns.iter().map(|conn| conn.memory.weight).sum::<usize>()
-        );
+        let sum_bytes: usize = conns.iter().map(|conn| conn.memory.weight).sum();
+        assert_eq!(self.held_bytes, sum_bytes);
     }
 
     fn warn_of_largest(&mut self, conns: &ConnTable, now: Now) {
-        let largest = conns
-            .iter()
-            .max_by_key(|conn| conn.memory.weight)
-            .filter(|conn| conn.memory.weight > LIGHT_BYTES);
-        if let Some(conn) = largest
-            && self
-                .warnings
-                .on_failed("memory", &conn.session.to_string(), now.monotonic)
-        {
+        let Some(conn) = conns.iter().max_by_key(|conn| conn.memory.weight) else {
+            return;
+        };
+        let bytes = conn.memory.weight;
+        if bytes <= LIGHT_BYTES {
+            return;
+        }
+        let session = conn.session();
+        if self.warnings.on_failed("memory", &session.to_string(), now.monotonic) {
             tracing::warn!(
-                session = %conn.session, peer = %conn.peer(), bytes = conn.memory.weight, limit_mib = self.limit_bytes >> 20,
-                "the connections are near ringkeeper.connectionMemoryMb, and this one uses the most; large requests wait"
+                %session, peer = %conn.peer(), bytes, limit_mib = self.limit_bytes >> 20,
+                "the connections are near ringkeeper.connectionMemoryMb, and this one uses the most; large requests \
+                 wait"
             );
         }
     }
 
+    /// Sets a connection's usage, and publishes the total if it has changed by a step.
     fn set_weight(&mut self, weight: usize, conn: &mut Conn) {
-        self.held_bytes = self.held_bytes - std::mem::replace(&mut conn.memory.weight, weight) + weight;
+        self.held_bytes = self.held_bytes - conn.memory.weight + weight;
+        conn.memory.weight = weight;
         self.peak_bytes = self.peak_bytes.max(self.held_bytes);
         if self.held_bytes.abs_diff(self.published_bytes) >= self.share_bytes / PUBLISH_STEPS {
             self.shared.change_held(self.published_bytes, self.held_bytes);
@@ -299,13 +304,15 @@ impl MemoryBudget {
         (self.shared.held_bytes() + self.held_bytes).saturating_sub(self.published_bytes)
     }
 
-    pub(crate) fn evict(&mut self, conn: &mut Conn, why: &str, metrics: &mut Metrics) {
+    /// Closes a connection and discards its unsent bytes. `reason` completes the sentence of the warning.
+    pub(crate) fn evict(&mut self, conn: &mut Conn, reason: &str, metrics: &mut Metrics) {
         tracing::warn!(
-            peer = %conn.peer(), session = %conn.session, bytes = conn.memory.weight, limit_mib = self.limit_bytes >> 20,
-            "closing a connection because ringkeeper.connectionMemoryMb is nearly exhausted and {why}; the \
+            peer = %conn.peer(), session = %conn.session(),
+            bytes = conn.memory.weight, limit_mib = self.limit_bytes >> 20,
+            "closing a connection because ringkeeper.connectionMemoryMb is nearly exhausted and {reason}; the \
              client can reconnect"
         );
-        conn.link.abandon();
+        conn.link().abandon();
         conn.close();
         self.update(conn);
         metrics.count(Counter::ConnectionsLetGo, 1);
@@ -313,15 +320,34 @@ impl MemoryBudget {
 }
 
 /// Returns the bytes that a connection uses. A closed one counts as 0, because it is dropped within a few turns.
-fn weight_of(conn: &mut Conn) -> usize {
-    if conn.link.is_closed() {
+fn weight_of(conn: &Conn) -> usize {
+    if conn.link().is_closed() {
         return 0;
     }
-    let long = conn
-        .pipeline
-        .long_reply()
-        .map_or(0, |reply| reply.held_bytes() + conn.notifications.held.len());
-    let rewatch = conn.rewatch.as_ref().map_or(0, |pending| pending.held_bytes())
-        + conn.replay.as_ref().map_or(0, |replay| replay.held_bytes());
-    conn.memory.received_bytes + conn.pipeline.backlog().held_bytes + conn.link.outbox().held_bytes() + long + rewatch
+    let long_reply_bytes = match conn.pipeline().long_reply() {
+        Some(reply) => reply.held_bytes() + conn.notifications().held_bytes(),
+        None => 0,
+    };
+    conn.memory.received_bytes
+        + conn.pipeline().backlog().held_bytes
+        + conn.link().outbox().held_bytes()
+        + long_reply_bytes
+        + conn.restoration().held_bytes()
+}
+
+/// Returns since when a connection has made no progress, or `None` if it has no large transfer in progress.
+fn stall_of(conn: &Conn, now: Now) -> Stall {
+    let progress = Progress {
+        arrived_bytes: conn.memory.arrived_bytes,
+        unread_bytes: conn.link().pending_bytes(),
+    };
+    let is_sending_much = conn.memory.received_bytes > BLOCK_BYTES && !conn.pause().waits_for_server();
+    let is_receiving_much = progress.unread_bytes > LIGHT_BYTES;
+    if !is_sending_much && !is_receiving_much {
+        return None;
+    }
+    match conn.memory.stall {
+        Some((since, earlier)) if earlier == progress => Some((since, progress)),
+        _ => Some((now.instant, progress)),
+    }
 }

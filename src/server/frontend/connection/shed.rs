@@ -21,7 +21,7 @@ const CLOSE_UNITS: u64 = 8;
 
 /// Closes a connection if the order covers it, and returns whether it did.
 pub fn close_if_in(conn: &mut Conn, order: ShedOrder, outcome: &mut ShedOutcome, context: &Context, now: Now) -> bool {
-    if !is_in(&context.tree.borrow(), order.group, conn, now) {
+    if !is_in_group(&context.tree.borrow(), order.group, conn, now) {
         return false;
     }
     if order.spares_busy && is_busy(conn) {
@@ -29,7 +29,7 @@ pub fn close_if_in(conn: &mut Conn, order: ShedOrder, outcome: &mut ShedOutcome,
         return false;
     }
     if order.group == Group::Movable {
-        context.shared.shedding.recent().record(conn.session, now.monotonic);
+        context.shared.shedding.recent().record(conn.session(), now.monotonic);
     }
     conn.close();
     work::charge(CLOSE_UNITS);
@@ -37,12 +37,12 @@ pub fn close_if_in(conn: &mut Conn, order: ShedOrder, outcome: &mut ShedOutcome,
     true
 }
 
-fn is_in(tree: &Tree, group: Group, conn: &Conn, now: Now) -> bool {
-    let is_client = conn.session != SessionId::NONE || conn.phase == Phase::Establishing;
-    if !is_client || conn.link.is_closed() {
+fn is_in_group(tree: &Tree, group: Group, conn: &Conn, now: Now) -> bool {
+    let is_client = conn.session() != SessionId::NONE || conn.phase() == Phase::Establishing;
+    if !is_client || conn.link().is_closed() {
         return false;
     }
-    match (group, &conn.proxy) {
+    match (group, conn.route().proxy()) {
         (Group::HealthChecks, Some(hello)) => hello.is_health_check,
         (Group::Proxied, Some(_)) | (Group::Direct, None) => true,
         (Group::Movable, None) => is_movable(tree, conn, now),
@@ -53,14 +53,18 @@ fn is_in(tree: &Tree, group: Group, conn: &Conn, now: Now) -> bool {
 
 /// Returns whether a session survives a disconnection, and holds no lock that its client might give up meanwhile.
 fn is_movable(tree: &Tree, conn: &Conn, now: Now) -> bool {
-    let is_global = tree.has_session(conn.session);
-    let owns_ephemerals = tree.ephemerals_of(conn.session, "").next().is_some();
-    let is_new = now.wall.to_i64().abs_diff(conn.stats.established.to_i64()) < MOVABLE_AGE_MIN_MS;
-    let survives = is_global && conn.timeout_ms >= MOVABLE_TIMEOUT_MIN_MS;
-    conn.phase == Phase::Serving && survives && !conn.is_pinned && !is_new && !owns_ephemerals
+    let is_global = tree.has_session(conn.session());
+    let owns_ephemerals = tree.ephemerals_of(conn.session(), "").next().is_some();
+    let age_ms = now.wall.to_i64().abs_diff(conn.stats().established.to_i64());
+    let is_new = age_ms < MOVABLE_AGE_MIN_MS;
+    let survives = is_global && conn.timeout_ms() >= MOVABLE_TIMEOUT_MIN_MS;
+    conn.phase() == Phase::Serving && survives && !conn.is_pinned() && !is_new && !owns_ephemerals
 }
 
 /// Returns whether a request has arrived whose reply is not sent yet.
 fn is_busy(conn: &Conn) -> bool {
-    !conn.pipeline.is_empty() || conn.rewatch.is_some() || conn.memory.has_received() || conn.link.pending_bytes() > 0
+    !conn.pipeline().is_empty()
+        || conn.restoration().has_pending()
+        || conn.memory().has_received()
+        || conn.link().pending_bytes() > 0
 }

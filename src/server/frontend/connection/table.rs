@@ -20,67 +20,78 @@ pub struct ConnTable {
 }
 
 impl ConnTable {
+    /// Returns the number of connections, with or without a session.
     pub fn len(&self) -> usize {
         self.len
     }
 
+    /// Returns the number of sessions that have a connection here.
     pub fn session_count(&self) -> usize {
         self.by_session.len()
     }
 
+    /// Returns the number of slots, including empty ones. Every connection's slot is below it.
     pub fn slot_count(&self) -> usize {
         self.slots.len()
     }
 
+    /// Reserves a slot, and stores the connection that `create` builds with its id.
     pub fn insert(&mut self, create: impl FnOnce(ConnId) -> Conn) -> &Conn {
-        let id = self.free.pop().unwrap_or_else(|| {
-            let slot = u32::try_from(self.slots.len()).expect("descriptors, and so connections, are fewer than 2^32");
-            self.slots.push(None);
-            ConnId { slot, generation: 1 }
-        });
-        assert!(self.slots[id.slot as usize].is_none(), "a free slot is empty");
+        let id = match self.free.pop() {
+            Some(id) => id,
+            None => self.add_slot(),
+        };
+        let slot = &mut self.slots[id.slot as usize];
+        assert!(slot.is_none(), "a free slot is empty");
         self.len += 1;
-        self.slots[id.slot as usize].insert(create(id))
+        slot.insert(create(id))
     }
 
+    /// Returns a connection, unless it has been removed.
     #[inline]
     pub fn get(&mut self, id: ConnId) -> Option<&mut Conn> {
-        self.in_slot(id.slot).filter(|conn| conn.id == id)
+        self.in_slot(id.slot).filter(|conn| conn.id() == id)
     }
 
+    /// Returns the connection that has a slot now, whatever its generation.
     #[inline]
     pub fn in_slot(&mut self, slot: u32) -> Option<&mut Conn> {
         self.slots.get_mut(slot as usize)?.as_mut()
     }
 
+    /// Iterates over the connections in the order of their slots.
     pub fn iter(&self) -> impl Iterator<Item = &Conn> {
         self.slots.iter().flatten()
     }
 
+    /// Iterates over the connections in the order of their slots, to change them.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Conn> {
         self.slots.iter_mut().flatten()
     }
 
+    /// Records that a connection serves `session`, instead of any earlier one.
     pub fn bind(&mut self, session: SessionId, id: ConnId) {
         self.by_session.insert(session, id);
     }
 
     /// Forgets a session, and returns its connection.
     pub fn unbind(&mut self, session: SessionId) -> Option<&mut Conn> {
-        self.by_session.remove(&session).and_then(|id| self.get(id))
+        let id = self.by_session.remove(&session)?;
+        self.get(id)
     }
 
     /// Removes a connection. Its slot stays reserved until [`free`](ConnTable::free).
     pub fn remove(&mut self, id: ConnId) -> Option<Conn> {
         let conn = self.slots[id.slot as usize].take()?;
-        assert_eq!(conn.id, id, "only its own task removes a connection");
+        assert_eq!(conn.id(), id, "only its own task removes a connection");
         self.len -= 1;
-        if self.by_session.get(&conn.session) == Some(&id) {
-            self.by_session.remove(&conn.session);
+        if self.by_session.get(&conn.session()) == Some(&id) {
+            self.by_session.remove(&conn.session());
         }
         Some(conn)
     }
 
+    /// Makes the slot of a removed connection available, with the next generation.
     pub fn free(&mut self, id: ConnId) {
         self.free.push(ConnId {
             generation: id.generation.wrapping_add(1),
@@ -88,15 +99,23 @@ impl ConnTable {
         });
     }
 
+    /// Asserts that the counts match the slots, and that each session finds a connection that has it.
     pub fn check(&self) {
-        assert!(self.len == self.iter().count() && self.len + self.free.len() <= self.slots.len());
+        assert_eq!(self.len, self.iter().count());
+        assert!(self.len + self.free.len() <= self.slots.len());
         for (session, id) in &self.by_session {
-            assert_eq!(
-                self.slots[id.slot as usize]
-                    .as_ref()
-                    .map(|conn| (conn.session, conn.id)),
-                Some((*session, *id))
-            );
+            let conn = self.slots[id.slot as usize]
+                .as_ref()
+                .expect("a session's slot has a connection");
+            assert_eq!(conn.id(), *id);
+            assert_eq!(conn.session(), *session);
         }
+    }
+
+    /// Appends an empty slot, and returns its first id.
+    fn add_slot(&mut self) -> ConnId {
+        let slot = u32::try_from(self.slots.len()).expect("descriptors, and so connections, are fewer than 2^32");
+        self.slots.push(None);
+        ConnId { slot, generation: 1 }
     }
 }

@@ -15,10 +15,9 @@ use codec::request::peek_path;
 use ids::SessionId;
 use runtime::clock::Now;
 
-use crate::frontend::connection::op_letters;
 use crate::frontend::context::Context;
 use crate::frontend::pipeline::RequestContext;
-use crate::mailbox::messages::{Committed, StageTimes};
+use crate::mailbox::messages::Committed;
 
 const LINES_MAX: u32 = 5;
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,49 +27,50 @@ const PATH_MAX: usize = 200;
 /// The rate limiter of the slow request log.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLog {
+    /// The start of the current second.
     since: Option<Instant>,
+    /// The lines that were logged in it.
     lines: u32,
     /// Slow requests that were not logged.
     suppressed: u64,
 }
 
+/// A slow request that may be logged.
+struct SlowRequest {
+    took_ms: u64,
+    /// The slow requests before it that were not logged.
+    suppressed: u64,
+}
+
 impl SlowLog {
-    /// If a request is slow and may be logged, returns its duration and the number of suppressed lines.
+    /// Returns the figures for a request's line, if it is slow and the rate limit allows one.
     #[inline]
-    fn is_slow(&mut self, received: Instant, context: &Context, now: Now) -> Option<(u64, u64)> {
+    fn admit(&mut self, received: Instant, context: &Context, now: Now) -> Option<SlowRequest> {
         let took_ms = ms_between(received, now.instant);
         let limit_ms = context.settings.slow_request_ms;
         if limit_ms == 0 || took_ms < limit_ms {
             return None;
         }
-        Some((took_ms, self.take(now.instant)?))
+        let suppressed = self.take(now.instant)?;
+        Some(SlowRequest { took_ms, suppressed })
     }
 
     /// Logs a write that is about to be answered, if it was slow.
     pub(crate) fn on_write(&mut self, request: RequestContext, committed: &Committed, context: &Context, now: Now) {
-        let Some((took_ms, untold)) = self.is_slow(request.received, context, now) else {
+        let Some(slow) = self.admit(request.received, context, now) else {
             return;
         };
-        let Committed {
-            txn,
-            stages:
-                StageTimes {
-                    prepared,
-                    synced,
-                    committed,
-                },
-            ..
-        } = committed;
+        let Committed { txn, stages, .. } = committed;
         tracing::warn!(
-            op = op_letters(request.op),
+            op = request.kind.abbreviation(),
             path = ?truncated(txn.op.path()),
             session = %txn.session,
-            took_ms,
-            waited_ms = ms_between(request.received, *prepared),
-            disk_ms = ms_between(*prepared, *synced),
-            quorum_ms = ms_between(*synced, *committed),
-            answer_ms = ms_between(*committed, now.instant),
-            untold,
+            took_ms = slow.took_ms,
+            waited_ms = ms_between(request.received, stages.prepared),
+            disk_ms = ms_between(stages.prepared, stages.synced),
+            quorum_ms = ms_between(stages.synced, stages.committed),
+            answer_ms = ms_between(stages.committed, now.instant),
+            untold = slow.suppressed,
             "slow write"
         );
     }
@@ -85,20 +85,30 @@ impl SlowLog {
         context: &Context,
         now: Now,
     ) {
-        let Some((took_ms, untold)) = self.is_slow(request.received, context, now) else {
+        // Most reads are answered in the turn in which they arrive.
+        if request.received == now.instant {
+            return;
+        }
+        let Some(slow) = self.admit(request.received, context, now) else {
             return;
         };
         let path = peek_path(body).and_then(|path| str::from_utf8(path).ok());
-
-        tracing::warn!(op = op_letters(request.op), path = ?truncated(path), %session, took_ms, untold, "slow read");
+        tracing::warn!(
+            op = request.kind.abbreviation(),
+            path = ?truncated(path),
+            %session,
+            took_ms = slow.took_ms,
+            untold = slow.suppressed,
+            "slow read"
+        );
     }
 
     /// If a line may be logged now, returns how many were suppressed since the last one.
     fn take(&mut self, now: Instant) -> Option<u64> {
-        if self
+        let is_new_second = self
             .since
-            .is_none_or(|since| now.saturating_duration_since(since) >= SECOND)
-        {
+            .is_none_or(|since| now.saturating_duration_since(since) >= SECOND);
+        if is_new_second {
             self.since = Some(now);
             self.lines = 0;
         }
@@ -125,11 +135,19 @@ mod tests {
 
     #[test]
     fn lines_are_rate_limited_and_suppressed_ones_are_counted() {
+        const ALLOWED: u64 = 5;
+        const SUPPRESSED: u64 = 5;
         let mut log = SlowLog::default();
         let start = Instant::now();
-        let told = (0..10).filter(|_| log.take(start).is_some()).count();
-        assert_eq!(told, 5);
-        assert_eq!(log.take(start + SECOND), Some(5));
+
+        for _ in 0..ALLOWED {
+            assert!(log.take(start).is_some());
+        }
+        for _ in 0..SUPPRESSED {
+            assert_eq!(log.take(start), None);
+        }
+
+        assert_eq!(log.take(start + SECOND), Some(SUPPRESSED));
         assert_eq!(log.take(start + SECOND), Some(0));
     }
 }

@@ -3,11 +3,17 @@
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proto::keeper::Extensions;
+use proto::opcode::OpCode;
 use tree::read_view::ReadView;
 
 use super::*;
 use crate::frontend::read::ReadPoint;
 use crate::frontend::read::multi_read::PendingMultiRead;
+use crate::frontend::request::Op;
+
+const SHORT_READ: RequestKind = RequestKind::Read(Op::ZooKeeper(OpCode::GetData));
+const LONG_READ: RequestKind = RequestKind::Read(Op::ZooKeeper(OpCode::MultiRead));
+const WRITE: RequestKind = RequestKind::Write(Op::ZooKeeper(OpCode::SetData));
 
 /// The state of a request in the model. Its xid is its position, counted from 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,25 +28,22 @@ enum State {
 
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    Request(Option<OpCode>),
+    /// The client sends a request, which is ignored if it may not start.
+    Request(RequestKind),
     /// The oldest write is applied.
     Commit,
     /// The replica completes a sync, or refuses another request.
     Result(Index),
+    /// The replica drops a write.
     Drop(Index),
+    /// The long reply of the oldest request is complete.
     EndLongReply,
 }
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
-    let ops = &[
-        Some(OpCode::GetData),
-        Some(OpCode::MultiRead),
-        Some(OpCode::SetData),
-        Some(OpCode::Sync),
-        None,
-    ];
+    let kinds = &[SHORT_READ, LONG_READ, WRITE, RequestKind::Sync, RequestKind::Control];
     let event = prop_oneof![
-        40 => proptest::sample::select(ops).prop_map(Event::Request),
+        40 => proptest::sample::select(kinds).prop_map(Event::Request),
         10 => Just(Event::Commit),
         30 => any::<Index>().prop_map(Event::Result),
         1 => any::<Index>().prop_map(Event::Drop),
@@ -49,15 +52,41 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     proptest::collection::vec(event, 0..200)
 }
 
-fn request(xid: usize, op: Option<OpCode>) -> RequestContext {
+fn request(xid: usize, kind: RequestKind) -> RequestContext {
     RequestContext {
         xid: xid as i32,
-        op,
-        extension: None,
+        kind,
         received: Instant::now(),
     }
 }
 
+fn large(body_len: usize) -> RequestSize {
+    RequestSize {
+        body_len,
+        is_large: true,
+    }
+}
+
+fn read_answer(kind: RequestKind) -> Answer {
+    Answer::Read {
+        body: Bytes::new(),
+        identities: Arc::default(),
+        is_long: kind == LONG_READ,
+    }
+}
+
+fn empty_long_reply() -> LongReply {
+    let point = ReadPoint {
+        view: ReadView::CURRENT,
+        zxid: 0,
+        identities: Arc::default(),
+    };
+    let limits = config::MultiReadLimits::default();
+    let reads = PendingMultiRead::new(&[], Extensions::Off, limits, point, 0, None);
+    LongReply::MultiRead(Box::new(reads))
+}
+
+/// A pipeline and its model, which get the same events.
 struct Pair {
     pipeline: Pipeline,
     /// The xids of the pipeline's replies.
@@ -66,39 +95,67 @@ struct Pair {
 }
 
 impl Pair {
+    fn new(totals: &Rc<Cell<Backlog>>) -> Pair {
+        Pair {
+            pipeline: Pipeline::new(totals),
+            replies: Vec::new(),
+            model: Vec::new(),
+        }
+    }
+
     /// Returns the number of requests that the model has answered.
     fn answered(&self) -> usize {
         self.model.iter().take_while(|state| **state == State::Ready).count()
     }
 
-    fn reply(&mut self, permit: Option<ReplyPermit>) {
-        self.replies.extend(permit.map(|permit| self.pipeline.end(permit).xid));
+    /// Returns the position of an unanswered request, or the position after the last one.
+    fn pick_unanswered(&self, index: Index) -> usize {
+        let first = self.answered();
+        first + index.index(self.model.len() - first + 1)
     }
 
-    fn start(&mut self, op: Option<OpCode>) {
-        let request = request(self.model.len() + 1, op);
-        let is_write = op == Some(OpCode::SetData);
-        let after_control = matches!(self.model.last(), Some(State::Control(_)));
-        let must_wait = after_control || (is_write && self.model.contains(&State::LongRead));
+    fn reply(&mut self, permit: ReplyPermit) {
+        let request = self.pipeline.end(permit);
+        self.replies.push(request.xid);
+    }
+
+    /// Applies an event, unless no request is in the state that it needs.
+    fn step(&mut self, event: Event) {
+        match event {
+            Event::Request(kind) => self.start(kind),
+            Event::Commit => self.commit_oldest_write(),
+            Event::Result(index) => self.resolve(self.pick_unanswered(index)),
+            Event::Drop(index) => self.drop_write(self.pick_unanswered(index)),
+            Event::EndLongReply => self.end_long_reply(),
+        }
+    }
+
+    fn start(&mut self, kind: RequestKind) {
+        let is_write = kind == WRITE;
+        let follows_control = matches!(self.model.last(), Some(State::Control(_)));
+        let must_wait = follows_control || (is_write && self.model.contains(&State::LongRead));
         assert_eq!(self.pipeline.may_start(|| is_write), !must_wait);
-        let read = |is_long| Answer::Read {
-            body: Bytes::new(),
-            identities: Arc::default(),
-            is_long,
-        };
-        let state = match op {
-            _ if must_wait => return,
-            Some(OpCode::SetData) => State::Write(self.pipeline.submit(request, 100, true)),
-            Some(OpCode::Sync) => State::Sync(self.pipeline.submit_sync(request, &Bytes::new())),
-            None => State::Control(self.pipeline.submit(request, 0, false)),
-            Some(OpCode::MultiRead) => {
-                self.pipeline.push(request, read(true));
+        if must_wait {
+            return;
+        }
+
+        let request = request(self.model.len() + 1, kind);
+        let state = match kind {
+            WRITE => State::Write(self.pipeline.submit(request, large(100))),
+            RequestKind::Sync => State::Sync(self.pipeline.submit_sync(request, &Bytes::new())),
+            RequestKind::Control => {
+                let id = self.pipeline.submit(request, RequestSize::ordinary(0));
+                self.pipeline.make_last_exclusive();
+                State::Control(id)
+            }
+            LONG_READ => {
+                self.pipeline.push(request, read_answer(kind));
                 State::LongRead
             }
-            Some(_) => {
+            _ => {
                 match self.pipeline.begin(request) {
-                    None => self.pipeline.push(request, read(false)),
-                    permit => self.reply(permit),
+                    Some(permit) => self.reply(permit),
+                    None => self.pipeline.push(request, read_answer(kind)),
                 }
                 State::Ready
             }
@@ -106,57 +163,59 @@ impl Pair {
         self.model.push(state);
     }
 
-    fn step(&mut self, event: Event) -> Option<()> {
-        let first = self.answered();
-        let at = match event {
-            Event::Request(op) => {
-                self.start(op);
-                return None;
-            }
-            Event::Commit => self.model.iter().position(|state| matches!(state, State::Write(_)))?,
-            Event::Result(index) | Event::Drop(index) => first + index.index(self.model.len() - first + 1),
-            Event::EndLongReply => first,
-        };
-        match (event, *self.model.get(at)?) {
-            (Event::Commit, State::Write(id)) => {
-                let permit = self.pipeline.on_committed(id);
-                self.reply(permit);
-            }
-            (Event::EndLongReply, State::LongRead) => {
-                let permit = self.pipeline.take_long_reply().map(|(permit, _)| permit);
-                self.reply(permit);
-            }
-            (Event::Result(_), State::Sync(id)) => self.pipeline.on_synced(id),
-            (Event::Result(_), State::Write(id) | State::Control(id)) => {
-                self.pipeline.resolve(id, Some(Answer::Refusal(Code::SystemError)));
-            }
-            (Event::Drop(_), State::Write(id)) => _ = self.pipeline.resolve(id, None),
-            _ => return None,
+    fn commit_oldest_write(&mut self) {
+        let oldest = self.model.iter().enumerate().find_map(|(at, state)| match state {
+            State::Write(id) => Some((at, *id)),
+            _ => None,
+        });
+        let Some((at, id)) = oldest else { return };
+        if let Some(permit) = self.pipeline.on_committed(id) {
+            self.reply(permit);
         }
-        let is_dropped = matches!(event, Event::Drop(_)) || (matches!(event, Event::Commit) && at > first);
-        self.model[at] = if is_dropped { State::Dropped } else { State::Ready };
-        Some(())
+        // A write that is applied before an earlier request is answered gets no reply.
+        self.model[at] = if at > self.answered() {
+            State::Dropped
+        } else {
+            State::Ready
+        };
     }
 
+    fn resolve(&mut self, at: usize) {
+        match self.model.get(at) {
+            Some(&State::Sync(id)) => self.pipeline.on_synced(id),
+            Some(&(State::Write(id) | State::Control(id))) => {
+                self.pipeline.resolve(id, Some(Answer::Refusal(Code::SystemError)));
+            }
+            _ => return,
+        }
+        self.model[at] = State::Ready;
+    }
+
+    fn drop_write(&mut self, at: usize) {
+        if let Some(&State::Write(id)) = self.model.get(at) {
+            self.pipeline.resolve(id, None);
+            self.model[at] = State::Dropped;
+        }
+    }
+
+    fn end_long_reply(&mut self) {
+        let oldest = self.answered();
+        if self.model.get(oldest) != Some(&State::LongRead) {
+            return;
+        }
+        if let Some((permit, _)) = self.pipeline.take_long_reply() {
+            self.reply(permit);
+        }
+        self.model[oldest] = State::Ready;
+    }
+
+    /// Answers the pipeline's requests that are ready, and begins the reply of a long read.
     fn answer_ready(&mut self) {
         while let Some((permit, answer)) = self.pipeline.next() {
             if let Answer::Read { is_long: true, .. } = answer {
-                let point = ReadPoint {
-                    view: ReadView::CURRENT,
-                    zxid: 0,
-                    identities: Arc::default(),
-                };
-                let reply = Box::new(PendingMultiRead::new(
-                    &[],
-                    Extensions::Off,
-                    config::MultiReadLimits::default(),
-                    point,
-                    0,
-                    None,
-                ));
-                self.pipeline.interrupt(permit, LongReply::MultiRead(reply));
+                self.pipeline.interrupt(permit, empty_long_reply());
             } else {
-                self.reply(Some(permit));
+                self.reply(permit);
             }
         }
     }
@@ -166,10 +225,11 @@ proptest! {
     #[test]
     fn replies_are_those_of_a_sequential_server(events in events()) {
         let totals = Rc::default();
-        let mut pair = Pair { pipeline: Pipeline::new(&totals), replies: Vec::new(), model: Vec::new() };
+        let mut pair = Pair::new(&totals);
         for event in events {
             pair.step(event);
             pair.answer_ready();
+
             let answered = pair.answered();
             prop_assert_eq!(&pair.replies, &Vec::from_iter(1..=answered as i32));
             prop_assert_eq!(pair.pipeline.has_ended(), pair.model.get(answered) == Some(&State::Dropped));
@@ -184,39 +244,39 @@ proptest! {
 #[test]
 fn no_reply_follows_a_turn_that_was_dropped() {
     let mut pipeline = Pipeline::new(&Rc::default());
-    assert!(pipeline.begin(request(1, None)).is_some());
-    assert!(pipeline.begin(request(2, None)).is_none());
-    pipeline.push(request(2, None), Answer::Refusal(Code::NoAuth));
+    let permit = pipeline.begin(request(1, SHORT_READ));
+    assert!(permit.is_some());
+
+    // The permit is never returned.
+    let later = request(2, SHORT_READ);
+    assert!(pipeline.begin(later).is_none());
+    pipeline.push(later, Answer::Refusal(Code::NoAuth));
     assert!(pipeline.next().is_none());
 }
 
 #[test]
 fn totals_cover_exactly_the_live_pipelines() {
+    const LARGE_LEN: usize = 10;
+    const ORDINARY_LEN: usize = 7;
     let totals = Rc::default();
     let mut full = Pipeline::new(&totals);
     let mut other = Pipeline::new(&totals);
+
     while full.may_start(|| true) {
-        full.submit(request(1, Some(OpCode::SetData)), 10, true);
+        full.submit(request(1, WRITE), large(LARGE_LEN));
     }
-    other.submit(request(0, Some(OpCode::Delete)), 7, false);
-    let Backlog {
-        requests,
-        writes,
-        queues,
-        large_bytes,
-        ..
-    } = totals.get();
-    assert_eq!(
-        (requests, writes, queues, large_bytes),
-        (LEN_MAX, LEN_MAX, 2, 10 * LEN_MAX)
-    );
+    // Without a positive xid, a request counts only for its queue and its memory.
+    other.submit(request(0, WRITE), RequestSize::ordinary(ORDINARY_LEN));
+    assert_eq!(totals.get().requests, LEN_MAX);
+    assert_eq!(totals.get().writes, LEN_MAX);
+    assert_eq!(totals.get().queues, 2);
+    assert_eq!(totals.get().large_bytes, LARGE_LEN * LEN_MAX);
+
     drop(full);
-    assert_eq!(
-        totals.get(),
-        Backlog {
-            queues: 1,
-            held_bytes: size_of::<Entry>() + 7,
-            ..Backlog::default()
-        }
-    );
+    let remaining = Backlog {
+        queues: 1,
+        held_bytes: size_of::<Entry>() + ORDINARY_LEN,
+        ..Backlog::default()
+    };
+    assert_eq!(totals.get(), remaining);
 }

@@ -1,5 +1,5 @@
-//! Lists a node's children in slices: if there are very many, if they are filtered, or if the list is of an earlier state.
-//! A client may ask for one page of such a list.
+//! Lists a node's children in slices: if there are very many, if they are filtered, or if the list is of an earlier
+//! state. A client may ask for one page of such a list.
 
 use metrics::namespaces::Namespaces;
 use proto::keeper::{ListFilter, ReadKind};
@@ -18,18 +18,22 @@ use super::page::PageSelection;
 
 /// Lists with at least this many children are written in slices. Shorter ones take a few tens of microseconds.
 const CHILDREN_MIN: usize = 1024;
-/// So are lists whose names have more bytes than this.
+/// Lists whose names have more bytes than this are written in slices too.
 const NAMES_MIN_BYTES: usize = 256 * 1024;
 /// Names written before other tasks get to run: about 100 us if every name is a cache miss.
 const SLICE_NAMES: usize = 512;
 
 /// Returns whether a read of `node` is a list that takes slices. The node of a queued read may not exist yet.
 pub(super) fn is_long(node: Option<NodeRef<'_>>, kind: ReadKind) -> bool {
-    let is_wide = |node: NodeRef<'_>| {
-        node.child_count() >= work::slice_len(CHILDREN_MIN) || node.has_names_above(NAMES_MIN_BYTES)
-    };
-    kind.filter()
-        .is_some_and(|filter| filter != ListFilter::All || node.is_some_and(is_wide))
+    match kind.filter() {
+        None => false,
+        Some(ListFilter::All) => node.is_some_and(is_wide),
+        Some(_) => true,
+    }
+}
+
+fn is_wide(node: NodeRef<'_>) -> bool {
+    node.child_count() >= work::slice_len(CHILDREN_MIN) || node.has_names_above(NAMES_MIN_BYTES)
 }
 
 /// A listing in progress.
@@ -56,11 +60,12 @@ impl PendingListing {
         let stat = (kind != ReadKind::Children).then_some(node.stat);
         let filter = kind.filter().expect("it is a list");
         let candidates = match node.unchanged {
-            Some(_) => (filter != ListFilter::All).then(Vec::new),
+            Some(_) if filter == ListFilter::All => None,
+            Some(_) => Some(Vec::new()),
             None => Some(tree.deleted_children(point.view, path).collect()),
         };
         let current = tree.listing_begin(path).map(|(id, _)| id);
-        let names = ChunkedReply::default();
+
         PendingListing {
             point,
             path: path.into(),
@@ -69,7 +74,7 @@ impl PendingListing {
             current,
             candidates,
             page: None,
-            names,
+            names: ChunkedReply::default(),
             count: 0,
         }
     }
@@ -80,6 +85,7 @@ impl PendingListing {
         self.page = Some(page);
     }
 
+    /// Returns whether the client wants only one page of the list.
     pub(crate) fn is_page(&self) -> bool {
         self.page.is_some()
     }
@@ -89,9 +95,14 @@ impl PendingListing {
         self.names.held_bytes() + self.page.as_ref().map_or(0, PageSelection::held_bytes)
     }
 
-    /// Returns the path of the parent, and the bytes written so far.
-    pub(crate) fn path_and_len(&self) -> (&str, usize) {
-        (&self.path, size_of::<i32>() + self.names.len_bytes())
+    /// Returns the path of the node whose children are listed.
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Returns the encoded length of the list so far, including its count.
+    pub(crate) fn len_bytes(&self) -> usize {
+        size_of::<i32>() + self.names.len_bytes()
     }
 
     /// Returns the sum of the lengths of the names so far.
@@ -99,26 +110,24 @@ impl PendingListing {
         self.names.len_bytes() - self.count * size_of::<i32>()
     }
 
-    /// Writes one slice. Returns false if the list is complete, and NOAUTH if the filter meets a child that may not be read.
+    /// Writes one slice. Returns false if the list is complete, and NOAUTH if the filter meets a child that may not be
+    /// read.
     pub(crate) fn step(&mut self, tree: &mut Tree, schemes: &Schemes) -> Result<bool, Code> {
         let slice_len = work::slice_len(SLICE_NAMES);
-        let found = |name: &str| match (&mut self.candidates, &mut self.page) {
-            (Some(candidates), _) => candidates.push(name.into()),
-            (None, Some(page)) => page.offer(name),
-            (None, None) => {
-                self.names.writer().string(Some(name));
-                self.count += 1;
+        if let Some(id) = self.current {
+            let has_more = tree.listing_step(id, slice_len, |name| self.on_found(name));
+            if !has_more {
+                self.current = None;
             }
-        };
-        self.current = self.current.filter(|id| tree.listing_step(*id, slice_len, found));
+        }
+
         let mut spent = 0;
         while spent < slice_len
             && let Some(name) = self.next_found()
         {
             spent += 1 + name.len() / NAME_UNIT_BYTES;
-            if self.page.is_some() || self.includes(&name, tree, schemes)? {
-                self.names.writer().string(Some(&name));
-                self.count += 1;
+            if self.is_page() || self.includes(&name, tree, schemes)? {
+                self.write_name(&name);
             }
         }
         self.names.end_slice();
@@ -133,7 +142,7 @@ impl PendingListing {
         let mut record = ChunkedReply::default();
         record.writer().count(Some(self.count));
         record.append(self.names);
-        for stat in self.stat.iter() {
+        if let Some(stat) = &self.stat {
             codec::reply::encode_stat(stat, &mut record.writer());
         }
         if let Some(page) = &self.page {
@@ -142,10 +151,27 @@ impl PendingListing {
         record
     }
 
+    /// Ends the tree's listing, if it is still in progress.
     pub(super) fn cancel(&self, tree: &mut Tree) {
-        for id in self.current {
+        if let Some(id) = self.current {
             tree.listing_cancel(id);
         }
+    }
+
+    /// Writes the name of a current child, or keeps it if that has to be decided later.
+    fn on_found(&mut self, name: &str) {
+        if let Some(candidates) = &mut self.candidates {
+            candidates.push(name.into());
+        } else if let Some(page) = &mut self.page {
+            page.offer(name);
+        } else {
+            self.write_name(name);
+        }
+    }
+
+    fn write_name(&mut self, name: &str) {
+        self.names.writer().string(Some(name));
+        self.count += 1;
     }
 
     /// Takes a name that was found earlier, and can be written now.
@@ -157,6 +183,7 @@ impl PendingListing {
         }
     }
 
+    /// Returns whether a child exists in the read view, and passes the filter.
     fn includes(&self, name: &str, tree: &Tree, schemes: &Schemes) -> Result<bool, Code> {
         let path = [self.path.trim_end_matches('/'), "/", name].concat();
         let Some(child) = tree.get_in(self.point.view, &path) else {

@@ -13,6 +13,7 @@ pub(crate) enum LongReply {
 }
 
 impl LongReply {
+    /// Returns the state of the tree that the reply reflects.
     pub fn point(&self) -> &ReadPoint {
         match self {
             LongReply::Listing(listing) => &listing.point,
@@ -20,6 +21,7 @@ impl LongReply {
         }
     }
 
+    /// Returns the memory used so far, in bytes.
     pub fn held_bytes(&self) -> usize {
         match self {
             LongReply::Listing(listing) => listing.held_bytes(),
@@ -30,12 +32,22 @@ impl LongReply {
     /// Returns the path whose children are being listed.
     pub fn listed_path(&self) -> Option<&str> {
         match self {
-            LongReply::Listing(listing) => Some(listing.path_and_len().0),
-            LongReply::MultiRead(reads) => reads.listing.as_ref().map(|listing| listing.path_and_len().0),
+            LongReply::Listing(listing) => Some(listing.path()),
+            LongReply::MultiRead(reads) => reads.listing.as_ref().map(PendingListing::path),
         }
     }
 
-    /// Whether the last step has failed because of the reply's length.
+    /// Returns whether a part of the reply is already being sent.
+    pub fn is_streamed(&self) -> bool {
+        matches!(self, LongReply::MultiRead(reads) if reads.streamed_len().is_some())
+    }
+
+    /// Returns whether the reply is or will be streamed, so that it ends only as fast as its client reads.
+    pub fn depends_on_client(&self) -> bool {
+        matches!(self, LongReply::MultiRead(reads) if !reads.is_buffered())
+    }
+
+    /// Returns whether the last step has failed because of the reply's length.
     pub fn is_too_long(&self) -> bool {
         matches!(self, LongReply::MultiRead(reads) if reads.is_too_long)
     }
@@ -45,7 +57,7 @@ impl LongReply {
         match self {
             LongReply::Listing(listing) => listing.cancel(tree),
             LongReply::MultiRead(reads) => {
-                for listing in reads.listing.iter() {
+                if let Some(listing) = &reads.listing {
                     listing.cancel(tree);
                 }
             }

@@ -1,10 +1,12 @@
-//! multiRead: many reads in one request. Most fit in one slice and are answered immediately. A longer one stays at the head of
-//! its pipeline, and advances one slice at a time.
+//! multiRead: many reads in one request. Most fit in one slice and are answered immediately. A longer one stays at the
+//! head of its pipeline, and advances one slice at a time.
 //!
-//! ClickHouse reads any amount of data with one request. If its reply is too long to buffer, the first pass only measures it,
-//! because a frame starts with its length. A second pass then *streams* it, as fast as the client reads.
+//! ClickHouse reads any amount of data with one request. If its reply is too long to buffer, the first pass only
+//! measures it, because a frame starts with its length. A second pass then *streams* it, as fast as the client reads.
 //!
 //! Invariant: all slices of both passes read the same state of the tree.
+
+use std::{iter, mem};
 
 use bytes::Bytes;
 use config::MultiReadLimits;
@@ -16,6 +18,7 @@ use proto::record::{ReplyHeader, encode_multi_end};
 use runtime::work::{self, slice_len};
 use tree::acl::perms;
 use tree::code::Code;
+use tree::node_ref::NodeRef;
 use tree::read_view::ReadView;
 use tree::scheme::Schemes;
 use tree::tree::Tree;
@@ -57,13 +60,25 @@ pub(super) fn is_long(tree: &Tree, body: &[u8]) -> bool {
         if reply_bytes >= SLICE_BYTES || listing::is_long(node, op.kind) {
             break;
         }
-        reply_bytes += node.map_or(0, |node| match op.kind {
-            ReadKind::Stat => 0,
-            ReadKind::Data => node.data().map_or(0, |data| data.as_slice().len()),
-            ReadKind::Children | ReadKind::ChildrenAndStat(_) => node.child_count() * NAME_BYTES,
-        });
+        if let Some(node) = node {
+            reply_bytes += estimated_len(node, op.kind);
+        }
     }
     true
+}
+
+/// Estimates the length of the data or the names that a read of `node` returns.
+fn estimated_len(node: NodeRef<'_>, kind: ReadKind) -> usize {
+    match kind {
+        ReadKind::Stat => 0,
+        ReadKind::Data => node.data().map_or(0, |data| data.as_slice().len()),
+        ReadKind::Children | ReadKind::ChildrenAndStat(_) => node.child_count() * NAME_BYTES,
+    }
+}
+
+/// Decodes the next read of a request, or `None` at its end marker.
+fn next_read<'a>(reader: &mut Reader<'a>, extensions: Extensions) -> Result<Option<ReadOp<'a>>, Code> {
+    ReadOp::next(reader, extensions).map_err(|_| Code::MarshallingError)
 }
 
 /// Subtracts one read that returns `len` bytes of data or names from the limits that are `left`.
@@ -96,7 +111,7 @@ impl TreeView<'_> {
     ) -> Result<(), Unanswered> {
         let mut reader = Reader::new(body);
         for count in 0..slice_len(SLICE_READS) {
-            let Some(op) = ReadOp::next(&mut reader, extensions).map_err(|_| Code::MarshallingError)? else {
+            let Some(op) = next_read(&mut reader, extensions)? else {
                 encode_multi_end(&mut out.writer());
                 work::charge(count as u64 / READS_PER_UNIT);
                 return Ok(());
@@ -104,16 +119,16 @@ impl TreeView<'_> {
             if out.body_len() >= SLICE_BYTES {
                 return Err(Unanswered::ManyReads(count));
             }
-            let len = self
-                .answer(ReadView::CURRENT, &op, out, Some(traffic))
-                .ok_or(Unanswered::ManyReads(count))?;
+            let Some(len) = self.answer(ReadView::CURRENT, &op, out, Some(traffic)) else {
+                return Err(Unanswered::ManyReads(count));
+            };
             spend(&mut left, len)?;
         }
         Err(Unanswered::ManyReads(slice_len(SLICE_READS)))
     }
 
-    /// Writes the result of one read, and records it in `traffic`. Returns the length of its data or names, or `None` if it
-    /// needs a [`PendingListing`] instead.
+    /// Writes the result of one read, and records it in `traffic`. Returns the length of its data or names, or `None`
+    /// if it needs a [`PendingListing`] instead.
     fn answer(
         &self,
         view: ReadView,
@@ -121,23 +136,33 @@ impl TreeView<'_> {
         out: &mut impl Sink,
         traffic: Option<&mut Namespaces>,
     ) -> Option<usize> {
-        let node = match self.tree.get_in(view, &op.path) {
-            Some(node) if self.schemes.allow(node.acl, perms::READ, self.identities) => node,
-            node => {
-                op.encode_header(node.map_or(Code::NoNode, |_| Code::NoAuth).to_i32(), &mut out.writer());
-                return Some(0);
+        let Some(node) = self.tree.get_in(view, &op.path) else {
+            op.encode_header(Code::NoNode.to_i32(), &mut out.writer());
+            return Some(0);
+        };
+        if !self.schemes.allow(node.acl, perms::READ, self.identities) {
+            op.encode_header(Code::NoAuth.to_i32(), &mut out.writer());
+            return Some(0);
+        }
+
+        let len = match op.kind {
+            ReadKind::Stat => {
+                op.encode_header(0, &mut out.writer());
+                0
             }
-        };
-        let names = match (op.kind.filter(), node.unchanged) {
-            (None, _) => None,
-            (Some(_), Some(parent)) if !listing::is_long(Some(parent), op.kind) => Some(parent.children()),
-            (Some(_), _) => return None,
-        };
-        op.encode_header(0, &mut out.writer());
-        let len = if op.kind == ReadKind::Data {
-            put_data(node.data, out)
-        } else {
-            names.map_or(0, |it| put_names(it, out))
+            ReadKind::Data => {
+                op.encode_header(0, &mut out.writer());
+                put_data(node.data, out)
+            }
+            ReadKind::Children | ReadKind::ChildrenAndStat(_) => {
+                // Only the current children of a node can be listed at once.
+                let parent = node.unchanged?;
+                if listing::is_long(Some(parent), op.kind) {
+                    return None;
+                }
+                op.encode_header(0, &mut out.writer());
+                put_names(parent.children(), out)
+            }
         };
         if op.kind != ReadKind::Children {
             codec::reply::encode_stat(&node.stat, &mut out.writer());
@@ -163,9 +188,12 @@ pub struct PendingMultiRead {
     read_bytes: usize,
     /// The number of further reads that the metrics already include.
     recorded: usize,
+    /// The number of slices so far.
     slices: usize,
-    /// The search for the common prefix of the paths, until it is complete. The tree then keeps only such nodes for this reply.
+    /// The search for the common prefix of the paths, until it is complete. The tree then keeps only such nodes for
+    /// this reply.
     prefix: Option<PrefixSearch>,
+    /// Whether the reply has failed because of its length.
     pub(super) is_too_long: bool,
     pass: Pass,
     /// The results that have been neither sent nor discarded.
@@ -191,7 +219,8 @@ enum Pass {
 }
 
 impl PendingMultiRead {
-    /// Begins a reply, which may be streamed if it has an `xid`. The metrics already include the first `recorded` reads.
+    /// Begins a reply, which may be streamed if it has an `xid`. The metrics already include the first `recorded`
+    /// reads.
     pub(crate) fn new(
         body: &[u8],
         extensions: Extensions,
@@ -200,13 +229,10 @@ impl PendingMultiRead {
         recorded: usize,
         xid: Option<i32>,
     ) -> PendingMultiRead {
-        let body = Bytes::copy_from_slice(body);
-        let pass = Pass::Buffering { xid };
-        let answer = ChunkedReply::default();
         PendingMultiRead {
             point,
             listing: None,
-            body,
+            body: Bytes::copy_from_slice(body),
             extensions,
             left: limits,
             read_bytes: 0,
@@ -214,8 +240,8 @@ impl PendingMultiRead {
             slices: 0,
             prefix: Some(PrefixSearch::default()),
             is_too_long: false,
-            pass,
-            answer,
+            pass: Pass::Buffering { xid },
+            answer: ChunkedReply::default(),
         }
     }
 
@@ -224,6 +250,7 @@ impl PendingMultiRead {
         self.body.len() + self.answer.held_bytes() + self.listing.as_ref().map_or(0, PendingListing::held_bytes)
     }
 
+    /// Returns whether all results so far are kept, so that the reply can be sent as a whole.
     pub(crate) fn is_buffered(&self) -> bool {
         matches!(self.pass, Pass::Buffering { .. })
     }
@@ -244,22 +271,22 @@ impl PendingMultiRead {
         for _ in 0..slice_len(SLICE_PATHS) {
             // A malformed read ends the reply too.
             let Ok(Some(op)) = ReadOp::next(&mut reader, self.extensions) else {
-                return tree.narrow_view(self.point.view, &search.prefix.unwrap_or_default());
+                tree.narrow_view(self.point.view, &search.prefix.unwrap_or_default());
+                return;
             };
-            let prefix = search.prefix.get_or_insert_with(|| op.path.as_bytes().into());
-            prefix.truncate(
-                op.path
-                    .bytes()
-                    .zip(&*prefix)
-                    .take_while(|(one, other)| one == *other)
-                    .count(),
-            );
+            let path = op.path.as_bytes();
+            let prefix = search.prefix.get_or_insert_with(|| path.into());
+            let common_len = iter::zip(path, &*prefix)
+                .take_while(|(left, right)| left == right)
+                .count();
+            prefix.truncate(common_len);
         }
         search.compared_bytes = self.body.len() - reader.rest().len();
         self.prefix = Some(search);
     }
 
-    /// Writes one slice. Returns false when the reply is complete, and an error if it is too long or the request is malformed.
+    /// Writes one slice. Returns false when the reply is complete, and an error if it is too long or the request is
+    /// malformed.
     pub(crate) fn step(
         &mut self,
         tree: &mut Tree,
@@ -268,32 +295,37 @@ impl PendingMultiRead {
         traffic: &mut Namespaces,
     ) -> Result<bool, Code> {
         self.narrow_view(tree);
-        let before = self.answer.len_bytes();
+        let buffered_bytes = self.answer.len_bytes();
         let has_more = self.read_slice(tree, schemes, traffic)?;
         self.slices += 1;
+
+        let stream_above_bytes = buffered_max.min(BUFFERED_SLICES_MAX * slice_len(SLICE_BYTES));
+        let fail_above_bytes = buffered_max.min(BUFFERED_MAX_BYTES);
         match self.pass {
             Pass::Streaming { len, ref mut written } => {
                 *written += self.answer.len_bytes();
                 assert_eq!(*written == len, !has_more, "both passes have the same length");
+                Ok(has_more)
             }
-            _ if self.slices > SLICES_MAX => return Err(self.too_long()),
-            Pass::Measuring { xid, len } => return self.measure(xid, len, has_more),
-            Pass::Buffering { xid: Some(xid) }
-                if before > buffered_max.min(BUFFERED_SLICES_MAX * slice_len(SLICE_BYTES)) =>
-            {
-                return self.measure(xid, ReplyHeader::LEN_MIN, has_more);
+            _ if self.slices > SLICES_MAX => Err(self.too_long()),
+            Pass::Measuring { xid, len } => self.measure(xid, len, has_more),
+            Pass::Buffering { xid: Some(xid) } if buffered_bytes > stream_above_bytes => {
+                self.measure(xid, ReplyHeader::LEN_MIN, has_more)
             }
-            Pass::Buffering { .. } if before > buffered_max.min(BUFFERED_MAX_BYTES) => return Err(self.too_long()),
-            Pass::Buffering { .. } => {}
+            Pass::Buffering { .. } if buffered_bytes > fail_above_bytes => Err(self.too_long()),
+            Pass::Buffering { .. } => Ok(has_more),
         }
-        Ok(has_more)
     }
 
     /// Takes the bytes that must be sent before the next step, if the reply is being streamed.
     pub(crate) fn take_streamed(&mut self) -> Option<ChunkedReply> {
-        matches!(self.pass, Pass::Streaming { .. }).then(|| std::mem::take(&mut self.answer))
+        match self.pass {
+            Pass::Streaming { .. } => Some(mem::take(&mut self.answer)),
+            Pass::Buffering { .. } | Pass::Measuring { .. } => None,
+        }
     }
 
+    /// Appends the results of a buffered reply to `frame`.
     pub(crate) fn append_to(self, frame: &mut ReplyFrame<'_>) {
         self.answer.append_to(frame);
     }
@@ -303,31 +335,38 @@ impl PendingMultiRead {
         Code::MarshallingError
     }
 
-    /// Adds the results to `len`, and discards them. After the last one, begins the frame.
+    /// Adds the results to `len`, and discards them. After the last one, begins the second pass.
     fn measure(&mut self, xid: i32, len: usize, has_more: bool) -> Result<bool, Code> {
-        let len = len + std::mem::take(&mut self.answer).len_bytes();
+        let len = len + self.answer.len_bytes();
+        self.answer = ChunkedReply::default();
         if len > FRAME_LEN_MAX {
             return Err(self.too_long());
         }
         if has_more {
             self.pass = Pass::Measuring { xid, len };
         } else {
-            self.answer.writer().count(Some(len));
-            ReplyHeader {
-                xid,
-                zxid: self.point.zxid,
-                err: 0,
-            }
-            .encode(&mut self.answer.writer());
-            self.pass = Pass::Streaming {
-                len,
-                written: ReplyHeader::LEN_MIN,
-            };
-            self.read_bytes = 0;
-            self.recorded = usize::MAX;
-            self.left = MultiReadLimits::default();
+            self.begin_streaming(xid, len);
         }
         Ok(true)
+    }
+
+    /// Writes the start of a frame of `len` bytes, and returns to the first read.
+    fn begin_streaming(&mut self, xid: i32, len: usize) {
+        let header = ReplyHeader {
+            xid,
+            zxid: self.point.zxid,
+            err: 0,
+        };
+        self.answer.writer().count(Some(len));
+        header.encode(&mut self.answer.writer());
+        self.pass = Pass::Streaming {
+            len,
+            written: ReplyHeader::LEN_MIN,
+        };
+        self.read_bytes = 0;
+        // The first pass has recorded every read, and has checked the limits.
+        self.recorded = usize::MAX;
+        self.left = MultiReadLimits::default();
     }
 
     /// Adds the next results to the answer. Returns false after the end marker.
@@ -336,16 +375,21 @@ impl PendingMultiRead {
         let end = self.answer.len_bytes() + SLICE_BYTES;
         let mut reader = Reader::new(&body[self.read_bytes..]);
         for _ in 0..slice_len(SLICE_READS) {
-            let Some(op) = ReadOp::next(&mut reader, self.extensions).map_err(|_| Code::MarshallingError)? else {
+            let Some(op) = next_read(&mut reader, self.extensions)? else {
                 encode_multi_end(&mut self.answer.writer());
                 return Ok(false);
             };
-            if self.answer.len_bytes() >= end
-                || !self.read(&op, tree, schemes, (self.recorded == 0).then_some(&mut *traffic))?
-            {
+            if self.answer.len_bytes() >= end {
                 break;
             }
-            (self.read_bytes, self.recorded) = (body.len() - reader.rest().len(), self.recorded.saturating_sub(1));
+
+            let unrecorded_traffic = if self.recorded == 0 { Some(&mut *traffic) } else { None };
+            let is_answered = self.read(&op, tree, schemes, unrecorded_traffic)?;
+            if !is_answered {
+                break;
+            }
+            self.read_bytes = body.len() - reader.rest().len();
+            self.recorded = self.recorded.saturating_sub(1);
         }
         self.answer.end_slice();
         Ok(true)

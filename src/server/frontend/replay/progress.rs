@@ -33,6 +33,7 @@ pub struct Replay {
 impl Replay {
     /// Returns the memory that it uses, in bytes.
     pub fn held_bytes(&self) -> usize {
+        // A hash table has one control byte per slot.
         self.write_xids.capacity() * (size_of::<i32>() + 1)
     }
 
@@ -88,7 +89,11 @@ impl Replay {
 
     /// Returns whether `reply` answers a listed write, which is then no longer searched for.
     pub(crate) fn take_write(&mut self, reply: ReplyHeader) -> bool {
-        self.results_after.is_some_and(|after| to_zxid(reply.zxid) > after) && self.write_xids.remove(&reply.xid)
+        let is_searched = self.results_after.is_some_and(|after| to_zxid(reply.zxid) > after);
+        if !is_searched {
+            return false;
+        }
+        self.write_xids.remove(&reply.xid)
     }
 
     /// Records that the transactions up to `zxid` have been replayed.
@@ -103,8 +108,11 @@ fn to_zxid(raw: i64) -> Zxid {
     Zxid::from_wire(raw.max(0))
 }
 
-fn earliest(one: Option<Zxid>, other: Option<Zxid>) -> Option<Zxid> {
-    one.into_iter().chain(other).min()
+fn earliest(left: Option<Zxid>, right: Option<Zxid>) -> Option<Zxid> {
+    match (left, right) {
+        (Some(left), Some(right)) => Some(left.min(right)),
+        _ => left.or(right),
+    }
 }
 
 /// Returns whether the tree's stats prove that no transaction after `zxid` has fired the watch.

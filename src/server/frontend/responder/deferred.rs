@@ -1,7 +1,7 @@
 //! Divides the reads that have waited behind writes among turns.
 //!
-//! One batch of commits can make thousands of reads due, each with a reply of many kilobytes. A turn answers one slice of them, and
-//! *defers* the rest. Only a later write of the same connection makes them due at once.
+//! One batch of commits can make thousands of reads due, each with a reply of many kilobytes. A turn answers one slice
+//! of them, and *defers* the rest. Only a later write of the same connection makes them due at once.
 //!
 //! Invariant: a connection whose oldest request is a read that waits for nothing else is listed here.
 
@@ -19,15 +19,18 @@ const ORDINARY_REPLY_BYTES: usize = 16 << 10;
 /// The connections with deferred reads, and what this turn has spent on queued reads.
 #[derive(Default)]
 pub struct DeferredReads {
+    /// The connections that continue in the next turns, oldest first.
     ready: VecDeque<ConnId>,
-    /// Those that have many unsent replies while memory is short.
+    /// The connections that have many unsent replies while memory is short.
     waiting: Vec<ConnId>,
+    /// The units of work that this turn has spent on queued reads.
     spent_units: u64,
     /// The length of the long replies that writes have made due at once.
     overdue_bytes: usize,
 }
 
 impl DeferredReads {
+    /// Returns whether a connection waits only for a later turn.
     pub fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
@@ -45,6 +48,7 @@ impl DeferredReads {
         }
     }
 
+    /// Gives the next turn a full budget.
     #[inline]
     pub fn end_turn(&mut self) {
         self.spent_units = 0;
@@ -57,13 +61,14 @@ impl DeferredReads {
         work::fills_slice(self.spent_units)
     }
 
+    /// Counts the work of a queued read towards this turn's slice.
     #[inline]
     pub(super) fn spend(&mut self, units: u64) {
         self.spent_units += units;
     }
 
-    /// Counts a reply of `len` bytes that a write has made due. Returns whether it is long, and the long ones of this turn exceed
-    /// `limit_bytes`.
+    /// Counts a reply of `len` bytes that a write has made due. Returns whether it is long, and the long ones of this
+    /// turn exceed `limit_bytes`.
     pub(super) fn add_overdue(&mut self, len: usize, limit_bytes: usize) -> bool {
         if len <= ORDINARY_REPLY_BYTES {
             return false;
@@ -72,16 +77,21 @@ impl DeferredReads {
         self.overdue_bytes > limit_bytes
     }
 
-    /// Lists a connection, unless it is listed already.
+    /// Leaves a connection's reads until [`retry_waiting`](DeferredReads::retry_waiting), unless it is listed already.
     #[cold]
-    pub(super) fn defer(&mut self, conn: &mut Conn, lacks_memory: bool, context: &Context) {
-        if conn.pipeline.replace_deferred(true) {
-            return;
+    pub(super) fn wait_for_memory(&mut self, conn: &mut Conn) {
+        let is_new = conn.pipeline_mut().defer_reads();
+        if is_new {
+            self.waiting.push(conn.id());
         }
-        if lacks_memory {
-            self.waiting.push(conn.id);
-        } else {
-            self.ready.push_back(conn.id);
+    }
+
+    /// Leaves a connection's reads for a later turn, unless it is listed already.
+    #[cold]
+    pub(super) fn wait_for_next_turn(&mut self, conn: &mut Conn, context: &Context) {
+        let is_new = conn.pipeline_mut().defer_reads();
+        if is_new {
+            self.ready.push_back(conn.id());
             context.wakeups.long_reply.notify();
         }
     }

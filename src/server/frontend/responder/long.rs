@@ -3,8 +3,9 @@
 //!
 //! A connection has at most one long reply, because its later requests wait for it.
 //!
-//! A reply is *hurried* if it cannot wait for its slices: because the connection's next write commits, or because the tree keeps
-//! too many earlier states for it. All hurried replies share one budget per turn, and fail if that is not enough.
+//! A reply is *hurried* if it cannot wait for its slices: because the connection's next write commits, or because the
+//! tree keeps too many earlier states for it. All hurried replies share one budget per turn, and fail if that is not
+//! enough.
 //!
 //! Invariant: the reply has the state and the zxid from the time when its request reached the head of the pipeline. The
 //! connection's notifications are held until it ends, because they must not overtake a reply with older data.
@@ -13,7 +14,7 @@ use std::cmp::Reverse;
 
 use proto::keeper::{Extensions, ListFilter};
 use runtime::work;
-use security::login::SaslState;
+
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::read_view::ReadView;
@@ -28,6 +29,7 @@ use crate::frontend::read::long_reply::LongReply;
 use crate::frontend::read::multi_read::PendingMultiRead;
 use crate::frontend::read::page::PageSelection;
 use crate::frontend::read::{ListRequest, ReadPoint};
+use crate::frontend::request::Op;
 use crate::frontend::sizes::{is_long_list, shortened};
 use crate::mailbox::messages::ConnId;
 
@@ -51,28 +53,33 @@ pub struct LongReplies {
 }
 
 impl LongReplies {
+    /// Returns whether no reply can continue. Parked replies do not count.
     pub fn is_empty(&self) -> bool {
         self.conns.is_empty()
     }
 
+    /// Gives the next turn a full budget for hurried replies.
     #[inline]
     pub fn end_turn(&mut self) {
         self.hurried_slices = 0;
     }
 
+    /// Starts again at the oldest reply if the previous round has ended.
     pub fn begin_round(&mut self, is_memory_short: bool) {
         if self.current(is_memory_short).is_none() {
             self.next = 0;
         }
     }
 
+    /// Returns the connection whose reply continues next, or `None` at the end of a round.
     pub fn current(&self, is_memory_short: bool) -> Option<ConnId> {
-        self.conns
-            .get(self.next)
-            .copied()
-            .filter(|_| self.next == 0 || !is_memory_short)
+        if is_memory_short && self.next != 0 {
+            return None;
+        }
+        self.conns.get(self.next).copied()
     }
 
+    /// Forgets a connection whose reply has ended, or that is gone.
     pub fn remove(&mut self, id: ConnId) {
         self.conns.retain(|other| *other != id);
         self.parked.retain(|other| *other != id);
@@ -89,9 +96,15 @@ impl LongReplies {
 
     /// Returns the connections whose reply reads an earlier state of the tree, the one with the oldest last.
     pub fn with_views(&self, conns: &mut ConnTable) -> Vec<ConnId> {
-        let view = |id: &ConnId| Some((conns.get(*id)?.pipeline.long_reply()?.point().view, *id));
-        let all = self.conns.iter().chain(&self.parked).filter_map(view);
-        let mut found: Vec<(ReadView, ConnId)> = all.filter(|(view, _)| *view != ReadView::CURRENT).collect();
+        let mut found = Vec::new();
+        for &id in self.conns.iter().chain(&self.parked) {
+            if let Some(conn) = conns.get(id)
+                && let Some(reply) = conn.pipeline().long_reply()
+                && reply.point().view != ReadView::CURRENT
+            {
+                found.push((reply.point().view, id));
+            }
+        }
         found.sort_unstable_by_key(|(view, _)| Reverse(*view));
         found.into_iter().map(|(_, id)| id).collect()
     }
@@ -100,13 +113,15 @@ impl LongReplies {
 impl Responder<'_> {
     /// Writes one slice of the current long reply, which is this connection's.
     pub fn step_long_reply(&mut self) {
-        if self.is_streaming() && self.conn.link.pending_bytes() > OUTBOX_HIGH_BYTES {
-            self.long_replies.remove(self.conn.id);
-            return self.long_replies.parked.push(self.conn.id);
+        if self.is_streaming() && self.conn.link().pending_bytes() > OUTBOX_HIGH_BYTES {
+            self.long_replies.remove(self.conn.id());
+            self.long_replies.parked.push(self.conn.id());
+            return;
         }
         match self.advance() {
             Ok(true) => self.long_replies.next += 1,
-            last => self.end_long_reply(last.err()),
+            Ok(false) => self.end_long_reply(Ok(())),
+            Err(code) => self.end_long_reply(Err(code)),
         }
     }
 
@@ -124,9 +139,9 @@ impl Responder<'_> {
 
     /// Ends the long reply with an error, because the tree changes faster than it is written.
     pub fn fail_long_reply(&mut self) {
-        if !self.conn.link.is_closed() {
+        if !self.conn.link().is_closed() {
             tracing::warn!(
-                peer = %self.conn.peer(), session = %self.conn.session,
+                peer = %self.conn.peer(), session = %self.conn.session(),
                 "a long read fails because too much data has changed meanwhile; read less at once, or raise \
                  ringkeeper.connectionMemoryMb"
             );
@@ -134,13 +149,20 @@ impl Responder<'_> {
         if self.is_streaming() {
             self.conn.close();
         }
-        self.end_long_reply(Some(Code::MarshallingError));
+        self.end_long_reply(Err(Code::MarshallingError));
     }
 
-    pub(super) fn begin_listing(&mut self, permit: ReplyPermit, body: &[u8], identities: &[Identity]) {
-        let code = (permit.op.expect("a read has a known operation"), permit.extension);
-        let list = ListRequest::decode(code, body).expect("it was just decoded");
-        let point = self.read_point(identities, list.kind.filter() != Some(ListFilter::All));
+    /// Begins a list of children that takes several slices.
+    pub(super) fn begin_listing(&mut self, permit: ReplyPermit, op: Op, body: &[u8], identities: &[Identity]) {
+        let list = ListRequest::decode(op, body).expect("it was just decoded");
+        // Only a filter looks at the children themselves, which may change meanwhile.
+        let view = if list.kind.filter() == Some(ListFilter::All) {
+            ReadView::CURRENT
+        } else {
+            self.context.tree.borrow_mut().open_view()
+        };
+        let point = self.read_point(view, identities);
+
         let mut listing = PendingListing::new(&mut self.context.tree.borrow_mut(), &list.path, list.kind, point);
         if let Some(page) = &list.page {
             listing.select(PageSelection::new(page, self.budget.reply_max_bytes()));
@@ -148,6 +170,7 @@ impl Responder<'_> {
         self.begin_long_reply(permit, LongReply::Listing(Box::new(listing)));
     }
 
+    /// Begins a multiRead that takes several slices. The metrics already include its first `recorded` reads.
     pub(super) fn begin_multi_read(
         &mut self,
         permit: ReplyPermit,
@@ -155,23 +178,22 @@ impl Responder<'_> {
         identities: &[Identity],
         recorded: usize,
     ) {
-        // Nothing else may enter the outbox in the middle of a streamed reply, and no write may have to wait for its end.
-        let is_alone = !self.conn.pipeline.has_queued() && !matches!(self.conn.login, SaslState::Verifying);
+        // Nothing else may enter the outbox in the middle of a streamed reply, and no write may have to wait for its
+        // end.
+        let is_alone = !self.conn.pipeline().has_queued() && !self.conn.credentials().is_verifying();
         let extensions = self.conn.extensions();
-        let point = self.read_point(identities, true);
-        let stream_xid = (extensions != Extensions::Off && is_alone).then_some(permit.xid);
+        let may_stream = extensions != Extensions::Off && is_alone;
+        let stream_xid = may_stream.then_some(permit.xid);
+
+        let view = self.context.tree.borrow_mut().open_view();
+        let point = self.read_point(view, identities);
         let limits = config::multi_read_limits(&self.context.settings.added);
         let mut reads = PendingMultiRead::new(body, extensions, limits, point, recorded, stream_xid);
         reads.narrow_view(&mut self.context.tree.borrow_mut());
         self.begin_long_reply(permit, LongReply::MultiRead(Box::new(reads)));
     }
 
-    fn read_point(&self, identities: &[Identity], needs_view: bool) -> ReadPoint {
-        let view = if needs_view {
-            self.context.tree.borrow_mut().open_view()
-        } else {
-            ReadView::CURRENT
-        };
+    fn read_point(&self, view: ReadView, identities: &[Identity]) -> ReadPoint {
         ReadPoint {
             view,
             zxid: self.context.zxid(),
@@ -180,68 +202,74 @@ impl Responder<'_> {
     }
 
     fn begin_long_reply(&mut self, permit: ReplyPermit, reply: LongReply) {
-        self.conn.pipeline.interrupt(permit, reply);
-        self.long_replies.conns.push(self.conn.id);
+        self.conn.pipeline_mut().interrupt(permit, reply);
+        self.long_replies.conns.push(self.conn.id());
         self.context.wakeups.long_reply.notify();
     }
 
-    fn is_streaming(&mut self) -> bool {
-        matches!(self.conn.pipeline.long_reply(), Some(LongReply::MultiRead(reads)) if reads.streamed_len().is_some())
-            && !self.conn.link.is_closed()
+    fn is_streaming(&self) -> bool {
+        let reply = self.conn.pipeline().long_reply();
+        reply.is_some_and(LongReply::is_streamed) && !self.conn.link().is_closed()
     }
 
-    /// Writes slices until the reply ends, or the turn has written `slices_max` without a pause. Returns whether it has ended.
+    /// Writes slices until the reply ends, or the turn has written `slices_max` without a pause. Returns whether the
+    /// reply has ended.
     fn hurry(&mut self, slices_max: usize) -> bool {
         while self.long_replies.hurried_slices < slices_max {
-            // A streamed reply depends on its client.
-            if matches!(self.conn.pipeline.long_reply(), Some(LongReply::MultiRead(reads)) if !reads.is_buffered()) {
+            if self
+                .conn
+                .pipeline()
+                .long_reply()
+                .is_some_and(LongReply::depends_on_client)
+            {
                 return false;
             }
             self.long_replies.hurried_slices += 1;
-            if let last @ (Ok(false) | Err(_)) = self.advance() {
-                self.end_long_reply(last.err());
-                return true;
-            }
+            let outcome = match self.advance() {
+                Ok(true) => continue,
+                Ok(false) => Ok(()),
+                Err(code) => Err(code),
+            };
+            self.end_long_reply(outcome);
+            return true;
         }
         false
     }
 
-    /// Like [`write_slice`](Responder::write_slice), and fails if the reply cannot fit into the memory of connections.
+    /// Writes one slice, and returns whether more follow. Fails if the reply cannot fit into the memory of connections.
     fn advance(&mut self) -> Result<bool, Code> {
         let has_more = self.write_slice();
         self.budget.update(self.conn);
-        let peer = self.conn.peer();
-        let session = self.conn.session;
-        let is_streaming = self.is_streaming();
+
         let reply = self
             .conn
-            .pipeline
+            .pipeline()
             .long_reply()
             .expect("a listed connection has a long reply");
-        let is_too_long = has_more.is_ok() && !is_streaming && self.budget.is_exceeded_by(reply.held_bytes());
-        if !is_too_long && !reply.is_too_long() {
+        let exceeds_budget = has_more.is_ok() && !self.is_streaming() && self.budget.is_exceeded_by(reply.held_bytes());
+        if !exceeds_budget && !reply.is_too_long() {
             return has_more;
         }
         tracing::warn!(
-            %peer, %session, path = reply.listed_path().map(shortened), limit_mib = self.budget.limit_bytes() >> 20,
+            peer = %self.conn.peer(), session = %self.conn.session(),
+            path = reply.listed_path().map(shortened), limit_mib = self.budget.limit_bytes() >> 20,
             "a read fails because its reply is too long; read less at once, or raise ringkeeper.connectionMemoryMb. \
              `ringkeeper cli` can list and delete any number of children"
         );
         Err(Code::MarshallingError)
     }
 
-    /// Returns false if the reply is complete or its connection is closed.
+    /// Writes one slice. Returns false if the reply is complete or its connection is closed.
     fn write_slice(&mut self) -> Result<bool, Code> {
         work::charge(STEP_UNITS);
+        if self.conn.link().is_closed() {
+            return Ok(false);
+        }
+
         let tree = &mut *self.context.tree.borrow_mut();
         let schemes = &self.context.settings.schemes;
-        match self
-            .conn
-            .pipeline
-            .long_reply()
-            .expect("a listed connection has a long reply")
-        {
-            _ if self.conn.link.is_closed() => Ok(false),
+        let reply = self.conn.pipeline_mut().long_reply_mut();
+        match reply.expect("a listed connection has a long reply") {
             LongReply::Listing(listing) => {
                 let has_more = listing.step(tree, schemes);
                 // The client sends no further ping before its first is answered.
@@ -249,15 +277,11 @@ impl Responder<'_> {
                 has_more
             }
             LongReply::MultiRead(reads) => {
-                let has_more = reads.step(
-                    tree,
-                    schemes,
-                    self.budget.reply_max_bytes(),
-                    &mut self.metrics.namespaces,
-                )?;
+                let buffered_max = self.budget.reply_max_bytes();
+                let has_more = reads.step(tree, schemes, buffered_max, &mut self.metrics.namespaces)?;
                 if let Some(part) = reads.take_streamed() {
                     for chunk in part.into_chunks() {
-                        self.conn.link.outbox().raw_shared(chunk);
+                        self.conn.link().outbox().raw_shared(chunk);
                     }
                     self.output.flush(self.conn, self.budget);
                     self.conn.touch(self.context, self.now);
@@ -267,44 +291,47 @@ impl Responder<'_> {
         }
     }
 
-    fn end_long_reply(&mut self, refusal: Option<Code>) {
-        self.long_replies.remove(self.conn.id);
-        for reply in self.conn.pipeline.long_reply().iter() {
+    /// Sends the long reply or its error, then the notifications and replies that have waited for it.
+    fn end_long_reply(&mut self, outcome: Result<(), Code>) {
+        self.long_replies.remove(self.conn.id());
+        if let Some(reply) = self.conn.pipeline().long_reply() {
             reply.release(&mut self.context.tree.borrow_mut());
         }
-        self.conn.reader.notify();
+        self.conn.wake_reader();
         // The reply of a closed connection is incomplete. It is dropped together with the connection.
-        if self.conn.link.is_closed() {
+        if self.conn.link().is_closed() {
             return;
         }
-        let (permit, reply) = self
-            .conn
-            .pipeline
-            .take_long_reply()
-            .expect("a listed connection has a long reply");
+
+        let taken = self.conn.pipeline_mut().take_long_reply();
+        let (permit, reply) = taken.expect("a listed connection has a long reply");
+        match outcome {
+            Ok(()) => self.send_long_reply(permit, reply),
+            Err(code) => self.reply_code(permit, reply.point().zxid, code.to_i32()),
+        }
+
+        let notifications = self.conn.notifications_mut().take_held();
+        self.conn.link().outbox().raw(&notifications);
+        self.budget.update(self.conn);
+        self.answer_ready();
+    }
+
+    fn send_long_reply(&mut self, permit: ReplyPermit, reply: LongReply) {
         let zxid = reply.point().zxid;
-        match (reply, refusal) {
-            (_, Some(code)) => self.reply_code(permit, zxid, code.to_i32()),
-            (LongReply::MultiRead(reads), None) => match reads.streamed_len() {
+        match reply {
+            LongReply::MultiRead(reads) => match reads.streamed_len() {
                 Some(len) => self.end_reply(permit, zxid, len),
                 None => self.reply(permit, zxid, |frame| reads.append_to(frame)),
             },
-            (LongReply::Listing(listing), None) => {
-                let (path, len) = listing.path_and_len();
+            LongReply::Listing(listing) => {
+                let len = listing.len_bytes();
                 if is_long_list(len, self.context) && !listing.is_page() {
-                    self.stats
-                        .sizes
-                        .on_long_list(path, len, self.conn, self.metrics, self.now.monotonic);
+                    let sizes = &mut self.stats.sizes;
+                    sizes.on_long_list(listing.path(), len, self.conn, self.metrics, self.now.monotonic);
                 }
                 let record = listing.finish(Some(&mut self.metrics.namespaces));
                 self.reply(permit, zxid, |frame| record.append_to(frame));
             }
         }
-        self.conn
-            .link
-            .outbox()
-            .raw(&std::mem::take(&mut self.conn.notifications.held));
-        self.budget.update(self.conn);
-        self.answer_ready();
     }
 }

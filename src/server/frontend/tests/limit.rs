@@ -2,7 +2,10 @@
 
 use super::*;
 
-/// Clients that each send several creates, to a frontend that admits two of them.
+/// The number of creates that each of a crowd's first clients has outstanding.
+const BURST: usize = 4;
+
+/// Clients that each send several creates, to a frontend whose limit admits only some of them.
 struct Crowd {
     harness: Harness,
     clients: Vec<Client>,
@@ -11,10 +14,12 @@ struct Crowd {
 }
 
 impl Crowd {
+    /// Creates `count` clients at a limit that admits two of them.
     fn new(count: usize) -> Crowd {
         Crowd::with("zookeeper.globalOutstandingLimit=7", count)
     }
 
+    /// Creates `count` clients under the setting `limit`, and lets each send its burst.
     fn with(limit: &str, count: usize) -> Crowd {
         let mut harness = Harness::with(&[limit]);
         let clients = (0..count).map(|_| harness.connect()).collect();
@@ -23,61 +28,64 @@ impl Crowd {
             clients,
             admitted: VecDeque::new(),
         };
-        for at in 0..4 * count {
-            crowd.send(at / 4);
+        for client in 0..count {
+            for _ in 0..BURST {
+                crowd.send(client);
+            }
         }
         crowd
     }
 
     fn send(&mut self, client: usize) {
-        let create = CreateRequest {
-            path: Some("/a".into()),
-            data: None,
-            acl: Some(vec![Acl::open()]),
-            flags: 0,
-        };
-        self.harness
-            .send(&mut self.clients[client], 1, &Request::Create(create));
+        self.harness.send(&mut self.clients[client], 1, &create("/a"));
         self.run_woken();
     }
 
+    /// Runs the readers that have been woken until none is left, and collects the writes that they send.
     fn run_woken(&mut self) {
-        let frontend = &mut self.harness.frontend;
-        while let Some(client) = self
-            .clients
-            .iter_mut()
-            .find(|it| frontend.conns.get(it.id).is_some_and(|it| it.reader.take()))
-        {
-            frontend.on_bytes(client.id, &mut client.inbox, Now::read());
-            frontend.end_turn();
-            frontend.check();
+        while let Some(client) = self.take_woken() {
+            self.harness.read(&mut self.clients[client]);
+            self.harness.frontend.end_turn();
+            self.harness.frontend.check();
         }
-        while let Some(message) = self.harness.to_replica.pop() {
-            if let ToReplica::Write(write) = message {
-                self.admitted.push_back(write.reply_to);
+        while let Some(reply_to) = self.harness.take_write() {
+            self.admitted.push_back(reply_to);
+        }
+    }
+
+    /// Returns the first client whose reader has been woken, and consumes that notification.
+    fn take_woken(&mut self) -> Option<usize> {
+        for (index, client) in self.clients.iter().enumerate() {
+            let Some(conn) = self.harness.frontend.conns.get(client.id) else {
+                continue;
+            };
+            let is_woken = conn.reader().take();
+            if is_woken {
+                return Some(index);
             }
         }
+        None
     }
 
     /// Answers a write, and returns its client.
     fn answer(&mut self, reply_to: ReplyTo) -> usize {
         let client = reply_to.origin.conn.slot as usize;
-        self.harness.commit(
-            self.clients[client].session,
-            Some(reply_to),
-            TxnOp::Error(Code::NodeExists.to_i32()),
-        );
+        let rejection = TxnOp::Error(Code::NodeExists.to_i32());
+        self.harness
+            .commit(self.clients[client].session, Some(reply_to), rejection);
         client
     }
 
-    /// Answers `count` writes in order. Each client sends another for each reply.
-    fn run(&mut self, count: usize, replies: &mut [usize]) {
+    /// Answers `count` writes in order. Each client sends another for each reply. Returns the replies per client.
+    fn run(&mut self, count: usize) -> Vec<usize> {
+        let mut replies = vec![0; self.clients.len()];
         for _ in 0..count {
             let oldest = self.admitted.pop_front().expect("a wake-up was lost");
             let client = self.answer(oldest);
             replies[client] += 1;
             self.send(client);
         }
+        replies
     }
 }
 
@@ -85,8 +93,9 @@ impl Crowd {
 #[test]
 fn clients_at_the_limit_get_equal_shares() {
     let mut crowd = Crowd::new(4);
-    let mut replies = [0; 4];
-    crowd.run(400, &mut replies);
+
+    let replies = crowd.run(400);
+
     assert!(replies.iter().all(|count| (85..=115).contains(count)), "{replies:?}");
 }
 
@@ -95,8 +104,9 @@ fn clients_at_the_limit_get_equal_shares() {
 fn clients_at_the_throttle_get_equal_shares() {
     for limit in [1, 2, 10] {
         let mut crowd = Crowd::with(&format!("zookeeper.request_throttle_max_requests={limit}"), 4);
-        let mut replies = [0; 4];
-        crowd.run(100, &mut replies);
+
+        let replies = crowd.run(100);
+
         assert!(
             replies.iter().all(|count| (20..=30).contains(count)),
             "{limit}: {replies:?}"
@@ -107,40 +117,55 @@ fn clients_at_the_throttle_get_equal_shares() {
 /// Regression: their requests kept the backlog above the limit, so the queue never advanced.
 #[test]
 fn clients_that_do_not_pipeline_cannot_starve_one_that_does() {
+    const OTHERS: usize = 19;
     let mut crowd = Crowd::new(1);
-    let mut replies = [0; 20];
-    let others = Vec::from_iter((1..replies.len()).map(|_| crowd.harness.connect()));
-    crowd.clients.extend(others);
-    for client in 1..replies.len() {
+    for _ in 0..OTHERS {
+        let client = crowd.harness.connect();
+        crowd.clients.push(client);
+    }
+    for client in 1..=OTHERS {
         crowd.send(client);
     }
-    crowd.run(2000, &mut replies);
+
+    let replies = crowd.run(2000);
+
     assert!(replies[0] > replies[1] / 2, "{replies:?}");
 }
 
 #[test]
 fn a_client_in_a_long_queue_sends_one_request_per_check() {
-    let mut crowd = Crowd::new(4);
-    let last = crowd.admitted.pop_back().expect("its first request is spared");
-    assert_eq!(crowd.answer(last), 3);
-    let before = crowd.admitted.len();
+    const CLIENTS: usize = 4;
+    let mut crowd = Crowd::new(CLIENTS);
+    let last_write = crowd.admitted.pop_back().expect("its first request is spared");
+    let answered_client = crowd.answer(last_write);
+    assert_eq!(answered_client, CLIENTS - 1);
+
+    let admitted_before = crowd.admitted.len();
     crowd.run_woken();
-    assert_eq!(crowd.admitted.len(), before);
+    assert_eq!(crowd.admitted.len(), admitted_before, "it stays in the queue");
+
     crowd.harness.frontend.check_connections(Now::read());
     crowd.run_woken();
-    assert_eq!(crowd.admitted.len(), before + 1);
+    assert_eq!(crowd.admitted.len(), admitted_before + 1);
 }
 
 #[test]
 fn a_connection_that_closes_gives_its_reserved_places_to_the_next() {
-    let mut crowd = Crowd::new(8);
+    const CLIENTS: usize = 8;
+    let mut crowd = Crowd::new(CLIENTS);
     for reply_to in std::mem::take(&mut crowd.admitted) {
-        _ = crowd.answer(reply_to);
+        crowd.answer(reply_to);
     }
-    for client in &crowd.clients[..7] {
-        assert!(!crowd.harness.frontend.disconnect(client.id));
+
+    for client in &crowd.clients[..CLIENTS - 1] {
+        crowd.harness.disconnect(client);
         crowd.harness.frontend.end_turn();
     }
     crowd.run_woken();
-    assert_eq!(crowd.admitted.len(), 3);
+
+    assert_eq!(
+        crowd.admitted.len(),
+        BURST - 1,
+        "the last client sends the rest of its burst"
+    );
 }

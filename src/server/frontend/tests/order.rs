@@ -5,7 +5,11 @@ use proto::record::{GetChildrenRequest, MultiReadOp, MultiReadRequest};
 
 use super::*;
 
+/// Enough children that listing them takes several slices.
 const CHILDREN: usize = 2000;
+/// Numbers of reads that fit into one slice of a multiRead, and that do not.
+const FEW_READS: usize = 100;
+const MANY_READS: usize = 300;
 
 fn add_children(harness: &mut Harness, client: &Client) {
     harness.commit(client.session, None, create_txn("/list"));
@@ -21,76 +25,59 @@ fn list() -> Request<'static> {
     })
 }
 
+/// Returns a multiRead that gets the data of `path` `count` times.
 fn multi_read(path: &str, count: usize) -> Request<'_> {
-    let read = || {
-        MultiReadOp::GetData(GetDataRequest {
-            path: path.into(),
-            watch: false,
-        })
-    };
-    Request::MultiRead(MultiReadRequest {
-        ops: std::iter::repeat_with(read).take(count).collect(),
-    })
+    let read = MultiReadOp::GetData(GetDataRequest {
+        path: path.into(),
+        watch: false,
+    });
+    Request::MultiRead(MultiReadRequest { ops: vec![read; count] })
 }
 
-fn create(path: &str) -> Request<'_> {
-    Request::Create(CreateRequest {
-        path: Some(path.into()),
-        data: None,
-        acl: Some(vec![Acl::open()]),
-        flags: 0,
-    })
-}
-
-fn take_write(harness: &mut Harness) -> Option<ReplyTo> {
-    std::iter::from_fn(|| harness.to_replica.pop()).find_map(|message| match message {
-        ToReplica::Write(write) => Some(write.reply_to),
-        _ => None,
-    })
-}
-
-fn xids_and_errors(client: &Client) -> Vec<(i32, i32)> {
-    client
-        .replies()
-        .iter()
-        .map(|(header, _)| (header.xid, header.err))
-        .collect()
+/// Returns a multiRead that lists the children of `/list` `count` times.
+fn multi_list(count: usize) -> Request<'static> {
+    let read = MultiReadOp::GetChildren(GetChildrenRequest {
+        path: "/list".into(),
+        watch: false,
+    });
+    Request::MultiRead(MultiReadRequest { ops: vec![read; count] })
 }
 
 /// The replies to a create, a long read, an `exists` with a watch, and the create of the watched znode.
 fn replies_in_order() -> [(i32, i32); 5] {
     [
-        (1, 0),
-        (2, 0),
+        (1, OK),
+        (2, OK),
         (3, Code::NoNode.to_i32()),
-        (xid::NOTIFICATION, 0),
-        (4, 0),
+        (xid::NOTIFICATION, OK),
+        (4, OK),
     ]
 }
 
 /// Regression: the write was applied while the long reply was pending, so the read saw it and its watch missed it.
 #[test]
 fn a_write_waits_for_an_earlier_long_read_but_other_clients_do_not() {
-    for long_read in [list(), multi_read("/list", 300)] {
+    for long_read in [list(), multi_read("/list", MANY_READS)] {
         let mut harness = Harness::new();
         let mut client = harness.connect();
         let mut other = harness.connect();
         add_children(&mut harness, &client);
         let first = harness.send_create(&mut client, 1, "/other");
-        for (xid, request) in [(2, &long_read), (3, &watch("/value")), (4, &create("/value"))] {
-            harness.send(&mut client, xid, request);
-        }
+        harness.send(&mut client, 2, &long_read);
+        harness.send(&mut client, 3, &watch("/value"));
+        harness.send(&mut client, 4, &create("/value"));
+
         harness.commit_create(&client, first, "/other");
-        harness.frontend.on_bytes(client.id, &mut client.inbox, Now::read());
-        assert!(take_write(&mut harness).is_none());
+        harness.read(&mut client);
+        assert!(harness.take_write().is_none());
         harness.send(&mut other, 1, &get_data("/other"));
         assert_eq!(other.reply_xids(), [1]);
 
         while harness.frontend.step_long_replies(Now::read()) {}
-        harness.frontend.on_bytes(client.id, &mut client.inbox, Now::read());
-        let last = take_write(&mut harness).expect("the write is read now");
+        harness.read(&mut client);
+        let last = harness.take_write().expect("the write is read now");
         harness.commit_create(&client, last, "/value");
-        assert_eq!(xids_and_errors(&client), replies_in_order());
+        assert_eq!(client.xids_and_errors(), replies_in_order());
     }
 }
 
@@ -102,39 +89,39 @@ fn a_read_that_becomes_long_while_it_is_queued_does_not_see_a_later_write() {
     harness.send(&mut client, 2, &list());
     harness.send(&mut client, 3, &watch("/value"));
     let last = harness.send_create(&mut client, 4, "/value");
+
     add_children(&mut harness, &client);
     harness.commit_create(&client, first, "/other");
     harness.commit_create(&client, last, "/value");
-    assert_eq!(xids_and_errors(&client), replies_in_order());
+
+    assert_eq!(client.xids_and_errors(), replies_in_order());
     assert!(!harness.frontend.step_long_replies(Now::read()));
 }
 
 /// Regression: such a read was completed in one turn, however long that took.
 #[test]
 fn the_work_of_a_read_that_must_end_at_once_is_bounded() {
-    let too_long = Code::MarshallingError;
-    for (extensions, lists, code) in [
-        (Extensions::Off, 100, Code::Ok),
-        (Extensions::Off, 200, too_long),
-        (Extensions::Reads, 200, too_long),
-    ] {
+    const LISTS_WITHIN_BUDGET: usize = 100;
+    const LISTS_BEYOND_BUDGET: usize = 200;
+    let cases = [
+        (Extensions::Off, LISTS_WITHIN_BUDGET, Code::Ok),
+        (Extensions::Off, LISTS_BEYOND_BUDGET, Code::MarshallingError),
+        (Extensions::Reads, LISTS_BEYOND_BUDGET, Code::MarshallingError),
+    ];
+    for (extensions, lists, code) in cases {
         let mut harness = Harness::new();
         let mut client = harness.connect();
-        harness.frontend.conns.get(client.id).unwrap().dialect.extensions = Some(extensions);
+        let conn = harness.frontend.conns.get(client.id).unwrap();
+        conn.decide_extensions(extensions);
         let first = harness.send_create(&mut client, 1, "/other");
-        let ops = vec![
-            MultiReadOp::GetChildren(GetChildrenRequest {
-                path: "/list".into(),
-                watch: false
-            });
-            lists
-        ];
-        harness.send(&mut client, 2, &Request::MultiRead(MultiReadRequest { ops }));
+        harness.send(&mut client, 2, &multi_list(lists));
         let last = harness.send_create(&mut client, 3, "/value");
+
         add_children(&mut harness, &client);
         harness.commit_create(&client, first, "/other");
         harness.commit_create(&client, last, "/value");
-        assert_eq!(xids_and_errors(&client), [(1, 0), (2, code.to_i32()), (3, 0)]);
+
+        assert_eq!(client.xids_and_errors(), [(1, OK), (2, code.to_i32()), (3, OK)]);
     }
 }
 
@@ -144,9 +131,11 @@ fn a_write_does_not_wait_for_short_reads() {
     let mut client = harness.connect();
     harness.send_create(&mut client, 1, "/list");
     harness.send(&mut client, 2, &list());
-    harness.send(&mut client, 3, &multi_read("/", 100));
+    harness.send(&mut client, 3, &multi_read("/", FEW_READS));
+
     harness.send(&mut client, 4, &create("/value"));
-    assert!(take_write(&mut harness).is_some());
+
+    assert!(harness.take_write().is_some());
 }
 
 /// Regression: the read after the dropped write was answered, which ends kazoo's connection thread.
@@ -157,8 +146,10 @@ fn a_connection_closes_at_a_dropped_write_after_the_earlier_replies() {
     let first = harness.send_create(&mut client, 1, "/a");
     let dropped = harness.send_create(&mut client, 2, "/b");
     harness.send(&mut client, 3, &get_data("/a"));
+
     harness.deliver(ToFrontend::Dropped(client.id, dropped.request_id));
     harness.commit_create(&client, first, "/a");
+
     assert_eq!(client.reply_xids(), [1]);
     assert!(client.link.is_closed());
 }
@@ -168,13 +159,13 @@ fn a_connection_closes_at_a_dropped_write_after_the_earlier_replies() {
 fn an_eager_acl_check_does_not_overtake_an_earlier_write() {
     let mut harness = Harness::with(&["zookeeper.enableEagerACLCheck=true"]);
     let mut client = harness.connect();
-    let TxnOp::Create(open) = create_txn("/closed") else {
-        unreachable!()
-    };
-    let acl = AclList::anyone(tree::acl::perms::READ);
-    harness.commit(client.session, None, TxnOp::Create(CreateTxn { acl, ..open }));
+    let read_only = AclList::anyone(tree::acl::perms::READ);
+    harness.commit(client.session, None, create_txn_with_acl("/closed", read_only));
+
+    // Without an earlier write, the check rejects the create at once.
     harness.send(&mut client, 1, &create("/closed/a"));
-    assert_eq!(xids_and_errors(&client), [(1, Code::NoAuth.to_i32())]);
+    assert_eq!(client.xids_and_errors(), [(1, Code::NoAuth.to_i32())]);
+
     harness.send_create(&mut client, 2, "/a");
     harness.send(&mut client, 3, &create("/closed/a"));
     assert!(client.replies().is_empty());

@@ -1,4 +1,4 @@
-//! Tests of a resume that takes several slices, with commits between them.
+//! Tests of a replay that takes several slices, with commits between them.
 
 use proto::record::{ConnectResponse, ProxyHello, ProxyWelcome, RESUME_OP, ResumeRequest, SetWatches2};
 
@@ -7,36 +7,40 @@ use crate::frontend::connection::backpressure::OUTBOX_HIGH_BYTES;
 use crate::frontend::replay::welcome;
 
 const RESUME_XID: i32 = -8;
+/// The session that makes the changes which a resuming client has missed.
+const WRITER: SessionId = SessionId::new(1);
+const SHORT_PATH_LEN: usize = 8;
+const LONG_PATH_LEN: usize = 100_000;
 
 impl Harness {
+    /// Connects a client as if through a proxy, which starts the ring.
     fn connect_proxy(&mut self) -> Client {
         let client = self.connect();
-        self.frontend.conns.get(client.id).expect("it is connected").proxy =
-            Some(ProxyHello { is_health_check: false });
+        let conn = self.frontend.conns.get(client.id).expect("it is connected");
+        conn.set_proxy(ProxyHello { is_health_check: false });
         self.welcome();
         client
     }
 
+    /// Returns the welcome that a proxy would get now.
     fn welcome(&mut self) -> ProxyWelcome {
+        let frontend = &mut self.frontend;
+        let sender = [127, 0, 0, 1].into();
         let response = ConnectResponse::refused(None);
-        let frame = welcome(
-            &self.frontend.context,
-            &mut self.frontend.results,
-            [127, 0, 0, 1].into(),
-            response,
-        );
+        let frame = welcome(&frontend.context, &mut frontend.results, sender, response);
         ProxyWelcome::find(&frame).expect("it follows the response")
     }
 
     /// Commits `count` creates whose paths have at least `len` bytes.
     fn create_nodes(&mut self, count: usize, len: usize) {
         for _ in 0..count {
-            self.commit(
-                SessionId::new(1),
-                None,
-                create_txn(&format!("/{}{}", self.committed, "x".repeat(len))),
-            );
+            let path = format!("/{}{}", self.committed, "x".repeat(len));
+            self.commit(WRITER, None, create_txn(&path));
         }
+    }
+
+    fn set_mode(&mut self, mode: Mode) {
+        self.deliver(ToFrontend::SetMode { mode, config: None });
     }
 
     /// Starts to resume a recursive watch on the root.
@@ -49,25 +53,20 @@ impl Harness {
             persistent_watches: Some(Vec::new()),
             persistent_recursive_watches: Some(vec![Some("/".into())]),
         };
+        let header = RequestHeader {
+            xid: RESUME_XID,
+            op: RESUME_OP,
+        };
+        let request = ResumeRequest {
+            watches,
+            results_after: 0,
+            write_xids: Vec::new(),
+            is_last: true,
+        };
         self.receive(client, |writer| {
-            RequestHeader {
-                xid: RESUME_XID,
-                op: RESUME_OP,
-            }
-            .encode(writer);
-            ResumeRequest {
-                watches,
-                results_after: 0,
-                write_xids: Vec::new(),
-                is_last: true,
-            }
-            .encode(writer);
+            header.encode(writer);
+            request.encode(writer);
         });
-    }
-
-    /// Runs the connection's next slice without flushing its replies.
-    fn step(&mut self, client: &mut Client) -> ReaderAction {
-        self.frontend.on_bytes(client.id, &mut client.inbox, Now::read())
     }
 }
 
@@ -75,95 +74,101 @@ impl Harness {
 fn commits_during_a_replay_are_sent_once_and_in_order() {
     let mut harness = Harness::new();
     let mut client = harness.connect_proxy();
-    let after = harness.committed;
-    harness.create_nodes(5_000, 8);
-    harness.send_resume(&mut client, after);
+    let last_seen = harness.committed;
+    harness.create_nodes(5_000, SHORT_PATH_LEN);
+
+    harness.send_resume(&mut client, last_seen);
     let mut slices = 1;
-    while harness.step(&mut client) == ReaderAction::Yield {
-        harness.create_nodes(10, 8);
+    while harness.read(&mut client) == ReaderAction::Yield {
+        harness.create_nodes(10, SHORT_PATH_LEN);
         slices += 1;
     }
-    assert!(slices >= 4, "{slices} slices");
     let resumed = harness.committed as i64;
-    harness.create_nodes(1, 8);
-    let events = (after as i64 + 1..=resumed).map(|zxid| (xid::NOTIFICATION, zxid));
-    let expected = events.chain([(RESUME_XID, resumed), (xid::NOTIFICATION, resumed + 1)]);
-    assert!(
-        client
-            .replies()
-            .iter()
-            .map(|(header, _)| (header.xid, header.zxid))
-            .eq(expected)
-    );
+    harness.create_nodes(1, SHORT_PATH_LEN);
+
+    assert!(slices >= 4, "{slices} slices");
+    let missed = last_seen as i64 + 1..=resumed;
+    let mut expected: Vec<_> = missed.map(|zxid| (xid::NOTIFICATION, zxid)).collect();
+    expected.push((RESUME_XID, resumed));
+    expected.push((xid::NOTIFICATION, resumed + 1));
+    let replies = client.replies();
+    let received: Vec<_> = replies
+        .iter()
+        .map(|reply| (reply.header.xid, reply.header.zxid))
+        .collect();
+    assert_eq!(received, expected);
 }
 
 #[test]
 fn a_replay_that_the_ring_overtakes_fails_and_leaves_its_slot_usable() {
     let mut harness = Harness::with(&["ringkeeper.resultBufferMb=1"]);
     let mut client = harness.connect_proxy();
-    let after = harness.committed;
-    harness.create_nodes(2_000, 8);
-    harness.send_resume(&mut client, after);
-    harness.create_nodes(10, 100_000);
-    assert_eq!(harness.step(&mut client), ReaderAction::Finish);
+    let last_seen = harness.committed;
+    harness.create_nodes(2_000, SHORT_PATH_LEN);
+    harness.send_resume(&mut client, last_seen);
+
+    // These push the rest of the replay out of the ring.
+    harness.create_nodes(10, LONG_PATH_LEN);
+    assert_eq!(harness.read(&mut client), ReaderAction::Finish);
     harness.frontend.end_turn();
-    let (last, _) = client.replies().pop().unwrap();
-    assert_eq!(
-        last,
-        ReplyHeader {
-            xid: RESUME_XID,
-            zxid: 0,
-            err: Code::RuntimeInconsistency.to_i32()
-        }
-    );
+    let failure = ReplyHeader {
+        xid: RESUME_XID,
+        zxid: 0,
+        err: Code::RuntimeInconsistency.to_i32(),
+    };
+    assert_eq!(client.replies().pop().unwrap().header, failure);
 
     while harness.frontend.disconnect(client.id) {}
-    while harness.to_replica.pop().is_some() {}
+    harness.discard_replica_messages();
     let mut next = harness.connect();
     assert_eq!(next.id.slot, client.id.slot);
     harness.send(&mut next, 1, &watch("/a"));
-    harness.commit(SessionId::new(1), None, create_txn("/a"));
+    harness.commit(WRITER, None, create_txn("/a"));
     assert_eq!(next.reply_xids(), [1, xid::NOTIFICATION]);
 }
 
 #[test]
 fn a_replay_waits_for_a_client_that_does_not_read() {
+    const EVENTS: usize = 100;
     let mut harness = Harness::new();
     let mut client = harness.connect_proxy();
-    let after = harness.committed;
-    harness.create_nodes(100, 100_000);
-    harness.send_resume(&mut client, after);
-    while harness.step(&mut client) == ReaderAction::Yield {}
-    assert_eq!(harness.step(&mut client), ReaderAction::Wait);
-    assert!((OUTBOX_HIGH_BYTES..3 * OUTBOX_HIGH_BYTES).contains(&client.link.pending_bytes()));
-    assert!(harness.frontend.budget.held_bytes() >= client.link.pending_bytes());
-    while harness.step(&mut client) != ReaderAction::Receive {
+    let last_seen = harness.committed;
+    harness.create_nodes(EVENTS, LONG_PATH_LEN);
+
+    harness.send_resume(&mut client, last_seen);
+    while harness.read(&mut client) == ReaderAction::Yield {}
+    assert_eq!(harness.read(&mut client), ReaderAction::Wait);
+    let pending_bytes = client.link.pending_bytes();
+    assert!((OUTBOX_HIGH_BYTES..3 * OUTBOX_HIGH_BYTES).contains(&pending_bytes));
+    assert!(harness.frontend.budget.held_bytes() >= pending_bytes);
+
+    // The client reads at the end of each turn.
+    while harness.read(&mut client) != ReaderAction::Receive {
         harness.frontend.end_turn();
     }
     harness.frontend.end_turn();
-    assert_eq!(client.replies().len(), 101);
+    assert_eq!(client.replies().len(), EVENTS + 1, "all events and the reply");
 }
 
 #[test]
 fn the_ring_skips_the_catch_up_after_a_snapshot_but_not_one_from_the_log() {
     let mut harness = Harness::new();
     harness.connect_proxy();
-    let mut catch_up = |first: Option<ToFrontend>| {
-        harness.deliver(ToFrontend::SetMode {
-            mode: Mode::Idle,
-            config: None,
-        });
-        for message in first {
-            harness.deliver(message);
-        }
-        harness.create_nodes(3, 8);
-        harness.deliver(ToFrontend::SetMode {
-            mode: Mode::Follower,
-            config: None,
-        });
-        harness.create_nodes(1, 8);
-        harness.welcome().replays_after
-    };
-    assert_eq!(catch_up(None), 1);
-    assert_eq!(catch_up(Some(ToFrontend::Replaced)), 8);
+    let ring_started = harness.committed as i64;
+
+    // The member catches up from the leader's log.
+    harness.set_mode(Mode::Idle);
+    harness.create_nodes(3, SHORT_PATH_LEN);
+    harness.set_mode(Mode::Follower);
+    harness.create_nodes(1, SHORT_PATH_LEN);
+    assert_eq!(harness.welcome().replays_after, ring_started);
+
+    // It catches up from a snapshot, and the transactions that follow it.
+    harness.set_mode(Mode::Idle);
+    harness.deliver(ToFrontend::Replaced);
+    harness.create_nodes(3, SHORT_PATH_LEN);
+    let caught_up = harness.committed as i64;
+    harness.set_mode(Mode::Follower);
+    harness.create_nodes(1, SHORT_PATH_LEN);
+    assert_eq!(harness.welcome().replays_after, caught_up);
 }

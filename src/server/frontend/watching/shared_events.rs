@@ -1,7 +1,7 @@
 //! Encodes the events of a large transaction once, for all its watchers.
 //!
-//! A connection that gets consecutive events only extends its *run*, a range of the encoded bytes. A long run enters its outbox
-//! without a copy.
+//! A connection that gets consecutive events only extends its *run*, a range of the encoded bytes. A long run enters
+//! its outbox without a copy.
 //!
 //! Invariant: a connection's run ends before anything else enters its outbox.
 
@@ -10,12 +10,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use ids::Zxid;
 use net::buffer::SHARED_MIN_BYTES;
-use tree::acl::perms;
+use tree::acl::{AclList, perms};
 use tree::effects::{ChangeKind, NodeChange};
 use tree::scheme::Schemes;
 use tree::watch_fire::{EventKind, Notification};
 
-use super::{Sender, encode_frame};
+use super::{Delivery, Sender, encode_frame};
 use crate::frontend::connection::Conn;
 use crate::frontend::connection::table::ConnTable;
 use crate::mailbox::messages::ConnId;
@@ -33,7 +33,8 @@ pub(super) struct SharedEvents {
 /// The events for the changed nodes, or those for their parents. Each change has one, which may be empty.
 struct Stream {
     frames: Bytes,
-    /// The position of the first byte. The positions of the two streams neither overlap nor touch, so a run stays in one.
+    /// The position of the first byte. The positions of the two streams neither overlap nor touch, so a run stays in
+    /// one.
     start: usize,
     events: Vec<Event>,
 }
@@ -44,27 +45,51 @@ struct Event {
     repeats_acl: bool,
 }
 
+/// What an event reports, and the ACL that decides who may see it.
+struct Subject<'a> {
+    kind: EventKind,
+    path: &'a str,
+    acl: &'a AclList,
+}
+
+impl<'a> Subject<'a> {
+    fn of_node(change: &NodeChange<'a>) -> Subject<'a> {
+        Subject {
+            kind: EventKind::of(change.kind),
+            path: change.path,
+            acl: change.acl,
+        }
+    }
+
+    /// Returns `None` if the change leaves the parent's children as they are.
+    fn of_parent(change: &'a NodeChange<'a>) -> Option<Subject<'a>> {
+        if change.kind == ChangeKind::DataChanged {
+            return None;
+        }
+        Some(Subject {
+            kind: EventKind::ChildrenChanged,
+            path: change.parent_path(),
+            acl: change.parent_acl,
+        })
+    }
+}
+
 impl Stream {
-    /// Encodes the kind, the path and the ACL of each change's event.
-    fn encode<'a>(
-        start: usize,
-        zxid: Zxid,
-        items: impl Iterator<Item = Option<(EventKind, &'a str, impl PartialEq + Copy)>>,
-    ) -> Stream {
+    /// Encodes one event per subject, at positions from `start` on. A missing subject gets an empty event.
+    fn encode<'a>(start: usize, zxid: Zxid, subjects: impl Iterator<Item = Option<Subject<'a>>>) -> Stream {
         let mut frames = Vec::new();
         let mut events = Vec::new();
         let mut previous_acl = None;
-        for item in items {
+        for subject in subjects {
             let from = start + frames.len();
             let mut repeats_acl = false;
-            if let Some((kind, path, acl)) = item {
+            if let Some(Subject { kind, path, acl }) = subject {
                 encode_frame(&mut frames, zxid, kind, path);
-                repeats_acl = previous_acl.replace(acl) == Some(acl);
+                repeats_acl = previous_acl == Some(acl);
+                previous_acl = Some(acl);
             }
-            events.push(Event {
-                frame: from..start + frames.len(),
-                repeats_acl,
-            });
+            let frame = from..start + frames.len();
+            events.push(Event { frame, repeats_acl });
         }
         frames.shrink_to_fit();
         Stream {
@@ -76,16 +101,12 @@ impl Stream {
 }
 
 impl SharedEvents {
+    /// Encodes the events for all `changes` of the transaction `zxid`. The first change is then the current one.
     pub fn encode(changes: &[NodeChange<'_>], zxid: Zxid) -> SharedEvents {
-        let of_nodes = changes
-            .iter()
-            .map(|change| Some((EventKind::of(change.kind), change.path, change.acl)));
-        let of_nodes = Stream::encode(0, zxid, of_nodes);
-        let of_parents = changes.iter().map(|change| {
-            let changes_list = change.kind != ChangeKind::DataChanged;
-            changes_list.then(|| (EventKind::ChildrenChanged, change.parent_path(), change.parent_acl))
-        });
-        let of_parents = Stream::encode(of_nodes.frames.len() + 1, zxid, of_parents);
+        let nodes = changes.iter().map(|change| Some(Subject::of_node(change)));
+        let of_nodes = Stream::encode(0, zxid, nodes);
+        let parents = changes.iter().map(Subject::of_parent);
+        let of_parents = Stream::encode(of_nodes.frames.len() + 1, zxid, parents);
         SharedEvents {
             of_nodes,
             of_parents,
@@ -114,40 +135,48 @@ impl SharedEvents {
             &self.of_nodes
         };
         let Event { frame, repeats_acl } = &stream.events[self.current];
-        let has_previous = conn
-            .notifications
-            .run
-            .as_ref()
-            .is_some_and(|run| !run.is_empty() && run.end == frame.start);
-        let is_allowed =
-            (has_previous && *repeats_acl) || schemes.allow(notification.acl, perms::READ, &conn.identities);
-        if !is_allowed {
+        let run = conn.notifications().run.as_ref();
+        let extends_run = run.is_some_and(|run| !run.is_empty() && run.end == frame.start);
+        // The client has just received the previous event, so it may read a node with the same ACL.
+        let is_known_readable = extends_run && *repeats_acl;
+        if !is_known_readable && !schemes.allow(notification.acl, perms::READ, conn.identities()) {
             return None;
         }
-        conn.stats.sent += 1;
-        if let Some(run) = conn.notifications.run.as_mut().filter(|_| has_previous) {
-            run.end = frame.end;
-        } else {
-            self.end_run(conn, sender);
-            if conn.notifications.run.replace(frame.clone()).is_none() {
-                self.listeners.push(conn.id);
+
+        conn.stats_mut().sent += 1;
+        match &mut conn.notifications_mut().run {
+            Some(run) if extends_run => run.end = frame.end,
+            Some(_) => {
+                self.end_run(conn, sender);
+                conn.notifications_mut().run = Some(frame.clone());
+            }
+            None => {
+                conn.notifications_mut().run = Some(frame.clone());
+                self.listeners.push(conn.id());
             }
         }
         Some(frame.len())
     }
 
-    /// Moves a connection's run into its outbox.
-    pub fn end_run(&self, conn: &mut Conn, sender: &mut Sender<'_>) {
-        if let Some(run) = conn.notifications.run.as_mut().map(std::mem::take) {
-            let Stream { frames, start, .. } = if run.start < self.of_parents.start {
-                &self.of_nodes
-            } else {
-                &self.of_parents
-            };
-            // A slice keeps the whole stream alive, but only its own length counts towards the limits.
-            let is_shared = run.len() >= SHARED_MIN_BYTES.max(frames.len() / 2);
-            sender.append(conn, frames.slice(run.start - start..run.end - start), is_shared);
-        }
+    /// Moves a connection's run into its outbox, and leaves it without one.
+    fn end_run(&self, conn: &mut Conn, sender: &mut Sender<'_>) {
+        let Some(run) = conn.notifications_mut().run.take() else {
+            return;
+        };
+        let stream = if run.start < self.of_parents.start {
+            &self.of_nodes
+        } else {
+            &self.of_parents
+        };
+        // A slice keeps the whole stream alive, but only its own length counts towards the limits.
+        let shared_min_bytes = SHARED_MIN_BYTES.max(stream.frames.len() / 2);
+        let delivery = if run.len() >= shared_min_bytes {
+            Delivery::Shared
+        } else {
+            Delivery::Copied
+        };
+        let frames = stream.frames.slice(run.start - stream.start..run.end - stream.start);
+        sender.append(conn, frames, delivery);
     }
 
     /// Ends all runs.
@@ -157,7 +186,6 @@ impl SharedEvents {
                 .get(*id)
                 .expect("no connection is removed while a transaction notifies");
             self.end_run(conn, sender);
-            conn.notifications.run = None;
         }
     }
 }

@@ -1,0 +1,97 @@
+//! A connection's session, and what its handshake has negotiated.
+//!
+//! Invariant: the replica is told at most once per touch interval that the session is alive, which saves a message per
+//! frame. No interval spans two ticks.
+
+use ids::{Millis, SessionId};
+use proto::record::ConnectRequest;
+
+/// A touch interval lasts at most the session timeout divided by this.
+const TOUCHES_PER_TIMEOUT: i64 = 64;
+
+/// The session of one connection.
+pub(super) struct ClientSession {
+    id: SessionId,
+    timeout_ms: i32,
+    knows_read_only: bool,
+    /// The interval in which the session was last touched.
+    touched_interval: i64,
+}
+
+impl ClientSession {
+    /// Creates the state of a connection that has not sent its handshake yet.
+    pub fn new() -> ClientSession {
+        ClientSession {
+            id: SessionId::NONE,
+            timeout_ms: 0,
+            knows_read_only: false,
+            touched_interval: i64::MIN,
+        }
+    }
+
+    /// Stores what the response to `handshake` depends on.
+    pub fn negotiate(&mut self, handshake: &ConnectRequest<'_>, timeout_ms: i32) {
+        self.timeout_ms = timeout_ms;
+        self.knows_read_only = handshake.read_only.is_some();
+    }
+
+    /// Stores the id of the session that the replica has created or resumed.
+    pub fn grant(&mut self, id: SessionId) {
+        self.id = id;
+    }
+
+    /// Returns the session's id, which is `NONE` until it is granted.
+    pub fn id(&self) -> SessionId {
+        self.id
+    }
+
+    /// Returns the negotiated timeout.
+    pub fn timeout_ms(&self) -> i32 {
+        self.timeout_ms
+    }
+
+    /// Returns whether the handshake had the readOnly field.
+    pub fn knows_read_only(&self) -> bool {
+        self.knows_read_only
+    }
+
+    /// Records a touch. Returns whether it is the first in its interval, and must be reported to the replica.
+    #[inline]
+    pub fn take_touch(&mut self, now: Millis, tick_time_ms: i64) -> bool {
+        let interval = touch_interval(now.to_i64(), self.timeout_ms.into(), tick_time_ms);
+        let is_first = interval != self.touched_interval;
+        self.touched_interval = interval;
+        is_first
+    }
+}
+
+/// Identifies the part of a tick in which one touch is enough.
+///
+/// Expiry is rounded up to a tick, so on the leader one touch per tick is exact. A follower's ticks are not aligned
+/// with the leader's, so its sessions can expire early by the length of one part. That length must stay well below the
+/// safety margin of a client's lease, which is 1/20 of the timeout.
+fn touch_interval(now_ms: i64, timeout_ms: i64, tick_time_ms: i64) -> i64 {
+    let expiry_ms = now_ms + timeout_ms;
+    let offset_in_tick_ms = expiry_ms.rem_euclid(tick_time_ms);
+    let interval_ms = (timeout_ms / TOUCHES_PER_TIMEOUT).max(1);
+    expiry_ms - offset_in_tick_ms % interval_ms
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a follower reported one frame per tick, so the leader could expire a session almost a tick before
+    /// its timeout.
+    #[test]
+    fn touches_are_skipped_only_briefly_and_never_into_the_next_tick() {
+        const TIMEOUT_MS: i64 = 4_000;
+        const TICK_MS: i64 = 2_000;
+        const INTERVAL_MS: i64 = 62;
+        let interval = |now_ms| touch_interval(now_ms, TIMEOUT_MS, TICK_MS);
+
+        assert_eq!(interval(0), interval(INTERVAL_MS - 1));
+        assert_ne!(interval(0), interval(INTERVAL_MS));
+        assert_ne!(interval(TICK_MS - 1), interval(TICK_MS));
+    }
+}

@@ -1,0 +1,54 @@
+//! The statistics of one connection, which `cons` reports and `crst` resets.
+
+use ids::Millis;
+use metrics::RequestLatency;
+
+use crate::frontend::request::NO_ABBREVIATION;
+
+/// The statistics of one connection.
+#[derive(Debug)]
+pub struct ConnStats {
+    /// Frames read since connect or reset.
+    pub received: u64,
+    /// Frames written since connect or reset.
+    pub sent: u64,
+    /// Latencies since connect or reset.
+    pub latency: RequestLatency,
+    /// When the connection was made, ms since 1970.
+    pub established: Millis,
+    /// The abbreviation of the last operation that was answered.
+    pub last_op: &'static str,
+    /// The last non-negative xid that was answered.
+    pub last_cxid: Option<i32>,
+    /// Zxid of the last reply.
+    pub last_zxid: i64,
+    /// Monotonic time of the last reply.
+    pub last_response: Millis,
+    /// Latency of the last reply, ms.
+    pub last_latency_ms: u64,
+}
+
+impl ConnStats {
+    /// Creates the statistics of a connection that has not sent anything yet.
+    pub(super) fn new(established: Millis) -> ConnStats {
+        ConnStats {
+            received: 0,
+            sent: 0,
+            latency: RequestLatency::default(),
+            established,
+            last_op: NO_ABBREVIATION,
+            last_cxid: None,
+            last_zxid: 0,
+            last_response: Millis::new(0),
+            last_latency_ms: 0,
+        }
+    }
+
+    /// Resets everything except the time at which the connection was made.
+    pub fn reset(&mut self) {
+        *self = ConnStats {
+            last_zxid: -1,
+            ..ConnStats::new(self.established)
+        };
+    }
+}
