@@ -447,6 +447,7 @@ impl Election {
         self.yields_with = history;
     }
 
+    /// Returns whether this server still waits for voters that may have data.
     pub(crate) fn awaits_voters(&self) -> bool {
         self.awaits_voters
     }
@@ -454,6 +455,16 @@ impl Election {
     /// Returns how the current leader won, unless it was designated.
     pub(crate) fn outcome(&self) -> Option<&Outcome> {
         self.outcome.as_ref()
+    }
+
+    /// Returns whether the current leader was named by its predecessor, instead of being elected.
+    pub(crate) fn is_designated(&self) -> bool {
+        self.outcome.is_none()
+    }
+
+    /// Returns whether the current leader was elected, and is known to run Ringkeeper.
+    pub(crate) fn has_elected_ringkeeper(&self) -> bool {
+        self.outcome().is_some_and(|outcome| outcome.is_ringkeeper)
     }
 
     /// Returns whether the current leader is known to run ZooKeeper.

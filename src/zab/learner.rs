@@ -206,6 +206,11 @@ impl Learner {
     /// runs Ringkeeper.
     pub fn limit_deadline(&mut self, until: Millis) {
         self.give_up_at = self.give_up_at.min(until);
+        self.expect_ringkeeper();
+    }
+
+    /// Records that the leader runs Ringkeeper, so that this learner expects its pings even before LEADERINFO.
+    pub(crate) fn expect_ringkeeper(&mut self) {
         self.leader_is_ringkeeper = true;
     }
 

@@ -269,6 +269,18 @@ pub enum Action {
     Tell(ZabEvent),
 }
 
+impl Action {
+    /// Returns the action that sends `packet` on `link`.
+    pub(crate) fn send(link: LinkId, packet: Packet) -> Action {
+        Action::Send { link, packet }
+    }
+
+    /// Returns the action that closes `link`.
+    pub(crate) fn close(link: LinkId, reason: CloseReason) -> Action {
+        Action::Close { link, reason }
+    }
+}
+
 /// A protocol event to log for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ZabEvent {

@@ -42,6 +42,13 @@ pub struct ZabLimits {
     pub restored_epoch_min: Epoch,
 }
 
+impl ZabLimits {
+    /// Returns the duration of `count` suspect timeouts, in ms. It saturates.
+    pub(crate) fn suspect_timeouts_ms(&self, count: i64) -> i64 {
+        self.suspect_ms.saturating_mul(count)
+    }
+}
+
 impl Default for ZabLimits {
     /// Returns the values of ZooKeeper's sample configuration, with Ringkeeper's heartbeat defaults.
     fn default() -> ZabLimits {

@@ -51,6 +51,11 @@ impl Vote {
     pub fn is_for(&self, sid: Sid) -> bool {
         self.leader() == Some(sid)
     }
+
+    /// Returns whether the sender abstains, instead of voting for a history.
+    pub(crate) fn is_abstention(&self) -> bool {
+        self.zxid == ABSTAINING
+    }
 }
 
 /// Converts a sid to its form in a vote.

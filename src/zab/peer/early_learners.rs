@@ -1,59 +1,72 @@
 //! Holds learners that connect before this member knows that it leads, because they finished the election slightly
 //! earlier.
+//!
+//! Invariant: a waiting learner has sent its hello and nothing else. At most [`WAITING_MAX`] wait.
 
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 
 use ids::Millis;
 
-use super::Peer;
-use crate::message::{LinkId, Packet};
+use crate::message::{Hello, LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
 
 /// The maximum number of waiting learners.
-const EARLY_MAX: usize = 64;
+const WAITING_MAX: usize = 64;
 
 /// How long a learner is kept waiting.
-const EARLY_MS: i64 = 1000;
+const WAIT_MAX_MS: i64 = 1000;
 
-/// Each waiting learner's packets and arrival time.
-pub(super) type EarlyLearners = BTreeMap<LinkId, (Vec<Packet>, Millis)>;
+/// The learners that wait for this member to lead.
+#[derive(Debug, Default)]
+pub(super) struct EarlyLearners {
+    waiting: BTreeMap<LinkId, EarlyLearner>,
+}
 
-impl Peer {
+#[derive(Debug)]
+struct EarlyLearner {
+    hello: Hello,
+    since: Millis,
+}
+
+impl EarlyLearners {
     /// Stores an early learner's hello. Closes the link for any other packet, or if too many are waiting.
-    pub(super) fn keep_early(&mut self, link: LinkId, packet: Packet, now: Millis, out: &mut Outbox) {
-        let is_first = !self.early.contains_key(&link);
-        if !matches!(packet, Packet::Hello(_)) || !is_first || self.early.len() >= EARLY_MAX {
-            self.early.remove(&link);
-            return out.push(Action::Close {
-                link,
-                reason: CloseReason::TermEnded,
-            });
+    pub fn on_packet(&mut self, link: LinkId, packet: Packet, now: Millis, out: &mut Outbox) {
+        let is_first_packet = !self.waiting.contains_key(&link);
+        let has_room = self.waiting.len() < WAITING_MAX;
+        match packet {
+            Packet::Hello(hello) if is_first_packet && has_room => {
+                self.waiting.insert(link, EarlyLearner { hello, since: now });
+            }
+            _ => {
+                self.waiting.remove(&link);
+                out.push(Action::close(link, CloseReason::TermEnded));
+            }
         }
-        self.early.insert(link, (Vec::from([packet]), now));
+    }
+
+    /// Forgets the learner on `link`, if one was waiting there.
+    pub fn on_closed(&mut self, link: LinkId) {
+        self.waiting.remove(&link);
+    }
+
+    /// Removes all waiting learners, and returns their hellos in the order of their links.
+    pub fn take_hellos(&mut self) -> impl Iterator<Item = (LinkId, Hello)> + use<> {
+        let waiting = core::mem::take(&mut self.waiting);
+        waiting.into_iter().map(|(link, learner)| (link, learner.hello))
     }
 
     /// Closes all waiting links, because this member was not elected.
-    pub(super) fn close_early(&mut self, out: &mut Outbox) {
-        for (link, _) in core::mem::take(&mut self.early) {
-            out.push(Action::Close {
-                link,
-                reason: CloseReason::TermEnded,
-            });
+    pub fn close_all(&mut self, out: &mut Outbox) {
+        for (link, _) in self.take_hellos() {
+            out.push(Action::close(link, CloseReason::TermEnded));
         }
     }
 
     /// Closes the links that have waited too long.
-    pub(super) fn close_expired_early(&mut self, now: Millis, out: &mut Outbox) {
-        self.early.retain(|link, (_, since)| {
-            let is_late = now.to_i64() - since.to_i64() > EARLY_MS;
-            if is_late {
-                out.push(Action::Close {
-                    link: *link,
-                    reason: CloseReason::TermEnded,
-                });
-            }
-            !is_late
-        });
+    pub fn close_expired(&mut self, now: Millis, out: &mut Outbox) {
+        let is_expired = |_: &LinkId, learner: &mut EarlyLearner| now > learner.since.plus(WAIT_MAX_MS);
+        for (link, _) in self.waiting.extract_if(.., is_expired) {
+            out.push(Action::close(link, CloseReason::TermEnded));
+        }
     }
 }

@@ -43,8 +43,13 @@ impl FetchBackoff {
 
     /// Called when a term under `leader` begins. Returns how long to wait before connecting.
     pub fn begin_term(&mut self, leader: Sid, now: Millis) -> i64 {
-        self.waits_since = (self.leader == Some(leader) && now < self.not_before).then_some(now);
-        self.waits_since.map_or(0, |_| self.not_before.to_i64() - now.to_i64())
+        let must_wait = self.leader == Some(leader) && now < self.not_before;
+        if !must_wait {
+            self.waits_since = None;
+            return 0;
+        }
+        self.waits_since = Some(now);
+        self.not_before.to_i64() - now.to_i64()
     }
 
     /// Returns whether this term's pause is still running, and began at least `at_least_ms` ago.
@@ -63,14 +68,14 @@ mod tests {
         let other = Sid::new(2);
         let mut backoff = FetchBackoff::default();
         let mut now = Millis::new(0);
+
         for expected_ms in [0, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000] {
             backoff.on_failure(leader, now);
-            assert_eq!(
-                (backoff.begin_term(leader, now), backoff.begin_term(other, now)),
-                (expected_ms, 0)
-            );
+            assert_eq!(backoff.begin_term(leader, now), expected_ms);
+            assert_eq!(backoff.begin_term(other, now), 0);
             now = now.plus(expected_ms);
         }
+
         now = now.plus(FORGET_AFTER_MS);
         backoff.on_failure(leader, now);
         assert_eq!(backoff.begin_term(leader, now), 0);

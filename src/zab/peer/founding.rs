@@ -9,12 +9,13 @@
 //! skips [`RECOVERY_EPOCH_GAP`] epochs, because the lost members may have used the next ones.
 
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 
 use ids::{Epoch, Millis, Sid};
 use probe::Probe;
 
-use super::{Peer, PeerMode};
+use super::local_state::LocalState;
+use super::member::Member;
+use crate::election::Election;
 use crate::message::Hello;
 use crate::origin::{DataOrigin, HeldData};
 use crate::outbox::{Action, Outbox, ZabEvent};
@@ -33,113 +34,125 @@ enum Answer {
     MayHaveData,
 }
 
+/// The state of the grace period, which runs at most once.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Grace {
+    /// No quorum has answered yet.
+    #[default]
+    NotStarted,
+    Until(Millis),
+    Over,
+}
+
 /// What this member has heard from the other voters since it started.
 #[derive(Debug, Default)]
 pub(super) struct Founding {
     answers: BTreeMap<Sid, Answer>,
-    /// Set when a quorum has answered.
-    grace_ends: Option<Millis>,
-    is_grace_over: bool,
+    grace: Grace,
     /// The last epoch in which this member has served.
     served_in: Epoch,
 }
 
 impl Founding {
-    /// Returns whether `sid` last reported that it has no data.
-    pub fn is_known_empty(&self, sid: Sid) -> bool {
-        self.answers.get(&sid) == Some(&Answer::Empty)
-    }
-
-    /// Forgets which voters were empty, once in each `epoch` in which this member serves. A voter that gets data does not report that.
-    pub fn on_serving(&mut self, epoch: Epoch) {
-        if core::mem::replace(&mut self.served_in, epoch) != epoch {
-            for answer in self.answers.values_mut() {
-                *answer = Answer::MayHaveData;
-            }
-        }
-    }
-}
-
-impl Peer {
-    /// Records that a voter has answered.
-    pub(super) fn note_answer(&mut self, from: Sid, notification: &Notification) {
+    /// Records that a voter has answered. Other senders, and members that are no longer voters, are forgotten.
+    pub fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
         let is_empty = notification.is_ringkeeper && notification.holds == HeldData::Nothing;
-        self.founding
-            .answers
-            .insert(from, if is_empty { Answer::Empty } else { Answer::MayHaveData });
-        self.founding.answers.retain(|sid, _| self.electorate.is_voter(*sid));
+        let answer = if is_empty { Answer::Empty } else { Answer::MayHaveData };
+        self.answers.insert(from, answer);
+        self.answers.retain(|sid, _| member.electorate().is_voter(*sid));
     }
 
-    /// Returns a voter that may still report data, if this member is empty and has to wait for it.
-    pub(super) fn awaited_voter(&self) -> Option<Sid> {
-        if !self.is_new() || self.abstains() || self.founding.is_grace_over {
-            return None;
-        }
-        self.electorate
-            .voters()
-            .iter()
-            .copied()
-            .find(|sid| !self.has_answered(*sid))
-    }
-
-    /// Lets a running election end once this member no longer waits for voters.
-    pub(super) fn update_grace(&mut self, now: Millis, out: &mut Outbox) {
-        if !self.is_looking() || !self.election.awaits_voters() {
+    /// Forgets which voters were empty, once in each `epoch` in which this member serves. A voter that gets data does
+    /// not report that.
+    pub fn on_serving(&mut self, epoch: Epoch) {
+        if self.served_in == epoch {
             return;
         }
-        self.run_grace_timer(now, out);
-        if self.awaited_voter().is_none() {
-            let mut votes = Vec::new();
-            self.election.set_awaits_voters(false);
-            self.election.on_tick(now, &mut votes);
-            self.run_election_actions(votes, now, out);
+        self.served_in = epoch;
+        for answer in self.answers.values_mut() {
+            *answer = Answer::MayHaveData;
         }
+    }
+
+    /// Returns a voter that has not answered, unless the grace period is over.
+    pub fn awaited_voter(&self, member: &Member) -> Option<Sid> {
+        if self.grace == Grace::Over {
+            return None;
+        }
+        let mut voters = member.electorate().voters().iter().copied();
+        voters.find(|sid| *sid != member.id() && !self.has_answered(*sid))
     }
 
     /// Starts the grace period when a quorum has answered, and logs its end.
-    fn run_grace_timer(&mut self, now: Millis, out: &mut Outbox) {
-        let Some(member) = self.awaited_voter() else { return };
-        if !self.electorate.is_quorum(|sid| self.has_answered(sid)) {
+    pub fn run_grace_timer(&mut self, member: &Member, now: Millis, out: &mut Outbox) {
+        let Some(awaited) = self.awaited_voter(member) else {
+            return;
+        };
+        if !member.is_quorum_with(|sid| self.has_answered(sid)) {
             return;
         }
-        let grace_ms = self
-            .limits
-            .suspect_ms
-            .saturating_mul(GRACE_TIMEOUT_FACTOR)
-            .min(self.limits.init_ms);
-        self.founding.is_grace_over = now >= *self.founding.grace_ends.get_or_insert(now.plus(grace_ms));
-        if self.founding.is_grace_over && self.electorate.is_voter(self.me) {
-            Probe::GracePeriodEnds.reach();
-            out.push(Action::Tell(ZabEvent::StartsWithout { member }));
+
+        if self.grace == Grace::NotStarted {
+            let limits = member.limits();
+            let grace_ms = limits.suspect_timeouts_ms(GRACE_TIMEOUT_FACTOR).min(limits.init_ms);
+            self.grace = Grace::Until(now.plus(grace_ms));
+        }
+        if matches!(self.grace, Grace::Until(end) if now >= end) {
+            self.grace = Grace::Over;
+            if member.votes() {
+                Probe::GracePeriodEnds.reach();
+                out.push(Action::Tell(ZabEvent::StartsWithout { member: awaited }));
+            }
         }
     }
 
-    fn has_answered(&self, sid: Sid) -> bool {
-        sid == self.me || self.founding.answers.contains_key(&sid)
-    }
-
-    /// Makes a leader with data skip epochs if it needed the votes of empty members, and an empty voter connects.
+    /// Returns whether this leader must skip epochs after a voter's `hello`: it has data, it needed the votes of empty
+    /// members, and that voter is empty.
     ///
     /// A founder that has promised an epoch below the gap is still treated as empty, because that promise may have been
     /// to another empty member. A designated leader never skips: it continues a term that had a quorum.
-    pub(super) fn skip_lost_epochs(&mut self, hello: &Hello) {
+    pub fn must_skip_epochs(&self, hello: &Hello, member: &Member, local: &LocalState, election: &Election) -> bool {
         let accepted = hello.accepted_epoch.to_u32();
-        let is_blank = accepted == 0 || (hello.origin == Some(DataOrigin::Founder) && accepted < RECOVERY_EPOCH_GAP);
-        if !is_blank || !self.electorate.is_voter(hello.sid) || self.holds() == HeldData::Nothing {
-            return;
+        let is_founder = hello.origin == Some(DataOrigin::Founder);
+        let is_blank = accepted == 0 || (is_founder && accepted < RECOVERY_EPOCH_GAP);
+        if !is_blank || local.holds() == HeldData::Nothing {
+            return false;
         }
+
         // The votes decide, because the hellos of members that abstained may complete the quorum before a founder's.
-        let needed_founders = self.election.outcome().is_some_and(|outcome| {
-            let voted_with_data = |sid: Sid| outcome.supporters.contains(&sid) && !self.founding.is_known_empty(sid);
-            !self.electorate.is_quorum(|sid| sid == self.me || voted_with_data(sid))
-        });
-        if let PeerMode::Leading(leader) = &mut self.mode
-            && needed_founders
-        {
-            Probe::LeaderSkipsLostEpochs.reach();
-            leader.begin_above(Epoch::new(
-                self.epochs.current.to_u32().saturating_add(RECOVERY_EPOCH_GAP),
-            ));
-        }
+        let Some(outcome) = election.outcome() else {
+            return false;
+        };
+        let voted_with_data = |sid: Sid| outcome.supporters.contains(&sid) && !self.is_known_empty(sid);
+        !member.is_quorum_with(voted_with_data)
+    }
+
+    /// Returns whether this member may yield. It may not if the others might then need the vote of an empty member,
+    /// which has forgotten what it acknowledged.
+    ///
+    /// Only an empty voter that `is_heard` prevents a yield. A voter that gets data does not report that, so a silent
+    /// one may no longer be empty.
+    pub fn permits_yield(
+        &self,
+        member: &Member,
+        local: &LocalState,
+        election: &Election,
+        is_heard: impl Fn(Sid) -> bool,
+    ) -> bool {
+        let electorate = member.electorate();
+        let is_present = |sid: Sid| sid != member.id() && election.is_reachable(sid);
+        let is_still_empty = |sid: &Sid| is_present(*sid) && self.is_known_empty(*sid) && is_heard(*sid);
+        let has_empty_voter = electorate.voters().iter().any(is_still_empty);
+        let others_suffice = electorate.is_quorum(|sid| is_present(sid) && !self.is_known_empty(sid));
+        local.holds() == HeldData::Nothing || !has_empty_voter || others_suffice
+    }
+
+    fn has_answered(&self, sid: Sid) -> bool {
+        self.answers.contains_key(&sid)
+    }
+
+    /// Returns whether `sid` last reported that it has no data.
+    fn is_known_empty(&self, sid: Sid) -> bool {
+        self.answers.get(&sid) == Some(&Answer::Empty)
     }
 }

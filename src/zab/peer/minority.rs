@@ -9,10 +9,9 @@
 use alloc::collections::BTreeMap;
 
 use ids::{Millis, Sid};
-use probe::Probe;
 
-use super::Peer;
-use crate::outbox::Outbox;
+use super::member::Member;
+use crate::settings::ZabLimits;
 
 /// For how many suspect timeouts a voter must be silent. Late in a long election, votes are repeated less often than that.
 /// A member may then yield briefly, until the voters have answered its new round.
@@ -24,7 +23,7 @@ pub(super) struct Minority {
     /// When it last heard each voter.
     heard_at: BTreeMap<Sid, Millis>,
     /// When its current election began.
-    pub looking_since: Millis,
+    looking_since: Millis,
     /// While it yields: the start of the period in which it must hear a quorum.
     yields_since: Option<Millis>,
 }
@@ -34,39 +33,45 @@ impl Minority {
     pub fn yields(&self) -> bool {
         self.yields_since.is_some()
     }
-}
 
-impl Peer {
-    /// Records a notification.
-    pub(super) fn note_heard(&mut self, from: Sid, now: Millis) {
-        let heard_at = &mut self.support.minority.heard_at;
-        heard_at.insert(from, now);
-        heard_at.retain(|sid, _| *sid != self.me && self.electorate.is_voter(*sid));
+    /// Records that an election begins.
+    pub fn on_election(&mut self, now: Millis) {
+        self.looking_since = now;
     }
 
-    /// Starts the election again if this member begins or ceases to yield.
-    pub(super) fn update_minority(&mut self, now: Millis, out: &mut Outbox) {
-        if self.leader().is_some() {
-            self.support.minority.yields_since = None;
-        }
-        if !self.is_looking() {
-            return;
-        }
-        let minority = &self.support.minority;
-        let since = minority
-            .yields_since
-            .unwrap_or(now.plus(-self.limits.suspect_ms.saturating_mul(SILENCE_FACTOR)));
-        let is_heard = |sid: Sid| minority.heard_at.get(&sid).is_some_and(|at| *at >= since);
-        let has_waited = minority.yields() || minority.looking_since <= since;
-        let should_yield = has_waited
-            && minority.heard_at.keys().any(|sid| is_heard(*sid))
-            && self.electorate.is_voter(self.me)
-            && !self.electorate.is_quorum(|sid| sid == self.me || is_heard(sid))
-            && self.may_yield_among(is_heard);
-        if should_yield != minority.yields() {
-            Probe::MemberYieldsInMinority.reach_if(should_yield);
-            self.support.minority.yields_since = should_yield.then_some(since);
-            self.start_election(now, out);
-        }
+    /// Records a notification. Only those from other voters are kept.
+    pub fn note_heard(&mut self, from: Sid, member: &Member, now: Millis) {
+        self.heard_at.insert(from, now);
+        self.heard_at.retain(|sid, _| member.is_other_voter(*sid));
+    }
+
+    /// Returns the start of the period in which the member must have heard a quorum.
+    pub fn period_start(&self, limits: &ZabLimits, now: Millis) -> Millis {
+        let silence_ms = limits.suspect_timeouts_ms(SILENCE_FACTOR);
+        self.yields_since.unwrap_or(now.plus(-silence_ms))
+    }
+
+    /// Returns whether `voter` was heard at or after `since`.
+    pub fn has_heard(&self, voter: Sid, since: Millis) -> bool {
+        self.heard_at.get(&voter).is_some_and(|heard_at| *heard_at >= since)
+    }
+
+    /// Returns whether the member is a voter that has been without a leader since `since`, and has heard other voters
+    /// in that time, but no quorum.
+    pub fn hears_only_minority(&self, member: &Member, since: Millis) -> bool {
+        let has_waited = self.yields() || self.looking_since <= since;
+        let hears_any = self.heard_at.values().any(|heard_at| *heard_at >= since);
+        let hears_quorum = member.is_quorum_with(|sid| self.has_heard(sid, since));
+        member.votes() && has_waited && hears_any && !hears_quorum
+    }
+
+    /// Begins a yield, which lasts until the voters heard from `since` on are a quorum.
+    pub fn begin_yield(&mut self, since: Millis) {
+        self.yields_since = Some(since);
+    }
+
+    /// Ends the yield, if there is one.
+    pub fn end_yield(&mut self) {
+        self.yields_since = None;
     }
 }

@@ -6,13 +6,8 @@
 use alloc::collections::BTreeMap;
 
 use ids::{Millis, Sid};
-use probe::Probe;
 
-use super::{Peer, PeerMode};
-use crate::leader::Priority;
-use crate::message::LinkId;
-use crate::outbox::Outbox;
-
+/// The longest wait before an automatic handover.
 const WAIT_MAX_MS: i64 = 600_000;
 /// After this long without an automatic handover, the wait has its first value again.
 const RESET_AFTER_MS: i64 = 3_600_000;
@@ -22,76 +17,47 @@ const WAIVED_MS: i64 = 60_000;
 /// This member's recent automatic handovers.
 #[derive(Debug, Default)]
 pub(super) struct HandoverBackoff {
-    /// For each successor, the time of the last one and the wait that preceded it.
-    last: BTreeMap<Sid, (Millis, i64)>,
+    /// The last one to each successor.
+    last: BTreeMap<Sid, PastHandover>,
     /// When this member was named as the successor, unless it has led since.
-    pub named_at: Option<Millis>,
+    named_at: Option<Millis>,
+}
+
+#[derive(Debug)]
+struct PastHandover {
+    at: Millis,
+    /// The wait that preceded it.
+    waited_ms: i64,
 }
 
 impl HandoverBackoff {
-    fn wait_ms(&self, successor: Sid, first_ms: i64, now: Millis) -> i64 {
-        let recent = self
-            .last
-            .get(&successor)
-            .filter(|(at, _)| now < at.plus(RESET_AFTER_MS));
-        recent.map_or(first_ms, |(_, wait_ms)| wait_ms.saturating_mul(2).min(WAIT_MAX_MS))
-    }
-}
-
-impl Peer {
-    /// Returns the priority to report to the leader. It is at most the default after a handover to this member has failed:
-    /// that it can follow does not show that the others can reach it.
-    pub fn priority_to_report(&self, configured: Priority, now: Millis) -> Priority {
-        let has_failed = self
-            .handover_backoff
-            .named_at
-            .is_some_and(|at| now < at.plus(WAIVED_MS));
-        if has_failed {
-            configured.min(Priority::DEFAULT)
-        } else {
-            configured
+    /// Returns how long `successor` must keep up before a handover. Without a recent one, that is `first_ms`.
+    pub fn wait_ms(&self, successor: Sid, first_ms: i64, now: Millis) -> i64 {
+        match self.last.get(&successor) {
+            Some(last) if now < last.at.plus(RESET_AFTER_MS) => last.waited_ms.saturating_mul(2).min(WAIT_MAX_MS),
+            _ => first_ms,
         }
     }
 
-    /// Records the priority that the learner on `link` has reported.
-    pub fn on_priority(&mut self, link: LinkId, priority: Priority) {
-        if let PeerMode::Leading(leader) = &mut self.mode {
-            leader.on_priority(link, priority);
-        }
+    /// Records an automatic handover, which doubles the next wait for `successor`.
+    pub fn on_handover(&mut self, successor: Sid, first_ms: i64, now: Millis) {
+        let waited_ms = self.wait_ms(successor, first_ms, now);
+        self.last.insert(successor, PastHandover { at: now, waited_ms });
     }
 
-    /// Records which voter, if any, could not connect to the quorum port of the learner on `link`.
-    pub fn on_probed(&mut self, link: LinkId, unreached_by: Option<Sid>) {
-        if let PeerMode::Leading(leader) = &mut self.mode {
-            leader.on_probed(link, unreached_by);
-        }
+    /// Records that the last leader has named this member as its successor.
+    pub fn on_named_successor(&mut self, now: Millis) {
+        self.named_at = Some(now);
     }
 
-    /// Returns the best voter above the priority `own` that has kept up for long enough, if this member leads.
-    pub fn better_leader(&self, own: Priority, now: Millis) -> Option<Sid> {
-        let PeerMode::Leading(leader) = &self.mode else {
-            return None;
-        };
-        let wait_ms = |sid| self.handover_backoff.wait_ms(sid, self.limits.priority_wait_ms, now);
-        leader.better_leader(own, wait_ms, now)
+    /// Records that this member is an active leader, so that any handover to it has succeeded.
+    pub fn on_leading(&mut self) {
+        self.named_at = None;
     }
 
-    /// Starts a handover to the [`better_leader`](Peer::better_leader), if there is one, and returns it.
-    pub fn hand_over_by_priority(&mut self, own: Priority, now: Millis, out: &mut Outbox) -> Option<Sid> {
-        let successor = self.better_leader(own, now)?;
-        let PeerMode::Leading(leader) = &mut self.mode else {
-            return None;
-        };
-        if !leader.hand_over_to(&[successor], now, out) {
-            return None;
-        }
-        Probe::HandoverByPriority.reach();
-        let waited_ms = self
-            .handover_backoff
-            .wait_ms(successor, self.limits.priority_wait_ms, now);
-        self.handover_backoff.last.insert(successor, (now, waited_ms));
-        self.after_input(now, out);
-        Some(successor)
+    /// Returns whether this member was recently named as the successor, and has not led since.
+    pub fn has_failed_to_take_over(&self, now: Millis) -> bool {
+        self.named_at.is_some_and(|named_at| now < named_at.plus(WAIVED_MS))
     }
 }
 
@@ -101,14 +67,18 @@ mod tests {
 
     #[test]
     fn the_wait_doubles_up_to_ten_minutes_and_is_reset_after_an_hour() {
+        let successor = Sid::new(1);
+        let first_ms = 10_000;
+        let almost_an_hour_ms = 3_599_999;
         let mut backoff = HandoverBackoff::default();
         let mut now = Millis::new(0);
+
         for seconds in [10, 20, 40, 80, 160, 320, 600, 600] {
-            let wait_ms = backoff.wait_ms(Sid::new(1), 10_000, now);
-            assert_eq!(wait_ms, seconds * 1000);
-            backoff.last.insert(Sid::new(1), (now, wait_ms));
-            now = now.plus(3_599_999);
+            assert_eq!(backoff.wait_ms(successor, first_ms, now), seconds * 1000);
+            backoff.on_handover(successor, first_ms, now);
+            now = now.plus(almost_an_hour_ms);
         }
-        assert_eq!(backoff.wait_ms(Sid::new(1), 10_000, now.plus(1)), 10_000);
+
+        assert_eq!(backoff.wait_ms(successor, first_ms, now.plus(1)), first_ms);
     }
 }

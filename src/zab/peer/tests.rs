@@ -5,8 +5,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::string::{String, ToString};
 use std::{format, vec};
 
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
 use super::*;
+use crate::message::Packet;
 use crate::origin::DataOrigin;
+use crate::outbox::{Action, CloseReason, Outbox, ServingState, ZabEvent};
+use crate::sync::LogLookup;
+use crate::vote::{Notification, PeerState};
 
 mod damage;
 mod defects;
@@ -608,10 +616,7 @@ fn a_looking_member_ticks_at_the_minimum_interval() {
     world.kill(1);
     world.kill(2);
     world.run(5000);
-    assert_eq!(
-        world.nodes[&3].peer.pause_ms(Millis::new(world.now)),
-        tick::PAUSE_MIN_MS
-    );
+    assert_eq!(world.nodes[&3].peer.pause_ms(Millis::new(world.now)), PAUSE_MIN_MS);
 }
 
 #[test]

@@ -13,13 +13,7 @@ use alloc::collections::btree_map::{BTreeMap, Entry};
 use ids::{Millis, Sid};
 use probe::Probe;
 
-use super::Peer;
-use crate::election::Candidacy;
-use crate::origin::HeldData;
-use crate::outbox::Outbox;
-use crate::restored;
 use crate::settings::ZabLimits;
-use crate::vote::{Notification, PeerState};
 
 /// For how many suspect timeouts the others may look for a leader during a first yield.
 const PATIENCE_FACTOR: i64 = 2;
@@ -30,10 +24,20 @@ const FAILED_TERMS_MAX: u32 = 3;
 /// How many attempts a winner gets that does not yield in turn.
 const ATTEMPTS_MAX: u32 = 2;
 
+/// Why a term as leader did not begin.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum FailureCause {
+    /// The voters may have failed to connect.
+    Unreached,
+    /// Anything else, such as a slow disk.
+    Other,
+}
+
 /// This member's failed terms as leader since it last served.
 #[derive(Debug, Default)]
 pub(super) struct Yielding {
     failed_terms: u32,
+    /// How many yields have begun.
     yields: u32,
     state: State,
     /// When the current yield ends, unless a further winner is tried.
@@ -44,12 +48,15 @@ pub(super) struct Yielding {
     attempt: Option<(Sid, Millis)>,
 }
 
+/// Whether this member yields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum State {
+    /// It does not yield.
     #[default]
     Candidate,
     /// It yields from its next election on.
     Due,
+    /// It yields until this time.
     Until(Millis),
 }
 
@@ -59,12 +66,31 @@ impl Yielding {
         matches!(self.state, State::Until(_))
     }
 
-    /// Records a term as leader that did not begin. `is_unreached` is set if the voters may have failed to connect.
-    pub fn on_failed_term(&mut self, is_unreached: bool) {
+    /// Records a term as leader that did not begin.
+    pub fn on_failed_term(&mut self, cause: FailureCause) {
         self.failed_terms = self.failed_terms.saturating_add(1);
-        if is_unreached || self.failed_terms >= FAILED_TERMS_MAX {
+        if cause == FailureCause::Unreached || self.failed_terms >= FAILED_TERMS_MAX {
             self.state = State::Due;
         }
+    }
+
+    /// Makes this member a candidate again, whether a yield is due or has begun.
+    pub fn cancel(&mut self) {
+        self.state = State::Candidate;
+    }
+
+    /// Moves the end of the current yield to `end`.
+    pub fn end_at(&mut self, end: Millis) {
+        self.state = State::Until(end);
+    }
+
+    /// Ends a yield whose time is up. Returns whether there was one.
+    pub fn end_if_due(&mut self, now: Millis) -> bool {
+        let is_due = matches!(self.state, State::Until(end) if now >= end);
+        if is_due {
+            self.state = State::Candidate;
+        }
+        is_due
     }
 
     /// Records that the successor has missed its handover. It is still the best leader, although it may have a lower id.
@@ -101,14 +127,14 @@ impl Yielding {
     }
 
     /// Extends a yield while another winner is tried. If that one fails too, both must yield at the same time.
-    fn on_other_winner(&mut self) {
+    pub fn on_other_winner(&mut self) {
         if self.is_active() {
             self.state = State::Until(self.limit);
         }
     }
 
-    /// Limits a yield to the time that an election may take.
-    fn on_election(&mut self, limits: &ZabLimits, now: Millis) {
+    /// Begins a yield that is due, and limits a yield to the time that an election may take.
+    pub fn on_election(&mut self, limits: &ZabLimits, now: Millis) {
         self.end_attempt(limits, now);
         if self.state == State::Due {
             Probe::MemberYields.reach();
@@ -116,80 +142,14 @@ impl Yielding {
             self.limit = now.plus(limits.init_ms);
             self.tried.clear();
         }
+
         let doublings = self.yields.saturating_sub(1).min(DOUBLINGS_MAX);
-        let end = now.plus(limits.suspect_ms.saturating_mul(PATIENCE_FACTOR << doublings));
+        let end = now.plus(limits.suspect_timeouts_ms(PATIENCE_FACTOR << doublings));
         self.state = match self.state {
             State::Candidate => State::Candidate,
             State::Due => State::Until(end),
             State::Until(until) => State::Until(until.min(end)),
         };
-    }
-}
-
-impl Peer {
-    /// Decides whether this member yields in the election that is about to start.
-    pub(super) fn prepare_yield(&mut self, now: Millis) {
-        if !self.may_yield() {
-            self.support.yielding.state = State::Candidate;
-        }
-        self.support.yielding.on_election(&self.limits, now);
-        self.support.minority.looking_since = now;
-        let own = Candidacy {
-            last: Some(self.history.last()),
-            current_epoch: self.epochs.current,
-        };
-        let history = if self.epochs.seed().is_some() {
-            restored::CANDIDACY
-        } else {
-            own
-        };
-        let votes = self.support.is_yielding() && !self.abstains();
-        self.election.set_yielding(votes.then_some(history));
-    }
-
-    /// Follows what the other voters do during a yield.
-    pub(super) fn note_progress(&mut self, from: Sid, notification: &Notification, now: Millis) {
-        if !self.is_looking() || !self.support.yielding.is_active() || !self.electorate.is_voter(from) {
-            return;
-        }
-        match notification.state {
-            _ if !self.may_yield() => self.support.yielding.state = State::Until(now),
-            PeerState::Looking => self.support.yielding.on_election(&self.limits, now),
-            PeerState::Following | PeerState::Leading if !notification.vote.is_for(self.me) => {
-                self.support.yielding.on_other_winner();
-            }
-            PeerState::Following | PeerState::Leading | PeerState::Observing => {}
-        }
-    }
-
-    /// Ends a yield once this member serves, or if the others have not elected a leader in time.
-    pub(super) fn end_yield_if_due(&mut self, now: Millis, out: &mut Outbox) {
-        if self.leader().is_some() {
-            self.support.yielding = Yielding::default();
-        }
-        if matches!(self.support.yielding.state, State::Until(until) if now >= until) {
-            self.support.yielding.state = State::Candidate;
-            if self.is_looking() {
-                Probe::YieldEndsWithoutLeader.reach();
-                self.start_election(now, out);
-            }
-        }
-    }
-
-    /// Returns false if the others might need the vote of an empty member, which has forgotten what it acknowledged.
-    fn may_yield(&self) -> bool {
-        self.may_yield_among(|_| true)
-    }
-
-    /// Returns whether this member may yield, if only an empty voter that `is_heard` prevents that. A voter that gets data does not
-    /// report that, so a silent one may no longer be empty.
-    pub(super) fn may_yield_among(&self, is_heard: impl Fn(Sid) -> bool) -> bool {
-        let is_present = |sid: Sid| sid != self.me && self.election.is_reachable(sid);
-        let is_empty = |sid: Sid| self.founding.is_known_empty(sid);
-        let is_still_empty = |sid: &Sid| is_present(*sid) && is_empty(*sid) && is_heard(*sid);
-        let has_empty_voter = self.electorate.voters().iter().any(is_still_empty);
-        let others_suffice = self.electorate.is_quorum(|sid| is_present(sid) && !is_empty(sid));
-        self.holds() == HeldData::Nothing || !has_empty_voter || others_suffice
     }
 }
 
@@ -202,8 +162,9 @@ mod tests {
         let mut yielding = Yielding::default();
         let limits = ZabLimits::default();
         let mut now = Millis::new(0);
-        yielding.on_failed_term(true);
+        yielding.on_failed_term(FailureCause::Unreached);
         yielding.on_election(&limits, now);
+
         for (winner, took_ms, is_active) in [(1, 2000, true), (1, 10, true), (2, 2000, true), (1, 4000, false)] {
             yielding.on_elected(Sid::new(winner), &limits, now);
             assert!(matches!(yielding.state, State::Until(until) if until > now.plus(took_ms)));
@@ -225,7 +186,7 @@ mod tests {
             until(4000),
             until(4000),
         ] {
-            yielding.on_failed_term(false);
+            yielding.on_failed_term(FailureCause::Other);
             yielding.on_election(&ZabLimits::default(), Millis::new(0));
             assert_eq!(yielding.state, expected);
         }

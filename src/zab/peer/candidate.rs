@@ -1,0 +1,194 @@
+//! Decides how a member takes part in an election. It combines four sets of rules:
+//!
+//! - `newcomer`: an empty or damaged member abstains.
+//! - `founding`: an empty member that votes first waits for the other voters.
+//! - `yielding`: a member whose term has failed votes only for others.
+//! - `minority`: so does a member that hears no quorum.
+//!
+//! Invariant: a member is a candidate only if it neither abstains nor yields. If both apply, it abstains.
+
+use ids::{Epoch, Millis, Sid};
+use probe::Probe;
+
+use super::founding::Founding;
+use super::local_state::LocalState;
+use super::member::Member;
+use super::minority::Minority;
+use super::newcomer::{Abstention, Newcomer};
+use super::yielding::{FailureCause, Yielding};
+use crate::election::{Candidacy, Election};
+use crate::outbox::Outbox;
+use crate::settings::ZabLimits;
+use crate::vote::{Notification, PeerState};
+
+/// What this member remembers from one election to the next.
+#[derive(Debug)]
+pub(super) struct Candidate {
+    newcomer: Newcomer,
+    founding: Founding,
+    yielding: Yielding,
+    minority: Minority,
+}
+
+impl Candidate {
+    /// Creates the state of a member that has heard no other. With `may_begin`, it may vote although it is empty.
+    pub fn new(may_begin: bool) -> Candidate {
+        Candidate {
+            newcomer: Newcomer::new(may_begin),
+            founding: Founding::default(),
+            yielding: Yielding::default(),
+            minority: Minority::default(),
+        }
+    }
+
+    /// Prepares `election` for a new round, and returns the candidacy to start it with.
+    pub fn enter(&mut self, member: &Member, local: &LocalState, election: &mut Election, now: Millis) -> Candidacy {
+        if !self.may_yield(member, local, election) {
+            self.yielding.cancel();
+        }
+        self.yielding.on_election(member.limits(), now);
+        self.minority.on_election(now);
+
+        let history = local.candidacy();
+        let abstains = self.abstains(local);
+        let yields = self.yielding.is_active() || self.minority.yields();
+        let votes_for_others = yields && !abstains;
+        election.set_yielding(votes_for_others.then_some(history));
+        election.set_awaits_voters(self.awaits_voters(member, local));
+
+        if abstains || yields {
+            Candidacy { last: None, ..history }
+        } else {
+            history
+        }
+    }
+
+    /// Returns why this member abstains from elections, if it does.
+    pub fn abstention(&self, local: &LocalState) -> Option<Abstention> {
+        self.newcomer.abstention(local)
+    }
+
+    /// Returns whether neither the vote nor the promise of this member may count.
+    pub fn abstains(&self, local: &LocalState) -> bool {
+        self.abstention(local).is_some()
+    }
+
+    /// Records that `holder` has data, which makes an empty member abstain.
+    pub fn note_data_holder(&mut self, holder: Sid) {
+        self.newcomer.note_data_holder(holder);
+    }
+
+    /// Returns what the other voters have reported about their data.
+    pub fn founding(&self) -> &Founding {
+        &self.founding
+    }
+
+    /// Records that `from` has answered, and whether it is empty.
+    pub fn note_answer(&mut self, from: Sid, notification: &Notification, member: &Member) {
+        self.founding.note_answer(from, notification, member);
+    }
+
+    /// Returns whether this member votes without data, and has to wait for a voter that may still report some.
+    pub fn awaits_voters(&self, member: &Member, local: &LocalState) -> bool {
+        self.votes_while_empty(local) && self.founding.awaited_voter(member).is_some()
+    }
+
+    /// Advances the grace period of a member that votes without data.
+    pub fn run_grace_timer(&mut self, member: &Member, local: &LocalState, now: Millis, out: &mut Outbox) {
+        if self.votes_while_empty(local) {
+            self.founding.run_grace_timer(member, now, out);
+        }
+    }
+
+    /// Records that this member serves in `epoch`, so that the voters that were empty may have data by now.
+    pub fn on_serving(&mut self, epoch: Epoch) {
+        self.founding.on_serving(epoch);
+    }
+
+    /// Records that this member begins a term under `winner`, which extends a yield.
+    pub fn on_elected(&mut self, winner: Sid, limits: &ZabLimits, now: Millis) {
+        self.yielding.on_elected(winner, limits, now);
+    }
+
+    /// Records a term as leader that did not begin, which may start a yield.
+    pub fn on_failed_term(&mut self, cause: FailureCause) {
+        self.yielding.on_failed_term(cause);
+    }
+
+    /// Makes this member yield to a successor that has missed its handover.
+    pub fn on_missed_handover(&mut self) {
+        self.yielding.on_missed_handover();
+    }
+
+    /// Ends a yield after failed terms, and resets its backoff.
+    pub fn forget_failed_terms(&mut self) {
+        self.yielding = Yielding::default();
+    }
+
+    /// Ends a yield whose time is up. Returns whether there was one.
+    pub fn end_yield_if_due(&mut self, now: Millis) -> bool {
+        self.yielding.end_if_due(now)
+    }
+
+    /// Adjusts the end of a yield to what a voter is doing. Call this only while this member is looking.
+    pub fn note_progress(
+        &mut self,
+        notification: &Notification,
+        member: &Member,
+        local: &LocalState,
+        election: &Election,
+        now: Millis,
+    ) {
+        if !self.yielding.is_active() {
+            return;
+        }
+        if !self.may_yield(member, local, election) {
+            return self.yielding.end_at(now);
+        }
+        match notification.state {
+            PeerState::Looking => self.yielding.on_election(member.limits(), now),
+            PeerState::Following | PeerState::Leading if !notification.vote.is_for(member.id()) => {
+                self.yielding.on_other_winner();
+            }
+            PeerState::Following | PeerState::Leading | PeerState::Observing => {}
+        }
+    }
+
+    /// Records that a notification from `from` has arrived, for the check whether this member hears a quorum.
+    pub fn note_heard(&mut self, from: Sid, member: &Member, now: Millis) {
+        self.minority.note_heard(from, member, now);
+    }
+
+    /// Ends a yield in a minority.
+    pub fn leave_minority(&mut self) {
+        self.minority.end_yield();
+    }
+
+    /// Begins or ends a yield in a minority. Returns whether it has done either.
+    pub fn update_minority(&mut self, member: &Member, local: &LocalState, election: &Election, now: Millis) -> bool {
+        let since = self.minority.period_start(member.limits(), now);
+        let is_heard = |sid: Sid| self.minority.has_heard(sid, since);
+        let should_yield = self.minority.hears_only_minority(member, since)
+            && self.founding.permits_yield(member, local, election, is_heard);
+        if should_yield == self.minority.yields() {
+            return false;
+        }
+
+        if should_yield {
+            Probe::MemberYieldsInMinority.reach();
+            self.minority.begin_yield(since);
+        } else {
+            self.minority.end_yield();
+        }
+        true
+    }
+
+    fn votes_while_empty(&self, local: &LocalState) -> bool {
+        local.is_new() && !self.abstains(local)
+    }
+
+    /// Returns whether this member may yield, if every reachable voter that was empty still is.
+    fn may_yield(&self, member: &Member, local: &LocalState, election: &Election) -> bool {
+        self.founding.permits_yield(member, local, election, |_| true)
+    }
+}

@@ -1,0 +1,469 @@
+//! A member's inputs. Each is passed to the current role, or to the parts of the state that it concerns.
+//!
+//! Invariant: an input that can request a disk operation other than an append, or can end a term, calls `after_input`.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use ids::{Epoch, Millis, Sid, Zxid};
+use probe::Probe;
+
+use super::Peer;
+use super::foreign_data::restored_late;
+use super::joining::JoinCheck;
+use super::role::Role;
+use crate::config::EnsembleConfig;
+use crate::leader::Priority;
+use crate::message::{Hello, LinkId, Packet};
+use crate::origin::HeldData;
+use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
+use crate::restored::RECOVERY_EPOCH_GAP;
+use crate::sync::LogLookup;
+use crate::vote::{Notification, PeerState};
+
+/// The quorum port.
+impl Peer {
+    /// Handles a packet from the quorum port.
+    pub fn on_packet(&mut self, link: LinkId, packet: Packet, now: Millis, out: &mut Outbox) {
+        if let Packet::Hello(hello) = &packet {
+            self.note_hello(hello);
+        }
+
+        match &mut self.role {
+            Role::Leading { leader, .. } => leader.on_packet(self.local.history_mut(), link, packet, now, out),
+            Role::Learning { learner, joining } if learner.link() == link => {
+                joining.on_contact();
+                let epochs = self.local.epochs();
+                learner.on_packet(self.local.history_mut(), epochs, packet, now, out);
+            }
+            Role::Learning { learner, .. } if !learner.is_paused() => {
+                out.push(Action::close(link, CloseReason::TermEnded));
+            }
+            // This member may be about to lead.
+            Role::Learning { .. } | Role::Settling(_) | Role::Looking => {
+                self.early_learners.on_packet(link, packet, now, out);
+            }
+        }
+        self.after_input(now, out);
+    }
+
+    /// Records that `link` is not being read because the local log is full, so that the peer is not considered silent.
+    pub fn on_read_paused(&mut self, link: LinkId, now: Millis) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.on_read_paused(link, now);
+        } else if let Some(learner) = self.role.learner_on(link) {
+            learner.on_read_paused(now);
+        }
+    }
+
+    /// Called when a requested connection to the leader is established.
+    pub fn on_connected(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
+        match self.role.learner_on(link) {
+            Some(learner) => learner.on_connected(self.local.epochs(), now, out),
+            None => out.push(Action::close(link, CloseReason::TermEnded)),
+        }
+    }
+
+    /// Called when a link closes or fails to connect.
+    pub fn on_closed(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
+        self.early_learners.on_closed(link);
+        if let Some(leader) = self.role.leader_mut() {
+            leader.on_closed(link, now);
+        } else if let Some(learner) = self.role.learner_on(link) {
+            learner.on_closed(now);
+        }
+
+        self.resign_if_abandoned(now, out);
+        self.after_input(now, out);
+    }
+
+    /// Called when a link's send queue has drained.
+    pub fn on_drained(&mut self, link: LinkId, out: &mut Outbox) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.on_drained(self.local.history_mut(), link, out);
+        }
+    }
+
+    /// Called when a snapshot of the state at `zxid` has been sent.
+    pub fn on_snapshot_sent(&mut self, link: LinkId, zxid: Zxid, out: &mut Outbox) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.on_snapshot_sent(self.local.history_mut(), link, zxid, out);
+        }
+    }
+
+    /// Called when the log on disk has been sent up to `upto`.
+    pub fn on_history_sent(&mut self, link: LinkId, upto: Zxid, out: &mut Outbox) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.on_history_sent(self.local.history_mut(), link, upto, out);
+        }
+    }
+
+    /// Records the priority that the learner on `link` has reported.
+    pub fn on_priority(&mut self, link: LinkId, priority: Priority) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.on_priority(link, priority);
+        }
+    }
+
+    /// Records which voter, if any, could not connect to the quorum port of the learner on `link`.
+    pub fn on_probed(&mut self, link: LinkId, unreached_by: Option<Sid>) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.on_probed(link, unreached_by);
+        }
+    }
+
+    /// Counts a connecting voter as support for this leader, which skips epochs if empty members replace lost ones.
+    fn note_hello(&mut self, hello: &Hello) {
+        let Role::Leading { leader, support } = &mut self.role else {
+            return;
+        };
+        if !self.member.electorate().is_voter(hello.sid) {
+            return;
+        }
+        support.on_connected(hello.sid);
+
+        let founding = self.candidate.founding();
+        if founding.must_skip_epochs(hello, &self.member, &self.local, &self.election) {
+            Probe::LeaderSkipsLostEpochs.reach();
+            let current = self.local.epochs().current.to_u32();
+            leader.begin_above(Epoch::new(current.saturating_add(RECOVERY_EPOCH_GAP)));
+        }
+    }
+}
+
+/// The disk, and the state in memory.
+impl Peer {
+    /// Called when the log is durable up to `upto`.
+    pub fn on_durable(&mut self, upto: Zxid, now: Millis, out: &mut Outbox) {
+        self.local.history_mut().on_durable(upto);
+        match &mut self.role {
+            Role::Leading { leader, .. } => leader.on_durable(self.local.history_mut(), now, out),
+            Role::Learning { learner, .. } => learner.on_durable(self.local.history(), self.local.epochs(), out),
+            Role::Settling(_) | Role::Looking => {}
+        }
+        self.after_input(now, out);
+    }
+
+    /// Called when the epochs are on disk.
+    ///
+    /// # Panics
+    /// If no save was requested.
+    pub fn on_saved(&mut self, now: Millis, out: &mut Outbox) {
+        let before = self.local.epochs();
+        self.local.on_saved(out);
+        match &mut self.role {
+            Role::Leading { leader, .. } => leader.on_saved(self.local.history_mut(), now, out),
+            Role::Learning { learner, .. } => learner.on_saved(self.local.history(), before, now, out),
+            Role::Settling(_) | Role::Looking => {}
+        }
+        self.after_input(now, out);
+    }
+
+    /// Called when truncation has finished. `kept` is the log's new end, or `None` if truncation failed.
+    pub fn on_truncated(&mut self, kept: Option<Zxid>, now: Millis, out: &mut Outbox) {
+        self.local.on_truncated();
+        if let Role::Learning { learner, .. } = &mut self.role {
+            learner.on_truncated(self.local.history_mut(), kept, now, out);
+        } else if let Some(kept) = kept {
+            // The term that requested the truncation has ended.
+            self.local.history_mut().truncate(kept);
+            self.member.electorate_mut().truncate(kept);
+            self.publish_config(now, out);
+        }
+        self.after_input(now, out);
+    }
+
+    /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
+    pub fn on_snapshot(&mut self, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
+        self.local.on_snapshot();
+        if let Role::Learning { learner, .. } = &mut self.role {
+            learner.on_snapshot(self.local.history_mut(), last, now, out);
+        }
+        self.after_input(now, out);
+    }
+
+    /// Called when the state has been reloaded from disk, where the log ends at `last`.
+    pub fn on_reloaded(&mut self, last: Zxid, now: Millis, out: &mut Outbox) {
+        self.local.on_reloaded(last);
+        self.after_input(now, out);
+    }
+
+    /// Sets the last configuration found in the state that was reloaded from disk.
+    pub fn on_config_reloaded(&mut self, config: Option<Arc<EnsembleConfig>>, now: Millis, out: &mut Outbox) {
+        self.member.electorate_mut().propose(config);
+        self.publish_config(now, out);
+    }
+
+    /// Handles the result of a lookup in the log on disk.
+    pub fn on_located(&mut self, link: LinkId, located: LogLookup, out: &mut Outbox) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.on_located(self.local.history_mut(), link, located, out);
+        }
+    }
+
+    /// Records, before the first input, that the stored state is unreadable.
+    pub fn start_damaged(&mut self) {
+        self.local.mark_damaged();
+        self.election.set_holds(self.local.holds());
+    }
+
+    /// Records that the state in memory is corrupt. The next input ends the term, if there is one, and the state is
+    /// reloaded before the following election.
+    ///
+    /// The member is not damaged: its disk has everything that it has acknowledged, so it keeps its vote.
+    pub fn request_reload(&mut self) {
+        self.local.request_reload();
+        self.role.forget_successor();
+    }
+
+    /// Called when this member's state has turned out to be wrong. Ends its term, or withdraws its vote.
+    pub fn on_damage(&mut self, now: Millis, out: &mut Outbox) {
+        self.local.mark_damaged();
+        self.role.forget_successor();
+        self.warnings.restart_abstention_timer();
+
+        let reason = "this member's data is damaged";
+        match &self.role {
+            Role::Leading { .. } => self.abandon_term(ZabEvent::Resigns { reason }, now, out),
+            Role::Learning { learner, .. } => {
+                let leader = learner.leader();
+                self.fetch_backoff.on_failure(leader, now);
+                self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
+            }
+            Role::Looking => self.start_election(now, out),
+            Role::Settling(_) => {}
+        }
+    }
+}
+
+/// Requests to the leader.
+impl Peer {
+    /// Appends the leader's next proposal. `flush` sends the proposals of a turn.
+    ///
+    /// # Panics
+    /// If this member is not an active leader, or `zxid` is not a later zxid of its epoch.
+    pub fn propose(&mut self, zxid: Zxid, entry: Bytes, now: Millis, out: &mut Outbox) {
+        let leader = self.role.leader_mut().expect("only a leader proposes");
+        leader.propose(self.local.history_mut(), zxid, entry, now, out);
+        // The next request of this turn must already see a proposed configuration.
+        self.sync_electorate(now, out);
+    }
+
+    /// Sends pending proposals to the learners.
+    pub fn flush(&mut self, out: &mut Outbox) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.flush(self.local.history(), out);
+        }
+    }
+
+    /// Handles a learner's SYNC, which is answered once a quorum has confirmed this leader and all current proposals
+    /// are committed. `flush` sends the round.
+    pub fn on_sync(&mut self, link: LinkId, out: &mut Outbox) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.on_sync(self.local.history(), link, out);
+        }
+    }
+
+    /// Handles a sync of this member's own client. Returns the round that it waits for, or `None` if this member is not
+    /// an active leader. `flush` sends the round.
+    ///
+    /// `Action::Confirmed` reports the round, before any later proposal is delivered. Round ids are valid for one term.
+    pub fn on_own_sync(&mut self, out: &mut Outbox) -> Option<u64> {
+        match self.role.leader_mut() {
+            Some(leader) if leader.is_active() => Some(leader.on_own_sync(self.local.history(), out)),
+            _ => None,
+        }
+    }
+
+    /// Starts a handover if this member leads. `leaves` is set if this member is about to stop.
+    pub fn hand_over(&mut self, leaves: bool, now: Millis, out: &mut Outbox) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.hand_over(leaves, now, out);
+            self.after_input(now, out);
+        }
+    }
+
+    /// Starts a handover to the best of `candidates` that can lead, if this member leads and there is one.
+    pub fn hand_over_to(&mut self, candidates: &[Sid], now: Millis, out: &mut Outbox) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.hand_over_to(candidates, now, out);
+            self.after_input(now, out);
+        }
+    }
+
+    /// Starts a handover to the [`better_leader`](Peer::better_leader), if there is one, and returns it.
+    pub fn hand_over_by_priority(&mut self, own: Priority, now: Millis, out: &mut Outbox) -> Option<Sid> {
+        let successor = self.better_leader(own, now)?;
+        let leader = self.role.leader_mut()?;
+        let has_started = leader.hand_over_to(&[successor], now, out);
+        if !has_started {
+            return None;
+        }
+
+        Probe::HandoverByPriority.reach();
+        let first_wait_ms = self.member.limits().priority_wait_ms;
+        self.handover_backoff.on_handover(successor, first_wait_ms, now);
+        self.after_input(now, out);
+        Some(successor)
+    }
+
+    /// Resigns immediately. The learners notice when their connections close.
+    pub fn resign(&mut self, now: Millis, out: &mut Outbox) {
+        if self.role.leader().is_some() {
+            self.end_term(None, out);
+            self.after_input(now, out);
+        }
+    }
+}
+
+/// The election port.
+impl Peer {
+    /// Handles a notification from the election port.
+    pub fn on_notification(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
+        self.foreign_data
+            .on_notification(from, notification, &self.member, &self.local, out);
+        self.note_held_data(from, notification.holds, now, out);
+        self.candidate.note_answer(from, notification, &self.member);
+
+        // End the term first, so that the notification is counted in the next election.
+        self.end_term_if_hopeless(from, notification, now, out);
+        if let Some(leader) = self.role.leader_mut()
+            && notification.state == PeerState::Looking
+        {
+            leader.on_looking(from);
+        }
+
+        let mut actions = Vec::new();
+        self.election.on_notification(from, notification, now, &mut actions);
+        if matches!(self.role, Role::Settling(_)) && self.election.state() == PeerState::Leading {
+            // The reply would report that this member still leads, and the others would keep joining it while its disk
+            // stalls.
+            actions.clear();
+        }
+        self.run_election_actions(actions, now, out);
+
+        if self.is_looking() && self.member.electorate().is_voter(from) {
+            self.candidate
+                .note_progress(notification, &self.member, &self.local, &self.election, now);
+        }
+        self.candidate.note_heard(from, &self.member, now);
+        self.update_minority(now, out);
+        self.update_grace(now, out);
+        self.after_input(now, out);
+    }
+
+    /// Records whether the election port of `sid` is reachable.
+    pub fn on_reachable(&mut self, sid: Sid, is_reachable: bool, now: Millis, out: &mut Outbox) {
+        let mut actions = Vec::new();
+        self.election.on_reachable(sid, is_reachable, now, &mut actions);
+        self.run_election_actions(actions, now, out);
+
+        self.resign_if_abandoned(now, out);
+        self.after_input(now, out);
+    }
+
+    /// Handles another member's report about its data.
+    fn note_held_data(&mut self, from: Sid, theirs: HeldData, now: Millis, out: &mut Outbox) {
+        if theirs == HeldData::Nothing || !self.member.is_other_member(from) {
+            return;
+        }
+
+        let ours = self.local.holds();
+        if let Some(late) = restored_late(self.me(), ours, from, theirs) {
+            if self.member.votes() && self.member.is_other_voter(from) {
+                self.warnings.on_restored_late(late, now);
+            }
+        } else if theirs.is_foreign_to(ours) {
+            self.foreign_data.report(from, out);
+        }
+
+        let abstained = self.candidate.abstains(&self.local);
+        self.candidate.note_data_holder(from);
+        if !abstained && self.candidate.abstains(&self.local) {
+            Probe::EmptyMemberStartsAbstaining.reach();
+            self.start_abstaining(now, out);
+        }
+    }
+
+    /// Withdraws the vote, candidacy or promise of this empty member.
+    fn start_abstaining(&mut self, now: Millis, out: &mut Outbox) {
+        match &mut self.role {
+            Role::Looking => self.start_election(now, out),
+            Role::Leading { leader, .. } if !leader.is_active() => {
+                let reason = "another member has data, and this one has none";
+                out.push(Action::Tell(ZabEvent::Resigns { reason }));
+                self.end_term(None, out);
+            }
+            Role::Learning { learner, .. } => learner.abstain(),
+            Role::Leading { .. } | Role::Settling(_) => {}
+        }
+    }
+
+    /// Ends the term if a notification shows that it cannot begin.
+    fn end_term_if_hopeless(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
+        match &mut self.role {
+            Role::Leading { leader, support } => {
+                // That voter joins when it gets our reply, and a successor waits for it only briefly anyway.
+                let has_missed_handover =
+                    self.election.is_designated() && leader.awaits_hellos() && notification.is_ringkeeper;
+                if has_missed_handover || leader.is_active() || !self.member.is_other_voter(from) {
+                    return;
+                }
+                support.on_notification(from, notification, &self.member, &self.election, now);
+                self.resign_if_abandoned(now, out);
+            }
+            Role::Learning { learner, joining } => {
+                let leader = learner.leader();
+                let mut check = JoinCheck {
+                    learner,
+                    joining,
+                    member: &self.member,
+                    local: &self.local,
+                    fetch_backoff: &self.fetch_backoff,
+                    election: &mut self.election,
+                    candidate: &mut self.candidate,
+                };
+                if let Some(reason) = check.on_notification(from, notification, now) {
+                    self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
+                }
+            }
+            Role::Settling(_) | Role::Looking => {}
+        }
+    }
+}
+
+/// The clock.
+impl Peer {
+    /// Handles timers. Call this after each [`pause_ms`](Peer::pause_ms), and only after passing in all received
+    /// packets. Otherwise a slow caller would make peers look silent.
+    pub fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
+        self.tick_election(now, out);
+        self.update_grace(now, out);
+        self.end_yield_if_due(now, out);
+        self.update_minority(now, out);
+        self.leave_unreached_leader(now, out);
+
+        match &mut self.role {
+            Role::Leading { leader, .. } => leader.on_tick(self.local.history(), now, out),
+            Role::Learning { learner, .. } => learner.on_tick(now, out),
+            Role::Settling(_) | Role::Looking => {}
+        }
+
+        self.early_learners.close_expired(now, out);
+        self.warn_if_leaderless(now, out);
+        self.after_input(now, out);
+    }
+
+    /// Reports why there is no leader, if the cause may be a member that has no data, is damaged, was restored late, or
+    /// was recovered in addition to another.
+    fn warn_if_leaderless(&mut self, now: Millis, out: &mut Outbox) {
+        self.warnings.note_rivals(self.election.rival_survivors(), now);
+        if self.is_looking() {
+            let abstention = self.candidate.abstention(&self.local);
+            self.warnings.on_tick_while_looking(abstention, now, out);
+        } else {
+            self.warnings.on_tick_outside_election(now);
+        }
+    }
+}

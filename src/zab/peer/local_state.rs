@@ -1,0 +1,220 @@
+//! A member's own data: its epochs and history, whether they are usable, and the disk operation in progress.
+//!
+//! Invariant: at most one operation other than an append is in progress. A leader saves its epochs once per phase, and
+//! leaves the phase only when that is done. A learner takes no packets while it waits for an operation, except for the
+//! save of a decided ensemble id, which is the last of its term. Between terms, neither a reload nor an election starts
+//! before the disk is idle.
+//!
+//! # Damage
+//!
+//! A member's state is damaged if it is unreadable, or differs from a quorum's. The member keeps its epochs, abstains
+//! from elections, and asks the leader for a snapshot. It is an ordinary member again once it has adopted that snapshot.
+//!
+//! Invariant: neither the vote nor the promise of a damaged member is counted. Its leader therefore has the promises of
+//! a quorum without it, and so has every transaction that was committed, also those that this member has lost.
+
+use ids::Zxid;
+use probe::Probe;
+
+use crate::election::Candidacy;
+use crate::history::History;
+use crate::origin::{DataOrigin, HeldData};
+use crate::outbox::{Action, Epochs, Outbox, ZabEvent};
+use crate::restored;
+
+/// A disk operation other than an append.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum DiskOperation {
+    /// Saves the epochs and, with `adopt`, switches to the received snapshot.
+    SaveEpochs {
+        epochs: Epochs,
+        adopt: bool,
+    },
+    Truncate,
+    ReceiveSnapshot,
+    Reload,
+}
+
+/// What this member has on its disk and in its memory.
+#[derive(Debug)]
+pub(super) struct LocalState {
+    /// The epochs on disk. A save changes them only when it is complete.
+    epochs: Epochs,
+    history: History,
+    in_progress: Option<DiskOperation>,
+    is_damaged: bool,
+    /// The in-memory state is corrupt, or comes from a snapshot that was not adopted.
+    must_reload: bool,
+    /// The last term could not truncate the log. This applies to the next term only.
+    wants_snapshot: bool,
+}
+
+impl LocalState {
+    /// Creates the state of a member that has recovered `epochs` and `history` from an idle disk.
+    pub fn new(epochs: Epochs, history: History) -> LocalState {
+        LocalState {
+            epochs,
+            history,
+            in_progress: None,
+            is_damaged: false,
+            must_reload: false,
+            wants_snapshot: false,
+        }
+    }
+
+    /// Returns the epochs that are on disk.
+    pub fn epochs(&self) -> Epochs {
+        self.epochs
+    }
+
+    /// Returns the logged history.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Returns the history, for the leader or learner that extends it.
+    pub fn history_mut(&mut self) -> &mut History {
+        &mut self.history
+    }
+
+    /// Returns what this member reports about its data.
+    pub fn holds(&self) -> HeldData {
+        match self.epochs.holds(self.history.last()) {
+            // Empty members must not create a new ensemble next to it.
+            HeldData::Nothing if self.is_damaged => HeldData::Data,
+            held => held,
+        }
+    }
+
+    /// Returns whether this member has no saved state and is not a founder.
+    pub fn is_new(&self) -> bool {
+        self.epochs.are_blank() && self.epochs.origin != DataOrigin::Founder
+    }
+
+    /// Returns whether this member was restored, and has not synchronised with a leader since.
+    pub fn is_just_restored(&self) -> bool {
+        self.epochs.seed().is_some()
+    }
+
+    /// Returns the history with which this member votes, unless it abstains.
+    pub fn candidacy(&self) -> Candidacy {
+        if self.is_just_restored() {
+            return restored::CANDIDACY;
+        }
+        Candidacy {
+            last: Some(self.history.last()),
+            current_epoch: self.epochs.current,
+        }
+    }
+
+    /// Returns whether only a leader's snapshot can repair the state.
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged
+    }
+
+    /// Marks the state as damaged, until a snapshot is adopted.
+    pub fn mark_damaged(&mut self) {
+        self.is_damaged = true;
+    }
+
+    /// Returns whether the state in memory must be replaced with the one on disk.
+    pub fn must_reload(&self) -> bool {
+        self.must_reload
+    }
+
+    /// Records that the state must be reloaded before the next election.
+    pub fn request_reload(&mut self) {
+        self.must_reload = true;
+    }
+
+    /// Sets whether the next term as a learner asks for a snapshot, although the state is intact.
+    pub fn set_wants_snapshot(&mut self, wants_snapshot: bool) {
+        self.wants_snapshot = wants_snapshot;
+    }
+
+    /// Returns whether the term that begins must ask for a snapshot. Only damage makes later terms ask too.
+    pub fn take_snapshot_request(&mut self) -> bool {
+        let wants_snapshot = core::mem::take(&mut self.wants_snapshot);
+        wants_snapshot || self.is_damaged
+    }
+
+    /// Returns whether an operation other than an append is in progress.
+    pub fn is_disk_busy(&self) -> bool {
+        self.in_progress.is_some()
+    }
+
+    /// Returns whether everything that was appended is on disk.
+    pub fn is_log_durable(&self) -> bool {
+        self.history.durable() >= self.history.last()
+    }
+
+    /// Records the disk operation that the leader or learner has requested in `out`, if any.
+    pub fn note_disk_request(&mut self, out: &Outbox) {
+        for action in out {
+            let operation = match *action {
+                Action::SaveEpochs { epochs, adopt } => DiskOperation::SaveEpochs { epochs, adopt },
+                Action::Truncate { .. } => DiskOperation::Truncate,
+                Action::ReceiveSnapshot { .. } => DiskOperation::ReceiveSnapshot,
+                _ => continue,
+            };
+            self.in_progress = Some(operation);
+        }
+    }
+
+    /// Starts the requested reload. The disk must be idle.
+    pub fn start_reload(&mut self, out: &mut Outbox) {
+        Probe::MemberReloadsState.reach();
+        self.must_reload = false;
+        self.in_progress = Some(DiskOperation::Reload);
+        out.push(Action::Reload);
+    }
+
+    /// Completes a save of the epochs. One that adopts a snapshot heals a damaged member.
+    ///
+    /// # Panics
+    /// If no save was requested.
+    pub fn on_saved(&mut self, out: &mut Outbox) {
+        let Some(DiskOperation::SaveEpochs { epochs, adopt }) = self.in_progress.take() else {
+            panic!("an epoch save was requested")
+        };
+        self.epochs = epochs;
+
+        if adopt && self.is_damaged {
+            Probe::MemberHealed.reach();
+            self.is_damaged = false;
+            out.push(Action::Tell(ZabEvent::Healed));
+        }
+    }
+
+    /// Records that the truncation has ended, whether or not it succeeded.
+    pub fn on_truncated(&mut self) {
+        self.finish(DiskOperation::Truncate);
+    }
+
+    /// Records that the transfer of a snapshot has ended, whether or not it succeeded.
+    pub fn on_snapshot(&mut self) {
+        self.finish(DiskOperation::ReceiveSnapshot);
+    }
+
+    /// Completes a reload, after which the log ends at `last`.
+    pub fn on_reloaded(&mut self, last: Zxid) {
+        self.finish(DiskOperation::Reload);
+        self.history.replace(last);
+    }
+
+    /// Asserts the order of the epochs, and of the positions in the history.
+    pub fn check(&self) {
+        assert!(
+            self.epochs.current <= self.epochs.accepted,
+            "an epoch is accepted before it is current"
+        );
+        assert!(self.history.durable() <= self.history.last());
+        assert!(self.history.committed() <= self.history.last());
+    }
+
+    fn finish(&mut self, operation: DiskOperation) {
+        if self.in_progress == Some(operation) {
+            self.in_progress = None;
+        }
+    }
+}
